@@ -23,25 +23,25 @@ func (v View) Local() View { return View{Reader: v.Reader} }
 
 // prunedReader reads what lies before the start of a ledger, for one call of a view.
 type prunedReader struct {
-	start
-	view  View
-	tiles map[tlog.Tile][]merkle.Hash // verified
+	pruneBoundary
+	view          View
+	verifiedTiles map[tlog.Tile][]merkle.Hash // verified
 }
 
 func (v View) newPrunedReader() (*prunedReader, error) {
-	s, err := readStart(v.Reader)
-	return &prunedReader{start: s, view: v, tiles: map[tlog.Tile][]merkle.Hash{}}, err
+	boundary, err := readPruneBoundary(v.Reader)
+	return &prunedReader{pruneBoundary: boundary, view: v, verifiedTiles: map[tlog.Tile][]merkle.Hash{}}, err
 }
 
-// hash returns a stored hash that the store has cut.
-func (r *prunedReader) hash(index int64) (merkle.Hash, error) {
+// readHash returns a stored hash that the store has cut.
+func (r *prunedReader) readHash(index int64) (merkle.Hash, error) {
 	level, n := tlog.SplitStoredHashIndex(index)
-	if writer(level, n) >= r.firstHash {
-		return merkle.Hash{}, badHash(writer(level, n), index, "missing")
+	if completingEntry(level, n) >= r.firstHash {
+		return merkle.Hash{}, corruptHashError(completingEntry(level, n), index, "missing")
 	}
 
 	lowest := n << (level % TileHeight)
-	hashes, err := r.hashTile(level/TileHeight, lowest/TileWidth)
+	hashes, err := r.readHashTile(level/TileHeight, lowest/TileWidth)
 	if err != nil {
 		return merkle.Hash{}, err
 	}
@@ -56,44 +56,44 @@ func hashInTile(tile []merkle.Hash, level int, n int64) merkle.Hash {
 	return subtreeHash(tile[lowest%TileWidth:][:1<<height])
 }
 
-// hashTile returns a verified tile of the tree of the first firstHash entries.
-func (r *prunedReader) hashTile(level int, number int64) ([]merkle.Hash, error) {
+// readHashTile returns a verified tile of the tree of the first firstHash entries.
+func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, error) {
 	levelAbove := (level + 1) * TileHeight
 	if fullTiles := r.firstHash >> levelAbove; number == fullTiles {
 		return r.partialTile(level), nil
 	}
 
 	tile := tlog.Tile{H: TileHeight, L: level, N: number, W: TileWidth}
-	if hashes, ok := r.tiles[tile]; ok {
+	if hashes, ok := r.verifiedTiles[tile]; ok {
 		return hashes, nil
 	}
 
-	data, err := r.fetch(tile)
+	data, err := r.fetchTile(tile)
 	if err != nil {
 		return nil, err
 	}
 	if len(data) != TileWidth*tlog.HashSize {
-		return nil, r.mismatch(tile)
+		return nil, r.mismatchError(tile)
 	}
 
 	// The root of a full tile is in the tile above. So every tile is verified against the edge in the end.
 	hashes := splitHashes(data)
-	want, err := r.hash(tlog.StoredHashIndex(levelAbove, number))
+	want, err := r.readHash(tlog.StoredHashIndex(levelAbove, number))
 	if err != nil {
 		return nil, err
 	}
 	if subtreeHash(hashes) != want {
-		return nil, r.mismatch(tile)
+		return nil, r.mismatchError(tile)
 	}
 
-	r.tiles[tile] = hashes
+	r.verifiedTiles[tile] = hashes
 	return hashes, nil
 }
 
-// entryTile returns the verified entries of a tile before the first entry.
-func (r *prunedReader) entryTile(number int64) ([][]byte, error) {
+// readEntryTile returns the verified entries of a tile before the first entry.
+func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 	tile := tlog.Tile{H: TileHeight, L: -1, N: number, W: TileWidth}
-	data, err := r.fetch(tile)
+	data, err := r.fetchTile(tile)
 	if err != nil {
 		return nil, err
 	}
@@ -101,30 +101,30 @@ func (r *prunedReader) entryTile(number int64) ([][]byte, error) {
 	entries := make([][]byte, TileWidth)
 	leaves := make([]merkle.Hash, TileWidth)
 	for i := range entries {
-		if len(data) < lengthBytes {
-			return nil, r.mismatch(tile)
+		if len(data) < entryLengthBytes {
+			return nil, r.mismatchError(tile)
 		}
-		end := lengthBytes + int(binary.BigEndian.Uint16(data))
+		end := entryLengthBytes + int(binary.BigEndian.Uint16(data))
 		if len(data) < end {
-			return nil, r.mismatch(tile)
+			return nil, r.mismatchError(tile)
 		}
 
-		entries[i] = data[lengthBytes:end]
+		entries[i] = data[entryLengthBytes:end]
 		leaves[i] = merkle.LeafHash(entries[i])
 		data = data[end:]
 	}
 
-	want, err := r.view.storedHash(tlog.StoredHashIndex(TileHeight, number))
+	want, err := r.view.readHash(tlog.StoredHashIndex(TileHeight, number))
 	if err != nil {
 		return nil, err
 	}
 	if subtreeHash(leaves) != want {
-		return nil, r.mismatch(tile)
+		return nil, r.mismatchError(tile)
 	}
 	return entries, nil
 }
 
-func (r *prunedReader) fetch(tile tlog.Tile) ([]byte, error) {
+func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	if r.view.Archive == nil {
 		return nil, &PrunedError{First: r.first}
 	}
@@ -139,7 +139,7 @@ func (r *prunedReader) fetch(tile tlog.Tile) ([]byte, error) {
 	return data, nil
 }
 
-func (r *prunedReader) mismatch(tile tlog.Tile) error {
+func (r *prunedReader) mismatchError(tile tlog.Tile) error {
 	return &PrunedError{First: r.first, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
 }
 

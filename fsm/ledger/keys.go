@@ -30,7 +30,7 @@ func appendNumberKey(dst []byte, prefix byte, n int64) []byte {
 	return appendNumber(append(dst, prefix), n)
 }
 
-func isKey(key []byte, prefix byte, n int64) bool {
+func isNumberKey(key []byte, prefix byte, n int64) bool {
 	return bytes.Equal(key, appendNumberKey(make([]byte, 0, 1+numberBytes), prefix, n))
 }
 

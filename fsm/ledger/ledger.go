@@ -35,36 +35,36 @@ type KV interface {
 // Log appends to the ledger. It holds the size and the right edge of the tree in memory, so Append reads no hashes. It
 // is not safe for concurrent use.
 type Log struct {
-	edge   edge
+	edge   rightEdge
 	first  int64         // entries before it are appended as leaf hashes; see [Begin]
 	key    []byte        // scratch
 	hashes []merkle.Hash // scratch
 }
 
-// edge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set, hash[i]
-// is the hash of subtree number size>>i − 1 of level i.
-type edge struct {
-	size int64
-	hash [merkle.HeightMax + 1]merkle.Hash
+// rightEdge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set,
+// hash[i] is the hash of subtree number size>>i − 1 of level i.
+type rightEdge struct {
+	size        int64
+	hashByLevel [merkle.HeightMax + 1]merkle.Hash
 }
 
 // ReadHashes implements tlog.HashReader for the hashes that tlog needs to append an entry and to compute the root.
-func (e *edge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
+func (e *rightEdge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
 		level, n := tlog.SplitStoredHashIndex(index)
 		if level > merkle.HeightMax || e.size>>uint(level)&1 == 0 || n != e.size>>uint(level)-1 {
 			return nil, fmt.Errorf("hash %d of level %d is not on the right edge of %d entries", n, level, e.size)
 		}
-		hashes[i] = e.hash[level]
+		hashes[i] = e.hashByLevel[level]
 	}
 	return hashes, nil
 }
 
 // push adds an entry's stored hashes. The last one is the hash of the largest subtree that the entry completed.
-func (e *edge) push(stored []merkle.Hash) {
+func (e *rightEdge) push(stored []merkle.Hash) {
 	level := len(stored) - 1
-	e.hash[level] = stored[level]
+	e.hashByLevel[level] = stored[level]
 	e.size++
 }
 
@@ -78,22 +78,22 @@ func Open(r store.Reader) (*Log, error) {
 	}
 
 	l := &Log{}
-	if err := l.load(view, size); err != nil {
+	if err := l.loadEdge(view, size); err != nil {
 		return nil, fmt.Errorf("opening the ledger: %w", err)
 	}
 
 	// Neither an entry nor a hash may follow the last entry.
-	for _, at := range []struct {
+	for _, surplus := range []struct {
 		part Part
 		key  []byte
 	}{
 		{PartEntry, appendNumberKey(nil, prefixEntry, max(size, l.first))},
 		{PartHash, appendNumberKey(nil, prefixHash, tlog.StoredHashCount(size))},
 	} {
-		switch _, err := r.Get(at.key); {
+		switch _, err := r.Get(surplus.key); {
 		case err == nil:
 			return nil, fmt.Errorf("opening the ledger: %w",
-				&Corruption{at.part, size, fmt.Sprintf("present, but the size is %d", size)})
+				&Corruption{surplus.part, size, fmt.Sprintf("present, but the size is %d", size)})
 		case !errors.Is(err, store.ErrNotFound):
 			return nil, fmt.Errorf("opening the ledger: %w", err)
 		}
@@ -102,9 +102,9 @@ func Open(r store.Reader) (*Log, error) {
 	return l, nil
 }
 
-// load builds the edge without the last entry from stored hashes. It then appends the last entry and compares the
+// loadEdge builds the edge without the last entry from stored hashes. It then appends the last entry and compares the
 // hashes.
-func (l *Log) load(view View, size int64) (err error) {
+func (l *Log) loadEdge(view View, size int64) (err error) {
 	if l.first, err = view.First(); err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (l *Log) load(view View, size int64) (err error) {
 	if err != nil {
 		return err
 	}
-	l.edge = newEdge(size, hashes)
+	l.edge = newRightEdge(size, hashes)
 	if !hasEntry {
 		return nil
 	}
@@ -128,7 +128,7 @@ func (l *Log) load(view View, size int64) (err error) {
 	if err != nil {
 		return err
 	}
-	return view.checkNext(&l.edge, last)
+	return view.verifyNextEntry(&l.edge, last)
 }
 
 // Size returns the number of entries.
@@ -177,7 +177,7 @@ func (l *Log) appendHashes(kv KV, leaf merkle.Hash) {
 	index := l.edge.size
 	l.hashes = append(l.hashes[:0], leaf)
 	for level := 0; index>>level&1 == 1; level++ {
-		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hash[level], l.hashes[level]))
+		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hashByLevel[level], l.hashes[level]))
 	}
 
 	first := tlog.StoredHashIndex(0, index)

@@ -37,60 +37,60 @@ func (e *PrunedError) Error() string {
 // Unwrap returns [merkle.ErrPruned].
 func (*PrunedError) Unwrap() error { return merkle.ErrPruned }
 
-// start says where a stored ledger begins. It is zero if nothing was pruned.
-type start struct {
+// pruneBoundary says where a stored ledger begins. It is zero if nothing was pruned.
+type pruneBoundary struct {
 	first     int64
 	firstHash int64
 	edge      []merkle.Hash // of the first firstHash entries
 }
 
-func (s *start) check() error {
-	ordered := 0 <= s.firstHash && s.firstHash <= s.first && s.first <= merkle.SizeMax
-	wholeTiles := s.first%TileWidth == 0 && s.firstHash%TileWidth == 0
-	if !ordered || !wholeTiles || len(s.edge) != edgeLength(s.firstHash) {
+func (b *pruneBoundary) validate() error {
+	isOrdered := 0 <= b.firstHash && b.firstHash <= b.first && b.first <= merkle.SizeMax
+	isTileAligned := b.first%TileWidth == 0 && b.firstHash%TileWidth == 0
+	if !isOrdered || !isTileAligned || len(b.edge) != edgeLength(b.firstHash) {
 		return fmt.Errorf("entries from %d and hashes from %d on, after an edge of %d hashes: %w",
-			s.first, s.firstHash, len(s.edge), merkle.ErrOutOfRange)
+			b.first, b.firstHash, len(b.edge), merkle.ErrOutOfRange)
 	}
 	return nil
 }
 
-func readStart(g store.Getter) (s start, err error) {
+func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 	record, err := g.Get([]byte{prefixStart})
 	if errors.Is(err, store.ErrNotFound) {
-		return s, nil
+		return b, nil
 	}
 	if err != nil {
-		return s, fmt.Errorf("reading the ledger's first index: %w", err)
+		return b, fmt.Errorf("reading the ledger's first index: %w", err)
 	}
 
 	const numbersBytes = 2 * numberBytes
 	if len(record)%tlog.HashSize != numbersBytes {
-		return s, &Corruption{PartStart, 0, fmt.Sprintf("a record of %d bytes", len(record))}
+		return b, &Corruption{PartStart, 0, fmt.Sprintf("a record of %d bytes", len(record))}
 	}
 
 	first, err1 := readNumber(record[:numberBytes])
 	firstHash, err2 := readNumber(record[numberBytes:numbersBytes])
-	s = start{first: first, firstHash: firstHash, edge: splitHashes(record[numbersBytes:])}
-	if err := errors.Join(err1, err2, s.check()); err != nil {
-		return start{}, &Corruption{PartStart, 0, err.Error()}
+	b = pruneBoundary{first: first, firstHash: firstHash, edge: splitHashes(record[numbersBytes:])}
+	if err := errors.Join(err1, err2, b.validate()); err != nil {
+		return pruneBoundary{}, &Corruption{PartStart, 0, err.Error()}
 	}
-	return s, nil
+	return b, nil
 }
 
 // write records the start, and cuts both series there.
-func (s *start) write(txn *store.Txn) error {
-	if err := s.check(); err != nil || s.first == 0 {
+func (b *pruneBoundary) write(txn *store.Txn) error {
+	if err := b.validate(); err != nil || b.first == 0 {
 		return err
 	}
 
-	record := appendNumber(appendNumber(nil, s.first), s.firstHash)
-	for _, hash := range s.edge {
+	record := appendNumber(appendNumber(nil, b.first), b.firstHash)
+	for _, hash := range b.edge {
 		record = append(record, hash[:]...)
 	}
 
 	txn.Set([]byte{prefixStart}, record)
-	txn.Cut(appendNumberKey(nil, prefixEntry, s.first))
-	txn.Cut(appendNumberKey(nil, prefixHash, tlog.StoredHashCount(s.firstHash)))
+	txn.Cut(appendNumberKey(nil, prefixEntry, b.first))
+	txn.Cut(appendNumberKey(nil, prefixHash, tlog.StoredHashCount(b.firstHash)))
 	return nil
 }
 
@@ -104,30 +104,30 @@ func splitHashes(data []byte) (hashes []merkle.Hash) {
 
 // Pruned returns the [*PrunedError] for a read before the start of the ledger in g.
 func Pruned(g store.Getter) error {
-	s, err := readStart(g)
+	boundary, err := readPruneBoundary(g)
 	if err != nil {
 		return err
 	}
-	return &PrunedError{First: s.first}
+	return &PrunedError{First: boundary.first}
 }
 
 // First returns the index of the first entry that the store has. The archive does not count.
 func (v View) First() (int64, error) {
-	s, err := readStart(v.Reader)
-	return s.first, err
+	boundary, err := readPruneBoundary(v.Reader)
+	return boundary.first, err
 }
 
 // FirstHash returns the index of the first entry whose hashes the store has. Roots and consistency proofs need no
 // archive from this size on.
 func (v View) FirstHash() (int64, error) {
-	s, err := readStart(v.Reader)
-	return s.firstHash, err
+	boundary, err := readPruneBoundary(v.Reader)
+	return boundary.firstHash, err
 }
 
 // Edge returns the right edge of the tree of the first size entries: the hashes of its partial tiles, lowest level
 // first. Roots would need fewer hashes, but a client that follows the ledger by tiles needs all of these.
 func (v View) Edge(size int64) ([]merkle.Hash, error) {
-	if err := v.has(size); err != nil {
+	if err := v.checkHasSize(size); err != nil {
 		return nil, fmt.Errorf("edge: %w", err)
 	}
 	return ReadEdge(v, size)
@@ -154,20 +154,20 @@ func edgeLength(size int64) (length int) {
 }
 
 // partialTile returns the hashes of the edge on one level of tiles.
-func (s *start) partialTile(level int) []merkle.Hash {
-	count := s.firstHash >> (level * TileHeight)
-	fromLevel := s.edge[len(s.edge)-edgeLength(count):]
+func (b *pruneBoundary) partialTile(level int) []merkle.Hash {
+	count := b.firstHash >> (level * TileHeight)
+	fromLevel := b.edge[len(b.edge)-edgeLength(count):]
 	return fromLevel[:count%TileWidth]
 }
 
-// tree returns the tree of the first firstHash entries.
-func (s *start) tree() edge {
+// prunedTreeEdge returns the tree of the first firstHash entries.
+func (b *pruneBoundary) prunedTreeEdge() rightEdge {
 	var roots []merkle.Hash
-	for _, index := range subtreeIndexes(s.firstHash) {
+	for _, index := range subtreeIndexes(b.firstHash) {
 		level, n := tlog.SplitStoredHashIndex(index)
-		roots = append(roots, hashInTile(s.partialTile(level/TileHeight), level, n))
+		roots = append(roots, hashInTile(b.partialTile(level/TileHeight), level, n))
 	}
-	return newEdge(s.firstHash, roots)
+	return newRightEdge(b.firstHash, roots)
 }
 
 // subtreeIndexes returns the stored hash indexes of the complete subtrees that form a tree, smallest first.
@@ -180,12 +180,12 @@ func subtreeIndexes(size int64) (indexes []int64) {
 	return indexes
 }
 
-// newEdge arranges the hashes of [subtreeIndexes] by level.
-func newEdge(size int64, hashes []merkle.Hash) edge {
-	e := edge{size: size}
+// newRightEdge arranges the hashes of [subtreeIndexes] by level.
+func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
+	e := rightEdge{size: size}
 	for i, index := range subtreeIndexes(size) {
 		level, _ := tlog.SplitStoredHashIndex(index)
-		e.hash[level] = hashes[i]
+		e.hashByLevel[level] = hashes[i]
 	}
 	return e
 }
@@ -194,33 +194,33 @@ func newEdge(size int64, hashes []merkle.Hash) edge {
 // [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted: a later root
 // covers the edge and all leaves. If they do not fit each other, the error is ErrOutOfRange.
 func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
-	s := start{first: first, firstHash: firstHash, edge: edge}
-	if err := s.write(txn); err != nil {
+	boundary := pruneBoundary{first: first, firstHash: firstHash, edge: edge}
+	if err := boundary.write(txn); err != nil {
 		return nil, fmt.Errorf("initializing the ledger: %w", err)
 	}
 
 	txn.Set([]byte{prefixSize}, appendNumber(nil, firstHash))
-	return &Log{edge: s.tree(), first: first}, nil
+	return &Log{edge: boundary.prunedTreeEdge(), first: first}, nil
 }
 
 // Prune adds to txn the deletion of the entries before first, and of the hashes of those before firstHash. Neither
 // border moves back. They must be multiples of [TileWidth], in order, and leave an entry; else the error is
 // ErrOutOfRange. An open [Log] stays valid.
 func (v View) Prune(txn *store.Txn, firstHash, first int64) error {
-	s, err := readStart(v.Reader)
+	boundary, err := readPruneBoundary(v.Reader)
 	if err != nil {
 		return err
 	}
 
-	s.first = max(s.first, first)
-	s.firstHash = max(s.firstHash, firstHash)
-	if err := v.has(s.first + 1); err != nil {
+	boundary.first = max(boundary.first, first)
+	boundary.firstHash = max(boundary.firstHash, firstHash)
+	if err := v.checkHasSize(boundary.first + 1); err != nil {
 		return fmt.Errorf("pruning: %w", err)
 	}
-	if s.edge, err = v.Edge(s.firstHash); err != nil {
+	if boundary.edge, err = v.Edge(boundary.firstHash); err != nil {
 		return fmt.Errorf("pruning: %w", err)
 	}
-	return s.write(txn)
+	return boundary.write(txn)
 }
 
 // TileStart returns the first entry of the tile that has an entry. A ledger is cut only there.

@@ -9,8 +9,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// verifyStep is the number of entries between two progress reports of Verify. It checks its context as often.
-const verifyStep = 1024
+// verifyProgressInterval is the number of entries between two progress reports of Verify. It checks its context as
+// often.
+const verifyProgressInterval = 1024
 
 // Part is the part of a stored ledger that is corrupt.
 type Part string
@@ -34,11 +35,12 @@ func (c *Corruption) Error() string {
 	return fmt.Sprintf("ledger is corrupt: %s of entry %d: %s", c.Part, c.Index, c.Detail)
 }
 
-func missingEntry(index int64) error { return &Corruption{PartEntry, index, "missing"} }
+func missingEntryError(index int64) error { return &Corruption{PartEntry, index, "missing"} }
 
-func badHash(index, stored int64, detail string) error {
-	level, n := tlog.SplitStoredHashIndex(stored)
-	return &Corruption{PartHash, index, fmt.Sprintf("hash %d (level %d, number %d): %s", stored, level, n, detail)}
+func corruptHashError(entryIndex, storedIndex int64, detail string) error {
+	level, n := tlog.SplitStoredHashIndex(storedIndex)
+	return &Corruption{PartHash, entryIndex, fmt.Sprintf("hash %d (level %d, number %d): %s",
+		storedIndex, level, n, detail)}
 }
 
 // Verify recomputes all stored hashes from the entries and compares them. It returns a *Corruption for the first part
@@ -59,27 +61,27 @@ func (v View) Verify(
 		progress = func(int64, int64) {}
 	}
 
-	begins, err := readStart(v.Reader)
+	boundary, err := readPruneBoundary(v.Reader)
 	if err != nil {
 		return err
 	}
-	if begins.first > 0 && begins.first >= size {
-		return missingEntry(begins.first)
+	if boundary.first > 0 && boundary.first >= size {
+		return missingEntryError(boundary.first)
 	}
 
-	verified := begins.tree()
-	if err := v.checkLeaves(ctx, &verified, begins.first); err != nil {
+	verified := boundary.prunedTreeEdge()
+	if err := v.verifyLeavesUpTo(ctx, &verified, boundary.first); err != nil {
 		return err
 	}
 
-	if err := v.each(prefixEntry, PartEntry, begins.first, size, func(index int64, entry []byte) error {
-		if index%verifyStep == 0 {
+	if err := v.scanConsecutive(prefixEntry, PartEntry, boundary.first, size, func(index int64, entry []byte) error {
+		if index%verifyProgressInterval == 0 {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			progress(index, size)
 		}
-		if err := v.checkNext(&verified, entry); err != nil || visit == nil {
+		if err := v.verifyNextEntry(&verified, entry); err != nil || visit == nil {
 			return err
 		}
 		return visit(index, entry)
@@ -87,10 +89,10 @@ func (v View) Verify(
 		return err
 	}
 
-	// checkNext has compared the hashes. This pass finds surplus ones.
+	// verifyNextEntry has compared the hashes. This pass finds surplus ones.
 	ignore := func(int64, []byte) error { return nil }
-	firstStored := tlog.StoredHashCount(begins.firstHash)
-	if err := v.each(prefixHash, PartHash, firstStored, tlog.StoredHashCount(size), ignore); err != nil {
+	firstStored := tlog.StoredHashCount(boundary.firstHash)
+	if err := v.scanConsecutive(prefixHash, PartHash, firstStored, tlog.StoredHashCount(size), ignore); err != nil {
 		return err
 	}
 
@@ -98,72 +100,72 @@ func (v View) Verify(
 	return nil
 }
 
-// each visits the records with a prefix. Their numbers must be exactly first ≤ n < count.
-func (v View) each(prefix byte, part Part, first, count int64, visit func(n int64, value []byte) error) error {
+// scanConsecutive visits the records with a prefix. Their numbers must be exactly first ≤ n < count.
+func (v View) scanConsecutive(prefix byte, part Part, first, end int64, visit func(n int64, value []byte) error) error {
 	n := first
 	corrupt := func(detail string) error {
 		if part == PartHash {
-			return badHash(writer(tlog.SplitStoredHashIndex(n)), n, detail)
+			return corruptHashError(completingEntry(tlog.SplitStoredHashIndex(n)), n, detail)
 		}
 		return &Corruption{part, n, detail}
 	}
 
 	err := v.Scan([]byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
-		if n == count || !isKey(key, prefix, n) {
+		if n == end || !isNumberKey(key, prefix, n) {
 			return corrupt(fmt.Sprintf("found key %x instead", key))
 		}
 		n++
 		return visit(n-1, value)
 	})
-	if err == nil && n < count {
+	if err == nil && n < end {
 		return corrupt("missing")
 	}
 	return err
 }
 
-// checkNext compares the stored hashes that the entry after an edge completes, and adds the entry to the edge.
-func (v View) checkNext(e *edge, entry []byte) error {
+// verifyNextEntry compares the stored hashes that the entry after an edge completes, and adds the entry to the edge.
+func (v View) verifyNextEntry(e *rightEdge, entry []byte) error {
 	if len(entry) > merkle.EntryBytesMax {
 		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes exceeds the limit of %d",
 			len(entry), merkle.EntryBytesMax)}
 	}
 
-	return v.checkLeaf(e, merkle.LeafHash(entry))
+	return v.verifyNextLeaf(e, merkle.LeafHash(entry))
 }
 
-// checkLeaves is [View.checkLeaf] for the stored leaf hashes, until the edge has the given size.
-func (v View) checkLeaves(ctx context.Context, e *edge, size int64) error {
+// verifyLeavesUpTo is [View.verifyNextLeaf] for the stored leaf hashes, until the edge has the given size.
+func (v View) verifyLeavesUpTo(ctx context.Context, e *rightEdge, size int64) error {
 	for e.size < size {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		leaf, err := v.storedHash(tlog.StoredHashIndex(0, e.size))
+		leaf, err := v.readHash(tlog.StoredHashIndex(0, e.size))
 		if err != nil {
 			return err
 		}
-		if err := v.checkLeaf(e, leaf); err != nil {
+		if err := v.verifyNextLeaf(e, leaf); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkLeaf is [View.checkNext] for the leaf hash of an entry.
-func (v View) checkLeaf(e *edge, leaf merkle.Hash) error {
+// verifyNextLeaf is [View.verifyNextEntry] for the leaf hash of an entry.
+func (v View) verifyNextLeaf(e *rightEdge, leaf merkle.Hash) error {
 	stored, err := tlog.StoredHashesForRecordHash(e.size, leaf, e)
 	if err != nil {
 		return fmt.Errorf("hashing entry %d: %w", e.size, err)
 	}
 
 	for i, want := range stored {
-		at := tlog.StoredHashIndex(0, e.size) + int64(i)
-		got, err := v.storedHash(at)
+		storedIndex := tlog.StoredHashIndex(0, e.size) + int64(i)
+		got, err := v.readHash(storedIndex)
 		if err != nil {
 			return err
 		}
 		if got != want {
-			return badHash(e.size, at, fmt.Sprintf("is %v, but the entries hash to %v", got, want))
+			return corruptHashError(e.size, storedIndex, fmt.Sprintf("is %v, but the entries hash to %v", got, want))
 		}
 	}
 

@@ -42,14 +42,14 @@ func readSize(g store.Getter) (int64, error) {
 	return size, nil
 }
 
-// has returns an error unless 0 ≤ size ≤ the ledger's size.
-func (v View) has(size int64) error {
-	have, err := v.Size()
+// checkHasSize returns an error unless 0 ≤ size ≤ the ledger's size.
+func (v View) checkHasSize(size int64) error {
+	ledgerSize, err := v.Size()
 	if err != nil {
 		return err
 	}
-	if size < 0 || size > have {
-		return fmt.Errorf("%d of %d entries: %w", size, have, merkle.ErrOutOfRange)
+	if size < 0 || size > ledgerSize {
+		return fmt.Errorf("%d of %d entries: %w", size, ledgerSize, merkle.ErrOutOfRange)
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 		return nil, err
 	}
 	if index < size {
-		return nil, missingEntry(index)
+		return nil, missingEntryError(index)
 	}
 	return nil, fmt.Errorf("entry %d of %d: %w", index, size, merkle.ErrOutOfRange)
 }
@@ -138,7 +138,7 @@ func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error 
 	}
 
 	for from < pruned.first {
-		tile, err := pruned.entryTile(from / TileWidth)
+		tile, err := pruned.readEntryTile(from / TileWidth)
 		if err != nil {
 			return err
 		}
@@ -150,15 +150,15 @@ func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error 
 		}
 	}
 
-	return v.visitStored(from, to, visit)
+	return v.visitStoredEntries(from, to, visit)
 }
 
-func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
+func (v View) visitStoredEntries(from, to int64, visit func(entry []byte) bool) error {
 	lower := appendNumberKey(nil, prefixEntry, from)
 	upper := appendNumberKey(nil, prefixEntry, to)
 	err := v.Scan(lower, upper, func(key, entry []byte) error {
-		if !isKey(key, prefixEntry, from) {
-			return missingEntry(from)
+		if !isNumberKey(key, prefixEntry, from) {
+			return missingEntryError(from)
 		}
 		if !visit(entry) {
 			// End the range here, so that the rest does not count as missing.
@@ -170,7 +170,7 @@ func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 		return nil
 	})
 	if err == nil && from < to {
-		return missingEntry(from)
+		return missingEntryError(from)
 	}
 	return err
 }
@@ -180,15 +180,15 @@ func (v View) LeafHash(index int64) (merkle.Hash, error) {
 	if index < 0 || index >= merkle.SizeMax {
 		return merkle.Hash{}, fmt.Errorf("entry %d: %w", index, merkle.ErrOutOfRange)
 	}
-	if err := v.has(index + 1); err != nil {
+	if err := v.checkHasSize(index + 1); err != nil {
 		return merkle.Hash{}, err
 	}
-	return v.storedHash(tlog.StoredHashIndex(0, index))
+	return v.readHash(tlog.StoredHashIndex(0, index))
 }
 
 // Root returns the RFC 6962 root of the first size entries.
 func (v View) Root(size int64) (merkle.Hash, error) {
-	if err := v.has(size); err != nil {
+	if err := v.checkHasSize(size); err != nil {
 		return merkle.Hash{}, fmt.Errorf("root: %w", err)
 	}
 	root, err := tlog.TreeHash(size, v)
@@ -200,7 +200,7 @@ func (v View) Root(size int64) (merkle.Hash, error) {
 
 // InclusionProof returns the RFC 6962 audit path of entry index in the tree of the first size entries.
 func (v View) InclusionProof(index, size int64) (tlog.RecordProof, error) {
-	if err := v.has(size); err != nil {
+	if err := v.checkHasSize(size); err != nil {
 		return nil, fmt.Errorf("inclusion proof: %w", err)
 	}
 	if index < 0 || index >= size {
@@ -217,7 +217,7 @@ func (v View) InclusionProof(index, size int64) (tlog.RecordProof, error) {
 // ConsistencyProof returns the RFC 6962 proof that the first oldSize entries are a prefix of the first size entries.
 // For oldSize 0 it is empty.
 func (v View) ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error) {
-	if err := v.has(size); err != nil {
+	if err := v.checkHasSize(size); err != nil {
 		return nil, fmt.Errorf("consistency proof: %w", err)
 	}
 	if oldSize < 0 || oldSize > size {
@@ -243,8 +243,8 @@ const TileHeight = 8
 // TileWidth is the number of hashes or entries in a full tile.
 const TileWidth = 1 << TileHeight
 
-// lengthBytes is the size of the length before each entry in a tile.
-const lengthBytes = 2
+// entryLengthBytes is the size of the length before each entry in a tile.
+const entryLengthBytes = 2
 
 // Tile returns a tile in the format of c2sp.org/tlog-tiles: its hashes in sequence. A tile of level −1 has entries
 // instead, each after its length in two bytes, at most 16 MiB together; its height must be TileHeight. If the ledger is
@@ -265,7 +265,7 @@ func (v View) Tile(t tlog.Tile) ([]byte, error) {
 		return nil, fmt.Errorf("tile %s of %d entries: %w", t.Path(), size, merkle.ErrOutOfRange)
 	}
 	if t.L == -1 {
-		return v.entryBundle(first, first+int64(t.W))
+		return v.encodeEntryTile(first, first+int64(t.W))
 	}
 
 	b, err := tlog.ReadTileData(t, v)
@@ -290,7 +290,7 @@ func isValidTile(t tlog.Tile) bool {
 	return validLevel && validWidth && validNumber
 }
 
-func (v View) entryBundle(from, to int64) ([]byte, error) {
+func (v View) encodeEntryTile(from, to int64) ([]byte, error) {
 	entries, err := v.Entries(from, to, math.MaxInt)
 	if err != nil {
 		return nil, err
@@ -298,7 +298,7 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 
 	bytesTotal := 0
 	for _, e := range entries {
-		bytesTotal += lengthBytes + len(e)
+		bytesTotal += entryLengthBytes + len(e)
 	}
 
 	b := make([]byte, 0, bytesTotal)
@@ -318,7 +318,7 @@ func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	var pruned *prunedReader
 	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
-		hash, err := v.uncutHash(index)
+		hash, err := v.readUnprunedHash(index)
 		if errors.Is(err, merkle.ErrPruned) {
 			// A store that is no snapshot can be cut further between two reads.
 			if pruned == nil || index >= tlog.StoredHashCount(pruned.firstHash) {
@@ -326,7 +326,7 @@ func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 					return nil, err
 				}
 			}
-			hash, err = pruned.hash(index)
+			hash, err = pruned.readHash(index)
 		}
 		if err != nil {
 			return nil, err
@@ -336,8 +336,8 @@ func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	return hashes, nil
 }
 
-// storedHash reads a hash that must exist at the ledger's size.
-func (v View) storedHash(index int64) (merkle.Hash, error) {
+// readHash reads a hash that must exist at the ledger's size.
+func (v View) readHash(index int64) (merkle.Hash, error) {
 	hashes, err := v.ReadHashes([]int64{index})
 	if err != nil {
 		return merkle.Hash{}, err
@@ -345,18 +345,19 @@ func (v View) storedHash(index int64) (merkle.Hash, error) {
 	return hashes[0], nil
 }
 
-// uncutHash is [View.storedHash] without the edge and the archive.
-func (v View) uncutHash(index int64) (merkle.Hash, error) {
+// readUnprunedHash is [View.readHash] without the edge and the archive.
+func (v View) readUnprunedHash(index int64) (merkle.Hash, error) {
 	b, err := v.Get(appendNumberKey(nil, prefixHash, index))
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return merkle.Hash{}, fmt.Errorf("reading stored hash %d: %w", index, err)
 	}
 	if err != nil || len(b) != tlog.HashSize {
 		level, n := tlog.SplitStoredHashIndex(index)
-		return merkle.Hash{}, badHash(writer(level, n), index, fmt.Sprintf("%d bytes, want %d", len(b), tlog.HashSize))
+		return merkle.Hash{}, corruptHashError(completingEntry(level, n), index,
+			fmt.Sprintf("%d bytes, want %d", len(b), tlog.HashSize))
 	}
 	return merkle.Hash(b), nil
 }
 
-// writer returns the index of the entry whose append stored hash n of a level: the last entry below that hash.
-func writer(level int, n int64) int64 { return (n+1)<<uint(level) - 1 }
+// completingEntry returns the index of the entry whose append stored hash n of a level: the last entry below that hash.
+func completingEntry(level int, n int64) int64 { return (n+1)<<uint(level) - 1 }
