@@ -17,7 +17,7 @@ func TestFolderKeepsTwoDays(t *testing.T) {
 	o := newOrigin(t)
 	expect := func(when string, list []Info, want ...int64) {
 		t.Helper()
-		names, err := o.folder.names()
+		names, err := o.folder.listFileNames()
 		check.NoError(t, err)
 		hasSize := func(info Info, size int64) bool { return info.Size == size }
 		if !slices.EqualFunc(list, want, hasSize) || len(names) != len(want) {
@@ -69,7 +69,7 @@ func TestFolderAddsOnlyWholeFiles(t *testing.T) {
 	kept, err := folder.Open(o.Size())
 	check.NoError(t, err)
 	got, err1 := io.ReadAll(kept)
-	names, err2 := folder.names()
+	names, err2 := folder.listFileNames()
 	check.NoError(t, err1, err2, kept.Close())
 	if !bytes.Equal(got, file) || len(names) != 1 {
 		t.Errorf("the folder has %v, want only the good file, unchanged", names)

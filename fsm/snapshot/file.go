@@ -41,8 +41,8 @@ const (
 	frameRecord   = 'R' // an [fsm.SnapshotRecord]
 	frameEnd      = 'E' // value: SHA-256 of all frames before; it finds damage, not forgery
 
-	frameHeadBytes = 1 + 2 + 4
-	format         = "bizra-snapshot/v1\n"
+	framePrefixBytes = 1 + 2 + 4
+	formatMagic      = "bizra-snapshot/v1\n"
 )
 
 // Info describes a file. It is what the file claims: only [Import] verifies anything.
@@ -61,143 +61,143 @@ func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.Ti
 // Write writes the snapshot at the latest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
 // have that state, which the next certificate mends.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
-	return view.AtCertified(func(at *fsm.View, seal *entry.Seal) error {
+	return view.AtCertified(func(certified *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)
 		if err != nil {
 			return err
 		}
 
-		key, err := binary.Append([]byte(format), binary.BigEndian, []int64{seal.Number, at.Horizon()})
+		key, err := binary.Append([]byte(formatMagic), binary.BigEndian, []int64{seal.Number, certified.Horizon()})
 		if err != nil {
 			return err
 		}
 
-		w := newWriter(to)
-		if err := errors.Join(w.frame(frameHeader, key, certificate), w.adoptions(at)); err != nil {
+		w := newFrameWriter(to)
+		if err := errors.Join(w.writeFrame(frameHeader, key, certificate), w.writeAdoptions(certified)); err != nil {
 			return err
 		}
 
-		writeRecord := func(r fsm.SnapshotRecord) error { return w.frame(frameRecord, r.Key, r.Value) }
-		if err := at.Export(ctx, writeRecord); err != nil {
+		writeRecord := func(r fsm.SnapshotRecord) error { return w.writeFrame(frameRecord, r.Key, r.Value) }
+		if err := certified.Export(ctx, writeRecord); err != nil {
 			return err
 		}
-		return w.end()
+		return w.finish()
 	})
 }
 
-type writer struct {
-	to   *bufio.Writer
-	sum  hash.Hash
-	left int64 // bytes until the limit
+type frameWriter struct {
+	out       *bufio.Writer
+	checksum  hash.Hash
+	remaining int64 // bytes until the limit
 }
 
-func newWriter(to io.Writer) *writer {
-	return &writer{to: bufio.NewWriter(to), sum: sha256.New(), left: BytesMax}
+func newFrameWriter(to io.Writer) *frameWriter {
+	return &frameWriter{out: bufio.NewWriter(to), checksum: sha256.New(), remaining: BytesMax}
 }
 
-func (w *writer) frame(kind byte, key, value []byte) error {
-	head := binary.BigEndian.AppendUint16([]byte{kind}, uint16(len(key))) //nolint:gosec // the store limits keys
-	head = binary.BigEndian.AppendUint32(head, uint32(len(value)))        //nolint:gosec // and values
-	frame := slices.Concat(head, key, value)
+func (w *frameWriter) writeFrame(kind byte, key, value []byte) error {
+	prefix := binary.BigEndian.AppendUint16([]byte{kind}, uint16(len(key))) //nolint:gosec // the store limits keys
+	prefix = binary.BigEndian.AppendUint32(prefix, uint32(len(value)))      //nolint:gosec // and values
+	frame := slices.Concat(prefix, key, value)
 
-	w.left -= int64(len(frame))
-	if w.left < 0 {
+	w.remaining -= int64(len(frame))
+	if w.remaining < 0 {
 		return fmt.Errorf("the state exceeds the snapshot limit of %d GiB: lower limits.history_days", BytesMax>>30)
 	}
 
-	w.sum.Write(frame)
-	_, err := w.to.Write(frame)
+	w.checksum.Write(frame)
+	_, err := w.out.Write(frame)
 	return err
 }
 
-func (w *writer) adoptions(at *fsm.View) error {
-	var newestFirst [][]byte
-	if err := at.Documents().Adoptions(func(a *entry.Adoption) bool {
-		newestFirst = append(newestFirst, a.AppendCanonical(nil))
+func (w *frameWriter) writeAdoptions(view *fsm.View) error {
+	var latestFirst [][]byte
+	if err := view.Documents().Adoptions(func(a *entry.Adoption) bool {
+		latestFirst = append(latestFirst, a.AppendCanonical(nil))
 		return true
 	}); err != nil {
 		return err
 	}
 
-	for _, text := range slices.Backward(newestFirst) {
-		if err := w.frame(frameAdoption, nil, text); err != nil {
+	for _, text := range slices.Backward(latestFirst) {
+		if err := w.writeFrame(frameAdoption, nil, text); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *writer) end() error {
-	if err := w.frame(frameEnd, nil, w.sum.Sum(nil)); err != nil {
+func (w *frameWriter) finish() error {
+	if err := w.writeFrame(frameEnd, nil, w.checksum.Sum(nil)); err != nil {
 		return err
 	}
-	return w.to.Flush()
+	return w.out.Flush()
 }
 
-// reader reads the frames of an untrusted file.
-type reader struct {
-	from *bufio.Reader
-	sum  hash.Hash
-	left int64 // bytes until the limit
+// frameReader reads the frames of an untrusted file.
+type frameReader struct {
+	in        *bufio.Reader
+	checksum  hash.Hash
+	remaining int64 // bytes until the limit
 
 	// The current frame:
 	kind       byte
 	key, value []byte
 }
 
-func newReader(from io.Reader) *reader {
-	return &reader{from: bufio.NewReader(from), sum: sha256.New(), left: BytesMax}
+func newFrameReader(from io.Reader) *frameReader {
+	return &frameReader{in: bufio.NewReader(from), checksum: sha256.New(), remaining: BytesMax}
 }
 
-// next reads a frame. At the last one, it checks the sum of the file.
-func (r *reader) next() error {
-	head, err := r.read(frameHeadBytes)
+// readFrame reads a frame. At the last one, it checks the sum of the file.
+func (r *frameReader) readFrame() error {
+	prefix, err := r.readBytes(framePrefixBytes)
 	if err != nil {
 		return err
 	}
 
-	keyBytes := int64(binary.BigEndian.Uint16(head[1:]))
-	valueBytes := int64(binary.BigEndian.Uint32(head[3:]))
+	keyBytes := int64(binary.BigEndian.Uint16(prefix[1:]))
+	valueBytes := int64(binary.BigEndian.Uint32(prefix[3:]))
 	if keyBytes > store.KeyBytesMax || valueBytes > store.ValueBytesMax {
 		return fmt.Errorf("%w: a frame has a key of %d bytes and a value of %d", ErrInvalid, keyBytes, valueBytes)
 	}
 
-	body, err := r.read(keyBytes + valueBytes)
+	body, err := r.readBytes(keyBytes + valueBytes)
 	if err != nil {
 		return err
 	}
-	r.kind = head[0]
+	r.kind = prefix[0]
 	r.key = body[:keyBytes]
 	r.value = body[keyBytes:]
 	if r.kind == frameEnd {
-		return r.checkEnd()
+		return r.checkEndFrame()
 	}
 
-	r.sum.Write(head)
-	r.sum.Write(body)
+	r.checksum.Write(prefix)
+	r.checksum.Write(body)
 	return nil
 }
 
-func (r *reader) read(count int64) ([]byte, error) {
-	r.left -= count
-	if r.left < 0 {
+func (r *frameReader) readBytes(count int64) ([]byte, error) {
+	r.remaining -= count
+	if r.remaining < 0 {
 		return nil, fmt.Errorf("%w: size exceeds the limit of %d GiB", ErrInvalid, BytesMax>>30)
 	}
 
 	data := make([]byte, count)
-	_, err := io.ReadFull(r.from, data)
+	_, err := io.ReadFull(r.in, data)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, fmt.Errorf("%w: unexpected end of file", ErrInvalid)
 	}
 	return data, err
 }
 
-func (r *reader) checkEnd() error {
-	if len(r.key) > 0 || !bytes.Equal(r.value, r.sum.Sum(nil)) {
+func (r *frameReader) checkEndFrame() error {
+	if len(r.key) > 0 || !bytes.Equal(r.value, r.checksum.Sum(nil)) {
 		return fmt.Errorf("%w: checksum mismatch", ErrInvalid)
 	}
 
-	_, err := r.from.ReadByte()
+	_, err := r.in.ReadByte()
 	switch {
 	case err == nil:
 		return fmt.Errorf("%w: unexpected trailing data", ErrInvalid)
@@ -207,17 +207,17 @@ func (r *reader) checkEnd() error {
 	return err
 }
 
-func (r *reader) header() (Info, error) {
-	if err := r.next(); err != nil {
+func (r *frameReader) readHeader() (Info, error) {
+	if err := r.readFrame(); err != nil {
 		return Info{}, err
 	}
 
 	var numbers struct{ Seal, Horizon int64 }
-	rest, known := bytes.CutPrefix(r.key, []byte(format))
+	rest, isKnownFormat := bytes.CutPrefix(r.key, []byte(formatMagic))
 	used, err := binary.Decode(rest, binary.BigEndian, &numbers)
-	if r.kind != frameHeader || !known || err != nil || used != len(rest) {
+	if r.kind != frameHeader || !isKnownFormat || err != nil || used != len(rest) {
 		return Info{}, fmt.Errorf("%w: expected format %q; a newer version of bizra may be able to read it",
-			ErrInvalid, format)
+			ErrInvalid, formatMagic)
 	}
 
 	point, err := checkpoint.ParseUnverified(r.value)
@@ -230,14 +230,14 @@ func (r *reader) header() (Info, error) {
 	return Info{Checkpoint: *point, Certificate: r.value, Horizon: numbers.Horizon, sealNumber: numbers.Seal}, nil
 }
 
-// records yields the records from the current frame to the end of the file.
-func (r *reader) records(yield func(fsm.SnapshotRecord, error) bool) {
+// yieldRecords yields the records from the current frame to the end of the file.
+func (r *frameReader) yieldRecords(yield func(fsm.SnapshotRecord, error) bool) {
 	var err error
 	for err == nil && r.kind == frameRecord {
 		if !yield(fsm.SnapshotRecord{Key: r.key, Value: r.value}, nil) {
 			return
 		}
-		err = r.next()
+		err = r.readFrame()
 	}
 
 	if err == nil && r.kind != frameEnd {
@@ -249,25 +249,25 @@ func (r *reader) records(yield func(fsm.SnapshotRecord, error) bool) {
 }
 
 // ReadInfo reads the beginning of a file. It returns [ErrInvalid] if that is malformed.
-func ReadInfo(file io.Reader) (Info, error) { return newReader(file).header() }
+func ReadInfo(file io.Reader) (Info, error) { return newFrameReader(file).readHeader() }
 
 // Check reads a whole file, and returns [ErrInvalid] if it is incomplete or damaged. It does not find a forgery.
 func Check(file io.Reader) (Info, error) {
-	r := newReader(file)
-	info, err := r.header()
+	r := newFrameReader(file)
+	info, err := r.readHeader()
 	for err == nil && r.kind != frameEnd {
-		err = r.next()
+		err = r.readFrame()
 	}
 
-	info.Bytes = BytesMax - r.left
+	info.Bytes = BytesMax - r.remaining
 	return info, err
 }
 
 // KeptEntries visits the entries that a file's state keeps, oldest first. It returns [ErrInvalid] if the file is
 // damaged, and does not find a forgery.
 func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
-	r := newReader(file)
-	_, err := r.header()
+	r := newFrameReader(file)
+	_, err := r.readHeader()
 	for err == nil && r.kind != frameEnd {
 		text, isKept := fsm.SnapshotRecord{Key: r.key, Value: r.value}.KeptEntry()
 		if isKept && r.kind == frameRecord {
@@ -279,7 +279,7 @@ func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
 				return err
 			}
 		}
-		err = r.next()
+		err = r.readFrame()
 	}
 	return err
 }

@@ -14,8 +14,8 @@ import (
 // ErrUntrusted is returned, together with [ErrInvalid], if the light client refuses the certificate of a file.
 var ErrUntrusted = errors.New("snapshot certificate is not trusted")
 
-// feedBytes is the size of the batches that [Feed] reads.
-const feedBytes = 1 << 20
+// feedBatchBytes is the size of the batches that [Feed] reads.
+const feedBatchBytes = 1 << 20
 
 // Import is [ImportWith] for a client that trusts cfg.Own.
 func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader) (*fsm.Import, error) {
@@ -30,13 +30,13 @@ func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader)
 func ImportWith(
 	ctx context.Context, client *certificate.Client, st store.Store, cfg fsm.Config, file io.Reader,
 ) (*fsm.Import, error) {
-	r := newReader(file)
+	r := newFrameReader(file)
 	info, verified, err := r.verifyHeader(ctx, client)
 	if err != nil {
 		return nil, err
 	}
 
-	imp, err := fsm.BeginImport(ctx, st, cfg, verified.Note(), info.sealNumber, r.records)
+	imp, err := fsm.BeginImport(ctx, st, cfg, verified.Note(), info.sealNumber, r.yieldRecords)
 	if err != nil {
 		return nil, err
 	}
@@ -49,13 +49,15 @@ func ImportWith(
 // Verify reads only the beginning of a file. The client adopts the file's later documents, and then verifies its
 // certificate. The error is [ErrInvalid] if the file is refused.
 func Verify(ctx context.Context, client *certificate.Client, file io.Reader) (certificate.Verified, error) {
-	_, verified, err := newReader(file).verifyHeader(ctx, client)
+	_, verified, err := newFrameReader(file).verifyHeader(ctx, client)
 	return verified, err
 }
 
 // verifyHeader reads a file up to its first record, and verifies its certificate.
-func (r *reader) verifyHeader(ctx context.Context, client *certificate.Client) (Info, certificate.Verified, error) {
-	info, err := r.header()
+func (r *frameReader) verifyHeader(
+	ctx context.Context, client *certificate.Client,
+) (Info, certificate.Verified, error) {
+	info, err := r.readHeader()
 	if err == nil {
 		err = r.followAdoptions(ctx, client, info.Document)
 	}
@@ -72,9 +74,9 @@ func (r *reader) verifyHeader(ctx context.Context, client *certificate.Client) (
 
 // followAdoptions reads the adoptions of a file whose certificate names a version. The client gets those that are
 // later than its own document.
-func (r *reader) followAdoptions(ctx context.Context, client *certificate.Client, version int64) error {
+func (r *frameReader) followAdoptions(ctx context.Context, client *certificate.Client, version int64) error {
 	for previous := int64(0); ; {
-		if err := errors.Join(r.next(), ctx.Err()); err != nil || r.kind != frameAdoption {
+		if err := errors.Join(r.readFrame(), ctx.Err()); err != nil || r.kind != frameAdoption {
 			return err
 		}
 
@@ -94,8 +96,8 @@ func (r *reader) followAdoptions(ctx context.Context, client *certificate.Client
 }
 
 // Verify is [Verify] for the directory's snapshot of a size.
-func (f *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
-	file, err := f.Open(size)
+func (d *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
+	file, err := d.Open(size)
 	if err != nil {
 		return err
 	}
@@ -111,7 +113,7 @@ func Feed(ctx context.Context, imp *fsm.Import, source fsm.BatchSource, progress
 			return imp.Finish(ctx, progress)
 		}
 
-		batch, err := fsm.ReadBatch(source, want, feedBytes)
+		batch, err := fsm.ReadBatch(source, want, feedBatchBytes)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
 		}

@@ -296,11 +296,11 @@ func TestLimitsOfAFile(t *testing.T) {
 		t.Errorf("12 MiB of junk: got %v and a commit of %d bytes, want ErrInvalid and 5 MiB", err, disk.largestBytes)
 	}
 
-	r := newReader(bytes.NewReader(file))
-	w := newWriter(io.Discard)
-	r.left = frameHeadBytes
-	w.left = frameHeadBytes
-	if !errors.Is(r.next(), ErrInvalid) || w.end() == nil {
+	r := newFrameReader(bytes.NewReader(file))
+	w := newFrameWriter(io.Discard)
+	r.remaining = framePrefixBytes
+	w.remaining = framePrefixBytes
+	if !errors.Is(r.readFrame(), ErrInvalid) || w.finish() == nil {
 		t.Error("a file beyond the limit was read or written")
 	}
 	if _, err := Check(strings.NewReader("H\x00\x00\xff\xff\xff\xff")); !strings.Contains(err.Error(), "a value of") {

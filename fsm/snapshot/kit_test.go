@@ -198,8 +198,8 @@ type frame struct {
 
 // framesOf returns the frames of a file without the last one.
 func framesOf(t testing.TB, file []byte) (frames []frame) {
-	for r := newReader(bytes.NewReader(file)); ; {
-		check.NoError(t, r.next())
+	for r := newFrameReader(bytes.NewReader(file)); ; {
+		check.NoError(t, r.readFrame())
 		if r.kind == frameEnd {
 			return frames
 		}
@@ -210,10 +210,10 @@ func framesOf(t testing.TB, file []byte) (frames []frame) {
 // fileOf returns a file with a correct checksum, as a forger would make it.
 func fileOf(t testing.TB, frames []frame) []byte {
 	var file bytes.Buffer
-	w := newWriter(&file)
+	w := newFrameWriter(&file)
 	for _, f := range frames {
-		check.NoError(t, w.frame(f.kind, f.key, f.value))
+		check.NoError(t, w.writeFrame(f.kind, f.key, f.value))
 	}
-	check.NoError(t, w.end())
+	check.NoError(t, w.finish())
 	return file.Bytes()
 }

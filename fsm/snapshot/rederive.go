@@ -13,12 +13,12 @@ import (
 
 // Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the directory's older
 // snapshot.
-func (f *Dir) Rederive(
+func (d *Dir) Rederive(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) (fsm.Rederived, error) {
 	first, err := ledger.View{Reader: st}.First()
 	if err == nil && first > 0 {
-		err = f.importOlder(ctx, st, scratch, cfg, progress)
+		err = d.importOldest(ctx, st, scratch, cfg, progress)
 	}
 	if err != nil {
 		return fsm.Rederived{}, err
@@ -26,15 +26,15 @@ func (f *Dir) Rederive(
 	return fsm.Rederive(ctx, st, scratch, cfg, progress)
 }
 
-func (f *Dir) importOlder(
+func (d *Dir) importOldest(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) error {
 	log := ledger.View{Reader: st}
-	list, err := f.Compatible(log)
+	list, err := d.Compatible(log)
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	older := list[0]
+	oldest := list[0]
 
 	// Opening the machine ties the ledger's documents to the node's own one.
 	machine, err := fsm.Open(st, cfg)
@@ -42,20 +42,20 @@ func (f *Dir) importOlder(
 		return err
 	}
 	cfg.Own, err = fsm.Query(machine, func(v *fsm.View) (*federation.Document, error) {
-		return v.Documents().At(older.Size)
+		return v.Documents().At(oldest.Size)
 	})
 	if err := errors.Join(err, machine.Close()); err != nil {
 		return err
 	}
 
-	return f.Import(ctx, older.Size, scratch, cfg, log, progress)
+	return d.Import(ctx, oldest.Size, scratch, cfg, log, progress)
 }
 
 // Import fills an empty store from the directory's snapshot of a size, and from a source of the entries.
-func (f *Dir) Import(
+func (d *Dir) Import(
 	ctx context.Context, size int64, st store.Store, cfg fsm.Config, source fsm.BatchSource, progress fsm.Progress,
 ) error {
-	file, err := f.Open(size)
+	file, err := d.Open(size)
 	if err != nil {
 		return err
 	}
