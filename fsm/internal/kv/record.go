@@ -70,9 +70,9 @@ func Save(tx *Tx, key []byte, record any) error {
 }
 
 // DeleteIf deletes a record if it is obsolete. The error is [store.ErrNotFound] if there is none.
-func DeleteIf[T any](tx *Tx, key []byte, obsolete func(*T) bool) error {
+func DeleteIf[T any](tx *Tx, key []byte, isObsolete func(*T) bool) error {
 	record, err := Get[T](tx, key, "record")
-	if err == nil && obsolete(record) {
+	if err == nil && isObsolete(record) {
 		tx.Delete(key)
 	}
 	return err

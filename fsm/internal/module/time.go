@@ -13,9 +13,9 @@ const (
 	DayMillis    = 24 * 60 * MinuteMillis
 )
 
-// quietMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a
+// entryGapMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a
 // clock that was far behind and is set right would advance log time by half the difference.
-const quietMillisMax = 14 * DayMillis
+const entryGapMillisMax = 14 * DayMillis
 
 // Time is the time of an entry, in Unix milliseconds.
 type Time struct {
@@ -33,8 +33,8 @@ func (t Time) Next(clock int64) Time {
 	next.Log = clock
 	if clock < t.Log {
 		// Halving the difference would lose half a millisecond with every entry.
-		passed := clock/2 - t.Clock/2
-		next.Log = t.Log + min(max(passed, 0), quietMillisMax/2)
+		halfElapsed := clock/2 - t.Clock/2
+		next.Log = t.Log + min(max(halfElapsed, 0), entryGapMillisMax/2)
 	}
 	return next
 }

@@ -62,9 +62,9 @@ func exampleLines(t *testing.T) []line {
 	bKey := key("b")
 	deeper := prefixOf(bKey, 3)
 	deeperHash := innerHash(&deeper, &c, &b)
-	add("input of inner(001)", concat([]byte(domain), []byte{2, 0, 3}, deeper.bits[:], c[:], b[:]))
+	add("input of inner(001)", concat([]byte(hashDomain), []byte{2, 0, 3}, deeper.bits[:], c[:], b[:]))
 	add("inner(001)", deeperHash[:])
-	add("input of root", concat([]byte(domain), []byte{2, 0, 0}, make([]byte, 32), deeperHash[:], a[:]))
+	add("input of root", concat([]byte(hashDomain), []byte{2, 0, 0}, make([]byte, 32), deeperHash[:], a[:]))
 	add("root of {a, b, c}", root[:])
 
 	record("record of the top", topKey())

@@ -33,7 +33,7 @@ func FuzzRecord(f *testing.F) {
 		var bits [32]byte
 		copy(bits[:], key[1:len(key)-1])
 		l := prefixOf(bits, uint16(key[len(key)-1]))
-		var n inner
+		var n innerNode
 		if err := n.decode(&l, record); err == nil {
 			if again := n.encode(); !bytes.Equal(again, record) || len(record) > NodeBytesMax {
 				t.Fatalf("inner: %x became %x", record, again)

@@ -37,8 +37,8 @@ func bitAt(key *[32]byte, i uint16) byte {
 	return key[i/8] >> (7 - i%8) & 1
 }
 
-// sharedBits returns the length of the longest common prefix of a and b, in bits.
-func sharedBits(a, b *[32]byte) uint16 {
+// commonPrefixBits returns the length of the longest common prefix of a and b, in bits.
+func commonPrefixBits(a, b *[32]byte) uint16 {
 	for i := 0; i < 32; i += 8 {
 		differ := binary.BigEndian.Uint64(a[i:]) ^ binary.BigEndian.Uint64(b[i:])
 		if differ != 0 {
@@ -50,17 +50,17 @@ func sharedBits(a, b *[32]byte) uint16 {
 
 // isPrefixOf reports whether key starts with l.
 func (l *label) isPrefixOf(key *[32]byte) bool {
-	return sharedBits(&l.bits, key) >= l.len
+	return commonPrefixBits(&l.bits, key) >= l.len
 }
 
-// append appends the label's length in bits (uint16, big-endian) and the bytes that hold its bits.
-func (l *label) append(dst []byte) []byte {
+// appendEncoding appends the label's length in bits (uint16, big-endian) and the bytes that hold its bits.
+func (l *label) appendEncoding(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, l.len)
 	return append(dst, l.bits[:(l.len+7)/8]...)
 }
 
-// cut decodes a label and returns the rest of b. It refuses a label with stray bits after the last one.
-func (l *label) cut(b []byte) (rest []byte, ok bool) {
+// decode decodes a label and returns the rest of b. It refuses a label with stray bits after the last one.
+func (l *label) decode(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, false
 	}
@@ -73,7 +73,7 @@ func (l *label) cut(b []byte) (rest []byte, ok bool) {
 
 	l.bits = [32]byte{}
 	copy(l.bits[:], b[2:2+size])
-	if spare := l.len % 8; spare != 0 && l.bits[size-1]&(0xff>>spare) != 0 {
+	if usedBits := l.len % 8; usedBits != 0 && l.bits[size-1]&(0xff>>usedBits) != 0 {
 		return nil, false
 	}
 	return b[2+size:], true

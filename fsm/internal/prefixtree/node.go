@@ -18,9 +18,9 @@ const NodeBytesMax = 1 + 2*(2+32+32)
 // recordFormat is the first byte of every record.
 const recordFormat = 1
 
-// domain separates the tree's hashes from other uses of SHA-256 in the project. It is short enough for an inner node to
-// fit into two SHA-256 blocks.
-const domain = "bizra-state-v1:"
+// hashDomain separates the tree's hashes from other uses of SHA-256 in the project. It is short enough for an inner
+// node to fit into two SHA-256 blocks.
+const hashDomain = "bizra-state-v1:"
 
 const (
 	tagEmpty byte = iota
@@ -53,12 +53,12 @@ func ValueHash(v []byte) [32]byte { return sha256.Sum256(v) }
 
 // EmptyRoot returns the root of the empty set, SHA-256("bizra-state-v1:" 0x00).
 func EmptyRoot() [32]byte {
-	return sha256.Sum256(append([]byte(domain), tagEmpty))
+	return sha256.Sum256(append([]byte(hashDomain), tagEmpty))
 }
 
 func leafHash(key, value *[32]byte) [32]byte {
-	var b [len(domain) + 1 + 32 + 32]byte
-	n := copy(b[:], domain)
+	var b [len(hashDomain) + 1 + 32 + 32]byte
+	n := copy(b[:], hashDomain)
 	b[n] = tagLeaf
 	n++
 	n += copy(b[n:], key[:])
@@ -67,8 +67,8 @@ func leafHash(key, value *[32]byte) [32]byte {
 }
 
 func innerHash(l *label, left, right *[32]byte) [32]byte {
-	var b [len(domain) + 1 + 2 + 32 + 32 + 32]byte
-	n := copy(b[:], domain)
+	var b [len(hashDomain) + 1 + 2 + 32 + 32 + 32]byte
+	n := copy(b[:], hashDomain)
 	b[n] = tagInner
 	n++
 	binary.BigEndian.PutUint16(b[n:], l.len)
@@ -79,40 +79,40 @@ func innerHash(l *label, left, right *[32]byte) [32]byte {
 	return sha256.Sum256(b[:])
 }
 
-// ref refers to a subtree. The zero ref refers to none. For a leaf, label has 256 bits and sum is its value. For an
+// nodeRef refers to a subtree. The zero ref refers to none. For a leaf, label has 256 bits and sum is its value. For an
 // inner node, label is shorter and sum is its hash.
-type ref struct {
+type nodeRef struct {
 	present bool
 	label   label
 	sum     [32]byte
 }
 
-func leafRef(key, value [32]byte) ref { return ref{true, keyLabel(key), value} }
+func leafRef(key, value [32]byte) nodeRef { return nodeRef{true, keyLabel(key), value} }
 
-func (r *ref) isLeaf() bool { return r.label.len == keyBits }
+func (r *nodeRef) isLeaf() bool { return r.label.len == keyBits }
 
 // hash returns the hash of the node. r must be present.
-func (r *ref) hash() [32]byte {
+func (r *nodeRef) hash() [32]byte {
 	if r.isLeaf() {
 		return leafHash(&r.label.bits, &r.sum)
 	}
 	return r.sum
 }
 
-func (r *ref) root() [32]byte {
+func (r *nodeRef) rootHash() [32]byte {
 	if !r.present {
 		return EmptyRoot()
 	}
 	return r.hash()
 }
 
-func (r *ref) append(dst []byte) []byte {
-	return append(r.label.append(dst), r.sum[:]...)
+func (r *nodeRef) appendEncoding(dst []byte) []byte {
+	return append(r.label.appendEncoding(dst), r.sum[:]...)
 }
 
-// cut decodes a reference and returns the rest of b.
-func (r *ref) cut(b []byte) (rest []byte, ok bool) {
-	b, ok = r.label.cut(b)
+// decode decodes a reference and returns the rest of b.
+func (r *nodeRef) decode(b []byte) (rest []byte, ok bool) {
+	b, ok = r.label.decode(b)
 	if !ok || len(b) < 32 {
 		return nil, false
 	}
@@ -135,55 +135,55 @@ func nodeKey(l *label) []byte {
 }
 
 // readTop returns the reference to the top node. It is not present if the tree is empty.
-func readTop(r Reader) (ref, error) {
+func readTop(r Reader) (nodeRef, error) {
 	b, err := r.Get(topKey())
 	if errors.Is(err, store.ErrNotFound) {
-		return ref{}, nil
+		return nodeRef{}, nil
 	}
 	if err != nil {
-		return ref{}, fmt.Errorf("reading the state tree root: %w", err)
+		return nodeRef{}, fmt.Errorf("reading the state tree root: %w", err)
 	}
 
 	top, err := decodeTop(b)
 	if err != nil {
-		return ref{}, fmt.Errorf("reading the state tree root: %w", err)
+		return nodeRef{}, fmt.Errorf("reading the state tree root: %w", err)
 	}
 	return top, nil
 }
 
-func encodeTop(top *ref) []byte {
-	return top.append([]byte{recordFormat})
+func encodeTop(top *nodeRef) []byte {
+	return top.appendEncoding([]byte{recordFormat})
 }
 
-func decodeTop(b []byte) (ref, error) {
+func decodeTop(b []byte) (nodeRef, error) {
 	if len(b) == 0 || b[0] != recordFormat {
-		return ref{}, fmt.Errorf("%w: unknown format", ErrCorrupt)
+		return nodeRef{}, fmt.Errorf("%w: unknown format", ErrCorrupt)
 	}
-	var top ref
-	rest, ok := top.cut(b[1:])
+	var top nodeRef
+	rest, ok := top.decode(b[1:])
 	if !ok || len(rest) != 0 {
-		return ref{}, fmt.Errorf("%w: malformed root reference", ErrCorrupt)
+		return nodeRef{}, fmt.Errorf("%w: malformed root reference", ErrCorrupt)
 	}
 	return top, nil
 }
 
-// inner is the content of an inner node: its left and its right child.
-type inner [2]ref
+// innerNode is the content of an inner node: its left and its right child.
+type innerNode [2]nodeRef
 
-func (n *inner) hash(l *label) [32]byte {
+func (n *innerNode) hash(l *label) [32]byte {
 	left := n[0].hash()
 	right := n[1].hash()
 	return innerHash(l, &left, &right)
 }
 
-func (n *inner) encode() []byte {
+func (n *innerNode) encode() []byte {
 	b := make([]byte, 1, NodeBytesMax)
 	b[0] = recordFormat
-	return n[1].append(n[0].append(b))
+	return n[1].appendEncoding(n[0].appendEncoding(b))
 }
 
 // decode decodes the record of the inner node with label l, and checks that each child belongs below it.
-func (n *inner) decode(l *label, b []byte) error {
+func (n *innerNode) decode(l *label, b []byte) error {
 	if len(b) == 0 || b[0] != recordFormat {
 		return fmt.Errorf("%w: unknown format", ErrCorrupt)
 	}
@@ -192,7 +192,7 @@ func (n *inner) decode(l *label, b []byte) error {
 	for side := range n {
 		child := &n[side]
 		var ok bool
-		b, ok = child.cut(b)
+		b, ok = child.decode(b)
 		if !ok {
 			return fmt.Errorf("%w: malformed child %d", ErrCorrupt, side)
 		}
@@ -209,20 +209,20 @@ func (n *inner) decode(l *label, b []byte) error {
 	return nil
 }
 
-// load reads the inner node at a reference into n, and checks it against the hash in the reference.
-func load(r Reader, at *ref, n *inner) error {
-	b, err := r.Get(nodeKey(&at.label))
+// loadInner reads the inner node at a reference into n, and checks it against the hash in the reference.
+func loadInner(r Reader, ref *nodeRef, n *innerNode) error {
+	b, err := r.Get(nodeKey(&ref.label))
 	if errors.Is(err, store.ErrNotFound) {
 		err = fmt.Errorf("%w: missing", ErrCorrupt)
 	}
 	if err == nil {
-		err = n.decode(&at.label, b)
+		err = n.decode(&ref.label, b)
 	}
-	if err == nil && n.hash(&at.label) != at.sum {
+	if err == nil && n.hash(&ref.label) != ref.sum {
 		err = fmt.Errorf("%w: hash does not match the hash in its parent", ErrCorrupt)
 	}
 	if err != nil {
-		return fmt.Errorf("reading state tree node %v: %w", at.label, err)
+		return fmt.Errorf("reading state tree node %v: %w", ref.label, err)
 	}
 	return nil
 }

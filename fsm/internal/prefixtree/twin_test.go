@@ -231,13 +231,13 @@ func walkAll(r Reader, visit func(key, value [32]byte) error) error {
 	return walk(r, &top, visit)
 }
 
-func walk(r Reader, at *ref, visit func(key, value [32]byte) error) error {
+func walk(r Reader, at *nodeRef, visit func(key, value [32]byte) error) error {
 	if at.isLeaf() {
 		return visit(at.label.bits, at.sum)
 	}
 
-	var n inner
-	if err := load(r, at, &n); err != nil {
+	var n innerNode
+	if err := loadInner(r, at, &n); err != nil {
 		return err
 	}
 

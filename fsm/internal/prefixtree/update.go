@@ -23,7 +23,7 @@ func Root(r Reader) ([32]byte, error) {
 	if err != nil {
 		return [32]byte{}, err
 	}
-	return top.root(), nil
+	return top.rootHash(), nil
 }
 
 // Update applies changes to the tree in kv and returns the new root. If several changes have the same key, the last one
@@ -37,7 +37,7 @@ func Update(kv KV, changes []Change) (root [32]byte, err error) {
 
 	before := top
 	for pass := range slices.Chunk(changes, changesPerPassMax) {
-		if top, err = apply(kv, top, inKeyOrder(pass)); err != nil {
+		if top, err = applyChanges(kv, top, sortAndDeduplicate(pass)); err != nil {
 			return [32]byte{}, err
 		}
 	}
@@ -50,11 +50,11 @@ func Update(kv KV, changes []Change) (root [32]byte, err error) {
 		kv.Delete(topKey())
 	}
 
-	return top.root(), nil
+	return top.rootHash(), nil
 }
 
-// inKeyOrder sorts the changes by key and keeps only the last change of each key.
-func inKeyOrder(changes []Change) []*Change {
+// sortAndDeduplicate sorts the changes by key and keeps only the last change of each key.
+func sortAndDeduplicate(changes []Change) []*Change {
 	order := make([]*Change, len(changes))
 	for i := range changes {
 		order[i] = &changes[i]
@@ -72,86 +72,87 @@ func inKeyOrder(changes []Change) []*Change {
 	return kept
 }
 
-// apply applies changes, sorted by key, to the subtree at a reference and returns the new subtree. Each level of
+// applyChanges applies changes, sorted by key, to the subtree at a reference and returns the new subtree. Each level of
 // recursion fixes at least one more bit of the keys, so the depth is at most 256.
-func apply(kv KV, at ref, changes []*Change) (ref, error) {
+func applyChanges(kv KV, ref nodeRef, changes []*Change) (nodeRef, error) {
 	switch {
 	case len(changes) == 0:
-		return at, nil
-	case !at.present:
-		return plant(kv, onlySets(changes)), nil
-	case at.isLeaf():
-		return plant(kv, onlySets(withLeaf(changes, &at))), nil
+		return ref, nil
+	case !ref.present:
+		return buildSubtree(kv, withoutDeletes(changes)), nil
+	case ref.isLeaf():
+		return buildSubtree(kv, withoutDeletes(withExistingLeaf(changes, &ref))), nil
 	}
 
 	// Read the node even if all changes branch off above it. A parent's hash covers the hashes of its children but not
 	// the labels stored beside them, so a label is trustworthy only after its node has been read and checked.
-	var n inner
-	if err := load(kv, &at, &n); err != nil {
-		return ref{}, err
+	var n innerNode
+	if err := loadInner(kv, &ref, &n); err != nil {
+		return nodeRef{}, err
 	}
-	return applyInner(kv, at, &n, changes)
+	return applyToInner(kv, ref, &n, changes)
 }
 
-// applyInner does the work of apply for an inner node that has been read.
-func applyInner(kv KV, at ref, old *inner, changes []*Change) (ref, error) {
+// applyToInner does the work of apply for an inner node that has been read.
+func applyToInner(kv KV, ref nodeRef, old *innerNode, changes []*Change) (nodeRef, error) {
 	if len(changes) == 0 {
-		return at, nil
+		return ref, nil
 	}
 
 	// The changes are sorted, so the first or the last one shares the fewest bits with the node's label.
 	first := changes[0]
 	last := changes[len(changes)-1]
-	depth := min(sharedBits(&at.label.bits, &first.Key), sharedBits(&at.label.bits, &last.Key))
-	var now inner
+	depth := min(commonPrefixBits(&ref.label.bits, &first.Key), commonPrefixBits(&ref.label.bits, &last.Key))
+	var updated innerNode
 	var err error
 
 	// If a change branches off above the node, the node goes to one side of a new parent, and the other side is new.
-	if depth < at.label.len {
-		parts := split(changes, depth)
-		side := bitAt(&at.label.bits, depth)
-		if now[side], err = applyInner(kv, at, old, parts[side]); err != nil {
-			return ref{}, err
+	if depth < ref.label.len {
+		parts := splitByBit(changes, depth)
+		side := bitAt(&ref.label.bits, depth)
+		if updated[side], err = applyToInner(kv, ref, old, parts[side]); err != nil {
+			return nodeRef{}, err
 		}
-		now[1-side] = plant(kv, onlySets(parts[1-side]))
-		l := prefixOf(at.label.bits, depth)
-		return join(kv, &l, &now), nil
+		updated[1-side] = buildSubtree(kv, withoutDeletes(parts[1-side]))
+		l := prefixOf(ref.label.bits, depth)
+		return joinChildren(kv, &l, &updated), nil
 	}
 
-	for side, below := range split(changes, at.label.len) {
-		if now[side], err = apply(kv, old[side], below); err != nil {
-			return ref{}, err
+	for side, below := range splitByBit(changes, ref.label.len) {
+		if updated[side], err = applyChanges(kv, old[side], below); err != nil {
+			return nodeRef{}, err
 		}
 	}
-	if now == *old {
-		return at, nil
+	if updated == *old {
+		return ref, nil
 	}
 
 	// An inner node needs two children. Otherwise the remaining child, if any, takes its place.
-	if !now[0].present || !now[1].present {
-		kv.Delete(nodeKey(&at.label))
+	if !updated[0].present || !updated[1].present {
+		kv.Delete(nodeKey(&ref.label))
 	}
-	return join(kv, &at.label, &now), nil
+	return joinChildren(kv, &ref.label, &updated), nil
 }
 
-// plant builds a new subtree. sets must be sorted by key and must not contain deletes.
-func plant(kv KV, sets []*Change) ref {
+// buildSubtree builds a new subtree. sets must be sorted by key and must not contain deletes.
+func buildSubtree(kv KV, sets []*Change) nodeRef {
 	switch len(sets) {
 	case 0:
-		return ref{}
+		return nodeRef{}
 	case 1:
 		return leafRef(sets[0].Key, *sets[0].Value)
 	}
 
-	depth := sharedBits(&sets[0].Key, &sets[len(sets)-1].Key)
-	parts := split(sets, depth)
-	now := inner{plant(kv, parts[0]), plant(kv, parts[1])}
+	depth := commonPrefixBits(&sets[0].Key, &sets[len(sets)-1].Key)
+	parts := splitByBit(sets, depth)
+	children := innerNode{buildSubtree(kv, parts[0]), buildSubtree(kv, parts[1])}
 	l := prefixOf(sets[0].Key, depth)
-	return join(kv, &l, &now)
+	return joinChildren(kv, &l, &children)
 }
 
-// join stores and returns the node with label l over two subtrees. If only one of them is present, it returns that one.
-func join(kv KV, l *label, n *inner) ref {
+// joinChildren stores and returns the node with label l over two subtrees. If only one of them is present, it returns
+// that one.
+func joinChildren(kv KV, l *label, n *innerNode) nodeRef {
 	switch {
 	case !n[0].present:
 		return n[1]
@@ -159,16 +160,16 @@ func join(kv KV, l *label, n *inner) ref {
 		return n[0]
 	}
 	kv.Set(nodeKey(l), n.encode())
-	return ref{true, *l, n.hash(l)}
+	return nodeRef{true, *l, n.hash(l)}
 }
 
-// split divides changes by the bit at depth. They must be sorted by key and agree in all bits before it.
-func split(changes []*Change, depth uint16) [2][]*Change {
+// splitByBit divides changes by the bit at depth. They must be sorted by key and agree in all bits before it.
+func splitByBit(changes []*Change, depth uint16) [2][]*Change {
 	at := sort.Search(len(changes), func(i int) bool { return bitAt(&changes[i].Key, depth) == 1 })
 	return [2][]*Change{changes[:at], changes[at:]}
 }
 
-func onlySets(changes []*Change) []*Change {
+func withoutDeletes(changes []*Change) []*Change {
 	isDelete := func(c *Change) bool { return c.Value == nil }
 	if !slices.ContainsFunc(changes, isDelete) {
 		return changes
@@ -176,8 +177,8 @@ func onlySets(changes []*Change) []*Change {
 	return slices.DeleteFunc(slices.Clone(changes), isDelete)
 }
 
-// withLeaf adds a change that sets the existing leaf, unless changes already contain its key.
-func withLeaf(changes []*Change, leaf *ref) []*Change {
+// withExistingLeaf adds a change that sets the existing leaf, unless changes already contain its key.
+func withExistingLeaf(changes []*Change, leaf *nodeRef) []*Change {
 	at, found := slices.BinarySearchFunc(changes, leaf.label.bits, func(c *Change, key [32]byte) int {
 		return bytes.Compare(c.Key[:], key[:])
 	})
@@ -195,13 +196,13 @@ func Build(leaves iter.Seq2[[32]byte, [32]byte]) [32]byte {
 	for key, value := range leaves {
 		sets = append(sets, Change{key, &value})
 	}
-	top := plant(discard{}, inKeyOrder(sets))
-	return top.root()
+	top := buildSubtree(discardKV{}, sortAndDeduplicate(sets))
+	return top.rootHash()
 }
 
-// discard is a KV that stores nothing.
-type discard struct{}
+// discardKV is a KV that stores nothing.
+type discardKV struct{}
 
-func (discard) Get([]byte) ([]byte, error) { return nil, ErrCorrupt }
-func (discard) Set([]byte, []byte)         {}
-func (discard) Delete([]byte)              {}
+func (discardKV) Get([]byte) ([]byte, error) { return nil, ErrCorrupt }
+func (discardKV) Set([]byte, []byte)         {}
+func (discardKV) Delete([]byte)              {}
