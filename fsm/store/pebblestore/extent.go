@@ -17,7 +17,7 @@ const (
 // extent says what the files of a series hold in one state of the store.
 type extent struct {
 	store.Span
-	origin uint64 // number of the record at offset 0
+	base   uint64 // number of the record at offset 0
 	length int64  // of the file of values, with the bytes that were cut
 }
 
@@ -26,7 +26,7 @@ type extents []extent
 
 // position returns how many records the files have ever had before record n.
 func (e extent) position(n uint64) int64 {
-	return int64(n - e.origin) // #nosec G115 -- at most recordsMax
+	return int64(n - e.base) // #nosec G115 -- at most recordsMax
 }
 
 // cutAt returns e without the records before first.
@@ -45,12 +45,12 @@ func (list extents) spans() []store.Span {
 
 // extentsKey is the key of the extents in Pebble. It is the prefix of the first series, which readers of the store
 // never look up in Pebble.
-func (a *allSeries) extentsKey() []byte { return []byte{a.list[0].Prefix} }
+func (set *seriesSet) extentsKey() []byte { return []byte{set.specs[0].Prefix} }
 
 func (list extents) encode() []byte {
 	b := make([]byte, 0, extentBytes*len(list))
 	for _, e := range list {
-		b = binary.BigEndian.AppendUint64(b, e.origin)
+		b = binary.BigEndian.AppendUint64(b, e.base)
 		b = binary.BigEndian.AppendUint64(b, e.First)
 		b = binary.BigEndian.AppendUint64(b, e.End)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.length)) // #nosec G115 -- a length
@@ -58,23 +58,23 @@ func (list extents) encode() []byte {
 	return b
 }
 
-func (a *allSeries) decodeExtents(b []byte) (extents, error) {
-	if len(b) != extentBytes*len(a.list) {
-		return nil, a.health.damaged("the extents of %d series take %d bytes", len(a.list), len(b))
+func (set *seriesSet) decodeExtents(b []byte) (extents, error) {
+	if len(b) != extentBytes*len(set.specs) {
+		return nil, set.health.failDamaged("the extents of %d series take %d bytes", len(set.specs), len(b))
 	}
 
-	list := make(extents, 0, len(a.list))
-	for _, s := range a.list {
-		origin := binary.BigEndian.Uint64(b)
+	list := make(extents, 0, len(set.specs))
+	for _, s := range set.specs {
+		base := binary.BigEndian.Uint64(b)
 		span := store.Span{First: binary.BigEndian.Uint64(b[8:]), End: binary.BigEndian.Uint64(b[16:])}
 		length := binary.BigEndian.Uint64(b[24:])
-		ordered := origin <= span.First && span.First <= span.End
-		if !ordered || span.End-origin > recordsMax || length > fileBytesMax {
-			return nil, a.health.damaged("series %q has records %d to %d, counted from %d, in %d bytes",
-				s.Prefix, span.First, span.End, origin, length)
+		isOrdered := base <= span.First && span.First <= span.End
+		if !isOrdered || span.End-base > recordsMax || length > fileBytesMax {
+			return nil, set.health.failDamaged("series %q has records %d to %d, counted from %d, in %d bytes",
+				s.Prefix, span.First, span.End, base, length)
 		}
 
-		list = append(list, extent{span, origin, int64(length)})
+		list = append(list, extent{span, base, int64(length)})
 		b = b[extentBytes:]
 	}
 	return list, nil

@@ -32,35 +32,35 @@ func formatText(series []store.Series) string {
 	return text
 }
 
-// checkFormat refuses a directory with another format, and writes the format file into an empty one. The caller holds
-// the file lock.
-func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
+// checkOrInitFormat refuses a directory with another format, and writes the format file into an empty one. The caller
+// holds the file lock.
+func checkOrInitFormat(fs vfs.FS, dir string, series []store.Series) error {
 	names, err := fs.List(dir)
 	if err != nil {
 		return fmt.Errorf("listing: %w", err)
 	}
 
-	foreign := ""
+	foreignName := ""
 	for _, name := range names {
 		switch name {
 		case formatFileName:
-			return readFormat(fs, fs.PathJoin(dir, formatFileName), series)
+			return checkFormatFile(fs, fs.PathJoin(dir, formatFileName), series)
 		case formatTempFileName, lockFileName:
 		default:
-			foreign = name
+			foreignName = name
 		}
 	}
 
-	if foreign != "" {
+	if foreignName != "" {
 		return fmt.Errorf(
 			"%w: the directory has no %s file but contains other files, such as %s; "+
 				"specify an empty directory or an existing store",
-			ErrFormat, formatFileName, foreign)
+			ErrFormat, formatFileName, foreignName)
 	}
-	return writeFormat(fs, dir, series)
+	return writeFormatFile(fs, dir, series)
 }
 
-func readFormat(fs vfs.FS, path string, series []store.Series) error {
+func checkFormatFile(fs vfs.FS, path string, series []store.Series) error {
 	f, err := fs.Open(path)
 	if err != nil {
 		return fmt.Errorf("reading the format: %w", err)
@@ -77,8 +77,8 @@ func readFormat(fs vfs.FS, path string, series []store.Series) error {
 	return nil
 }
 
-// writeFormat writes the format file atomically.
-func writeFormat(fs vfs.FS, dir string, series []store.Series) error {
+// writeFormatFile writes the format file atomically.
+func writeFormatFile(fs vfs.FS, dir string, series []store.Series) error {
 	temp := fs.PathJoin(dir, formatTempFileName)
 	f, err := fs.Create(temp, vfs.WriteCategoryUnspecified)
 	if err != nil {

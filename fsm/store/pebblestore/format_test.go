@@ -31,7 +31,7 @@ func FuzzFormat(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := checkFormat(fs, "", series); (err == nil) != (string(text) == right) || err != nil && !errors.Is(err, ErrFormat) {
+		if err := checkOrInitFormat(fs, "", series); (err == nil) != (string(text) == right) || err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatalf("checkFormat of %q returned %v, want nil for %q and else ErrFormat", text, err, right)
 		}
 	})
@@ -52,19 +52,19 @@ func FuzzSeries(f *testing.F) {
 	f.Add([]byte{}, []byte{}, uint64(1<<60))
 	f.Fuzz(func(t *testing.T, index, values []byte, count uint64) {
 		fs := vfs.NewMem()
-		h := &health{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
-		written := newAllSeries(fs, "", h, []store.Series{{Prefix: 'a'}}, 10).each[0]
+		h := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
+		written := newSeriesSet(fs, "", h, []store.Series{{Prefix: 'a'}}, 10).series[0]
 		if err := errors.Join(written.index.append(bytes.Clone(index)), written.values.append(bytes.Clone(values)), written.index.close(), written.values.close()); err != nil {
 			t.Fatal(err)
 		}
 
-		read := newAllSeries(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
+		read := newSeriesSet(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
 		list, err := read.decodeExtents(extents{{Span: store.Span{First: count / 2, End: count}, length: int64(len(values))}}.encode())
 		if err == nil {
-			_, err = read.start(list)
+			_, err = read.loadSegments(list)
 		}
 		for n := count / 2; n < count && err == nil; n++ {
-			_, err = read.each[0].read(source{&ahead{file: &read.each[0].values}, &ahead{file: read.each[0].index}}, nil, int64(n))
+			_, err = read.series[0].readValue(seriesReaders{&readAhead{file: &read.series[0].values}, &readAhead{file: read.series[0].index}}, nil, int64(n))
 		}
 
 		if err != nil && !errors.Is(err, ErrDamaged) {

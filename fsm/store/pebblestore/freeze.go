@@ -17,37 +17,37 @@ import (
 type freezingFS struct {
 	vfs.FS
 	dir    string // clean; all files of a store are directly in it
-	health *health
+	health *healthMonitor
 	// beforeCreate is called before Pebble makes a file in the store's directory. If it returns an error, the store has
 	// already failed.
 	beforeCreate func() error
 }
 
-// settle handles the error of a write. An error in the store's directory makes the store fail. While the disk is
-// frozen, Pebble sees no errors. Pebble handles errors elsewhere, such as in the directory of a checkpoint.
-func (f *freezingFS) settle(doing, path string, err error) error {
+// handleWriteError handles the error of a write. An error in the store's directory makes the store fail. While the disk
+// is frozen, Pebble sees no errors. Pebble handles errors elsewhere, such as in the directory of a checkpoint.
+func (f *freezingFS) handleWriteError(operation, path string, err error) error {
 	if err == nil {
 		return nil
 	}
 	if path == f.dir || f.PathDir(path) == f.dir {
-		f.health.fail(fmt.Errorf("%s %s: %w", doing, path, err))
+		f.health.fail(fmt.Errorf("%s %s: %w", operation, path, err))
 	}
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
 	return err
 }
 
-func (f *freezingFS) frozen() bool { return f.health.err() != nil }
+func (f *freezingFS) isFrozen() bool { return f.health.err() != nil }
 
-// file wraps the result of opening a file for writing. If opening failed and the disk is frozen, Pebble gets a
-// lostFile.
-func (f *freezingFS) file(doing, path string, file vfs.File, err error) (vfs.File, error) {
-	if err := f.settle(doing, path, err); err != nil {
+// wrapFile wraps the result of opening a file for writing. If opening failed and the disk is frozen, Pebble gets a
+// newDiscardFile.
+func (f *freezingFS) wrapFile(operation, path string, file vfs.File, err error) (vfs.File, error) {
+	if err := f.handleWriteError(operation, path, err); err != nil {
 		return nil, err
 	}
 	if err != nil {
-		return lostFile()
+		return newDiscardFile()
 	}
 	return &freezingFile{File: file, fs: f, path: path}, nil
 }
@@ -65,29 +65,29 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 			return nil, err
 		}
 	}
-	if f.frozen() {
-		return lostFile()
+	if f.isFrozen() {
+		return newDiscardFile()
 	}
 	file, err := f.FS.Create(name, category)
-	return f.file("creating", name, file, err)
+	return f.wrapFile("creating", name, file, err)
 }
 
 func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if f.frozen() {
-		return lostFile()
+	if f.isFrozen() {
+		return newDiscardFile()
 	}
 	file, err := f.FS.ReuseForWrite(oldname, newname, category)
-	return f.file("reusing", newname, file, err)
+	return f.wrapFile("reusing", newname, file, err)
 }
 
 func (f *freezingFS) OpenReadWrite(
 	name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption,
 ) (vfs.File, error) {
-	if f.frozen() {
-		return lostFile()
+	if f.isFrozen() {
+		return newDiscardFile()
 	}
 	file, err := f.FS.OpenReadWrite(name, category, opts...)
-	return f.file("opening", name, file, err)
+	return f.wrapFile("opening", name, file, err)
 }
 
 func (f *freezingFS) OpenDir(name string) (vfs.File, error) {
@@ -99,37 +99,37 @@ func (f *freezingFS) OpenDir(name string) (vfs.File, error) {
 }
 
 func (f *freezingFS) Rename(oldname, newname string) error {
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
-	return f.settle("renaming", newname, f.FS.Rename(oldname, newname))
+	return f.handleWriteError("renaming", newname, f.FS.Rename(oldname, newname))
 }
 
 // Pebble handles the errors of the following methods. For example, it copies a file that it cannot link.
 
 func (f *freezingFS) Link(oldname, newname string) error {
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
 	return f.FS.Link(oldname, newname)
 }
 
 func (f *freezingFS) Remove(name string) error {
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
 	return f.FS.Remove(name)
 }
 
 func (f *freezingFS) RemoveAll(name string) error {
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
 	return f.FS.RemoveAll(name)
 }
 
 func (f *freezingFS) MkdirAll(dir string, perm os.FileMode) error {
-	if f.frozen() {
+	if f.isFrozen() {
 		return nil
 	}
 	return f.FS.MkdirAll(dir, perm)
@@ -144,38 +144,38 @@ type freezingFile struct {
 	path string
 }
 
-// write runs one write of n bytes.
-func (f *freezingFile) write(n int, do func() (int, error)) (int, error) {
-	if f.fs.frozen() {
+// writeUnlessFrozen runs one write of n bytes.
+func (f *freezingFile) writeUnlessFrozen(n int, do func() (int, error)) (int, error) {
+	if f.fs.isFrozen() {
 		return n, nil
 	}
-	done, err := do()
-	if err := f.fs.settle("writing", f.path, err); err != nil {
-		return done, err
+	written, err := do()
+	if err := f.fs.handleWriteError("writing", f.path, err); err != nil {
+		return written, err
 	}
 	return n, nil
 }
 
 func (f *freezingFile) Write(p []byte) (int, error) {
-	return f.write(len(p), func() (int, error) { return f.File.Write(p) })
+	return f.writeUnlessFrozen(len(p), func() (int, error) { return f.File.Write(p) })
 }
 
 func (f *freezingFile) WriteAt(p []byte, off int64) (int, error) {
-	return f.write(len(p), func() (int, error) { return f.File.WriteAt(p, off) })
+	return f.writeUnlessFrozen(len(p), func() (int, error) { return f.File.WriteAt(p, off) })
 }
 
-func (f *freezingFile) sync(do func() error) error {
-	if f.fs.frozen() {
+func (f *freezingFile) syncUnlessFrozen(do func() error) error {
+	if f.fs.isFrozen() {
 		return nil
 	}
-	return f.fs.settle("syncing", f.path, do())
+	return f.fs.handleWriteError("syncing", f.path, do())
 }
 
-func (f *freezingFile) Sync() error     { return f.sync(f.File.Sync) }
-func (f *freezingFile) SyncData() error { return f.sync(f.File.SyncData) }
+func (f *freezingFile) Sync() error     { return f.syncUnlessFrozen(f.File.Sync) }
+func (f *freezingFile) SyncData() error { return f.syncUnlessFrozen(f.File.SyncData) }
 
 func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
-	err = f.sync(func() error {
+	err = f.syncUnlessFrozen(func() error {
 		full, err = f.File.SyncTo(length)
 		return err
 	})
@@ -183,13 +183,15 @@ func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
 }
 
 func (f *freezingFile) Preallocate(offset, length int64) error {
-	if f.fs.frozen() {
+	if f.fs.isFrozen() {
 		return nil
 	}
 	return f.File.Preallocate(offset, length)
 }
 
-func (f *freezingFile) Close() error { return f.fs.settle("closing", f.path, f.File.Close()) }
+func (f *freezingFile) Close() error { return f.fs.handleWriteError("closing", f.path, f.File.Close()) }
 
-// lostFile replaces a file that Pebble makes after the disk was frozen. What Pebble writes to it is lost.
-func lostFile() (vfs.File, error) { return vfs.NewMem().Create("lost", vfs.WriteCategoryUnspecified) }
+// newDiscardFile replaces a file that Pebble makes after the disk was frozen. What Pebble writes to it is lost.
+func newDiscardFile() (vfs.File, error) {
+	return vfs.NewMem().Create("lost", vfs.WriteCategoryUnspecified)
+}

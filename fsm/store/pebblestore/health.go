@@ -9,15 +9,15 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// health is Pebble's logger and event listener. It records the first fatal error.
-type health struct {
+// healthMonitor is Pebble's logger and event listener. It records the first fatal error.
+type healthMonitor struct {
 	log     *slog.Logger
 	onFatal func(error)
 	failure atomic.Pointer[error] // wraps ErrFailed
 	failed  chan struct{}         // closed after the first failure
 }
 
-func (h *health) err() error {
+func (h *healthMonitor) err() error {
 	if e := h.failure.Load(); e != nil {
 		return *e
 	}
@@ -26,7 +26,7 @@ func (h *health) err() error {
 
 // fail records the first failure and reports it to the store's owner. It does not log later ones. They are
 // consequences, and Pebble repeats a failed flush forever.
-func (h *health) fail(cause error) {
+func (h *healthMonitor) fail(cause error) {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
 	if !h.failure.CompareAndSwap(nil, &err) {
 		return
@@ -36,8 +36,8 @@ func (h *health) fail(cause error) {
 	h.onFatal(err)
 }
 
-// damaged makes the store fail because a file is damaged. It returns the error.
-func (h *health) damaged(format string, args ...any) error {
+// failDamaged makes the store fail because a file is damaged. It returns the error.
+func (h *healthMonitor) failDamaged(format string, args ...any) error {
 	err := fmt.Errorf("%w: %w", ErrDamaged, fmt.Errorf(format, args...))
 	h.fail(err)
 	return err
@@ -46,7 +46,7 @@ func (h *health) damaged(format string, args ...any) error {
 // IsDamaged reports whether an error of a store shows that its files have changed, and not only that a call has failed.
 func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
 
-func (h *health) listener() *pebble.EventListener {
+func (h *healthMonitor) eventListener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {
 			if errors.Is(err, pebble.ErrClosed) {
@@ -70,18 +70,18 @@ func (h *health) listener() *pebble.EventListener {
 }
 
 // Infof implements pebble.Logger.
-func (h *health) Infof(format string, args ...any) { h.log.Debug(fmt.Sprintf(format, args...)) }
+func (h *healthMonitor) Infof(format string, args ...any) { h.log.Debug(fmt.Sprintf(format, args...)) }
 
 // Errorf implements pebble.Logger.
-func (h *health) Errorf(format string, args ...any) { h.log.Error(fmt.Sprintf(format, args...)) }
+func (h *healthMonitor) Errorf(format string, args ...any) { h.log.Error(fmt.Sprintf(format, args...)) }
 
 // Fatalf implements pebble.Logger. Pebble's own logger would end the process. This one freezes the disk, see
 // freezingFS, and returns. Pebble then returns the error to its caller, and the node can say why it stops.
-func (h *health) Fatalf(format string, args ...any) { h.fail(fmt.Errorf(format, args...)) }
+func (h *healthMonitor) Fatalf(format string, args ...any) { h.fail(fmt.Errorf(format, args...)) }
 
-// await waits for the end of a flush, or for a failure of the store. After a failure, Pebble may repeat the flush
-// forever.
-func (h *health) await(flushed <-chan struct{}) {
+// waitForFlush waits for the end of a flush, or for a failure of the store. After a failure, Pebble may repeat the
+// flush forever.
+func (h *healthMonitor) waitForFlush(flushed <-chan struct{}) {
 	select {
 	case <-flushed:
 	case <-h.failed:

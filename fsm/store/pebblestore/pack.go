@@ -27,8 +27,8 @@ const (
 	frameBytesMin, frameBytesMax = 4 << 10, 128 << 10
 	// frameOverheadMax is more than zstd adds to a frame that it cannot compress.
 	frameOverheadMax = 1 << 10
-	// framesCached is the most decoded frames of one file in memory. Each sequential reader needs one.
-	framesCached = 8
+	// cachedFramesMax is the most decoded frames of one file in memory. Each sequential reader needs one.
+	cachedFramesMax = 8
 	// decodersMax is the most frames of one file that are decoded at the same time.
 	decodersMax = 4
 )
@@ -41,36 +41,36 @@ type frame struct {
 	plain []byte
 }
 
-// frames writes and reads the packed segments of one file.
-type frames struct {
+// frameCodec writes and reads the packed segments of one file.
+type frameCodec struct {
 	decoder func() (*zstd.Decoder, error)
 
 	mu     sync.Mutex
 	cached []frame // guarded by mu; the last one was used last
 }
 
-func newFrames() *frames {
-	return &frames{decoder: sync.OnceValues(func() (*zstd.Decoder, error) {
+func newFrameCodec() *frameCodec {
+	return &frameCodec{decoder: sync.OnceValues(func() (*zstd.Decoder, error) {
 		// Raft snapshots bring files of other voters, so a frame must not choose how much memory it takes.
 		return zstd.NewReader(nil, zstd.WithDecoderConcurrency(decodersMax), zstd.WithDecoderMaxMemory(frameBytesMax))
 	})}
 }
 
-// pack writes size bytes of from as a packed segment.
-func (f *frames) pack(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
+// packSegment writes size bytes of from as a packed segment.
+func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return err
 	}
 
-	count := (size + frameBytes - 1) / frameBytes
-	offset := (count + 2) * packedNumberBytes
-	header := appendNumber(appendNumber(nil, frameBytes), offset)
+	frameCount := (size + frameBytes - 1) / frameBytes
+	offset := (frameCount + 2) * packedNumberBytes
+	header := appendPackedNumber(appendPackedNumber(nil, frameBytes), offset)
 	plain := make([]byte, frameBytes)
-	var packed, again []byte
-	for left := size; left > 0; left -= frameBytes {
-		plain = plain[:min(left, frameBytes)]
+	var packed, decoded []byte
+	for remaining := size; remaining > 0; remaining -= frameBytes {
+		plain = plain[:min(remaining, frameBytes)]
 		_, err := io.ReadFull(from, plain)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -78,8 +78,8 @@ func (f *frames) pack(ctx context.Context, to io.WriterAt, from io.Reader, size,
 
 		// Every node packs the same entries and then deletes the original, so a fault of the encoder would lose them.
 		packed = encoder.EncodeAll(plain, packed[:0])
-		again, err = f.decode(again, packed, int64(len(plain)))
-		if err != nil || !bytes.Equal(again, plain) {
+		decoded, err = c.decodeFrame(decoded, packed, int64(len(plain)))
+		if err != nil || !bytes.Equal(decoded, plain) {
 			return errors.Join(errors.New("a frame does not decode to what was encoded"), err)
 		}
 
@@ -87,27 +87,27 @@ func (f *frames) pack(ctx context.Context, to io.WriterAt, from io.Reader, size,
 			return err
 		}
 		offset += int64(len(packed))
-		header = appendNumber(header, offset)
+		header = appendPackedNumber(header, offset)
 	}
 
 	_, err = to.WriteAt(header, 0)
 	return err
 }
 
-func appendNumber(b []byte, n int64) []byte {
+func appendPackedNumber(b []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n)) // #nosec G115 -- a segment has at most 64 MiB
 }
 
-// readPair reads numbers i and i+1 of a packed segment.
-func readPair(file io.ReaderAt, i int64) (first, second int64, err error) {
+// readNumberPair reads numbers i and i+1 of a packed segment.
+func readNumberPair(file io.ReaderAt, i int64) (first, second int64, err error) {
 	var b [2 * packedNumberBytes]byte
 	_, err = file.ReadAt(b[:], i*packedNumberBytes)
 	return int64(binary.BigEndian.Uint32(b[:])), int64(binary.BigEndian.Uint32(b[packedNumberBytes:])), err
 }
 
-// decode decodes a frame that must have size bytes. It reuses buffer.
-func (f *frames) decode(buffer, packed []byte, size int64) ([]byte, error) {
-	decoder, err := f.decoder()
+// decodeFrame decodes a frame that must have size bytes. It reuses buffer.
+func (c *frameCodec) decodeFrame(buffer, packed []byte, size int64) ([]byte, error) {
+	decoder, err := c.decoder()
 	if err != nil {
 		return nil, err
 	}
@@ -122,9 +122,9 @@ func (f *frames) decode(buffer, packed []byte, size int64) ([]byte, error) {
 	return plain, nil
 }
 
-// load reads the frame of g that has offset. If the file is damaged, the error is errBadFrame or io.EOF.
-func (f *frames) load(file io.ReaderAt, g segment, offset int64) (frame, error) {
-	frameBytes, _, err := readPair(file, 0)
+// loadFrame reads the frame of g that has offset. If the file is damaged, the error is errBadFrame or io.EOF.
+func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (frame, error) {
+	frameBytes, _, err := readNumberPair(file, 0)
 	if err != nil {
 		return frame{}, err
 	}
@@ -132,8 +132,8 @@ func (f *frames) load(file io.ReaderAt, g segment, offset int64) (frame, error) 
 		return frame{}, fmt.Errorf("%w: frames of %d bytes", errBadFrame, frameBytes)
 	}
 
-	number := (offset - g.start) / frameBytes
-	from, to, err := readPair(file, 1+number)
+	number := (offset - seg.start) / frameBytes
+	from, to, err := readNumberPair(file, 1+number)
 	if err != nil {
 		return frame{}, err
 	}
@@ -146,42 +146,42 @@ func (f *frames) load(file io.ReaderAt, g segment, offset int64) (frame, error) 
 		return frame{}, err
 	}
 
-	start := g.start + number*frameBytes
-	plain, err := f.decode(nil, packed, min(frameBytes, g.end-start))
+	start := seg.start + number*frameBytes
+	plain, err := c.decodeFrame(nil, packed, min(frameBytes, seg.end-start))
 	return frame{start, plain}, err
 }
 
-// read copies bytes from offset on into b, up to the end of their frame, and returns their number.
-func (f *frames) read(file io.ReaderAt, g segment, b []byte, offset int64) (n int, err error) {
-	found, ok := f.recall(offset)
+// readAt copies bytes from offset on into b, up to the end of their frame, and returns their number.
+func (c *frameCodec) readAt(file io.ReaderAt, seg segment, b []byte, offset int64) (n int, err error) {
+	found, ok := c.lookupCache(offset)
 	if !ok {
-		if found, err = f.load(file, g, offset); err != nil {
+		if found, err = c.loadFrame(file, seg, offset); err != nil {
 			return 0, err
 		}
-		f.remember(found)
+		c.addToCache(found)
 	}
 	return copy(b, found.plain[offset-found.start:]), nil
 }
 
-func (f *frames) recall(offset int64) (frame, bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (c *frameCodec) lookupCache(offset int64) (frame, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	for i, c := range f.cached {
-		if offset >= c.start && offset-c.start < int64(len(c.plain)) {
-			f.cached = append(slices.Delete(f.cached, i, i+1), c)
-			return c, true
+	for i, cached := range c.cached {
+		if offset >= cached.start && offset-cached.start < int64(len(cached.plain)) {
+			c.cached = append(slices.Delete(c.cached, i, i+1), cached)
+			return cached, true
 		}
 	}
 	return frame{}, false
 }
 
-func (f *frames) remember(c frame) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (c *frameCodec) addToCache(decoded frame) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	if len(f.cached) == framesCached {
-		f.cached = slices.Delete(f.cached, 0, 1)
+	if len(c.cached) == cachedFramesMax {
+		c.cached = slices.Delete(c.cached, 0, 1)
 	}
-	f.cached = append(f.cached, c)
+	c.cached = append(c.cached, decoded)
 }

@@ -17,7 +17,7 @@ func packedFile(tb testing.TB, plain []byte, frameBytes int64) []byte {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	if err := newFrames().pack(tb.Context(), file, bytes.NewReader(plain), int64(len(plain)), frameBytes); err != nil {
+	if err := newFrameCodec().packSegment(tb.Context(), file, bytes.NewReader(plain), int64(len(plain)), frameBytes); err != nil {
 		tb.Fatal(err)
 	}
 
@@ -32,21 +32,21 @@ func packedFile(tb testing.TB, plain []byte, frameBytes int64) []byte {
 func TestFramesOfNoise(t *testing.T) {
 	plain := make([]byte, 10*frameBytesMax+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(plain)
-	g := segment{start: 77, end: 77 + int64(len(plain))}
+	seg := segment{start: 77, end: 77 + int64(len(plain))}
 	for _, frameBytes := range []int64{frameBytesMin, 19_001, frameBytesMax} {
 		file := bytes.NewReader(packedFile(t, plain, frameBytes))
-		f := newFrames()
+		f := newFrameCodec()
 		got := make([]byte, 3000)
 		for at := 0; at < len(plain); {
-			n, err := f.read(file, g, got, g.start+int64(at))
+			n, err := f.readAt(file, seg, got, seg.start+int64(at))
 			if err != nil || n == 0 || !bytes.Equal(got[:n], plain[at:at+n]) {
 				t.Fatalf("frames of %d bytes: %d bytes at %d differ, %v", frameBytes, n, at, err)
 			}
 			at += n
 		}
 
-		if len(f.cached) != framesCached {
-			t.Errorf("%d frames are in memory, want %d", len(f.cached), framesCached)
+		if len(f.cached) != cachedFramesMax {
+			t.Errorf("%d frames are in memory, want %d", len(f.cached), cachedFramesMax)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestFrameBombIsNotDecoded(t *testing.T) {
 		"without its size": stream.Bytes(),
 		"in many frames":   bytes.Repeat(encoder.EncodeAll(zeros[:frameBytesMax], nil), 32),
 	} {
-		if _, err := newFrames().decode(nil, bomb, frameBytesMax); !errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+		if _, err := newFrameCodec().decodeFrame(nil, bomb, frameBytesMax); !errors.Is(err, zstd.ErrDecoderSizeExceeded) {
 			t.Errorf("decoding a bomb %s: %v, want %v", name, err, zstd.ErrDecoderSizeExceeded)
 		}
 	}
@@ -79,12 +79,12 @@ func FuzzPackedSegment(f *testing.F) {
 	whole := segment{end: 10_000, packed: true}
 	f.Add(whole.suffix(), packedFile(f, bytes.Repeat([]byte("entry"), 2000), frameBytesMin), uint32(9000))
 	f.Fuzz(func(t *testing.T, name string, file []byte, at uint32) {
-		g, ok := parseSegment(name)
+		seg, ok := parseSegment(name)
 		if !ok {
 			return
 		}
 
-		n, err := newFrames().read(bytes.NewReader(file), g, make([]byte, 1), g.start+int64(at)%g.size())
+		n, err := newFrameCodec().readAt(bytes.NewReader(file), seg, make([]byte, 1), seg.start+int64(at)%seg.size())
 		if damaged := errors.Is(err, errBadFrame) || errors.Is(err, io.EOF); n != 1 && !damaged {
 			t.Fatalf("read %d bytes, %v; want one byte, or damage", n, err)
 		}
@@ -98,11 +98,11 @@ func TestSegmentsAreFew(t *testing.T) {
 		burst       bool
 	}{
 		{"60 million entries", 160 << 30, 3300, false},
-		{"unsynced, and therefore open", 2 * flushBytes, 45, true},
+		{"unsynced, and therefore open", 2 * unflushedBytesMax, 45, true},
 	} {
 		var count, unsynced int64
 		for held := int64(0); held < test.bytes; count++ {
-			held += segmentSize(held, unsynced)
+			held += nextSegmentSize(held, unsynced)
 			if test.burst {
 				unsynced = held
 			}

@@ -70,11 +70,11 @@ const (
 	openFilesMax = 1000
 	// recordOverheadBytes is the most bytes of a write in a batch beside key and value: its kind and two lengths.
 	recordOverheadBytes = 1 + 2*5
-	// flushAfter is the longest time between a commit and its flush. A region can be recovered from the disk of a
+	// flushDelayMax is the longest time between a commit and its flush. A region can be recovered from the disk of a
 	// killed voter only with the state that was flushed.
-	flushAfter = 10 * time.Second
-	// flushBytes is the most bytes that are appended before a flush begins.
-	flushBytes = 64 << 20
+	flushDelayMax = 10 * time.Second
+	// unflushedBytesMax is the most bytes that are appended before a flush begins.
+	unflushedBytesMax = 64 << 20
 	// manifestBytesMax limits Pebble's list of changes, which grows with each flush. Its default is 128 MiB.
 	manifestBytesMax = 256 << 10
 )
@@ -119,8 +119,8 @@ type Options struct {
 
 // testOptions are only for tests.
 type testOptions struct {
-	segmentBytes int64 // the size of every segment, and in place of flushBytes
-	withLog      bool  // Pebble has a write-ahead log
+	segmentBytes int64 // the size of every segment, and in place of unflushedBytesMax
+	withWAL      bool  // Pebble has a write-ahead log
 	withoutSync  bool  // the files of series are not synced before Pebble makes a table
 }
 
@@ -148,12 +148,12 @@ func (o Options) validate() error {
 
 // pebbleOptions must not be a method. Go would compile Pebble's generic types again in every package that can reach
 // [Options], such as all importers of package node.
-func pebbleOptions(o Options, fs vfs.FS, h *health) *pebble.Options {
+func pebbleOptions(o Options, fs vfs.FS, h *healthMonitor) *pebble.Options {
 	popts := &pebble.Options{
 		CacheSize:                   o.CacheBytes + memTablesCached*o.MemTableBytes,
 		CompactionConcurrencyRange:  func() (lower, upper int) { return 1, compactionsMax },
-		DisableWAL:                  !o.test.withLog,
-		EventListener:               h.listener(),
+		DisableWAL:                  !o.test.withWAL,
+		EventListener:               h.eventListener(),
 		FormatMajorVersion:          pebble.FormatNewest,
 		FS:                          fs,
 		L0CompactionThreshold:       level0CompactAt,
@@ -166,7 +166,7 @@ func pebbleOptions(o Options, fs vfs.FS, h *health) *pebble.Options {
 		MaxOpenFiles:                filelimit.Share(openFilesMax, 8),
 		ReadOnly:                    o.ReadOnly,
 	}
-	popts.Experimental.CompactionScheduler = newScheduler()
+	popts.Experimental.CompactionScheduler = newCompactionScheduler()
 	if o.FS == vfs.Default && !o.NoSlowDiskWarnings {
 		popts.WithFSDefaults()
 	}
@@ -180,30 +180,30 @@ func pebbleOptions(o Options, fs vfs.FS, h *health) *pebble.Options {
 
 // Store is a store.Store in a directory.
 type Store struct {
-	db         *pebble.DB
-	lock       *pebble.Lock
-	fs         vfs.FS
-	health     *health
-	finder     finder
-	series     *allSeries
-	tidier     *tidier
-	readOnly   bool
-	flushBytes int64
+	db                *pebble.DB
+	lock              *pebble.Lock
+	fs                vfs.FS
+	health            *healthMonitor
+	pointReader       pointReader
+	series            *seriesSet
+	tidier            *tidier
+	readOnly          bool
+	unflushedBytesMax int64
 
 	writeBehind bool
 	pending     *pendingCommit
 
-	extents   atomic.Pointer[extents] // after the last commit
-	appending sync.Mutex              // held until a commit is written
-	unflushed int64                   // guarded by appending; bytes appended since Commit last started a flush
-	// flushed is guarded by appending; closed at the end of that flush; nil before the first one.
-	flushed    <-chan struct{}
+	extents        atomic.Pointer[extents] // after the last commit
+	commitMu       sync.Mutex              // held until a commit is written
+	unflushedBytes int64                   // guarded by appending; bytes appended since Commit last started a flush
+	// flushDone is guarded by appending; closed at the end of that flush; nil before the first one.
+	flushDone  <-chan struct{}
 	flushTimer *time.Timer // guarded by appending; starts the next flush; nil if there is nothing to flush
 
 	// Calls that use db hold mu for reading. Close holds it for writing.
-	mu     sync.RWMutex
-	closed bool         // guarded by mu
-	open   atomic.Int64 // number of snapshots and scans; increased from 0 only while mu is held
+	mu          sync.RWMutex
+	closed      bool         // guarded by mu
+	openReaders atomic.Int64 // number of snapshots and scans; increased from 0 only while mu is held
 }
 
 var _ store.Store = (*Store)(nil)
@@ -229,15 +229,15 @@ func Open(dir string, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
 
-	h := &health{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
+	h := &healthMonitor{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
 	fs := &freezingFS{FS: opts.FS, dir: dir, health: h}
 	s := &Store{
-		lock:       lock,
-		fs:         opts.FS,
-		health:     h,
-		series:     newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes),
-		readOnly:   opts.ReadOnly,
-		flushBytes: cmp.Or(opts.test.segmentBytes, flushBytes),
+		lock:              lock,
+		fs:                opts.FS,
+		health:            h,
+		series:            newSeriesSet(fs, dir, h, opts.Series, opts.test.segmentBytes),
+		readOnly:          opts.ReadOnly,
+		unflushedBytesMax: cmp.Or(opts.test.segmentBytes, unflushedBytesMax),
 
 		writeBehind: opts.WriteBehind,
 		pending:     newPendingCommit(),
@@ -260,9 +260,9 @@ func Open(dir string, opts Options) (*Store, error) {
 
 func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	if popts.ReadOnly {
-		err = readFormat(s.fs, s.fs.PathJoin(dir, formatFileName), s.series.list)
+		err = checkFormatFile(s.fs, s.fs.PathJoin(dir, formatFileName), s.series.specs)
 	} else {
-		err = checkFormat(s.fs, dir, s.series.list)
+		err = checkOrInitFormat(s.fs, dir, s.series.specs)
 		if err == nil {
 			err = syncManifests(s.fs, dir)
 		}
@@ -277,7 +277,7 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 
 	err = s.health.err()
 	if err == nil {
-		err = s.startSeries()
+		err = s.loadSeries()
 	}
 	if err != nil {
 		return errors.Join(err, s.db.Close())
@@ -285,21 +285,21 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	return nil
 }
 
-func (s *Store) startSeries() error {
-	list, err := s.extentsIn(s.db)
+func (s *Store) loadSeries() error {
+	list, err := s.readExtents(s.db)
 	if err != nil {
 		return err
 	}
 	s.extents.Store(&list)
 
-	leftovers, err := s.series.start(list)
+	leftovers, err := s.series.loadSegments(list)
 	if err != nil || s.readOnly {
 		return err
 	}
 
 	// New segments may get other sizes than those that the crash left, and the two must not overlap.
 	for _, path := range leftovers {
-		if err := remove(s.fs, path); err != nil {
+		if err := removeIfExists(s.fs, path); err != nil {
 			return err
 		}
 	}
@@ -308,15 +308,15 @@ func (s *Store) startSeries() error {
 	return nil
 }
 
-// extentsIn returns the extents in the state that r reads.
-func (s *Store) extentsIn(r pebble.Reader) (extents, error) {
-	if len(s.series.list) == 0 {
+// readExtents returns the extents in the state that r reads.
+func (s *Store) readExtents(r pebble.Reader) (extents, error) {
+	if len(s.series.specs) == 0 {
 		return nil, nil
 	}
 
-	b, err := get(r, s.series.extentsKey())
+	b, err := getFromPebble(r, s.series.extentsKey())
 	if errors.Is(err, store.ErrNotFound) {
-		return make(extents, len(s.series.list)), nil
+		return make(extents, len(s.series.specs)), nil
 	}
 	if err != nil {
 		return nil, err
@@ -324,8 +324,8 @@ func (s *Store) extentsIn(r pebble.Reader) (extents, error) {
 	return s.series.decodeExtents(b)
 }
 
-// enter begins a call that uses db, and leave ends it.
-func (s *Store) enter() error {
+// beginCall begins a call that uses db, and leave ends it.
+func (s *Store) beginCall() error {
 	s.mu.RLock()
 	if s.closed {
 		s.mu.RUnlock()
@@ -338,22 +338,22 @@ func (s *Store) enter() error {
 	return nil
 }
 
-func (s *Store) leave() { s.mu.RUnlock() }
+func (s *Store) endCall() { s.mu.RUnlock() }
 
 // Get implements store.Store.
 func (s *Store) Get(key []byte) ([]byte, error) {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
-	defer s.leave()
+	defer s.endCall()
 
 	if value, err := s.pending.get(key); !errors.Is(err, errNotPending) {
 		return value, err
 	}
 
-	at := store.FindSeries(s.series.list, key)
+	at := store.FindSeries(s.series.specs, key)
 	if at < 0 {
-		return s.finder.get(s.db, key)
+		return s.pointReader.get(s.db, key)
 	}
 
 	pinned := s.tidier.pin(nil)
@@ -365,7 +365,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	}
 
 	// A commit on another goroutine changes Pebble a moment before it changes extents.
-	list, err := s.extentsIn(s.db)
+	list, err := s.readExtents(s.db)
 	if err != nil {
 		return nil, err
 	}
@@ -377,10 +377,10 @@ func (s *Store) Commit(writes []store.Write) error {
 	if err := store.CheckWrites(writes); err != nil {
 		return err
 	}
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.endCall()
 
 	if len(writes) == 0 {
 		return nil
@@ -389,76 +389,79 @@ func (s *Store) Commit(writes []store.Write) error {
 		return fmt.Errorf("committing: %w", pebble.ErrReadOnly)
 	}
 
-	s.appending.Lock()
+	s.commitMu.Lock()
 
 	// The commit that this one has waited for may have failed.
 	spans := s.extents.Load().spans()
-	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.list, spans, writes)); err != nil {
-		s.appending.Unlock()
+	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.specs, spans, writes)); err != nil {
+		s.commitMu.Unlock()
 		return err
 	}
 
-	if !s.writeBehind || !suitsWriteBehind(writes) {
-		defer s.appending.Unlock()
-		return s.write(spans, writes)
+	if !s.writeBehind || !canWriteBehind(writes) {
+		defer s.commitMu.Unlock()
+		return s.writeCommit(spans, writes)
 	}
 
 	// The goroutine takes over the lock, so the next commit, sync or checkpoint waits for it.
 	copied := s.pending.begin(writes)
 	go func() {
-		defer s.appending.Unlock()
-		s.pending.end(s.write(spans, copied))
+		defer s.commitMu.Unlock()
+		s.pending.finish(s.writeCommit(spans, copied))
 	}()
 	return nil
 }
 
-// write writes a checked commit, after which the series have the given spans. The caller holds appending.
-func (s *Store) write(spans []store.Span, writes []store.Write) error {
+// writeCommit writes a checked commit, after which the series have the given spans. The caller holds appending.
+func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	before := *s.extents.Load()
-	after, appended, err := s.series.append(before, spans, writes)
+	after, appended, err := s.series.appendWrites(before, spans, writes)
 	if err != nil {
-		return s.settle("appending to series", err)
+		return s.failOnError("appending to series", err)
 	}
-	if err := s.apply(writes, after, !slices.Equal(before, after)); err != nil {
-		return s.settle("committing", err)
+	if err := s.applyBatch(writes, after, !slices.Equal(before, after)); err != nil {
+		return s.failOnError("committing", err)
 	}
 
 	s.extents.Store(&after)
 	if s.flushTimer == nil {
-		s.flushTimer = time.AfterFunc(flushAfter, s.flushAfterDelay)
+		s.flushTimer = time.AfterFunc(flushDelayMax, s.flushAfterDelay)
 	}
 
 	// Limit how much a crash can lose, even if nobody calls Sync.
-	s.unflushed += appended
-	if s.unflushed < s.flushBytes {
+	s.unflushedBytes += appended
+	if s.unflushedBytes < s.unflushedBytesMax {
 		return s.health.err()
 	}
-	if s.flushed != nil {
-		s.health.await(s.flushed)
+	if s.flushDone != nil {
+		s.health.waitForFlush(s.flushDone)
 	}
 
-	s.unflushed = 0
-	s.flushed, err = s.startFlush()
-	return s.settle("flushing", err)
+	s.unflushedBytes = 0
+	s.flushDone, err = s.startFlush()
+	return s.failOnError("flushing", err)
 }
 
-// apply commits one batch to Pebble. It has the writes that belong to no series, and the extents if they have changed.
-func (s *Store) apply(writes []store.Write, list extents, changed bool) (err error) {
-	bytesInAll := 0
-	var own []int // positions in writes
+// applyBatch commits one batch to Pebble. It has the writes that belong to no series, and the extents if they have
+// changed.
+func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bool) (err error) {
+	totalBytes := 0
+	var pebbleWrites []int // positions in writes
 	for i := range writes {
-		if w := &writes[i]; store.FindSeries(s.series.list, w.Key) < 0 {
-			bytesInAll += len(w.Key) + len(w.Value) + recordOverheadBytes
-			own = append(own, i)
+		if w := &writes[i]; store.FindSeries(s.series.specs, w.Key) < 0 {
+			totalBytes += len(w.Key) + len(w.Value) + recordOverheadBytes
+			pebbleWrites = append(pebbleWrites, i)
 		}
 	}
 
 	// A memtable inserts sorted keys faster. Of two writes of a key, the later one stays behind.
-	slices.SortFunc(own, func(i, j int) int { return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j) })
-	batch := s.db.NewBatchWithSize(bytesInAll + extentBytes*len(list) + 1 + recordOverheadBytes)
+	slices.SortFunc(pebbleWrites, func(i, j int) int {
+		return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j)
+	})
+	batch := s.db.NewBatchWithSize(totalBytes + extentBytes*len(list) + 1 + recordOverheadBytes)
 	defer func() { err = errors.Join(err, batch.Close()) }()
 
-	for _, i := range own {
+	for _, i := range pebbleWrites {
 		if w := &writes[i]; w.Delete {
 			err = batch.Delete(w.Key, nil)
 		} else {
@@ -469,14 +472,14 @@ func (s *Store) apply(writes []store.Write, list extents, changed bool) (err err
 		}
 	}
 
-	if changed {
+	if extentsChanged {
 		if err := batch.Set(s.series.extentsKey(), list.encode(), nil); err != nil {
 			return err
 		}
 	}
 
 	err = s.db.Apply(batch, pebble.NoSync)
-	s.finder.forget()
+	s.pointReader.invalidate()
 	return err
 }
 
@@ -484,20 +487,20 @@ func (s *Store) apply(writes []store.Write, list extents, changed bool) (err err
 func (s *Store) startFlush() (done <-chan struct{}, err error) {
 	done, err = s.db.AsyncFlush()
 	if err == nil {
-		s.tidier.flushing(done)
+		s.tidier.recordFlush(done)
 	}
 	return done, err
 }
 
-// flushAfterDelay flushes the commits of the last flushAfter.
+// flushAfterDelay flushes the commits of the last flushDelayMax.
 func (s *Store) flushAfterDelay() {
-	if s.enter() != nil {
+	if s.beginCall() != nil {
 		return
 	}
-	defer s.leave()
-	s.appending.Lock()
+	defer s.endCall()
+	s.commitMu.Lock()
 	s.flushTimer = nil
-	s.appending.Unlock()
+	s.commitMu.Unlock()
 	_ = s.flush() // health has its error
 }
 
@@ -507,22 +510,22 @@ func (s *Store) flush() error {
 		return fmt.Errorf("flushing: %w", pebble.ErrReadOnly)
 	}
 
-	s.appending.Lock()
+	s.commitMu.Lock()
 	done, err := s.startFlush()
-	s.appending.Unlock()
+	s.commitMu.Unlock()
 	if err == nil {
-		s.health.await(done)
+		s.health.waitForFlush(done)
 	}
-	return s.settle("flushing", err)
+	return s.failOnError("flushing", err)
 }
 
 // Tidy syncs the store, and returns when it has packed and deleted all the files that it may. The store does the same
 // by itself after each flush; call Tidy before measuring its size.
 func (s *Store) Tidy(ctx context.Context) error {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.endCall()
 
 	if err := s.flush(); err != nil {
 		return err
@@ -530,20 +533,20 @@ func (s *Store) Tidy(ctx context.Context) error {
 	return s.tidier.tidy(ctx)
 }
 
-// settle returns the result of a write. After an error, the content of the disk is uncertain, so the store fails.
-func (s *Store) settle(doing string, err error) error {
+// failOnError returns the result of a write. After an error, the content of the disk is uncertain, so the store fails.
+func (s *Store) failOnError(operation string, err error) error {
 	if err != nil {
-		s.health.fail(fmt.Errorf("%s: %w", doing, err))
+		s.health.fail(fmt.Errorf("%s: %w", operation, err))
 	}
 	return s.health.err()
 }
 
 // Sync implements store.Store. Other goroutines can commit while it waits for the disk.
 func (s *Store) Sync() error {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.endCall()
 	return s.flush()
 }
 
@@ -558,36 +561,36 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 
 // Snapshot implements store.Store.
 func (s *Store) Snapshot() (store.Snapshot, error) {
-	s.pending.await()
-	if err := s.enter(); err != nil {
+	s.pending.wait()
+	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
-	defer s.leave()
+	defer s.endCall()
 
-	s.open.Add(1)
+	s.openReaders.Add(1)
 	pinned := s.tidier.pin(nil)
 	snap := s.db.NewSnapshot()
 	return &snapshot{
 		store:   s,
 		snap:    snap,
 		pinned:  pinned,
-		extents: sync.OnceValues(func() (extents, error) { return s.extentsIn(snap) }),
+		extents: sync.OnceValues(func() (extents, error) { return s.readExtents(snap) }),
 	}, nil
 }
 
 // Checkpoint implements store.Store.
 func (s *Store) Checkpoint(dir string) error {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.endCall()
 
-	s.tidier.working.Lock()
-	defer s.tidier.working.Unlock()
+	s.tidier.workMu.Lock()
+	defer s.tidier.workMu.Unlock()
 
-	s.appending.Lock() // wait for a commit that has appended to the files but not to Pebble
-	lengths := s.series.lengths()
-	s.appending.Unlock()
+	s.commitMu.Lock() // wait for a commit that has appended to the files but not to Pebble
+	lengths := s.series.fileLengths()
+	s.commitMu.Unlock()
 	if err := s.flush(); err != nil {
 		return fmt.Errorf("writing checkpoint %s: %w", dir, err)
 	}
@@ -600,7 +603,7 @@ func (s *Store) Checkpoint(dir string) error {
 		err = s.health.err()
 	}
 	if err == nil {
-		err = writeFormat(s.fs, dir, s.series.list)
+		err = writeFormatFile(s.fs, dir, s.series.specs)
 	}
 	if err != nil {
 		return fmt.Errorf("writing checkpoint %s: %w", dir, errors.Join(err, s.fs.RemoveAll(dir)))
@@ -619,18 +622,18 @@ func (s *Store) Close() error {
 	if s.closed {
 		return store.ErrClosed
 	}
-	if n := s.open.Load(); n > 0 {
+	if n := s.openReaders.Load(); n > 0 {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
 
-	s.pending.await()
+	s.pending.wait()
 	s.closed = true
 	if s.flushTimer != nil {
 		s.flushTimer.Stop()
 	}
 
 	s.tidier.stop()
-	s.finder.forget()
+	s.pointReader.invalidate()
 	if !s.readOnly && s.health.err() == nil {
 		_ = s.flush() // health has its error
 	}

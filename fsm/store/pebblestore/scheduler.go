@@ -11,33 +11,35 @@ import (
 // grantInterval limits how long a compaction could wait if Pebble allowed more of them without saying so.
 const grantInterval = time.Minute
 
-// scheduler is Pebble's own scheduler of compactions without its ticker, which wakes an idle process ten times a
-// second. A waiting compaction starts when another one ends, or when a flush has raised the number that may run.
-type scheduler struct {
+// compactionScheduler is Pebble's own scheduler of compactions without its ticker, which wakes an idle process ten
+// times a second. A waiting compaction starts when another one ends, or when a flush has raised the number that may
+// run.
+type compactionScheduler struct {
 	pebble.CompactionScheduler
-	granting periodic.Task
+	grantTask periodic.Task
 }
 
-func newScheduler() *scheduler {
+func newCompactionScheduler() *compactionScheduler {
 	// Pebble exports no other constructor.
-	return &scheduler{CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
+	return &compactionScheduler{CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
 }
 
-func (s *scheduler) Register(goroutines int, db pebble.DBForCompaction) {
+func (s *compactionScheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.CompactionScheduler.Register(goroutines, db)
-	s.granting.Start(grantInterval, s.grant)
+	s.grantTask.Start(grantInterval, s.grantFreeSlots)
 }
 
-func (s *scheduler) Unregister() {
-	s.granting.Stop()
+func (s *compactionScheduler) Unregister() {
+	s.grantTask.Stop()
 	s.CompactionScheduler.Unregister()
 }
 
 // UpdateGetAllowedWithoutPermission is called after a flush. Pebble then holds a mutex that grant needs.
-func (s *scheduler) UpdateGetAllowedWithoutPermission() { s.granting.RunWithin(0) }
+func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() { s.grantTask.RunWithin(0) }
 
-// grant takes a free slot and returns it. That makes Pebble's scheduler give all free slots to waiting compactions.
-func (s *scheduler) grant() time.Duration {
+// grantFreeSlots takes a free slot and returns it. That makes Pebble's scheduler give all free slots to waiting
+// compactions.
+func (s *compactionScheduler) grantFreeSlots() time.Duration {
 	if free, slot := s.TrySchedule(); free {
 		slot.Done()
 	}

@@ -30,7 +30,7 @@ func TestCompactionsStartWithoutPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &backlog{}
 		db.allowed.Store(1)
-		s := newScheduler()
+		s := newCompactionScheduler()
 		s.Register(1, db)
 		defer s.Unregister()
 

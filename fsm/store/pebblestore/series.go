@@ -18,75 +18,75 @@ const (
 	// An index entry has the offset of a record in the file of values, and its length there.
 	indexEntryBytes  = 8 + 4
 	indexRecordBytes = indexEntryBytes + checksumBytes
-	// pendingKeptMax is the most memory that a series keeps between two commits.
-	pendingKeptMax = 1 << 20
+	// pendingBytesKeptMax is the most memory that a series keeps between two commits.
+	pendingBytesKeptMax = 1 << 20
 )
 
 // series has the files of one series. One file has the records, each with its checksum. If their lengths differ,
 // another file is an index of them.
 type series struct {
 	store.Series
-	health  *health
-	values  segments
-	index   *segments // nil if all values have the same length
-	buffers sync.Pool // for reading index records
+	health  *healthMonitor
+	values  segmentedFile
+	index   *segmentedFile // nil if all values have the same length
+	buffers sync.Pool      // for reading index records
 
 	pendingValues, pendingIndex []byte // appended by the current commit
 }
 
-// allSeries has all series of a store.
-type allSeries struct {
-	fs     vfs.FS
-	dir    string
-	health *health
-	list   []store.Series
-	each   []*series
-	sorted []int // positions in list, by prefix
+// seriesSet has all series of a store.
+type seriesSet struct {
+	fs          vfs.FS
+	dir         string
+	health      *healthMonitor
+	specs       []store.Series
+	series      []*series
+	prefixOrder []int // positions in list, by prefix
 
-	syncing sync.Mutex
+	syncMu sync.Mutex
 }
 
-func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segmentBytes int64) *allSeries {
-	a := &allSeries{fs: fs, dir: dir, health: h, list: list}
-	for _, l := range list {
-		file := func(what string) segments {
-			return segments{
-				fs:        fs,
-				health:    h,
-				path:      fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s.", l.Prefix, what)),
-				frames:    newFrames(),
-				fixedSize: segmentBytes,
-				reading:   map[segment]vfs.File{},
+func newSeriesSet(fs vfs.FS, dir string, h *healthMonitor, specs []store.Series, segmentBytes int64) *seriesSet {
+	set := &seriesSet{fs: fs, dir: dir, health: h, specs: specs}
+	for _, spec := range specs {
+		newFile := func(kind string) segmentedFile {
+			return segmentedFile{
+				fs:               fs,
+				health:           h,
+				pathPrefix:       fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s.", spec.Prefix, kind)),
+				codec:            newFrameCodec(),
+				testSegmentBytes: segmentBytes,
+				readFiles:        map[segment]vfs.File{},
 			}
 		}
 
-		s := &series{Series: l, health: h, values: file("values")}
-		if l.ValueBytes == 0 {
-			index := file("index")
+		s := &series{Series: spec, health: h, values: newFile("values")}
+		if spec.ValueBytes == 0 {
+			index := newFile("index")
 			s.index = &index
 		}
-		a.sorted = append(a.sorted, len(a.each))
-		a.each = append(a.each, s)
+		set.prefixOrder = append(set.prefixOrder, len(set.series))
+		set.series = append(set.series, s)
 	}
 
-	slices.SortFunc(a.sorted, func(i, j int) int { return int(list[i].Prefix) - int(list[j].Prefix) })
-	return a
+	slices.SortFunc(set.prefixOrder, func(i, j int) int { return int(specs[i].Prefix) - int(specs[j].Prefix) })
+	return set
 }
 
-func (s *series) files() []*segments {
+func (s *series) files() []*segmentedFile {
 	if s.index == nil {
-		return []*segments{&s.values}
+		return []*segmentedFile{&s.values}
 	}
-	return []*segments{&s.values, s.index}
+	return []*segmentedFile{&s.values, s.index}
 }
 
-// source reads the files of a series.
-type source struct{ values, index reader }
+// seriesReaders reads the files of a series.
+type seriesReaders struct{ values, index fileReader }
 
-func (s *series) direct() source { return source{&s.values, s.index} }
+func (s *series) directReaders() seriesReaders { return seriesReaders{&s.values, s.index} }
 
-// locate returns the offset and the length of the record at position n in the file of values.
-func (s *series) locate(from source, n int64) (offset, length int64, err error) {
+// locateRecord returns the offset and the length of the record at position n in the file of values.
+func (s *series) locateRecord(readers seriesReaders, n int64) (offset, length int64, err error) {
 	if s.index == nil {
 		length = int64(s.ValueBytes + checksumBytes)
 		return n * length, length, nil
@@ -98,7 +98,7 @@ func (s *series) locate(from source, n int64) (offset, length int64, err error) 
 	}
 	defer s.buffers.Put(buffer)
 
-	entry, err := s.index.record(from.index, buffer[:0], n*indexRecordBytes, indexRecordBytes)
+	entry, err := s.index.readRecord(readers.index, buffer[:0], n*indexRecordBytes, indexRecordBytes)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -108,34 +108,34 @@ func (s *series) locate(from source, n int64) (offset, length int64, err error) 
 
 	// The file may come from another voter, which can forge checksums.
 	if start > fileBytesMax || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
-		return 0, 0, s.health.damaged("the index of series %q has %d bytes at %d for record %d",
+		return 0, 0, s.health.failDamaged("the index of series %q has %d bytes at %d for record %d",
 			s.Prefix, length, start, n)
 	}
 	return int64(start), length, nil
 }
 
-// read appends the value of the record at position n, which must exist, to b.
-func (s *series) read(from source, b []byte, n int64) ([]byte, error) {
-	offset, length, err := s.locate(from, n)
+// readValue appends the value of the record at position n, which must exist, to b.
+func (s *series) readValue(readers seriesReaders, b []byte, n int64) ([]byte, error) {
+	offset, length, err := s.locateRecord(readers, n)
 	if err != nil {
 		return nil, err
 	}
-	return s.values.record(from.values, b, offset, length)
+	return s.values.readRecord(readers.values, b, offset, length)
 }
 
 // get reads a key of the series at a position in the list.
-func (a *allSeries) get(at int, key []byte, e extent) ([]byte, error) {
-	n, ok := a.list[at].Number(key)
+func (set *seriesSet) get(at int, key []byte, e extent) ([]byte, error) {
+	n, ok := set.specs[at].Number(key)
 	if !ok || n >= e.End {
 		return nil, store.ErrNotFound
 	}
 	if n < e.First {
 		return nil, merkle.ErrPruned
 	}
-	return a.each[at].read(a.each[at].direct(), nil, e.position(n))
+	return set.series[at].readValue(set.series[at].directReaders(), nil, e.position(n))
 }
 
-func (s *series) add(value []byte) {
+func (s *series) bufferRecord(value []byte) {
 	if s.index != nil {
 		var entry [indexEntryBytes]byte
 		offset := uint64(s.values.length.Load()) + uint64(len(s.pendingValues)) //nolint:gosec // a length
@@ -147,28 +147,29 @@ func (s *series) add(value []byte) {
 	s.pendingValues = appendRecord(s.pendingValues, value)
 }
 
-// flush writes the added records to the files.
-func (s *series) flush() error {
+// writeBuffered writes the added records to the files.
+func (s *series) writeBuffered() error {
 	err := s.values.append(s.pendingValues)
 	if err == nil && s.index != nil {
 		err = s.index.append(s.pendingIndex)
 	}
-	s.pendingValues = emptied(s.pendingValues)
-	s.pendingIndex = emptied(s.pendingIndex)
+	s.pendingValues = resetBuffer(s.pendingValues)
+	s.pendingIndex = resetBuffer(s.pendingIndex)
 	return err
 }
 
-func emptied(b []byte) []byte {
-	if cap(b) > pendingKeptMax {
+func resetBuffer(b []byte) []byte {
+	if cap(b) > pendingBytesKeptMax {
 		return nil
 	}
 	return b[:0]
 }
 
-// start finds the segments of an extent, see [segments.start].
-func (s *series) start(names []string, e extent) (leftovers []string, err error) {
+// loadSegments finds the segments of an extent, see [segmentedFile.loadSegments].
+func (s *series) loadSegments(names []string, e extent) (leftovers []string, err error) {
 	if s.index != nil {
-		leftovers, err = s.index.start(names, e.position(e.First)*indexRecordBytes, e.position(e.End)*indexRecordBytes)
+		leftovers, err = s.index.loadSegments(names,
+			e.position(e.First)*indexRecordBytes, e.position(e.End)*indexRecordBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -176,38 +177,38 @@ func (s *series) start(names []string, e extent) (leftovers []string, err error)
 
 	// With a forged length, the next commit would overwrite records.
 	if s.index == nil || e.First < e.End {
-		offset, length, err := s.locate(s.direct(), e.position(e.End)-1)
+		offset, length, err := s.locateRecord(s.directReaders(), e.position(e.End)-1)
 		if err != nil {
 			return nil, err
 		}
 		if offset+length != e.length {
-			return nil, s.health.damaged("series %q ends at byte %d, not at %d", s.Prefix, offset+length, e.length)
+			return nil, s.health.failDamaged("series %q ends at byte %d, not at %d", s.Prefix, offset+length, e.length)
 		}
 	}
 
-	from, err := s.offsetOf(e, e.First)
+	from, err := s.recordOffset(e, e.First)
 	if err != nil {
 		return nil, err
 	}
-	more, err := s.values.start(names, from, e.length)
+	more, err := s.values.loadSegments(names, from, e.length)
 	return append(leftovers, more...), err
 }
 
-// offsetOf returns where record n begins in the file of values. n may be the end of the extent.
-func (s *series) offsetOf(e extent, n uint64) (int64, error) {
+// recordOffset returns where record n begins in the file of values. n may be the end of the extent.
+func (s *series) recordOffset(e extent, n uint64) (int64, error) {
 	switch n {
 	case e.End:
 		return e.length, nil
-	case e.origin:
+	case e.base:
 		return 0, nil
 	}
-	offset, _, err := s.locate(s.direct(), e.position(n))
+	offset, _, err := s.locateRecord(s.directReaders(), e.position(n))
 	return offset, err
 }
 
 // removeBefore deletes the segments that have only records before n.
 func (s *series) removeBefore(e extent, n uint64) error {
-	offset, err := s.offsetOf(e, n)
+	offset, err := s.recordOffset(e, n)
 	if err == nil {
 		err = s.values.removeBefore(offset)
 	}
@@ -217,62 +218,62 @@ func (s *series) removeBefore(e extent, n uint64) error {
 	return err
 }
 
-// append writes the records that belong to series to their files. spans are those after the writes. It returns the new
-// extents and the number of bytes.
-func (a *allSeries) append(
+// appendWrites writes the records that belong to series to their files. spans are those after the writes. It returns
+// the new extents and the number of bytes.
+func (set *seriesSet) appendWrites(
 	before extents, spans []store.Span, writes []store.Write,
 ) (after extents, appended int64, err error) {
 	after = slices.Clone(before)
 	for i := range writes {
-		if at := store.FindSeries(a.list, writes[i].Key); at >= 0 && !writes[i].Cut {
-			a.each[at].add(writes[i].Value)
+		if at := store.FindSeries(set.specs, writes[i].Key); at >= 0 && !writes[i].Cut {
+			set.series[at].bufferRecord(writes[i].Value)
 			after[at].End++
 		}
 	}
 
-	for i, s := range a.each {
+	for i, s := range set.series {
 		appended += int64(len(s.pendingValues) + len(s.pendingIndex))
-		err = errors.Join(err, s.flush())
+		err = errors.Join(err, s.writeBuffered())
 
 		// The records that a cut of a new series skips take no room in the files.
 		skipped := spans[i].End - after[i].End
-		after[i] = extent{Span: spans[i], origin: before[i].origin + skipped, length: s.values.length.Load()}
+		after[i] = extent{Span: spans[i], base: before[i].base + skipped, length: s.values.length.Load()}
 	}
 	return after, appended, err
 }
 
 // sync makes everything durable that was written before the call.
-func (a *allSeries) sync() error {
-	a.syncing.Lock()
-	defer a.syncing.Unlock()
+func (set *seriesSet) sync() error {
+	set.syncMu.Lock()
+	defer set.syncMu.Unlock()
 
-	wrote := false
-	for _, s := range a.each {
+	syncedAny := false
+	for _, s := range set.series {
 		for _, file := range s.files() {
 			synced, err := file.sync()
 			if err != nil {
 				return err
 			}
-			wrote = wrote || synced
+			syncedAny = syncedAny || synced
 		}
 	}
 
-	if !wrote {
+	if !syncedAny {
 		return nil
 	}
-	return syncDir(a.fs, a.dir)
+	return syncDir(set.fs, set.dir)
 }
 
-// start finds the segments of each series, see [segments.start].
-func (a *allSeries) start(list extents) (leftovers []string, err error) {
-	names, err := a.fs.List(a.dir)
+// loadSegments finds the segments of each series, see [segmentedFile.loadSegments].
+func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error) {
+	names, err := set.fs.List(set.dir)
 	if err != nil {
 		return nil, err
 	}
 	slices.Sort(names)
 
 	for i, e := range list {
-		more, err := a.each[i].start(names, e)
+		more, err := set.series[i].loadSegments(names, e)
 		if err != nil {
 			return nil, err
 		}
@@ -281,9 +282,9 @@ func (a *allSeries) start(list extents) (leftovers []string, err error) {
 	return leftovers, nil
 }
 
-// lengths returns the length of each file.
-func (a *allSeries) lengths() (list []int64) {
-	for _, s := range a.each {
+// fileLengths returns the length of each file.
+func (set *seriesSet) fileLengths() (list []int64) {
+	for _, s := range set.series {
 		for _, file := range s.files() {
 			list = append(list, file.length.Load())
 		}
@@ -294,8 +295,8 @@ func (a *allSeries) lengths() (list []int64) {
 // checkpoint copies the files into dir, which has a checkpoint of Pebble. That checkpoint must count all records that
 // the files had at lengths. A store that opens the copy appends after the last counted record, so this position must
 // not be in a shared segment.
-func (a *allSeries) checkpoint(dir string, lengths []int64) error {
-	for _, s := range a.each {
+func (set *seriesSet) checkpoint(dir string, lengths []int64) error {
+	for _, s := range set.series {
 		for _, file := range s.files() {
 			if err := file.checkpoint(dir, lengths[0]); err != nil {
 				return err
@@ -303,11 +304,11 @@ func (a *allSeries) checkpoint(dir string, lengths []int64) error {
 			lengths = lengths[1:]
 		}
 	}
-	return syncDir(a.fs, dir)
+	return syncDir(set.fs, dir)
 }
 
-func (a *allSeries) close() (err error) {
-	for _, s := range a.each {
+func (set *seriesSet) close() (err error) {
+	for _, s := range set.series {
 		for _, file := range s.files() {
 			err = errors.Join(err, file.close())
 		}

@@ -20,8 +20,8 @@ type snapshot struct {
 	pinned  *extents                // guarded by mu; not newer than snap; nil after AllowCuts
 }
 
-// enter begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
-func (s *snapshot) enter() error {
+// beginCall begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
+func (s *snapshot) beginCall() error {
 	s.mu.RLock()
 	err := s.store.health.err()
 	if s.snap == nil {
@@ -34,14 +34,14 @@ func (s *snapshot) enter() error {
 }
 
 func (s *snapshot) Get(key []byte) ([]byte, error) {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
 
-	at := store.FindSeries(s.store.series.list, key)
+	at := store.FindSeries(s.store.series.specs, key)
 	if at < 0 {
-		return get(s.snap, key)
+		return getFromPebble(s.snap, key)
 	}
 
 	list, err := s.extents()
@@ -55,7 +55,7 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 }
 
 func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
-	if err := s.enter(); err != nil {
+	if err := s.beginCall(); err != nil {
 		return err
 	}
 
@@ -71,8 +71,8 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: lowerBound, UpperBound: upper})
 
 	// visit may need the mutex. So the scan releases it, and keeps the store and its files by these counts instead.
-	s.store.open.Add(1)
-	defer s.store.open.Add(-1)
+	s.store.openReaders.Add(1)
+	defer s.store.openReaders.Add(-1)
 	pinned := s.store.tidier.pin(s.pinned)
 	defer s.store.tidier.unpin(pinned)
 	s.mu.RUnlock()
@@ -85,23 +85,23 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 		list[i] = list[i].cutAt(e.First)
 	}
 
-	err = s.store.series.merge(it, list, lower, upper, visit)
+	err = s.store.series.mergeScan(it, list, lower, upper, visit)
 	if errors.Is(err, store.ErrStopScan) {
 		err = nil
 	}
 	return errors.Join(err, it.Close())
 }
 
-// merge visits the records of Pebble and those of the series, in the order of their keys.
-func (a *allSeries) merge(
+// mergeScan visits the records of Pebble and those of the series, in the order of their keys.
+func (set *seriesSet) mergeScan(
 	it *pebble.Iterator, list extents, lower, upper []byte, visit func(key, value []byte) error,
 ) error {
 	it.First()
 
-	// inPebble visits Pebble's next records, as long as the first byte of their key is less than before.
-	inPebble := func(before int) error {
-		for ; it.Valid() && int(it.Key()[0]) < before; it.Next() {
-			if store.FindSeries(a.list, it.Key()) >= 0 {
+	// visitPebbleBefore visits Pebble's next records, as long as the first byte of their key is less than before.
+	visitPebbleBefore := func(prefix int) error {
+		for ; it.Valid() && int(it.Key()[0]) < prefix; it.Next() {
+			if store.FindSeries(set.specs, it.Key()) >= 0 {
 				continue // see extentsKey
 			}
 			if err := visit(it.Key(), it.Value()); err != nil {
@@ -111,13 +111,13 @@ func (a *allSeries) merge(
 		return it.Error()
 	}
 
-	for _, at := range a.sorted {
-		s := a.each[at]
+	for _, at := range set.prefixOrder {
+		s := set.series[at]
 		end := list[at].End
 		if upper != nil {
 			end = min(end, s.Seek(upper))
 		}
-		if err := inPebble(int(s.Prefix)); err != nil {
+		if err := visitPebbleBefore(int(s.Prefix)); err != nil {
 			return err
 		}
 		if err := s.scan(list[at], s.Seek(lower), end, visit); err != nil {
@@ -125,15 +125,15 @@ func (a *allSeries) merge(
 		}
 	}
 
-	return inPebble(1 << 8)
+	return visitPebbleBefore(1 << 8)
 }
 
 // scan visits the records from ≤ n < to that were not cut.
 func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) error) (err error) {
 	var key, value []byte
-	files := source{&ahead{file: &s.values}, &ahead{file: s.index}}
+	readers := seriesReaders{&readAhead{file: &s.values}, &readAhead{file: s.index}}
 	for n := max(from, e.First); n < to && err == nil; n++ {
-		value, err = s.read(files, value[:0], e.position(n))
+		value, err = s.readValue(readers, value[:0], e.position(n))
 		if err == nil {
 			key = s.AppendKey(key[:0], n)
 			err = visit(key, value)
@@ -145,10 +145,10 @@ func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) e
 func (s *snapshot) AllowCuts() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unpin()
+	s.unpinLocked()
 }
 
-func (s *snapshot) unpin() {
+func (s *snapshot) unpinLocked() {
 	if s.pinned != nil {
 		s.store.tidier.unpin(s.pinned)
 		s.pinned = nil
@@ -165,8 +165,8 @@ func (s *snapshot) Close() error {
 
 	err := s.snap.Close()
 	s.snap = nil
-	s.unpin()
-	s.store.open.Add(-1)
+	s.unpinLocked()
+	s.store.openReaders.Add(-1)
 	if err != nil {
 		return fmt.Errorf("closing a snapshot: %w", err)
 	}

@@ -15,30 +15,30 @@ import (
 // tidier deletes the segments that were cut, and packs full ones. It acts only on what Pebble has flushed: a crash
 // undoes later cuts, and later records are then overwritten.
 type tidier struct {
-	series *allSeries
+	series *seriesSet
 	// fs does not freeze. If a packed file cannot be written, the plain one is still there, so the store goes on.
-	fs        vfs.FS
-	current   *atomic.Pointer[extents] // of the store
-	flush     atomic.Pointer[flush]    // the one that began last
-	noPacking bool
-	wakeup    chan struct{}
-	stop      func() // ends the goroutine and waits for it
+	fs          vfs.FS
+	current     *atomic.Pointer[extents]   // of the store
+	latestFlush atomic.Pointer[flushState] // the one that began last
+	noPacking   bool
+	wakeup      chan struct{}
+	stop        func() // ends the goroutine and waits for it
 
-	// working is held for each step, and by Checkpoint, whose files must not be renamed or deleted.
-	working sync.Mutex
+	// workMu is held for each step, and by Checkpoint, whose files must not be renamed or deleted.
+	workMu sync.Mutex
 
-	mu      sync.Mutex
-	pins    map[*extents]int // guarded by mu; the number of readers that may need these records
-	blocked bool             // guarded by mu; a reader has kept cut records from being deleted
+	mu                sync.Mutex
+	pins              map[*extents]int // guarded by mu; the number of readers that may need these records
+	isBlockedByReader bool             // guarded by mu; a reader has kept cut records from being deleted
 }
 
-// flush is a flush of Pebble. When done is closed and the store has not failed, the extents are durable.
-type flush struct {
+// flushState is a flush of Pebble. When done is closed and the store has not failed, the extents are durable.
+type flushState struct {
 	extents extents
 	done    <-chan struct{}
 }
 
-func newTidier(series *allSeries, opts *Options, current *atomic.Pointer[extents]) *tidier {
+func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents]) *tidier {
 	return &tidier{
 		series:    series,
 		fs:        opts.FS,
@@ -54,7 +54,7 @@ func newTidier(series *allSeries, opts *Options, current *atomic.Pointer[extents
 func (t *tidier) start() {
 	done := make(chan struct{})
 	close(done)
-	t.flushing(done)
+	t.recordFlush(done)
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -65,9 +65,9 @@ func (t *tidier) start() {
 	}
 }
 
-// flushing records that a flush has begun. No commit may run between its beginning and this call.
-func (t *tidier) flushing(done <-chan struct{}) {
-	t.flush.Store(&flush{*t.current.Load(), done})
+// recordFlush records that a flush has begun. No commit may run between its beginning and this call.
+func (t *tidier) recordFlush(done <-chan struct{}) {
+	t.latestFlush.Store(&flushState{*t.current.Load(), done})
 	t.wake()
 }
 
@@ -102,57 +102,58 @@ func (t *tidier) run(ctx context.Context) {
 // tidy takes steps until nothing is left to do.
 func (t *tidier) tidy(ctx context.Context) error {
 	for {
-		if more, err := t.step(ctx); err != nil || !more {
+		if more, err := t.tidyOnce(ctx); err != nil || !more {
 			return err
 		}
 	}
 }
 
-// step deletes all that it may, and then packs one segment of each series. Deleting comes first, because it works on a
-// full disk.
-func (t *tidier) step(ctx context.Context) (more bool, err error) {
-	t.working.Lock()
-	defer t.working.Unlock()
+// tidyOnce deletes all that it may, and then packs one segment of each series. Deleting comes first, because it works
+// on a full disk.
+func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
+	t.workMu.Lock()
+	defer t.workMu.Unlock()
 
-	last := t.flush.Load()
-	t.series.health.await(last.done)
+	flush := t.latestFlush.Load()
+	t.series.health.waitForFlush(flush.done)
 	if err := errors.Join(t.series.health.err(), ctx.Err()); err != nil {
 		return false, err
 	}
 
-	for i, first := range t.firstNeeded(last.extents) {
-		if err := t.series.each[i].removeBefore(last.extents[i], first); err != nil {
+	for i, first := range t.oldestNeededRecords(flush.extents) {
+		if err := t.series.series[i].removeBefore(flush.extents[i], first); err != nil {
 			return false, fmt.Errorf("deleting pruned records: %w", err)
 		}
 	}
 
-	for i, s := range t.series.each {
+	for i, s := range t.series.series {
 		// Records of a fixed length are hashes and numbers, which hardly compress.
 		if s.index == nil || t.noPacking {
 			continue
 		}
 
-		e := last.extents[i]
-		g, ok := s.values.nextToPack(e.length)
+		e := flush.extents[i]
+		seg, ok := s.values.nextToPack(e.length)
 		if !ok {
 			continue
 		}
 
 		recordBytes := min(e.length/max(e.position(e.End), 1), frameBytesMax)
 		frameBytes := min(max(frameRecords*recordBytes, frameBytesMin), frameBytesMax)
-		if err := t.pack(ctx, &s.values, g, frameBytes); err != nil {
-			return false, fmt.Errorf("packing %s: %w", s.values.name(g), err)
+		if err := t.packSegment(ctx, &s.values, seg, frameBytes); err != nil {
+			return false, fmt.Errorf("packing %s: %w", s.values.segmentPath(seg), err)
 		}
-		more = true
+		packedAny = true
 	}
-	return more, nil
+	return packedAny, nil
 }
 
-// pack replaces a plain segment with a packed one. It never writes into the plain file, which checkpoints may share.
-func (t *tidier) pack(ctx context.Context, file *segments, g segment, frameBytes int64) error {
-	plain := file.name(g)
+// packSegment replaces a plain segment with a packed one. It never writes into the plain file, which checkpoints may
+// share.
+func (t *tidier) packSegment(ctx context.Context, file *segmentedFile, seg segment, frameBytes int64) error {
+	plain := file.segmentPath(seg)
 	temp := plain + packingSuffix
-	err := t.writePacked(ctx, file, g, frameBytes)
+	err := t.writePacked(ctx, file, seg, frameBytes)
 	if err == nil {
 		err = file.health.err()
 	}
@@ -160,38 +161,38 @@ func (t *tidier) pack(ctx context.Context, file *segments, g segment, frameBytes
 		err = t.fs.Rename(temp, plain+packedSuffix)
 	}
 	if err != nil {
-		return errors.Join(err, remove(t.fs, temp))
+		return errors.Join(err, removeIfExists(t.fs, temp))
 	}
 
 	// The new name must be durable before the old one goes.
 	if err := errors.Join(syncDir(file.fs, t.series.dir), file.health.err()); err != nil {
 		return err
 	}
-	return errors.Join(file.markPacked(g), remove(file.fs, plain))
+	return errors.Join(file.markPacked(seg), removeIfExists(file.fs, plain))
 }
 
 // writePacked durably writes the packed form of g under its temporary name.
-func (t *tidier) writePacked(ctx context.Context, file *segments, g segment, frameBytes int64) (err error) {
-	from, err := t.fs.Open(file.name(g))
+func (t *tidier) writePacked(ctx context.Context, file *segmentedFile, seg segment, frameBytes int64) (err error) {
+	from, err := t.fs.Open(file.segmentPath(seg))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close()) }()
 
-	to, err := t.fs.Create(file.name(g)+packingSuffix, vfs.WriteCategoryUnspecified)
+	to, err := t.fs.Create(file.segmentPath(seg)+packingSuffix, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
 
-	if err := file.frames.pack(ctx, to, from, g.size(), frameBytes); err != nil {
+	if err := file.codec.packSegment(ctx, to, from, seg.size(), frameBytes); err != nil {
 		return err
 	}
 	return to.Sync()
 }
 
-// remove removes a file if it exists.
-func remove(fs vfs.FS, path string) error {
+// removeIfExists removes a file if it exists.
+func removeIfExists(fs vfs.FS, path string) error {
 	if err := fs.Remove(path); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -218,17 +219,17 @@ func (t *tidier) unpin(pinned *extents) {
 	}
 
 	delete(t.pins, pinned)
-	if t.blocked && pinned != t.current.Load() {
+	if t.isBlockedByReader && pinned != t.current.Load() {
 		t.wake()
 	}
 }
 
-// firstNeeded returns the first record of each series that a reader, or a start after a crash, may need.
-func (t *tidier) firstNeeded(durable extents) []uint64 {
+// oldestNeededRecords returns the first record of each series that a reader, or a start after a crash, may need.
+func (t *tidier) oldestNeededRecords(durable extents) []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	t.blocked = false
+	t.isBlockedByReader = false
 	needed := make([]uint64, len(durable))
 	for i, e := range durable {
 		first := e.First
@@ -237,8 +238,8 @@ func (t *tidier) firstNeeded(durable extents) []uint64 {
 		}
 
 		// A reader may be older than the cut that said where the series begins.
-		needed[i] = max(first, e.origin)
-		t.blocked = t.blocked || needed[i] < e.First
+		needed[i] = max(first, e.base)
+		t.isBlockedByReader = t.isBlockedByReader || needed[i] < e.First
 	}
 	return needed
 }

@@ -9,8 +9,8 @@ import (
 
 // Limits of a commit that is written behind. A smaller one is not worth a goroutine, and a larger one is not copied.
 const (
-	behindWritesMin = 128
-	behindBytesMax  = 8 << 20
+	writeBehindWritesMin = 128
+	writeBehindBytesMax  = 8 << 20
 )
 
 var errNotPending = errors.New("the pending commit does not write this key")
@@ -25,15 +25,15 @@ type pendingCommit struct {
 func newPendingCommit() *pendingCommit {
 	done := make(chan struct{})
 	close(done)
-	return &pendingCommit{writes: store.NewTxn(notPending{}), done: done}
+	return &pendingCommit{writes: store.NewTxn(notPendingGetter{}), done: done}
 }
 
-type notPending struct{}
+type notPendingGetter struct{}
 
-func (notPending) Get([]byte) ([]byte, error) { return nil, errNotPending }
+func (notPendingGetter) Get([]byte) ([]byte, error) { return nil, errNotPending }
 
-// suitsWriteBehind reports whether a commit is within the limits. A [store.Txn] cannot show a cut to readers.
-func suitsWriteBehind(writes []store.Write) bool {
+// canWriteBehind reports whether a commit is within the limits. A [store.Txn] cannot show a cut to readers.
+func canWriteBehind(writes []store.Write) bool {
 	size := 0
 	for i := range writes {
 		if writes[i].Cut {
@@ -41,7 +41,7 @@ func suitsWriteBehind(writes []store.Write) bool {
 		}
 		size += len(writes[i].Key) + len(writes[i].Value)
 	}
-	return len(writes) >= behindWritesMin && size <= behindBytesMax
+	return len(writes) >= writeBehindWritesMin && size <= writeBehindBytesMax
 }
 
 // begin makes writes visible to get. It returns a copy of them, which is valid until end.
@@ -61,8 +61,8 @@ func (p *pendingCommit) begin(writes []store.Write) []store.Write {
 	return p.writes.Writes()
 }
 
-// end takes the result of the write. After a failure the copy stays, so that a running read finds no older value.
-func (p *pendingCommit) end(err error) {
+// finish takes the result of the write. After a failure the copy stays, so that a running read finds no older value.
+func (p *pendingCommit) finish(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -79,8 +79,8 @@ func (p *pendingCommit) get(key []byte) ([]byte, error) {
 	return p.writes.Get(key)
 }
 
-// await waits until every commit that has returned is written or has failed.
-func (p *pendingCommit) await() {
+// wait waits until every commit that has returned is written or has failed.
+func (p *pendingCommit) wait() {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()

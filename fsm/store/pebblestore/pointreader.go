@@ -10,32 +10,32 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// finder reads single keys with one iterator, because making an iterator for each key took a third of the time of a
-// Get. The iterator sees the store as it was when it was made, so the next Commit closes it. Until then, Pebble cannot
-// delete files that a compaction has replaced.
-type finder struct {
+// pointReader reads single keys with one iterator, because making an iterator for each key took a third of the time of
+// a Get. The iterator sees the store as it was when it was made, so the next Commit closes it. Until then, Pebble
+// cannot delete files that a compaction has replaced.
+type pointReader struct {
 	mu   sync.Mutex
 	iter *pebble.Iterator // nil if there was no Get since the last Commit
 }
 
 // get reads a key. If another goroutine uses the iterator, it makes one of its own.
-func (f *finder) get(db *pebble.DB, key []byte) ([]byte, error) {
+func (f *pointReader) get(db *pebble.DB, key []byte) ([]byte, error) {
 	if !f.mu.TryLock() {
-		return get(db, key)
+		return getFromPebble(db, key)
 	}
 	defer f.mu.Unlock()
 
 	if f.iter == nil {
-		iter, err := newFinding(db)
+		iter, err := newPointIter(db)
 		if err != nil {
 			return nil, fmt.Errorf("reading key %x: %w", key, err)
 		}
 		f.iter = iter
 	}
 
-	value, found := find(f.iter, key)
+	value, found := seekExact(f.iter, key)
 	if err := f.iter.Error(); err != nil {
-		f.drop()
+		f.closeIterLocked()
 		return nil, fmt.Errorf("reading key %x: %w", key, err)
 	}
 	if !found {
@@ -44,28 +44,28 @@ func (f *finder) get(db *pebble.DB, key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// forget closes the iterator. The next Get makes a new one.
-func (f *finder) forget() {
+// invalidate closes the iterator. The next Get makes a new one.
+func (f *pointReader) invalidate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.drop()
+	f.closeIterLocked()
 }
 
-func (f *finder) drop() {
+func (f *pointReader) closeIterLocked() {
 	if f.iter != nil {
 		_ = f.iter.Close() // get has already returned its error
 		f.iter = nil
 	}
 }
 
-// get reads a key of the store or of a snapshot.
-func get(r pebble.Reader, key []byte) ([]byte, error) {
-	iter, err := newFinding(r)
+// getFromPebble reads a key of the store or of a snapshot.
+func getFromPebble(r pebble.Reader, key []byte) ([]byte, error) {
+	iter, err := newPointIter(r)
 	if err != nil {
 		return nil, fmt.Errorf("reading key %x: %w", key, err)
 	}
 
-	value, found := find(iter, key)
+	value, found := seekExact(iter, key)
 	if err := iter.Close(); err != nil {
 		return nil, fmt.Errorf("reading key %x: %w", key, err)
 	}
@@ -75,13 +75,13 @@ func get(r pebble.Reader, key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// newFinding returns an iterator for reading single keys. Pebble's own Get does not use the filters of the last level.
-// Looking for a missing key, such as a new session, would then read a data block from the disk.
-func newFinding(r pebble.Reader) (*pebble.Iterator, error) {
+// newPointIter returns an iterator for reading single keys. Pebble's own Get does not use the filters of the last
+// level. Looking for a missing key, such as a new session, would then read a data block from the disk.
+func newPointIter(r pebble.Reader) (*pebble.Iterator, error) {
 	return r.NewIter(&pebble.IterOptions{UseL6Filters: true})
 }
 
-func find(iter *pebble.Iterator, key []byte) (value []byte, found bool) {
+func seekExact(iter *pebble.Iterator, key []byte) (value []byte, found bool) {
 	if !iter.SeekPrefixGE(key) || !bytes.Equal(iter.Key(), key) {
 		return nil, false
 	}

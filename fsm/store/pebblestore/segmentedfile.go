@@ -1,0 +1,369 @@
+package pebblestore
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/bizra/bizra/internal/filelimit"
+)
+
+const (
+	// segmentsOpenMax is the most segments of one file that are open for reading.
+	segmentsOpenMax = 32
+	// readAheadBytesMin and readAheadBytesMax limit the read-ahead of a scan.
+	readAheadBytesMin, readAheadBytesMax = 4 << 10, 64 << 10
+	checksumBytes                        = 4
+)
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+// appendRecord appends a value and its checksum, which is the form of a record in a file.
+func appendRecord(b, value []byte) []byte {
+	b = append(b, value...)
+
+	// The checksum reads the copy, so that value can stay on the stack.
+	copied := b[len(b)-len(value):]
+	return binary.BigEndian.AppendUint32(b, checksum(copied))
+}
+
+// segmentedFile is an append-only file in segments. A full segment never changes, so a checkpoint can share it. Any
+// number of goroutines may read. Only one at a time may append, one may sync, and one may tidy.
+type segmentedFile struct {
+	fs               vfs.FS
+	health           *healthMonitor
+	codec            *frameCodec
+	pathPrefix       string // of a segment, without its suffix
+	testSegmentBytes int64  // of a segment in tests; otherwise 0
+
+	length       atomic.Int64 // of the whole file, with the bytes that were cut
+	syncedLength atomic.Int64 // length that is durable
+	packedTo     int64        // all segments before this offset are packed; used only by the tidier
+
+	mu         sync.RWMutex
+	segments   []segment            // guarded by mu; sorted, without gaps
+	writeFiles []vfs.File           // guarded by mu; segments with bytes that may not be synced, and the last segment
+	readFiles  map[segment]vfs.File // guarded by mu
+	openOrder  []segment            // guarded by mu; the keys of reading, in the order in which they were opened
+}
+
+// append appends b to the file, with one write for each segment.
+func (f *segmentedFile) append(b []byte) error {
+	for len(b) > 0 {
+		length := f.length.Load()
+		file, last, err := f.writableSegment(length)
+		if err != nil {
+			return err
+		}
+
+		part := b[:min(int64(len(b)), last.end-length)]
+		if _, err := file.WriteAt(part, length-last.start); err != nil {
+			return err
+		}
+
+		b = b[len(part):]
+		f.length.Add(int64(len(part)))
+	}
+	return nil
+}
+
+// writableSegment returns the segment for appending to a file of this length. If the last one is full, it makes the
+// next.
+func (f *segmentedFile) writableSegment(length int64) (vfs.File, segment, error) {
+	f.mu.RLock()
+	var last segment
+	var retainedBytes int64
+	if n := len(f.segments); n > 0 {
+		last = f.segments[n-1]
+		retainedBytes = length - f.segments[0].start
+	}
+	writeFiles := f.writeFiles
+	f.mu.RUnlock()
+
+	isFull := last.end <= length
+	if !isFull && len(writeFiles) > 0 {
+		return writeFiles[len(writeFiles)-1], last, nil
+	}
+	if isFull {
+		size := cmp.Or(f.testSegmentBytes, nextSegmentSize(retainedBytes, length-f.syncedLength.Load()))
+		last = segment{start: length, end: length + size}
+	}
+
+	file, err := f.fs.OpenReadWrite(f.segmentPath(last), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, last, err
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if isFull {
+		f.segments = append(f.segments, last)
+	}
+	f.writeFiles = append(f.writeFiles, file)
+	return file, last, nil
+}
+
+// sync makes the content durable that was written before the call, but not the names of new files. It reports whether
+// there was anything to sync.
+func (f *segmentedFile) sync() (bool, error) {
+	length := f.length.Load()
+	if length == f.syncedLength.Load() {
+		return false, nil
+	}
+
+	f.mu.RLock()
+	files := f.writeFiles
+	f.mu.RUnlock()
+	for _, file := range files {
+		if err := file.SyncData(); err != nil {
+			return true, err
+		}
+	}
+
+	f.syncedLength.Store(length)
+
+	// All segments but the last are full and synced.
+	full := files[:len(files)-1]
+	f.mu.Lock()
+	f.writeFiles = f.writeFiles[len(full):]
+	f.mu.Unlock()
+	return true, closeAll(full)
+}
+
+// fileReader reads a file of a series, directly or with read-ahead.
+type fileReader interface {
+	readAt(b []byte, offset int64) error
+}
+
+// readRecord reads the record of n bytes at offset, checks its checksum, and appends its value to b.
+func (f *segmentedFile) readRecord(r fileReader, b []byte, offset, n int64) ([]byte, error) {
+	from := len(b)
+	b = append(b, make([]byte, n)...)
+	if err := r.readAt(b[from:], offset); err != nil {
+		return nil, err
+	}
+
+	end := len(b) - checksumBytes
+	if binary.BigEndian.Uint32(b[end:]) != checksum(b[from:end]) {
+		return nil, f.health.failDamaged("the record from %s to %s has changed",
+			f.describeOffset(offset), f.describeOffset(offset+n-1))
+	}
+	return b[:end], nil
+}
+
+// describeOffset describes where an offset is on the disk.
+func (f *segmentedFile) describeOffset(offset int64) string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	seg, _ := f.findSegment(offset) // the caller has just read it
+	return fmt.Sprintf("byte %d of %s", offset-seg.start, f.segmentPath(seg))
+}
+
+func (f *segmentedFile) readAt(b []byte, offset int64) error {
+	for len(b) > 0 {
+		n, err := f.readSegment(b, offset)
+		if err == nil && n == 0 {
+			err = f.openForReading(offset)
+		}
+		if err != nil {
+			return err
+		}
+
+		b = b[n:]
+		offset += int64(n)
+	}
+	return nil
+}
+
+// readSegment reads the beginning of b from one segment. It returns 0 if that segment is not open.
+func (f *segmentedFile) readSegment(b []byte, offset int64) (n int, err error) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+
+	seg, err := f.findSegment(offset)
+	file := f.readFiles[seg]
+	if err != nil || file == nil {
+		return 0, err
+	}
+
+	if seg.packed {
+		n, err = f.codec.readAt(file, seg, b, offset)
+	} else {
+		n, err = file.ReadAt(b[:min(int64(len(b)), seg.end-offset)], offset-seg.start)
+	}
+
+	switch {
+	case errors.Is(err, errBadFrame):
+		return 0, f.health.failDamaged("file %s has changed: %w", f.segmentPath(seg), err)
+	case errors.Is(err, io.EOF):
+		return 0, f.health.failDamaged("file %s is too short", f.segmentPath(seg))
+	}
+	return n, err
+}
+
+// openForReading opens the segment that has offset for reading. If too many are open, it closes the one that was opened
+// first.
+func (f *segmentedFile) openForReading(offset int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	seg, err := f.findSegment(offset)
+	if err != nil || f.readFiles[seg] != nil {
+		return err
+	}
+	if len(f.openOrder) >= filelimit.Share(segmentsOpenMax, 64) {
+		if err := f.closeReaderLocked(f.openOrder[0]); err != nil {
+			return err
+		}
+	}
+
+	file, err := f.fs.Open(f.segmentPath(seg))
+	if errors.Is(err, os.ErrNotExist) {
+		return f.health.failDamaged("file %s is missing", f.segmentPath(seg))
+	}
+	if err != nil {
+		return err
+	}
+
+	f.readFiles[seg] = file
+	f.openOrder = append(f.openOrder, seg)
+	return nil
+}
+
+// closeReaderLocked closes a segment if it is open for reading. The caller holds mu.
+func (f *segmentedFile) closeReaderLocked(seg segment) error {
+	at := slices.Index(f.openOrder, seg)
+	if at < 0 {
+		return nil
+	}
+
+	file := f.readFiles[seg]
+	delete(f.readFiles, seg)
+	f.openOrder = slices.Delete(f.openOrder, at, at+1)
+	return file.Close()
+}
+
+// removeBefore deletes the segments that end at offset or before. Nobody may read them.
+func (f *segmentedFile) removeBefore(offset int64) error {
+	f.mu.RLock()
+	obsolete := f.segments[:f.searchSegment(offset)]
+	f.mu.RUnlock()
+
+	for _, seg := range obsolete {
+		if err := removeIfExists(f.fs, f.segmentPath(seg)); err != nil {
+			return err
+		}
+
+		// An open file would keep its space.
+		f.mu.Lock()
+		f.segments = f.segments[1:]
+		err := f.closeReaderLocked(seg)
+		f.mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nextToPack returns the oldest plain segment, if as many durable bytes follow it as it has. The latest records stay
+// plain, because followers and active sessions read them.
+func (f *segmentedFile) nextToPack(durableLength int64) (segment, bool) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+
+	for _, seg := range f.segments[f.searchSegment(f.packedTo):] {
+		if !seg.packed {
+			return seg, seg.end+seg.size() <= durableLength
+		}
+		f.packedTo = seg.end
+	}
+	return segment{}, false
+}
+
+// markPacked sends the readers of a plain segment to its packed file.
+func (f *segmentedFile) markPacked(seg segment) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.segments[f.searchSegment(seg.start)].packed = true
+	return f.closeReaderLocked(seg)
+}
+
+// checkpoint copies the file into dir. It shares segments that were full at length, and copies the others.
+func (f *segmentedFile) checkpoint(dir string, flushedLength int64) error {
+	currentLength := f.length.Load()
+	f.mu.RLock()
+	list := slices.Clone(f.segments)
+	f.mu.RUnlock()
+
+	for _, seg := range list {
+		from := f.segmentPath(seg)
+		to := f.fs.PathJoin(dir, f.fs.PathBase(from))
+		var err error
+		switch {
+		case seg.end <= flushedLength:
+			err = vfs.LinkOrCopy(f.fs, from, to)
+		case seg.start < currentLength:
+			err = vfs.LimitedCopy(f.fs, from, to, min(seg.end, currentLength)-seg.start)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *segmentedFile) close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := closeAll(f.writeFiles)
+	for _, file := range f.readFiles {
+		err = errors.Join(err, file.Close())
+	}
+	return err
+}
+
+func closeAll[C io.Closer](list []C) (err error) {
+	for _, c := range list {
+		err = errors.Join(err, c.Close())
+	}
+	return err
+}
+
+// readAhead reads a file sequentially, in pieces that grow, so that short records do not cost a system call each.
+type readAhead struct {
+	file     *segmentedFile
+	start    int64  // offset of piece in the file
+	buffer   []byte // the piece that was read last
+	nextSize int64  // size of the next piece
+}
+
+func (r *readAhead) readAt(b []byte, offset int64) error {
+	end := r.start + int64(len(r.buffer))
+	// After a jump, the read-ahead starts from nothing again.
+	if offset < r.start || offset > end {
+		r.nextSize = 0
+	}
+	if last := offset + int64(len(b)); offset < r.start || last > end {
+		size := max(len(b), int(min(r.nextSize, r.file.length.Load()-offset)))
+		r.start = offset
+		r.buffer = slices.Grow(r.buffer[:0], size)[:size]
+		if err := r.file.readAt(r.buffer, offset); err != nil {
+			return err
+		}
+		r.nextSize = min(max(2*r.nextSize, readAheadBytesMin), readAheadBytesMax)
+	}
+
+	copy(b, r.buffer[offset-r.start:])
+	return nil
+}
