@@ -27,18 +27,18 @@ type Memory struct {
 	series []Series
 	mu     sync.RWMutex
 	spans  []Span     // guarded by mu; of each series; replaced, never changed
-	tree   hiddenTree // guarded by mu; nil once closed
+	tree   opaqueTree // guarded by mu; nil once closed
 	// frozen is guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since.
-	frozen hiddenTree
-	open   atomic.Int64 // number of open snapshots; increased only under mu
-	closed bool         // guarded by mu
+	frozen        opaqueTree
+	openSnapshots atomic.Int64 // number of open snapshots; increased only under mu
+	closed        bool         // guarded by mu
 }
 
-// hiddenTree holds a *btree.BTreeG[memoryItem]. With that type in a field, Go would compile the tree's methods again in
+// opaqueTree holds a *btree.BTreeG[memoryItem]. With that type in a field, Go would compile the tree's methods again in
 // every package that can reach [Memory].
-type hiddenTree any
+type opaqueTree any
 
-func treeIn(hidden hiddenTree) *btree.BTreeG[memoryItem] {
+func unwrapTree(hidden opaqueTree) *btree.BTreeG[memoryItem] {
 	tree, _ := hidden.(*btree.BTreeG[memoryItem])
 	return tree
 }
@@ -64,7 +64,7 @@ func NewMemory(series ...Series) *Memory {
 func (m *Memory) Get(key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return memoryGet(treeIn(m.tree), m.series, m.spans, key)
+	return memoryGet(unwrapTree(m.tree), m.series, m.spans, key)
 }
 
 func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, key []byte) ([]byte, error) {
@@ -110,32 +110,32 @@ func (m *Memory) Commit(writes []Write) error {
 	for i := range writes {
 		w := &writes[i]
 		if w.Cut {
-			m.cut(w.Key)
+			m.deleteBefore(w.Key)
 			continue
 		}
 		if w.Delete {
-			treeIn(m.tree).Delete(memoryItem{key: w.Key})
+			unwrapTree(m.tree).Delete(memoryItem{key: w.Key})
 			continue
 		}
-		treeIn(m.tree).Set(memoryItem{key: bytes.Clone(w.Key), value: bytes.Clone(w.Value)})
+		unwrapTree(m.tree).Set(memoryItem{key: bytes.Clone(w.Key), value: bytes.Clone(w.Value)})
 	}
 
 	return nil
 }
 
-// cut deletes the records of a series before key.
-func (m *Memory) cut(key []byte) {
-	var before []memoryItem
-	treeIn(m.tree).Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
+// deleteBefore deletes the records of a series before key.
+func (m *Memory) deleteBefore(key []byte) {
+	var obsolete []memoryItem
+	unwrapTree(m.tree).Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
 		if bytes.Compare(item.key, key) >= 0 {
 			return false
 		}
-		before = append(before, item)
+		obsolete = append(obsolete, item)
 		return true
 	})
 
-	for _, item := range before {
-		treeIn(m.tree).Delete(item)
+	for _, item := range obsolete {
+		unwrapTree(m.tree).Delete(item)
 	}
 }
 
@@ -167,12 +167,12 @@ func (m *Memory) Snapshot() (Snapshot, error) {
 		return nil, ErrClosed
 	}
 	if m.frozen == nil {
-		m.frozen = treeIn(m.tree).Copy()
+		m.frozen = unwrapTree(m.tree).Copy()
 	}
 
-	m.open.Add(1)
-	s := &memorySnapshot{open: &m.open, series: m.series, spans: m.spans}
-	s.tree.Store(treeIn(m.frozen))
+	m.openSnapshots.Add(1)
+	s := &memorySnapshot{openSnapshots: &m.openSnapshots, series: m.series, spans: m.spans}
+	s.tree.Store(unwrapTree(m.frozen))
 	return s, nil
 }
 
@@ -183,7 +183,7 @@ func (m *Memory) Clone() (*Memory, error) {
 	if m.closed {
 		return nil, ErrClosed
 	}
-	return &Memory{series: m.series, spans: m.spans, tree: treeIn(m.tree).Copy()}, nil
+	return &Memory{series: m.series, spans: m.spans, tree: unwrapTree(m.tree).Copy()}, nil
 }
 
 // Close implements Store.
@@ -194,7 +194,7 @@ func (m *Memory) Close() error {
 	if m.closed {
 		return ErrClosed
 	}
-	if n := m.open.Load(); n > 0 {
+	if n := m.openSnapshots.Load(); n > 0 {
 		return fmt.Errorf("closing the store: %w (%d)", ErrInUse, n)
 	}
 
@@ -205,10 +205,10 @@ func (m *Memory) Close() error {
 }
 
 type memorySnapshot struct {
-	series []Series
-	spans  []Span
-	open   *atomic.Int64                            // of the store
-	tree   atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
+	series        []Series
+	spans         []Span
+	openSnapshots *atomic.Int64                            // of the store
+	tree          atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
 }
 
 // Identity returns equal values for snapshots of a [Memory] between which nothing was written. For other readers it
@@ -250,7 +250,7 @@ func (s *memorySnapshot) Close() error {
 	if s.tree.Swap(nil) == nil {
 		return ErrClosed
 	}
-	s.open.Add(-1)
+	s.openSnapshots.Add(-1)
 	return nil
 }
 

@@ -77,7 +77,7 @@ func CheckAppends(series []Series, spans []Span, writes []Write) error {
 			err = errors.New("the store has no such series to cut")
 		case at < 0:
 		case w.Cut:
-			err = series[at].cut(&spans[at], w)
+			err = series[at].applyCut(&spans[at], w)
 		default:
 			err = series[at].checkAppend(spans[at].End, w)
 			spans[at].End++
@@ -90,8 +90,8 @@ func CheckAppends(series []Series, spans []Span, writes []Write) error {
 	return nil
 }
 
-// cut applies a cut to span.
-func (s Series) cut(span *Span, w *Write) error {
+// applyCut applies a cut to span.
+func (s Series) applyCut(span *Span, w *Write) error {
 	n, ok := s.Number(w.Key)
 	switch {
 	case !ok || n > math.MaxInt64:

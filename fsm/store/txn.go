@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// txnScanMax is the most writes that find searches one by one. For so few, that is faster than an index.
-const txnScanMax = 12
+// linearSearchMax is the most writes that find searches one by one. For so few, that is faster than an index.
+const linearSearchMax = 12
 
 // Txn is a set of writes over a Getter, which may be another Txn. Reads see the transaction's own writes first. The
 // store changes only when the caller commits the result of [Txn.Writes]. Only one goroutine at a time may use a Txn.
@@ -16,9 +16,9 @@ const txnScanMax = 12
 // Merge and Reset empty a Txn, and it can be used again.
 type Txn struct {
 	base   Getter
-	parent *Txn    // only of a child; equal to base then
-	writes []Write // one for each key, and cuts. Their bytes never change, so a parent can take them over.
-	index  index   // of writes by key; used if there are more than txnScanMax
+	parent *Txn       // only of a child; equal to base then
+	writes []Write    // one for each key, and cuts. Their bytes never change, so a parent can take them over.
+	index  writeIndex // of writes by key; used if there are more than linearSearchMax
 	arena  *arena
 }
 
@@ -30,23 +30,23 @@ func (t *Txn) Child() *Txn { return &Txn{base: t, parent: t, arena: t.arena} }
 
 // Get returns a copy of a value, or ErrNotFound.
 func (t *Txn) Get(key []byte) ([]byte, error) {
-	for at := t; ; at = at.parent {
-		if i := at.find(key); i >= 0 {
-			w := &at.writes[i]
+	for txn := t; ; txn = txn.parent {
+		if i := txn.findWrite(key); i >= 0 {
+			w := &txn.writes[i]
 			if w.Delete {
 				return nil, ErrNotFound
 			}
 			return append(make([]byte, 0, len(w.Value)), w.Value...), nil
 		}
-		if at.parent == nil {
-			return at.base.Get(key)
+		if txn.parent == nil {
+			return txn.base.Get(key)
 		}
 	}
 }
 
-// find returns the position of t's own write of a key, or -1.
-func (t *Txn) find(key []byte) int {
-	if len(t.writes) > txnScanMax {
+// findWrite returns the position of t's own write of a key, or -1.
+func (t *Txn) findWrite(key []byte) int {
+	if len(t.writes) > linearSearchMax {
 		return t.index.find(t.writes, key)
 	}
 	for i := range t.writes {
@@ -58,34 +58,34 @@ func (t *Txn) find(key []byte) int {
 }
 
 // Set writes a copy of value.
-func (t *Txn) Set(key, value []byte) { t.write(key, t.arena.copy(value), false) }
+func (t *Txn) Set(key, value []byte) { t.setOrDelete(key, t.arena.copy(value), false) }
 
 // Delete deletes a key. It may be absent.
-func (t *Txn) Delete(key []byte) { t.write(key, nil, true) }
+func (t *Txn) Delete(key []byte) { t.setOrDelete(key, nil, true) }
 
 // Cut makes the series of key begin at that record, see [Write]. Reads see the cut only after the commit.
-func (t *Txn) Cut(key []byte) { t.add(Write{Key: t.arena.copy(key), Cut: true}) }
+func (t *Txn) Cut(key []byte) { t.appendWrite(Write{Key: t.arena.copy(key), Cut: true}) }
 
-func (t *Txn) write(key, value []byte, isDelete bool) {
-	if i := t.find(key); i >= 0 {
+func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
+	if i := t.findWrite(key); i >= 0 {
 		t.writes[i].Value = value
 		t.writes[i].Delete = isDelete
 		return
 	}
-	t.add(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
+	t.appendWrite(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
 }
 
-// add adds a cut, or a write of a key that t has not written before.
-func (t *Txn) add(w Write) {
+// appendWrite adds a cut, or a write of a key that t has not written before.
+func (t *Txn) appendWrite(w Write) {
 	t.writes = append(t.writes, w)
 	switch n := len(t.writes); {
-	case n > txnScanMax+1:
-		t.index.add(t.writes)
-	case n == txnScanMax+1:
+	case n > linearSearchMax+1:
+		t.index.addLast(t.writes)
+	case n == linearSearchMax+1:
 		// The writes have just become too many to scan, so index all of them.
 		t.index.reset()
 		for i := range t.writes {
-			t.index.add(t.writes[:i+1])
+			t.index.addLast(t.writes[:i+1])
 		}
 	}
 }
@@ -97,11 +97,11 @@ func (t *Txn) Merge() {
 	}
 
 	for _, w := range t.writes {
-		if i := t.parent.find(w.Key); i >= 0 && !w.Cut {
+		if i := t.parent.findWrite(w.Key); i >= 0 && !w.Cut {
 			t.parent.writes[i] = w
 			continue
 		}
-		t.parent.add(w)
+		t.parent.appendWrite(w)
 	}
 
 	t.Reset()
@@ -116,7 +116,7 @@ func (t *Txn) Reset() {
 	used := len(t.writes)
 	clear(t.writes)
 	t.writes = t.writes[:0]
-	if cap(t.writes) > keep(used) {
+	if cap(t.writes) > reusableCapacity(used) {
 		t.writes = nil
 	}
 	if t.parent == nil {
@@ -124,27 +124,27 @@ func (t *Txn) Reset() {
 	}
 }
 
-// keep returns the largest capacity that a Txn may keep for reuse after it used this many elements. A Txn that was
-// large only once therefore releases its memory.
-func keep(used int) int { return max(txnKeepMin, 8*used) }
+// reusableCapacity returns the largest capacity that a Txn may keep for reuse after it used this many elements. A Txn
+// that was large only once therefore releases its memory.
+func reusableCapacity(used int) int { return max(reusableCapacityMin, 8*used) }
 
-const txnKeepMin = 64
+const reusableCapacityMin = 64
 
 // Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not
 // write in the range.
 func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	own := t.writesBetween(lower, upper)
+	pending := t.writesBetween(lower, upper)
 
-	// upTo visits and consumes the own writes up to and including key, or all of them if key is nil. It reports
-	// whether one of them replaces the record with that key.
-	upTo := func(key []byte) (replaced bool, err error) {
-		for len(own) > 0 {
-			next := own[0]
+	// visitPendingUpTo visits and consumes the own writes up to and including key, or all of them if key is nil. It
+	// reports whether one of them replaces the record with that key.
+	visitPendingUpTo := func(key []byte) (replaced bool, err error) {
+		for len(pending) > 0 {
+			next := pending[0]
 			if key != nil && bytes.Compare(next.Key, key) > 0 {
 				break
 			}
 
-			own = own[1:]
+			pending = pending[1:]
 			replaced = bytes.Equal(next.Key, key)
 			if next.Delete {
 				continue
@@ -156,20 +156,20 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 		return replaced, nil
 	}
 
-	enough := false // base does not report ErrStopScan
+	stopped := false // base does not report ErrStopScan
 	err := base.Scan(lower, upper, func(key, value []byte) error {
-		replaced, err := upTo(key)
+		replaced, err := visitPendingUpTo(key)
 		if err == nil && !replaced {
 			err = visit(key, value)
 		}
-		enough = errors.Is(err, ErrStopScan)
+		stopped = errors.Is(err, ErrStopScan)
 		return err
 	})
-	if err != nil || enough {
+	if err != nil || stopped {
 		return err
 	}
 
-	if _, err := upTo(nil); !errors.Is(err, ErrStopScan) {
+	if _, err := visitPendingUpTo(nil); !errors.Is(err, ErrStopScan) {
 		return err
 	}
 	return nil
@@ -177,16 +177,16 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 
 // writesBetween returns the latest write of each key in a range, from t and its parents, sorted by key.
 func (t *Txn) writesBetween(lower, upper []byte) []Write {
-	var own []Write
-	for at := t; at != nil; at = at.parent {
-		for _, w := range at.writes {
+	var writes []Write
+	for txn := t; txn != nil; txn = txn.parent {
+		for _, w := range txn.writes {
 			if !w.Cut && bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
-				own = append(own, w)
+				writes = append(writes, w)
 			}
 		}
 	}
 
 	// A child's writes come before its parent's, so the stable sort and Compact keep the latest write of each key.
-	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
-	return slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
+	slices.SortStableFunc(writes, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(writes, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
 }

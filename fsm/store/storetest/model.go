@@ -18,12 +18,12 @@ const snapshotsMax = 4
 
 // model runs the same operations on a store and on a map.
 type model struct {
-	backend   Backend
-	store     store.Store
-	state     map[string]string
-	counts    []uint64 // number of the next record of each series
-	snapshots []modelSnapshot
-	reopened  *int // number of times in all runs
+	backend     Backend
+	store       store.Store
+	state       map[string]string
+	nextRecord  []uint64 // number of the next record of each series
+	snapshots   []modelSnapshot
+	reopenCount *int // number of times in all runs
 }
 
 type modelSnapshot struct {
@@ -35,30 +35,30 @@ func runModel(t *testing.T, backend Backend) {
 	reopened := 0
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{
-			backend:  backend,
-			store:    must(backend.Open())(t),
-			state:    map[string]string{},
-			counts:   make([]uint64, len(Series())),
-			reopened: &reopened,
+			backend:     backend,
+			store:       must(backend.Open())(t),
+			state:       map[string]string{},
+			nextRecord:  make([]uint64, len(Series())),
+			reopenCount: &reopened,
 		}
 
 		t.Repeat(map[string]func(*rapid.T){
-			"commit":     m.commit,
-			"cut":        m.cut,
-			"refuse":     m.refuse,
-			"get":        m.get,
-			"scan":       m.scan,
-			"snapshot":   m.snapshot,
-			"read old":   m.readOld,
-			"release":    m.release,
-			"checkpoint": m.checkpoint,
-			"sync":       func(t *rapid.T) { noError(t, m.store.Sync()) },
+			"commit":     m.commitRandom,
+			"cut":        m.cutSeries,
+			"refuse":     m.commitInvalid,
+			"get":        m.checkGet,
+			"scan":       m.checkScan,
+			"snapshot":   m.openSnapshot,
+			"read old":   m.checkSnapshots,
+			"release":    m.closeSnapshot,
+			"checkpoint": m.checkCheckpoint,
+			"sync":       func(t *rapid.T) { requireNoError(t, m.store.Sync()) },
 			"reopen":     m.reopen,
 		})
 
-		wantAll(t, m.store, m.state)
-		m.releaseAll(t)
-		noError(t, m.store.Close())
+		requireContents(t, m.store, m.state)
+		m.closeSnapshots(t)
+		requireNoError(t, m.store.Close())
 	})
 
 	if backend.Reopen != nil && reopened == 0 {
@@ -91,48 +91,48 @@ func (m *model) drawAppend(t *rapid.T) (at int, w store.Write) {
 	series := Series()[at]
 	value := drawValue(t)
 	if series.ValueBytes > 0 {
-		value = fmt.Sprintf("%0*d", series.ValueBytes, m.counts[at])
+		value = fmt.Sprintf("%0*d", series.ValueBytes, m.nextRecord[at])
 	}
-	return at, set(string(series.AppendKey(nil, m.counts[at])), value)
+	return at, setWrite(string(series.AppendKey(nil, m.nextRecord[at])), value)
 }
 
-func (m *model) commit(t *rapid.T) {
+func (m *model) commitRandom(t *rapid.T) {
 	var writes []store.Write
 	for range rapid.IntRange(0, 12).Draw(t, "writes") {
 		if rapid.Bool().Draw(t, "append") {
 			at, w := m.drawAppend(t)
 			writes = append(writes, w)
 			m.state[string(w.Key)] = string(w.Value)
-			m.counts[at]++
+			m.nextRecord[at]++
 			continue
 		}
 
 		key := drawKey(t, "key")
 		if rapid.Bool().Draw(t, "delete") {
-			writes = append(writes, del(key))
+			writes = append(writes, deleteWrite(key))
 			delete(m.state, key)
 			continue
 		}
 
 		value := drawValue(t)
-		writes = append(writes, set(key, value))
+		writes = append(writes, setWrite(key, value))
 		m.state[key] = value
 	}
 
-	noError(t, m.store.Commit(writes))
+	requireNoError(t, m.store.Commit(writes))
 }
 
-// cut cuts a series anywhere, and may append to it in the same transaction.
-func (m *model) cut(t *rapid.T) {
+// cutSeries cuts a series anywhere, and may append to it in the same transaction.
+func (m *model) cutSeries(t *rapid.T) {
 	at, w := m.drawAppend(t)
 	series := Series()[at]
-	last := m.counts[at]
+	last := m.nextRecord[at]
 	if last == 0 {
 		last = 15 // a new series may begin anywhere
 	}
 
 	first := rapid.Uint64Range(0, last).Draw(t, "first")
-	m.counts[at] = max(m.counts[at], first)
+	m.nextRecord[at] = max(m.nextRecord[at], first)
 	for n := range first {
 		delete(m.state, string(series.AppendKey(nil, n)))
 	}
@@ -141,55 +141,57 @@ func (m *model) cut(t *rapid.T) {
 	child := txn.Child()
 	child.Cut(series.AppendKey(nil, first))
 	if rapid.Bool().Draw(t, "append") {
-		key := series.AppendKey(nil, m.counts[at])
+		key := series.AppendKey(nil, m.nextRecord[at])
 		child.Set(key, w.Value)
 		m.state[string(key)] = string(w.Value)
-		m.counts[at]++
+		m.nextRecord[at]++
 	}
 	child.Merge()
-	noError(t, m.store.Commit(txn.Writes()))
+	requireNoError(t, m.store.Commit(txn.Writes()))
 }
 
-// absent returns the error of Get for a key that is not in the state.
-func (m *model) absent(key string) error {
+// missingKeyError returns the error of Get for a key that is not in the state.
+func (m *model) missingKeyError(key string) error {
 	for at, series := range Series() {
-		if n, ok := series.Number([]byte(key)); ok && n < m.counts[at] {
+		if n, ok := series.Number([]byte(key)); ok && n < m.nextRecord[at] {
 			return merkle.ErrPruned
 		}
 	}
 	return store.ErrNotFound
 }
 
-// refuse tries a commit whose last write is wrong.
-func (m *model) refuse(t *rapid.T) {
-	at, good := m.drawAppend(t)
-	wrong := rapid.SampledFrom([]store.Write{
-		good, del(string(good.Key)), set(string(Series()[at].AppendKey(nil, m.counts[at]+2)), string(good.Value)),
-		{Key: Series()[at].AppendKey(nil, m.counts[at]+2), Cut: true},
-		{Key: good.Key, Cut: true, Delete: true},
+// commitInvalid tries a commit whose last write is wrong.
+func (m *model) commitInvalid(t *rapid.T) {
+	at, valid := m.drawAppend(t)
+	invalid := rapid.SampledFrom([]store.Write{
+		valid,
+		deleteWrite(string(valid.Key)),
+		setWrite(string(Series()[at].AppendKey(nil, m.nextRecord[at]+2)), string(valid.Value)),
+		{Key: Series()[at].AppendKey(nil, m.nextRecord[at]+2), Cut: true},
+		{Key: valid.Key, Cut: true, Delete: true},
 		{Key: []byte("a"), Cut: true},
 	})
-	writes := []store.Write{set(drawKey(t, "key"), "refused"), good, wrong.Draw(t, "wrong")}
-	isError(t, m.store.Commit(writes), store.ErrNotAppended)
+	writes := []store.Write{setWrite(drawKey(t, "key"), "refused"), valid, invalid.Draw(t, "wrong")}
+	requireErrorIs(t, m.store.Commit(writes), store.ErrNotAppended)
 }
 
-func (m *model) get(t *rapid.T) {
+func (m *model) checkGet(t *rapid.T) {
 	key := drawAnyKey(t, "key")
 	got, err := m.store.Get([]byte(key))
 	want, ok := m.state[key]
 	if !ok {
-		isError(t, err, m.absent(key))
+		requireErrorIs(t, err, m.missingKeyError(key))
 		return
 	}
 
-	noError(t, err)
+	requireNoError(t, err)
 	if string(got) != want {
 		t.Fatalf("Get(%q) has %d bytes, want %d", key, len(got), len(want))
 	}
 }
 
-// scan compares a range with the sorted keys.
-func (m *model) scan(t *rapid.T) {
+// checkScan compares a range with the sorted keys.
+func (m *model) checkScan(t *rapid.T) {
 	var bounds [2][]byte
 	for i := range bounds {
 		if rapid.Bool().Draw(t, "bound") {
@@ -217,61 +219,61 @@ func (m *model) scan(t *rapid.T) {
 	}
 }
 
-func (m *model) snapshot(t *rapid.T) {
+func (m *model) openSnapshot(t *rapid.T) {
 	if len(m.snapshots) == snapshotsMax {
-		m.release(t)
+		m.closeSnapshot(t)
 	}
 	m.snapshots = append(m.snapshots, modelSnapshot{must(m.store.Snapshot())(t), maps.Clone(m.state)})
 }
 
-func (m *model) readOld(t *rapid.T) {
+func (m *model) checkSnapshots(t *rapid.T) {
 	for _, s := range m.snapshots {
-		wantAll(t, s.snap, s.state)
+		requireContents(t, s.snap, s.state)
 	}
 }
 
-func (m *model) release(t *rapid.T) {
+func (m *model) closeSnapshot(t *rapid.T) {
 	if len(m.snapshots) == 0 {
 		return
 	}
 	i := rapid.IntRange(0, len(m.snapshots)-1).Draw(t, "snapshot")
-	wantAll(t, m.snapshots[i].snap, m.snapshots[i].state)
-	noError(t, m.snapshots[i].snap.Close())
+	requireContents(t, m.snapshots[i].snap, m.snapshots[i].state)
+	requireNoError(t, m.snapshots[i].snap.Close())
 	m.snapshots = slices.Delete(m.snapshots, i, i+1)
 }
 
-func (m *model) releaseAll(t *rapid.T) {
+func (m *model) closeSnapshots(t *rapid.T) {
 	for _, s := range m.snapshots {
-		wantAll(t, s.snap, s.state)
-		noError(t, s.snap.Close())
+		requireContents(t, s.snap, s.state)
+		requireNoError(t, s.snap.Close())
 	}
 	m.snapshots = nil
 }
 
-func (m *model) checkpoint(t *rapid.T) {
+func (m *model) checkCheckpoint(t *rapid.T) {
 	dir := m.backend.NewDir()
-	noError(t, m.store.Checkpoint(dir))
+	requireNoError(t, m.store.Checkpoint(dir))
 	copied := must(m.backend.OpenCheckpoint(dir))(t)
-	wantAll(t, copied, m.state)
+	requireContents(t, copied, m.state)
 
 	// The store must not see what is appended to the copy, although they may share files.
 	at, w := m.drawAppend(t)
 	w.Value = bytes.Repeat([]byte{'c'}, max(Series()[at].ValueBytes, len(w.Value)))
-	noError(t, copied.Commit([]store.Write{w}))
+	requireNoError(t, copied.Commit([]store.Write{w}))
 	if got := must(copied.Get(w.Key))(t); !bytes.Equal(got, w.Value) {
 		t.Fatalf("a record appended to a checkpoint reads as %d bytes, want %d", len(got), len(w.Value))
 	}
 
-	noError(t, copied.Close())
-	wantAll(t, m.store, m.state)
+	requireNoError(t, copied.Close())
+	requireContents(t, m.store, m.state)
 }
 
 func (m *model) reopen(t *rapid.T) {
 	if m.backend.Reopen == nil {
 		return
 	}
-	m.releaseAll(t)
+	m.closeSnapshots(t)
 	m.store = must(m.backend.Reopen(m.store))(t)
-	*m.reopened++
-	wantAll(t, m.store, m.state)
+	*m.reopenCount++
+	requireContents(t, m.store, m.state)
 }

@@ -41,11 +41,11 @@ func Run(t *testing.T, b Backend) {
 		run  func(*testing.T, Backend, store.Store)
 	}{
 		{"values", testValues},
-		{"commit is whole", testCommitIsWhole},
-		{"series only grow", testSeriesOnlyGrow},
+		{"commit is whole", testCommitIsAtomic},
+		{"series only grow", testSeriesAreAppendOnly},
 		{"limits", testLimits},
 		{"scan bounds", testScanBounds},
-		{"scan ends", testScanEnds},
+		{"scan ends", testScanStopsEarly},
 		{"snapshot", testSnapshot},
 		{"checkpoint", testCheckpoint},
 		{"concurrent readers", testConcurrentReaders},
@@ -53,7 +53,7 @@ func Run(t *testing.T, b Backend) {
 		t.Run(test.name, func(t *testing.T) {
 			st := must(b.Open())(t)
 			test.run(t, b, st)
-			noError(t, st.Close())
+			requireNoError(t, st.Close())
 		})
 	}
 
@@ -69,43 +69,45 @@ type fataler interface {
 func must[T any](v T, err error) func(fataler) T {
 	return func(t fataler) T {
 		t.Helper()
-		noError(t, err)
+		requireNoError(t, err)
 		return v
 	}
 }
 
-func noError(t fataler, err error) {
+func requireNoError(t fataler, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatalf("unexpected error: %v", err)
 	}
 }
 
-func isError(t fataler, err, want error) {
+func requireErrorIs(t fataler, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
 		t.Fatalf("error is %v, want %v", err, want)
 	}
 }
 
-func set(key, value string) store.Write { return store.Write{Key: []byte(key), Value: []byte(value)} }
-func del(key string) store.Write        { return store.Write{Key: []byte(key), Delete: true} }
+func setWrite(key, value string) store.Write {
+	return store.Write{Key: []byte(key), Value: []byte(value)}
+}
+func deleteWrite(key string) store.Write { return store.Write{Key: []byte(key), Delete: true} }
 
 // Records returns copies of the records lower ≤ key < upper.
 func Records(t fataler, r store.Reader, lower, upper []byte) (all []store.Write) {
 	t.Helper()
-	noError(t, r.Scan(lower, upper, func(key, value []byte) error {
+	requireNoError(t, r.Scan(lower, upper, func(key, value []byte) error {
 		if n := len(all); n > 0 && bytes.Compare(all[n-1].Key, key) >= 0 {
 			return fmt.Errorf("the scan went from %q to %q", all[n-1].Key, key)
 		}
-		all = append(all, set(string(key), string(value)))
+		all = append(all, setWrite(string(key), string(value)))
 		return nil
 	}))
 	return all
 }
 
-// wantAll compares all records of a reader with the expected ones.
-func wantAll(t fataler, r store.Reader, want map[string]string) {
+// requireContents compares all records of a reader with the expected ones.
+func requireContents(t fataler, r store.Reader, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
 	for _, w := range Records(t, r, nil, nil) {
@@ -113,7 +115,7 @@ func wantAll(t fataler, r store.Reader, want map[string]string) {
 	}
 
 	if !maps.Equal(got, want) {
-		t.Fatalf("holds %d keys %v, want %d keys %v", len(got), summary(got), len(want), summary(want))
+		t.Fatalf("holds %d keys %v, want %d keys %v", len(got), summarizeKeys(got), len(want), summarizeKeys(want))
 	}
 
 	for key, value := range want {
@@ -123,109 +125,114 @@ func wantAll(t fataler, r store.Reader, want map[string]string) {
 	}
 }
 
-func summary(m map[string]string) string {
+func summarizeKeys(m map[string]string) string {
 	keys := slices.Sorted(maps.Keys(m))
 	return fmt.Sprintf("%.20q", keys[:min(len(keys), 30)])
 }
 
 func testValues(t *testing.T, _ Backend, st store.Store) {
 	_, err := st.Get([]byte("a"))
-	isError(t, err, store.ErrNotFound)
+	requireErrorIs(t, err, store.ErrNotFound)
 	_, err = st.Get(nil)
-	isError(t, err, store.ErrNotFound)
+	requireErrorIs(t, err, store.ErrNotFound)
 
-	noError(t, st.Commit(nil))
+	requireNoError(t, st.Commit(nil))
 	key := []byte("a")
 	value := []byte("one")
-	noError(t, st.Commit([]store.Write{{Key: key, Value: value}, set("empty", "")}))
+	requireNoError(t, st.Commit([]store.Write{{Key: key, Value: value}, setWrite("empty", "")}))
 
 	// After Commit, the slices are the caller's again.
 	key[0] = 'x'
 	value[0] = 'x'
-	wantAll(t, st, map[string]string{"a": "one", "empty": ""})
+	requireContents(t, st, map[string]string{"a": "one", "empty": ""})
 
 	got := must(st.Get([]byte("a")))(t)
 	got[0] = 'x' // and so is what Get returned
-	wantAll(t, st, map[string]string{"a": "one", "empty": ""})
+	requireContents(t, st, map[string]string{"a": "one", "empty": ""})
 	if b := must(st.Get([]byte("empty")))(t); b == nil {
 		t.Fatalf("an empty value reads as nil")
 	}
 
-	noError(t, st.Commit([]store.Write{
-		set("a", "1"), set("a", "2"), del("empty"), del("absent"), set("b", "3"), del("b"), del("c"), set("c", "4"),
+	requireNoError(t, st.Commit([]store.Write{
+		setWrite("a", "1"), setWrite("a", "2"), deleteWrite("empty"), deleteWrite("absent"),
+		setWrite("b", "3"), deleteWrite("b"), deleteWrite("c"), setWrite("c", "4"),
 	}))
-	wantAll(t, st, map[string]string{"a": "2", "c": "4"})
+	requireContents(t, st, map[string]string{"a": "2", "c": "4"})
 }
 
-func testCommitIsWhole(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{set("a", "1")}))
-	isError(t, st.Commit([]store.Write{set("a", "2"), set("b", "2"), set("", "2")}), store.ErrEmptyKey)
-	wantAll(t, st, map[string]string{"a": "1"})
+func testCommitIsAtomic(t *testing.T, _ Backend, st store.Store) {
+	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1")}))
+	requireErrorIs(t, st.Commit([]store.Write{setWrite("a", "2"), setWrite("b", "2"), setWrite("", "2")}),
+		store.ErrEmptyKey)
+	requireContents(t, st, map[string]string{"a": "1"})
 }
 
-func testSeriesOnlyGrow(t *testing.T, _ Backend, st store.Store) {
-	letters := Series()[0]
-	threes := Series()[1]
+func testSeriesAreAppendOnly(t *testing.T, _ Backend, st store.Store) {
+	variable := Series()[0]
+	fixed := Series()[1]
 	record := func(s store.Series, n uint64, value string) store.Write {
-		return set(string(s.AppendKey(nil, n)), value)
+		return setWrite(string(s.AppendKey(nil, n)), value)
 	}
-	noError(t, st.Commit([]store.Write{record(letters, 0, "zero"), record(threes, 0, "000"), record(letters, 1, "")}))
+	requireNoError(t, st.Commit([]store.Write{
+		record(variable, 0, "zero"), record(fixed, 0, "000"), record(variable, 1, ""),
+	}))
 	want := map[string]string{
-		string(letters.AppendKey(nil, 0)): "zero",
-		string(letters.AppendKey(nil, 1)): "",
-		string(threes.AppendKey(nil, 0)):  "000",
+		string(variable.AppendKey(nil, 0)): "zero",
+		string(variable.AppendKey(nil, 1)): "",
+		string(fixed.AppendKey(nil, 0)):    "000",
 	}
 
 	for _, test := range []struct {
 		says  string
 		write store.Write
 	}{
-		{"record 1 exists", record(letters, 1, "one")},
-		{"record 0 exists", record(threes, 0, "000")},
-		{"record 4 would leave a gap after the 3", record(letters, 4, "four")},
-		{"record 0 cannot be deleted", del(string(letters.AppendKey(nil, 0)))},
-		{"record 9 cannot be deleted", del(string(letters.AppendKey(nil, 9)))},
-		{"record 1 has 2 bytes, and all must have 3", record(threes, 1, "11")},
-		{"record 1 has 0 bytes, and all must have 3", record(threes, 1, "")},
-		{"key 50 is not", set("P", "")},
-		{"key 5000000000000000030a is not", set("P\x00\x00\x00\x00\x00\x00\x00\x03\n", "")},
+		{"record 1 exists", record(variable, 1, "one")},
+		{"record 0 exists", record(fixed, 0, "000")},
+		{"record 4 would leave a gap after the 3", record(variable, 4, "four")},
+		{"record 0 cannot be deleted", deleteWrite(string(variable.AppendKey(nil, 0)))},
+		{"record 9 cannot be deleted", deleteWrite(string(variable.AppendKey(nil, 9)))},
+		{"record 1 has 2 bytes, and all must have 3", record(fixed, 1, "11")},
+		{"record 1 has 0 bytes, and all must have 3", record(fixed, 1, "")},
+		{"key 50 is not", setWrite("P", "")},
+		{"key 5000000000000000030a is not", setWrite("P\x00\x00\x00\x00\x00\x00\x00\x03\n", "")},
 	} {
-		err := st.Commit([]store.Write{set("a", "1"), record(letters, 2, "two"), test.write})
-		isError(t, err, store.ErrNotAppended)
+		err := st.Commit([]store.Write{setWrite("a", "1"), record(variable, 2, "two"), test.write})
+		requireErrorIs(t, err, store.ErrNotAppended)
 		if !strings.Contains(err.Error(), test.says) {
 			t.Fatalf("error %q does not say %q", err, test.says)
 		}
-		wantAll(t, st, want)
+		requireContents(t, st, want)
 	}
 
-	noError(t, st.Commit([]store.Write{record(letters, 2, "two")}))
-	want[string(letters.AppendKey(nil, 2))] = "two"
-	wantAll(t, st, want)
+	requireNoError(t, st.Commit([]store.Write{record(variable, 2, "two")}))
+	want[string(variable.AppendKey(nil, 2))] = "two"
+	requireContents(t, st, want)
 }
 
 func testLimits(t *testing.T, _ Backend, st store.Store) {
 	key := bytes.Repeat([]byte{'k'}, store.KeyBytesMax+1)
 	value := make([]byte, store.ValueBytesMax+1)
-	noError(t, st.Commit([]store.Write{{Key: key[1:], Value: value[1:]}}))
+	requireNoError(t, st.Commit([]store.Write{{Key: key[1:], Value: value[1:]}}))
 	if got := must(st.Get(key[1:]))(t); len(got) != store.ValueBytesMax {
 		t.Fatalf("the largest value reads as %d bytes", len(got))
 	}
 
-	isError(t, st.Commit([]store.Write{{Key: key}}), store.ErrTooLarge)
-	isError(t, st.Commit([]store.Write{{Key: key[1:], Value: value}}), store.ErrTooLarge)
+	requireErrorIs(t, st.Commit([]store.Write{{Key: key}}), store.ErrTooLarge)
+	requireErrorIs(t, st.Commit([]store.Write{{Key: key[1:], Value: value}}), store.ErrTooLarge)
 	var many []store.Write
 	for range store.CommitBytesMax / store.ValueBytesMax {
 		many = append(many, store.Write{Key: key[1:], Value: value[1:]})
 	}
 
-	isError(t, st.Commit(many), store.ErrTooLarge)
-	noError(t, st.Commit([]store.Write{{Key: key[1:], Delete: true}}))
-	wantAll(t, st, map[string]string{})
+	requireErrorIs(t, st.Commit(many), store.ErrTooLarge)
+	requireNoError(t, st.Commit([]store.Write{{Key: key[1:], Delete: true}}))
+	requireContents(t, st, map[string]string{})
 }
 
 func testScanBounds(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{
-		set("\x00", "0"), set("b", "1"), set("b\x00", "2"), set("d", "3"), set("\xff\xff", "4"),
+	requireNoError(t, st.Commit([]store.Write{
+		setWrite("\x00", "0"), setWrite("b", "1"), setWrite("b\x00", "2"), setWrite("d", "3"),
+		setWrite("\xff\xff", "4"),
 	}))
 	for _, test := range []struct {
 		lower, upper []byte
@@ -253,13 +260,15 @@ func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 	}
 }
 
-func testScanEnds(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{set("A", ""), set(string(Series()[0].AppendKey(nil, 0)), ""), set("a", "")}))
+func testScanStopsEarly(t *testing.T, _ Backend, st store.Store) {
+	requireNoError(t, st.Commit([]store.Write{
+		setWrite("A", ""), setWrite(string(Series()[0].AppendKey(nil, 0)), ""), setWrite("a", ""),
+	}))
 	results := map[error]error{store.ErrStopScan: nil, store.ErrTooLarge: store.ErrTooLarge}
 	for end, want := range results { //detlint:allow any order
 		for last := range 3 {
 			visited := 0
-			isError(t, st.Scan(nil, nil, func(_, _ []byte) error {
+			requireErrorIs(t, st.Scan(nil, nil, func(_, _ []byte) error {
 				visited++
 				if visited > last {
 					return end
@@ -275,33 +284,33 @@ func testScanEnds(t *testing.T, _ Backend, st store.Store) {
 }
 
 func testSnapshot(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{set("a", "1"), set("b", "1")}))
+	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1"), setWrite("b", "1")}))
 	snap := must(st.Snapshot())(t)
 	seen := ""
-	noError(t, st.Scan(nil, nil, func(key, value []byte) error {
+	requireNoError(t, st.Scan(nil, nil, func(key, value []byte) error {
 		seen += string(key) + string(value)
-		isError(t, st.Close(), store.ErrInUse)
-		return st.Commit([]store.Write{set("a", "2"), del("b"), set("c", "2")})
+		requireErrorIs(t, st.Close(), store.ErrInUse)
+		return st.Commit([]store.Write{setWrite("a", "2"), deleteWrite("b"), setWrite("c", "2")})
 	}))
 
 	if seen != "a1b1" {
 		t.Fatalf("a scan sees %q, want a1b1 as at its start", seen)
 	}
 
-	noError(t, st.Sync())
+	requireNoError(t, st.Sync())
 	old := map[string]string{"a": "1", "b": "1"}
 	now := map[string]string{"a": "2", "c": "2"}
-	wantAll(t, snap, old)
-	wantAll(t, st, now)
+	requireContents(t, snap, old)
+	requireContents(t, st, now)
 	_, err := snap.Get([]byte("c"))
-	isError(t, err, store.ErrNotFound)
-	isError(t, st.Close(), store.ErrInUse)
-	noError(t, snap.Close())
+	requireErrorIs(t, err, store.ErrNotFound)
+	requireErrorIs(t, st.Close(), store.ErrInUse)
+	requireNoError(t, snap.Close())
 	_, err = snap.Get([]byte("a"))
-	isError(t, err, store.ErrClosed)
-	isError(t, snap.Scan(nil, nil, nil), store.ErrClosed)
-	isError(t, snap.Close(), store.ErrClosed)
-	wantAll(t, st, now)
+	requireErrorIs(t, err, store.ErrClosed)
+	requireErrorIs(t, snap.Scan(nil, nil, nil), store.ErrClosed)
+	requireErrorIs(t, snap.Close(), store.ErrClosed)
+	requireContents(t, st, now)
 }
 
 func testCheckpoint(t *testing.T, backend Backend, st store.Store) {
@@ -311,36 +320,36 @@ func testCheckpoint(t *testing.T, backend Backend, st store.Store) {
 		key := fmt.Sprintf("key-%04d", i)
 		value := fmt.Sprintf("%0400d", i)
 		want[key] = value
-		writes = append(writes, set(key, value))
+		writes = append(writes, setWrite(key, value))
 	}
-	noError(t, st.Commit(writes))
+	requireNoError(t, st.Commit(writes))
 	dir := backend.NewDir()
-	noError(t, st.Checkpoint(dir))
+	requireNoError(t, st.Checkpoint(dir))
 	if err := st.Checkpoint(dir); err == nil {
 		t.Fatalf("a second checkpoint into the same directory went through")
 	}
-	noError(t, st.Commit([]store.Write{set("later", "1"), del("key-0000")}))
+	requireNoError(t, st.Commit([]store.Write{setWrite("later", "1"), deleteWrite("key-0000")}))
 	copied := must(backend.OpenCheckpoint(dir))(t)
-	wantAll(t, copied, want)
-	noError(t, copied.Commit([]store.Write{set("other", "1")}))
+	requireContents(t, copied, want)
+	requireNoError(t, copied.Commit([]store.Write{setWrite("other", "1")}))
 	if _, err := st.Get([]byte("other")); !errors.Is(err, store.ErrNotFound) {
 		t.Fatalf("a write to the checkpoint shows in the store: %v", err)
 	}
-	noError(t, copied.Close())
+	requireNoError(t, copied.Close())
 
 	empty := must(backend.Open())(t)
 	dir = backend.NewDir()
-	noError(t, empty.Checkpoint(dir))
-	noError(t, empty.Close())
+	requireNoError(t, empty.Checkpoint(dir))
+	requireNoError(t, empty.Close())
 	copied = must(backend.OpenCheckpoint(dir))(t)
-	wantAll(t, copied, map[string]string{})
-	noError(t, copied.Close())
+	requireContents(t, copied, map[string]string{})
+	requireNoError(t, copied.Close())
 }
 
 // testConcurrentReaders commits pairs of equal values while others read. No reader may see half a commit.
 func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 	const rounds, readers = 300, 4
-	noError(t, st.Commit([]store.Write{set("a", "0"), set("b", "0")}))
+	requireNoError(t, st.Commit([]store.Write{setWrite("a", "0"), setWrite("b", "0")}))
 	errs := make(chan error, readers)
 	stop := make(chan struct{})
 	for range readers {
@@ -352,7 +361,7 @@ func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 					return
 				default:
 				}
-				if err := readPair(st); err != nil {
+				if err := checkPairIsEqual(st); err != nil {
 					errs <- err
 					return
 				}
@@ -362,16 +371,16 @@ func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 
 	for i := range rounds {
 		v := fmt.Sprint(i + 1)
-		noError(t, st.Commit([]store.Write{set("a", v), set("b", v)}))
+		requireNoError(t, st.Commit([]store.Write{setWrite("a", v), setWrite("b", v)}))
 	}
 
 	close(stop)
 	for range readers {
-		noError(t, <-errs)
+		requireNoError(t, <-errs)
 	}
 }
 
-func readPair(st store.Store) error {
+func checkPairIsEqual(st store.Store) error {
 	snap, err := st.Snapshot()
 	if err != nil {
 		return err
@@ -394,21 +403,21 @@ func readPair(st store.Store) error {
 
 func testClosed(t *testing.T, b Backend) {
 	st := must(b.Open())(t)
-	noError(t, st.Commit([]store.Write{set("a", "1")}))
-	noError(t, st.Close())
+	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1")}))
+	requireNoError(t, st.Close())
 	for _, call := range []struct {
 		name string
 		do   func() error
 	}{
 		{"Get", func() error { _, err := st.Get([]byte("a")); return err }},
 		{"Scan", func() error { return st.Scan(nil, nil, nil) }},
-		{"Commit", func() error { return st.Commit([]store.Write{set("a", "1")}) }},
+		{"Commit", func() error { return st.Commit([]store.Write{setWrite("a", "1")}) }},
 		{"empty Commit", func() error { return st.Commit(nil) }},
 		{"Sync", st.Sync},
 		{"Snapshot", func() error { _, err := st.Snapshot(); return err }},
 		{"Checkpoint", func() error { return st.Checkpoint(b.NewDir()) }},
 		{"Close", st.Close},
 	} {
-		t.Run(call.name, func(t *testing.T) { isError(t, call.do(), store.ErrClosed) })
+		t.Run(call.name, func(t *testing.T) { requireErrorIs(t, call.do(), store.ErrClosed) })
 	}
 }
