@@ -10,22 +10,23 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// Archive has the tiles of a ledger outside of its store. A [View] does not trust it: whatever it gives is verified
+// Archive serves the tiles of a ledger from outside its store. A [View] does not trust it, and verifies every tile
 // against the store's hashes. It must be safe for concurrent use.
 type Archive interface {
-	// Tile returns a full tile of height [TileHeight], in the form of [View.Tile]. The error matches [merkle.ErrPruned]
-	// if the archive is sound, but begins later.
+	// Tile returns a full tile of height [TileHeight], in the format of [View.Tile]. The error matches
+	// [merkle.ErrPruned] if the archive is intact but starts after that tile.
 	Tile(t tlog.Tile) ([]byte, error)
 }
 
 // Local returns the view without its archive.
 func (v View) Local() View { return View{Reader: v.Reader} }
 
-// prunedReader reads what lies before the start of a ledger, for one call of a view.
+// prunedReader reads pruned entries and hashes from the stored edge and the archive. It lives for one call of a [View],
+// and caches the hash tiles that it has verified.
 type prunedReader struct {
 	pruneBoundary
 	view          View
-	verifiedTiles map[tlog.Tile][]merkle.Hash // verified
+	verifiedTiles map[tlog.Tile][]merkle.Hash
 }
 
 func (v View) newPrunedReader() (*prunedReader, error) {
@@ -33,9 +34,11 @@ func (v View) newPrunedReader() (*prunedReader, error) {
 	return &prunedReader{pruneBoundary: boundary, view: v, verifiedTiles: map[tlog.Tile][]merkle.Hash{}}, err
 }
 
-// readHash returns a stored hash that the store has cut.
+// readHash returns the pruned hash with the given stored hash index, which it computes from the tile that covers it.
 func (r *prunedReader) readHash(index int64) (merkle.Hash, error) {
 	level, n := tlog.SplitStoredHashIndex(index)
+
+	// This hash lies after the prune boundary, so the store should still have it.
 	if completingEntry(level, n) >= r.firstHash {
 		return merkle.Hash{}, corruptHashError(completingEntry(level, n), index, "missing")
 	}
@@ -48,15 +51,17 @@ func (r *prunedReader) readHash(index int64) (merkle.Hash, error) {
 	return hashInTile(hashes, level, n), nil
 }
 
-// hashInTile returns hash n of a level of the tree. Its tile has only the lowest of its levels, so the hash is the root
-// over some neighbors there.
+// hashInTile returns hash n at a level of the tree, given the tile that covers it. A tile stores only its lowest level,
+// so the hash is the root over a run of 2^height of the tile's hashes.
 func hashInTile(tile []merkle.Hash, level int, n int64) merkle.Hash {
 	height := level % TileHeight
 	lowest := n << height
 	return subtreeHash(tile[lowest%TileWidth:][:1<<height])
 }
 
-// readHashTile returns a verified tile of the tree of the first firstHash entries.
+// readHashTile returns the hashes of a tile in the pruned part of the tree, the first firstHash entries. level counts
+// tiles, not tree levels. A partial tile comes from the stored edge. A full one is fetched from the archive and
+// verified.
 func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, error) {
 	levelAbove := (level + 1) * TileHeight
 	if fullTiles := r.firstHash >> levelAbove; number == fullTiles {
@@ -76,7 +81,8 @@ func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, err
 		return nil, r.mismatchError(tile)
 	}
 
-	// The root of a full tile is in the tile above. So every tile is verified against the edge in the end.
+	// The archive is untrusted. The root of a full tile is a hash in the tile above, so the recursion verifies every
+	// tile against the stored edge.
 	hashes := splitHashes(data)
 	want, err := r.readHash(tlog.StoredHashIndex(levelAbove, number))
 	if err != nil {
@@ -90,7 +96,8 @@ func (r *prunedReader) readHashTile(level int, number int64) ([]merkle.Hash, err
 	return hashes, nil
 }
 
-// readEntryTile returns the verified entries of a tile before the first entry.
+// readEntryTile fetches a tile of pruned entries from the archive, verifies it against the ledger's hashes, and returns
+// its [TileWidth] entries.
 func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 	tile := tlog.Tile{H: TileHeight, L: -1, N: number, W: TileWidth}
 	data, err := r.fetchTile(tile)
@@ -114,6 +121,7 @@ func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 		data = data[end:]
 	}
 
+	// The archive is untrusted, so the entries must hash to the root of their subtree in the ledger.
 	want, err := r.view.readHash(tlog.StoredHashIndex(TileHeight, number))
 	if err != nil {
 		return nil, err
@@ -124,6 +132,7 @@ func (r *prunedReader) readEntryTile(number int64) ([][]byte, error) {
 	return entries, nil
 }
 
+// fetchTile returns an unverified tile from the archive. Any error is a [*PrunedError].
 func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	if r.view.Archive == nil {
 		return nil, &PrunedError{First: r.first}
@@ -139,11 +148,13 @@ func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 	return data, nil
 }
 
+// mismatchError returns the error for a tile from the archive that fails verification. It is not a [*Corruption],
+// because the store is not at fault.
 func (r *prunedReader) mismatchError(tile tlog.Tile) error {
 	return &PrunedError{First: r.first, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
 }
 
-// subtreeHash returns the root over hashes, whose number is a power of two.
+// subtreeHash returns the Merkle root over hashes, whose number must be a power of two.
 func subtreeHash(hashes []merkle.Hash) merkle.Hash {
 	if len(hashes) == 1 {
 		return hashes[0]

@@ -26,19 +26,22 @@ func Series() []store.Series {
 	return []store.Series{{Prefix: prefixEntry}, {Prefix: prefixHash, ValueBytes: tlog.HashSize}}
 }
 
+// appendNumberKey appends the store key that consists of prefix and n.
 func appendNumberKey(dst []byte, prefix byte, n int64) []byte {
 	return appendNumber(append(dst, prefix), n)
 }
 
+// isNumberKey reports whether key consists of prefix and n.
 func isNumberKey(key []byte, prefix byte, n int64) bool {
 	return bytes.Equal(key, appendNumberKey(make([]byte, 0, 1+numberBytes), prefix, n))
 }
 
-// appendNumber and readNumber encode numbers that are never negative.
+// appendNumber appends n, which must not be negative, in 8 big-endian bytes.
 func appendNumber(dst []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(n)) // #nosec G115 -- n ≥ 0 everywhere in this package
 }
 
+// readNumber is the inverse of appendNumber.
 func readNumber(b []byte) (int64, error) {
 	if len(b) != numberBytes {
 		return 0, fmt.Errorf("number of %d bytes, want %d", len(b), numberBytes)

@@ -42,7 +42,7 @@ type Log struct {
 }
 
 // rightEdge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set,
-// hash[i] is the hash of subtree number size>>i − 1 of level i.
+// hashByLevel[i] is the hash of subtree number size>>i − 1 of level i.
 type rightEdge struct {
 	size        int64
 	hashByLevel [merkle.HeightMax + 1]merkle.Hash
@@ -61,7 +61,8 @@ func (e *rightEdge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	return hashes, nil
 }
 
-// push adds an entry's stored hashes. The last one is the hash of the largest subtree that the entry completed.
+// push advances the edge by one entry, given the hashes that its append stores. The last of them is the hash of the
+// largest subtree that the entry completes.
 func (e *rightEdge) push(stored []merkle.Hash) {
 	level := len(stored) - 1
 	e.hashByLevel[level] = stored[level]
@@ -102,14 +103,15 @@ func Open(r store.Reader) (*Log, error) {
 	return l, nil
 }
 
-// loadEdge builds the edge without the last entry from stored hashes. It then appends the last entry and compares the
-// hashes.
+// loadEdge initializes l from a stored ledger of the given size. It loads the right edge without the last entry, and
+// then adds that entry, which verifies the stored hashes that the entry completes.
 func (l *Log) loadEdge(view View, size int64) (err error) {
 	if l.first, err = view.First(); err != nil {
 		return err
 	}
 
-	// The ledger has no entry yet if it is empty, or is still receiving the leaf hashes before its first one.
+	// The ledger has no entry yet if it is empty, or if it is still receiving the leaf hashes that precede its first
+	// entry.
 	hasEntry := size > l.first
 	if hasEntry {
 		size--
@@ -162,8 +164,8 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	return index, nil
 }
 
-// AppendLeaf is [Log.Append] for the leaf hash of an entry before the first one; see [Begin]. From the first entry on,
-// it returns ErrOutOfRange.
+// AppendLeaf is like [Log.Append] but stores only the leaf hash of a pruned entry; see [Begin]. Once the ledger has
+// reached its first unpruned entry, it returns ErrOutOfRange.
 func (l *Log) AppendLeaf(kv KV, leaf merkle.Hash) error {
 	if l.edge.size >= l.first {
 		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, merkle.ErrOutOfRange)
@@ -172,6 +174,8 @@ func (l *Log) AppendLeaf(kv KV, leaf merkle.Hash) error {
 	return nil
 }
 
+// appendHashes writes a leaf hash, the hashes of the subtrees that it completes, and the new size to kv. It advances
+// the right edge.
 func (l *Log) appendHashes(kv KV, leaf merkle.Hash) {
 	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
 	index := l.edge.size

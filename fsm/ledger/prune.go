@@ -11,18 +11,18 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// A pruned ledger has three parts. Both borders are multiples of [TileWidth].
+// A pruned ledger has three parts. Both boundaries are multiples of [TileWidth].
 //
 //	0 ── only the edge ── FirstHash ── only hashes ── First ── entries and hashes ── Size
 //
-// The edge stands for the first part in every later root and proof. The second part proves to somebody who was away
-// that the ledger extends the one that they saw.
+// The edge replaces the first part in every later root and proof. The second part supplies consistency proofs for a
+// verifier that has been offline, and last saw the ledger at such a size.
 
-// PrunedError is an [merkle.ErrPruned] that says where the replica's ledger begins.
+// PrunedError is a [merkle.ErrPruned] that reports where the replica's ledger starts.
 type PrunedError struct {
 	First int64 // index of the first entry that the replica has
-	// Archive says why the archive did not help, or is nil if there is none. It is not wrapped, because a fault of the
-	// archive must not pass for one of the store.
+	// Archive is the error from the archive, or nil if there is none. It is not wrapped, because an archive's failure
+	// must not be mistaken for one of the store.
 	Archive error
 }
 
@@ -37,13 +37,15 @@ func (e *PrunedError) Error() string {
 // Unwrap returns [merkle.ErrPruned].
 func (*PrunedError) Unwrap() error { return merkle.ErrPruned }
 
-// pruneBoundary says where a stored ledger begins. It is zero if nothing was pruned.
+// pruneBoundary records where the entries and the hashes of a stored ledger start. It is zero if nothing was pruned.
 type pruneBoundary struct {
-	first     int64
-	firstHash int64
-	edge      []merkle.Hash // of the first firstHash entries
+	first     int64         // index of the first stored entry
+	firstHash int64         // index of the first entry whose hashes are stored
+	edge      []merkle.Hash // [View.Edge] of the first firstHash entries
 }
 
+// validate returns ErrOutOfRange unless both indexes are in order and multiples of [TileWidth], and the edge has the
+// length that firstHash implies.
 func (b *pruneBoundary) validate() error {
 	isOrdered := 0 <= b.firstHash && b.firstHash <= b.first && b.first <= merkle.SizeMax
 	isTileAligned := b.first%TileWidth == 0 && b.firstHash%TileWidth == 0
@@ -54,6 +56,8 @@ func (b *pruneBoundary) validate() error {
 	return nil
 }
 
+// readPruneBoundary reads the prune boundary from the store. It returns the zero value if nothing was pruned, and a
+// [*Corruption] if the record is malformed.
 func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 	record, err := g.Get([]byte{prefixStart})
 	if errors.Is(err, store.ErrNotFound) {
@@ -63,6 +67,7 @@ func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 		return b, fmt.Errorf("reading the ledger's first index: %w", err)
 	}
 
+	// The record is two numbers, which together are shorter than a hash, followed by the hashes of the edge.
 	const numbersBytes = 2 * numberBytes
 	if len(record)%tlog.HashSize != numbersBytes {
 		return b, &Corruption{PartStart, 0, fmt.Sprintf("a record of %d bytes", len(record))}
@@ -77,7 +82,8 @@ func readPruneBoundary(g store.Getter) (b pruneBoundary, err error) {
 	return b, nil
 }
 
-// write records the start, and cuts both series there.
+// write validates the boundary, stores it in txn, and truncates the entries and hashes before it. It writes nothing if
+// no entry is pruned.
 func (b *pruneBoundary) write(txn *store.Txn) error {
 	if err := b.validate(); err != nil || b.first == 0 {
 		return err
@@ -94,7 +100,7 @@ func (b *pruneBoundary) write(txn *store.Txn) error {
 	return nil
 }
 
-// splitHashes splits data, whose length is a multiple of that of a hash.
+// splitHashes splits concatenated hashes. The length of data must be a multiple of the hash size.
 func splitHashes(data []byte) (hashes []merkle.Hash) {
 	for hash := range slices.Chunk(data, tlog.HashSize) {
 		hashes = append(hashes, merkle.Hash(hash))
@@ -117,8 +123,8 @@ func (v View) First() (int64, error) {
 	return boundary.first, err
 }
 
-// FirstHash returns the index of the first entry whose hashes the store has. Roots and consistency proofs need no
-// archive from this size on.
+// FirstHash returns the index of the first entry whose hashes the store has. Roots and consistency proofs at this size
+// or later do not need the archive.
 func (v View) FirstHash() (int64, error) {
 	boundary, err := readPruneBoundary(v.Reader)
 	return boundary.firstHash, err
@@ -153,14 +159,17 @@ func edgeLength(size int64) (length int) {
 	return length
 }
 
-// partialTile returns the hashes of the edge on one level of tiles.
+// partialTile returns the hashes of the edge's partial tile at the given tile level.
 func (b *pruneBoundary) partialTile(level int) []merkle.Hash {
 	count := b.firstHash >> (level * TileHeight)
+
+	// The edge lists the lowest level first, so this level and those above it are its suffix.
 	fromLevel := b.edge[len(b.edge)-edgeLength(count):]
 	return fromLevel[:count%TileWidth]
 }
 
-// prunedTreeEdge returns the tree of the first firstHash entries.
+// prunedTreeEdge returns the right edge of the tree of the first firstHash entries, computed from the stored partial
+// tiles.
 func (b *pruneBoundary) prunedTreeEdge() rightEdge {
 	var roots []merkle.Hash
 	for _, index := range subtreeIndexes(b.firstHash) {
@@ -180,7 +189,8 @@ func subtreeIndexes(size int64) (indexes []int64) {
 	return indexes
 }
 
-// newRightEdge arranges the hashes of [subtreeIndexes] by level.
+// newRightEdge returns the right edge of a tree of the given size. hashes must be those at [subtreeIndexes] of that
+// size.
 func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
 	e := rightEdge{size: size}
 	for i, index := range subtreeIndexes(size) {
@@ -190,9 +200,9 @@ func newRightEdge(size int64, hashes []merkle.Hash) rightEdge {
 	return e
 }
 
-// Begin starts a pruned ledger in an empty store, from the [View.Edge] of firstHash entries. The caller goes on with
-// [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted: a later root
-// covers the edge and all leaves. If they do not fit each other, the error is ErrOutOfRange.
+// Begin starts a pruned ledger in an empty store, from the [View.Edge] of firstHash entries. The caller continues with
+// [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted, because a later
+// root covers the edge and all leaves. If they are inconsistent, the error is ErrOutOfRange.
 func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
 	boundary := pruneBoundary{first: first, firstHash: firstHash, edge: edge}
 	if err := boundary.write(txn); err != nil {
@@ -203,9 +213,9 @@ func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*L
 	return &Log{edge: boundary.prunedTreeEdge(), first: first}, nil
 }
 
-// Prune adds to txn the deletion of the entries before first, and of the hashes of those before firstHash. Neither
-// border moves back. They must be multiples of [TileWidth], in order, and leave an entry; else the error is
-// ErrOutOfRange. An open [Log] stays valid.
+// Prune deletes, in txn, the entries before first and the hashes of the entries before firstHash. Neither boundary ever
+// moves back. Both must be multiples of [TileWidth], firstHash must not exceed first, and at least one entry must
+// remain; otherwise the error is ErrOutOfRange. An open [Log] stays valid.
 func (v View) Prune(txn *store.Txn, firstHash, first int64) error {
 	boundary, err := readPruneBoundary(v.Reader)
 	if err != nil {
@@ -223,5 +233,6 @@ func (v View) Prune(txn *store.Txn, firstHash, first int64) error {
 	return boundary.write(txn)
 }
 
-// TileStart returns the first entry of the tile that has an entry. A ledger is cut only there.
+// TileStart returns the index of the first entry in the tile that contains index. A ledger is pruned only at such
+// indexes.
 func TileStart(index int64) int64 { return index - index%TileWidth }

@@ -16,7 +16,7 @@ const verifyProgressInterval = 1024
 // Part is the part of a stored ledger that is corrupt.
 type Part string
 
-// The parts.
+// Values of [Part].
 const (
 	PartSize  Part = "size"
 	PartStart Part = "start"
@@ -27,7 +27,7 @@ const (
 // Corruption is the error for a ledger whose stored parts do not match.
 type Corruption struct {
 	Part   Part
-	Index  int64 // of the entry concerned
+	Index  int64 // index of the affected entry
 	Detail string
 }
 
@@ -37,6 +37,7 @@ func (c *Corruption) Error() string {
 
 func missingEntryError(index int64) error { return &Corruption{PartEntry, index, "missing"} }
 
+// corruptHashError returns a [*Corruption] for the hash at storedIndex, which was stored with the entry at entryIndex.
 func corruptHashError(entryIndex, storedIndex int64, detail string) error {
 	level, n := tlog.SplitStoredHashIndex(storedIndex)
 	return &Corruption{PartHash, entryIndex, fmt.Sprintf("hash %d (level %d, number %d): %s",
@@ -47,7 +48,7 @@ func corruptHashError(entryIndex, storedIndex int64, detail string) error {
 // that is missing, different or surplus. Where entries are pruned, it begins at their leaf hashes. It reads no archive.
 //
 // Verify calls visit with each entry in order, and stops if visit returns an error. The entry is valid until visit
-// returns. It calls progress now and then, and at the end. Both functions may be nil.
+// returns. It calls progress periodically, and at the end. Both functions may be nil.
 //
 // The reader must be a snapshot, or a store without a writer.
 func (v View) Verify(
@@ -65,6 +66,8 @@ func (v View) Verify(
 	if err != nil {
 		return err
 	}
+
+	// Pruning always leaves at least one entry.
 	if boundary.first > 0 && boundary.first >= size {
 		return missingEntryError(boundary.first)
 	}
@@ -89,7 +92,7 @@ func (v View) Verify(
 		return err
 	}
 
-	// verifyNextEntry has compared the hashes. This pass finds surplus ones.
+	// verifyNextEntry has compared all expected hashes. This pass finds surplus ones.
 	ignore := func(int64, []byte) error { return nil }
 	firstStored := tlog.StoredHashCount(boundary.firstHash)
 	if err := v.scanConsecutive(prefixHash, PartHash, firstStored, tlog.StoredHashCount(size), ignore); err != nil {
@@ -100,7 +103,8 @@ func (v View) Verify(
 	return nil
 }
 
-// scanConsecutive visits the records with a prefix. Their numbers must be exactly first ≤ n < count.
+// scanConsecutive visits the records with a prefix in order. Their numbers must be exactly first ≤ n < end. For a
+// missing or surplus record, it returns a [*Corruption] of the given part.
 func (v View) scanConsecutive(prefix byte, part Part, first, end int64, visit func(n int64, value []byte) error) error {
 	n := first
 	corrupt := func(detail string) error {
@@ -123,7 +127,7 @@ func (v View) scanConsecutive(prefix byte, part Part, first, end int64, visit fu
 	return err
 }
 
-// verifyNextEntry compares the stored hashes that the entry after an edge completes, and adds the entry to the edge.
+// verifyNextEntry is like [View.verifyNextLeaf] but takes the entry that follows e, and also checks its size.
 func (v View) verifyNextEntry(e *rightEdge, entry []byte) error {
 	if len(entry) > merkle.EntryBytesMax {
 		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes exceeds the limit of %d",
@@ -133,7 +137,8 @@ func (v View) verifyNextEntry(e *rightEdge, entry []byte) error {
 	return v.verifyNextLeaf(e, merkle.LeafHash(entry))
 }
 
-// verifyLeavesUpTo is [View.verifyNextLeaf] for the stored leaf hashes, until the edge has the given size.
+// verifyLeavesUpTo advances e to the given size over the stored leaf hashes, and verifies the stored hashes above them.
+// It is for pruned entries, of which only the hashes remain.
 func (v View) verifyLeavesUpTo(ctx context.Context, e *rightEdge, size int64) error {
 	for e.size < size {
 		if err := ctx.Err(); err != nil {
@@ -151,7 +156,8 @@ func (v View) verifyLeavesUpTo(ctx context.Context, e *rightEdge, size int64) er
 	return nil
 }
 
-// verifyNextLeaf is [View.verifyNextEntry] for the leaf hash of an entry.
+// verifyNextLeaf recomputes the hashes that are stored when leaf is appended after e, and compares them with those in
+// the store. If they match, it advances e by that leaf. Otherwise it returns a [*Corruption].
 func (v View) verifyNextLeaf(e *rightEdge, leaf merkle.Hash) error {
 	stored, err := tlog.StoredHashesForRecordHash(e.size, leaf, e)
 	if err != nil {

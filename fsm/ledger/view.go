@@ -23,6 +23,7 @@ type View struct {
 // Size returns the number of entries.
 func (v View) Size() (int64, error) { return readSize(v.Reader) }
 
+// readSize returns the stored number of entries, which is 0 in a new store.
 func readSize(g store.Getter) (int64, error) {
 	b, err := g.Get([]byte{prefixSize})
 	if errors.Is(err, store.ErrNotFound) {
@@ -54,7 +55,7 @@ func (v View) checkHasSize(size int64) error {
 	return nil
 }
 
-// Entry returns entry index.
+// Entry returns the entry at index. If it is pruned, Entry reads it from the archive.
 func (v View) Entry(index int64) ([]byte, error) {
 	entry, err := ReadEntry(v.Reader, index)
 	if v.Archive == nil || !errors.Is(err, merkle.ErrPruned) {
@@ -71,7 +72,8 @@ func (v View) Entry(index int64) ([]byte, error) {
 	return entry, nil
 }
 
-// ReadEntry returns entry index from g. A *store.Txn also has the entries that were appended through it.
+// ReadEntry returns the entry at index from g, without using an archive. If g is a *store.Txn, it also finds the
+// uncommitted entries that were appended through it.
 func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if index < 0 {
 		return nil, fmt.Errorf("entry %d: %w", index, merkle.ErrOutOfRange)
@@ -82,12 +84,14 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 		return entry, nil
 	}
 	if errors.Is(err, merkle.ErrPruned) {
+		// Replace the store's error with one that reports where the ledger starts.
 		err = Pruned(g)
 	}
 	if !errors.Is(err, store.ErrNotFound) {
 		return nil, fmt.Errorf("reading entry %d: %w", index, err)
 	}
 
+	// A missing entry is corruption if the ledger should contain it, and otherwise out of range.
 	size, err := readSize(g)
 	if err != nil {
 		return nil, err
@@ -153,6 +157,8 @@ func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error 
 	return v.visitStoredEntries(from, to, visit)
 }
 
+// visitStoredEntries is [View.VisitEntries] for a range that is not pruned. It returns a [*Corruption] if an entry is
+// missing.
 func (v View) visitStoredEntries(from, to int64, visit func(entry []byte) bool) error {
 	lower := appendNumberKey(nil, prefixEntry, from)
 	upper := appendNumberKey(nil, prefixEntry, to)
@@ -290,6 +296,8 @@ func isValidTile(t tlog.Tile) bool {
 	return validLevel && validWidth && validNumber
 }
 
+// encodeEntryTile returns the entries from ≤ index < to as an entry bundle of c2sp.org/tlog-tiles: each entry is
+// preceded by its length in two big-endian bytes.
 func (v View) encodeEntryTile(from, to int64) ([]byte, error) {
 	entries, err := v.Entries(from, to, math.MaxInt)
 	if err != nil {
@@ -313,14 +321,16 @@ func (v View) encodeEntryTile(from, to int64) ([]byte, error) {
 	return b, nil
 }
 
-// ReadHashes implements tlog.HashReader over the stored hashes.
+// ReadHashes implements tlog.HashReader over the stored hashes. It recovers pruned hashes from the stored edge or the
+// archive.
 func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	var pruned *prunedReader
 	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
 		hash, err := v.readUnprunedHash(index)
 		if errors.Is(err, merkle.ErrPruned) {
-			// A store that is no snapshot can be cut further between two reads.
+			// Unless the reader is a snapshot, the ledger can be pruned further between two reads. Reload the boundary
+			// if this hash lies beyond it.
 			if pruned == nil || index >= tlog.StoredHashCount(pruned.firstHash) {
 				if pruned, err = v.newPrunedReader(); err != nil {
 					return nil, err
@@ -336,7 +346,7 @@ func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	return hashes, nil
 }
 
-// readHash reads a hash that must exist at the ledger's size.
+// readHash returns the hash at a stored hash index, which must exist at the ledger's size.
 func (v View) readHash(index int64) (merkle.Hash, error) {
 	hashes, err := v.ReadHashes([]int64{index})
 	if err != nil {
@@ -345,7 +355,8 @@ func (v View) readHash(index int64) (merkle.Hash, error) {
 	return hashes[0], nil
 }
 
-// readUnprunedHash is [View.readHash] without the edge and the archive.
+// readUnprunedHash is like [View.readHash] but reads only from the store. If the hash is pruned, the error matches
+// [merkle.ErrPruned].
 func (v View) readUnprunedHash(index int64) (merkle.Hash, error) {
 	b, err := v.Get(appendNumberKey(nil, prefixHash, index))
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
