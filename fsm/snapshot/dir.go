@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// filesKept is two, so that a replica that has begun with the latest file has a day to fetch its entries.
+	// filesKept is two, so that a replica that has started from the latest file has a day to fetch its entries.
 	filesKept = 2
 
 	dayMillis    = 24 * 3_600_000
@@ -26,25 +26,26 @@ const (
 	tempFileName = "unfinished" + fileSuffix
 )
 
-// Dir keeps the latest two snapshots of one ledger. It has no state but its files, and each of them is complete.
-// Only one goroutine at a time may call Update or Add for a directory. Any may read.
+// Dir is a directory with the latest two snapshots of one ledger. It has no state other than its files, each of which
+// is complete. Only one goroutine at a time may call Update or Add for a directory, but any number may read.
 type Dir struct{ path string }
 
-// NewDir returns the directory in a directory, which need not exist.
+// NewDir returns the Dir at the given path, which need not exist.
 func NewDir(dir string) *Dir { return &Dir{dir} }
 
-// PathOf returns the directory for the snapshots of the store in a directory.
+// PathOf returns the path of the snapshot directory that belongs to the store in storeDir.
 func PathOf(storeDir string) string { return storeDir + ".snapshots" }
 
-// fileName has enough digits for any ledger, so names sort like sizes.
+// fileName returns the name of the snapshot at a ledger size. The size is zero-padded to enough digits for any ledger,
+// so names sort by size.
 func fileName(size int64) string { return fmt.Sprintf("%013d%s", size, fileSuffix) }
 
-// Open opens the snapshot of a ledger's size, or returns [fs.ErrNotExist].
+// Open opens the snapshot at the given ledger size, or returns [fs.ErrNotExist].
 func (d *Dir) Open(size int64) (*os.File, error) {
 	return os.Open(filepath.Join(d.path, fileName(size)))
 }
 
-// List returns the snapshots, oldest first. It leaves out files whose beginning is damaged.
+// List returns the snapshots, oldest first. It omits files whose header is damaged.
 func (d *Dir) List() (list []Info, err error) {
 	names, err := d.listFileNames()
 	if err != nil {
@@ -54,15 +55,18 @@ func (d *Dir) List() (list []Info, err error) {
 	for _, name := range names {
 		switch info, err := d.readFileInfo(name); {
 		case errors.Is(err, ErrInvalid), errors.Is(err, fs.ErrNotExist):
+			// The file is damaged, or a concurrent writer has just removed it.
 		case err != nil:
 			return nil, err
-		case name == fileName(info.Size):
+		case name == fileName(info.Size): // excludes the temporary file
 			list = append(list, info)
 		}
 	}
 	return list, nil
 }
 
+// listFileNames returns the sorted names of all snapshot files, including the temporary one. A missing directory counts
+// as empty.
 func (d *Dir) listFileNames() (names []string, err error) {
 	files, err := os.ReadDir(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,8 +81,9 @@ func (d *Dir) listFileNames() (names []string, err error) {
 	return names, err
 }
 
+// readFileInfo returns the unverified header of the named file, along with the file's size.
 func (d *Dir) readFileInfo(name string) (Info, error) {
-	file, err := os.Open(filepath.Join(d.path, name)) //nolint:gosec // a file of the folder
+	file, err := os.Open(filepath.Join(d.path, name)) //nolint:gosec // a file in this directory
 	if err != nil {
 		return Info{}, err
 	}
@@ -90,8 +95,9 @@ func (d *Dir) readFileInfo(name string) (Info, error) {
 	return info, errors.Join(err, file.Close())
 }
 
-// Compatible is [Dir.List] without the snapshots that cannot be imported with the entries of a ledger. A crash, a
-// recovery, a Raft snapshot or a state sync can leave such files.
+// Compatible is like [Dir.List] but omits the snapshots that cannot be imported with the entries of log: those that
+// need pruned entries, exceed its size or have another root. A crash, a recovery, a Raft snapshot or a state sync can
+// leave such files behind.
 func (d *Dir) Compatible(log ledger.View) (compatible []Info, err error) {
 	list, err1 := d.List()
 	first, err2 := log.First()
@@ -116,8 +122,9 @@ func (d *Dir) Compatible(log ledger.View) (compatible []Info, err error) {
 	return compatible, nil
 }
 
-// Update writes a snapshot of a state, if its latest certificate is the first of a day of log time or under a document.
-// It returns [Dir.Compatible], even if writing failed. The entries from the first one's [Info.First] on must stay.
+// Update writes a snapshot at the latest certificate of state, if there is none yet for that day of log time or under
+// that federation document. It returns [Dir.Compatible], even if writing failed. The caller must retain all entries
+// from the first snapshot's [Info.First] onward.
 func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
 	return fsm.Query(state, func(view *fsm.View) ([]Info, error) {
 		list, err := d.Compatible(view.Ledger())
@@ -131,6 +138,8 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 		}
 
 		added, err := d.writeAtomically(func(file io.Writer) error { return Write(ctx, file, view) })
+
+		// The machine no longer has the certified state, for example after a restart. Wait for the next certificate.
 		if errors.Is(err, fsm.ErrNoSeal) {
 			return list, nil
 		}
@@ -141,6 +150,8 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 	})
 }
 
+// isSnapshotDue reports whether a snapshot should be written at the certified seal. That is so if list is empty, or if
+// the seal is from a later day of log time or a later federation document than the last snapshot in list.
 func isSnapshotDue(list []Info, certified *entry.Seal) bool {
 	if len(list) == 0 {
 		return true
@@ -150,7 +161,7 @@ func isSnapshotDue(list []Info, certified *entry.Seal) bool {
 	return certified.TimeMillis/dayMillis > latest.TimeMillis/dayMillis || certified.Document > latest.Document
 }
 
-// Add copies a file into the directory as its latest snapshot. It returns [ErrInvalid] if [Check] does.
+// Add copies a file into the directory as its latest snapshot. It returns [ErrInvalid] if the file fails [Check].
 func (d *Dir) Add(file io.Reader) (Info, error) {
 	added, err := d.writeAtomically(func(to io.Writer) error {
 		_, err := Check(io.TeeReader(file, to))
@@ -165,20 +176,21 @@ func (d *Dir) Add(file io.Reader) (Info, error) {
 		return added, err
 	}
 
-	// A longer ledger may be one that a recovery has abandoned, so the added file stays in any case.
+	// Keep the added file even if others are at larger sizes, because a recovery may have abandoned their ledger.
 	list = slices.DeleteFunc(list, func(info Info) bool { return info.Size == added.Size })
 	_, err = d.keepLatest(append(list, added))
 	return added, err
 }
 
-// writeAtomically makes a durable file, which gets its name only when it is complete.
+// writeAtomically calls fill to write a snapshot to a temporary file, syncs it, and renames it after its ledger size. A
+// crash therefore never leaves an incomplete file under a final name.
 func (d *Dir) writeAtomically(fill func(io.Writer) error) (info Info, err error) {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return info, fmt.Errorf("write snapshot: %w", err)
 	}
 
 	path := filepath.Join(d.path, tempFileName)
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // a file of the folder
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // a file in this directory
 	if err != nil {
 		return info, fmt.Errorf("write snapshot: %w", err)
 	}
@@ -193,10 +205,12 @@ func (d *Dir) writeAtomically(fill func(io.Writer) error) (info Info, err error)
 	if err != nil {
 		return info, errors.Join(fmt.Errorf("write snapshot: %w", err), os.Remove(path))
 	}
+
+	// Make the rename durable, and also the directory itself, which may be new.
 	return info, durable.SyncDirs(d.path, filepath.Dir(d.path))
 }
 
-// keepLatest removes all snapshots but the last ones of a list, and returns these.
+// keepLatest returns the last filesKept snapshots of list, and removes all other snapshot files from the directory.
 func (d *Dir) keepLatest(list []Info) ([]Info, error) {
 	kept := list[max(len(list)-filesKept, 0):]
 	names, err := d.listFileNames()

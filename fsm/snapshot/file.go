@@ -3,9 +3,9 @@
 // The receiver trusts nothing but its latest federation document. [Import] lets the light client verify the file's
 // certificate, and compares the records with the certified state. A [Dir] keeps the latest two files.
 //
-// A file has no entries: the receiver fetches those since the horizon, see [fsm.Import]. It has no texts, locks or
-// evidence either, because no certificate covers them. So a voter cannot start from it, and needs a Raft snapshot. The
-// package has no network.
+// A file has no entries: the receiver fetches those since the horizon, see [fsm.Import]. It has no attachments,
+// locks or evidence either, because no certificate covers them. So a voter cannot start from it, and needs a Raft
+// snapshot. The package does not use the network.
 package snapshot
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// BytesMax is the most bytes of a file. A session takes about 400, and an agent 700.
+// BytesMax is the maximum size of a file. A session takes about 400 bytes, and an agent 700.
 const BytesMax int64 = 16 << 30
 
 // ErrInvalid is returned for a file that is damaged or forged.
@@ -39,27 +39,28 @@ const (
 	frameHeader   = 'H' // key: format ‖ number of the seal ‖ horizon, 8 bytes each; value: the certificate
 	frameAdoption = 'A' // value: how a document became active, oldest first
 	frameRecord   = 'R' // an [fsm.SnapshotRecord]
-	frameEnd      = 'E' // value: SHA-256 of all frames before; it finds damage, not forgery
+	frameEnd      = 'E' // value: SHA-256 of all frames before; it detects damage, not forgery
 
 	framePrefixBytes = 1 + 2 + 4
 	formatMagic      = "bizra-snapshot/v1\n"
 )
 
-// Info describes a file. It is what the file claims: only [Import] verifies anything.
+// Info describes a snapshot file, as the file itself claims. Only [Import] verifies these claims.
 type Info struct {
 	checkpoint.Checkpoint
 	Certificate []byte
 	Horizon     int64
-	Bytes       int64 // of the file; 0 from [ReadInfo]
+	Bytes       int64 // size of the file; 0 from [ReadInfo]
 
 	sealNumber int64
 }
 
-// First returns the first entry that an import of the snapshot needs.
+// First returns the index of the first entry that an import of the snapshot needs: the start of the tile that contains
+// the horizon.
 func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.TileHeight }
 
 // Write writes the snapshot at the latest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
-// have that state, which the next certificate mends.
+// have that state. It can then succeed after the next certificate.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 	return view.AtCertified(func(certified *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)
@@ -85,16 +86,18 @@ func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 	})
 }
 
+// frameWriter writes the frames of a snapshot file, and computes their checksum.
 type frameWriter struct {
 	out       *bufio.Writer
 	checksum  hash.Hash
-	remaining int64 // bytes until the limit
+	remaining int64 // bytes left until BytesMax
 }
 
 func newFrameWriter(to io.Writer) *frameWriter {
 	return &frameWriter{out: bufio.NewWriter(to), checksum: sha256.New(), remaining: BytesMax}
 }
 
+// writeFrame writes one frame and adds it to the checksum. It returns an error if the file would exceed [BytesMax].
 func (w *frameWriter) writeFrame(kind byte, key, value []byte) error {
 	prefix := binary.BigEndian.AppendUint16([]byte{kind}, uint16(len(key))) //nolint:gosec // the store limits keys
 	prefix = binary.BigEndian.AppendUint32(prefix, uint32(len(value)))      //nolint:gosec // and values
@@ -110,6 +113,8 @@ func (w *frameWriter) writeFrame(kind byte, key, value []byte) error {
 	return err
 }
 
+// writeAdoptions writes one frame for each federation document that the ledger has adopted, oldest first. With these, a
+// receiver can follow the chain from its own document to the certificate's.
 func (w *frameWriter) writeAdoptions(view *fsm.View) error {
 	var latestFirst [][]byte
 	if err := view.Documents().Adoptions(func(a *entry.Adoption) bool {
@@ -127,6 +132,7 @@ func (w *frameWriter) writeAdoptions(view *fsm.View) error {
 	return nil
 }
 
+// finish writes the end frame, which contains the checksum, and flushes the output.
 func (w *frameWriter) finish() error {
 	if err := w.writeFrame(frameEnd, nil, w.checksum.Sum(nil)); err != nil {
 		return err
@@ -138,7 +144,7 @@ func (w *frameWriter) finish() error {
 type frameReader struct {
 	in        *bufio.Reader
 	checksum  hash.Hash
-	remaining int64 // bytes until the limit
+	remaining int64 // bytes left until BytesMax
 
 	// The current frame:
 	kind       byte
@@ -149,7 +155,7 @@ func newFrameReader(from io.Reader) *frameReader {
 	return &frameReader{in: bufio.NewReader(from), checksum: sha256.New(), remaining: BytesMax}
 }
 
-// readFrame reads a frame. At the last one, it checks the sum of the file.
+// readFrame reads the next frame into r.kind, r.key and r.value. At the end frame, it verifies the file's checksum.
 func (r *frameReader) readFrame() error {
 	prefix, err := r.readBytes(framePrefixBytes)
 	if err != nil {
@@ -158,6 +164,8 @@ func (r *frameReader) readFrame() error {
 
 	keyBytes := int64(binary.BigEndian.Uint16(prefix[1:]))
 	valueBytes := int64(binary.BigEndian.Uint32(prefix[3:]))
+
+	// The lengths are untrusted. Check them before allocating, or one frame could claim 4 GiB.
 	if keyBytes > store.KeyBytesMax || valueBytes > store.ValueBytesMax {
 		return fmt.Errorf("%w: a frame has a key of %d bytes and a value of %d", ErrInvalid, keyBytes, valueBytes)
 	}
@@ -178,6 +186,8 @@ func (r *frameReader) readFrame() error {
 	return nil
 }
 
+// readBytes reads exactly count bytes into a new slice. The error is [ErrInvalid] if the file ends early or exceeds
+// [BytesMax].
 func (r *frameReader) readBytes(count int64) ([]byte, error) {
 	r.remaining -= count
 	if r.remaining < 0 {
@@ -192,6 +202,7 @@ func (r *frameReader) readBytes(count int64) ([]byte, error) {
 	return data, err
 }
 
+// checkEndFrame verifies that the current frame has the checksum of all earlier ones, and that nothing follows it.
 func (r *frameReader) checkEndFrame() error {
 	if len(r.key) > 0 || !bytes.Equal(r.value, r.checksum.Sum(nil)) {
 		return fmt.Errorf("%w: checksum mismatch", ErrInvalid)
@@ -207,6 +218,7 @@ func (r *frameReader) checkEndFrame() error {
 	return err
 }
 
+// readHeader reads and parses the first frame of a file. It does not verify the certificate in it.
 func (r *frameReader) readHeader() (Info, error) {
 	if err := r.readFrame(); err != nil {
 		return Info{}, err
@@ -230,7 +242,8 @@ func (r *frameReader) readHeader() (Info, error) {
 	return Info{Checkpoint: *point, Certificate: r.value, Horizon: numbers.Horizon, sealNumber: numbers.Seal}, nil
 }
 
-// yieldRecords yields the records from the current frame to the end of the file.
+// yieldRecords is an iterator over the records from the current frame to the end of the file. If the file is damaged or
+// has another kind of frame among them, it yields a final error.
 func (r *frameReader) yieldRecords(yield func(fsm.SnapshotRecord, error) bool) {
 	var err error
 	for err == nil && r.kind == frameRecord {
@@ -248,10 +261,10 @@ func (r *frameReader) yieldRecords(yield func(fsm.SnapshotRecord, error) bool) {
 	}
 }
 
-// ReadInfo reads the beginning of a file. It returns [ErrInvalid] if that is malformed.
+// ReadInfo reads the header of a file. It returns [ErrInvalid] if the header is malformed.
 func ReadInfo(file io.Reader) (Info, error) { return newFrameReader(file).readHeader() }
 
-// Check reads a whole file, and returns [ErrInvalid] if it is incomplete or damaged. It does not find a forgery.
+// Check reads a whole file, and returns [ErrInvalid] if it is incomplete or damaged. It does not detect a forgery.
 func Check(file io.Reader) (Info, error) {
 	r := newFrameReader(file)
 	info, err := r.readHeader()
@@ -263,8 +276,8 @@ func Check(file io.Reader) (Info, error) {
 	return info, err
 }
 
-// KeptEntries visits the entries that a file's state keeps, oldest first. It returns [ErrInvalid] if the file is
-// damaged, and does not find a forgery.
+// KeptEntries visits the ledger entries of which the snapshot's state keeps a copy, oldest first. It returns
+// [ErrInvalid] if the file is damaged, but does not detect a forgery.
 func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
 	r := newFrameReader(file)
 	_, err := r.readHeader()

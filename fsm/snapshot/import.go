@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
-// ErrUntrusted is returned, together with [ErrInvalid], if the light client refuses the certificate of a file.
+// ErrUntrusted is returned, together with [ErrInvalid], if the light client rejects the certificate of a file.
 var ErrUntrusted = errors.New("snapshot certificate is not trusted")
 
 // feedBatchBytes is the size of the batches that [Feed] reads.
@@ -25,8 +25,9 @@ func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader)
 	return ImportWith(ctx, certificate.NewClient(cfg.Own), st, cfg, file)
 }
 
-// ImportWith begins to import an untrusted file into an empty store. It writes nothing before the light client has
-// verified the certificate, as in [Verify]. After an error, such as [ErrInvalid], discard the store.
+// ImportWith starts importing an untrusted file into an empty store; use [Feed] to complete the import. It writes
+// nothing until the light client has verified the certificate, as in [Verify]. After an error, such as [ErrInvalid],
+// discard the store.
 func ImportWith(
 	ctx context.Context, client *certificate.Client, st store.Store, cfg fsm.Config, file io.Reader,
 ) (*fsm.Import, error) {
@@ -40,14 +41,16 @@ func ImportWith(
 	if err != nil {
 		return nil, err
 	}
+
+	// The certificate does not cover the horizon in the header, so compare it with the one in the verified state.
 	if want, _ := imp.Next(); want.First != info.First() {
 		return nil, fmt.Errorf("%w: starts at entry %d, expected %d", ErrInvalid, info.First(), want.First)
 	}
 	return imp, nil
 }
 
-// Verify reads only the beginning of a file. The client adopts the file's later documents, and then verifies its
-// certificate. The error is [ErrInvalid] if the file is refused.
+// Verify verifies the certificate of a file, without reading its records. The client first adopts the file's later
+// federation documents. The error is [ErrInvalid] if the file is rejected.
 func Verify(ctx context.Context, client *certificate.Client, file io.Reader) (certificate.Verified, error) {
 	_, verified, err := newFrameReader(file).verifyHeader(ctx, client)
 	return verified, err
@@ -72,8 +75,9 @@ func (r *frameReader) verifyHeader(
 	return info, verified, nil
 }
 
-// followAdoptions reads the adoptions of a file whose certificate names a version. The client gets those that are
-// later than its own document.
+// followAdoptions reads the adoption frames, and stops at the first frame of another kind. The client adopts the
+// documents that are later than its own. They must be in ascending order and not exceed version, which the file's
+// certificate references.
 func (r *frameReader) followAdoptions(ctx context.Context, client *certificate.Client, version int64) error {
 	for previous := int64(0); ; {
 		if err := errors.Join(r.readFrame(), ctx.Err()); err != nil || r.kind != frameAdoption {
@@ -95,7 +99,7 @@ func (r *frameReader) followAdoptions(ctx context.Context, client *certificate.C
 	}
 }
 
-// Verify is [Verify] for the directory's snapshot of a size.
+// Verify is like [Verify] for the directory's snapshot at the given ledger size.
 func (d *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
 	file, err := d.Open(size)
 	if err != nil {
@@ -105,7 +109,8 @@ func (d *Dir) Verify(ctx context.Context, size int64, client *certificate.Client
 	return errors.Join(err, file.Close())
 }
 
-// Feed gives an import all that it wants from one source, and finishes it.
+// Feed completes an import: it reads all batches of hashes and entries that imp still needs from source, and then
+// finishes it.
 func Feed(ctx context.Context, imp *fsm.Import, source fsm.BatchSource, progress fsm.Progress) error {
 	for {
 		want, more := imp.Next()

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the directory's older
-// snapshot.
+// Rederive replays the ledger in st into the empty store scratch and compares the results; see [fsm.Rederive]. If the
+// ledger is pruned, the replay starts from the directory's oldest compatible snapshot.
 func (d *Dir) Rederive(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) (fsm.Rederived, error) {
@@ -26,6 +26,8 @@ func (d *Dir) Rederive(
 	return fsm.Rederive(ctx, st, scratch, cfg, progress)
 }
 
+// importOldest imports the oldest snapshot that is compatible with the ledger in st into scratch, with the entries from
+// st. It does nothing if there is no such snapshot.
 func (d *Dir) importOldest(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) error {
@@ -36,7 +38,8 @@ func (d *Dir) importOldest(
 	}
 	oldest := list[0]
 
-	// Opening the machine ties the ledger's documents to the node's own one.
+	// Verify the snapshot against the federation document that was active at its size. That document comes from the
+	// ledger, and opening the machine checks the ledger's documents against the node's own.
 	machine, err := fsm.Open(st, cfg)
 	if err != nil {
 		return err
@@ -51,7 +54,7 @@ func (d *Dir) importOldest(
 	return d.Import(ctx, oldest.Size, scratch, cfg, log, progress)
 }
 
-// Import fills an empty store from the directory's snapshot of a size, and from a source of the entries.
+// Import fills an empty store from the directory's snapshot at the given ledger size, with the entries from source.
 func (d *Dir) Import(
 	ctx context.Context, size int64, st store.Store, cfg fsm.Config, source fsm.BatchSource, progress fsm.Progress,
 ) error {
