@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// PageMax is the most records that [List] returns.
+// PageMax is the maximum number of records that [List] returns.
 const PageMax = 1000
 
 // RecordVersion is the first byte of a versioned record. Records outside the ledger's state need one, because no state
@@ -48,7 +48,8 @@ func Load[T any](from store.Getter, key []byte, into *T) (found bool, err error)
 	return true, nil
 }
 
-// Get is [Load] for a record that should exist. Otherwise the error is [store.ErrNotFound], and begins with what.
+// Get is like [Load] for a record that should exist. If it is missing, the error wraps [store.ErrNotFound], and its
+// message starts with what.
 func Get[T any](from store.Getter, key []byte, what string) (*T, error) {
 	record := new(T)
 	found, err := Load(from, key, record)
@@ -69,7 +70,8 @@ func Save(tx *Tx, key []byte, record any) error {
 	return nil
 }
 
-// DeleteIf deletes a record if it is obsolete. The error is [store.ErrNotFound] if there is none.
+// DeleteIf deletes the record at key if isObsolete returns true for it. If there is no such record, the error wraps
+// [store.ErrNotFound].
 func DeleteIf[T any](tx *Tx, key []byte, isObsolete func(*T) bool) error {
 	record, err := Get[T](tx, key, "record")
 	if err == nil && isObsolete(record) {
@@ -78,7 +80,8 @@ func DeleteIf[T any](tx *Tx, key []byte, isObsolete func(*T) bool) error {
 	return err
 }
 
-// LoadVersioned is [Load] for a record that begins with [RecordVersion]. The error is [ErrStop] for another version.
+// LoadVersioned is like [Load] for a record that starts with [RecordVersion]. If it has another version, the error
+// wraps [ErrStop].
 func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, err error) {
 	value, err := from.Get(key)
 	if errors.Is(err, store.ErrNotFound) {
@@ -99,7 +102,7 @@ func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, e
 	return true, nil
 }
 
-// SaveVersioned is [Save] for a record that begins with [RecordVersion].
+// SaveVersioned is like [Save] but prefixes the record with [RecordVersion].
 func SaveVersioned(tx *Tx, key []byte, record any) error {
 	value, err := Marshal(record)
 	if err != nil {
@@ -110,7 +113,8 @@ func SaveVersioned(tx *Tx, key []byte, record any) error {
 	return nil
 }
 
-// List decodes the records with a prefix, from the key lower on. It returns at most countMax and [PageMax].
+// List decodes the records with a prefix in key order, starting at the key lower. It returns at most countMax records,
+// and never more than [PageMax].
 func List[T any](from store.Reader, prefix Prefix, lower []byte, countMax int) (records []T, err error) {
 	_, upper := prefix.Range()
 	err = from.Scan(lower, upper, func(key, value []byte) error {
@@ -140,7 +144,7 @@ func Each[T any](from store.Reader, prefix Prefix, visit func(T) error) error {
 	})
 }
 
-// ScanTable visits all records of a table in the order of their keys, until visit fails or ctx ends.
+// ScanTable visits all records of a table in key order, until visit returns an error or ctx is done.
 func ScanTable(ctx context.Context, from store.Reader, table byte, visit func(key, value []byte) error) error {
 	return from.Scan([]byte{table}, []byte{table + 1}, func(key, value []byte) error {
 		return errors.Join(ctx.Err(), visit(key, value))

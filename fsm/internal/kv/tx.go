@@ -8,16 +8,17 @@ type Tx struct {
 	committed store.Reader
 }
 
-// NewTx returns an empty transaction over a store. It gets single records through cache, which must agree with the
-// store, and may be the store itself.
+// NewTx returns an empty transaction over a store. Scans read from committed. Single records are read through cache,
+// which must be consistent with the store and may be the store itself.
 func NewTx(committed store.Reader, cache store.Getter) *Tx {
 	return &Tx{Txn: store.NewTxn(cache), committed: committed}
 }
 
-// Child returns an empty transaction over tx, which does not see the child's writes until Merge.
+// Child returns an empty nested transaction. tx does not see the child's writes until the child's Merge.
 func (tx *Tx) Child() *Tx { return &Tx{Txn: tx.Txn.Child(), committed: tx.committed} }
 
-// Scan is [store.Reader.Scan] for the records as the transaction sees them. visit must not write in the range.
+// Scan is like [store.Reader.Scan] but includes the transaction's uncommitted writes. visit must not write to the
+// range.
 func (tx *Tx) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	return tx.Txn.Scan(tx.committed, lower, upper, visit)
 }

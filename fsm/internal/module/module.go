@@ -21,9 +21,9 @@ type Exec struct {
 	Tx    *kv.Tx // changes of the current proof; a denial discards them
 	Outer *kv.Tx // parent of Tx, for changes that survive a denial; it may be written only while Tx is empty
 	Now   Time
-	Index int64 // of the entry
+	Index int64 // index of the entry
 
-	// These are active, and nil before genesis.
+	// The active federation document and what derives from it. All are nil before genesis.
 	Doc    *federation.Document
 	Region *federation.Region   // this region in Doc
 	Policy *constitution.Policy // the constitution of Doc with the region's layer
@@ -32,7 +32,7 @@ type Exec struct {
 // Snapshot is the context of a module's queries: the state after one entry. It never changes.
 type Snapshot struct {
 	State  store.Reader
-	Latest Time                                    // of that entry
+	Latest Time                                    // time of that entry
 	Entry  func(index int64) (*entry.Entry, error) // reads the ledger
 
 	// These are as in [Exec].
@@ -44,14 +44,14 @@ type Snapshot struct {
 // Deny returns the denial of a proof, a [*pci.Reject]. If the proof gets an entry, reason becomes part of the ledger.
 func Deny(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
-// UnrecordedError is a denial that makes no ledger entry, although it comes from a handler. For example, with an entry
-// everybody who replays the ledger would need a rejected document. It does not wrap Reject, because a [*pci.Reject]
-// from a handler makes an entry.
+// UnrecordedError is a denial from a handler that creates no ledger entry. For example, recording a rejected document
+// would force everyone who replays the ledger to obtain it. UnrecordedError deliberately does not wrap Reject, because
+// a [*pci.Reject] from a handler creates an entry.
 type UnrecordedError struct{ Reject *pci.Reject }
 
 func (e UnrecordedError) Error() string { return e.Reject.Error() }
 
-// DenyUnrecorded returns an [UnrecordedError]. Its text is a sentence for the sender, and never enters the ledger.
+// DenyUnrecorded returns an [UnrecordedError]. Its message is a sentence for the sender, and never enters the ledger.
 func DenyUnrecorded(code pci.Code, format string, args ...any) error {
 	return UnrecordedError{Reject: pci.Rejectf(code, format, args...)}
 }

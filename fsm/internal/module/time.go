@@ -13,26 +13,27 @@ const (
 	DayMillis    = 24 * 60 * MinuteMillis
 )
 
-// entryGapMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a
-// clock that was far behind and is set right would advance log time by half the difference.
+// entryGapMillisMax caps the clock time between two entries that counts while log time is ahead of the clock.
+// Otherwise, correcting a clock that was far behind would advance log time by half the correction.
 const entryGapMillisMax = 14 * DayMillis
 
 // Time is the time of an entry, in Unix milliseconds.
 type Time struct {
 	Log   int64 // never goes back, and is never behind Clock
-	Clock int64 // of the leader
+	Clock int64 // the leader's clock
 
 	Horizon       int64 // index of the first entry that execution may read
 	HorizonMillis int64 // log time of that entry
 }
 
-// Next returns the time of the entry after t, given the leader's clock.
+// Next returns the time of the entry after t, given the leader's clock. Log time equals the clock, unless that would
+// move it backward. It then advances at half the clock's speed until the clock catches up.
 func (t Time) Next(clock int64) Time {
 	next := t
 	next.Clock = clock
 	next.Log = clock
 	if clock < t.Log {
-		// Halving the difference would lose half a millisecond with every entry.
+		// Halve both readings. Halving their difference would lose half a millisecond with every entry.
 		halfElapsed := clock/2 - t.Clock/2
 		next.Log = t.Log + min(max(halfElapsed, 0), entryGapMillisMax/2)
 	}

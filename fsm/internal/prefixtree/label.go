@@ -15,6 +15,7 @@ type label struct {
 	bits [32]byte
 }
 
+// keyLabel returns the label of the leaf for key, which is the whole key.
 func keyLabel(key [32]byte) label { return label{keyBits, key} }
 
 // String returns the label's bytes in hexadecimal and its length in bits, for error messages.
@@ -59,7 +60,8 @@ func (l *label) appendEncoding(dst []byte) []byte {
 	return append(dst, l.bits[:(l.len+7)/8]...)
 }
 
-// decode decodes a label and returns the rest of b. It refuses a label with stray bits after the last one.
+// decode reads a label from the start of b into l, and returns the rest of b. ok is false if the label is truncated,
+// too long, or has padding bits that are not zero.
 func (l *label) decode(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, false

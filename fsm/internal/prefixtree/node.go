@@ -12,7 +12,7 @@ import (
 // KeyPrefix is the first byte of the key of every record.
 const KeyPrefix = 'T'
 
-// NodeBytesMax is the most bytes in a record: a format byte and two references of at most 66 bytes.
+// NodeBytesMax is the maximum size of a record: a format byte and two references of at most 66 bytes.
 const NodeBytesMax = 1 + 2*(2+32+32)
 
 // recordFormat is the first byte of every record.
@@ -56,6 +56,7 @@ func EmptyRoot() [32]byte {
 	return sha256.Sum256(append([]byte(hashDomain), tagEmpty))
 }
 
+// leafHash returns SHA-256(hashDomain ‖ tagLeaf ‖ key ‖ value).
 func leafHash(key, value *[32]byte) [32]byte {
 	var b [len(hashDomain) + 1 + 32 + 32]byte
 	n := copy(b[:], hashDomain)
@@ -66,6 +67,8 @@ func leafHash(key, value *[32]byte) [32]byte {
 	return sha256.Sum256(b[:])
 }
 
+// innerHash returns the hash of the inner node with label l, given the hashes of its children: SHA-256(hashDomain ‖
+// tagInner ‖ label length ‖ label bits ‖ left ‖ right).
 func innerHash(l *label, left, right *[32]byte) [32]byte {
 	var b [len(hashDomain) + 1 + 2 + 32 + 32 + 32]byte
 	n := copy(b[:], hashDomain)
@@ -79,8 +82,8 @@ func innerHash(l *label, left, right *[32]byte) [32]byte {
 	return sha256.Sum256(b[:])
 }
 
-// nodeRef refers to a subtree. The zero ref refers to none. For a leaf, label has 256 bits and sum is its value. For an
-// inner node, label is shorter and sum is its hash.
+// nodeRef is a reference to a subtree. The zero value is the empty subtree. For a leaf, label has 256 bits and sum is
+// the leaf's value. For an inner node, label is shorter and sum is the node's hash.
 type nodeRef struct {
 	present bool
 	label   label
@@ -99,6 +102,7 @@ func (r *nodeRef) hash() [32]byte {
 	return r.sum
 }
 
+// rootHash returns the root of the tree whose top node is r, or [EmptyRoot] if r is not present.
 func (r *nodeRef) rootHash() [32]byte {
 	if !r.present {
 		return EmptyRoot()
@@ -106,11 +110,12 @@ func (r *nodeRef) rootHash() [32]byte {
 	return r.hash()
 }
 
+// appendEncoding appends the reference's label and sum to dst.
 func (r *nodeRef) appendEncoding(dst []byte) []byte {
 	return append(r.label.appendEncoding(dst), r.sum[:]...)
 }
 
-// decode decodes a reference and returns the rest of b.
+// decode reads a reference from the start of b into r, and returns the rest of b. ok is false if it is malformed.
 func (r *nodeRef) decode(b []byte) (rest []byte, ok bool) {
 	b, ok = r.label.decode(b)
 	if !ok || len(b) < 32 {
@@ -151,10 +156,12 @@ func readTop(r Reader) (nodeRef, error) {
 	return top, nil
 }
 
+// encodeTop returns the record that references the top node.
 func encodeTop(top *nodeRef) []byte {
 	return top.appendEncoding([]byte{recordFormat})
 }
 
+// decodeTop is the inverse of encodeTop. Any error wraps [ErrCorrupt].
 func decodeTop(b []byte) (nodeRef, error) {
 	if len(b) == 0 || b[0] != recordFormat {
 		return nodeRef{}, fmt.Errorf("%w: unknown format", ErrCorrupt)
@@ -170,12 +177,14 @@ func decodeTop(b []byte) (nodeRef, error) {
 // innerNode is the content of an inner node: its left and its right child.
 type innerNode [2]nodeRef
 
+// hash returns the hash of the node, whose label is l.
 func (n *innerNode) hash(l *label) [32]byte {
 	left := n[0].hash()
 	right := n[1].hash()
 	return innerHash(l, &left, &right)
 }
 
+// encode returns the node's record: the format byte and the references to both children.
 func (n *innerNode) encode() []byte {
 	b := make([]byte, 1, NodeBytesMax)
 	b[0] = recordFormat
@@ -197,6 +206,7 @@ func (n *innerNode) decode(l *label, b []byte) error {
 			return fmt.Errorf("%w: malformed child %d", ErrCorrupt, side)
 		}
 
+		// A child's label must continue its parent's, with 0 for the left child and 1 for the right one.
 		extendsLabel := child.label.len > l.len && l.isPrefixOf(&child.label.bits)
 		if !extendsLabel || int(bitAt(&child.label.bits, l.len)) != side {
 			return fmt.Errorf("%w: child %d does not belong below its node", ErrCorrupt, side)
@@ -209,7 +219,8 @@ func (n *innerNode) decode(l *label, b []byte) error {
 	return nil
 }
 
-// loadInner reads the inner node at a reference into n, and checks it against the hash in the reference.
+// loadInner reads the inner node that ref points to into n, and verifies it against the hash in ref. If the record is
+// missing, malformed or has another hash, the error wraps [ErrCorrupt].
 func loadInner(r Reader, ref *nodeRef, n *innerNode) error {
 	b, err := r.Get(nodeKey(&ref.label))
 	if errors.Is(err, store.ErrNotFound) {

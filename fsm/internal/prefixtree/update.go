@@ -72,7 +72,7 @@ func sortAndDeduplicate(changes []Change) []*Change {
 	return kept
 }
 
-// applyChanges applies changes, sorted by key, to the subtree at a reference and returns the new subtree. Each level of
+// applyChanges applies changes, sorted by key, to the subtree at ref and returns the new subtree. Each level of
 // recursion fixes at least one more bit of the keys, so the depth is at most 256.
 func applyChanges(kv KV, ref nodeRef, changes []*Change) (nodeRef, error) {
 	switch {
@@ -93,7 +93,8 @@ func applyChanges(kv KV, ref nodeRef, changes []*Change) (nodeRef, error) {
 	return applyToInner(kv, ref, &n, changes)
 }
 
-// applyToInner does the work of apply for an inner node that has been read.
+// applyToInner applies changes, sorted by key, to the subtree at ref and returns the new subtree. old is the inner node
+// at ref, which the caller has already loaded and verified.
 func applyToInner(kv KV, ref nodeRef, old *innerNode, changes []*Change) (nodeRef, error) {
 	if len(changes) == 0 {
 		return ref, nil
@@ -134,7 +135,8 @@ func applyToInner(kv KV, ref nodeRef, old *innerNode, changes []*Change) (nodeRe
 	return joinChildren(kv, &ref.label, &updated), nil
 }
 
-// buildSubtree builds a new subtree. sets must be sorted by key and must not contain deletes.
+// buildSubtree stores the nodes of a new subtree with the given leaves, and returns a reference to it. sets must be
+// sorted by key and must not contain deletes.
 func buildSubtree(kv KV, sets []*Change) nodeRef {
 	switch len(sets) {
 	case 0:
@@ -143,6 +145,7 @@ func buildSubtree(kv KV, sets []*Change) nodeRef {
 		return leafRef(sets[0].Key, *sets[0].Value)
 	}
 
+	// The keys are sorted, so the prefix that the first and the last one share is common to all.
 	depth := commonPrefixBits(&sets[0].Key, &sets[len(sets)-1].Key)
 	parts := splitByBit(sets, depth)
 	children := innerNode{buildSubtree(kv, parts[0]), buildSubtree(kv, parts[1])}
@@ -150,8 +153,8 @@ func buildSubtree(kv KV, sets []*Change) nodeRef {
 	return joinChildren(kv, &l, &children)
 }
 
-// joinChildren stores and returns the node with label l over two subtrees. If only one of them is present, it returns
-// that one.
+// joinChildren stores n as the inner node with label l, and returns a reference to it. If a child is empty, it stores
+// nothing and returns the other child.
 func joinChildren(kv KV, l *label, n *innerNode) nodeRef {
 	switch {
 	case !n[0].present:
@@ -163,12 +166,14 @@ func joinChildren(kv KV, l *label, n *innerNode) nodeRef {
 	return nodeRef{true, *l, n.hash(l)}
 }
 
-// splitByBit divides changes by the bit at depth. They must be sorted by key and agree in all bits before it.
+// splitByBit splits changes into those whose key has a 0 at bit depth and those with a 1. They must be sorted by key
+// and agree in all earlier bits.
 func splitByBit(changes []*Change, depth uint16) [2][]*Change {
 	at := sort.Search(len(changes), func(i int) bool { return bitAt(&changes[i].Key, depth) == 1 })
 	return [2][]*Change{changes[:at], changes[at:]}
 }
 
+// withoutDeletes returns the changes that set a value. It does not modify its argument.
 func withoutDeletes(changes []*Change) []*Change {
 	isDelete := func(c *Change) bool { return c.Value == nil }
 	if !slices.ContainsFunc(changes, isDelete) {
@@ -177,7 +182,8 @@ func withoutDeletes(changes []*Change) []*Change {
 	return slices.DeleteFunc(slices.Clone(changes), isDelete)
 }
 
-// withExistingLeaf adds a change that sets the existing leaf, unless changes already contain its key.
+// withExistingLeaf returns changes plus one that sets leaf to its current value, so that rebuilding the subtree keeps
+// the leaf. If changes already contain the leaf's key, it returns them as they are.
 func withExistingLeaf(changes []*Change, leaf *nodeRef) []*Change {
 	at, found := slices.BinarySearchFunc(changes, leaf.label.bits, func(c *Change, key [32]byte) int {
 		return bytes.Compare(c.Key[:], key[:])
