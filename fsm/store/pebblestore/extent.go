@@ -14,17 +14,17 @@ const (
 	fileBytesMax = math.MaxInt64 / 2
 )
 
-// extent says what the files of a series hold in one state of the store.
+// extent describes what the files of a series hold in one state of the store.
 type extent struct {
 	store.Span
-	base   uint64 // number of the record at offset 0
-	length int64  // of the file of values, with the bytes that were cut
+	base   uint64 // number of the record at offset 0; a cut of a new series sets it
+	length int64  // length of the values file, including bytes that were cut
 }
 
 // extents has the extent of each series. It never changes once a commit has published it.
 type extents []extent
 
-// position returns how many records the files have ever had before record n.
+// position returns the 0-based position of record n in the files of the series, counting records that were cut.
 func (e extent) position(n uint64) int64 {
 	return int64(n - e.base) // #nosec G115 -- at most recordsMax
 }
@@ -35,6 +35,7 @@ func (e extent) cutAt(first uint64) extent {
 	return e
 }
 
+// spans returns a new slice with the range of records of each series.
 func (list extents) spans() []store.Span {
 	spans := make([]store.Span, len(list))
 	for i, e := range list {
@@ -43,10 +44,11 @@ func (list extents) spans() []store.Span {
 	return spans
 }
 
-// extentsKey is the key of the extents in Pebble. It is the prefix of the first series, which readers of the store
-// never look up in Pebble.
+// extentsKey returns the Pebble key that stores the extents. It is the prefix of the first series, so it cannot collide
+// with a user's key: the store never looks up keys of a series in Pebble.
 func (set *seriesSet) extentsKey() []byte { return []byte{set.specs[0].Prefix} }
 
+// encode returns the value for extentsKey: four big-endian numbers for each series.
 func (list extents) encode() []byte {
 	b := make([]byte, 0, extentBytes*len(list))
 	for _, e := range list {
@@ -58,6 +60,8 @@ func (list extents) encode() []byte {
 	return b
 }
 
+// decodeExtents is the inverse of [extents.encode]. If b is malformed or out of range, it fails the store and returns
+// [ErrDamaged].
 func (set *seriesSet) decodeExtents(b []byte) (extents, error) {
 	if len(b) != extentBytes*len(set.specs) {
 		return nil, set.health.failDamaged("the extents of %d series take %d bytes", len(set.specs), len(b))

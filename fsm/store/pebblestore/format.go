@@ -32,8 +32,8 @@ func formatText(series []store.Series) string {
 	return text
 }
 
-// checkOrInitFormat refuses a directory with another format, and writes the format file into an empty one. The caller
-// holds the file lock.
+// checkOrInitFormat checks the format file in dir, or writes one if dir is empty. It returns [ErrFormat] if dir has
+// another format, or has other files but no format file. The caller must hold the directory's file lock.
 func checkOrInitFormat(fs vfs.FS, dir string, series []store.Series) error {
 	names, err := fs.List(dir)
 	if err != nil {
@@ -46,6 +46,7 @@ func checkOrInitFormat(fs vfs.FS, dir string, series []store.Series) error {
 		case formatFileName:
 			return checkFormatFile(fs, fs.PathJoin(dir, formatFileName), series)
 		case formatTempFileName, lockFileName:
+			// The lock is ours, and a crash while the store was being created can leave the temporary file.
 		default:
 			foreignName = name
 		}
@@ -60,6 +61,7 @@ func checkOrInitFormat(fs vfs.FS, dir string, series []store.Series) error {
 	return writeFormatFile(fs, dir, series)
 }
 
+// checkFormatFile returns [ErrFormat] unless the file at path has this binary's format version and the given series.
 func checkFormatFile(fs vfs.FS, path string, series []store.Series) error {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -98,6 +100,7 @@ func writeFormatFile(fs vfs.FS, dir string, series []store.Series) error {
 	return syncDir(fs, dir)
 }
 
+// syncDir fsyncs a directory, which makes the creation, renaming and removal of its files durable.
 func syncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {
@@ -109,7 +112,7 @@ func syncDir(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// makeDir makes dir and its missing parents, durably.
+// makeDir creates dir and its missing parents, and syncs the parent of each new directory.
 func makeDir(fs vfs.FS, dir string) error {
 	if _, err := fs.Stat(dir); err == nil {
 		return nil
@@ -130,14 +133,14 @@ func makeDir(fs vfs.FS, dir string) error {
 	return syncDir(fs, parent)
 }
 
-// lockDir locks the directory. A path error means that the lock file cannot be written. Any other error means that the
-// directory is locked.
+// lockDir takes the directory's file lock. It returns [ErrLocked] if another store holds it.
 func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	lock, err := pebble.LockDirectory(dir, fs)
 	if err == nil {
 		return lock, nil
 	}
 
+	// A path error means that the lock file cannot be written. Any other error means that the directory is locked.
 	var pathErr *os.PathError
 	if errors.As(err, &pathErr) {
 		return nil, fmt.Errorf("locking: %w", err)
@@ -145,8 +148,9 @@ func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	return nil, fmt.Errorf("%w by this or another bizra process (%w)", ErrLocked, err)
 }
 
-// syncManifests makes the state durable with which Pebble will open. A killed process may have written a cut without
-// syncing it. A power failure must not undo that cut after its files were deleted.
+// syncManifests fsyncs Pebble's manifests, which makes the state that Pebble is about to open durable. A killed process
+// may have written a cut without syncing it. The store will delete the files before that cut, so a later power failure
+// must not undo it.
 func syncManifests(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {

@@ -23,8 +23,9 @@ type freezingFS struct {
 	beforeCreate func() error
 }
 
-// handleWriteError handles the error of a write. An error in the store's directory makes the store fail. While the disk
-// is frozen, Pebble sees no errors. Pebble handles errors elsewhere, such as in the directory of a checkpoint.
+// handleWriteError takes the result of a write operation on path, and returns the error that Pebble should see. An
+// error in the store's directory fails the store, which freezes the disk. While the disk is frozen, Pebble sees no
+// errors. Errors elsewhere, such as in a checkpoint's directory, are left to Pebble.
 func (f *freezingFS) handleWriteError(operation, path string, err error) error {
 	if err == nil {
 		return nil
@@ -38,10 +39,11 @@ func (f *freezingFS) handleWriteError(operation, path string, err error) error {
 	return err
 }
 
+// isFrozen reports whether the store has failed, after which no write may reach the disk.
 func (f *freezingFS) isFrozen() bool { return f.health.err() != nil }
 
-// wrapFile wraps the result of opening a file for writing. If opening failed and the disk is frozen, Pebble gets a
-// newDiscardFile.
+// wrapFile takes the result of opening path for writing, and returns a file that freezes with f. If opening failed and
+// the disk is frozen, it hides the error from Pebble and returns a file that discards its writes.
 func (f *freezingFS) wrapFile(operation, path string, file vfs.File, err error) (vfs.File, error) {
 	if err := f.handleWriteError(operation, path, err); err != nil {
 		return nil, err
@@ -52,6 +54,8 @@ func (f *freezingFS) wrapFile(operation, path string, file vfs.File, err error) 
 	return &freezingFile{File: file, fs: f, path: path}, nil
 }
 
+// Create implements vfs.FS. Before it creates a file in the store's directory, it calls beforeCreate. While the disk is
+// frozen, it returns a file that discards its writes.
 func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.PathDir(name) == f.dir {
 		if err := f.beforeCreate(); err != nil {
@@ -59,7 +63,8 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 		}
 	}
 
-	// A marker names Pebble's manifest. In a new store, a power failure could keep the marker and lose the manifest.
+	// Pebble's marker file points to its manifest. Sync the directory first, or a power failure in a new store could
+	// keep the marker and lose the manifest.
 	if strings.HasPrefix(name, f.PathJoin(f.dir, "marker.manifest.")) {
 		if err := syncDir(f, f.dir); err != nil {
 			return nil, err
@@ -72,6 +77,7 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	return f.wrapFile("creating", name, file, err)
 }
 
+// ReuseForWrite implements vfs.FS. While the disk is frozen, it returns a file that discards its writes.
 func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.isFrozen() {
 		return newDiscardFile()
@@ -80,6 +86,7 @@ func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWri
 	return f.wrapFile("reusing", newname, file, err)
 }
 
+// OpenReadWrite implements vfs.FS. While the disk is frozen, it returns a file that discards its writes.
 func (f *freezingFS) OpenReadWrite(
 	name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption,
 ) (vfs.File, error) {
@@ -90,6 +97,7 @@ func (f *freezingFS) OpenReadWrite(
 	return f.wrapFile("opening", name, file, err)
 }
 
+// OpenDir implements vfs.FS. It wraps the directory, so that a failed sync is handled like a failed write.
 func (f *freezingFS) OpenDir(name string) (vfs.File, error) {
 	file, err := f.FS.OpenDir(name)
 	if err != nil {
@@ -98,6 +106,7 @@ func (f *freezingFS) OpenDir(name string) (vfs.File, error) {
 	return &freezingFile{File: file, fs: f, path: name}, nil
 }
 
+// Rename implements vfs.FS. While the disk is frozen, it does nothing.
 func (f *freezingFS) Rename(oldname, newname string) error {
 	if f.isFrozen() {
 		return nil
@@ -107,6 +116,7 @@ func (f *freezingFS) Rename(oldname, newname string) error {
 
 // Pebble handles the errors of the following methods. For example, it copies a file that it cannot link.
 
+// Link implements vfs.FS. While the disk is frozen, it does nothing.
 func (f *freezingFS) Link(oldname, newname string) error {
 	if f.isFrozen() {
 		return nil
@@ -114,6 +124,7 @@ func (f *freezingFS) Link(oldname, newname string) error {
 	return f.FS.Link(oldname, newname)
 }
 
+// Remove implements vfs.FS. While the disk is frozen, it does nothing.
 func (f *freezingFS) Remove(name string) error {
 	if f.isFrozen() {
 		return nil
@@ -121,6 +132,7 @@ func (f *freezingFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
+// RemoveAll implements vfs.FS. While the disk is frozen, it does nothing.
 func (f *freezingFS) RemoveAll(name string) error {
 	if f.isFrozen() {
 		return nil
@@ -128,6 +140,7 @@ func (f *freezingFS) RemoveAll(name string) error {
 	return f.FS.RemoveAll(name)
 }
 
+// MkdirAll implements vfs.FS. While the disk is frozen, it does nothing.
 func (f *freezingFS) MkdirAll(dir string, perm os.FileMode) error {
 	if f.isFrozen() {
 		return nil
@@ -144,7 +157,8 @@ type freezingFile struct {
 	path string
 }
 
-// writeUnlessFrozen runs one write of n bytes.
+// writeUnlessFrozen calls do, which writes n bytes. If the disk is frozen, or this write freezes it, it reports that
+// all n bytes were written, because Pebble can panic on a write error.
 func (f *freezingFile) writeUnlessFrozen(n int, do func() (int, error)) (int, error) {
 	if f.fs.isFrozen() {
 		return n, nil
@@ -164,6 +178,7 @@ func (f *freezingFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.writeUnlessFrozen(len(p), func() (int, error) { return f.File.WriteAt(p, off) })
 }
 
+// syncUnlessFrozen calls do, which syncs the file. If the disk is frozen, or this sync freezes it, it reports success.
 func (f *freezingFile) syncUnlessFrozen(do func() error) error {
 	if f.fs.isFrozen() {
 		return nil
@@ -174,6 +189,7 @@ func (f *freezingFile) syncUnlessFrozen(do func() error) error {
 func (f *freezingFile) Sync() error     { return f.syncUnlessFrozen(f.File.Sync) }
 func (f *freezingFile) SyncData() error { return f.syncUnlessFrozen(f.File.SyncData) }
 
+// SyncTo implements vfs.File. While the disk is frozen, it does nothing.
 func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
 	err = f.syncUnlessFrozen(func() error {
 		full, err = f.File.SyncTo(length)
@@ -182,6 +198,7 @@ func (f *freezingFile) SyncTo(length int64) (full bool, err error) {
 	return full, err
 }
 
+// Preallocate implements vfs.File. While the disk is frozen, it does nothing.
 func (f *freezingFile) Preallocate(offset, length int64) error {
 	if f.fs.isFrozen() {
 		return nil
@@ -191,7 +208,8 @@ func (f *freezingFile) Preallocate(offset, length int64) error {
 
 func (f *freezingFile) Close() error { return f.fs.handleWriteError("closing", f.path, f.File.Close()) }
 
-// newDiscardFile replaces a file that Pebble makes after the disk was frozen. What Pebble writes to it is lost.
+// newDiscardFile returns an in-memory stand-in for a file that Pebble opens for writing after the disk was frozen.
+// Nothing written to it reaches the disk.
 func newDiscardFile() (vfs.File, error) {
 	return vfs.NewMem().Create("lost", vfs.WriteCategoryUnspecified)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// healthMonitor is Pebble's logger and event listener. It records the first fatal error.
+// healthMonitor records the store's first fatal error. It is also Pebble's logger and event listener.
 type healthMonitor struct {
 	log     *slog.Logger
 	onFatal func(error)
@@ -17,6 +17,7 @@ type healthMonitor struct {
 	failed  chan struct{}         // closed after the first failure
 }
 
+// err returns the error with which the store has failed, or nil.
 func (h *healthMonitor) err() error {
 	if e := h.failure.Load(); e != nil {
 		return *e
@@ -24,10 +25,11 @@ func (h *healthMonitor) err() error {
 	return nil
 }
 
-// fail records the first failure and reports it to the store's owner. It does not log later ones. They are
-// consequences, and Pebble repeats a failed flush forever.
+// fail marks the store as failed, logs the cause and calls onFatal. Only the first call has an effect.
 func (h *healthMonitor) fail(cause error) {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
+
+	// Do not log later failures. They are consequences of the first, and Pebble retries a failed flush forever.
 	if !h.failure.CompareAndSwap(nil, &err) {
 		return
 	}
@@ -36,16 +38,19 @@ func (h *healthMonitor) fail(cause error) {
 	h.onFatal(err)
 }
 
-// failDamaged makes the store fail because a file is damaged. It returns the error.
+// failDamaged fails the store because a file is damaged, and returns the error, which wraps [ErrDamaged].
 func (h *healthMonitor) failDamaged(format string, args ...any) error {
 	err := fmt.Errorf("%w: %w", ErrDamaged, fmt.Errorf(format, args...))
 	h.fail(err)
 	return err
 }
 
-// IsDamaged reports whether an error of a store shows that its files have changed, and not only that a call has failed.
+// IsDamaged reports whether an error from a store means that its files are corrupt, rather than only that an operation
+// failed.
 func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
 
+// eventListener returns a Pebble listener that fails the store on background errors and corruption, and logs warnings
+// about a slow or full disk.
 func (h *healthMonitor) eventListener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {
@@ -75,12 +80,12 @@ func (h *healthMonitor) Infof(format string, args ...any) { h.log.Debug(fmt.Spri
 // Errorf implements pebble.Logger.
 func (h *healthMonitor) Errorf(format string, args ...any) { h.log.Error(fmt.Sprintf(format, args...)) }
 
-// Fatalf implements pebble.Logger. Pebble's own logger would end the process. This one freezes the disk, see
-// freezingFS, and returns. Pebble then returns the error to its caller, and the node can say why it stops.
+// Fatalf implements pebble.Logger. Pebble's own logger would exit the process. This one fails the store, which freezes
+// the disk (see freezingFS), and returns. Pebble then returns the error to its caller, and the node can report why it
+// stops.
 func (h *healthMonitor) Fatalf(format string, args ...any) { h.fail(fmt.Errorf(format, args...)) }
 
-// waitForFlush waits for the end of a flush, or for a failure of the store. After a failure, Pebble may repeat the
-// flush forever.
+// waitForFlush blocks until flushed is closed or the store fails. After a failure, Pebble may retry the flush forever.
 func (h *healthMonitor) waitForFlush(flushed <-chan struct{}) {
 	select {
 	case <-flushed:

@@ -27,9 +27,9 @@ const (
 	frameBytesMin, frameBytesMax = 4 << 10, 128 << 10
 	// frameOverheadMax is more than zstd adds to a frame that it cannot compress.
 	frameOverheadMax = 1 << 10
-	// cachedFramesMax is the most decoded frames of one file in memory. Each sequential reader needs one.
+	// cachedFramesMax is the maximum number of decoded frames of one file in memory. Each sequential reader needs one.
 	cachedFramesMax = 8
-	// decodersMax is the most frames of one file that are decoded at the same time.
+	// decodersMax is the maximum number of frames of one file that are decoded concurrently.
 	decodersMax = 4
 )
 
@@ -41,22 +41,24 @@ type frame struct {
 	plain []byte
 }
 
-// frameCodec writes and reads the packed segments of one file.
+// frameCodec compresses and decompresses the packed segments of one file, and keeps an LRU cache of decoded frames.
 type frameCodec struct {
 	decoder func() (*zstd.Decoder, error)
 
 	mu     sync.Mutex
-	cached []frame // guarded by mu; the last one was used last
+	cached []frame // guarded by mu; least recently used first
 }
 
 func newFrameCodec() *frameCodec {
 	return &frameCodec{decoder: sync.OnceValues(func() (*zstd.Decoder, error) {
-		// Raft snapshots bring files of other voters, so a frame must not choose how much memory it takes.
+		// A Raft snapshot brings files from another voter. Limit the decoder's memory, or a decompression bomb could
+		// exhaust it.
 		return zstd.NewReader(nil, zstd.WithDecoderConcurrency(decodersMax), zstd.WithDecoderMaxMemory(frameBytesMax))
 	})}
 }
 
-// packSegment writes size bytes of from as a packed segment.
+// packSegment compresses the first size bytes of the reader into a packed segment, with frameBytes of input in each
+// frame. It does not sync the output.
 func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
@@ -64,6 +66,7 @@ func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Re
 		return err
 	}
 
+	// The frames follow the header, which has the frame size, the offset of each frame, and the end offset.
 	frameCount := (size + frameBytes - 1) / frameBytes
 	offset := (frameCount + 2) * packedNumberBytes
 	header := appendPackedNumber(appendPackedNumber(nil, frameBytes), offset)
@@ -76,7 +79,8 @@ func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Re
 			return err
 		}
 
-		// Every node packs the same entries and then deletes the original, so a fault of the encoder would lose them.
+		// Decode each frame again. Every node packs the same entries and then deletes the original, so a bug in the
+		// encoder would destroy all copies.
 		packed = encoder.EncodeAll(plain, packed[:0])
 		decoded, err = c.decodeFrame(decoded, packed, int64(len(plain)))
 		if err != nil || !bytes.Equal(decoded, plain) {
@@ -94,18 +98,20 @@ func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Re
 	return err
 }
 
+// appendPackedNumber appends a number to the header of a packed segment.
 func appendPackedNumber(b []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n)) // #nosec G115 -- a segment has at most 64 MiB
 }
 
-// readNumberPair reads numbers i and i+1 of a packed segment.
+// readNumberPair reads numbers i and i+1 from the header of a packed segment.
 func readNumberPair(file io.ReaderAt, i int64) (first, second int64, err error) {
 	var b [2 * packedNumberBytes]byte
 	_, err = file.ReadAt(b[:], i*packedNumberBytes)
 	return int64(binary.BigEndian.Uint32(b[:])), int64(binary.BigEndian.Uint32(b[packedNumberBytes:])), err
 }
 
-// decodeFrame decodes a frame that must have size bytes. It reuses buffer.
+// decodeFrame decompresses packed into buffer, which may be nil. It returns errBadFrame if the frame is invalid or does
+// not decode to exactly size bytes.
 func (c *frameCodec) decodeFrame(buffer, packed []byte, size int64) ([]byte, error) {
 	decoder, err := c.decoder()
 	if err != nil {
@@ -122,7 +128,8 @@ func (c *frameCodec) decodeFrame(buffer, packed []byte, size int64) ([]byte, err
 	return plain, nil
 }
 
-// loadFrame reads the frame of g that has offset. If the file is damaged, the error is errBadFrame or io.EOF.
+// loadFrame reads and decodes the frame that contains offset. file holds the packed segment seg, and offset is relative
+// to the whole uncompressed file. If file is damaged, the error is errBadFrame or io.EOF.
 func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (frame, error) {
 	frameBytes, _, err := readNumberPair(file, 0)
 	if err != nil {
@@ -137,6 +144,8 @@ func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (fra
 	if err != nil {
 		return frame{}, err
 	}
+
+	// The header is untrusted, so check the frame's length before allocating.
 	if to <= from || to-from > frameBytes+frameOverheadMax {
 		return frame{}, fmt.Errorf("%w: frame spans bytes %d to %d", errBadFrame, from, to)
 	}
@@ -151,7 +160,8 @@ func (c *frameCodec) loadFrame(file io.ReaderAt, seg segment, offset int64) (fra
 	return frame{start, plain}, err
 }
 
-// readAt copies bytes from offset on into b, up to the end of their frame, and returns their number.
+// readAt copies uncompressed bytes of the packed segment seg into b, from offset up to at most the end of that frame.
+// It returns the number of bytes copied.
 func (c *frameCodec) readAt(file io.ReaderAt, seg segment, b []byte, offset int64) (n int, err error) {
 	found, ok := c.lookupCache(offset)
 	if !ok {
@@ -163,6 +173,7 @@ func (c *frameCodec) readAt(file io.ReaderAt, seg segment, b []byte, offset int6
 	return copy(b, found.plain[offset-found.start:]), nil
 }
 
+// lookupCache returns the cached frame that contains offset, if any, and marks it as most recently used.
 func (c *frameCodec) lookupCache(offset int64) (frame, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,6 +187,7 @@ func (c *frameCodec) lookupCache(offset int64) (frame, bool) {
 	return frame{}, false
 }
 
+// addToCache caches a decoded frame. If the cache is full, it evicts the least recently used one.
 func (c *frameCodec) addToCache(decoded frame) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

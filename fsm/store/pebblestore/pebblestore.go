@@ -54,28 +54,28 @@ const (
 	memTableBytesMax     = 1 << 30
 	memTablesMax         = 3
 	memTablesCached      = 2
-	// compactionsMax is the most compactions that run at the same time.
+	// compactionsMax is the maximum number of concurrent compactions.
 	compactionsMax = 2
 	// Session ids are random, so each compaction of level 0 rewrites the whole level below it. With Pebble's defaults,
 	// that happens after every second flush and rewrites up to 64 MiB. These values make it every sixth flush and 8
 	// MiB.
 	level0CompactAt, level0StallAt = 12, 36
 	baseLevelBytesMax              = 8 << 20
-	// bloomBitsPerKey gives 1 % false positives.
+	// bloomBitsPerKey gives 1% false positives.
 	bloomBitsPerKey = 10
 	// tableBytesMax limits the size of a table's filter, which is one block with 1.25 bytes for each key, to about 1
 	// MiB. A Get also reads the filters of the last level, so several of them must fit into the cache.
 	tableBytesMin, tableBytesMax = 2 << 20, 32 << 20
 	// openFilesMax is Pebble's own default for the number of open tables.
 	openFilesMax = 1000
-	// recordOverheadBytes is the most bytes of a write in a batch beside key and value: its kind and two lengths.
+	// recordOverheadBytes is the maximum overhead of a write in a Pebble batch: its kind and two lengths.
 	recordOverheadBytes = 1 + 2*5
 	// flushDelayMax is the longest time between a commit and its flush. A region can be recovered from the disk of a
 	// killed voter only with the state that was flushed.
 	flushDelayMax = 10 * time.Second
-	// unflushedBytesMax is the most bytes that are appended before a flush begins.
+	// unflushedBytesMax is the number of appended bytes after which a flush starts.
 	unflushedBytesMax = 64 << 20
-	// manifestBytesMax limits Pebble's list of changes, which grows with each flush. Its default is 128 MiB.
+	// manifestBytesMax limits Pebble's manifest, which grows with each flush. Its default is 128 MiB.
 	manifestBytesMax = 256 << 10
 )
 
@@ -88,7 +88,7 @@ var (
 	ErrDamaged = errors.New("store is damaged")
 )
 
-// Options are the options of Open. The zero value means the defaults.
+// Options configures Open. The zero value selects the defaults.
 type Options struct {
 	// CacheBytes is the size of the block cache without memtables; 0 means 32 MiB.
 	CacheBytes int64
@@ -102,11 +102,11 @@ type Options struct {
 	// WriteBehind lets a large Commit return once it is checked and copied, and writes it on another goroutine. Later
 	// reads still see it. If the write fails, the store fails.
 	WriteBehind bool
-	// NoPacking leaves new files plain. It is for measuring what is written, and what packing costs.
+	// NoPacking leaves new files uncompressed. It is for measuring write volume and the cost of packing.
 	NoPacking bool
 	// FS is the file system. If it is nil, the store uses the operating system's and logs warnings about slow disks.
 	FS vfs.FS
-	// NoSlowDiskWarnings saves the ticker that Pebble runs for each file that it writes.
+	// NoSlowDiskWarnings avoids the ticker that Pebble runs for each file that it writes.
 	NoSlowDiskWarnings bool
 	// Logger gets Pebble's messages; nil means slog.Default().
 	Logger *slog.Logger
@@ -146,8 +146,10 @@ func (o Options) validate() error {
 	return validateSeries(o.Series)
 }
 
-// pebbleOptions must not be a method. Go would compile Pebble's generic types again in every package that can reach
-// [Options], such as all importers of package node.
+// pebbleOptions returns Pebble's configuration for a store that uses fs and reports to h.
+//
+// It must not be a method of [Options]. Go would then compile Pebble's generic types again in every package that can
+// reach that type, such as all importers of package node.
 func pebbleOptions(o Options, fs vfs.FS, h *healthMonitor) *pebble.Options {
 	popts := &pebble.Options{
 		CacheSize:                   o.CacheBytes + memTablesCached*o.MemTableBytes,
@@ -167,6 +169,8 @@ func pebbleOptions(o Options, fs vfs.FS, h *healthMonitor) *pebble.Options {
 		ReadOnly:                    o.ReadOnly,
 	}
 	popts.Experimental.CompactionScheduler = newCompactionScheduler()
+
+	// Pebble's defaults add the disk health checks that report a slow disk.
 	if o.FS == vfs.Default && !o.NoSlowDiskWarnings {
 		popts.WithFSDefaults()
 	}
@@ -194,11 +198,11 @@ type Store struct {
 	pending     *pendingCommit
 
 	extents        atomic.Pointer[extents] // after the last commit
-	commitMu       sync.Mutex              // held until a commit is written
-	unflushedBytes int64                   // guarded by appending; bytes appended since Commit last started a flush
-	// flushDone is guarded by appending; closed at the end of that flush; nil before the first one.
+	commitMu       sync.Mutex              // serializes commits; held until a commit is written, even in the background
+	unflushedBytes int64                   // guarded by commitMu; bytes appended since Commit last started a flush
+	// flushDone is guarded by commitMu; closed at the end of that flush; nil before the first one.
 	flushDone  <-chan struct{}
-	flushTimer *time.Timer // guarded by appending; starts the next flush; nil if there is nothing to flush
+	flushTimer *time.Timer // guarded by commitMu; starts the next flush; nil if there is nothing to flush
 
 	// Calls that use db hold mu for reading. Close holds it for writing.
 	mu          sync.RWMutex
@@ -208,15 +212,15 @@ type Store struct {
 
 var _ store.Store = (*Store)(nil)
 
-// Open opens the store in dir. It makes a new one if dir is absent or empty. The error is ErrLocked, ErrFormat,
-// ErrDamaged, or one of Pebble or the file system.
+// Open opens the store in dir, or creates one if dir is missing or empty. The error is ErrLocked, ErrFormat,
+// ErrDamaged, or comes from Pebble or the file system.
 func Open(dir string, opts Options) (*Store, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
 
-	// This cleans the path, because freezingFS compares it with the directories of files.
+	// Clean the path, because freezingFS compares it with the directories of files. vfs.FS has no method for that.
 	dir = opts.FS.PathDir(opts.FS.PathJoin(dir, "x"))
 	if !opts.ReadOnly {
 		if err := makeDir(opts.FS, dir); err != nil {
@@ -244,7 +248,8 @@ func Open(dir string, opts Options) (*Store, error) {
 	}
 	s.tidier = newTidier(s.series, &opts, &s.extents)
 
-	// The series are synced before Pebble writes a table, so that Pebble never counts records that the files lack.
+	// Sync the series before Pebble writes a table. Otherwise, after a crash, Pebble could count records that the files
+	// have lost (decision 0023).
 	fs.beforeCreate = s.series.sync
 	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }
@@ -258,6 +263,8 @@ func Open(dir string, opts Options) (*Store, error) {
 	return s, nil
 }
 
+// openLocked checks the directory's format, opens Pebble and loads the series. The caller must hold the directory's
+// file lock. On error, Pebble is closed again.
 func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	if popts.ReadOnly {
 		err = checkFormatFile(s.fs, s.fs.PathJoin(dir, formatFileName), s.series.specs)
@@ -285,6 +292,8 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 	return nil
 }
 
+// loadSeries reads the extents from Pebble and finds the segments that hold them. Unless the store is read-only, it
+// then removes the segments that a crash has left behind, and starts the tidier.
 func (s *Store) loadSeries() error {
 	list, err := s.readExtents(s.db)
 	if err != nil {
@@ -297,7 +306,7 @@ func (s *Store) loadSeries() error {
 		return err
 	}
 
-	// New segments may get other sizes than those that the crash left, and the two must not overlap.
+	// New segments may get different boundaries than those left by a crash, and segments must not overlap.
 	for _, path := range leftovers {
 		if err := removeIfExists(s.fs, path); err != nil {
 			return err
@@ -308,7 +317,7 @@ func (s *Store) loadSeries() error {
 	return nil
 }
 
-// readExtents returns the extents in the state that r reads.
+// readExtents returns the extent of each series in a Pebble database or snapshot. In a new store, all are empty.
 func (s *Store) readExtents(r pebble.Reader) (extents, error) {
 	if len(s.series.specs) == 0 {
 		return nil, nil
@@ -324,7 +333,8 @@ func (s *Store) readExtents(r pebble.Reader) (extents, error) {
 	return s.series.decodeExtents(b)
 }
 
-// beginCall begins a call that uses db, and leave ends it.
+// beginCall read-locks mu, so that Close cannot run while the caller uses db. If it succeeds, the caller must call
+// endCall. It returns an error, without holding the lock, if the store is closed or has failed.
 func (s *Store) beginCall() error {
 	s.mu.RLock()
 	if s.closed {
@@ -338,6 +348,7 @@ func (s *Store) beginCall() error {
 	return nil
 }
 
+// endCall releases the lock that beginCall took.
 func (s *Store) endCall() { s.mu.RUnlock() }
 
 // Get implements store.Store.
@@ -347,6 +358,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	}
 	defer s.endCall()
 
+	// A write-behind commit has already returned, so reads must see it before it is written.
 	if value, err := s.pending.get(key); !errors.Is(err, errNotPending) {
 		return value, err
 	}
@@ -356,6 +368,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 		return s.pointReader.get(s.db, key)
 	}
 
+	// Keep the tidier from deleting the record's segment during the read.
 	pinned := s.tidier.pin(nil)
 	defer s.tidier.unpin(pinned)
 
@@ -364,7 +377,8 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 		return value, err
 	}
 
-	// A commit on another goroutine changes Pebble a moment before it changes extents.
+	// A concurrent commit updates Pebble just before s.extents. A caller that has seen that commit in Pebble must also
+	// find its records, so retry with Pebble's extents.
 	list, err := s.readExtents(s.db)
 	if err != nil {
 		return nil, err
@@ -391,7 +405,7 @@ func (s *Store) Commit(writes []store.Write) error {
 
 	s.commitMu.Lock()
 
-	// The commit that this one has waited for may have failed.
+	// Check the store's health again, because the previous commit may have failed while this one waited for the lock.
 	spans := s.extents.Load().spans()
 	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.specs, spans, writes)); err != nil {
 		s.commitMu.Unlock()
@@ -412,7 +426,9 @@ func (s *Store) Commit(writes []store.Write) error {
 	return nil
 }
 
-// writeCommit writes a checked commit, after which the series have the given spans. The caller holds appending.
+// writeCommit writes a validated commit: first the records of series to their files, then one batch to Pebble. spans
+// are the ranges of the series after the commit. It does not sync, but schedules or starts a flush. Any error fails the
+// store. The caller must hold commitMu.
 func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	before := *s.extents.Load()
 	after, appended, err := s.series.appendWrites(before, spans, writes)
@@ -433,6 +449,8 @@ func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	if s.unflushedBytes < s.unflushedBytesMax {
 		return s.health.err()
 	}
+
+	// Wait for the previous flush before starting the next, so that commits cannot outrun the disk.
 	if s.flushDone != nil {
 		s.health.waitForFlush(s.flushDone)
 	}
@@ -442,8 +460,8 @@ func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
 	return s.failOnError("flushing", err)
 }
 
-// applyBatch commits one batch to Pebble. It has the writes that belong to no series, and the extents if they have
-// changed.
+// applyBatch commits one unsynced batch to Pebble. It contains the writes that belong to no series, and the extents in
+// list if they have changed.
 func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bool) (err error) {
 	totalBytes := 0
 	var pebbleWrites []int // positions in writes
@@ -454,7 +472,7 @@ func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bo
 		}
 	}
 
-	// A memtable inserts sorted keys faster. Of two writes of a key, the later one stays behind.
+	// A memtable inserts sorted keys faster. Two writes of the same key keep their order, so the later one wins.
 	slices.SortFunc(pebbleWrites, func(i, j int) int {
 		return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j)
 	})
@@ -479,11 +497,12 @@ func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bo
 	}
 
 	err = s.db.Apply(batch, pebble.NoSync)
-	s.pointReader.invalidate()
+	s.pointReader.invalidate() // its iterator would not see this batch
 	return err
 }
 
-// startFlush starts a flush in the background. The caller holds appending.
+// startFlush starts a Pebble flush in the background, tells the tidier, and returns a channel that is closed when the
+// flush ends. The caller must hold commitMu.
 func (s *Store) startFlush() (done <-chan struct{}, err error) {
 	done, err = s.db.AsyncFlush()
 	if err == nil {
@@ -492,7 +511,8 @@ func (s *Store) startFlush() (done <-chan struct{}, err error) {
 	return done, err
 }
 
-// flushAfterDelay flushes the commits of the last flushDelayMax.
+// flushAfterDelay is the callback of flushTimer, which fires flushDelayMax after a commit. It flushes the store, and
+// lets the next commit start a new timer.
 func (s *Store) flushAfterDelay() {
 	if s.beginCall() != nil {
 		return
@@ -501,10 +521,11 @@ func (s *Store) flushAfterDelay() {
 	s.commitMu.Lock()
 	s.flushTimer = nil
 	s.commitMu.Unlock()
-	_ = s.flush() // health has its error
+	_ = s.flush() // s.health records any error
 }
 
-// flush makes all commits durable. Pebble writes them into tables, and the files of the series are synced before.
+// flush makes all commits so far durable, and waits for that. Pebble writes its memtables to tables, and freezingFS
+// syncs the files of the series first. The caller must not hold commitMu.
 func (s *Store) flush() error {
 	if s.readOnly {
 		return fmt.Errorf("flushing: %w", pebble.ErrReadOnly)
@@ -519,8 +540,8 @@ func (s *Store) flush() error {
 	return s.failOnError("flushing", err)
 }
 
-// Tidy syncs the store, and returns when it has packed and deleted all the files that it may. The store does the same
-// by itself after each flush; call Tidy before measuring its size.
+// Tidy syncs the store, and returns once it has packed and deleted all eligible segments. The store does the same in
+// the background after each flush; call Tidy before measuring its size.
 func (s *Store) Tidy(ctx context.Context) error {
 	if err := s.beginCall(); err != nil {
 		return err
@@ -533,7 +554,8 @@ func (s *Store) Tidy(ctx context.Context) error {
 	return s.tidier.tidy(ctx)
 }
 
-// failOnError returns the result of a write. After an error, the content of the disk is uncertain, so the store fails.
+// failOnError fails the store if err is not nil, because the content of the disk is uncertain after a failed write. It
+// returns the store's failure, even an earlier one, or nil.
 func (s *Store) failOnError(operation string, err error) error {
 	if err != nil {
 		s.health.fail(fmt.Errorf("%s: %w", operation, err))
@@ -561,6 +583,7 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 
 // Snapshot implements store.Store.
 func (s *Store) Snapshot() (store.Snapshot, error) {
+	// A Pebble snapshot would not include a write-behind commit that has returned but is not yet written.
 	s.pending.wait()
 	if err := s.beginCall(); err != nil {
 		return nil, err
@@ -568,6 +591,8 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	defer s.endCall()
 
 	s.openReaders.Add(1)
+
+	// Pin first, so that the pinned extents are no later than the snapshot and cover all of its records.
 	pinned := s.tidier.pin(nil)
 	snap := s.db.NewSnapshot()
 	return &snapshot{
@@ -585,6 +610,7 @@ func (s *Store) Checkpoint(dir string) error {
 	}
 	defer s.endCall()
 
+	// Keep the tidier from renaming or deleting segments while they are copied.
 	s.tidier.workMu.Lock()
 	defer s.tidier.workMu.Unlock()
 
@@ -598,6 +624,7 @@ func (s *Store) Checkpoint(dir string) error {
 		return fmt.Errorf("writing checkpoint %s: %w", dir, err)
 	}
 
+	// Write the format file last, so that an interrupted checkpoint never opens as an incomplete store.
 	err := s.series.checkpoint(dir, lengths)
 	if err == nil {
 		err = s.health.err()
@@ -635,7 +662,7 @@ func (s *Store) Close() error {
 	s.tidier.stop()
 	s.pointReader.invalidate()
 	if !s.readOnly && s.health.err() == nil {
-		_ = s.flush() // health has its error
+		_ = s.flush() // s.health records any error
 	}
 	if err := errors.Join(s.db.Close(), s.series.close(), s.lock.Close(), s.health.err()); err != nil {
 		return fmt.Errorf("closing the store: %w", err)

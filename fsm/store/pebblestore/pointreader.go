@@ -10,15 +10,16 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// pointReader reads single keys with one iterator, because making an iterator for each key took a third of the time of
-// a Get. The iterator sees the store as it was when it was made, so the next Commit closes it. Until then, Pebble
+// pointReader reuses one Pebble iterator for point lookups, because creating one for each key took a third of the time
+// of a Get. An iterator sees the store as it was at its creation, so the next Commit closes it. Until then, Pebble
 // cannot delete files that a compaction has replaced.
 type pointReader struct {
 	mu   sync.Mutex
 	iter *pebble.Iterator // nil if there was no Get since the last Commit
 }
 
-// get reads a key. If another goroutine uses the iterator, it makes one of its own.
+// get returns a copy of key's value, or [store.ErrNotFound]. If another goroutine is using the shared iterator, it uses
+// a temporary one instead of waiting.
 func (f *pointReader) get(db *pebble.DB, key []byte) ([]byte, error) {
 	if !f.mu.TryLock() {
 		return getFromPebble(db, key)
@@ -44,13 +45,14 @@ func (f *pointReader) get(db *pebble.DB, key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// invalidate closes the iterator. The next Get makes a new one.
+// invalidate closes the shared iterator, so that the next get creates one that sees all commits so far.
 func (f *pointReader) invalidate() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.closeIterLocked()
 }
 
+// closeIterLocked closes the shared iterator, if there is one. The caller must hold mu.
 func (f *pointReader) closeIterLocked() {
 	if f.iter != nil {
 		_ = f.iter.Close() // get has already returned its error
@@ -58,7 +60,8 @@ func (f *pointReader) closeIterLocked() {
 	}
 }
 
-// getFromPebble reads a key of the store or of a snapshot.
+// getFromPebble returns a copy of key's value in a database or snapshot, or [store.ErrNotFound]. It uses a temporary
+// iterator.
 func getFromPebble(r pebble.Reader, key []byte) ([]byte, error) {
 	iter, err := newPointIter(r)
 	if err != nil {
@@ -75,12 +78,14 @@ func getFromPebble(r pebble.Reader, key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// newPointIter returns an iterator for reading single keys. Pebble's own Get does not use the filters of the last
-// level. Looking for a missing key, such as a new session, would then read a data block from the disk.
+// newPointIter returns an iterator for point lookups. Pebble's own Get does not use the Bloom filters of the last
+// level, so looking up a missing key, such as a new session, would read a data block from disk.
 func newPointIter(r pebble.Reader) (*pebble.Iterator, error) {
 	return r.NewIter(&pebble.IterOptions{UseL6Filters: true})
 }
 
+// seekExact moves iter to key, and returns a copy of its value if it exists. The caller must check the iterator's
+// error.
 func seekExact(iter *pebble.Iterator, key []byte) (value []byte, found bool) {
 	if !iter.SeekPrefixGE(key) || !bytes.Equal(iter.Key(), key) {
 		return nil, false

@@ -8,12 +8,12 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// grantInterval limits how long a compaction could wait if Pebble allowed more of them without saying so.
+// grantInterval limits how long a compaction could wait if Pebble raised its concurrency limit without notifying the
+// scheduler.
 const grantInterval = time.Minute
 
-// compactionScheduler is Pebble's own scheduler of compactions without its ticker, which wakes an idle process ten
-// times a second. A waiting compaction starts when another one ends, or when a flush has raised the number that may
-// run.
+// compactionScheduler is Pebble's own compaction scheduler without its ticker, which wakes an idle process ten times a
+// second. A waiting compaction starts when another one ends, or when a flush has raised the concurrency limit.
 type compactionScheduler struct {
 	pebble.CompactionScheduler
 	grantTask periodic.Task
@@ -24,21 +24,24 @@ func newCompactionScheduler() *compactionScheduler {
 	return &compactionScheduler{CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
 }
 
+// Register implements pebble.CompactionScheduler. It also starts the task that grants free slots.
 func (s *compactionScheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.CompactionScheduler.Register(goroutines, db)
 	s.grantTask.Start(grantInterval, s.grantFreeSlots)
 }
 
+// Unregister implements pebble.CompactionScheduler. It first stops the task that Register started.
 func (s *compactionScheduler) Unregister() {
 	s.grantTask.Stop()
 	s.CompactionScheduler.Unregister()
 }
 
-// UpdateGetAllowedWithoutPermission is called after a flush. Pebble then holds a mutex that grant needs.
+// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler. Pebble calls it after a flush, while holding
+// a mutex that grantFreeSlots needs, so it only wakes the background task.
 func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() { s.grantTask.RunWithin(0) }
 
-// grantFreeSlots takes a free slot and returns it. That makes Pebble's scheduler give all free slots to waiting
-// compactions.
+// grantFreeSlots makes Pebble's scheduler give all free slots to waiting compactions, by taking a slot and releasing
+// it. It returns the delay until its next run.
 func (s *compactionScheduler) grantFreeSlots() time.Duration {
 	if free, slot := s.TrySchedule(); free {
 		slot.Done()

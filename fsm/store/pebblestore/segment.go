@@ -11,9 +11,10 @@ import (
 // segments, or it would have millions.
 const (
 	segmentBytesMin, segmentBytesMax = 256 << 10, 64 << 20
-	// A new segment has this share of the bytes that the file holds.
+	// A new segment has 1/retainedBytesDivisor of the bytes that the file retains.
 	retainedBytesDivisor = 128
-	// It has at least this share of the unsynced bytes, because each segment of a burst costs an open file and a sync.
+	// It has at least 1/unsyncedBytesDivisor of the unsynced bytes, because each segment of a burst costs an open file
+	// and a sync.
 	unsyncedBytesDivisor = 8
 
 	segmentNameFormat = "%015d-%015d"
@@ -21,7 +22,7 @@ const (
 	packingSuffix     = ".packing"
 )
 
-// segment is the part start ≤ offset < end of a file. Its name on disk says all of this.
+// segment is the byte range start ≤ offset < end of a segmentedFile. Its file name encodes all of its fields.
 type segment struct {
 	start, end int64
 	packed     bool
@@ -29,7 +30,7 @@ type segment struct {
 
 func (seg segment) size() int64 { return seg.end - seg.start }
 
-// suffix is what follows the file's name in the segment's name.
+// suffix returns the end of the segment's file name: its byte range, and ".packed" if it is packed.
 func (seg segment) suffix() string {
 	suffix := fmt.Sprintf(segmentNameFormat, seg.start, seg.end)
 	if seg.packed {
@@ -38,7 +39,7 @@ func (seg segment) suffix() string {
 	return suffix
 }
 
-// parseSegment is the inverse of suffix.
+// parseSegment is the inverse of [segment.suffix]. ok is false for any other string, or for an invalid range.
 func parseSegment(suffix string) (seg segment, ok bool) {
 	seg.packed = strings.HasSuffix(suffix, packedSuffix)
 	_, err := fmt.Sscanf(suffix, "%d-%d", &seg.start, &seg.end)
@@ -46,7 +47,8 @@ func parseSegment(suffix string) (seg segment, ok bool) {
 	return seg, err == nil && inRange && seg.suffix() == suffix
 }
 
-// nextSegmentSize returns the size of the next segment of a file.
+// nextSegmentSize returns the size of a file's next segment. It grows with the bytes that the file retains, and with
+// those not yet synced during a burst of writes.
 func nextSegmentSize(retainedBytes, unsyncedBytes int64) int64 {
 	return min(max(retainedBytes/retainedBytesDivisor, unsyncedBytes/unsyncedBytesDivisor, segmentBytesMin),
 		segmentBytesMax)
@@ -54,7 +56,8 @@ func nextSegmentSize(retainedBytes, unsyncedBytes int64) int64 {
 
 func (f *segmentedFile) segmentPath(seg segment) string { return f.pathPrefix + seg.suffix() }
 
-// searchSegment returns the position in the list of the first segment that ends after offset. The caller holds mu.
+// searchSegment returns the index in f.segments of the first segment that ends after offset, or len(f.segments). The
+// caller must hold mu.
 func (f *segmentedFile) searchSegment(offset int64) int {
 	at, _ := slices.BinarySearchFunc(f.segments, offset, func(seg segment, offset int64) int {
 		return cmp.Compare(seg.end-1, offset)
@@ -62,7 +65,7 @@ func (f *segmentedFile) searchSegment(offset int64) int {
 	return at
 }
 
-// findSegment returns the segment that has offset. The caller holds mu.
+// findSegment returns the segment that contains offset. If there is none, it fails the store. The caller must hold mu.
 func (f *segmentedFile) findSegment(offset int64) (segment, error) {
 	at := f.searchSegment(offset)
 	if at == len(f.segments) || f.segments[at].start > offset {
@@ -71,13 +74,17 @@ func (f *segmentedFile) findSegment(offset int64) (segment, error) {
 	return f.segments[at], nil
 }
 
+// failMissing fails the store because no segment contains offset, and returns the error.
 func (f *segmentedFile) failMissing(offset int64) error {
 	return f.health.failDamaged("the file %s* containing byte %d is missing", f.pathPrefix, offset)
 }
 
-// loadSegments finds the segments with the bytes from ≤ offset < length among the sorted names of the store's
-// directory. The last one may be longer after a crash; the rest is then overwritten. It returns the paths of the file's
-// other segments, which a crash has left: those that were cut, not flushed, or not completely packed.
+// loadSegments initializes f with the segments that cover from ≤ offset < length. names is the sorted listing of the
+// store's directory. If a segment is missing or too short, it fails the store. The last one may be longer after a
+// crash; later appends overwrite the excess.
+//
+// It returns the paths of the file's other segments, which a crash has left behind: those that were cut, never flushed,
+// or not completely packed.
 func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftovers []string, err error) {
 	for _, name := range names {
 		suffix, ok := strings.CutPrefix(name, f.fs.PathBase(f.pathPrefix))
@@ -86,10 +93,15 @@ func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftov
 		}
 
 		seg, ok := parseSegment(suffix)
+
+		// This also catches the packed copy of a segment whose plain file still exists, because the plain name sorts
+		// first and has advanced from.
 		if !ok || seg.end <= from || seg.start >= length {
 			leftovers = append(leftovers, f.pathPrefix+suffix)
 			continue
 		}
+
+		// Only the first segment may start before from. The others must follow without a gap or overlap.
 		if seg.start > from || (len(f.segments) > 0 && seg.start != from) {
 			return nil, f.failMissing(from)
 		}
@@ -109,7 +121,8 @@ func (f *segmentedFile) loadSegments(names []string, from, length int64) (leftov
 	return leftovers, nil
 }
 
-// checkSegmentLength checks that a segment has its part of a file of this length.
+// checkSegmentLength checks that seg's file on disk holds its share of a segmentedFile of the given length. A packed
+// segment must be full, and a plain one must not be too short. Otherwise it fails the store.
 func (f *segmentedFile) checkSegmentLength(seg segment, length int64) error {
 	if seg.packed && seg.end > length {
 		return f.health.failDamaged("file %s is packed but not full", f.segmentPath(seg))

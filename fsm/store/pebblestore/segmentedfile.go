@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// segmentsOpenMax is the most segments of one file that are open for reading.
+	// segmentsOpenMax is the maximum number of segments of one file that are open for reading.
 	segmentsOpenMax = 32
 	// readAheadBytesMin and readAheadBytesMax limit the read-ahead of a scan.
 	readAheadBytesMin, readAheadBytesMax = 4 << 10, 64 << 10
@@ -27,25 +27,26 @@ const (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// appendRecord appends a value and its checksum, which is the form of a record in a file.
+// appendRecord appends value and its CRC-32C to b, which is the on-disk format of a record.
 func appendRecord(b, value []byte) []byte {
 	b = append(b, value...)
 
-	// The checksum reads the copy, so that value can stay on the stack.
+	// Compute the checksum over the copy, so that value does not escape to the heap.
 	copied := b[len(b)-len(value):]
 	return binary.BigEndian.AppendUint32(b, checksum(copied))
 }
 
-// segmentedFile is an append-only file in segments. A full segment never changes, so a checkpoint can share it. Any
-// number of goroutines may read. Only one at a time may append, one may sync, and one may tidy.
+// segmentedFile is an append-only file that is stored as a sequence of segment files. A full segment never changes, so
+// a checkpoint can share it. Any number of goroutines may read. Only one at a time may append, one may sync, and one
+// may tidy.
 type segmentedFile struct {
 	fs               vfs.FS
 	health           *healthMonitor
 	codec            *frameCodec
-	pathPrefix       string // of a segment, without its suffix
-	testSegmentBytes int64  // of a segment in tests; otherwise 0
+	pathPrefix       string // path of each segment, without its suffix
+	testSegmentBytes int64  // fixed segment size in tests; otherwise 0
 
-	length       atomic.Int64 // of the whole file, with the bytes that were cut
+	length       atomic.Int64 // length of the whole file, including bytes that were cut
 	syncedLength atomic.Int64 // length that is durable
 	packedTo     int64        // all segments before this offset are packed; used only by the tidier
 
@@ -76,8 +77,8 @@ func (f *segmentedFile) append(b []byte) error {
 	return nil
 }
 
-// writableSegment returns the segment for appending to a file of this length. If the last one is full, it makes the
-// next.
+// writableSegment returns the open file and the range of the segment to append to, given the current length of f. If
+// the last segment is full, it creates the next one.
 func (f *segmentedFile) writableSegment(length int64) (vfs.File, segment, error) {
 	f.mu.RLock()
 	var last segment
@@ -98,6 +99,7 @@ func (f *segmentedFile) writableSegment(length int64) (vfs.File, segment, error)
 		last = segment{start: length, end: length + size}
 	}
 
+	// This creates the new segment, or reopens the last one for the first append after Open.
 	file, err := f.fs.OpenReadWrite(f.segmentPath(last), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, last, err
@@ -112,8 +114,9 @@ func (f *segmentedFile) writableSegment(length int64) (vfs.File, segment, error)
 	return file, last, nil
 }
 
-// sync makes the content durable that was written before the call, but not the names of new files. It reports whether
-// there was anything to sync.
+// sync makes everything that was appended before the call durable, and closes the write handles of full segments. It
+// reports whether there was anything to sync. If so, the caller must also sync the directory, for the names of new
+// segments.
 func (f *segmentedFile) sync() (bool, error) {
 	length := f.length.Load()
 	if length == f.syncedLength.Load() {
@@ -139,12 +142,13 @@ func (f *segmentedFile) sync() (bool, error) {
 	return true, closeAll(full)
 }
 
-// fileReader reads a file of a series, directly or with read-ahead.
+// fileReader reads a segmentedFile, either directly or with read-ahead.
 type fileReader interface {
 	readAt(b []byte, offset int64) error
 }
 
-// readRecord reads the record of n bytes at offset, checks its checksum, and appends its value to b.
+// readRecord reads the record of n bytes at offset through r, verifies its checksum, and appends its value to b. A
+// wrong checksum fails the store.
 func (f *segmentedFile) readRecord(r fileReader, b []byte, offset, n int64) ([]byte, error) {
 	from := len(b)
 	b = append(b, make([]byte, n)...)
@@ -160,7 +164,7 @@ func (f *segmentedFile) readRecord(r fileReader, b []byte, offset, n int64) ([]b
 	return b[:end], nil
 }
 
-// describeOffset describes where an offset is on the disk.
+// describeOffset returns "byte N of PATH" for an offset in f, for error messages.
 func (f *segmentedFile) describeOffset(offset int64) string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -168,6 +172,7 @@ func (f *segmentedFile) describeOffset(offset int64) string {
 	return fmt.Sprintf("byte %d of %s", offset-seg.start, f.segmentPath(seg))
 }
 
+// readAt fills b with the bytes at offset, which may span several segments. It opens them as needed.
 func (f *segmentedFile) readAt(b []byte, offset int64) error {
 	for len(b) > 0 {
 		n, err := f.readSegment(b, offset)
@@ -184,7 +189,8 @@ func (f *segmentedFile) readAt(b []byte, offset int64) error {
 	return nil
 }
 
-// readSegment reads the beginning of b from one segment. It returns 0 if that segment is not open.
+// readSegment reads a prefix of b from the segment that contains offset, and returns its length. It returns 0 and no
+// error if that segment is not open. A damaged segment fails the store.
 func (f *segmentedFile) readSegment(b []byte, offset int64) (n int, err error) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -210,8 +216,8 @@ func (f *segmentedFile) readSegment(b []byte, offset int64) (n int, err error) {
 	return n, err
 }
 
-// openForReading opens the segment that has offset for reading. If too many are open, it closes the one that was opened
-// first.
+// openForReading opens the segment that contains offset, unless it is already open. If too many are open, it closes the
+// one that was opened first.
 func (f *segmentedFile) openForReading(offset int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -239,7 +245,7 @@ func (f *segmentedFile) openForReading(offset int64) error {
 	return nil
 }
 
-// closeReaderLocked closes a segment if it is open for reading. The caller holds mu.
+// closeReaderLocked closes a segment if it is open for reading. The caller must hold mu for writing.
 func (f *segmentedFile) closeReaderLocked(seg segment) error {
 	at := slices.Index(f.openOrder, seg)
 	if at < 0 {
@@ -252,7 +258,7 @@ func (f *segmentedFile) closeReaderLocked(seg segment) error {
 	return file.Close()
 }
 
-// removeBefore deletes the segments that end at offset or before. Nobody may read them.
+// removeBefore deletes the segments that end at or before offset. No reader may still need them.
 func (f *segmentedFile) removeBefore(offset int64) error {
 	f.mu.RLock()
 	obsolete := f.segments[:f.searchSegment(offset)]
@@ -263,7 +269,7 @@ func (f *segmentedFile) removeBefore(offset int64) error {
 			return err
 		}
 
-		// An open file would keep its space.
+		// Also close the segment, because a deleted file occupies disk space while it is open.
 		f.mu.Lock()
 		f.segments = f.segments[1:]
 		err := f.closeReaderLocked(seg)
@@ -275,8 +281,9 @@ func (f *segmentedFile) removeBefore(offset int64) error {
 	return nil
 }
 
-// nextToPack returns the oldest plain segment, if as many durable bytes follow it as it has. The latest records stay
-// plain, because followers and active sessions read them.
+// nextToPack returns the oldest plain segment, and reports whether to pack it now: it must be followed by at least as
+// many durable bytes as it holds. The latest records thus stay uncompressed, because followers and active sessions read
+// them.
 func (f *segmentedFile) nextToPack(durableLength int64) (segment, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -290,7 +297,7 @@ func (f *segmentedFile) nextToPack(durableLength int64) (segment, bool) {
 	return segment{}, false
 }
 
-// markPacked sends the readers of a plain segment to its packed file.
+// markPacked switches readers from a plain segment to its packed file, and closes the plain one.
 func (f *segmentedFile) markPacked(seg segment) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -298,7 +305,8 @@ func (f *segmentedFile) markPacked(seg segment) error {
 	return f.closeReaderLocked(seg)
 }
 
-// checkpoint copies the file into dir. It shares segments that were full at length, and copies the others.
+// checkpoint copies the file into dir. It hard-links the segments that were full at flushedLength. It copies the
+// others, because a store that opens the checkpoint may append to them.
 func (f *segmentedFile) checkpoint(dir string, flushedLength int64) error {
 	currentLength := f.length.Load()
 	f.mu.RLock()
@@ -323,6 +331,7 @@ func (f *segmentedFile) checkpoint(dir string, flushedLength int64) error {
 	return nil
 }
 
+// close closes all open segments, without syncing them.
 func (f *segmentedFile) close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -340,17 +349,20 @@ func closeAll[C io.Closer](list []C) (err error) {
 	return err
 }
 
-// readAhead reads a file sequentially, in pieces that grow, so that short records do not cost a system call each.
+// readAhead reads a segmentedFile sequentially through a buffer, so that short records do not cost a system call each.
+// The buffer doubles with each refill, up to readAheadBytesMax.
 type readAhead struct {
 	file     *segmentedFile
-	start    int64  // offset of piece in the file
-	buffer   []byte // the piece that was read last
-	nextSize int64  // size of the next piece
+	start    int64  // offset of buffer in the file
+	buffer   []byte // the bytes that were read last
+	nextSize int64  // size of the next refill
 }
 
+// readAt fills b with the bytes at offset, and refills the buffer if it does not contain them all.
 func (r *readAhead) readAt(b []byte, offset int64) error {
 	end := r.start + int64(len(r.buffer))
-	// After a jump, the read-ahead starts from nothing again.
+
+	// A seek resets the read-ahead.
 	if offset < r.start || offset > end {
 		r.nextSize = 0
 	}

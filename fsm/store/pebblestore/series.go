@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// An index entry has the offset of a record in the file of values, and its length there.
+	// An index entry has the offset of a record in the values file, and its length there.
 	indexEntryBytes  = 8 + 4
 	indexRecordBytes = indexEntryBytes + checksumBytes
-	// pendingBytesKeptMax is the most memory that a series keeps between two commits.
+	// pendingBytesKeptMax is the largest write buffer that a series keeps between commits.
 	pendingBytesKeptMax = 1 << 20
 )
 
-// series has the files of one series. One file has the records, each with its checksum. If their lengths differ,
-// another file is an index of them.
+// series stores one [store.Series]. The values file has the records, each with its checksum. If their lengths vary, the
+// index file has the offset and length of each.
 type series struct {
 	store.Series
 	health  *healthMonitor
@@ -34,18 +34,20 @@ type series struct {
 	pendingValues, pendingIndex []byte // appended by the current commit
 }
 
-// seriesSet has all series of a store.
+// seriesSet holds all series of a store. specs and series have the same order as Options.Series.
 type seriesSet struct {
 	fs          vfs.FS
 	dir         string
 	health      *healthMonitor
 	specs       []store.Series
 	series      []*series
-	prefixOrder []int // positions in list, by prefix
+	prefixOrder []int // positions in specs, sorted by prefix
 
 	syncMu sync.Mutex
 }
 
+// newSeriesSet returns the series of the store in dir, without accessing the disk; see [seriesSet.loadSegments].
+// segmentBytes is 0 except in tests.
 func newSeriesSet(fs vfs.FS, dir string, h *healthMonitor, specs []store.Series, segmentBytes int64) *seriesSet {
 	set := &seriesSet{fs: fs, dir: dir, health: h, specs: specs}
 	for _, spec := range specs {
@@ -73,6 +75,7 @@ func newSeriesSet(fs vfs.FS, dir string, h *healthMonitor, specs []store.Series,
 	return set
 }
 
+// files returns the values file and, if the series has one, the index file.
 func (s *series) files() []*segmentedFile {
 	if s.index == nil {
 		return []*segmentedFile{&s.values}
@@ -80,12 +83,14 @@ func (s *series) files() []*segmentedFile {
 	return []*segmentedFile{&s.values, s.index}
 }
 
-// seriesReaders reads the files of a series.
+// seriesReaders has a reader for each file of a series.
 type seriesReaders struct{ values, index fileReader }
 
+// directReaders returns readers without read-ahead, for point lookups.
 func (s *series) directReaders() seriesReaders { return seriesReaders{&s.values, s.index} }
 
-// locateRecord returns the offset and the length of the record at position n in the file of values.
+// locateRecord returns the offset and length, including the checksum, of the record at position n in the values file.
+// It computes them for fixed-length records, and otherwise reads the index.
 func (s *series) locateRecord(readers seriesReaders, n int64) (offset, length int64, err error) {
 	if s.index == nil {
 		length = int64(s.ValueBytes + checksumBytes)
@@ -106,7 +111,7 @@ func (s *series) locateRecord(readers seriesReaders, n int64) (offset, length in
 	start := binary.BigEndian.Uint64(entry)
 	length = int64(binary.BigEndian.Uint32(entry[8:]))
 
-	// The file may come from another voter, which can forge checksums.
+	// The file may have come from another voter in a Raft snapshot, and a checksum can be forged.
 	if start > fileBytesMax || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
 		return 0, 0, s.health.failDamaged("the index of series %q has %d bytes at %d for record %d",
 			s.Prefix, length, start, n)
@@ -123,7 +128,8 @@ func (s *series) readValue(readers seriesReaders, b []byte, n int64) ([]byte, er
 	return s.values.readRecord(readers.values, b, offset, length)
 }
 
-// get reads a key of the series at a position in the list.
+// get returns the value of key, which belongs to the series at position at in specs. e is that series' extent. The
+// error is [merkle.ErrPruned] for a record before the extent, and [store.ErrNotFound] for any other missing key.
 func (set *seriesSet) get(at int, key []byte, e extent) ([]byte, error) {
 	n, ok := set.specs[at].Number(key)
 	if !ok || n >= e.End {
@@ -135,6 +141,8 @@ func (set *seriesSet) get(at int, key []byte, e extent) ([]byte, error) {
 	return set.series[at].readValue(set.series[at].directReaders(), nil, e.position(n))
 }
 
+// bufferRecord adds the next record, and its index entry if there is an index, to the buffers that writeBuffered
+// writes.
 func (s *series) bufferRecord(value []byte) {
 	if s.index != nil {
 		var entry [indexEntryBytes]byte
@@ -147,7 +155,7 @@ func (s *series) bufferRecord(value []byte) {
 	s.pendingValues = appendRecord(s.pendingValues, value)
 }
 
-// writeBuffered writes the added records to the files.
+// writeBuffered appends the buffered records to the files, without syncing, and empties the buffers.
 func (s *series) writeBuffered() error {
 	err := s.values.append(s.pendingValues)
 	if err == nil && s.index != nil {
@@ -158,6 +166,7 @@ func (s *series) writeBuffered() error {
 	return err
 }
 
+// resetBuffer returns b emptied for reuse, or nil if it is too large to keep.
 func resetBuffer(b []byte) []byte {
 	if cap(b) > pendingBytesKeptMax {
 		return nil
@@ -165,7 +174,8 @@ func resetBuffer(b []byte) []byte {
 	return b[:0]
 }
 
-// loadSegments finds the segments of an extent, see [segmentedFile.loadSegments].
+// loadSegments finds the segments of the index and the values that hold extent e, and returns the paths of leftover
+// ones; see [segmentedFile.loadSegments].
 func (s *series) loadSegments(names []string, e extent) (leftovers []string, err error) {
 	if s.index != nil {
 		leftovers, err = s.index.loadSegments(names,
@@ -175,7 +185,7 @@ func (s *series) loadSegments(names []string, e extent) (leftovers []string, err
 		}
 	}
 
-	// With a forged length, the next commit would overwrite records.
+	// The last record must end at the extent's length. With a forged length, the next commit would overwrite records.
 	if s.index == nil || e.First < e.End {
 		offset, length, err := s.locateRecord(s.directReaders(), e.position(e.End)-1)
 		if err != nil {
@@ -194,7 +204,7 @@ func (s *series) loadSegments(names []string, e extent) (leftovers []string, err
 	return append(leftovers, more...), err
 }
 
-// recordOffset returns where record n begins in the file of values. n may be the end of the extent.
+// recordOffset returns the offset of record n in the values file. n may be the end of the extent.
 func (s *series) recordOffset(e extent, n uint64) (int64, error) {
 	switch n {
 	case e.End:
@@ -206,7 +216,7 @@ func (s *series) recordOffset(e extent, n uint64) (int64, error) {
 	return offset, err
 }
 
-// removeBefore deletes the segments that have only records before n.
+// removeBefore deletes the segments of both files that contain only records before n.
 func (s *series) removeBefore(e extent, n uint64) error {
 	offset, err := s.recordOffset(e, n)
 	if err == nil {
@@ -218,8 +228,8 @@ func (s *series) removeBefore(e extent, n uint64) error {
 	return err
 }
 
-// appendWrites writes the records that belong to series to their files. spans are those after the writes. It returns
-// the new extents and the number of bytes.
+// appendWrites appends those writes that belong to a series to its files, without syncing. spans are the ranges of the
+// series after the writes. It returns the new extents and the number of bytes appended.
 func (set *seriesSet) appendWrites(
 	before extents, spans []store.Span, writes []store.Write,
 ) (after extents, appended int64, err error) {
@@ -235,14 +245,14 @@ func (set *seriesSet) appendWrites(
 		appended += int64(len(s.pendingValues) + len(s.pendingIndex))
 		err = errors.Join(err, s.writeBuffered())
 
-		// The records that a cut of a new series skips take no room in the files.
+		// A cut in a new series skips record numbers. They take no space in the files, so they shift the base.
 		skipped := spans[i].End - after[i].End
 		after[i] = extent{Span: spans[i], base: before[i].base + skipped, length: s.values.length.Load()}
 	}
 	return after, appended, err
 }
 
-// sync makes everything durable that was written before the call.
+// sync makes all records that were appended before the call durable, including the names of new segments.
 func (set *seriesSet) sync() error {
 	set.syncMu.Lock()
 	defer set.syncMu.Unlock()
@@ -264,7 +274,8 @@ func (set *seriesSet) sync() error {
 	return syncDir(set.fs, set.dir)
 }
 
-// loadSegments finds the segments of each series, see [segmentedFile.loadSegments].
+// loadSegments finds the segments of each series, given the extents in list, and returns the paths of leftover ones;
+// see [segmentedFile.loadSegments].
 func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error) {
 	names, err := set.fs.List(set.dir)
 	if err != nil {
@@ -282,7 +293,7 @@ func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error)
 	return leftovers, nil
 }
 
-// fileLengths returns the length of each file.
+// fileLengths returns the current length of each file, in the order that [seriesSet.checkpoint] expects.
 func (set *seriesSet) fileLengths() (list []int64) {
 	for _, s := range set.series {
 		for _, file := range s.files() {
@@ -292,9 +303,9 @@ func (set *seriesSet) fileLengths() (list []int64) {
 	return list
 }
 
-// checkpoint copies the files into dir, which has a checkpoint of Pebble. That checkpoint must count all records that
-// the files had at lengths. A store that opens the copy appends after the last counted record, so this position must
-// not be in a shared segment.
+// checkpoint copies the files of all series into dir, which already has a Pebble checkpoint. lengths comes from
+// [seriesSet.fileLengths], and the Pebble checkpoint must count all records up to those lengths. A store that opens the
+// copy appends after the last counted record, and that position must not be in a hard-linked segment.
 func (set *seriesSet) checkpoint(dir string, lengths []int64) error {
 	for _, s := range set.series {
 		for _, file := range s.files() {

@@ -12,15 +12,18 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
+// snapshot is a [store.Snapshot]: a Pebble snapshot, plus the records of the series that its extents count.
 type snapshot struct {
 	store   *Store
 	mu      sync.RWMutex
 	snap    *pebble.Snapshot        // guarded by mu; nil once closed
 	extents func() (extents, error) // read at the first call
-	pinned  *extents                // guarded by mu; not newer than snap; nil after AllowCuts
+	pinned  *extents                // guarded by mu; no later than snap; nil after AllowCuts
 }
 
-// beginCall begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
+// beginCall read-locks mu for a call that uses snap. If it succeeds, the caller must unlock mu. It returns an error,
+// without holding the lock, if the snapshot is closed or the store has failed. The store cannot be closed during the
+// call, because it counts the snapshot as open.
 func (s *snapshot) beginCall() error {
 	s.mu.RLock()
 	err := s.store.health.err()
@@ -33,6 +36,7 @@ func (s *snapshot) beginCall() error {
 	return err
 }
 
+// Get implements store.Snapshot.
 func (s *snapshot) Get(key []byte) ([]byte, error) {
 	if err := s.beginCall(); err != nil {
 		return nil, err
@@ -49,11 +53,14 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 		return nil, err
 	}
 
+	// After AllowCuts, s.pinned is nil and this pins the current extents. Records that were cut since the snapshot may
+	// be gone, so they read as pruned.
 	pinned := s.store.tidier.pin(s.pinned)
 	defer s.store.tidier.unpin(pinned)
 	return s.store.series.get(at, key, list[at].cutAt((*pinned)[at].First))
 }
 
+// Scan implements store.Snapshot.
 func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	if err := s.beginCall(); err != nil {
 		return err
@@ -70,7 +77,8 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	lowerBound := append([]byte(nil), lower...)
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: lowerBound, UpperBound: upper})
 
-	// visit may need the mutex. So the scan releases it, and keeps the store and its files by these counts instead.
+	// visit may call the snapshot and need mu, so release it. The reader count keeps the store open instead, and the
+	// pin keeps the segments on disk.
 	s.store.openReaders.Add(1)
 	defer s.store.openReaders.Add(-1)
 	pinned := s.store.tidier.pin(s.pinned)
@@ -80,6 +88,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 		return fmt.Errorf("scanning: %w", err)
 	}
 
+	// After AllowCuts, skip the records that were cut since the snapshot, because their segments may be gone.
 	list = slices.Clone(list)
 	for i, e := range *pinned {
 		list[i] = list[i].cutAt(e.First)
@@ -92,17 +101,18 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	return errors.Join(err, it.Close())
 }
 
-// mergeScan visits the records of Pebble and those of the series, in the order of their keys.
+// mergeScan visits the records in Pebble and in the series with lower ≤ key < upper, in key order. The iterator must
+// already have these bounds, and list has the extents of the same snapshot.
 func (set *seriesSet) mergeScan(
 	it *pebble.Iterator, list extents, lower, upper []byte, visit func(key, value []byte) error,
 ) error {
 	it.First()
 
-	// visitPebbleBefore visits Pebble's next records, as long as the first byte of their key is less than before.
+	// visitPebbleBefore visits Pebble's next records, as long as the first byte of their key is less than prefix.
 	visitPebbleBefore := func(prefix int) error {
 		for ; it.Valid() && int(it.Key()[0]) < prefix; it.Next() {
 			if store.FindSeries(set.specs, it.Key()) >= 0 {
-				continue // see extentsKey
+				continue // the internal record at extentsKey
 			}
 			if err := visit(it.Key(), it.Value()); err != nil {
 				return err
@@ -125,10 +135,11 @@ func (set *seriesSet) mergeScan(
 		}
 	}
 
+	// Visit the remaining records, which follow the last series.
 	return visitPebbleBefore(1 << 8)
 }
 
-// scan visits the records from ≤ n < to that were not cut.
+// scan visits the records from ≤ n < to, skipping those that were cut from e. to must not exceed e.End.
 func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) error) (err error) {
 	var key, value []byte
 	readers := seriesReaders{&readAhead{file: &s.values}, &readAhead{file: s.index}}
@@ -142,12 +153,14 @@ func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) e
 	return err
 }
 
+// AllowCuts implements store.Snapshot. It releases the pin that keeps the snapshot's segments on disk.
 func (s *snapshot) AllowCuts() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unpinLocked()
 }
 
+// unpinLocked releases the snapshot's pin, if it still has one. The caller must hold mu for writing.
 func (s *snapshot) unpinLocked() {
 	if s.pinned != nil {
 		s.store.tidier.unpin(s.pinned)
@@ -155,6 +168,7 @@ func (s *snapshot) unpinLocked() {
 	}
 }
 
+// Close implements store.Snapshot.
 func (s *snapshot) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

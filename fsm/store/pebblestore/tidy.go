@@ -12,19 +12,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tidier deletes the segments that were cut, and packs full ones. It acts only on what Pebble has flushed: a crash
-// undoes later cuts, and later records are then overwritten.
+// tidier deletes the segments that were cut, and packs full ones, in the background. It acts only on what Pebble has
+// flushed, because a crash undoes later cuts, and later records are then overwritten.
 type tidier struct {
 	series *seriesSet
-	// fs does not freeze. If a packed file cannot be written, the plain one is still there, so the store goes on.
+	// fs does not freeze on errors. If a packed file cannot be written, the plain one still exists, so the store keeps
+	// running.
 	fs          vfs.FS
-	current     *atomic.Pointer[extents]   // of the store
-	latestFlush atomic.Pointer[flushState] // the one that began last
+	current     *atomic.Pointer[extents]   // the store's extents after the last commit
+	latestFlush atomic.Pointer[flushState] // the flush that started last
 	noPacking   bool
 	wakeup      chan struct{}
 	stop        func() // ends the goroutine and waits for it
 
-	// workMu is held for each step, and by Checkpoint, whose files must not be renamed or deleted.
+	// workMu is held by tidyOnce, and by Checkpoint, whose files must not be renamed or deleted.
 	workMu sync.Mutex
 
 	mu                sync.Mutex
@@ -32,12 +33,13 @@ type tidier struct {
 	isBlockedByReader bool             // guarded by mu; a reader has kept cut records from being deleted
 }
 
-// flushState is a flush of Pebble. When done is closed and the store has not failed, the extents are durable.
+// flushState tracks a Pebble flush. Once done is closed, its extents are durable, unless the store has failed.
 type flushState struct {
 	extents extents
 	done    <-chan struct{}
 }
 
+// newTidier returns a tidier that has not been started. current points to the store's extents.
 func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents]) *tidier {
 	return &tidier{
 		series:    series,
@@ -50,8 +52,9 @@ func newTidier(series *seriesSet, opts *Options, current *atomic.Pointer[extents
 	}
 }
 
-// start starts the goroutine. The current extents must be durable.
+// start starts the background goroutine, which t.stop ends. The current extents must be durable.
 func (t *tidier) start() {
+	// Record them as a completed flush, so that the first pass runs immediately.
 	done := make(chan struct{})
 	close(done)
 	t.recordFlush(done)
@@ -65,12 +68,14 @@ func (t *tidier) start() {
 	}
 }
 
-// recordFlush records that a flush has begun. No commit may run between its beginning and this call.
+// recordFlush records that a flush of the current extents has started, and wakes the goroutine. No commit may run
+// between the start of the flush and this call.
 func (t *tidier) recordFlush(done <-chan struct{}) {
 	t.latestFlush.Store(&flushState{*t.current.Load(), done})
 	t.wake()
 }
 
+// wake asks the background goroutine for another pass, without blocking.
 func (t *tidier) wake() {
 	select {
 	case t.wakeup <- struct{}{}:
@@ -78,6 +83,8 @@ func (t *tidier) wake() {
 	}
 }
 
+// run tidies after each wakeup, until ctx is done or the store fails. It retries other errors at the next wakeup, and
+// logs only the first of consecutive ones.
 func (t *tidier) run(ctx context.Context) {
 	health := t.series.health
 	warned := false
@@ -99,7 +106,7 @@ func (t *tidier) run(ctx context.Context) {
 	}
 }
 
-// tidy takes steps until nothing is left to do.
+// tidy deletes and packs segments until nothing is left to do.
 func (t *tidier) tidy(ctx context.Context) error {
 	for {
 		if more, err := t.tidyOnce(ctx); err != nil || !more {
@@ -108,8 +115,8 @@ func (t *tidier) tidy(ctx context.Context) error {
 	}
 }
 
-// tidyOnce deletes all that it may, and then packs one segment of each series. Deleting comes first, because it works
-// on a full disk.
+// tidyOnce waits for the latest flush, deletes all segments that are no longer needed, and packs at most one segment of
+// each series. It reports whether it packed any, in which case there may be more to do.
 func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 	t.workMu.Lock()
 	defer t.workMu.Unlock()
@@ -120,6 +127,7 @@ func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 		return false, err
 	}
 
+	// Delete before packing, because deleting also works on a full disk.
 	for i, first := range t.oldestNeededRecords(flush.extents) {
 		if err := t.series.series[i].removeBefore(flush.extents[i], first); err != nil {
 			return false, fmt.Errorf("deleting pruned records: %w", err)
@@ -138,6 +146,7 @@ func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 			continue
 		}
 
+		// Size the frames for about frameRecords records of average length.
 		recordBytes := min(e.length/max(e.position(e.End), 1), frameBytesMax)
 		frameBytes := min(max(frameRecords*recordBytes, frameBytesMin), frameBytesMax)
 		if err := t.packSegment(ctx, &s.values, seg, frameBytes); err != nil {
@@ -148,7 +157,7 @@ func (t *tidier) tidyOnce(ctx context.Context) (packedAny bool, err error) {
 	return packedAny, nil
 }
 
-// packSegment replaces a plain segment with a packed one. It never writes into the plain file, which checkpoints may
+// packSegment replaces a plain segment with a packed one. It never writes to the plain file, which checkpoints may
 // share.
 func (t *tidier) packSegment(ctx context.Context, file *segmentedFile, seg segment, frameBytes int64) error {
 	plain := file.segmentPath(seg)
@@ -164,14 +173,14 @@ func (t *tidier) packSegment(ctx context.Context, file *segmentedFile, seg segme
 		return errors.Join(err, removeIfExists(t.fs, temp))
 	}
 
-	// The new name must be durable before the old one goes.
+	// The new name must be durable before the plain file is removed, or a crash could lose both.
 	if err := errors.Join(syncDir(file.fs, t.series.dir), file.health.err()); err != nil {
 		return err
 	}
 	return errors.Join(file.markPacked(seg), removeIfExists(file.fs, plain))
 }
 
-// writePacked durably writes the packed form of g under its temporary name.
+// writePacked compresses seg into a temporary file next to it, and syncs that file.
 func (t *tidier) writePacked(ctx context.Context, file *segmentedFile, seg segment, frameBytes int64) (err error) {
 	from, err := t.fs.Open(file.segmentPath(seg))
 	if err != nil {
@@ -199,8 +208,8 @@ func removeIfExists(fs vfs.FS, path string) error {
 	return nil
 }
 
-// pin keeps the records of some extents, and all later records, on the disk until unpin. held are extents that the
-// caller has already pinned, or nil for the current ones.
+// pin keeps the records of some extents, and all later records, on disk until unpin is called with its result. held
+// must be extents that the caller has already pinned, or nil for the current ones.
 func (t *tidier) pin(held *extents) *extents {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,6 +218,7 @@ func (t *tidier) pin(held *extents) *extents {
 	return pinned
 }
 
+// unpin releases a pin that pin has returned.
 func (t *tidier) unpin(pinned *extents) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -219,12 +229,15 @@ func (t *tidier) unpin(pinned *extents) {
 	}
 
 	delete(t.pins, pinned)
+
+	// This may have been the reader that kept cut records from being deleted.
 	if t.isBlockedByReader && pinned != t.current.Load() {
 		t.wake()
 	}
 }
 
-// oldestNeededRecords returns the first record of each series that a reader, or a start after a crash, may need.
+// oldestNeededRecords returns the first record of each series that a reader, or a restart after a crash, may need.
+// durable has the flushed extents. It also sets isBlockedByReader.
 func (t *tidier) oldestNeededRecords(durable extents) []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -237,7 +250,7 @@ func (t *tidier) oldestNeededRecords(durable extents) []uint64 {
 			first = min(first, (*pinned)[i].First)
 		}
 
-		// A reader may be older than the cut that said where the series begins.
+		// A reader may predate the cut that set the start of a new series. No record exists before that start.
 		needed[i] = max(first, e.base)
 		t.isBlockedByReader = t.isBlockedByReader || needed[i] < e.First
 	}

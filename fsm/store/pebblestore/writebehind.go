@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Limits of a commit that is written behind. A smaller one is not worth a goroutine, and a larger one is not copied.
+// Limits for write-behind. A smaller commit is not worth a goroutine, and a larger one is too large to copy.
 const (
 	writeBehindWritesMin = 128
 	writeBehindBytesMax  = 8 << 20
@@ -15,27 +15,33 @@ const (
 
 var errNotPending = errors.New("the pending commit does not write this key")
 
-// pendingCommit is a copy of the commit that has returned but is still being written; see [Options.WriteBehind].
+// pendingCommit holds a copy of a commit that has returned to its caller but is still being written, so that reads can
+// see it; see [Options.WriteBehind].
 type pendingCommit struct {
 	mu     sync.Mutex
 	writes *store.Txn    // empty between commits
 	done   chan struct{} // closed when the latest commit is written or has failed
 }
 
+// newPendingCommit returns a pendingCommit without a commit in flight, so that wait returns immediately.
 func newPendingCommit() *pendingCommit {
 	done := make(chan struct{})
 	close(done)
 	return &pendingCommit{writes: store.NewTxn(notPendingGetter{}), done: done}
 }
 
+// notPendingGetter is the base of a pending commit's transaction. Its errNotPending distinguishes a key that the commit
+// does not write from one that it deletes.
 type notPendingGetter struct{}
 
 func (notPendingGetter) Get([]byte) ([]byte, error) { return nil, errNotPending }
 
-// canWriteBehind reports whether a commit is within the limits. A [store.Txn] cannot show a cut to readers.
+// canWriteBehind reports whether a commit may be written in the background: it must be within the limits for
+// write-behind, and contain no cut.
 func canWriteBehind(writes []store.Write) bool {
 	size := 0
 	for i := range writes {
+		// Readers see a pending commit through a [store.Txn], which does not show cuts.
 		if writes[i].Cut {
 			return false
 		}
@@ -44,7 +50,7 @@ func canWriteBehind(writes []store.Write) bool {
 	return len(writes) >= writeBehindWritesMin && size <= writeBehindBytesMax
 }
 
-// begin makes writes visible to get. It returns a copy of them, which is valid until end.
+// begin makes writes the pending commit, which get can read. It returns a copy of them, which is valid until finish.
 func (p *pendingCommit) begin(writes []store.Write) []store.Write {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,25 +67,27 @@ func (p *pendingCommit) begin(writes []store.Write) []store.Write {
 	return p.writes.Writes()
 }
 
-// finish takes the result of the write. After a failure the copy stays, so that a running read finds no older value.
+// finish ends the pending commit with the result of writing it, and wakes the callers of wait.
 func (p *pendingCommit) finish(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// After a failure, keep the copy. Otherwise a concurrent read could find the value from before the commit.
 	if err == nil {
 		p.writes.Reset()
 	}
 	close(p.done)
 }
 
-// get is [store.Getter.Get], or returns errNotPending.
+// get reads key from the pending commit, like [store.Getter.Get]. It returns errNotPending if the commit does not write
+// that key.
 func (p *pendingCommit) get(key []byte) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.writes.Get(key)
 }
 
-// wait waits until every commit that has returned is written or has failed.
+// wait blocks until every commit that has returned is written or has failed.
 func (p *pendingCommit) wait() {
 	p.mu.Lock()
 	done := p.done
