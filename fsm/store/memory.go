@@ -26,7 +26,7 @@ const memoryDegree = 32
 type Memory struct {
 	series []Series
 	mu     sync.RWMutex
-	spans  []Span     // guarded by mu; of each series; replaced, never changed
+	spans  []Span     // guarded by mu; one for each series; replaced, never modified
 	tree   opaqueTree // guarded by mu; nil once closed
 	// frozen is guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since.
 	frozen        opaqueTree
@@ -38,6 +38,7 @@ type Memory struct {
 // every package that can reach [Memory].
 type opaqueTree any
 
+// unwrapTree returns the B-tree in hidden, or nil if there is none.
 func unwrapTree(hidden opaqueTree) *btree.BTreeG[memoryItem] {
 	tree, _ := hidden.(*btree.BTreeG[memoryItem])
 	return tree
@@ -67,6 +68,8 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 	return memoryGet(unwrapTree(m.tree), m.series, m.spans, key)
 }
 
+// memoryGet implements Get for [Memory] and its snapshots. tree is nil once the reader is closed. It returns
+// [merkle.ErrPruned] for a record of a series that was cut.
 func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, key []byte) ([]byte, error) {
 	if tree == nil {
 		return nil, ErrClosed
@@ -100,6 +103,7 @@ func (m *Memory) Commit(writes []Write) error {
 		return nil
 	}
 
+	// Work on a copy, because snapshots share m.spans, and CheckAppends modifies its argument even if it fails.
 	spans := slices.Clone(m.spans)
 	if err := CheckAppends(m.series, spans, writes); err != nil {
 		return err
@@ -123,7 +127,7 @@ func (m *Memory) Commit(writes []Write) error {
 	return nil
 }
 
-// deleteBefore deletes the records of a series before key.
+// deleteBefore deletes the records of key's series that precede key. The caller must hold mu.
 func (m *Memory) deleteBefore(key []byte) {
 	var obsolete []memoryItem
 	unwrapTree(m.tree).Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
@@ -166,6 +170,8 @@ func (m *Memory) Snapshot() (Snapshot, error) {
 	if m.closed {
 		return nil, ErrClosed
 	}
+
+	// All snapshots between two commits share one copy-on-write copy of the tree.
 	if m.frozen == nil {
 		m.frozen = unwrapTree(m.tree).Copy()
 	}
@@ -204,10 +210,11 @@ func (m *Memory) Close() error {
 	return nil
 }
 
+// memorySnapshot is a [Snapshot] of a [Memory].
 type memorySnapshot struct {
 	series        []Series
 	spans         []Span
-	openSnapshots *atomic.Int64                            // of the store
+	openSnapshots *atomic.Int64                            // the store's counter
 	tree          atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
 }
 
@@ -244,6 +251,7 @@ func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte)
 	return err
 }
 
+// AllowCuts implements Snapshot. It does nothing, because there is no disk space to free.
 func (*memorySnapshot) AllowCuts() {}
 
 func (s *memorySnapshot) Close() error {
@@ -305,6 +313,8 @@ func OpenMemory(dir string, series ...Series) (*Memory, error) {
 	m := NewMemory(series...)
 	for i := 0; i < len(records) && err == nil; i++ {
 		w := Write{Key: records[i][0], Value: records[i][1]}
+
+		// A record without a key is a cut; see memoryFile.
 		if len(w.Key) == 0 {
 			w = Write{Key: w.Value, Cut: true}
 		}

@@ -16,7 +16,7 @@ type Series struct {
 	ValueBytes int
 }
 
-// Span says which records of a series a store has: First ≤ n < End.
+// Span is the range of the records of a series that a store has: First ≤ n < End.
 type Span struct{ First, End uint64 }
 
 // ErrNotAppended is returned by Commit for a write to a series that is not its next record.
@@ -46,6 +46,7 @@ func (s Series) Seek(key []byte) uint64 {
 		return math.MaxUint64
 	}
 
+	// Pad a short key with zeros. A longer key sorts after the record whose key it starts with.
 	var number [8]byte
 	copy(number[:], key[1:])
 	n := binary.BigEndian.Uint64(number[:])
@@ -90,7 +91,8 @@ func CheckAppends(series []Series, spans []Span, writes []Write) error {
 	return nil
 }
 
-// applyCut applies a cut to span.
+// applyCut validates the cut w, and advances span.First to its record. A cut may lie beyond span.End only in a new
+// series, where it sets the number of the first record to append.
 func (s Series) applyCut(span *Span, w *Write) error {
 	n, ok := s.Number(w.Key)
 	switch {

@@ -62,9 +62,9 @@ type Reader interface {
 type Write struct {
 	Key, Value []byte
 	Delete     bool
-	// Cut makes the series of Key begin at that record. Get returns ErrPruned for earlier ones, and Scan skips them.
-	// A cut before the first record does nothing. A cut beyond the next record is refused, unless the series is new:
-	// then it says where appending begins. Open snapshots and checkpoints keep their records.
+	// Cut truncates the series of Key so that it starts at that record. Get returns ErrPruned for earlier ones, and
+	// Scan skips them. A cut before the first record does nothing. A cut beyond the next record is rejected, unless the
+	// series is new, in which case it sets where appending starts. Open snapshots and checkpoints keep their records.
 	Cut bool
 }
 
@@ -88,7 +88,7 @@ type Store interface {
 type Snapshot interface {
 	Reader
 	// AllowCuts lets the store delete records that are cut while the snapshot is open. The snapshot may then find them
-	// pruned. It is for snapshots that stay open for long, which would keep a cut from freeing the disk.
+	// pruned. It is for long-lived snapshots, which would otherwise keep a cut from freeing disk space.
 	AllowCuts()
 	Close() error
 }

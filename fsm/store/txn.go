@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// linearSearchMax is the most writes that find searches one by one. For so few, that is faster than an index.
+// linearSearchMax is the maximum number of writes that findWrite searches linearly. For so few, that is faster than an
+// index.
 const linearSearchMax = 12
 
 // Txn is a set of writes over a Getter, which may be another Txn. Reads see the transaction's own writes first. The
@@ -16,9 +17,9 @@ const linearSearchMax = 12
 // Merge and Reset empty a Txn, and it can be used again.
 type Txn struct {
 	base   Getter
-	parent *Txn       // only of a child; equal to base then
+	parent *Txn       // nil unless this is a child, in which case it equals base
 	writes []Write    // one for each key, and cuts. Their bytes never change, so a parent can take them over.
-	index  writeIndex // of writes by key; used if there are more than linearSearchMax
+	index  writeIndex // finds writes by key; used if there are more than linearSearchMax
 	arena  *arena
 }
 
@@ -44,7 +45,7 @@ func (t *Txn) Get(key []byte) ([]byte, error) {
 	}
 }
 
-// findWrite returns the position of t's own write of a key, or -1.
+// findWrite returns the position of key's write in t.writes, or -1. It ignores cuts and the writes of parents.
 func (t *Txn) findWrite(key []byte) int {
 	if len(t.writes) > linearSearchMax {
 		return t.index.find(t.writes, key)
@@ -66,6 +67,7 @@ func (t *Txn) Delete(key []byte) { t.setOrDelete(key, nil, true) }
 // Cut makes the series of key begin at that record, see [Write]. Reads see the cut only after the commit.
 func (t *Txn) Cut(key []byte) { t.appendWrite(Write{Key: t.arena.copy(key), Cut: true}) }
 
+// setOrDelete records a write of key, replacing any earlier one in t. It copies key but not value.
 func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
 	if i := t.findWrite(key); i >= 0 {
 		t.writes[i].Value = value
@@ -75,14 +77,14 @@ func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
 	t.appendWrite(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
 }
 
-// appendWrite adds a cut, or a write of a key that t has not written before.
+// appendWrite appends a cut, or a write of a key that t has not written before, and updates the index.
 func (t *Txn) appendWrite(w Write) {
 	t.writes = append(t.writes, w)
 	switch n := len(t.writes); {
 	case n > linearSearchMax+1:
 		t.index.addLast(t.writes)
 	case n == linearSearchMax+1:
-		// The writes have just become too many to scan, so index all of them.
+		// The writes have just become too many for a linear search, so index all of them.
 		t.index.reset()
 		for i := range t.writes {
 			t.index.addLast(t.writes[:i+1])
@@ -119,24 +121,26 @@ func (t *Txn) Reset() {
 	if cap(t.writes) > reusableCapacity(used) {
 		t.writes = nil
 	}
+
+	// Children share the arena, and their merged writes still point into it. Only the outermost Txn may reset it.
 	if t.parent == nil {
 		t.arena.reset()
 	}
 }
 
-// reusableCapacity returns the largest capacity that a Txn may keep for reuse after it used this many elements. A Txn
-// that was large only once therefore releases its memory.
+// reusableCapacity returns the largest capacity that a Txn may keep for reuse after it has used this many elements. A
+// Txn that was large only once therefore releases its memory.
 func reusableCapacity(used int) int { return max(reusableCapacityMin, 8*used) }
 
 const reusableCapacityMin = 64
 
-// Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not
-// write in the range.
+// Scan is like [Reader.Scan] but merges the uncommitted writes of t and its parents into the records of base, the
+// reader under the outermost Txn. visit must not write to the range.
 func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byte) error) error {
 	pending := t.writesBetween(lower, upper)
 
-	// visitPendingUpTo visits and consumes the own writes up to and including key, or all of them if key is nil. It
-	// reports whether one of them replaces the record with that key.
+	// visitPendingUpTo visits and consumes the pending writes up to and including key, or all of them if key is nil. It
+	// reports whether one of them overwrites or deletes the record with that key.
 	visitPendingUpTo := func(key []byte) (replaced bool, err error) {
 		for len(pending) > 0 {
 			next := pending[0]
@@ -156,7 +160,8 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 		return replaced, nil
 	}
 
-	stopped := false // base does not report ErrStopScan
+	// base.Scan turns ErrStopScan into nil, so remember it. Otherwise the remaining writes would still be visited.
+	stopped := false
 	err := base.Scan(lower, upper, func(key, value []byte) error {
 		replaced, err := visitPendingUpTo(key)
 		if err == nil && !replaced {

@@ -2,7 +2,7 @@ package store
 
 import (
 	"bytes"
-	"hash/maphash" //nolint:depguard // where a key stands in the table shows nowhere
+	"hash/maphash" //nolint:depguard // a key's position in the table does not affect any result
 	"math/bits"
 )
 
@@ -14,7 +14,7 @@ type writeIndex struct {
 	used  int
 }
 
-// indexSlot has the upper half of a key's hash, and the position of its write counted from 1. A free slot is 0.
+// indexSlot has the upper half of a key's hash, and the 1-based position of its write. A free slot is 0.
 type indexSlot uint64
 
 const (
@@ -32,7 +32,7 @@ func (x *writeIndex) hash(key []byte) uint64 {
 func (x *writeIndex) find(writes []Write, key []byte) int {
 	h := x.hash(key)
 	for probe := h; ; probe++ {
-		s := x.slots[probe&uint64(len(x.slots)-1)] // #nosec G115 -- there are some
+		s := x.slots[probe&uint64(len(x.slots)-1)] // #nosec G115 -- the table is not empty
 		if s == 0 {
 			return -1
 		}
@@ -45,7 +45,8 @@ func (x *writeIndex) find(writes []Write, key []byte) int {
 	}
 }
 
-// addLast adds the last one of writes, whose key must be new.
+// addLast indexes the last element of writes, whose key must be new. It grows the table if that would be more than half
+// full.
 func (x *writeIndex) addLast(writes []Write) {
 	if 2*(x.used+1) > len(x.slots) {
 		x.grow(writes)
@@ -54,18 +55,19 @@ func (x *writeIndex) addLast(writes []Write) {
 	x.insert(writes[len(writes)-1].Key, len(writes))
 }
 
+// insert stores the 1-based position of key's write in the first free slot. The table must not be full.
 func (x *writeIndex) insert(key []byte, position int) {
 	h := x.hash(key)
-	mask := uint64(len(x.slots) - 1) // #nosec G115 -- there are some
+	mask := uint64(len(x.slots) - 1) // #nosec G115 -- the table is not empty
 	probe := h & mask
 	for x.slots[probe] != 0 {
 		probe = (probe + 1) & mask
 	}
-	x.slots[probe] = indexSlot(h>>slotPositionBits<<slotPositionBits | uint64(position)) // #nosec G115 -- from 1 on
+	x.slots[probe] = indexSlot(h>>slotPositionBits<<slotPositionBits | uint64(position)) // #nosec G115 -- positive
 	x.used++
 }
 
-// grow makes a larger table with all writes.
+// grow replaces the table with a larger one, and indexes all writes in it.
 func (x *writeIndex) grow(writes []Write) {
 	if len(x.slots) == 0 {
 		x.seed = maphash.MakeSeed()

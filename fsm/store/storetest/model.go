@@ -23,7 +23,7 @@ type model struct {
 	state       map[string]string
 	nextRecord  []uint64 // number of the next record of each series
 	snapshots   []modelSnapshot
-	reopenCount *int // number of times in all runs
+	reopenCount *int // total over all runs
 }
 
 type modelSnapshot struct {
@@ -31,6 +31,7 @@ type modelSnapshot struct {
 	state map[string]string
 }
 
+// runModel applies random sequences of operations to a store and to a map, and checks that both agree.
 func runModel(t *testing.T, backend Backend) {
 	reopened := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -81,11 +82,12 @@ func drawAnyKey(t *rapid.T, label string) string {
 	return string(append(key, 0)[:rapid.SampledFrom([]int{1, 5, 9, 9, 9, 9, 10}).Draw(t, "key length")])
 }
 
+// drawValue draws a value that is empty, short or large.
 func drawValue(t *rapid.T) string {
 	return strings.Repeat("v", rapid.SampledFrom([]int{0, 1, 2, 5000}).Draw(t, "length"))
 }
 
-// drawAppend draws the next record of a series.
+// drawAppend draws a series and a write that appends its next record. at is the position of the series in [Series].
 func (m *model) drawAppend(t *rapid.T) (at int, w store.Write) {
 	at = rapid.IntRange(0, len(Series())-1).Draw(t, "series")
 	series := Series()[at]
@@ -96,6 +98,7 @@ func (m *model) drawAppend(t *rapid.T) (at int, w store.Write) {
 	return at, setWrite(string(series.AppendKey(nil, m.nextRecord[at])), value)
 }
 
+// commitRandom commits a random batch of appends, sets and deletes, and applies it to the model.
 func (m *model) commitRandom(t *rapid.T) {
 	var writes []store.Write
 	for range rapid.IntRange(0, 12).Draw(t, "writes") {
@@ -150,7 +153,7 @@ func (m *model) cutSeries(t *rapid.T) {
 	requireNoError(t, m.store.Commit(txn.Writes()))
 }
 
-// missingKeyError returns the error of Get for a key that is not in the state.
+// missingKeyError returns the error that Get must return for a key that is not in the model.
 func (m *model) missingKeyError(key string) error {
 	for at, series := range Series() {
 		if n, ok := series.Number([]byte(key)); ok && n < m.nextRecord[at] {
@@ -160,7 +163,7 @@ func (m *model) missingKeyError(key string) error {
 	return store.ErrNotFound
 }
 
-// commitInvalid tries a commit whose last write is wrong.
+// commitInvalid checks that the store rejects a commit whose last write is not a valid append or cut.
 func (m *model) commitInvalid(t *rapid.T) {
 	at, valid := m.drawAppend(t)
 	invalid := rapid.SampledFrom([]store.Write{
@@ -175,6 +178,7 @@ func (m *model) commitInvalid(t *rapid.T) {
 	requireErrorIs(t, m.store.Commit(writes), store.ErrNotAppended)
 }
 
+// checkGet compares Get of a random key with the model.
 func (m *model) checkGet(t *rapid.T) {
 	key := drawAnyKey(t, "key")
 	got, err := m.store.Get([]byte(key))
@@ -190,7 +194,7 @@ func (m *model) checkGet(t *rapid.T) {
 	}
 }
 
-// checkScan compares a range with the sorted keys.
+// checkScan compares Scan of a random range with the model.
 func (m *model) checkScan(t *rapid.T) {
 	var bounds [2][]byte
 	for i := range bounds {
@@ -219,6 +223,7 @@ func (m *model) checkScan(t *rapid.T) {
 	}
 }
 
+// openSnapshot takes a snapshot of the store and a copy of the model. If too many are open, it first closes one.
 func (m *model) openSnapshot(t *rapid.T) {
 	if len(m.snapshots) == snapshotsMax {
 		m.closeSnapshot(t)
@@ -226,12 +231,14 @@ func (m *model) openSnapshot(t *rapid.T) {
 	m.snapshots = append(m.snapshots, modelSnapshot{must(m.store.Snapshot())(t), maps.Clone(m.state)})
 }
 
+// checkSnapshots checks that each open snapshot still has the state at which it was taken.
 func (m *model) checkSnapshots(t *rapid.T) {
 	for _, s := range m.snapshots {
 		requireContents(t, s.snap, s.state)
 	}
 }
 
+// closeSnapshot checks and closes a random open snapshot, if there is one.
 func (m *model) closeSnapshot(t *rapid.T) {
 	if len(m.snapshots) == 0 {
 		return
@@ -242,6 +249,7 @@ func (m *model) closeSnapshot(t *rapid.T) {
 	m.snapshots = slices.Delete(m.snapshots, i, i+1)
 }
 
+// closeSnapshots checks and closes all open snapshots.
 func (m *model) closeSnapshots(t *rapid.T) {
 	for _, s := range m.snapshots {
 		requireContents(t, s.snap, s.state)
@@ -250,6 +258,7 @@ func (m *model) closeSnapshots(t *rapid.T) {
 	m.snapshots = nil
 }
 
+// checkCheckpoint checks that a checkpoint opens with the model's state, and is independent of the store.
 func (m *model) checkCheckpoint(t *rapid.T) {
 	dir := m.backend.NewDir()
 	requireNoError(t, m.store.Checkpoint(dir))
@@ -268,6 +277,7 @@ func (m *model) checkCheckpoint(t *rapid.T) {
 	requireContents(t, m.store, m.state)
 }
 
+// reopen closes and reopens the store, if the backend supports that, and checks that nothing was lost.
 func (m *model) reopen(t *rapid.T) {
 	if m.backend.Reopen == nil {
 		return

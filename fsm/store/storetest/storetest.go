@@ -66,6 +66,7 @@ type fataler interface {
 	Fatalf(format string, args ...any)
 }
 
+// must returns a function that returns v, or fails the test if err is not nil. Use it as must(f())(t).
 func must[T any](v T, err error) func(fataler) T {
 	return func(t fataler) T {
 		t.Helper()
@@ -106,7 +107,7 @@ func Records(t fataler, r store.Reader, lower, upper []byte) (all []store.Write)
 	return all
 }
 
-// requireContents compares all records of a reader with the expected ones.
+// requireContents fails the test unless Scan finds exactly the wanted records in r, and Get returns each of them.
 func requireContents(t fataler, r store.Reader, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
@@ -125,11 +126,14 @@ func requireContents(t fataler, r store.Reader, want map[string]string) {
 	}
 }
 
+// summarizeKeys formats the first 30 keys of m in sorted order, for a failure message.
 func summarizeKeys(m map[string]string) string {
 	keys := slices.Sorted(maps.Keys(m))
 	return fmt.Sprintf("%.20q", keys[:min(len(keys), 30)])
 }
 
+// testValues checks that the store copies keys and values, supports empty values, and applies the last write of a key
+// in a commit.
 func testValues(t *testing.T, _ Backend, st store.Store) {
 	_, err := st.Get([]byte("a"))
 	requireErrorIs(t, err, store.ErrNotFound)
@@ -160,6 +164,7 @@ func testValues(t *testing.T, _ Backend, st store.Store) {
 	requireContents(t, st, map[string]string{"a": "2", "c": "4"})
 }
 
+// testCommitIsAtomic checks that a commit with one invalid write changes nothing.
 func testCommitIsAtomic(t *testing.T, _ Backend, st store.Store) {
 	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1")}))
 	requireErrorIs(t, st.Commit([]store.Write{setWrite("a", "2"), setWrite("b", "2"), setWrite("", "2")}),
@@ -167,6 +172,8 @@ func testCommitIsAtomic(t *testing.T, _ Backend, st store.Store) {
 	requireContents(t, st, map[string]string{"a": "1"})
 }
 
+// testSeriesAreAppendOnly checks that the store rejects a whole commit if it overwrites, deletes or skips a record of a
+// series, or has a key or value of the wrong length.
 func testSeriesAreAppendOnly(t *testing.T, _ Backend, st store.Store) {
 	variable := Series()[0]
 	fixed := Series()[1]
@@ -209,6 +216,7 @@ func testSeriesAreAppendOnly(t *testing.T, _ Backend, st store.Store) {
 	requireContents(t, st, want)
 }
 
+// testLimits checks that the store accepts the largest key and value, and rejects larger keys, values and commits.
 func testLimits(t *testing.T, _ Backend, st store.Store) {
 	key := bytes.Repeat([]byte{'k'}, store.KeyBytesMax+1)
 	value := make([]byte, store.ValueBytesMax+1)
@@ -229,6 +237,7 @@ func testLimits(t *testing.T, _ Backend, st store.Store) {
 	requireContents(t, st, map[string]string{})
 }
 
+// testScanBounds checks that Scan includes its lower bound, excludes its upper bound, and treats nil as unbounded.
 func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 	requireNoError(t, st.Commit([]store.Write{
 		setWrite("\x00", "0"), setWrite("b", "1"), setWrite("b\x00", "2"), setWrite("d", "3"),
@@ -260,6 +269,7 @@ func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 	}
 }
 
+// testScanStopsEarly checks that Scan stops at the visitor's first error, and returns it unless it is ErrStopScan.
 func testScanStopsEarly(t *testing.T, _ Backend, st store.Store) {
 	requireNoError(t, st.Commit([]store.Write{
 		setWrite("A", ""), setWrite(string(Series()[0].AppendKey(nil, 0)), ""), setWrite("a", ""),
@@ -283,6 +293,8 @@ func testScanStopsEarly(t *testing.T, _ Backend, st store.Store) {
 	}
 }
 
+// testSnapshot checks that snapshots and scans do not see later commits, and that the store cannot be closed while they
+// are open.
 func testSnapshot(t *testing.T, _ Backend, st store.Store) {
 	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1"), setWrite("b", "1")}))
 	snap := must(st.Snapshot())(t)
@@ -313,6 +325,8 @@ func testSnapshot(t *testing.T, _ Backend, st store.Store) {
 	requireContents(t, st, now)
 }
 
+// testCheckpoint checks that a checkpoint has exactly the earlier commits and is independent of the store, even if the
+// store is empty.
 func testCheckpoint(t *testing.T, backend Backend, st store.Store) {
 	want := map[string]string{}
 	var writes []store.Write
@@ -380,6 +394,7 @@ func testConcurrentReaders(t *testing.T, _ Backend, st store.Store) {
 	}
 }
 
+// checkPairIsEqual returns an error unless the keys "a" and "b" have the same value in a new snapshot.
 func checkPairIsEqual(st store.Store) error {
 	snap, err := st.Snapshot()
 	if err != nil {
@@ -401,6 +416,7 @@ func checkPairIsEqual(st store.Store) error {
 	return snap.Close()
 }
 
+// testClosed checks that every method of a closed store returns ErrClosed.
 func testClosed(t *testing.T, b Backend) {
 	st := must(b.Open())(t)
 	requireNoError(t, st.Commit([]store.Write{setWrite("a", "1")}))
