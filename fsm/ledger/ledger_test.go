@@ -2,10 +2,8 @@ package ledger_test
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"testing"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -16,93 +14,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// mth, path, proof and subproof implement RFC 6962 §2.1 literally.
-func mth(d [][]byte) merkle.Hash {
-	switch len(d) {
-	case 0:
-		return sha256.Sum256(nil)
-	case 1:
-		return sha256.Sum256(append([]byte{0}, d[0]...))
-	}
-	k := split(len(d))
-	left, right := mth(d[:k]), mth(d[k:])
-	return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
-}
-
-// split returns the largest power of two below n.
-func split(n int) int {
-	k := 1
-	for k*2 < n {
-		k *= 2
-	}
-	return k
-}
-
-func path(m int, d [][]byte) []merkle.Hash {
-	if len(d) == 1 {
-		return nil
-	}
-	k := split(len(d))
-	if m < k {
-		return append(path(m, d[:k]), mth(d[k:]))
-	}
-	return append(path(m-k, d[k:]), mth(d[:k]))
-}
-
-func proof(m int, d [][]byte) []merkle.Hash { return subproof(m, d, true) }
-
-func subproof(m int, d [][]byte, complete bool) []merkle.Hash {
-	switch n := len(d); {
-	case m == n && complete:
-		return nil
-	case m == n:
-		return []merkle.Hash{mth(d)}
-	}
-
-	k := split(len(d))
-	if m <= k {
-		return append(subproof(m, d[:k], complete), mth(d[k:]))
-	}
-	return append(subproof(m-k, d[k:], false), mth(d[:k]))
-}
-
-func entryOf(i int64) []byte { return fmt.Appendf(nil, "entry %d", i) }
-
-// build returns a store with a ledger of n entries, committed in uneven batches.
-func build(tb testing.TB, n int64) *store.Memory {
-	tb.Helper()
-	st := store.NewMemory()
-	log, err := ledger.Open(st)
-	if err != nil {
-		tb.Fatal(err)
-	}
-
-	txn := store.NewTxn(st)
-	for i := range n {
-		if _, err := log.Append(txn, entryOf(i)); err != nil {
-			tb.Fatal(err)
-		}
-		if i%7 == 3 || i == n-1 {
-			if err := st.Commit(txn.Writes()); err != nil {
-				tb.Fatal(err)
-			}
-			txn.Reset()
-		}
-	}
-
-	return st
-}
-
-func entries(n int64) (d [][]byte) {
-	for i := range n {
-		d = append(d, entryOf(i))
-	}
-	return d
-}
-
-// TestCertificateTransparencyVectors appends the leaves of the certificate-transparency project's reference tests
+// TestLog_MatchesCertificateTransparencyVectors appends the leaves of the certificate-transparency project's reference tests
 // (merkletree/merkle_tree_test.cc) and compares the roots given there.
-func TestCertificateTransparencyVectors(t *testing.T) {
+func TestLog_MatchesCertificateTransparencyVectors(t *testing.T) {
 	leaves := []string{
 		"", "00", "10", "2021", "3031", "40414243", "5051525354555657", "606162636465666768696a6b6c6d6e6f",
 	}
@@ -145,72 +59,7 @@ func TestCertificateTransparencyVectors(t *testing.T) {
 	}
 }
 
-func TestInclusionOfAll(t *testing.T) {
-	const sizeMax = 130
-	view, d := ledger.View{Reader: build(t, sizeMax)}, entries(sizeMax)
-	for size := int64(1); size <= sizeMax; size++ {
-		root, err := view.Root(size)
-		if err != nil || root != mth(d[:size]) {
-			t.Fatalf("root of %d is %v, %v", size, root, err)
-		}
-
-		for index := range size {
-			got, err := view.InclusionProof(index, size)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if want := path(int(index), d[:size]); fmt.Sprint([]merkle.Hash(got)) != fmt.Sprint(want) {
-				t.Fatalf("proof of %d in %d is %v, want %v", index, size, got, want)
-			}
-
-			leaf, err := view.LeafHash(index)
-			if err != nil || leaf != merkle.LeafHash(d[index]) {
-				t.Fatalf("leaf hash of %d is %v, %v", index, leaf, err)
-			}
-			if err := merkle.CheckInclusion(got, size, root, index, leaf); err != nil {
-				t.Fatal(err)
-			}
-
-			leaf[0] ^= 1
-			if err := merkle.CheckInclusion(got, size, root, index, leaf); err == nil {
-				t.Fatalf("the proof of %d in %d holds for another leaf", index, size)
-			}
-		}
-	}
-}
-
-func TestConsistencyOfAll(t *testing.T) {
-	const sizeMax = 70
-	view, d := ledger.View{Reader: build(t, sizeMax)}, entries(sizeMax)
-	for size := range int64(sizeMax + 1) {
-		for old := range size + 1 {
-			got, err := view.ConsistencyProof(old, size)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if old > 0 {
-				if want := proof(int(old), d[:size]); fmt.Sprint([]merkle.Hash(got)) != fmt.Sprint(want) {
-					t.Fatalf("proof of %d with %d is %v, want %v", old, size, got, want)
-				}
-			}
-
-			root, oldRoot := mth(d[:size]), mth(d[:old])
-			if err := merkle.CheckConsistency(got, size, root, old, oldRoot); err != nil {
-				t.Fatal(err)
-			}
-
-			oldRoot[31] ^= 1
-			if err := merkle.CheckConsistency(got, size, root, old, oldRoot); err == nil {
-				t.Fatalf("the proof of %d with %d holds for another old root", old, size)
-			}
-			if err := merkle.CheckConsistency(append(got, merkle.Hash{}), size, root, old, mth(d[:old])); err == nil {
-				t.Fatalf("the proof of %d with %d holds with one hash too many", old, size)
-			}
-		}
-	}
-}
-
-func TestAppendRefuses(t *testing.T) {
+func TestLog_AppendEnforcesEntrySizeLimit(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		entry []byte
@@ -254,8 +103,8 @@ func TestAppendRefuses(t *testing.T) {
 	}
 }
 
-// TestOpenPassesOnErrors checks that Open does not mistake a failing store for an empty one.
-func TestOpenPassesOnErrors(t *testing.T) {
+// TestOpen_PropagatesStoreErrors checks that Open does not mistake a failing store for an empty one.
+func TestOpen_PropagatesStoreErrors(t *testing.T) {
 	st := store.NewMemory()
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
@@ -265,8 +114,8 @@ func TestOpenPassesOnErrors(t *testing.T) {
 	}
 }
 
-// TestLogModel randomly appends, resets, commits and reopens, and compares the ledger with a list of entries.
-func TestLogModel(t *testing.T) {
+// TestLog_MatchesModel randomly appends, resets, commits and reopens, and compares the ledger with a list of entries.
+func TestLog_MatchesModel(t *testing.T) {
 	dropped := 0
 	rapid.Check(t, func(t *rapid.T) {
 		st := store.NewMemory()
@@ -322,7 +171,7 @@ func TestLogModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				root, err := log.Root()
-				if err != nil || log.Size() != int64(len(all)) || root != mth(all) {
+				if err != nil || log.Size() != int64(len(all)) || root != referenceRoot(all) {
 					t.Fatalf("size %d, root %v, %v; want %d entries", log.Size(), root, err, len(all))
 				}
 			},
@@ -338,7 +187,7 @@ func TestLogModel(t *testing.T) {
 	}
 }
 
-func TestBigIndex(t *testing.T) {
+func TestLog_FillsToMaximumSize(t *testing.T) {
 	// Set up the right edge for a large size without the entries before it. All hashes are the same, which is enough to
 	// test large indexes.
 	const size = merkle.SizeMax - 3

@@ -20,12 +20,12 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// served serves a ledger of generated entries as tiles. change may alter the served data.
-func served(
+// serveTiles serves a ledger of generated entries as tiles. change may alter the served data.
+func serveTiles(
 	t *testing.T, size int64, change func(path string, data []byte) []byte,
 ) (client *torchwood.Client, tree tlog.Tree, requests *atomic.Int64) {
 	t.Helper()
-	view, tree := filled(t, size, tileEntry)
+	view, tree := buildLedgerFrom(t, size, tileEntry)
 	requests = new(atomic.Int64)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
@@ -64,12 +64,12 @@ func tileEntry(i int64) []byte {
 	return []byte(strings.Repeat(fmt.Sprint(i), int(i%7)))
 }
 
-func asIs(_ string, data []byte) []byte { return data }
+func keepUnchanged(_ string, data []byte) []byte { return data }
 
-// TestTorchwoodReadsLedger checks that an independent client of transparency logs can read and verify every entry.
-func TestTorchwoodReadsLedger(t *testing.T) {
+// TestTile_TorchwoodReadsLedger checks that an independent client of transparency logs can read and verify every entry.
+func TestTile_TorchwoodReadsLedger(t *testing.T) {
 	for _, size := range []int64{1, 255, 256, 257, 5000} {
-		client, tree, requests := served(t, size, asIs)
+		client, tree, requests := serveTiles(t, size, keepUnchanged)
 		read := int64(0)
 		for i, entry := range client.AllEntries(t.Context(), tree, 0) {
 			if i != read || !bytes.Equal(entry, tileEntry(i)) {
@@ -96,8 +96,8 @@ func TestTorchwoodReadsLedger(t *testing.T) {
 	}
 }
 
-// TestTorchwoodFindsChange checks that the client detects altered data.
-func TestTorchwoodFindsChange(t *testing.T) {
+// TestTile_TorchwoodDetectsTampering checks that the client detects altered data.
+func TestTile_TorchwoodDetectsTampering(t *testing.T) {
 	for name, change := range map[string]func(path string, data []byte) []byte{
 		"an entry": func(path string, data []byte) []byte {
 			if path == "tile/entries/003" {
@@ -118,7 +118,7 @@ func TestTorchwoodFindsChange(t *testing.T) {
 			return data
 		},
 	} {
-		client, tree, _ := served(t, 2000, change)
+		client, tree, _ := serveTiles(t, 2000, change)
 		for range client.AllEntries(t.Context(), tree, 0) {
 		}
 		if client.Err() == nil {
@@ -127,10 +127,10 @@ func TestTorchwoodFindsChange(t *testing.T) {
 	}
 }
 
-// TestTilePaths checks that every tile of a tree is at the path of the standard, and that there are no others.
-func TestTilePaths(t *testing.T) {
+// TestTile_ExistsAtStandardPaths checks that every tile of a tree is at the path of the standard, and that there are no others.
+func TestTile_ExistsAtStandardPaths(t *testing.T) {
 	const size = 70_000
-	view, _ := filled(t, size, func(i int64) []byte { return fmt.Append(nil, i) })
+	view, _ := buildLedgerFrom(t, size, func(i int64) []byte { return fmt.Append(nil, i) })
 	for path, want := range map[string]bool{
 		"tile/0/000": true, "tile/0/272": true, "tile/0/273": false, "tile/0/273.p/112": true,
 		"tile/0/273.p/113": false, "tile/0/000.p/7": true,
@@ -154,8 +154,8 @@ func TestTilePaths(t *testing.T) {
 	}
 }
 
-// filled returns a ledger with size entries, and its tree.
-func filled(t *testing.T, size int64, entry func(int64) []byte) (ledger.View, tlog.Tree) {
+// buildLedgerFrom returns a ledger with size entries, and its tree.
+func buildLedgerFrom(t *testing.T, size int64, entry func(int64) []byte) (ledger.View, tlog.Tree) {
 	t.Helper()
 	st := store.NewMemory()
 	log, err := ledger.Open(st)
@@ -175,4 +175,49 @@ func filled(t *testing.T, size int64, entry func(int64) []byte) (ledger.View, tl
 		t.Fatal(err)
 	}
 	return ledger.View{Reader: st}, tlog.Tree{N: size, Hash: root}
+}
+
+// TestTile_VerifiesWithTlogClient reads all tiles with tlog's client, which verifies them against the root.
+func TestTile_VerifiesWithTlogClient(t *testing.T) {
+	const size, height = 700, 3
+	view := ledger.View{Reader: buildLedger(t, size)}
+	root, err := view.Root(size)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	reader := &tileReader{view: view, height: height}
+	hashes := tlog.TileHashReader(tlog.Tree{N: size, Hash: root}, reader)
+	for i := range int64(size) {
+		got, err := hashes.ReadHashes([]int64{tlog.StoredHashIndex(0, i)})
+		if err != nil || got[0] != merkle.LeafHash(entryOf(i)) {
+			t.Fatalf("leaf %d by tiles is %v, %v", i, got, err)
+		}
+	}
+
+	if reader.tiles < size {
+		t.Fatalf("only %d tiles were read", reader.tiles)
+	}
+}
+
+type tileReader struct {
+	view   ledger.View
+	height int
+	tiles  int
+}
+
+func (r *tileReader) Height() int { return r.height }
+
+func (r *tileReader) SaveTiles([]tlog.Tile, [][]byte) {}
+
+func (r *tileReader) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
+	for _, tile := range tiles {
+		b, err := r.view.Tile(tile)
+		if err != nil {
+			return nil, err
+		}
+		data = append(data, b)
+		r.tiles++
+	}
+	return data, nil
 }
