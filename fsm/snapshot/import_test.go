@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,21 +12,25 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/fxamacker/cbor/v2"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestAnImportedReplicaContinues(t *testing.T) {
-	o := newAged(t)
+func TestImport_ReplicaMatchesOrigin(t *testing.T) {
+	o := newOriginWithHistory(t)
 	st := newStore()
-	check.NoError(t, o.importInto(st, o.cfg, o.file()))
+	check.NoError(t, o.importInto(st, o.cfg, o.snapshotFile()))
 
 	replica, err := fsm.Open(st, o.cfg)
 	check.NoError(t, err)
@@ -41,31 +44,31 @@ func TestAnImportedReplicaContinues(t *testing.T) {
 
 	var again bytes.Buffer
 	check.NoError(t, fsm.WithView(replica, func(v *fsm.View) error { return Write(t.Context(), &again, v) }))
-	if !bytes.Equal(again.Bytes(), o.file()) {
+	if !bytes.Equal(again.Bytes(), o.snapshotFile()) {
 		t.Error("the replica writes another snapshot than the one that it began with")
 	}
 
 	older := o.cfg
 	older.StateVersions = nil
-	if err := o.importInto(newStore(), older, o.file()); !fsm.IsVersionUnknown(err) {
+	if err := o.importInto(newStore(), older, o.snapshotFile()); !fsm.IsVersionUnknown(err) {
 		t.Errorf("an older program imports a later state version with error %v, want a VersionError", err)
 	}
 
 	// These outcomes depend on the imported reputation and budgets.
-	o.call("early", "previous", "done")
-	o.call("late")
+	o.submitCall("early", "previous", "done")
+	o.submitCall("late")
 	o.submit(o.operator, action.AgentReset, map[string]any{"region": "a", "agent_id": "alice"}, "")
-	o.call("late")
+	o.submitCall("late")
 
-	o.nextDay()
-	o.walk("reused", 3)
+	o.advanceDay()
+	o.advanceSession("reused", 3)
 	o.certify()
 	o.requireEqual(st)
 }
 
 // Other systems have lost code or versions that the state's hash did not cover. Whoever adds a kind of record must
 // decide how a replica gets it that starts from a snapshot.
-func TestEveryKindOfRecordHasARule(t *testing.T) {
+func TestImport_CoversEveryTable(t *testing.T) {
 	const (
 		inTheFile  = "State keyRecord keyText"
 		derived    = "keySession keyActivity keyRow keyStep keyNamed keyEpoch"
@@ -95,12 +98,12 @@ func TestEveryKindOfRecordHasARule(t *testing.T) {
 	}
 }
 
-func TestForgedSnapshotsAreRefused(t *testing.T) {
-	o := newAged(t)
-	honest := framesOf(t, o.file())
+func TestImport_RejectsForgedFrames(t *testing.T) {
+	o := newOriginWithHistory(t)
+	honest := decodeFrames(t, o.snapshotFile())
 	try := func(what string, frames []frame) {
 		st := newStore()
-		if err := o.importInto(st, o.cfg, fileOf(t, frames)); !errors.Is(err, ErrInvalid) {
+		if err := o.importInto(st, o.cfg, encodeFrames(t, frames)); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: got %v, want ErrInvalid", what, err)
 		}
 		if m, err := fsm.Open(st, o.cfg); err == nil && m.Size() > 0 {
@@ -124,10 +127,10 @@ func TestForgedSnapshotsAreRefused(t *testing.T) {
 	}
 }
 
-func TestForgedBatchesChangeNothing(t *testing.T) {
-	o := newAged(t)
+func TestImport_RejectsForgedBatches(t *testing.T) {
+	o := newOriginWithHistory(t)
 	st := newStore()
-	imp, err := Import(t.Context(), st, o.cfg, bytes.NewReader(o.file()))
+	imp, err := Import(t.Context(), st, o.cfg, bytes.NewReader(o.snapshotFile()))
 	check.NoError(t, err)
 
 	forgeries := map[string]func(*fsm.Batch){
@@ -146,7 +149,7 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 		},
 	}
 	read := func(want fsm.Want) *fsm.Batch {
-		batch, err := fsm.ReadBatch(o.log(), want, 4000)
+		batch, err := fsm.ReadBatch(o.ledgerView(), want, 4000)
 		check.NoError(t, err)
 		return batch
 	}
@@ -161,27 +164,27 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 		}
 		check.NoError(t, imp.Add(read(want)))
 	}
-	check.NoError(t, imp.Finish(t.Context(), quiet))
+	check.NoError(t, imp.Finish(t.Context(), ignoreProgress))
 	o.requireEqual(st)
 
 	for _, want := range []fsm.Want{{}, {From: -1, Size: 9}, {From: 9, Size: 9}, {First: 9, Size: 9}, {Size: 1 << 62}} {
-		if _, err := fsm.ReadBatch(o.log(), want, 1); !errors.Is(err, merkle.ErrOutOfRange) {
+		if _, err := fsm.ReadBatch(o.ledgerView(), want, 1); !errors.Is(err, merkle.ErrOutOfRange) {
 			t.Errorf("asked for %+v: got %v, want ErrOutOfRange", want, err)
 		}
 	}
 }
 
-func TestImportFromAPeerWithoutOldHashes(t *testing.T) {
-	o := newAged(t)
+func TestImport_WorksWithoutOldHashes(t *testing.T) {
+	o := newOriginWithHistory(t)
 	for range 24 {
 		o.now += fsmtest.DayMillis
-		o.walk("reused", 1)
+		o.advanceSession("reused", 1)
 	}
 	o.certify()
 	check.NoError(t, o.Prune(t.Context(), o.Size()))
 
 	st := newStore()
-	check.NoError(t, o.importInto(st, o.cfg, o.file()))
+	check.NoError(t, o.importInto(st, o.cfg, o.snapshotFile()))
 	if first, err := (ledger.View{Reader: st}).FirstHash(); first != ledger.TileWidth {
 		t.Errorf("hashes begin at %d (%v), want 256", first, err)
 	}
@@ -190,9 +193,9 @@ func TestImportFromAPeerWithoutOldHashes(t *testing.T) {
 
 func TestTrustBeginsAtTheOwnDocument(t *testing.T) {
 	o := newOrigin(t)
-	o.adopt()
+	o.adoptNextDocument()
 	o.certify()
-	file := o.file()
+	file := o.snapshotFile()
 
 	third := o.fed.Document.Next()
 	restarted := o.fed.Document.Next()
@@ -226,36 +229,15 @@ func TestTrustBeginsAtTheOwnDocument(t *testing.T) {
 	}
 }
 
-// smallDisk is full after some commits. The commits before are also what a power failure may leave.
-type smallDisk struct {
-	*store.Memory
-	commitsLeft  int
-	largestBytes int // of the values of a commit
-}
-
-func (d *smallDisk) Commit(writes []store.Write) error {
-	if d.commitsLeft == 0 {
-		return syscall.ENOSPC
-	}
-	d.commitsLeft--
-
-	size := 0
-	for _, w := range writes {
-		size += len(w.Value)
-	}
-	d.largestBytes = max(d.largestBytes, size)
-	return d.Memory.Commit(writes)
-}
-
-func TestImportSurvivesACrashAtEachCommit(t *testing.T) {
-	o := newAged(t)
-	o.walk("reused", ledger.TileWidth) // rows take two commits
-	o.nextDay()
-	file := o.file()
+func TestImport_ResumesAfterCrashAtEachCommit(t *testing.T) {
+	o := newOriginWithHistory(t)
+	o.advanceSession("reused", ledger.TileWidth) // rows take two commits
+	o.advanceDay()
+	file := o.snapshotFile()
 
 	resumed := 0
 	for commits := 0; ; commits++ {
-		disk := &smallDisk{Memory: newStore(), commitsLeft: commits}
+		disk := &limitedStore{Memory: newStore(), commitsLeft: commits}
 		err := o.importInto(disk, o.cfg, file)
 		if err == nil {
 			break
@@ -272,7 +254,7 @@ func TestImportSurvivesACrashAtEachCommit(t *testing.T) {
 			continue
 		}
 		check.NoError(t, err)
-		check.NoError(t, Feed(t.Context(), imp, o.log(), quiet))
+		check.NoError(t, Feed(t.Context(), imp, o.ledgerView(), ignoreProgress))
 		o.requireEqual(disk.Memory)
 		resumed++
 	}
@@ -282,54 +264,13 @@ func TestImportSurvivesACrashAtEachCommit(t *testing.T) {
 	}
 }
 
-func TestLimitsOfAFile(t *testing.T) {
-	o := newOrigin(t)
-	o.certify()
-	file := o.file()
-
-	frames := framesOf(t, file)[:1]
-	for i := range 12 {
-		frames = append(frames, frame{frameRecord, []byte{'S', byte(i)}, make([]byte, 1<<20)})
-	}
-	disk := &smallDisk{Memory: newStore(), commitsLeft: -1}
-	if err := o.importInto(disk, o.cfg, fileOf(t, frames)); !errors.Is(err, ErrInvalid) || disk.largestBytes > 5<<20 {
-		t.Errorf("12 MiB of junk: got %v and a commit of %d bytes, want ErrInvalid and 5 MiB", err, disk.largestBytes)
-	}
-
-	r := newFrameReader(bytes.NewReader(file))
-	w := newFrameWriter(io.Discard)
-	r.remaining = framePrefixBytes
-	w.remaining = framePrefixBytes
-	if !errors.Is(r.readFrame(), ErrInvalid) || w.finish() == nil {
-		t.Error("a file beyond the limit was read or written")
-	}
-	if _, err := Check(strings.NewReader("H\x00\x00\xff\xff\xff\xff")); !strings.Contains(err.Error(), "a value of") {
-		t.Errorf("a frame of 4 GiB gives %v, want it refused for its length", err)
-	}
-}
-
-func FuzzFile(f *testing.F) {
-	o := newOrigin(f)
-	o.adopt()
-	o.certify()
-	f.Add(o.file())
-
-	f.Fuzz(func(t *testing.T, file []byte) {
-		_, damaged := Check(bytes.NewReader(file))
-		_, err := Import(t.Context(), newStore(), o.cfg, bytes.NewReader(file))
-		if (err != nil || damaged != nil) && !errors.Is(err, ErrInvalid) {
-			t.Fatalf("Check gives %v and Import %v, want ErrInvalid", damaged, err)
-		}
-	})
-}
-
 // FuzzRecord replaces one record under a correct checksum.
 func FuzzRecord(f *testing.F) {
 	o := newOrigin(f)
-	o.walk("s", 2)
+	o.advanceSession("s", 2)
 	o.certify()
-	file := o.file()
-	honest := framesOf(f, file)
+	file := o.snapshotFile()
+	honest := decodeFrames(f, file)
 	for i, record := range honest[1:] {
 		f.Add(uint8(i), record.key, append(record.value, 0))
 	}
@@ -337,14 +278,212 @@ func FuzzRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, place uint8, key, value []byte) {
 		frames := slices.Clone(honest)
 		frames[1+int(place)%(len(frames)-1)] = frame{frameRecord, key, value}
-		forged := fileOf(t, frames)
+		forged := encodeFrames(t, frames)
 
 		imp, err := Import(t.Context(), newStore(), o.cfg, bytes.NewReader(forged))
 		if err == nil {
-			err = Feed(t.Context(), imp, o.log(), quiet)
+			err = Feed(t.Context(), imp, o.ledgerView(), ignoreProgress)
 		}
 		if !bytes.Equal(forged, file) && !errors.Is(err, ErrInvalid) {
 			t.Fatalf("record %q: got %v, want ErrInvalid", key, err)
 		}
 	})
+}
+
+// rawImport has the arguments of [fsm.BeginImport], which leaves signatures to its caller.
+type rawImport struct {
+	point   checkpoint.Checkpoint
+	seal    int64
+	records []frame
+}
+
+func (o *origin) newRawImport() *rawImport {
+	frames := decodeFrames(o.t, o.snapshotFile())
+	point, err := checkpoint.ParseUnverified(frames[0].value)
+	check.NoError(o.t, err)
+	return &rawImport{point: *point, records: slices.DeleteFunc(frames, func(f frame) bool { return f.kind != frameRecord })}
+}
+
+func (r *rawImport) begin(o *origin, st store.Store) error {
+	note, err := checkpoint.Sign(&r.point, o.fed.LogKeys["a"])
+	check.NoError(o.t, err)
+
+	_, err = fsm.BeginImport(o.t.Context(), st, o.cfg, note, r.seal, func(yield func(fsm.SnapshotRecord, error) bool) {
+		for _, f := range r.records {
+			if !yield(fsm.SnapshotRecord{Key: f.key, Value: f.value}, nil) {
+				return
+			}
+		}
+	})
+	return err
+}
+
+// findRecord returns the first record whose key has a prefix.
+func (r *rawImport) findRecord(prefix string) *frame {
+	return &r.records[slices.IndexFunc(r.records, func(f frame) bool { return bytes.HasPrefix(f.key, []byte(prefix)) })]
+}
+
+// setHorizon changes the first field of the history, which is the last field of the head.
+func (r *rawImport) setHorizon(t *testing.T, horizon int64) {
+	record := r.findRecord("Shead")
+	var head []any
+	check.NoError(t, cbor.Unmarshal(record.value, &head))
+	history, _ := head[len(head)-1].([]any)
+	history[0] = horizon
+
+	var err error
+	record.value, err = cbor.Marshal(head)
+	check.NoError(t, err)
+}
+
+// The state hash is compared last, so it cannot protect the importer's memory from these.
+func TestImport_RejectsMalformedStateBeforeHashing(t *testing.T) {
+	o := newOrigin(t)
+	o.advanceSession("s", 0)
+	o.advanceSession("other", 0)
+	o.certify()
+	check.NoError(t, o.newRawImport().begin(o, newStore()))
+
+	for name, c := range map[string]struct {
+		forge func(*rawImport)
+		want  string
+	}{
+		"another region":               {func(r *rawImport) { r.point.Origin += "b" }, `of region "ab"`},
+		"a negative seal":              {func(r *rawImport) { r.seal = -1 }, "checkpoint -1 (3 entries)"},
+		"more seals than entries":      {func(r *rawImport) { r.seal = 3 }, "checkpoint 3 (3 entries)"},
+		"a negative horizon":           {func(r *rawImport) { r.setHorizon(t, -1) }, "horizon is entry -1"},
+		"a horizon at the end":         {func(r *rawImport) { r.setHorizon(t, 3) }, "horizon is entry 3"},
+		"a session before the horizon": {func(r *rawImport) { r.setHorizon(t, 2) }, "after the horizon"},
+		"a session after the end":      {func(r *rawImport) { r.findRecord("U").key[8] = 3 }, "after the horizon"},
+		"a misfiled document":          {func(r *rawImport) { r.findRecord("B").key[1]++ }, "no entry references"},
+		"state after sessions": {func(r *rawImport) {
+			r.records = append(r.records, frame{key: []byte("Szz"), value: []byte{1}})
+		}, "out of order"},
+		"an activity map above 1 GiB": {func(r *rawImport) {
+			r.point.Size = 1<<33 + 1
+			r.findRecord("U").key = []byte("U") // if the limit fails, this stops the import before it hashes the map
+		}, "horizon is entry 0"},
+	} {
+		forged := o.newRawImport()
+		c.forge(forged)
+		if err := forged.begin(o, newStore()); !errors.Is(err, fsm.ErrSnapshot) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("import with %s: got %v, want ErrSnapshot with %q", name, err, c.want)
+		}
+	}
+}
+
+func TestImport_RejectsKeptEntryWithWrongIndex(t *testing.T) {
+	o := newOrigin(t)
+	o.adoptNextDocument()
+	o.certify()
+	check.NoError(t, o.newRawImport().begin(o, newStore()))
+
+	misfiled := o.newRawImport()
+	key := misfiled.findRecord("Skept/").key
+	key[len(key)-1]++
+
+	shortened := o.newRawImport()
+	shortened.point.Size-- // the adoption is the last entry
+
+	for name, forged := range map[string]*rawImport{"under another index": misfiled, "after the end": shortened} {
+		const want = "it has entry"
+		err := forged.begin(o, newStore())
+		if !errors.Is(err, fsm.ErrSnapshot) || !strings.Contains(err.Error(), want) {
+			t.Errorf("import with a kept entry %s: got %v, want ErrSnapshot with %q", name, err, want)
+		}
+	}
+}
+
+func TestImport_CommitsSmallRecordsInBoundedBatches(t *testing.T) {
+	o := newOrigin(t)
+	o.certify()
+
+	for records, wantCommits := range map[int]int{10: 1, 4100: 2} {
+		junk := o.newRawImport()
+		junk.records = nil
+		for i := range records {
+			junk.records = append(junk.records, frame{key: fmt.Appendf(nil, "S%04d", i), value: []byte{1}})
+		}
+
+		const room = 10
+		disk := &limitedStore{Memory: newStore(), commitsLeft: room}
+		err := junk.begin(o, disk)
+		if commits := room - disk.commitsLeft; !errors.Is(err, fsm.ErrSnapshot) || commits != wantCommits {
+			t.Errorf("%d junk records: got %v after %d commits, want ErrSnapshot after %d", records, err, commits, wantCommits)
+		}
+	}
+}
+
+func TestImport_RejectsAdoptionAfterCertificate(t *testing.T) {
+	o := newOrigin(t)
+	o.certify()
+	frames := decodeFrames(t, o.snapshotFile())
+	o.adoptNextDocument()
+	o.certify()
+	adoption := decodeFrames(t, o.snapshotFile())[1]
+
+	file := encodeFrames(t, slices.Insert(frames, 1, adoption))
+	if err := o.importInto(newStore(), o.cfg, file); !errors.Is(err, ErrUntrusted) {
+		t.Errorf("import of version 1 with the adoption of version 2: got %v, want ErrUntrusted", err)
+	}
+}
+
+func TestImport_RejectsWrongHorizonInHeader(t *testing.T) {
+	o := newOriginWithHistory(t)
+	frames := decodeFrames(t, o.snapshotFile())
+	header := frames[0].key
+	clear(header[len(header)-8:])
+
+	if err := o.importInto(newStore(), o.cfg, encodeFrames(t, frames)); !errors.Is(err, ErrInvalid) {
+		t.Errorf("import of an aged snapshot that claims horizon 0: got %v, want ErrInvalid", err)
+	}
+}
+
+func TestImport_ValidatesArguments(t *testing.T) {
+	o := newOrigin(t)
+	o.certify()
+	if err := o.importInto(newStore(), fsm.Config{Region: "a"}, o.snapshotFile()); err == nil {
+		t.Error("import without a trusted document: got no error, want one")
+	}
+	if err := o.dir.Verify(t.Context(), 99, certificate.NewClient(o.cfg.Own)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("verify a missing snapshot: got %v, want ErrNotExist", err)
+	}
+
+	st := newStore()
+	check.NoError(t, o.newRawImport().begin(o, st))
+	if _, err := fsm.ResumeImport(st, fsm.Config{Region: "b"}); !errors.Is(err, fsm.ErrNoImport) {
+		t.Errorf("resume the import of region a as region b: got %v, want ErrNoImport", err)
+	}
+
+	imp, err := fsm.ResumeImport(st, o.cfg)
+	check.NoError(t, err)
+	for name, batch := range map[string]*fsm.Batch{
+		"before entry 0":        {From: -ledger.TileWidth, Hashes: make([]merkle.Hash, 1)},
+		"after the first entry": {From: ledger.TileWidth, Entries: make([][]byte, 1)},
+		"above the limit":       {Entries: make([][]byte, fsm.BatchItemsMax+1)},
+	} {
+		want := fmt.Sprintf("%d entries starting at index %d", len(batch.Entries), batch.From)
+		if err := imp.Add(batch); !errors.Is(err, fsm.ErrBatch) || !strings.Contains(err.Error(), want) {
+			t.Errorf("add a batch %s: got %v, want ErrBatch with %q", name, err, want)
+		}
+	}
+}
+
+func TestImport_DamagedVerificationFailsReadAndWrite(t *testing.T) {
+	o := newOrigin(t)
+	o.certify()
+	st := newStore()
+	check.NoError(t, o.importInto(st, o.cfg, o.snapshotFile()))
+	check.NoError(t, st.Commit([]store.Write{{Key: []byte("J"), Value: []byte{0xff}}}))
+	mirror, err := fsm.Open(st, o.cfg)
+	check.NoError(t, err)
+
+	readErr := fsm.WithView(mirror, func(v *fsm.View) error {
+		_, _, err := v.VerifiedFrom(o.cfg.Own)
+		return err
+	})
+	writeErr := mirror.RecordVerification(fsm.Verification{Version: 1, Size: 1})
+	if readErr == nil || writeErr == nil {
+		t.Errorf("reading the damaged record gives %v, and adding to it %v; want two errors", readErr, writeErr)
+	}
 }

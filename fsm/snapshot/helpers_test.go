@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -18,11 +19,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func quiet(string, int64, int64) {}
+func ignoreProgress(string, int64, int64) {}
 
 func newStore() *store.Memory { return store.NewMemory(fsm.Series()...) }
 
-// origin is a region of which snapshots are made.
+// origin is a single-voter region from which the tests take snapshots.
 type origin struct {
 	*fsm.Machine
 	t               testing.TB
@@ -30,7 +31,7 @@ type origin struct {
 	cfg             fsm.Config // with the first document
 	fed             *fsmtest.Federation
 	agent, operator *fsmtest.Sender
-	folder          *Dir
+	dir             *Dir
 	now             int64
 	index           uint64
 	heads           map[string]string // by session
@@ -41,7 +42,7 @@ func newOrigin(t testing.TB) *origin {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient, fsmtest.Market, fsmtest.ShortHistory)
 	versions := append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.LatestStateVersion + 1})
 	o := &origin{
-		t: t, st: newStore(), fed: fed, folder: NewDir(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
+		t: t, st: newStore(), fed: fed, dir: NewDir(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
 		cfg:   fsm.Config{Region: "a", Own: fed.Document, StateVersions: versions},
 		agent: fed.Agent("alice", 0), operator: fed.Operator("a", 0),
 		heads: map[string]string{}, steps: map[string]int{},
@@ -51,36 +52,36 @@ func newOrigin(t testing.TB) *origin {
 	return o
 }
 
-// newAged returns a region whose horizon is beyond the first tile. Before it are a new document, a new state version
+// newOriginWithHistory returns a region whose horizon is beyond the first tile. Before it are a new document, a new state version
 // and an erasure. Sessions end before it, cross it, fork after it, and reuse an expired id. A call opens one
 // on each side of it, and the agent has a violation on record.
-func newAged(t testing.TB) *origin {
+func newOriginWithHistory(t testing.TB) *origin {
 	o := newOrigin(t)
-	o.walk("expired", 3)
-	o.call("early")
-	o.walk("reused", 70)
-	o.walk("long", 170)
+	o.advanceSession("expired", 3)
+	o.submitCall("early")
+	o.advanceSession("reused", 70)
+	o.advanceSession("long", 170)
 	o.submit(o.operator, action.AttachmentErase, map[string]any{"region": "a", "session": "expired"}, "")
-	o.adopt()
+	o.adoptNextDocument()
 	o.apply(fsm.EncodeRaise(o.now, fsm.LatestStateVersion+1, "test"))
-	o.walk("reused", 20)
+	o.advanceSession("reused", 20)
 
 	for range 4 {
-		o.nextDay()
-		o.walk("long", 8)
-		o.call("early", "previous", "done")
+		o.advanceDay()
+		o.advanceSession("long", 8)
+		o.submitCall("early", "previous", "done")
 	}
 
 	fork := o.heads["long"]
 	branch := o.submit(o.agent, action.SessionBranch, map[string]any{"session": "long", "name": "b"}, fork)
-	o.walk("long", 1)
+	o.advanceSession("long", 1)
 	o.heads["long"] = branch
 	o.steps["long"] = 0
 
 	delete(o.heads, "reused")
-	o.walk("reused", 2)
-	o.call("late", "tier", "nano")
-	o.call("late", "previous", "failed")
+	o.advanceSession("reused", 2)
+	o.submitCall("late", "tier", "nano")
+	o.submitCall("late", "previous", "failed")
 	o.certify()
 	return o
 }
@@ -91,7 +92,7 @@ func (o *origin) restart() {
 	check.NoError(o.t, err)
 }
 
-func (o *origin) log() ledger.View { return ledger.View{Reader: o.st} }
+func (o *origin) ledgerView() ledger.View { return ledger.View{Reader: o.st} }
 
 func (o *origin) apply(command []byte) fsm.Result {
 	o.t.Helper()
@@ -117,8 +118,8 @@ func (o *origin) submit(by *fsmtest.Sender, name string, data map[string]any, he
 	return o.apply(fsm.EncodeProofs(o.now, [][]byte{o.sign(by, name, data, head).Canonical()})).Receipts[0].Head
 }
 
-// walk takes steps in a session, which it opens if necessary.
-func (o *origin) walk(id string, steps int) {
+// advanceSession takes steps in a session, which it opens if necessary.
+func (o *origin) advanceSession(id string, steps int) {
 	o.t.Helper()
 	if o.heads[id] == "" {
 		o.heads[id] = o.submit(o.agent, action.SessionOpen, map[string]any{"region": "a", "session": id}, "")
@@ -133,8 +134,8 @@ func (o *origin) walk(id string, steps int) {
 	}
 }
 
-// call makes an analyzed tool call, which opens its session if necessary. It reports a denial, which costs reputation.
-func (o *origin) call(id string, more ...any) {
+// submitCall makes an analyzed tool call, which opens its session if necessary. It reports a denial, which costs reputation.
+func (o *origin) submitCall(id string, more ...any) {
 	o.t.Helper()
 	data := fsmtest.Transition(id, "computing", more...)
 	data["region"] = "a"
@@ -146,29 +147,29 @@ func (o *origin) call(id string, more ...any) {
 	o.heads[id] = o.apply(fsm.EncodeProofs(o.now, [][]byte{proof.Canonical()}, analysis)).Receipts[0].Head
 }
 
-func (o *origin) adopt() {
+func (o *origin) adoptNextDocument() {
 	next := o.fed.Next(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute++ })
 	proof := o.sign(o.operator, action.FederationAdopt, next.Adopts(), "")
 	o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical()))
 	o.fed = next
 }
 
-// certify certifies all entries, and updates the folder.
+// certify certifies all entries, and updates the snapshot directory.
 func (o *origin) certify() []Info {
 	if seal := o.apply(fsm.EncodeSeal()).Seal; seal != nil {
 		o.apply(o.fed.Certify(seal))
 	}
-	list, err := o.folder.Update(o.t.Context(), o)
+	list, err := o.dir.Update(o.t.Context(), o)
 	check.NoError(o.t, err)
 	return list
 }
 
-func (o *origin) nextDay() {
+func (o *origin) advanceDay() {
 	o.certify()
 	o.now += fsmtest.DayMillis
 }
 
-func (o *origin) file() []byte {
+func (o *origin) snapshotFile() []byte {
 	var file bytes.Buffer
 	check.NoError(o.t, fsm.WithView(o, func(v *fsm.View) error { return Write(o.t.Context(), &file, v) }))
 	return file.Bytes()
@@ -180,14 +181,14 @@ func (o *origin) importInto(st store.Store, cfg fsm.Config, file []byte) error {
 	if err != nil {
 		return err
 	}
-	return Feed(o.t.Context(), imp, o.log(), quiet)
+	return Feed(o.t.Context(), imp, o.ledgerView(), ignoreProgress)
 }
 
 // requireEqual compares an imported store with the origin's, record by record.
 func (o *origin) requireEqual(imported *store.Memory) {
 	o.t.Helper()
-	check.NoError(o.t, fsm.Check(o.t.Context(), imported, o.cfg, quiet))
-	_, err := fsm.Rederive(o.t.Context(), o.st, imported, o.cfg, quiet)
+	check.NoError(o.t, fsm.Check(o.t.Context(), imported, o.cfg, ignoreProgress))
+	_, err := fsm.Rederive(o.t.Context(), o.st, imported, o.cfg, ignoreProgress)
 	check.NoError(o.t, err)
 }
 
@@ -196,8 +197,8 @@ type frame struct {
 	key, value []byte
 }
 
-// framesOf returns the frames of a file without the last one.
-func framesOf(t testing.TB, file []byte) (frames []frame) {
+// decodeFrames returns the frames of a file without the last one.
+func decodeFrames(t testing.TB, file []byte) (frames []frame) {
 	for r := newFrameReader(bytes.NewReader(file)); ; {
 		check.NoError(t, r.readFrame())
 		if r.kind == frameEnd {
@@ -207,8 +208,8 @@ func framesOf(t testing.TB, file []byte) (frames []frame) {
 	}
 }
 
-// fileOf returns a file with a correct checksum, as a forger would make it.
-func fileOf(t testing.TB, frames []frame) []byte {
+// encodeFrames returns a file with a correct checksum, as a forger would make it.
+func encodeFrames(t testing.TB, frames []frame) []byte {
 	var file bytes.Buffer
 	w := newFrameWriter(&file)
 	for _, f := range frames {
@@ -216,4 +217,26 @@ func fileOf(t testing.TB, frames []frame) []byte {
 	}
 	check.NoError(t, w.finish())
 	return file.Bytes()
+}
+
+// limitedStore fails with ENOSPC after a number of commits. The earlier commits are also what a power failure may
+// leave.
+type limitedStore struct {
+	*store.Memory
+	commitsLeft  int
+	largestBytes int // of the values of a commit
+}
+
+func (d *limitedStore) Commit(writes []store.Write) error {
+	if d.commitsLeft == 0 {
+		return syscall.ENOSPC
+	}
+	d.commitsLeft--
+
+	size := 0
+	for _, w := range writes {
+		size += len(w.Value)
+	}
+	d.largestBytes = max(d.largestBytes, size)
+	return d.Memory.Commit(writes)
 }
