@@ -27,10 +27,10 @@ func benchBatch(first, count, version int) []Change {
 // BenchmarkUpdate overwrites benchChanges of benchPairs leaves in each batch. Compare ns/leaf.
 func BenchmarkUpdate(b *testing.B) {
 	b.Run("map", func(b *testing.B) {
-		kv := newMemory()
+		kv := newMapKV()
 		mustUpdateB(b, kv, benchBatch(0, benchPairs, 0))
 		kv.gets, kv.sets = 0, 0
-		leaves := batches(b, func(batch []Change) { mustUpdateB(b, kv, batch) })
+		leaves := measureBatches(b, func(batch []Change) { mustUpdateB(b, kv, batch) })
 		b.ReportMetric(float64(kv.gets)/float64(leaves), "reads/leaf")
 		b.ReportMetric(float64(kv.sets)/float64(leaves), "writes/leaf")
 	})
@@ -44,12 +44,12 @@ func BenchmarkUpdate(b *testing.B) {
 			}
 		}
 		update(benchBatch(0, benchPairs, 0))
-		batches(b, update)
+		measureBatches(b, update)
 	})
 }
 
-// batches measures the time of update for one batch after another. It returns the number of changed leaves.
-func batches(b *testing.B, update func([]Change)) int {
+// measureBatches measures the time of update for one batch after another. It returns the number of changed leaves.
+func measureBatches(b *testing.B, update func([]Change)) int {
 	n := 0
 	for b.Loop() {
 		b.StopTimer()

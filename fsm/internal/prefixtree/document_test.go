@@ -10,18 +10,18 @@ import (
 
 const documentPath = "../../../docs/reference/state-commitment.md"
 
-// line is a line "name = hexadecimal" of the example in the document.
-type line struct {
+// exampleLine is a line "name = hexadecimal" of the example in the document.
+type exampleLine struct {
 	name string
 	text string
 }
 
-func hexLine(name string, b []byte) line { return line{name, hex.EncodeToString(b)} }
+func hexLine(name string, b []byte) exampleLine { return exampleLine{name, hex.EncodeToString(b)} }
 
 // exampleLines computes all lines of the example, in order.
-func exampleLines(t *testing.T) []line {
+func exampleLines(t *testing.T) []exampleLine {
 	t.Helper()
-	var lines []line
+	var lines []exampleLine
 	add := func(name string, b []byte) { lines = append(lines, hexLine(name, b)) }
 	key := func(s string) [32]byte { return KeyHash([]byte(s)) }
 	value := func(s string) [32]byte { return ValueHash([]byte(s)) }
@@ -29,7 +29,7 @@ func exampleLines(t *testing.T) []line {
 		kh, vh := key(k), value(v)
 		return leafHash(&kh, &vh)
 	}
-	kv := newMemory()
+	kv := newMapKV()
 	set := func(k, v string) [32]byte {
 		vh := value(v)
 		return mustUpdate(t, kv, []Change{{key(k), &vh}})
@@ -101,7 +101,7 @@ func TestDocumentExample(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var have []line
+	var have []exampleLine
 	for _, block := range exampleBlock.FindAllStringSubmatch(string(text), -1) {
 		for l := range strings.Lines(block[1]) {
 			l = strings.TrimSpace(l)
@@ -109,13 +109,13 @@ func TestDocumentExample(t *testing.T) {
 			if at < 0 {
 				t.Fatalf("line %q of the example is no name = value", l)
 			}
-			have = append(have, line{l[:at], l[at+3:]})
+			have = append(have, exampleLine{l[:at], l[at+3:]})
 		}
 	}
 
 	want := exampleLines(t)
 	for i := range max(len(have), len(want)) {
-		var h, w line
+		var h, w exampleLine
 		if i < len(have) {
 			h = have[i]
 		}

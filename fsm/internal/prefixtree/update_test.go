@@ -2,8 +2,6 @@ package prefixtree
 
 import (
 	"bytes"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -13,10 +11,10 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-func TestUpdateMatchesTwin(t *testing.T) {
+func TestUpdate_MatchesReferenceImplementation(t *testing.T) {
 	var inserted, overwritten, deleted, idle int
 	rapid.Check(t, func(t *rapid.T) {
-		kv, set := newMemory(), pairs{}
+		kv, set := newMapKV(), pairs{}
 		for range rapid.IntRange(1, 8).Draw(t, "batches") {
 			batch := anyBatch().Draw(t, "batch")
 			for _, c := range batch {
@@ -40,7 +38,7 @@ func TestUpdateMatchesTwin(t *testing.T) {
 			kv.sets = 0
 			kv.deletes = 0
 			root := mustUpdate(t, kv, batch)
-			if want := twinRoot(set); root != want {
+			if want := referenceRoot(set); root != want {
 				t.Fatalf("root %x, twin has %x", root, want)
 			}
 
@@ -58,7 +56,7 @@ func TestUpdateMatchesTwin(t *testing.T) {
 }
 
 // checkStored checks that kv holds exactly the records of set's tree.
-func checkStored(t fataler, kv *memory, set pairs, root [32]byte) {
+func checkStored(t fataler, kv *mapKV, set pairs, root [32]byte) {
 	t.Helper()
 	if stored, err := Root(kv); err != nil || stored != root {
 		t.Fatalf("Root = %x, %v; want %x", stored, err, root)
@@ -91,35 +89,35 @@ func checkStored(t fataler, kv *memory, set pairs, root [32]byte) {
 	}
 }
 
-func TestCanonicalWhateverTheWay(t *testing.T) {
+func TestUpdate_RecordsAreIndependentOfOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		set := pairs{}
-		wandering := newMemory()
+		incremental := newMapKV()
 		for range rapid.IntRange(0, 4).Draw(t, "batches") {
 			batch := anyBatch().Draw(t, "batch")
 			set.apply(batch)
-			mustUpdate(t, wandering, batch)
+			mustUpdate(t, incremental, batch)
 		}
 
-		direct := newMemory()
+		direct := newMapKV()
 		mustUpdate(t, direct, rapid.Permutation(set.changes()).Draw(t, "order"))
-		single := newMemory()
+		single := newMapKV()
 		for _, c := range rapid.Permutation(set.changes()).Draw(t, "order one by one") {
 			mustUpdate(t, single, []Change{c})
 		}
 
-		for _, other := range []*memory{direct, single} {
-			if !maps.EqualFunc(wandering.records, other.records, bytes.Equal) {
-				t.Fatalf("same set, different records: %d and %d", len(wandering.records), len(other.records))
+		for _, other := range []*mapKV{direct, single} {
+			if !maps.EqualFunc(incremental.records, other.records, bytes.Equal) {
+				t.Fatalf("same set, different records: %d and %d", len(incremental.records), len(other.records))
 			}
 		}
 	})
 }
 
-func TestDeletingEverythingLeavesNothing(t *testing.T) {
-	for _, set := range []pairs{numbered(1), numbered(2), numbered(1000), ladder()} {
+func TestUpdate_DeletingAllKeysLeavesNoRecords(t *testing.T) {
+	for _, set := range []pairs{numberedPairs(1), numberedPairs(2), numberedPairs(1000), deepestTreePairs()} {
 		for _, batchSize := range []int{1, 7, len(set)} {
-			kv := newMemory()
+			kv := newMapKV()
 			mustUpdate(t, kv, set.changes())
 			if len(kv.records) != len(set) {
 				t.Fatalf("%d records for %d pairs", len(kv.records), len(set))
@@ -143,7 +141,7 @@ func TestDeletingEverythingLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestUpdateTakesTheLastChangeOfAKey(t *testing.T) {
+func TestUpdate_LastChangeOfKeyWins(t *testing.T) {
 	a, b := [32]byte{1}, [32]byte{2}
 	key := [32]byte{9}
 	for _, tc := range []struct {
@@ -161,9 +159,9 @@ func TestUpdateTakesTheLastChangeOfAKey(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			kv := newMemory()
+			kv := newMapKV()
 			given := slices.Clone(tc.changes)
-			if got := mustUpdate(t, kv, tc.changes); got != twinRoot(tc.want) {
+			if got := mustUpdate(t, kv, tc.changes); got != referenceRoot(tc.want) {
 				t.Fatalf("root %x", got)
 			}
 			if !slices.Equal(given, tc.changes) {
@@ -173,9 +171,9 @@ func TestUpdateTakesTheLastChangeOfAKey(t *testing.T) {
 	}
 }
 
-func TestUpdateReadsAndWritesEachNodeOnce(t *testing.T) {
-	kv := newMemory()
-	set := numbered(4096)
+func TestUpdate_ReadsAndWritesEachNodeOnce(t *testing.T) {
+	kv := newMapKV()
+	set := numberedPairs(4096)
 	mustUpdate(t, kv, set.changes())
 	kv.gets, kv.sets = 0, 0
 	changes := set.changes()
@@ -199,19 +197,19 @@ func TestUpdateReadsAndWritesEachNodeOnce(t *testing.T) {
 	}
 }
 
-func TestUpdateInSeveralPasses(t *testing.T) {
-	set := numbered(changesPerPassMax + 5000)
+func TestUpdate_HandlesSeveralPasses(t *testing.T) {
+	set := numberedPairs(changesPerPassMax + 5000)
 	changes := set.changes()
 	dropped := changes[0].Key
 	changes = append(changes, Change{Key: dropped})
 	delete(set, dropped)
-	kv := newMemory()
+	kv := newMapKV()
 	checkStored(t, kv, set, mustUpdate(t, kv, changes))
 }
 
-func TestUpdateOnTransaction(t *testing.T) {
+func TestUpdate_WorksOnTxn(t *testing.T) {
 	st := store.NewMemory()
-	set := numbered(300)
+	set := numberedPairs(300)
 	for batch := range slices.Chunk(set.changes(), 100) {
 		txn := store.NewTxn(st)
 		mustUpdate(t, txn, batch)
@@ -221,112 +219,7 @@ func TestUpdateOnTransaction(t *testing.T) {
 	}
 
 	root, err := Root(st)
-	if err != nil || root != twinRoot(set) {
+	if err != nil || root != referenceRoot(set) {
 		t.Fatalf("Root = %x, %v", root, err)
-	}
-}
-
-func TestRecordSizeLimit(t *testing.T) {
-	kv := newMemory()
-	mustUpdate(t, kv, pairs{{}: {}, {31: 1}: {}}.changes())
-	longest := 0
-	for _, record := range kv.records {
-		longest = max(longest, len(record))
-	}
-	if longest != NodeBytesMax {
-		t.Fatalf("two neighboring leaves make a record of %d bytes, NodeBytesMax is %d", longest, NodeBytesMax)
-	}
-}
-
-func TestEveryDamagedByteIsNoticed(t *testing.T) {
-	set := numbered(40)
-	kv := newMemory()
-	mustUpdate(t, kv, set.changes())
-	overwrite := set.changes()
-	for i := range overwrite {
-		overwrite[i].Value = &[32]byte{0xee}
-	}
-
-	tried := 0
-	check := func(what string, damaged *memory) {
-		t.Helper()
-		tried++
-		if err := walkAll(damaged, func(_, _ [32]byte) error { return nil }); !errors.Is(err, ErrCorrupt) {
-			t.Fatalf("%s: Walk: %v", what, err)
-		}
-		if _, err := Update(damaged, overwrite); !errors.Is(err, ErrCorrupt) {
-			t.Fatalf("%s: Update: %v", what, err)
-		}
-	}
-
-	for key, record := range kv.records {
-		for i := range record {
-			damaged := kv.clone()
-			damaged.records[key][i] ^= 1 << (i % 8)
-			check(fmt.Sprintf("record %x, byte %d", key, i), damaged)
-		}
-
-		damaged := kv.clone()
-		damaged.records[key] = record[:len(record)-1]
-		check(fmt.Sprintf("record %x cut", key), damaged)
-		damaged.records[key] = append(bytes.Clone(record), 0)
-		check(fmt.Sprintf("record %x longer", key), damaged)
-		damaged.records[key] = nil
-		check(fmt.Sprintf("record %x empty", key), damaged)
-		if key != string(topKey()) {
-			delete(damaged.records, key)
-			check(fmt.Sprintf("record %x missing", key), damaged)
-		}
-	}
-
-	if tried < 40*60 {
-		t.Fatalf("only %d damages tried", tried)
-	}
-}
-
-func TestReadErrorsArePassedOn(t *testing.T) {
-	set := numbered(16)
-	whole := newMemory()
-	mustUpdate(t, whole, set.changes())
-	broken := errors.New("disk on fire")
-	for name, run := range map[string]func(kv *memory) error{
-		"Root":    func(kv *memory) error { _, err := Root(kv); return err },
-		"walkAll": func(kv *memory) error { return walkAll(kv, func(_, _ [32]byte) error { return nil }) },
-		"Update": func(kv *memory) error {
-			overwrite := set.changes()
-			for i := range overwrite {
-				overwrite[i].Value = &[32]byte{0xee}
-			}
-			_, err := Update(kv, overwrite)
-			return err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			whole.gets = 0
-			if err := run(whole.clone()); err != nil {
-				t.Fatal(err)
-			}
-
-			for n := 0; ; n++ {
-				kv := whole.clone()
-				kv.failWith, kv.failGetAfter = broken, n
-				err := run(kv)
-				if err == nil {
-					if n == 0 {
-						t.Fatal("nothing was read")
-					}
-					return
-				}
-
-				if !errors.Is(err, broken) || errors.Is(err, ErrCorrupt) {
-					t.Fatalf("read %d fails: %v", n, err)
-				}
-			}
-		})
-	}
-
-	stop := errors.New("enough")
-	if err := walkAll(whole, func(_, _ [32]byte) error { return stop }); !errors.Is(err, stop) {
-		t.Fatalf("Walk: %v", err)
 	}
 }

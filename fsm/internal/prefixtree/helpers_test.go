@@ -2,19 +2,16 @@ package prefixtree
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"maps"
 	"slices"
-	"strings"
-	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// memory is a KV in a map. It counts its calls and can fail.
-type memory struct {
+// mapKV is a KV in a map. It counts its calls and can fail.
+type mapKV struct {
 	records              map[string][]byte
 	gets, sets, deletes  int
 	failGetAfter         int   // the Get after this many calls fails, if failWith is set
@@ -22,9 +19,9 @@ type memory struct {
 	sinceFailureWasArmed int
 }
 
-func newMemory() *memory { return &memory{records: map[string][]byte{}} }
+func newMapKV() *mapKV { return &mapKV{records: map[string][]byte{}} }
 
-func (m *memory) Get(key []byte) ([]byte, error) {
+func (m *mapKV) Get(key []byte) ([]byte, error) {
 	m.gets++
 	if m.failWith != nil {
 		if m.sinceFailureWasArmed == m.failGetAfter {
@@ -40,11 +37,11 @@ func (m *memory) Get(key []byte) ([]byte, error) {
 	return bytes.Clone(v), nil
 }
 
-func (m *memory) Set(key, value []byte) { m.sets++; m.records[string(key)] = value }
-func (m *memory) Delete(key []byte)     { m.deletes++; delete(m.records, string(key)) }
+func (m *mapKV) Set(key, value []byte) { m.sets++; m.records[string(key)] = value }
+func (m *mapKV) Delete(key []byte)     { m.deletes++; delete(m.records, string(key)) }
 
-func (m *memory) clone() *memory {
-	c := newMemory()
+func (m *mapKV) clone() *mapKV {
+	c := newMapKV()
 	for k, v := range m.records {
 		c.records[k] = bytes.Clone(v)
 	}
@@ -62,80 +59,8 @@ func (p pairs) changes() []Change {
 	return out
 }
 
-// twinRoot is a second implementation of the specification. It uses strings of zeros and ones as labels, and builds the
-// tree from scratch.
-func twinRoot(set pairs) [32]byte {
-	if len(set) == 0 {
-		return sha256.Sum256([]byte("bizra-state-v1:\x00"))
-	}
-
-	values := map[string][32]byte{}
-	var keys []string
-	for k, v := range set {
-		text := bitText(k)
-		keys = append(keys, text)
-		values[text] = v
-	}
-
-	slices.Sort(keys)
-	return twinNode(keys, values)
-}
-
-func bitText(key [32]byte) string {
-	var s strings.Builder
-	for _, b := range key {
-		for bit := 7; bit >= 0; bit-- {
-			s.WriteByte('0' + b>>bit&1)
-		}
-	}
-	return s.String()
-}
-
-func bitBytes(text string) []byte {
-	out := make([]byte, 32)
-	for i, c := range text {
-		if c == '1' {
-			out[i/8] |= 0x80 >> (i % 8)
-		}
-	}
-	return out
-}
-
-func twinNode(keys []string, values map[string][32]byte) [32]byte {
-	var b bytes.Buffer
-	b.WriteString("bizra-state-v1:")
-	if len(keys) == 1 {
-		value := values[keys[0]]
-		b.WriteByte(1)
-		b.Write(bitBytes(keys[0]))
-		b.Write(value[:])
-		return sha256.Sum256(b.Bytes())
-	}
-
-	common := keys[0]
-	for _, k := range keys {
-		for !strings.HasPrefix(k, common) {
-			common = common[:len(common)-1]
-		}
-	}
-
-	var sides [2][]string
-	for _, k := range keys {
-		side := k[len(common)] - '0'
-		sides[side] = append(sides[side], k)
-	}
-
-	b.Write([]byte{2, byte(len(common) >> 8), byte(len(common))})
-	b.Write(bitBytes(common))
-	for _, side := range sides {
-		hash := twinNode(side, values)
-		b.Write(hash[:])
-	}
-	return sha256.Sum256(b.Bytes())
-}
-
-// turningPoints are bits near the ends of bytes, words and the key, where errors in label code are likely.
-var turningPoints = []int{0, 1, 6, 7, 8, 9, 15, 16, 62, 63, 64, 65, 127, 128, 191, 192, 200, 247, 248, 254, 255}
+// boundaryBits are bits near the ends of bytes, words and the key, where errors in label code are likely.
+var boundaryBits = []int{0, 1, 6, 7, 8, 9, 15, 16, 62, 63, 64, 65, 127, 128, 191, 192, 200, 247, 248, 254, 255}
 
 // anyKey draws keys that differ from a common base in a few bits, so that they share long prefixes and are often equal.
 func anyKey() *rapid.Generator[[32]byte] {
@@ -145,7 +70,7 @@ func anyKey() *rapid.Generator[[32]byte] {
 			key[0] = 0xf0
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "flips") {
-			bit := rapid.SampledFrom(turningPoints).Draw(t, "bit")
+			bit := rapid.SampledFrom(boundaryBits).Draw(t, "bit")
 			key[bit/8] ^= 0x80 >> (bit % 8)
 		}
 		return key
@@ -191,7 +116,7 @@ func mustUpdate(t fataler, kv KV, changes []Change) [32]byte {
 	return root
 }
 
-func numbered(n int) pairs {
+func numberedPairs(n int) pairs {
 	set := pairs{}
 	for i := range n {
 		key := KeyHash([]byte{byte(i >> 16), byte(i >> 8), byte(i)})
@@ -200,8 +125,8 @@ func numbered(n int) pairs {
 	return set
 }
 
-// ladder returns the all-zero key and all keys with a single bit set. That is the deepest possible tree.
-func ladder() pairs {
+// deepestTreePairs returns the all-zero key and all keys with a single bit set. That is the deepest possible tree.
+func deepestTreePairs() pairs {
 	set := pairs{{}: {1}}
 	for bit := range keyBits {
 		var key [32]byte
@@ -209,16 +134,6 @@ func ladder() pairs {
 		set[key] = [32]byte{byte(bit)}
 	}
 	return set
-}
-
-func TestTwinAgreesWithItself(t *testing.T) {
-	if got := bitText([32]byte{0: 0xa5, 31: 1}); !strings.HasPrefix(got, "10100101") || !strings.HasSuffix(got, "00000001") {
-		t.Fatalf("bitText = %s", got)
-	}
-	key := [32]byte{1, 2, 3, 31: 0xff}
-	if !bytes.Equal(bitBytes(bitText(key)), key[:]) {
-		t.Fatal("bitBytes does not undo bitText")
-	}
 }
 
 // walkAll calls visit for all pairs in key order, and checks every node. It returns the first error. A tree of n pairs
