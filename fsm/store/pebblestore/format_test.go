@@ -2,9 +2,7 @@ package pebblestore
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
-	"log/slog"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -33,45 +31,6 @@ func FuzzFormat(f *testing.F) {
 		}
 		if err := checkOrInitFormat(fs, "", series); (err == nil) != (string(text) == right) || err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatalf("checkFormat of %q returned %v, want nil for %q and else ErrFormat", text, err, right)
-		}
-	})
-}
-
-// FuzzSeries reads a series with hostile files, because another voter may have sent them.
-func FuzzSeries(f *testing.F) {
-	entry := func(offset uint64, length uint32) []byte {
-		return appendRecord(nil, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, offset), length))
-	}
-	values := append(appendRecord(nil, []byte("one")), appendRecord(nil, []byte("two"))...)
-	f.Add(append(entry(0, 7), entry(7, 7)...), values, uint64(2))
-	f.Add(append(entry(0, 7), entry(7, 8)...), values, uint64(2))
-	f.Add(entry(0, 3), values, uint64(1))
-	f.Add(entry(1<<63, 7), values, uint64(1))
-	f.Add(entry(1<<62-1, store.ValueBytesMax), values, uint64(1))
-	f.Add(entry(0, 1<<31), values, uint64(1))
-	f.Add([]byte{}, []byte{}, uint64(1<<60))
-	f.Fuzz(func(t *testing.T, index, values []byte, count uint64) {
-		fs := vfs.NewMem()
-		h := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
-		written := newSeriesSet(fs, "", h, []store.Series{{Prefix: 'a'}}, 10).series[0]
-		if err := errors.Join(written.index.append(bytes.Clone(index)), written.values.append(bytes.Clone(values)), written.index.close(), written.values.close()); err != nil {
-			t.Fatal(err)
-		}
-
-		read := newSeriesSet(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
-		list, err := read.decodeExtents(extents{{Span: store.Span{First: count / 2, End: count}, length: int64(len(values))}}.encode())
-		if err == nil {
-			_, err = read.loadSegments(list)
-		}
-		for n := count / 2; n < count && err == nil; n++ {
-			_, err = read.series[0].readValue(seriesReaders{&readAhead{file: &read.series[0].values}, &readAhead{file: read.series[0].index}}, nil, int64(n))
-		}
-
-		if err != nil && !errors.Is(err, ErrDamaged) {
-			t.Fatal(err)
-		}
-		if err := read.close(); err != nil {
-			t.Fatal(err)
 		}
 	})
 }

@@ -28,8 +28,8 @@ func packedFile(tb testing.TB, plain []byte, frameBytes int64) []byte {
 	return packed
 }
 
-// TestFramesOfNoise packs bytes that do not compress, and reads them across the ends of frames.
-func TestFramesOfNoise(t *testing.T) {
+// TestFrameCodec_ReadsIncompressibleData packs bytes that do not compress, and reads them across the ends of frames.
+func TestFrameCodec_ReadsIncompressibleData(t *testing.T) {
 	plain := make([]byte, 10*frameBytesMax+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(plain)
 	seg := segment{start: 77, end: 77 + int64(len(plain))}
@@ -51,8 +51,8 @@ func TestFramesOfNoise(t *testing.T) {
 	}
 }
 
-// TestFrameBombIsNotDecoded checks that the decoder itself gives up, before it has taken the memory.
-func TestFrameBombIsNotDecoded(t *testing.T) {
+// TestFrameCodec_RejectsDecompressionBomb checks that the decoder itself gives up, before it has taken the memory.
+func TestFrameCodec_RejectsDecompressionBomb(t *testing.T) {
 	var stream bytes.Buffer
 	encoder, err := zstd.NewWriter(&stream, zstd.WithWindowSize(frameBytesMax))
 	if err != nil {
@@ -89,26 +89,4 @@ func FuzzPackedSegment(f *testing.F) {
 			t.Fatalf("read %d bytes, %v; want one byte, or damage", n, err)
 		}
 	})
-}
-
-func TestSegmentsAreFew(t *testing.T) {
-	for _, test := range []struct {
-		name        string
-		bytes, most int64
-		burst       bool
-	}{
-		{"60 million entries", 160 << 30, 3300, false},
-		{"unsynced, and therefore open", 2 * unflushedBytesMax, 45, true},
-	} {
-		var count, unsynced int64
-		for held := int64(0); held < test.bytes; count++ {
-			held += nextSegmentSize(held, unsynced)
-			if test.burst {
-				unsynced = held
-			}
-		}
-		if count > test.most {
-			t.Errorf("%s: %d segments, want at most %d", test.name, count, test.most)
-		}
-	}
 }

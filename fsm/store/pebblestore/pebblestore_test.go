@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +13,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -21,22 +23,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
-
-// options returns options with segments that are small enough for tests to fill.
-func options(fs vfs.FS) pebblestore.Options {
-	return pebblestore.Options{FS: fs, Logger: quiet(), CacheBytes: 1 << 20, Series: storetest.Series()}.WithSegments(10_000)
-}
-
-func open(fs vfs.FS, dir string) (store.Store, error) { return pebblestore.Open(dir, options(fs)) }
-
-// backend creates stores below root.
-func backend(fs vfs.FS, root string) storetest.Backend {
+// newBackend creates stores below root.
+func newBackend(fs vfs.FS, root string) storetest.Backend {
 	made := 0
 	newDir := func() string { made++; return fs.PathJoin(root, fmt.Sprint(made)) }
 	dirs := map[store.Store]string{}
 	at := func(dir string) (store.Store, error) {
-		st, err := pebblestore.Open(dir, options(fs).WithSegments(2000)) // smaller than a large record
+		st, err := pebblestore.Open(dir, newOptions(fs).WithSegments(2000)) // smaller than a large record
 		if err != nil {
 			return nil, err
 		}
@@ -59,19 +52,19 @@ func backend(fs vfs.FS, root string) storetest.Backend {
 	}
 }
 
-func TestConformsInMemory(t *testing.T) {
+func TestStore_Conformance(t *testing.T) {
 	fs := vfs.NewMem()
 	if err := fs.MkdirAll("/stores", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	storetest.Run(t, backend(fs, "/stores"))
+	storetest.Run(t, newBackend(fs, "/stores"))
 }
 
-func TestOnRealDisk(t *testing.T) {
+func TestStore_LocksAndPersistsOnRealDisk(t *testing.T) {
 	check.E2E(t)
 
-	dir := filepath.Join(t.TempDir(), "home", "state")
-	opts := pebblestore.Options{Logger: quiet()}
+	dir := filepath.Join(t.TempDir(), "data", "state")
+	opts := pebblestore.Options{Logger: discardLogger()}
 	st, err := pebblestore.Open(dir, opts)
 	if err != nil {
 		t.Fatal(err)
@@ -106,10 +99,10 @@ func TestOnRealDisk(t *testing.T) {
 
 const otherProcessDir = "PEBBLESTORE_TEST_DIR"
 
-// openFromOtherProcess runs this test binary again as TestOtherProcess.
+// openFromOtherProcess runs this test binary again as TestOpen_LockedInChildProcess.
 func openFromOtherProcess(t *testing.T, dir string) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestOtherProcess$", "-test.v") // this test binary
+	cmd := exec.Command(os.Args[0], "-test.run=^TestOpen_LockedInChildProcess$", "-test.v") // this test binary
 	cmd.Env = append(os.Environ(), otherProcessDir+"="+dir)
 	out, err := cmd.CombinedOutput()
 	if err != nil || !bytes.Contains(out, []byte("refused, as it should")) {
@@ -117,19 +110,19 @@ func openFromOtherProcess(t *testing.T, dir string) {
 	}
 }
 
-func TestOtherProcess(t *testing.T) {
+func TestOpen_LockedInChildProcess(t *testing.T) {
 	dir := os.Getenv(otherProcessDir)
 	if dir == "" {
-		return // runs only as a child of TestOnRealDisk
+		return // runs only as a child of TestStore_LocksAndPersistsOnRealDisk
 	}
-	_, err := pebblestore.Open(dir, pebblestore.Options{Logger: quiet()})
+	_, err := pebblestore.Open(dir, pebblestore.Options{Logger: discardLogger()})
 	if !errors.Is(err, pebblestore.ErrLocked) {
 		t.Fatalf("error is %v, want %v", err, pebblestore.ErrLocked)
 	}
 	t.Log("refused, as it should")
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpen_ChecksDirectoryFormat(t *testing.T) {
 	file := func(name, text string) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -142,7 +135,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 
 	made := func(t *testing.T, dir string) {
-		st, err := open(vfs.Default, dir)
+		st, err := openStore(vfs.Default, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +186,7 @@ func TestOpenRefuses(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "state")
 			test.prepare(t, dir)
-			st, err := open(vfs.Default, dir)
+			st, err := openStore(vfs.Default, dir)
 			if test.is == nil {
 				if err != nil {
 					t.Fatal(err)
@@ -214,7 +207,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-func TestOptionsAreChecked(t *testing.T) {
+func TestOpen_ValidatesOptions(t *testing.T) {
 	_, err := pebblestore.Open("/state", pebblestore.Options{FS: vfs.NewMem(), CacheBytes: 100})
 	if err == nil || !strings.Contains(err.Error(), "CacheBytes: 100") {
 		t.Fatalf("error is %v, want one about CacheBytes", err)
@@ -237,7 +230,7 @@ func TestOptionsAreChecked(t *testing.T) {
 	}{{1<<20 - 1, false}, {1 << 20, true}, {1 << 30, true}, {1<<30 + 1, false}, {-1, false}} {
 		st, err := pebblestore.Open("/state", pebblestore.Options{
 			FS:            vfs.NewMem(),
-			Logger:        quiet(),
+			Logger:        discardLogger(),
 			MemTableBytes: c.bytes,
 		})
 		if (err == nil) != c.fits || err != nil && !strings.Contains(err.Error(), "MemTableBytes: ") {
@@ -253,7 +246,7 @@ func TestOptionsAreChecked(t *testing.T) {
 
 func benchmarkStore(b *testing.B) store.Store {
 	b.Helper()
-	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{Logger: quiet()})
+	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{Logger: discardLogger()})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -267,8 +260,8 @@ func benchmarkStore(b *testing.B) store.Store {
 	return st
 }
 
-// key returns keys that are spread over the key space, like digests.
-func key(n uint64) []byte {
+// scatteredKey returns keys that are spread over the key space, like digests.
+func scatteredKey(n uint64) []byte {
 	k := make([]byte, 33)
 	k[0] = 'D'
 	binary.BigEndian.PutUint64(k[1:], n*0x9e3779b97f4a7c15)
@@ -287,7 +280,7 @@ func BenchmarkPebbleCommit(b *testing.B) {
 		b.StopTimer()
 		for i := range batch {
 			n++
-			batch[i] = store.Write{Key: key(n), Value: value}
+			batch[i] = store.Write{Key: scatteredKey(n), Value: value}
 		}
 		slices.SortFunc(batch, func(x, y store.Write) int { return bytes.Compare(x.Key, y.Key) })
 		b.StartTimer()
@@ -303,7 +296,7 @@ func BenchmarkCommitProofs(b *testing.B) {
 	const proofs, sessions = 64, 1_000_000
 	series := []store.Series{{Prefix: 'e'}, {Prefix: 'h', ValueBytes: 32}, {Prefix: 'r', ValueBytes: 64}}
 	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{
-		Logger:        quiet(),
+		Logger:        discardLogger(),
 		MemTableBytes: 64 << 20,
 		Series:        series,
 	})
@@ -311,7 +304,7 @@ func BenchmarkCommitProofs(b *testing.B) {
 		b.Fatal(err)
 	}
 
-	fill(b, st, sessions)
+	fillStore(b, st, sessions)
 	entry, n := make([]byte, 1460), uint64(0)
 	b.ReportAllocs()
 	for b.Loop() {
@@ -320,7 +313,7 @@ func BenchmarkCommitProofs(b *testing.B) {
 			batch = append(batch, store.Write{Key: series[0].AppendKey(nil, n), Value: entry},
 				store.Write{Key: series[1].AppendKey(nil, 2*n), Value: entry[:32]}, store.Write{Key: series[1].AppendKey(nil, 2*n+1), Value: entry[:32]},
 				store.Write{Key: series[2].AppendKey(nil, n), Value: entry[:64]}, store.Write{
-					Key:   key(sessions + n),
+					Key:   scatteredKey(sessions + n),
 					Value: entry[:8],
 				})
 			n++
@@ -341,7 +334,7 @@ func BenchmarkCommitProofs(b *testing.B) {
 func BenchmarkIterateRows(b *testing.B) {
 	rows := store.Series{Prefix: 'r', ValueBytes: 64}
 	st, err := pebblestore.Open(filepath.Join(b.TempDir(), "state"), pebblestore.Options{
-		Logger: quiet(),
+		Logger: discardLogger(),
 		Series: []store.Series{rows},
 	})
 	if err != nil {
@@ -372,12 +365,12 @@ func BenchmarkIterateRows(b *testing.B) {
 func BenchmarkPebbleGetMiss(b *testing.B) {
 	const keys = 1_000_000
 	st := benchmarkStore(b)
-	fill(b, st, keys)
+	fillStore(b, st, keys)
 	b.ReportAllocs()
 	n := uint64(keys)
 	for b.Loop() {
 		n++
-		if _, err := st.Get(key(n)); !errors.Is(err, store.ErrNotFound) {
+		if _, err := st.Get(scatteredKey(n)); !errors.Is(err, store.ErrNotFound) {
 			b.Fatal(err)
 		}
 	}
@@ -387,27 +380,78 @@ func BenchmarkPebbleGetMiss(b *testing.B) {
 func BenchmarkPebbleGetHit(b *testing.B) {
 	const keys, hot = 1_000_000, 5000
 	st := benchmarkStore(b)
-	fill(b, st, keys)
+	fillStore(b, st, keys)
 	b.ReportAllocs()
 	n := uint64(0)
 	for b.Loop() {
 		n++
-		if _, err := st.Get(key(n % hot)); err != nil {
+		if _, err := st.Get(scatteredKey(n % hot)); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-func fill(b *testing.B, st store.Store, keys uint64) {
+func fillStore(b *testing.B, st store.Store, keys uint64) {
 	b.Helper()
 	const perCommit = 10_000
 	batch := make([]store.Write, 0, perCommit)
 	for n := range keys {
-		if batch = append(batch, store.Write{Key: key(n), Value: make([]byte, 8)}); len(batch) == perCommit {
+		if batch = append(batch, store.Write{Key: scatteredKey(n), Value: make([]byte, 8)}); len(batch) == perCommit {
 			if err := st.Commit(batch); err != nil {
 				b.Fatal(err)
 			}
 			batch = batch[:0]
 		}
+	}
+}
+
+// TestOpen_ReadOnlyWritesNothingAfterCrash opens a disk whose files of series are longer than Pebble knows. Nothing on the disk may
+// change.
+func TestOpen_ReadOnlyWritesNothingAfterCrash(t *testing.T) {
+	fs := newCrashableMem()
+	st, err := openStore(fs, "/data/state")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w := &workload{store: st}
+	for range 3 {
+		if err := w.commit(); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if err := w.sync(); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.commit(); err != nil {
+		t.Fatal(err)
+	}
+
+	o := newOptions(errorfs.Wrap(fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 0))}), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpLock {
+			t.Errorf("a read-only store did %v on %s, want no write", op.Kind, op.Path)
+		}
+		return nil
+	})))
+
+	o.ReadOnly = true
+	copied, err := pebblestore.Open("/data/state", o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if last, err := verifyWorkload(copied); err != nil || last != w.synced {
+		t.Errorf("it holds %d batches, %v, want %d", last, err, w.synced)
+	}
+
+	write := []store.Write{{Key: storetest.Series()[1].AppendKey(nil, 3), Value: fixedValue(4)}}
+	for _, err := range []error{copied.Commit(write), copied.Sync(), copied.Checkpoint("/data/copy")} {
+		if !errors.Is(err, pebble.ErrReadOnly) {
+			t.Errorf("a change of a store that is only read: %v", err)
+		}
+	}
+
+	if err := errors.Join(copied.Close(), st.Close()); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -9,33 +9,33 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// backlog is a database that always has a compaction to run.
-type backlog struct{ allowed, asked, started atomic.Int32 }
+// busyDB is a database that always has a compaction to run.
+type busyDB struct{ allowed, polls, started atomic.Int32 }
 
-func (b *backlog) GetAllowedWithoutPermission() int {
-	b.asked.Add(1)
+func (b *busyDB) GetAllowedWithoutPermission() int {
+	b.polls.Add(1)
 	return int(b.allowed.Load())
 }
 
-func (*backlog) GetWaitingCompaction() (bool, pebble.WaitingCompaction) {
+func (*busyDB) GetWaitingCompaction() (bool, pebble.WaitingCompaction) {
 	return true, pebble.WaitingCompaction{}
 }
 
-func (b *backlog) Schedule(pebble.CompactionGrantHandle) bool {
+func (b *busyDB) Schedule(pebble.CompactionGrantHandle) bool {
 	b.started.Add(1)
 	return true
 }
 
-func TestCompactionsStartWithoutPolling(t *testing.T) {
+func TestCompactionScheduler_StartsWithoutPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db := &backlog{}
+		db := &busyDB{}
 		db.allowed.Store(1)
 		s := newCompactionScheduler()
 		s.Register(1, db)
 		defer s.Unregister()
 
 		<-time.After(30 * time.Second)
-		if asked := db.asked.Load(); asked > 0 {
+		if asked := db.polls.Load(); asked > 0 {
 			t.Errorf("in 30 s without events, the database was asked %d times, want 0", asked)
 		}
 

@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// windowOrigin is the first record of a window, as after a state sync.
-const windowOrigin = 1 << 40
+// windowStart is the first record of a window, as after a state sync.
+const windowStart = 1 << 40
 
 // window appends to two series and cuts them. Each commit also writes which records they must have.
 type window struct {
@@ -33,7 +33,7 @@ type window struct {
 }
 
 func openWindow(fs vfs.FS, dir string, segmentBytes int64) (*window, error) {
-	st, err := pebblestore.Open(dir, options(fs).WithSegments(segmentBytes))
+	st, err := pebblestore.Open(dir, newOptions(fs).WithSegments(segmentBytes))
 	if err != nil {
 		return nil, err
 	}
@@ -46,17 +46,17 @@ func openWindow(fs vfs.FS, dir string, segmentBytes int64) (*window, error) {
 
 func windowValue(series int, n uint64) []byte {
 	if series == 1 {
-		return number(n)
+		return fixedValue(n)
 	}
-	return bytes.Repeat(number(n), int(n%13))
+	return bytes.Repeat(fixedValue(n), int(n%13))
 }
 
-// move appends records, and cuts all but the newest keep.
-func (w *window) move(records, keep uint64) error {
+// appendAndCut appends records, and cuts all but the latest keep.
+func (w *window) appendAndCut(records, keep uint64) error {
 	next := store.Span{First: max(w.First, w.End+records-keep), End: w.End + records}
 	writes := []store.Write{{Key: []byte("window"), Value: fmt.Append(nil, next.First, next.End)}}
 	for i, s := range storetest.Series()[:2] {
-		writes = append(writes, store.Write{Key: s.AppendKey(nil, windowOrigin), Cut: true})
+		writes = append(writes, store.Write{Key: s.AppendKey(nil, windowStart), Cut: true})
 		for n := w.End; n < next.End; n++ {
 			writes = append(writes, store.Write{Key: s.AppendKey(nil, n), Value: windowValue(i, n)})
 		}
@@ -71,7 +71,7 @@ func (w *window) move(records, keep uint64) error {
 func readWindow(r store.Reader) (span store.Span, err error) {
 	b, err := r.Get([]byte("window"))
 	if errors.Is(err, store.ErrNotFound) {
-		return store.Span{First: windowOrigin, End: windowOrigin}, nil
+		return store.Span{First: windowStart, End: windowStart}, nil
 	}
 	if _, errScan := fmt.Sscan(string(b), &span.First, &span.End); errScan != nil {
 		return span, errors.Join(err, errScan)
@@ -96,17 +96,17 @@ func readWindow(r store.Reader) (span store.Span, err error) {
 	return span, nil
 }
 
-// named counts the files of the store whose names contain part.
-func named(t *testing.T, fs vfs.FS, part string) int {
+// countFiles counts the files of the store whose names contain part.
+func countFiles(t *testing.T, fs vfs.FS, part string) int {
 	t.Helper()
 	names, err := fs.List("/state")
 	check.NoError(t, err)
 	return strings.Count(strings.Join(names, " "), part)
 }
 
-// recovers checks that a disk has all records up to synced, goes on with segments of another size, and keeps no file
-// that it does not need.
-func recovers(t *testing.T, fs vfs.FS, synced uint64, after string) {
+// checkRecovery checks that the store on fs has all records up to synced, keeps working with another segment size, and
+// retains no file that it does not need. after describes the fault in failure messages.
+func checkRecovery(t *testing.T, fs vfs.FS, synced uint64, after string) {
 	t.Helper()
 	for _, keep := range []uint64{100, 0} {
 		w, err := openWindow(fs, "/state", 700)
@@ -116,37 +116,37 @@ func recovers(t *testing.T, fs vfs.FS, synced uint64, after string) {
 		if w.End < synced {
 			t.Fatalf("after %s the records end at %d, but %d were synced", after, w.End, synced)
 		}
-		check.NoError(t, w.move(20, keep), w.Tidy(t.Context()), w.Close())
+		check.NoError(t, w.appendAndCut(20, keep), w.Tidy(t.Context()), w.Close())
 		synced = w.End
 	}
 
-	if got := named(t, fs, "series-"); got > 3 {
+	if got := countFiles(t, fs, "series-"); got > 3 {
 		t.Fatalf("after %s and a cut of all records there are %d segments, want the last of 3 files", after, got)
 	}
 }
 
-// slide packs and cuts several times. It records the end of the durable records in synced.
-func slide(t *testing.T, w *window, synced *atomic.Uint64) error {
+// slideWindow packs and cuts several times. It records the end of the durable records in synced.
+func slideWindow(t *testing.T, w *window, synced *atomic.Uint64) error {
 	for range 2 {
-		if err := errors.Join(w.move(30, 50), w.Sync()); err != nil {
+		if err := errors.Join(w.appendAndCut(30, 50), w.Sync()); err != nil {
 			return err
 		}
 		synced.Store(w.End)
 
 		// This cut is not durable while the store works on the one before.
-		if err := errors.Join(w.move(1, 40), w.Tidy(t.Context())); err != nil {
+		if err := errors.Join(w.appendAndCut(1, 40), w.Tidy(t.Context())); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// TestCrashWhilePackingAndCutting loses the power, or kills the process, before each write.
-func TestCrashWhilePackingAndCutting(t *testing.T) {
+// TestTidy_SurvivesCrashAtEachWrite loses the power, or kills the process, before each write.
+func TestTidy_SurvivesCrashAtEachWrite(t *testing.T) {
 	mem := newCrashableMem()
 	rng := rand.New(rand.NewPCG(1, 2))
 	var mu sync.Mutex
-	var crashes []crash
+	var crashes []crashPoint
 	var synced atomic.Uint64
 	removedPacked := 0
 	w, err := openWindow(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -172,25 +172,25 @@ func TestCrashWhilePackingAndCutting(t *testing.T) {
 			percents = []int{0, 50, 100}
 		}
 		for _, percent := range percents {
-			c := crash{atLeast: synced.Load(), before: fmt.Sprintf("%v %s, %d%% kept", op.Kind, op.Path, percent)}
+			c := crashPoint{atLeast: synced.Load(), nextOp: fmt.Sprintf("%v %s, %d%% kept", op.Kind, op.Path, percent)}
 			c.fs = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
 			crashes = append(crashes, c)
 		}
 		return nil
 	})), "/state", 300)
 	check.NoError(t, err)
-	check.NoError(t, slide(t, w, &synced), w.Close())
+	check.NoError(t, slideWindow(t, w, &synced), w.Close())
 
 	if removedPacked == 0 {
 		t.Fatal("no segment was packed and then cut: the test tested nothing")
 	}
 	for _, c := range crashes {
-		recovers(t, c.fs, c.atLeast, "a crash before "+c.before)
+		checkRecovery(t, c.fs, c.atLeast, "a crash before "+c.nextOp)
 	}
 }
 
-// TestDiskFillsWhilePackingAndCutting fills the disk before each write in turn.
-func TestDiskFillsWhilePackingAndCutting(t *testing.T) {
+// TestTidy_SurvivesFullDiskAtEachWrite fills the disk before each write in turn.
+func TestTidy_SurvivesFullDiskAtEachWrite(t *testing.T) {
 	for room := int64(0); ; room++ {
 		mem := vfs.NewMem()
 		var left atomic.Int64
@@ -206,19 +206,19 @@ func TestDiskFillsWhilePackingAndCutting(t *testing.T) {
 
 		left.Store(room)
 		var synced atomic.Uint64
-		err = errors.Join(slide(t, w, &synced), w.Close())
+		err = errors.Join(slideWindow(t, w, &synced), w.Close())
 		if err == nil && room > 0 {
 			return
 		}
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("with room for %d writes: %v, want a full disk", room, err)
 		}
-		recovers(t, mem, synced.Load(), fmt.Sprintf("a full disk at write %d", room))
+		checkRecovery(t, mem, synced.Load(), fmt.Sprintf("a full disk at write %d", room))
 	}
 }
 
-// TestCutFreesAnIdleDisk cuts a store that has no room for packing, and then leaves it alone.
-func TestCutFreesAnIdleDisk(t *testing.T) {
+// TestTidy_FreesSpaceOnIdleStore cuts a store that has no room for packing, and then leaves it alone.
+func TestTidy_FreesSpaceOnIdleStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hasRoom atomic.Bool
 		fs := &countingFS{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -229,50 +229,50 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 		}))}
 		w, err := openWindow(fs, "/state", 1000)
 		check.NoError(t, err)
-		check.NoError(t, w.move(2000, 2000))
-		all := named(t, fs, "series-")
+		check.NoError(t, w.appendAndCut(2000, 2000))
+		all := countFiles(t, fs, "series-")
 
-		lasting, err := w.Snapshot()
+		longLived, err := w.Snapshot()
 		check.NoError(t, err)
-		lasting.AllowCuts()
+		longLived.AllowCuts()
 		old, err := w.Snapshot()
-		check.NoError(t, err, w.move(0, 300))
+		check.NoError(t, err, w.appendAndCut(0, 300))
 		<-time.After(time.Minute)
 		_, err = readWindow(old)
 		check.NoError(t, err, old.Close())
 		synctest.Wait()
-		left := named(t, fs, "series-")
-		if left > all/4 || fs.open.Load() > int64(left) || named(t, fs, ".pack") > 0 {
+		left := countFiles(t, fs, "series-")
+		if left > all/4 || fs.open.Load() > int64(left) || countFiles(t, fs, ".pack") > 0 {
 			t.Fatalf("%d of %d segments are left and %d open, want under a quarter, all plain", left, all, fs.open.Load())
 		}
 
-		_, err = lasting.Get(storetest.Series()[0].AppendKey(nil, windowOrigin))
-		if got := len(storetest.Records(t, lasting, nil, nil)); got != 1+2*300 || !errors.Is(err, merkle.ErrPruned) {
+		_, err = longLived.Get(storetest.Series()[0].AppendKey(nil, windowStart))
+		if got := len(storetest.Records(t, longLived, nil, nil)); got != 1+2*300 || !errors.Is(err, merkle.ErrPruned) {
 			t.Fatalf("a snapshot that allows cuts has %d records, want 601; reading a cut one: %v", got, err)
 		}
-		check.NoError(t, lasting.Close())
+		check.NoError(t, longLived.Close())
 
 		// The end of a snapshot must not delete what a crash would bring back.
 		old, err = w.Snapshot()
-		check.NoError(t, err, w.move(0, 299), w.Sync(), w.move(0, 200))
+		check.NoError(t, err, w.appendAndCut(0, 299), w.Sync(), w.appendAndCut(0, 200))
 		synctest.Wait()
 		check.NoError(t, old.Close())
 		synctest.Wait()
-		if got := named(t, fs, "series-"); got != left {
+		if got := countFiles(t, fs, "series-"); got != left {
 			t.Fatalf("%d of %d segments are left before the cut is durable", got, left)
 		}
 
 		hasRoom.Store(true)
 		<-time.After(time.Minute)
-		if named(t, fs, ".packed") == 0 || named(t, fs, "series-") >= left {
+		if countFiles(t, fs, ".packed") == 0 || countFiles(t, fs, "series-") >= left {
 			t.Error("a minute later and with room, the store has not packed and deleted segments")
 		}
 		check.NoError(t, w.Close())
 	})
 }
 
-// TestReadersBesidePackingAndCutting reads, and makes checkpoints, while files are replaced and deleted.
-func TestReadersBesidePackingAndCutting(t *testing.T) {
+// TestTidy_AllowsConcurrentReadsAndCheckpoints reads, and makes checkpoints, while files are replaced and deleted.
+func TestTidy_AllowsConcurrentReadsAndCheckpoints(t *testing.T) {
 	fs := vfs.NewMem()
 	w, err := openWindow(fs, "/state", 300)
 	check.NoError(t, err)
@@ -282,7 +282,7 @@ func TestReadersBesidePackingAndCutting(t *testing.T) {
 		first := w.First
 		var writer sync.WaitGroup
 		var errWrite error
-		writer.Go(func() { errWrite = errors.Join(w.move(40, 100), w.move(40, 100), w.Tidy(t.Context())) })
+		writer.Go(func() { errWrite = errors.Join(w.appendAndCut(40, 100), w.appendAndCut(40, 100), w.Tidy(t.Context())) })
 
 		snap, err := w.Snapshot()
 		check.NoError(t, err, w.Checkpoint(fmt.Sprint("/", round)))

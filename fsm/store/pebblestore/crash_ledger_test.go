@@ -18,21 +18,21 @@ import (
 
 // openLedger opens a store like a voter's, but with short segments.
 func openLedger(fs vfs.FS) (store.Store, error) {
-	o := options(fs).WithSegments(40_000)
+	o := newOptions(fs).WithSegments(40_000)
 	o.Series = fsm.Series()
-	return pebblestore.Open("/home/state", o)
+	return pebblestore.Open("/data/state", o)
 }
 
-// TestLedgerCrashAtEachWrite runs the real state machine and crashes the disk before each file operation. None, half or
+// TestCrash_LedgerReplaysToSameState runs the real state machine and crashes the disk before each file operation. None, half or
 // all of the unsynced data survives, so files of series may have incomplete records at the end. The state must be valid
 // and at least as new as the last sync, and replaying the log must give the same final state.
-func TestLedgerCrashAtEachWrite(t *testing.T) {
+func TestCrash_LedgerReplaysToSameState(t *testing.T) {
 	const syncEvery = 9
-	log := ledgerLog()
+	log := newRaftLog()
 	want := applyAll(t, store.NewMemory(), log)
 	rng := rand.New(rand.NewPCG(1, 0))
 
-	var taken []ledgerCrash
+	var crashes []ledgerCrashPoint
 	var synced, applied uint64
 	fs := newCrashableMem()
 	serial := make(chan struct{}, 1) // Pebble also works in the background; this guards the shared variables
@@ -41,7 +41,7 @@ func TestLedgerCrashAtEachWrite(t *testing.T) {
 		defer func() { <-serial }()
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			percent := []int{0, 50, 100}[rng.IntN(3)]
-			taken = append(taken, ledgerCrash{
+			crashes = append(crashes, ledgerCrashPoint{
 				fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}),
 				fmt.Sprintf("%v %s with %d %% kept", op.Kind, op.Path, percent), synced, applied + 1,
 			})
@@ -77,7 +77,7 @@ func TestLedgerCrashAtEachWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	lost, kept := 0, 0
-	for _, c := range taken {
+	for _, c := range crashes {
 		index := c.check(t, log, want)
 		if index+1 < c.atMost {
 			lost++
@@ -86,38 +86,38 @@ func TestLedgerCrashAtEachWrite(t *testing.T) {
 			kept++
 		}
 	}
-	t.Logf("of %d crashes %d lost what was applied, %d kept what was not synced", len(taken), lost, kept)
-	if len(taken) < 200 || lost == 0 || kept == 0 {
+	t.Logf("of %d crashes %d lost what was applied, %d kept what was not synced", len(crashes), lost, kept)
+	if len(crashes) < 200 || lost == 0 || kept == 0 {
 		t.Error("that was too little: the test does not test")
 	}
 }
 
-type ledgerCrash struct {
+type ledgerCrashPoint struct {
 	fs              vfs.FS
-	before          string
+	nextOp          string
 	atLeast, atMost uint64 // Raft indexes
 }
 
 // check opens the state that the crash left, and replays the log.
-func (c *ledgerCrash) check(t *testing.T, log []fsm.Command, want [32]byte) (index uint64) {
+func (c *ledgerCrashPoint) check(t *testing.T, log []fsm.Command, want [32]byte) (index uint64) {
 	t.Helper()
 	st, err := openLedger(c.fs)
 	if err != nil {
-		t.Fatalf("crash before %s: %v", c.before, err)
+		t.Fatalf("crash before %s: %v", c.nextOp, err)
 	}
 
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
-		t.Fatalf("crash before %s: %v", c.before, err)
+		t.Fatalf("crash before %s: %v", c.nextOp, err)
 	}
 
 	index, _ = m.AppliedIndex()
 	if index < c.atLeast || index > c.atMost {
-		t.Fatalf("crash before %s: the state is at %d, want %d to %d", c.before, index, c.atLeast, c.atMost)
+		t.Fatalf("crash before %s: the state is at %d, want %d to %d", c.nextOp, index, c.atLeast, c.atMost)
 	}
 	if index > 0 {
 		if err := fsm.Check(context.Background(), st, fsm.Config{Region: "a"}, func(string, int64, int64) {}); err != nil {
-			t.Fatalf("crash before %s: at index %d: %v", c.before, index, err)
+			t.Fatalf("crash before %s: at index %d: %v", c.nextOp, index, err)
 		}
 	}
 
@@ -125,7 +125,7 @@ func (c *ledgerCrash) check(t *testing.T, log []fsm.Command, want [32]byte) (ind
 		t.Fatal(err)
 	}
 	if got := applyAll(t, st, log); got != want {
-		t.Fatalf("crash before %s: replayed from %d the state is %x, want %x", c.before, index, got, want)
+		t.Fatalf("crash before %s: replayed from %d the state is %x, want %x", c.nextOp, index, got, want)
 	}
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
@@ -151,8 +151,8 @@ func applyAll(t *testing.T, st store.Store, log []fsm.Command) [32]byte {
 	return root
 }
 
-// ledgerLog returns a region's log: its genesis, proofs in batches, and seals.
-func ledgerLog() (log []fsm.Command) {
+// newRaftLog returns a region's log: its genesis, proofs in batches, and seals.
+func newRaftLog() (log []fsm.Command) {
 	const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
 	agent := fed.Agent("x", start)

@@ -18,9 +18,9 @@ import (
 
 var errDisk = errors.New("the disk is gone")
 
-// TestFailures breaks the disk under a store in each way. The store must report that once and refuse further commits.
+// TestStore_FailsOnDiskError breaks the disk under a store in each way. The store must report that once and refuse further commits.
 // With a working disk, it must open again with everything that was synced.
-func TestFailures(t *testing.T) {
+func TestStore_FailsOnDiskError(t *testing.T) {
 	written := func(suffix string) func(errorfs.Op) bool {
 		return func(op errorfs.Op) bool {
 			return strings.Contains(op.Path, suffix) && op.Kind.ReadOrWrite() == errorfs.OpIsWrite
@@ -49,8 +49,8 @@ func TestFailures(t *testing.T) {
 
 func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 	mem := newCrashableMem()
-	var broken, told atomic.Int64
-	var says atomic.Pointer[error]
+	var broken, fatalCalls atomic.Int64
+	var fatalErr atomic.Pointer[error]
 	fs := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if broken.Load() > 0 && breaks(op) {
 			return errDisk
@@ -58,12 +58,12 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 		return nil
 	}))
 
-	o := options(fs)
+	o := newOptions(fs)
 	o.OnFatal = func(err error) {
-		told.Add(1)
-		says.Store(&err)
+		fatalCalls.Add(1)
+		fatalErr.Store(&err)
 	}
-	st, err := pebblestore.Open("/home/state", o)
+	st, err := pebblestore.Open("/data/state", o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 		func() error { _, err := st.Get([]byte("last")); return err },
 		func() error { return st.Scan(nil, nil, nil) },
 		func() error { _, err := st.Snapshot(); return err },
-		func() error { return st.Checkpoint("/home/checkpoint") },
+		func() error { return st.Checkpoint("/data/checkpoint") },
 		st.Err,
 		st.Close,
 	} {
@@ -106,21 +106,21 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 	if err := st.Close(); !errors.Is(err, store.ErrClosed) {
 		t.Fatalf("closing again: %v", err)
 	}
-	if told.Load() != 1 || !errors.Is(*says.Load(), pebblestore.ErrFailed) {
-		t.Fatalf("OnFatal was called %d times", told.Load())
+	if fatalCalls.Load() != 1 || !errors.Is(*fatalErr.Load(), pebblestore.ErrFailed) {
+		t.Fatalf("OnFatal was called %d times", fatalCalls.Load())
 	}
 
-	last, err := afterCrash(mem.CrashClone(vfs.CrashCloneCfg{}), "/home/state")
+	last, err := reopenAndVerify(mem.CrashClone(vfs.CrashCloneCfg{}), "/data/state")
 	if err != nil || last < w.synced || last > w.committed+1 {
 		t.Fatalf("on a sound disk it holds %d batches, %v; %d were synced, %d committed",
 			last, err, w.synced, w.committed)
 	}
 }
 
-// TestCorruptTable flips bits in a table on disk. A read of the damaged part must fail, and the store with it.
-func TestCorruptTable(t *testing.T) {
+// TestStore_FailsOnCorruptTable flips bits in a table on disk. A read of the damaged part must fail, and the store with it.
+func TestStore_FailsOnCorruptTable(t *testing.T) {
 	fs := vfs.NewMem()
-	st, err := open(fs, "/state")
+	st, err := openStore(fs, "/state")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,13 +136,13 @@ func TestCorruptTable(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	flipTables(t, fs)
-	var told atomic.Int64
-	o := options(fs)
-	o.OnFatal = func(error) { told.Add(1) }
+	corruptTables(t, fs)
+	var fatalCalls atomic.Int64
+	o := newOptions(fs)
+	o.OnFatal = func(error) { fatalCalls.Add(1) }
 	broken, err := pebblestore.Open("/state", o)
 	if err == nil {
-		_, err = survived(broken)
+		_, err = verifyWorkload(broken)
 		if err == nil || !errors.Is(broken.Err(), pebblestore.ErrFailed) {
 			t.Fatalf("reading a corrupt table: %v; the store says %v", err, broken.Err())
 		}
@@ -151,12 +151,12 @@ func TestCorruptTable(t *testing.T) {
 		}
 	}
 
-	if told.Load() != 1 {
-		t.Fatalf("OnFatal was called %d times", told.Load())
+	if fatalCalls.Load() != 1 {
+		t.Fatalf("OnFatal was called %d times", fatalCalls.Load())
 	}
 }
 
-func flipTables(t *testing.T, fs *vfs.MemFS) {
+func corruptTables(t *testing.T, fs *vfs.MemFS) {
 	t.Helper()
 	names, err := fs.List("/state")
 	if err != nil {

@@ -16,10 +16,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// openHeld opens a store that writes behind. Each operation on a file of a series gets its result from disk.
-func openHeld(t *testing.T, fs vfs.FS) (st *pebblestore.Store, disk chan error) {
+// openWithBlockingDisk opens a store with write-behind. Each operation on a file of a series blocks until it receives
+// its result from the channel disk.
+func openWithBlockingDisk(t *testing.T, fs vfs.FS) (st *pebblestore.Store, disk chan error) {
 	disk = make(chan error)
-	opts := options(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	opts := newOptions(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if strings.Contains(op.Path, "series-") {
 			return <-disk
 		}
@@ -27,7 +28,7 @@ func openHeld(t *testing.T, fs vfs.FS) (st *pebblestore.Store, disk chan error) 
 	})))
 	opts.WriteBehind = true
 
-	st, err := pebblestore.Open("/home/state", opts)
+	st, err := pebblestore.Open("/data/state", opts)
 	check.NoError(t, err)
 	check.NoError(t, st.Commit([]store.Write{{Key: []byte("changed"), Value: []byte("old")}, {Key: []byte("deleted")}}))
 	return st, disk
@@ -41,13 +42,13 @@ func largeCommit() []store.Write {
 		{Key: []byte("changed"), Value: []byte("new")},
 		{Key: []byte("deleted"), Delete: true},
 	}
-	for len(writes) < pebblestore.BehindWritesMin {
+	for len(writes) < pebblestore.WriteBehindWritesMin {
 		writes = append(writes, store.Write{Key: fmt.Append(nil, "batch ", len(writes))})
 	}
 	return writes
 }
 
-func wantLargeCommit(t *testing.T, state store.Getter) {
+func checkLargeCommit(t *testing.T, state store.Getter) {
 	t.Helper()
 	for _, key := range [][]byte{firstRecord(), []byte("changed")} {
 		if got, err := state.Get(key); err != nil || string(got) != "new" {
@@ -59,14 +60,14 @@ func wantLargeCommit(t *testing.T, state store.Getter) {
 	}
 }
 
-func TestEveryReadSeesAPendingCommit(t *testing.T) {
+func TestWriteBehind_ReadsSeePendingCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newCrashableMem()
-		st, disk := openHeld(t, fs)
+		st, disk := openWithBlockingDisk(t, fs)
 		writes := largeCommit()
 		check.NoError(t, st.Commit(writes))
 		clear(writes[1].Value) // the caller may reuse its slices
-		wantLargeCommit(t, st)
+		checkLargeCommit(t, st)
 
 		go func() {
 			synctest.Wait()
@@ -74,27 +75,27 @@ func TestEveryReadSeesAPendingCommit(t *testing.T) {
 		}()
 		snapshot, err := st.Snapshot()
 		check.NoError(t, err)
-		wantLargeCommit(t, snapshot)
+		checkLargeCommit(t, snapshot)
 		check.NoError(t, snapshot.Close(), st.Close())
 	})
 }
 
-func TestSyncCoversAPendingCommit(t *testing.T) {
+func TestWriteBehind_SyncCoversPendingCommit(t *testing.T) {
 	fs := newCrashableMem()
-	st, disk := openHeld(t, fs)
+	st, disk := openWithBlockingDisk(t, fs)
 	check.NoError(t, st.Commit(largeCommit()))
 	close(disk)
 	check.NoError(t, st.Sync())
 
-	crashed, err := open(fs.CrashClone(vfs.CrashCloneCfg{}), "/home/state")
+	crashed, err := openStore(fs.CrashClone(vfs.CrashCloneCfg{}), "/data/state")
 	check.NoError(t, err)
-	wantLargeCommit(t, crashed)
+	checkLargeCommit(t, crashed)
 	check.NoError(t, crashed.Close(), st.Close())
 }
 
-func TestAFailedPendingCommitFailsTheStore(t *testing.T) {
+func TestWriteBehind_FailedCommitFailsStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		st, disk := openHeld(t, newCrashableMem())
+		st, disk := openWithBlockingDisk(t, newCrashableMem())
 		check.NoError(t, st.Commit(largeCommit()))
 
 		go func() {
@@ -113,13 +114,13 @@ func TestAFailedPendingCommitFailsTheStore(t *testing.T) {
 	})
 }
 
-func TestOtherCommitsAreWrittenBeforeTheyReturn(t *testing.T) {
+func TestWriteBehind_SkipsIneligibleCommits(t *testing.T) {
 	for name, writes := range map[string][]store.Write{
-		"too few writes": largeCommit()[:pebblestore.BehindWritesMin-1],
-		"too many bytes": append(largeCommit(), store.Write{Key: []byte("batch"), Value: make([]byte, pebblestore.BehindBytesMax)}),
+		"too few writes": largeCommit()[:pebblestore.WriteBehindWritesMin-1],
+		"too many bytes": append(largeCommit(), store.Write{Key: []byte("batch"), Value: make([]byte, pebblestore.WriteBehindBytesMax)}),
 		"a cut":          append(largeCommit(), store.Write{Key: firstRecord(), Cut: true}),
 	} {
-		st, disk := openHeld(t, newCrashableMem())
+		st, disk := openWithBlockingDisk(t, newCrashableMem())
 		go func() {
 			disk <- errorfs.ErrInjected
 			close(disk)
