@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/storetest"
 )
 
-func TestMemoryConforms(t *testing.T) {
+func TestMemory_Conformance(t *testing.T) {
 	dir, made := t.TempDir(), 0
 	newDir := func() string { made++; return filepath.Join(dir, fmt.Sprint(made)) }
 	open := func(dir string) (store.Store, error) { return store.OpenMemory(dir, storetest.Series()...) }
@@ -33,8 +33,8 @@ func TestMemoryConforms(t *testing.T) {
 	})
 }
 
-// checkpointOf returns the checkpoint of a small store.
-func checkpointOf(tb testing.TB) []byte {
+// newCheckpointFile returns the checkpoint of a small store.
+func newCheckpointFile(tb testing.TB) []byte {
 	tb.Helper()
 	m := store.NewMemory()
 	if err := m.Commit([]store.Write{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte("2")}}); err != nil {
@@ -53,7 +53,7 @@ func checkpointOf(tb testing.TB) []byte {
 	return b
 }
 
-func openBytes(tb testing.TB, b []byte) (*store.Memory, error) {
+func openCheckpointFile(tb testing.TB, b []byte) (*store.Memory, error) {
 	tb.Helper()
 	dir := tb.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "memory.cbor"), b, 0o600); err != nil {
@@ -62,9 +62,9 @@ func openBytes(tb testing.TB, b []byte) (*store.Memory, error) {
 	return store.OpenMemory(dir)
 }
 
-func TestOpenMemoryRefuses(t *testing.T) {
-	good := checkpointOf(t)
-	if _, err := openBytes(t, good); err != nil {
+func TestOpenMemory_RejectsMalformedCheckpoint(t *testing.T) {
+	good := newCheckpointFile(t)
+	if _, err := openCheckpointFile(t, good); err != nil {
 		t.Fatalf("the unchanged file: %v", err)
 	}
 
@@ -78,7 +78,7 @@ func TestOpenMemoryRefuses(t *testing.T) {
 		{"empty key", "empty key", []byte{0x81, 0x82, 0x40, 0x40}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			_, err := openBytes(t, test.file)
+			_, err := openCheckpointFile(t, test.file)
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Fatalf("error is %v, want one with %q", err, test.want)
 			}
@@ -91,13 +91,13 @@ func TestOpenMemoryRefuses(t *testing.T) {
 }
 
 func FuzzOpenMemory(f *testing.F) {
-	good := checkpointOf(f)
+	good := newCheckpointFile(f)
 	f.Add(good)
 	f.Add(good[:len(good)-1])
 	f.Add([]byte{0x83, 0x60, 0x01, 0x1b, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
 	f.Add(append(bytes.Clone(good[:len(good)-6]), 0x82, 0x5b, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := openBytes(t, b)
+		m, err := openCheckpointFile(t, b)
 		if err != nil {
 			return
 		}

@@ -20,8 +20,8 @@ type layer struct {
 	wrote map[string]bool
 }
 
-// TestTxnModel nests transactions at random and compares all reads with maps.
-func TestTxnModel(t *testing.T) {
+// TestTxn_MatchesModel nests transactions at random and compares all reads with maps.
+func TestTxn_MatchesModel(t *testing.T) {
 	merged := 0
 	rapid.Check(t, func(t *rapid.T) {
 		base := store.NewMemory()
@@ -128,8 +128,8 @@ func checkLayer(t *rapid.T, l *layer) {
 	}
 }
 
-// TestTxnKeepsWhatItHandedOut checks that later writes do not change earlier results until the outermost Txn is reset.
-func TestTxnKeepsWhatItHandedOut(t *testing.T) {
+// TestTxn_KeepsEarlierWritesValid checks that later writes do not change earlier results until the outermost Txn is reset.
+func TestTxn_KeepsEarlierWritesValid(t *testing.T) {
 	txn := store.NewTxn(store.NewMemory())
 	child := txn.Child()
 	for range 3 {
@@ -161,8 +161,8 @@ func TestTxnKeepsWhatItHandedOut(t *testing.T) {
 	}
 }
 
-// TestTxnScan compares Scan of two nested transactions over a store with a map.
-func TestTxnScan(t *testing.T) {
+// TestTxn_ScanMatchesModel compares Scan of two nested transactions over a store with a map.
+func TestTxn_ScanMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := store.NewMemory()
 		parent := store.NewTxn(base)
@@ -222,7 +222,7 @@ func TestTxnScan(t *testing.T) {
 	})
 }
 
-func TestTxnPassesOnErrors(t *testing.T) {
+func TestTxn_PropagatesStoreErrors(t *testing.T) {
 	base := store.NewMemory()
 	txn := store.NewTxn(base).Child()
 	if err := base.Close(); err != nil {
@@ -233,7 +233,7 @@ func TestTxnPassesOnErrors(t *testing.T) {
 	}
 }
 
-func TestTxnMergeWithoutParent(t *testing.T) {
+func TestTxn_MergeWithoutParentPanics(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Fatal("Merge of a Txn without a parent did not panic")
