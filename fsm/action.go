@@ -18,32 +18,32 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// wordsBytesMax limits a field of payload.data that names one of a few values.
-const wordsBytesMax = 1024
+// enumBytesMax limits a field of payload.data that names one of a few values.
+const enumBytesMax = 1024
 
 // parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
 type parsedAction struct {
 	reader pci.ObjectReader // kept from one proof to the next, to save allocations
 
-	name     string
-	senders  action.Senders
-	step     session.Step
-	call     toolcall.Call // of session.transition; memory.store has only effects and an approval
-	registry registry.Action
-	tier     *budget.Tier // nil if the step names none
-	inRegion bool         // a transition has data.region
-	subject  string       // agent_id, of agent.reset
-	rules    *entry.RegionRules
-	confirm  attestation.Confirmation
-	approval approvals.Action
-	adopt    entry.DocumentAction
-	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
-	erase    entry.Erasure
-	memory   memory.Store
-	forget   string // id of a memory
-	child    entry.ChildAction
-	elevated pattern.Pattern
-	trade    market.Action // nil for other actions
+	name         string
+	senders      action.Senders
+	step         session.Step
+	call         toolcall.Call // of session.transition; memory.store has only effects and an approval
+	registry     registry.Action
+	tier         *budget.Tier // nil if the step names none
+	hasRegion    bool         // a transition has data.region
+	resetAgentID string       // agent_id, of agent.reset
+	rules        *entry.RegionRules
+	confirmation attestation.Confirmation
+	approval     approvals.Action
+	document     entry.DocumentAction
+	cosigners    *federation.Cosigners // signatures of further operators; nil if there are none
+	erasure      entry.Erasure
+	memory       memory.Store
+	forgetID     string // id of a memory
+	child        entry.ChildAction
+	elevated     pattern.Pattern
+	trade        market.Action // nil for other actions
 
 	generation string // of region.reopen
 }
@@ -60,7 +60,7 @@ func (a *parsedAction) needsOperators() bool {
 type handler struct {
 	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Failf].
 	read func(*parsedAction, *pci.Object)
-	// apply writes the action's changes to scratch, after [Machine.evaluate] has checked its sender.
+	// apply writes the action's changes to scratch, after [Machine.authorizeAndExecute] has checked its sender.
 	apply func(*Machine, *evaluation) error
 }
 
@@ -74,7 +74,7 @@ func handlerOf(name string) handler {
 	case action.PatternElevate:
 		return handler{(*parsedAction).readPattern, (*Machine).elevatePattern}
 	case action.PatternReport:
-		return handler{(*parsedAction).readInjection, (*Machine).reportInjection}
+		return handler{(*parsedAction).readInjectionReport, (*Machine).reportInjection}
 	case action.MemoryStore:
 		return handler{(*parsedAction).readMemory, (*Machine).storeMemory}
 	case action.MemoryForget:
@@ -90,7 +90,7 @@ func handlerOf(name string) handler {
 		action.AccessRenew, action.AccessRelease, action.AccessRegister:
 		return handler{(*parsedAction).readRegistry, (*Machine).applyRegistry}
 	case action.AgentReset:
-		return handler{(*parsedAction).readSubject, (*Machine).resetBreaker}
+		return handler{(*parsedAction).readReset, (*Machine).resetBreaker}
 	case action.RegionRules:
 		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
 	case action.AttachmentErase:
@@ -98,13 +98,13 @@ func handlerOf(name string) handler {
 	case action.RegionConfirm:
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:
-		return handler{(*parsedAction).readAdopt, (*Machine).recoverRegion}
+		return handler{(*parsedAction).readDocumentAction, (*Machine).recoverRegion}
 	case action.RegionReopen:
 		return handler{(*parsedAction).readReopen, (*Machine).reopenRegion}
 	case action.FederationAdopt:
-		return handler{(*parsedAction).readAdopt, (*Machine).adoptDocument}
+		return handler{(*parsedAction).readDocumentAction, (*Machine).adoptDocument}
 	case action.FederationApprove:
-		return handler{(*parsedAction).readAdopt, (*Machine).approveDocument}
+		return handler{(*parsedAction).readDocumentAction, (*Machine).approveDocument}
 	case action.ChildRegister:
 		return handler{(*parsedAction).readChild, (*Machine).registerChild}
 	case action.ChildRemove:
@@ -112,9 +112,9 @@ func handlerOf(name string) handler {
 	case action.ChildAnchor:
 		return handler{(*parsedAction).readChild, (*Machine).anchorChild}
 	case action.ChildAdopt:
-		return handler{(*parsedAction).readChild, (*Machine).adoptChild}
+		return handler{(*parsedAction).readChild, (*Machine).adoptChildDocument}
 	case action.ChildReport:
-		return handler{(*parsedAction).readChild, (*Machine).reportPatterns}
+		return handler{(*parsedAction).readChild, (*Machine).recordChildPatterns}
 	default:
 		return handler{}
 	}
@@ -132,13 +132,13 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 			action.Clip(a.name), action.SessionTransition)
 	}
 	if !hasMarket && action.MarketFamily.Has(a.name) {
-		return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarket(region))
+		return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarketMessage(region))
 	}
 
 	data := a.reader.Read(env.Payload.Data)
 	readData(a, data)
 	if a.needsOperators() {
-		a.cosigned = federation.ReadCosigners(data)
+		a.cosigners = federation.ReadCosigners(data)
 	}
 	a.step.Agent = env.Sender.AgentID
 
@@ -148,15 +148,16 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	}
 
 	// Only a first transition needs the region: see [Machine.checkTip].
-	a.inRegion = a.name == action.SessionTransition && data.Has("region")
-	if a.inRegion {
+	a.hasRegion = a.name == action.SessionTransition && data.Has("region")
+	if a.hasRegion {
 		entry.CheckRegion(data, region)
 	}
 	if err := data.Done(); err != nil {
 		return err
 	}
 	if a.call.Needs.Quantity > 0 && !hasMarket {
-		return pci.Rejectf(pci.RejectSchema, "data.resource requests %v: %s", a.call.Needs.Kind, noMarket(region))
+		return pci.Rejectf(pci.RejectSchema, "data.resource requests %v: %s",
+			a.call.Needs.Kind, noMarketMessage(region))
 	}
 
 	// An empty state_hash leaves the zero hash, which is the head of no session.
@@ -166,7 +167,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	return nil
 }
 
-func (a *parsedAction) readSubject(data *pci.Object) { a.subject = registry.ReadSubject(data) }
+func (a *parsedAction) readReset(data *pci.Object) { a.resetAgentID = registry.ReadSubject(data) }
 
 func (a *parsedAction) readRegistry(data *pci.Object) { a.registry.Read(a.name, data) }
 
@@ -185,35 +186,35 @@ func (m *Machine) endApproval(eval *evaluation) error {
 }
 
 func (m *Machine) applySessionStep(eval *evaluation) error {
-	eval.act.step.TimeMillis = eval.at.Log
+	eval.act.step.TimeMillis = eval.now.Log
 	eval.act.step.Digest = eval.env.Digest()
-	return m.applySession(eval)
+	return m.openOrExtendSession(eval)
 }
 
-func (a *parsedAction) readOpen(o *pci.Object) {
+func (a *parsedAction) readOpen(data *pci.Object) {
 	a.step.Type = session.Genesis
-	a.step.Session = entry.ReadSessionID(o)
-	a.step.Reason = entry.ReadReason(o)
-	a.tier = readTier(o)
-	if !o.Has("agents") {
+	a.step.Session = entry.ReadSessionID(data)
+	a.step.Reason = entry.ReadReason(data)
+	a.tier = readTier(data)
+	if !data.Has("agents") {
 		return
 	}
 
-	agents := o.Texts("agents", session.AgentsMax, entry.AgentIDBytesMax)
+	agents := data.Texts("agents", session.AgentsMax, entry.AgentIDBytesMax)
 	size := 0
 	for _, id := range agents {
 		size += len(id)
 		if err := entry.CheckAgentID(id); err != nil {
-			o.Failf("data.agents: %v", err)
+			data.Failf("data.agents: %v", err)
 		}
 	}
 
 	slices.Sort(agents)
 	if len(slices.Compact(slices.Clone(agents))) != len(agents) {
-		o.Failf("data.agents contains a duplicate agent")
+		data.Failf("data.agents contains a duplicate agent")
 	}
 	if size > session.AgentsBytesMax {
-		o.Failf("the IDs in data.agents total %d bytes, which exceeds the limit of %d", size, session.AgentsBytesMax)
+		data.Failf("the IDs in data.agents total %d bytes, which exceeds the limit of %d", size, session.AgentsBytesMax)
 	}
 	a.step.Agents = agents
 }
@@ -231,18 +232,18 @@ func (a *parsedAction) readStep(data *pci.Object) {
 		a.step.Reason = entry.ReadReason(data)
 	case action.SessionMerge:
 		a.step.Type = session.Merge
-		a.step.Heads = hashes(data, "heads", session.TipsMax)
+		a.step.Heads = readHashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
 			data.Failf("data.heads must list at least two distinct tips")
 		}
 		a.step.Reason = entry.ReadReason(data)
 	case action.SessionRollback:
 		a.step.Type = session.Rollback
-		h, err := session.ParseHash(data.Text("ancestor", 64))
+		ancestor, err := session.ParseHash(data.Text("ancestor", 64))
 		if err != nil {
 			data.Failf("data.ancestor: %v", err)
 		}
-		a.step.Ancestor = h
+		a.step.Ancestor = ancestor
 		a.step.Reason = entry.ReadReason(data)
 		if a.step.Reason == "" {
 			data.Failf("data.reason is required for a rollback")
@@ -250,29 +251,29 @@ func (a *parsedAction) readStep(data *pci.Object) {
 	}
 }
 
-func hashes(o *pci.Object, name string, countMax int) []session.Hash {
-	var hs []session.Hash
-	for _, text := range o.Texts(name, countMax, 64) {
+func readHashes(data *pci.Object, name string, countMax int) []session.Hash {
+	var hashes []session.Hash
+	for _, text := range data.Texts(name, countMax, 64) {
 		h, err := session.ParseHash(text)
 		if err != nil {
-			o.Failf("data.%s: %v", name, err)
+			data.Failf("data.%s: %v", name, err)
 		}
-		if slices.Contains(hs, h) {
-			o.Failf("data.%s lists %s twice", name, text)
+		if slices.Contains(hashes, h) {
+			data.Failf("data.%s lists %s twice", name, text)
 		}
-		hs = append(hs, h)
+		hashes = append(hashes, h)
 	}
 
-	return hs
+	return hashes
 }
 
-// readTarget reads data.to. The default is computing, which makes the transition a tool call.
-func readTarget(data *pci.Object) session.State {
+// readTargetState reads data.to. The default is computing, which makes the transition a tool call.
+func readTargetState(data *pci.Object) session.State {
 	if !data.Has("to") {
 		return session.Computing
 	}
 
-	to, ok := session.ParseState(data.Text("to", wordsBytesMax))
+	to, ok := session.ParseState(data.Text("to", enumBytesMax))
 	if !ok || to == session.Init {
 		data.Failf("data.to must be active, computing, validated, committed, suspended, resumed, failed, " +
 			"recovered or terminated")
@@ -280,12 +281,12 @@ func readTarget(data *pci.Object) session.State {
 	return to
 }
 
-func readPrevious(data *pci.Object, to session.State) session.Result {
+func readPreviousResult(data *pci.Object, to session.State) session.Result {
 	if !data.Has("previous") {
 		return session.NotReported
 	}
 
-	previous := session.Result(data.Text("previous", wordsBytesMax))
+	previous := session.Result(data.Text("previous", enumBytesMax))
 	if previous != session.ResultDone && previous != session.ResultFailed {
 		data.Failf("data.previous must be done or failed; omit it if the result is unknown")
 	} else if _, ok := session.Computing.PathTo(to, previous); !ok {
@@ -295,8 +296,8 @@ func readPrevious(data *pci.Object, to session.State) session.Result {
 }
 
 func (a *parsedAction) readTransition(data *pci.Object) {
-	a.step.To = readTarget(data)
-	a.step.Previous = readPrevious(data, a.step.To)
+	a.step.To = readTargetState(data)
+	a.step.Previous = readPreviousResult(data, a.step.To)
 	a.step.Type = session.Standard
 	switch typ := data.OptionalText("type", 16); typ {
 	case "", "standard":

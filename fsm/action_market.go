@@ -16,7 +16,7 @@ import (
 // Agents act in the region's market on behalf of their owners. When an epoch of the market has ended, the next proof
 // that passes the first gates makes the machine append an entry that settles it.
 
-func noMarket(region string) string {
+func noMarketMessage(region string) string {
 	return fmt.Sprintf("region %q has no market, because its federation document does not define one; "+
 		"an operator can adopt a document that does", region)
 }
@@ -24,7 +24,7 @@ func noMarket(region string) string {
 func (a *parsedAction) readTrade(data *pci.Object) { a.trade = computemarket.Read(a.name, data) }
 
 func (m *Machine) applyTrade(eval *evaluation) error {
-	defer m.leave(m.enter(LayerMarket))
+	defer m.leaveLayer(m.enterLayer(LayerMarket))
 	return m.exchange.Apply(m.exec(), &eval.sender.Sender, eval.act.trade, &eval.out.Details)
 }
 
@@ -36,27 +36,27 @@ func (m *Machine) checkLicenses(eval *evaluation) error {
 		return err
 	}
 
-	required := m.listResources(eval.act)
+	required := m.requiredResources(eval.act)
 	if len(required) == 0 {
 		return nil
 	}
 
-	defer m.leave(m.enter(LayerMarket))
-	for _, needs := range required {
-		if err := m.exchange.Reserve(m.exec(), &eval.sender.Agent, step, needs, &eval.out.Details); err != nil {
+	defer m.leaveLayer(m.enterLayer(LayerMarket))
+	for _, resource := range required {
+		if err := m.exchange.Reserve(m.exec(), &eval.sender.Agent, step, resource, &eval.out.Details); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// listResources returns the resource that a step names, and the one that the constitution declares for its tool. The
-// sender can add to the declared resource, but cannot lower or replace it.
-func (m *Machine) listResources(act *parsedAction) (required []effect.Resource) {
+// requiredResources returns the resource that a step names, and the one that the constitution declares for its tool.
+// The sender can add to the declared resource, but cannot lower or replace it.
+func (m *Machine) requiredResources(act *parsedAction) (required []effect.Resource) {
 	signed := act.call.Needs
 	var declared effect.Resource
 	if act.isCall() {
-		declared = m.policy.applied.Tools.FindResource(act.call.Tool)
+		declared = m.policy.effective.Tools.FindResource(act.call.Tool)
 	}
 
 	if signed.Kind == declared.Kind {
@@ -70,8 +70,8 @@ func (m *Machine) listResources(act *parsedAction) (required []effect.Resource) 
 	return required
 }
 
-// adoptMarket applies the market rules of the document that has just become active.
-func (m *Machine) adoptMarket() error {
+// activateMarketRules applies the market rules of the document that has just become active.
+func (m *Machine) activateMarketRules() error {
 	if err := m.exchange.Adopt(m.exec()); err != nil {
 		return fmt.Errorf("activate market rules: %w", err)
 	}
@@ -80,21 +80,21 @@ func (m *Machine) adoptMarket() error {
 	return nil
 }
 
-// settleDue settles the market's epochs that have ended, if any, in one entry.
-func (m *Machine) settleDue() error {
+// settleMarketIfDue settles the market's epochs that have ended, if any, in one entry.
+func (m *Machine) settleMarketIfDue() error {
 	if due, err := m.exchange.Due(m.exec()); err != nil || !due {
 		return err
 	}
-	return m.settle()
+	return m.settleMarket()
 }
 
 func epochKey(number int64) []byte { return kv.Numbered(keyEpoch, number) }
 
-func (m *Machine) settle() error {
+func (m *Machine) settleMarket() error {
 	ex := m.exec()
-	m.enter(LayerMarket)
+	m.enterLayer(LayerMarket)
 	settled, err := m.exchange.Settle(ex)
-	m.leave(LayerMarket)
+	m.leaveLayer(LayerMarket)
 	if err != nil {
 		return fmt.Errorf("settle the market: %w", err)
 	}
@@ -102,11 +102,11 @@ func (m *Machine) settle() error {
 	m.scratch.Merge()
 	index := uint64(ex.Index) //nolint:gosec // an index is never negative
 	m.txn.Set(epochKey(settled.Number), binary.BigEndian.AppendUint64(nil, index))
-	return m.appendOwn(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})
+	return m.appendSystemEntry(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})
 }
 
-// reexecuteEpoch re-executes the entry of an epoch, which must be due at that log time.
-func (m *Machine) reexecuteEpoch(e *entry.Entry) error {
+// replayEpoch re-executes the entry of an epoch, which must be due at that log time.
+func (m *Machine) replayEpoch(e *entry.Entry) error {
 	if m.region == nil {
 		return fmt.Errorf("%w: the entry settles an epoch before genesis", ErrDiverged)
 	}
@@ -121,7 +121,7 @@ func (m *Machine) reexecuteEpoch(e *entry.Entry) error {
 		return fmt.Errorf("%w: no market epoch is due at log time %d", ErrDiverged, e.TimeMillis)
 	}
 
-	return m.settle()
+	return m.settleMarket()
 }
 
 // checkMarket checks that the market's records are consistent, and compares its epochs with the ledger.
@@ -137,23 +137,23 @@ func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 		return err
 	}
 
-	settled, err := v.Trading().LastEpoch()
+	lastSettled, err := v.Trading().LastEpoch()
 	if err != nil {
 		return err
 	}
 
-	last := int64(0)
+	lastRecorded := int64(0)
 	err = kv.ScanTable(ctx, v.snap, keyEpoch, func(key, value []byte) error {
 		if index, err := kv.ParseIndex(value); err != nil || index < v.Horizon() {
 			return err
 		}
-		last, err = v.checkEpoch(key, value)
+		lastRecorded, err = v.checkEpoch(key, value)
 		return err
 	})
-	allExpired := last == 0 && v.Horizon() > 0
-	if err == nil && !allExpired && last != settled {
+	allExpired := lastRecorded == 0 && v.Horizon() > 0
+	if err == nil && !allExpired && lastRecorded != lastSettled {
 		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",
-			ErrDiverged, last, settled)
+			ErrDiverged, lastRecorded, lastSettled)
 	}
 	return err
 }

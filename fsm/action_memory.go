@@ -17,9 +17,9 @@ func (a *parsedAction) readMemory(data *pci.Object) {
 	a.call.ReadMemory(data, &a.memory)
 }
 
-func (a *parsedAction) readForget(data *pci.Object) { a.forget = memory.ReadID(data, "memory") }
+func (a *parsedAction) readForget(data *pci.Object) { a.forgetID = memory.ReadID(data, "memory") }
 
-func (a *parsedAction) readErase(data *pci.Object) { a.erase = entry.ReadErasure(data) }
+func (a *parsedAction) readErase(data *pci.Object) { a.erasure = entry.ReadErasure(data) }
 
 // storeMemory applies the rules last, so that nobody is asked to approve a memory that cannot be stored.
 func (m *Machine) storeMemory(eval *evaluation) error {
@@ -32,14 +32,14 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 // checkMemoryRules applies the rules to a memory. Only a signed approval of exactly this memory satisfies a rule that
 // asks. An approval that the memory names must be valid even if no rule asks, see [Machine.checkFate].
 func (m *Machine) checkMemoryRules(eval *evaluation) error {
-	signed := &eval.act.call
+	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
-	verdict := signed.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
-	eval.forbidden = signed.Forbidden
+	verdict := call.ApplyRules(m.policy.effective.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
+	eval.forbidden = call.Forbidden
 
 	// A memory could carry what misled the agent into later sessions.
-	if eval.standing.BreakerOpen() && verdict != effect.Deny {
-		signed.Hold(fate.BreakerRule(), &eval.out.Details)
+	if eval.agentState.BreakerOpen() && verdict != effect.Deny {
+		call.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
 	}
 
@@ -48,25 +48,25 @@ func (m *Machine) checkMemoryRules(eval *evaluation) error {
 		return limits.err
 	case verdict == effect.Deny:
 		return module.Deny(pci.RejectFateViolation, reasonFateRule)
-	case verdict == effect.Ask && !signed.Approval.Given:
+	case verdict == effect.Ask && !call.Approval.Given:
 		return m.requireApproval(eval)
-	case !signed.Approval.Given:
+	case !call.Approval.Given:
 		return nil
-	case signed.Approval.Call != *signed.Request:
+	case call.Approval.Call != *call.Request:
 		return module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
 	}
-	return approvals.Spend(m.exec(), eval.attempt())
+	return approvals.Spend(m.exec(), eval.approvalAttempt())
 }
 
 // forgetMemory names the oldest erased memory in the outcome, so that a backup can tell from the entries alone which
 // attachments to erase.
 func (m *Machine) forgetMemory(eval *evaluation) (err error) {
-	eval.out.Record, err = memories.Forget(m.exec(), &eval.sender.Sender, eval.act.forget)
+	eval.out.Record, err = memories.Forget(m.exec(), &eval.sender.Sender, eval.act.forgetID)
 	return err
 }
 
 func (m *Machine) eraseAttachments(eval *evaluation) error {
-	return memories.Erase(m.exec(), &eval.act.erase)
+	return memories.Erase(m.exec(), &eval.act.erasure)
 }
 
 // Erasures is [memories.View.Erasures] in the current state. Any goroutine may call it.

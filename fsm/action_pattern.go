@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-func (*parsedAction) readInjection(o *pci.Object) { pattern.ReadReport(o) }
+func (*parsedAction) readInjectionReport(data *pci.Object) { pattern.ReadReport(data) }
 
 // reportInjection accepts only a person's report. It changes no state, because finders read the entries.
 func (*Machine) reportInjection(eval *evaluation) error {
@@ -18,13 +18,13 @@ func (*Machine) reportInjection(eval *evaluation) error {
 	return nil
 }
 
-func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }
+func (a *parsedAction) readPattern(data *pci.Object) { a.elevated = pattern.Read(data) }
 
 func (m *Machine) elevatePattern(eval *evaluation) error {
 	return patterns.Elevate(m.exec(), eval.env.Sender.AgentID, &eval.act.elevated)
 }
 
-func (m *Machine) reportPatterns(eval *evaluation) error {
+func (m *Machine) recordChildPatterns(eval *evaluation) error {
 	report := &eval.act.child
 	return patterns.RecordReport(m.exec(), eval.env.Sender.AgentID, report.Name, report.Patterns)
 }

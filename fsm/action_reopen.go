@@ -17,16 +17,16 @@ func (m *Machine) reopenRegion(eval *evaluation) error {
 // checkOperatorsOnly denies a proof that a recovered region does not take before region.reopen. The same proof may be
 // sent again later.
 func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
-	if m.servesAll {
+	if m.isOpenToAll {
 		return nil
 	}
 
-	recovered, err := documents.LoadRecovery(m.txn)
+	recovery, err := documents.LoadRecovery(m.txn)
 	if err != nil {
 		return err
 	}
-	if !recovered.OperatorsOnly {
-		m.servesAll = true
+	if !recovery.OperatorsOnly {
+		m.isOpenToAll = true
 		return nil
 	}
 

@@ -16,14 +16,14 @@ import (
 // replaceRegionRules applies region.rules. The layer counts from the next entry on.
 func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	next := eval.act.rules
-	was := m.policy.region
-	if next.Document != m.head.DocumentDigest || next.Previous != was.ID() {
+	old := m.policy.regionRules
+	if next.Document != m.head.DocumentDigest || next.Previous != old.ID() {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesChanged)
 	}
 
 	// An agent's machine sees only the newest proof, and orders two of them by their document and then by their time.
 	// A counter would go back with a restore.
-	if was != nil && was.Document == next.Document && eval.env.TimestampMicros() <= was.Proof.TimestampMicros() {
+	if old != nil && old.Document == next.Document && eval.env.TimestampMicros() <= old.Proof.TimestampMicros() {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesOlder)
 	}
 
@@ -38,7 +38,7 @@ func (m *Machine) loadPolicy() error {
 	policy := &activeDocument{
 		digest:     m.doc.Digest(),
 		doc:        m.doc,
-		policyHash: m.limits.PolicyHash,
+		policyHash: m.thresholds.PolicyHash,
 	}
 
 	var layer *constitution.Layer
@@ -50,17 +50,17 @@ func (m *Machine) loadPolicy() error {
 	if found {
 		env, err := pci.Inspect(proof)
 		if err == nil {
-			policy.region, err = entry.RegionRulesIn(env, m.cfg.Region)
+			policy.regionRules, err = entry.RegionRulesIn(env, m.cfg.Region)
 		}
 		if err != nil {
 			return fmt.Errorf("%w: read the region's rules: %v", ErrStop, err) //nolint:errorlint // it is no denial
 		}
-		layer = policy.region.Layer
+		layer = policy.regionRules.Layer
 	}
 
-	policy.applied = m.constitution.Policy(layer)
+	policy.effective = m.constitution.Policy(layer)
 	m.policy = policy
-	m.active.Store(policy)
+	m.activeDoc.Store(policy)
 	return nil
 }
 
@@ -69,7 +69,7 @@ func (v *View) RegionRules() *entry.RegionRules {
 	if v.doc == nil {
 		return nil
 	}
-	return v.doc.region
+	return v.doc.regionRules
 }
 
 func (a *parsedAction) readRegionRules(data *pci.Object) { a.rules = entry.ReadRegionRules(data) }

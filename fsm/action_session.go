@@ -15,31 +15,31 @@ import (
 // gates that make an entry or count against the agent. So the steps that were signed ahead of a denied one leave no
 // trace.
 func (m *Machine) checkTip(eval *evaluation) (err error) {
-	st := &eval.act.step
-	if st.Session == "" {
+	step := &eval.act.step
+	if step.Session == "" {
 		return nil
 	}
 
-	eval.session, eval.newest, err = m.session(st.Session)
-	if err != nil || st.Type == session.Genesis {
+	eval.session, eval.latestIndex, err = m.lookupSession(step.Session)
+	if err != nil || step.Type == session.Genesis {
 		return err
 	}
 	if eval.session == nil {
 		// A first transition opens its session by naming the federation document, as session.open does.
-		if eval.act.name != action.SessionTransition || st.StateHash != m.head.DocumentDigest {
+		if eval.act.name != action.SessionTransition || step.StateHash != m.head.DocumentDigest {
 			return module.Deny(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 		}
 
 		// Otherwise anybody could replay the session in another region that accepts the agent's key.
-		if !eval.act.inRegion {
+		if !eval.act.hasRegion {
 			return pci.Rejectf(pci.RejectSchema,
 				`data.region is required in the proof that opens a session: add "region": %q`, m.cfg.Region)
 		}
 		return nil
 	}
 
-	tip, ok := eval.session.Session.Tip(st.StateHash)
-	if !ok && eval.session.Session.CheckRole(st.Agent) != nil {
+	tip, ok := eval.session.Session.Tip(step.StateHash)
+	if !ok && eval.session.Session.CheckRole(step.Agent) != nil {
 		// Fetching the tips would not help an agent that may not use the session.
 		return module.Deny(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
@@ -47,14 +47,14 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 		return module.Deny(pci.RejectStateMismatch, session.ReasonNotATip)
 	}
 
-	eval.parent = tip.Index
-	eval.from = tip.State.String()
+	eval.parentIndex = tip.Index
+	eval.parentState = tip.State.String()
 	return nil
 }
 
-// applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the FATE, session, budget and
-// license gates.
-func (m *Machine) applySession(eval *evaluation) error {
+// openOrExtendSession opens a session or adds a step to one, after [Machine.checkTip]. It runs the FATE, session,
+// budget and license gates.
+func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	step := &eval.act.step
 	step.Index = m.log.Size()
 	if step.Type == session.Genesis {
@@ -76,7 +76,7 @@ func (m *Machine) applySession(eval *evaluation) error {
 		return err
 	}
 
-	next, err := m.step(eval)
+	next, err := m.computeNextSession(eval)
 	if err != nil {
 		return err
 	}
@@ -87,29 +87,29 @@ func (m *Machine) applySession(eval *evaluation) error {
 		return err
 	}
 
-	// The cache must not keep a change that gets no entry. [Machine.writeChange] puts the record back.
+	// The cache must not keep a change that gets no entry. [Machine.writeSessionChange] puts the record back.
 	m.sessions.remove([]byte(current.ID))
 	rec.Session = *next
 	if eval.act.isCall() {
 		rec.Calls++
 	}
-	if err := m.observe(eval, rec); err != nil {
+	if err := m.updateSessionNTU(eval, rec); err != nil {
 		return err
 	}
 
-	m.putSession(eval, rec)
+	m.stageSessionChange(eval, rec)
 	return accounting.AddSpent(m.exec(), &eval.sender.Agent, step.Session, eval.act.call.Spent)
 }
 
-func (m *Machine) step(eval *evaluation) (_ *session.Session, err error) {
-	defer m.leave(m.enter(LayerSession))
-	st := &eval.act.step
-	if st.Type == session.Rollback {
-		if st.To, err = m.ancestor(eval); err != nil {
+func (m *Machine) computeNextSession(eval *evaluation) (_ *session.Session, err error) {
+	defer m.leaveLayer(m.enterLayer(LayerSession))
+	step := &eval.act.step
+	if step.Type == session.Rollback {
+		if step.To, err = m.findAncestorState(eval); err != nil {
 			return nil, err
 		}
 	}
-	return eval.session.Session.Apply(st)
+	return eval.session.Session.Apply(step)
 }
 
 // openSession opens a session. Its first proof names the federation document, and every later one names an earlier
@@ -124,7 +124,7 @@ func (m *Machine) openSession(eval *evaluation) error {
 
 	rec := m.newSession(session.Open(eval.act.step), eval.act.tier)
 	eval.out.Budget = new(rec.budget(m.constitution))
-	m.putSession(eval, rec)
+	m.stageSessionChange(eval, rec)
 	return nil
 }
 

@@ -13,50 +13,52 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// attestVersion precedes the payload of each command of attestation, so that attestation can change without a new
+// attestationVersion precedes the payload of each command of attestation, so that attestation can change without a new
 // version of other commands.
-const attestVersion = 1
+const attestationVersion = 1
 
 // EncodeVote returns the [attestation.VoteCommand] for another region's signed checkpoint, under a version of the
 // federation document. proof shows that the checkpoint extends the region's lock.
 func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
-	return encodeAttest(kindVote, &attestation.VoteCommand{
+	return encodeAttestation(kindVote, &attestation.VoteCommand{
 		Origin: origin, Document: document, Note: note, Proof: proof,
 	})
 }
 
 // EncodeCertify returns the [attestation.CertifyCommand] for an own seal. The caller must have verified the note.
 func EncodeCertify(number int64, note []byte) []byte {
-	return encodeAttest(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
+	return encodeAttestation(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
 }
 
 // EncodeEvidence returns the [attestation.EvidenceCommand] against a region.
 func EncodeEvidence(origin string, evidence []byte) []byte {
-	return encodeAttest(kindEvidence, &attestation.EvidenceCommand{Origin: origin, Evidence: evidence})
+	return encodeAttestation(kindEvidence, &attestation.EvidenceCommand{Origin: origin, Evidence: evidence})
 }
 
 // EncodeTakeLocks returns the [attestation.HandoverCommand] under the active version of the federation document.
 func EncodeTakeLocks(document int64, moves []attestation.LockMove, pending ...string) []byte {
-	return encodeAttest(kindLocks, &attestation.HandoverCommand{Document: document, Moves: moves, Pending: pending})
+	return encodeAttestation(kindLocks, &attestation.HandoverCommand{
+		Document: document, Moves: moves, Pending: pending,
+	})
 }
 
 // EncodeAdvanceLock returns the [attestation.AdvanceCommand] under the active version of the federation document.
 func EncodeAdvanceLock(document int64, move attestation.LockMove) []byte {
-	return encodeAttest(kindAdvance, &attestation.AdvanceCommand{Document: document, Move: move})
+	return encodeAttestation(kindAdvance, &attestation.AdvanceCommand{Document: document, Move: move})
 }
 
-func encodeAttest(kind uint8, cmd attestation.Command) []byte {
-	return mustEncode(command{Kind: kind, Payload: append([]byte{attestVersion}, kv.MustMarshal(cmd)...)})
+func encodeAttestation(kind uint8, cmd attestation.Command) []byte {
+	return encodeCommand(command{Kind: kind, Payload: append([]byte{attestationVersion}, kv.MustMarshal(cmd)...)})
 }
 
-// decodeAttest decodes the payload of a command of attestation. An unknown payload gives an [ErrStop].
-func decodeAttest(kind uint8, payload []byte) (attestation.Command, error) {
+// decodeAttestation decodes the payload of a command of attestation. An unknown payload gives an [ErrStop].
+func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) {
 	if len(payload) == 0 {
 		return nil, fmt.Errorf("%w: empty attestation command", ErrStop)
 	}
-	if payload[0] != attestVersion {
+	if payload[0] != attestationVersion {
 		return nil, fmt.Errorf("%w: unsupported attestation command version %d (this binary supports version %d): "+
-			"install the newer bizra that wrote it", ErrStop, payload[0], attestVersion)
+			"install the newer bizra that wrote it", ErrStop, payload[0], attestationVersion)
 	}
 
 	var cmd attestation.Command
@@ -79,8 +81,8 @@ func decodeAttest(kind uint8, payload []byte) (attestation.Command, error) {
 	return cmd, nil
 }
 
-// attest applies a command of attestation.
-func (m *Machine) attest(cmd attestation.Command) (*attestation.Result, error) {
+// applyAttestation applies a command of attestation.
+func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result, error) {
 	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, SealAt: m.sealAt}
 	res, err := attestation.Apply(m.exec(), own, cmd)
 	if err != nil {
@@ -88,13 +90,13 @@ func (m *Machine) attest(cmd attestation.Command) (*attestation.Result, error) {
 	}
 
 	if res.Kind == attestation.KindCertificate && res.Accepted() && !res.Repeated {
-		m.certified = res.Number + 1
+		m.newlyCertified = res.Number + 1
 	}
 	return res, nil
 }
 
-// adoptLocks prepares the module attestation for the next document.
-func (m *Machine) adoptLocks(next *federation.Document) (err error) {
+// updateLocksForDocument prepares the module attestation for the next document.
+func (m *Machine) updateLocksForDocument(next *federation.Document) (err error) {
 	var latest *entry.Seal
 	if !m.replaying && m.meta.Seals > 0 {
 		if latest, err = m.sealAt(m.meta.Seals - 1); err != nil {
@@ -104,14 +106,16 @@ func (m *Machine) adoptLocks(next *federation.Document) (err error) {
 	return attestation.Adopt(m.exec(), next, latest, m.replaying)
 }
 
-func (a *parsedAction) readConfirm(data *pci.Object) { a.confirm = attestation.ReadConfirmation(data) }
-
-func (m *Machine) confirmCheckpoint(eval *evaluation) error {
-	return attestation.Confirm(m.exec(), &eval.act.confirm, m.replaying)
+func (a *parsedAction) readConfirm(data *pci.Object) {
+	a.confirmation = attestation.ReadConfirmation(data)
 }
 
-// attestation returns the module's view of the store or of a transaction.
-func (m *Machine) attestation(state store.Reader) attestation.View {
+func (m *Machine) confirmCheckpoint(eval *evaluation) error {
+	return attestation.Confirm(m.exec(), &eval.act.confirmation, m.replaying)
+}
+
+// attestationView returns the module's view of the store or of a transaction.
+func (m *Machine) attestationView(state store.Reader) attestation.View {
 	return attestation.NewView(state, m.cfg.Region, m.head.Document)
 }
 

@@ -8,7 +8,7 @@ import (
 
 // This file has the rows of the table of handlers that belong to the module children.
 
-func (a *parsedAction) readChild(o *pci.Object) { a.child = entry.ReadChildAction(a.name, o) }
+func (a *parsedAction) readChild(data *pci.Object) { a.child = entry.ReadChildAction(a.name, data) }
 
 func (m *Machine) registerChild(eval *evaluation) error {
 	return children.Register(m.exec(), m.registry, &eval.act.child)
@@ -18,7 +18,7 @@ func (m *Machine) removeChild(eval *evaluation) error {
 	return children.Remove(m.exec(), m.registry, &eval.act.child)
 }
 
-func (m *Machine) adoptChild(eval *evaluation) error {
+func (m *Machine) adoptChildDocument(eval *evaluation) error {
 	return children.Adopt(m.exec(), m.registry, eval.sender.child, &eval.act.child)
 }
 

@@ -21,17 +21,17 @@ const (
 
 // Kinds of commands. Never reuse a number.
 const (
-	kindProofs   = 1
-	kindGenesis  = 2
-	kindSeal     = 3
-	kindAdopt    = 4
-	kindVote     = 5
-	kindCertify  = 6
-	kindEvidence = 7
-	kindRaise    = 8
-	kindDocument = 9
-	kindLocks    = 10
-	kindAdvance  = 11
+	kindProofs       = 1
+	kindGenesis      = 2
+	kindSeal         = 3
+	kindAdopt        = 4
+	kindVote         = 5
+	kindCertify      = 6
+	kindEvidence     = 7
+	kindRaiseVersion = 8
+	kindDocument     = 9
+	kindLocks        = 10
+	kindAdvance      = 11
 )
 
 // Command is a Raft entry.
@@ -43,9 +43,9 @@ type Command struct {
 	Decoded []*pci.Envelope
 }
 
-// proof returns the i-th proof. It reuses the envelope in Decoded if that has the same bytes, and otherwise decodes
-// canonical. Then the envelope refers to canonical, which must not change any more.
-func (c *Command) proof(i int, canonical []byte) (*pci.Envelope, error) {
+// decodeProof returns the i-th proof. It reuses the envelope in Decoded if that has the same bytes, and otherwise
+// decodes canonical. Then the envelope refers to canonical, which must not change any more.
+func (c *Command) decodeProof(i int, canonical []byte) (*pci.Envelope, error) {
 	if i < len(c.Decoded) && bytes.Equal(c.Decoded[i].Canonical(), canonical) {
 		return c.Decoded[i], nil
 	}
@@ -72,28 +72,28 @@ func DecodeProofs(data []byte) []*pci.Envelope {
 type command struct {
 	_           struct{} `cbor:",toarray"`
 	Kind        uint8
-	StampMillis int64    // the leader's clock, Unix milliseconds; 0 for a seal
-	Proofs      []shared // canonical forms, for kindProofs
+	StampMillis int64         // the leader's clock, Unix milliseconds; 0 for a seal
+	Proofs      []sharedBytes // canonical forms, for kindProofs
 	// Payload depends on Kind:
 	//   - kindProofs: nothing, or a CBOR array with the analysis of each proof or null
 	//   - kindGenesis: the state version as a varint, then the canonical form of the federation document
 	//   - kindAdopt: the canonical form of the federation document that the proof names
-	//   - kindRaise, kindDocument: a raiseCommand or a documentCommand in CBOR
+	//   - kindRaiseVersion, kindDocument: a raiseVersionCommand or a documentCommand in CBOR
 	//   - commands of attestation: a version byte, then CBOR
 	Payload []byte
 }
 
-// shared is a byte string that is decoded without a copy. It refers to the command, which never changes.
-type shared []byte
+// sharedBytes is a byte string that is decoded without a copy. It refers to the command, which never changes.
+type sharedBytes []byte
 
 // UnmarshalBinary keeps b, which the CBOR library cuts from its input.
-func (s *shared) UnmarshalBinary(b []byte) error {
+func (s *sharedBytes) UnmarshalBinary(b []byte) error {
 	*s = b[:len(b):len(b)]
 	return nil
 }
 
-// mustEncode encodes a command. The CBOR library gives the same bytes, but would copy each proof three times.
-func mustEncode(c command) []byte {
+// encodeCommand encodes a command. The CBOR library gives the same bytes, but would copy each proof three times.
+func encodeCommand(c command) []byte {
 	const fields, headBytesMax = 4, 9
 	size := (1+fields)*headBytesMax + len(c.Payload)
 	for _, proof := range c.Proofs {
@@ -101,15 +101,15 @@ func mustEncode(c command) []byte {
 	}
 
 	w := cborWriter{append(make([]byte, 0, size), commandVersion)}
-	w.head(cborArray, fields)
-	w.int(int64(c.Kind))
-	w.int(c.StampMillis)
-	w.slice(cborArray, len(c.Proofs), c.Proofs == nil)
+	w.writeHead(cborArray, fields)
+	w.writeInt(int64(c.Kind))
+	w.writeInt(c.StampMillis)
+	w.writeSliceHead(cborArray, len(c.Proofs), c.Proofs == nil)
 	for _, proof := range c.Proofs {
-		w.bytes(proof)
+		w.writeBytes(proof)
 	}
-	w.bytes(c.Payload)
-	return w.b
+	w.writeBytes(c.Payload)
+	return w.buf
 }
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
@@ -124,21 +124,21 @@ func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.An
 	for _, proof := range canonical {
 		c.Proofs = append(c.Proofs, proof)
 	}
-	return mustEncode(c)
+	return encodeCommand(c)
 }
 
 // EncodeAdopt returns the command that submits an operator's proof with the document that it names, both canonical.
 func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
-	return mustEncode(command{
+	return encodeCommand(command{
 		Kind:        kindAdopt,
 		StampMillis: stampMillis,
-		Proofs:      []shared{canonical},
+		Proofs:      []sharedBytes{canonical},
 		Payload:     document,
 	})
 }
 
 // EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.
-func EncodeSeal() []byte { return mustEncode(command{Kind: kindSeal}) }
+func EncodeSeal() []byte { return encodeCommand(command{Kind: kindSeal}) }
 
 func decodeCommand(data []byte) (command, error) {
 	var c command

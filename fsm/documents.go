@@ -25,29 +25,31 @@ func (m *Machine) newDocumentChain() *documents.Chain {
 	}
 }
 
-func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = entry.ReadDocumentAction(a.name, o) }
+func (a *parsedAction) readDocumentAction(data *pci.Object) {
+	a.document = entry.ReadDocumentAction(a.name, data)
+}
 
-func (m *Machine) proposal(eval *evaluation) *documents.Proposal {
+func (m *Machine) newProposal(eval *evaluation) *documents.Proposal {
 	return &documents.Proposal{
-		DocumentAction: &eval.act.adopt,
+		DocumentAction: &eval.act.document,
 		Envelope:       eval.env,
-		Cosigners:      eval.act.cosigned,
-		Document:       m.attached,
+		Cosigners:      eval.act.cosigners,
+		Document:       m.attachedDocument,
 	}
 }
 
 func (m *Machine) adoptDocument(eval *evaluation) (err error) {
-	m.adopting, err = m.documents.Adopt(m.exec(), m.proposal(eval))
+	m.nextDocument, err = m.documents.Adopt(m.exec(), m.newProposal(eval))
 	return err
 }
 
 func (m *Machine) approveDocument(eval *evaluation) error {
-	return m.documents.Approve(m.exec(), m.proposal(eval))
+	return m.documents.Approve(m.exec(), m.newProposal(eval))
 }
 
 func (m *Machine) recoverRegion(eval *evaluation) (err error) {
-	m.servesAll = false
-	m.adopting, err = m.documents.Recover(m.exec(), m.proposal(eval))
+	m.isOpenToAll = false
+	m.nextDocument, err = m.documents.Recover(m.exec(), m.newProposal(eval))
 	return err
 }
 
@@ -56,15 +58,15 @@ func (m *Machine) needsKeys() (bool, error) { return documents.NeedsKeys(m.txn, 
 // EncodeDocumentStep returns the [documents.StepCommand] by which a region takes a step toward the next federation
 // document. The command has no effect if the step does not follow from those before.
 func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byte, proof ...merkle.Hash) []byte {
-	return mustEncode(command{
+	return encodeCommand(command{
 		Kind:        kindDocument,
 		StampMillis: stampMillis,
 		Payload:     kv.MustMarshal(documents.StepCommand{Step: *s, Document: document, Proof: proof}),
 	})
 }
 
-// stepDocument applies the command of [EncodeDocumentStep].
-func (m *Machine) stepDocument(payload []byte) error {
+// applyDocumentStep applies the command of [EncodeDocumentStep].
+func (m *Machine) applyDocumentStep(payload []byte) error {
 	var cmd documents.StepCommand
 	if err := kv.Unmarshal(payload, &cmd); err != nil {
 		return fmt.Errorf("%w: decode a step toward the next federation document: %w", ErrStop, err)
@@ -74,26 +76,26 @@ func (m *Machine) stepDocument(payload []byte) error {
 	if err != nil || !taken {
 		return err
 	}
-	return m.appendStep(&cmd.Step, next, m.head.at(m.clock).Log)
+	return m.appendDocumentStep(&cmd.Step, next, m.head.nextTime(m.leaderClock).Log)
 }
 
-// appendStep appends the entry of a step that was taken. next is the document that it adopts, or nil.
-func (m *Machine) appendStep(step *entry.DocumentStep, next *federation.Document, logTime int64) error {
-	m.adopting = next
+// appendDocumentStep appends the entry of a step that was taken. next is the document that it adopts, or nil.
+func (m *Machine) appendDocumentStep(step *entry.DocumentStep, next *federation.Document, logTime int64) error {
+	m.nextDocument = next
 	if err := m.activateDocument(logTime); err != nil {
 		return err
 	}
-	return m.appendOwn(entry.KindDocument, logTime, entry.Outcome{Step: step})
+	return m.appendSystemEntry(entry.KindDocument, logTime, entry.Outcome{Step: step})
 }
 
 // activateDocument puts the document in force that the current entry adopts, if there is one.
 func (m *Machine) activateDocument(logTime int64) error {
-	next := m.adopting
-	m.adopting = nil
+	next := m.nextDocument
+	m.nextDocument = nil
 	if next == nil {
 		return nil
 	}
-	if err := errors.Join(m.adoptLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
+	if err := errors.Join(m.updateLocksForDocument(next), m.closeDaySpan(m.log.Size(), logTime)); err != nil {
 		return err
 	}
 
@@ -104,8 +106,8 @@ func (m *Machine) activateDocument(logTime int64) error {
 	}
 
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
-	before := m.doc
-	if err := errors.Join(m.adopt(next), m.loadNonces(), m.loadFloor()); err != nil {
+	previous := m.doc
+	if err := errors.Join(m.useDocument(next), m.loadNonces(), m.loadFloor()); err != nil {
 		return err
 	}
 
@@ -113,19 +115,19 @@ func (m *Machine) activateDocument(logTime int64) error {
 	if err != nil {
 		return err
 	}
-	if err := m.registry.Adopt(m.exec(), before, removals); err != nil {
+	if err := m.registry.Adopt(m.exec(), previous, removals); err != nil {
 		return err
 	}
 
 	m.scratch.Merge()
-	return m.adoptMarket()
+	return m.activateMarketRules()
 }
 
-// documentAtHand returns the document that an entry names, for its re-execution. A command does not use this: it brings
+// lookupDocument returns the document that an entry names, for its re-execution. A command does not use this: it brings
 // its own document, so that all replicas have the same one.
-func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
-	if m.offered != nil && m.offeredDigest == digest {
-		return m.offered, true
+func (m *Machine) lookupDocument(digest [32]byte) ([]byte, bool) {
+	if m.offeredDocument != nil && m.offeredDigest == digest {
+		return m.offeredDocument, true
 	}
 	if m.cfg.Document != nil {
 		if text, ok := m.cfg.Document(digest); ok {
@@ -148,7 +150,7 @@ func (m *Machine) OfferDocument(canonical []byte) error {
 			documents.ErrUntrusted, len(canonical), federation.DocumentBytesMax)
 	}
 	if m.cfg.Own != nil {
-		m.offered = canonical
+		m.offeredDocument = canonical
 		m.offeredDigest = federation.DigestOf(canonical)
 	}
 	return nil
@@ -165,44 +167,44 @@ func (m *Machine) OwnDocumentDigest() (digest [32]byte, ok bool) {
 // ActiveDocument returns the active federation document, or nil before genesis. Any goroutine may call it. It may
 // already return a document whose entry is not committed yet.
 func (m *Machine) ActiveDocument() *federation.Document {
-	if d := m.active.Load(); d != nil {
+	if d := m.activeDoc.Load(); d != nil {
 		return d.doc
 	}
 	return nil
 }
 
-// reexecuteNaming re-executes an entry whose proof names a document.
-func (m *Machine) reexecuteNaming(e *entry.Entry) error {
+// replayProofWithDocument re-executes an entry whose proof names a document.
+func (m *Machine) replayProofWithDocument(e *entry.Entry) error {
 	digest := e.NamedDocument()
 	var ok bool
-	m.attached, ok = m.documentAtHand(digest)
+	m.attachedDocument, ok = m.lookupDocument(digest)
 	if !ok {
 		return fmt.Errorf("%w: this node does not have federation document %x, which the entry references",
 			documents.ErrUntrusted, digest)
 	}
-	defer func() { m.attached = nil }()
+	defer func() { m.attachedDocument = nil }()
 
-	_, err := m.proof(e.Envelope, nil, &Result{})
+	_, err := m.applyProof(e.Envelope, nil, &Result{})
 	return err
 }
 
-// reexecuteStep re-executes an entry of kind document.
-func (m *Machine) reexecuteStep(e *entry.Entry) error {
-	s := e.Outcome.Step
-	if named, ok := e.NeedsDocument(); ok {
-		m.attached, ok = m.documentAtHand(named)
+// replayDocumentStep re-executes an entry of kind document.
+func (m *Machine) replayDocumentStep(e *entry.Entry) error {
+	step := e.Outcome.Step
+	if digest, ok := e.NeedsDocument(); ok {
+		m.attachedDocument, ok = m.lookupDocument(digest)
 		if !ok {
 			return fmt.Errorf("%w: this node does not have federation document %x, which the entry references",
-				documents.ErrUntrusted, named)
+				documents.ErrUntrusted, digest)
 		}
-		defer func() { m.attached = nil }()
+		defer func() { m.attachedDocument = nil }()
 	}
 
-	taken, next, err := m.documents.TakeStep(m.exec(), s, m.attached)
+	taken, next, err := m.documents.TakeStep(m.exec(), step, m.attachedDocument)
 	if err != nil || !taken {
 		return err
 	}
-	return m.appendStep(s, next, e.TimeMillis)
+	return m.appendDocumentStep(step, next, e.TimeMillis)
 }
 
 // Documents returns the view of the federation documents that the ledger names, and of the region's recoveries.
@@ -226,11 +228,11 @@ func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 // Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
 // new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.
 func (v *View) Continues(next *federation.Document) (bool, error) {
-	now, err := v.Document()
+	active, err := v.Document()
 	if err != nil {
 		return false, err
 	}
-	if now.SameLedger(next, v.region) {
+	if active.SameLedger(next, v.region) {
 		return true, nil
 	}
 

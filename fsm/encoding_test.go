@@ -37,7 +37,7 @@ func TestCommandIsCBOR(t *testing.T) {
 		}
 
 		want := append([]byte{commandVersion}, kv.MustMarshal(c)...)
-		if got := mustEncode(c); !bytes.Equal(got, want) {
+		if got := encodeCommand(c); !bytes.Equal(got, want) {
 			t.Fatalf("the command is encoded as\n%x, but the library gives\n%x", got, want)
 		}
 	})

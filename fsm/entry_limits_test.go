@@ -92,7 +92,7 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 		text, err := entry.AppendChecked(nil)
 		size := len(text) - len("null") + pci.EnvelopeBytesMax
 		if out.Fate != nil {
-			size += len(`"input_analysis":,`) + analysisRoomBytes
+			size += len(`"input_analysis":,`) + analysisHeadroomBytes
 		}
 
 		t.Logf("the entry of a %s has at most %d bytes", name, size)
@@ -119,7 +119,7 @@ func TestAppendRefusesWhatCannotBeParsed(t *testing.T) {
 		}
 
 		entry := m.nextEntry(entry.KindProof, 0, entry.Outcome{Proof: out})
-		_, err = m.append(&entry, nil)
+		_, err = m.appendEntry(&entry, nil)
 		refused := pci.CodeOf(err) == pci.RejectSchema || errors.Is(err, ledger.ErrEntryTooLarge)
 		if !refused || m.Size() != 0 {
 			t.Errorf("an outcome with %s gives %v and %d entries, want a refusal", name, err, m.Size())

@@ -17,19 +17,19 @@ import (
 
 // This file turns the numbers of an outcome into sentences. They are made when a receipt is shown and are never stored.
 
-// explain states the verdict of an accepted call, or says why a proof was denied and what would make it pass. It
-// returns "" if the reason needs no numbers.
-func (r *Receipt) explain() string {
+// detailedMessage states the verdict of an accepted call, or says why a proof was denied and what would make it pass.
+// It returns "" if the reason needs no numbers.
+func (r *Receipt) detailedMessage() string {
 	switch {
 	case r.Code == pci.RejectIhsanBelowMin && r.Claim < r.ClaimMin:
 		return explainClaim("ihsan_score", r.Claim, r.ClaimMin)
 	case r.Reason == reasonSNR && r.Claim < r.ClaimMin:
 		return explainClaim("snr_score", r.Claim, r.ClaimMin)
 	case r.Beyond != nil:
-		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + sentence(r.Reason)
+		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + explainReason(r.Reason)
 	case accounting.IsQuotaReason(r.Reason) && r.Agent != nil:
 		return accounting.ExplainQuota(r.Agent, r.AgentID, r.Reason)
-	case fromRules(r.Reason):
+	case isRuleOrApprovalReason(r.Reason):
 		return explainRules(r.Ruling, r.Reason, r.RuleMessage)
 	case r.Verdict == outcome.Recorded:
 		return "The call was recorded without being evaluated. This is not permission to run it."
@@ -42,9 +42,9 @@ func (r *Receipt) explain() string {
 		return explainScores(&r.Details)
 	case r.Code == pci.RejectBudgetExceeded && r.Budget != nil:
 		return fmt.Sprintf("The session has used %d of the %d calls allowed by its %v tier. %s",
-			r.Budget.Calls, r.Budget.Limit, r.Budget.Tier, sentence(r.Reason))
+			r.Budget.Calls, r.Budget.Limit, r.Budget.Tier, explainReason(r.Reason))
 	case r.Reason == session.ReasonStepNotAllowed, r.Reason == session.ReasonNoRunningCall:
-		return explainState(r.From) + " " + sentence(r.Reason)
+		return explainState(r.From) + " " + explainReason(r.Reason)
 	case r.Reason == computemarket.ReasonUnlicensed && r.Unlicensed != nil:
 		return explainUnlicensed(r.Unlicensed)
 	default:
@@ -66,10 +66,10 @@ func explainUnlicensed(u *outcome.Unlicensed) string {
 		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 
-func explainClaim(field string, claim, least float64) string {
+func explainClaim(field string, claim, minimum float64) string {
 	return fmt.Sprintf("The sender reported a score of %v in metadata.%s, "+
 		"which is below the constitution's minimum of %.4g.",
-		claim, field, least)
+		claim, field, minimum)
 }
 
 // explainState names the state of a tip and the states that a step can reach. from is "" for a new session.
@@ -84,30 +84,30 @@ func explainState(from string) string {
 }
 
 // explainRules says why the rules denied a transition and what would pass. message is that of the rule.
-func explainRules(r *outcome.RuleDecision, reason, message string) string {
-	nextStep := sentence(reason)
-	if r != nil && r.Request != 0 && reason == outcome.ReasonApprovalNeeded {
+func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
+	nextStep := explainReason(reason)
+	if ruling != nil && ruling.Request != 0 && reason == outcome.ReasonApprovalNeeded {
 		nextStep = fmt.Sprintf("The request in entry %d is pending. After an approver has signed it, "+
-			"retry the call with its ID in data.approval instead of data.request.", r.Request)
+			"retry the call with its ID in data.approval instead of data.request.", ruling.Request)
 	}
-	if r == nil || r.Rule == "" {
+	if ruling == nil || ruling.Rule == "" {
 		return nextStep
 	}
-	if r.Conflict != "" {
-		return effect.ExplainConflict(r.Rule, r.Conflict)
+	if ruling.Conflict != "" {
+		return effect.ExplainConflict(ruling.Rule, ruling.Conflict)
 	}
 
 	verb := "denies"
-	if r.Verdict == effect.Ask {
+	if ruling.Verdict == effect.Ask {
 		verb = "requires approval for"
 	}
 
 	source := "constitution's"
-	if r.Rule == fate.BreakerRuleName || r.Rule == fate.SNRRuleName {
+	if ruling.Rule == fate.BreakerRuleName || ruling.Rule == fate.SNRRuleName {
 		source = "built-in"
 	}
 
-	text := fmt.Sprintf("The %s rule %q %s this call%s.", source, r.Rule, verb, r.Because())
+	text := fmt.Sprintf("The %s rule %q %s this call%s.", source, ruling.Rule, verb, ruling.Because())
 	for _, more := range []string{message, nextStep} {
 		if more != "" {
 			text += " " + more
@@ -141,15 +141,16 @@ func explainScores(details *outcome.Details) string {
 }
 
 // ruleMessage returns the message of the rule that matched, "" if there is no such rule.
-func ruleMessage(rules []effect.Rule, r *outcome.RuleDecision) string {
-	if r == nil {
+func ruleMessage(rules []effect.Rule, ruling *outcome.RuleDecision) string {
+	if ruling == nil {
 		return ""
 	}
-	return toolcall.Messages(rules, []string{r.Rule})
+	return toolcall.Messages(rules, []string{ruling.Rule})
 }
 
-// fromRules reports whether a denial comes from the rules or from an approval. Honest agents get such denials too.
-func fromRules(reason string) bool {
+// isRuleOrApprovalReason reports whether a denial comes from the rules or from an approval. Honest agents get such
+// denials too.
+func isRuleOrApprovalReason(reason string) bool {
 	switch reason {
 	case reasonFateRule, reasonEffectsState,
 		outcome.ReasonRequestRejected, outcome.ReasonRequestExpired, outcome.ReasonRequestsFull,

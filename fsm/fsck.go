@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// rederiveBytesMax is the most bytes of entries that are re-executed in one commit.
-const rederiveBytesMax = 1 << 20
+// replayBatchBytesMax is the most bytes of entries that are re-executed in one commit.
+const replayBatchBytesMax = 1 << 20
 
 // Rederived is the result of [Rederive].
 type Rederived struct {
@@ -43,23 +43,25 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 			b, err := documents.LoadText(v.snap, digest)
 			return b, err == nil
 		}
-		again, err := Open(scratch, cfg)
+		replayer, err := Open(scratch, cfg)
 		if err != nil {
 			return Rederived{}, err
 		}
 
-		result, err := disk.rederive(ctx, v, again, progress)
-		return result, errors.Join(err, again.Close())
+		result, err := disk.replayAndCompare(ctx, v, replayer, progress)
+		return result, errors.Join(err, replayer.Close())
 	})
 }
 
-func (m *Machine) rederive(ctx context.Context, v *View, again *Machine, progress Progress) (Rederived, error) {
+func (m *Machine) replayAndCompare(
+	ctx context.Context, v *View, replayer *Machine, progress Progress,
+) (Rederived, error) {
 	// The transaction with the updated commitment is never committed, so the disk does not change.
 	state, err1 := m.updateCommitment()
 	root, err2 := m.log.Root()
 	first, err3 := v.Ledger().First()
-	result := Rederived{From: again.Size(), Entries: m.Size(), Root: root, State: state}
-	if err := errors.Join(err1, err2, err3, result.countState(ctx, v)); err != nil {
+	result := Rederived{From: replayer.Size(), Entries: m.Size(), Root: root, State: state}
+	if err := errors.Join(err1, err2, err3, result.countSessionsAndAgents(ctx, v)); err != nil {
 		return result, err
 	}
 	if result.From < first {
@@ -67,17 +69,17 @@ func (m *Machine) rederive(ctx context.Context, v *View, again *Machine, progres
 		return result, nil
 	}
 
-	if err := result.reexecute(ctx, v, again, progress); err != nil {
+	if err := result.replayWithSeals(ctx, v, replayer, progress); err != nil {
 		return result, err
 	}
-	want, err := again.StateRoot()
+	want, err := replayer.StateRoot()
 	if err != nil {
 		return result, err
 	}
 
 	progress("compare", 0, 1)
 	defer progress("compare", 1, 1)
-	if err := m.compareWith(ctx, v, again.st, result.From > 0); err != nil {
+	if err := m.compareWithReplayed(ctx, v, replayer.st, result.From > 0); err != nil {
 		return result, err
 	}
 	if state != want {
@@ -87,9 +89,9 @@ func (m *Machine) rederive(ctx context.Context, v *View, again *Machine, progres
 	return result, nil
 }
 
-// reexecute executes the entries of a view that a machine lacks, and compares and counts each seal on the way.
-func (r *Rederived) reexecute(ctx context.Context, disk *View, again *Machine, progress Progress) error {
-	first, err := disk.SealCovering(again.Size())
+// replayWithSeals executes the entries of a view that a machine lacks, and compares and counts each seal on the way.
+func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
+	first, err := disk.SealCovering(replayer.Size())
 	if err != nil {
 		return err
 	}
@@ -101,63 +103,65 @@ func (r *Rederived) reexecute(ctx context.Context, disk *View, again *Machine, p
 		}
 
 		number = s.Number
-		if s.Size < again.Size() || s.Size > r.Entries {
+		if s.Size < replayer.Size() || s.Size > r.Entries {
 			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
-				number, s.Size, again.Size(), r.Entries)
+				number, s.Size, replayer.Size(), r.Entries)
 		}
 
-		if err := reexecuteTo(ctx, disk.Ledger(), again, s.Size, r.Entries, progress); err != nil {
+		if err := replayUpTo(ctx, disk.Ledger(), replayer, s.Size, r.Entries, progress); err != nil {
 			return err
 		}
-		if err := again.ApplySeal(s); err != nil {
+		if err := replayer.ApplySeal(s); err != nil {
 			return err
 		}
 		r.Seals++
 	}
 
-	return reexecuteTo(ctx, disk.Ledger(), again, r.Entries, r.Entries, progress)
+	return replayUpTo(ctx, disk.Ledger(), replayer, r.Entries, r.Entries, progress)
 }
 
-// compareWith compares the machine's records with those that re-execution gave. If either store began with a snapshot,
-// or was pruned, only what execution can still read must be equal.
-func (m *Machine) compareWith(ctx context.Context, v *View, again store.Reader, fromSnapshot bool) error {
+// compareWithReplayed compares the machine's records with those that re-execution gave. If either store began with a
+// snapshot, or was pruned, only what execution can still read must be equal.
+func (m *Machine) compareWithReplayed(
+	ctx context.Context, v *View, replayedStore store.Reader, fromSnapshot bool,
+) error {
 	firstSeal, err := v.FirstSeal()
 	if err != nil {
 		return err
 	}
 	if !fromSnapshot && firstSeal == 0 {
-		return compare(ctx, v.snap, again, m.txn, again)
+		return compareStores(ctx, v.snap, replayedStore, m.txn, replayedStore)
 	}
-	return compare(ctx, v.snap, again, sinceHorizon{m.txn, m}, sinceHorizon{again, m})
+	return compareStores(ctx, v.snap, replayedStore, horizonFilter{m.txn, m}, horizonFilter{replayedStore, m})
 }
 
-// sinceHorizon hides the records, and the links of rows, that a machine's execution can no longer read. It also hides
+// horizonFilter hides the records, and the links of rows, that a machine's execution can no longer read. It also hides
 // the seals, which were compared on the way.
-type sinceHorizon struct {
+type horizonFilter struct {
 	store.Getter
-	of *Machine
+	machine *Machine
 }
 
-func (s sinceHorizon) Get(key []byte) ([]byte, error) {
-	horizon := s.of.head.History.Horizon
-	value, err := s.Getter.Get(key)
+func (f horizonFilter) Get(key []byte) ([]byte, error) {
+	horizon := f.machine.head.History.Horizon
+	value, err := f.Getter.Get(key)
 
 	switch key[0] {
 	case keySeal:
 		return nil, ErrNotFound
 	case keySession, keyStep, keyEpoch:
-		if index, malformed := kv.ParseIndex(value); malformed == nil && index < horizon {
+		if index, parseErr := kv.ParseIndex(value); parseErr == nil && index < horizon {
 			return nil, ErrNotFound
 		}
 	case keyRecord:
-		if index, _ := kv.ParseIndex(key[1:]); !s.of.activity.active(index) {
+		if index, _ := kv.ParseIndex(key[1:]); !f.machine.activity.isActive(index) {
 			return nil, ErrNotFound
 		}
 	case keyRow:
 		if index, _ := kv.ParseIndex(key[1:]); index < horizon {
 			return nil, ErrNotFound
 		}
-		if r, malformed := parseRow(value); malformed == nil {
+		if r, parseErr := parseRow(value); parseErr == nil {
 			r.previous = max(r.previous, horizon-1)
 			r.parent = max(r.parent, horizon-1)
 			return r.appendTo(nil), nil
@@ -166,7 +170,7 @@ func (s sinceHorizon) Get(key []byte) ([]byte, error) {
 	return value, err
 }
 
-func (r *Rederived) countState(ctx context.Context, v *View) error {
+func (r *Rederived) countSessionsAndAgents(ctx context.Context, v *View) error {
 	countSession := func(_, value []byte) error {
 		index, err := kv.ParseIndex(value)
 		if index >= v.Horizon() {
@@ -180,9 +184,9 @@ func (r *Rederived) countState(ctx context.Context, v *View) error {
 	return errors.Join(err, kv.ScanTable(ctx, v.snap, keySession, countSession))
 }
 
-func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64, progress Progress) error {
+func replayUpTo(ctx context.Context, source ledger.View, m *Machine, to, total int64, progress Progress) error {
 	for m.Size() < to {
-		entries, err := l.Entries(m.Size(), to, rederiveBytesMax)
+		entries, err := source.Entries(m.Size(), to, replayBatchBytesMax)
 		if err == nil && len(entries) == 0 {
 			err = fmt.Errorf("cannot read entry %d", m.Size())
 		}
@@ -197,27 +201,27 @@ func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64
 	return nil
 }
 
-// compare compares all records of two stores that the entries determine. It reads the disk's values from got, which has
-// the updated tree of the commitment, and the others from want. Equal roots do not show that the stored nodes below are
-// equal, so these are compared too.
-func compare(ctx context.Context, disk, again store.Reader, got, want store.Getter) error {
-	same := func(key, _ []byte) error {
-		a, errA := got.Get(key)
-		b, errB := want.Get(key)
-		lacks := errors.Is(errA, ErrNotFound)
-		surplus := errors.Is(errB, ErrNotFound)
-		differs := errA == nil && errB == nil && !bytes.Equal(a, b)
+// compareStores compares all records of two stores that the entries determine. It reads the disk's values from got,
+// which has the updated tree of the commitment, and the others from want. Equal roots do not show that the stored nodes
+// below are equal, so these are compared too.
+func compareStores(ctx context.Context, disk, replayedStore store.Reader, got, want store.Getter) error {
+	compareRecord := func(key, _ []byte) error {
+		stored, storedErr := got.Get(key)
+		replayed, replayedErr := want.Get(key)
+		missingOnDisk := errors.Is(storedErr, ErrNotFound)
+		missingInReplay := errors.Is(replayedErr, ErrNotFound)
+		differs := storedErr == nil && replayedErr == nil && !bytes.Equal(stored, replayed)
 
 		switch {
-		case lacks && surplus: // hidden, or a node that the update of the tree has removed
+		case missingOnDisk && missingInReplay: // hidden, or a node that the update of the tree has removed
 			return nil
-		case lacks:
+		case missingOnDisk:
 			return fmt.Errorf("%w: record %q was produced by replay but is missing from the store", ErrDiverged, key)
-		case surplus || differs:
+		case missingInReplay || differs:
 			return fmt.Errorf("%w: stored record %q differs from the replayed record", ErrDiverged, key)
 		}
 
-		return errors.Join(errA, errB)
+		return errors.Join(storedErr, replayedErr)
 	}
 
 	tables := []byte{
@@ -226,10 +230,10 @@ func compare(ctx context.Context, disk, again store.Reader, got, want store.Gett
 	}
 	for _, prefix := range append(tables, documents.Tables()...) {
 		// Either store may have a key that the other lacks.
-		if err := kv.ScanTable(ctx, disk, prefix, same); err != nil {
+		if err := kv.ScanTable(ctx, disk, prefix, compareRecord); err != nil {
 			return err
 		}
-		if err := kv.ScanTable(ctx, again, prefix, same); err != nil {
+		if err := kv.ScanTable(ctx, replayedStore, prefix, compareRecord); err != nil {
 			return err
 		}
 	}

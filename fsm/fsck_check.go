@@ -32,7 +32,7 @@ func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) e
 	if err != nil {
 		return errors.Join(err, m.Close()) // otherwise the caller could not close the store
 	}
-	err = m.check(ctx, v, progress)
+	err = m.checkStore(ctx, v, progress)
 	return errors.Join(err, v.Close(), m.Close())
 }
 
@@ -49,25 +49,25 @@ func CheckApplied(ctx context.Context, st store.Store, cfg Config, progress Prog
 	return applied, m.Close()
 }
 
-func (m *Machine) check(ctx context.Context, view *View, progress Progress) error {
-	es, err := view.entries()
+func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress) error {
+	er, err := view.entryReader()
 	if err != nil {
 		return err
 	}
 
-	if es.first > view.Horizon() {
+	if er.first > view.Horizon() {
 		return fmt.Errorf("%w: the ledger starts at entry %d, but replay requires entries from %d onward",
-			ErrDiverged, es.first, view.Horizon())
+			ErrDiverged, er.first, view.Horizon())
 	}
 
-	visit := func(index int64, data []byte) error { return m.checkEntry(es, index, data) }
+	visit := func(index int64, data []byte) error { return m.checkEntry(er, index, data) }
 	report := func(done, total int64) { progress("ledger", done, total) }
 	if err := view.Ledger().Verify(ctx, visit, report); err != nil {
 		return fmt.Errorf("check the ledger: %w", err)
 	}
 
-	for _, c := range []struct {
-		what string
+	for _, stage := range []struct {
+		name string
 		run  func(context.Context, *View) error
 	}{
 		{"state commitment", m.checkCommitment},
@@ -77,11 +77,11 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},
 	} {
-		progress(c.what, 0, 1)
-		if err := c.run(ctx, view); err != nil {
-			return fmt.Errorf("check the %s: %w", c.what, err)
+		progress(stage.name, 0, 1)
+		if err := stage.run(ctx, view); err != nil {
+			return fmt.Errorf("check the %s: %w", stage.name, err)
 		}
-		progress(c.what, 1, 1)
+		progress(stage.name, 1, 1)
 	}
 
 	return nil
@@ -89,14 +89,14 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 
 // checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous
 // entry.
-func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
+func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
 		return err
 	}
 
 	want := rowOf(entry)
-	got, err := readRow(es, index)
+	got, err := readRow(er, index)
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 	want.previous = got.previous
 	want.number = got.number
 	want.parent = got.parent
-	linksWithoutSession := !got.moved && (got.previous != 0 || got.number != 0)
+	linksWithoutSession := !got.isStep && (got.previous != 0 || got.number != 0)
 	firstHasParent := got.number == 0 && got.parent != 0
 	if got != want || linksWithoutSession || firstHasParent {
 		return fmt.Errorf("%w: row %d does not match its entry", ErrDiverged, index)
@@ -114,49 +114,49 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 		return nil
 	}
 
-	return m.checkLinks(es, entry, &got)
+	return m.checkLinks(er, entry, &got)
 }
 
 // checkLinks checks that the row of a step leads to the session's previous entry, and to the step's parent.
-func (m *Machine) checkLinks(es entries, entry *entry.Entry, r *row) error {
+func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
 	// Execution follows no link across the horizon, and a snapshot does not give those.
-	linkedFrom := m.head.History.Horizon
+	horizon := m.head.History.Horizon
 
-	if r.previous >= linkedFrom {
-		before, err := readRow(es, r.previous)
-		if err != nil || r.previous >= entry.Index || !before.moved || before.number != r.number-1 {
+	if r.previous >= horizon {
+		previous, err := readRow(er, r.previous)
+		if err != nil || r.previous >= entry.Index || !previous.isStep || previous.number != r.number-1 {
 			return errors.Join(
 				fmt.Errorf("%w: row %d does not point to the session's previous entry", ErrDiverged, entry.Index),
 				err,
 			)
 		}
 	}
-	if r.parent < linkedFrom {
+	if r.parent < horizon {
 		return nil
 	}
 
-	parent, err := readRow(es, r.parent)
-	named, _ := session.ParseHash(entry.Envelope.Payload.StateHash)
-	if err != nil || parent.head() != shorten(named) {
-		wrong := fmt.Errorf("%w: row %d does not point to the parent of its step", ErrDiverged, entry.Index)
-		return errors.Join(wrong, err)
+	parent, err := readRow(er, r.parent)
+	parentHead, _ := session.ParseHash(entry.Envelope.Payload.StateHash)
+	if err != nil || parent.head() != toShortHead(parentHead) {
+		mismatch := fmt.Errorf("%w: row %d does not point to the parent of its step", ErrDiverged, entry.Index)
+		return errors.Join(mismatch, err)
 	}
 	return nil
 }
 
 // checkCommitment builds the prefix tree anew from all records of the state, and compares it with the stored one.
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
-	var failed error
+	var scanErr error
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
-		failed = kv.ScanTable(ctx, v.snap, kv.State, func(key, value []byte) error {
+		scanErr = kv.ScanTable(ctx, v.snap, kv.State, func(key, value []byte) error {
 			if !yield(prefixtree.KeyHash(key), prefixtree.ValueHash(value)) {
 				return store.ErrStopScan
 			}
 			return nil
 		})
 	})
-	if failed != nil {
-		return failed
+	if scanErr != nil {
+		return scanErr
 	}
 
 	state, err := m.updateCommitment()
@@ -173,43 +173,43 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 // checkSessions checks that each session has the right newest entry and record, that its history can be looked up, and
 // that the activity map has the bits of exactly these entries.
 func (m *Machine) checkSessions(ctx context.Context, view *View) error {
-	es, err := view.entries()
+	er, err := view.entryReader()
 	if err != nil {
 		return err
 	}
 
 	// Each session that has not expired accounts for one bit of the activity map.
-	active := m.activity.count()
+	unmatchedBits := m.activity.countActive()
 	if err := kv.ScanTable(ctx, view.snap, keySession, func(key, value []byte) error {
 		index, err := kv.ParseIndex(value)
 		if err != nil || index < view.Horizon() {
 			return err
 		}
 
-		active--
-		return m.checkSession(es, key[1:], index)
+		unmatchedBits--
+		return m.checkSession(er, key[1:], index)
 	}); err != nil {
 		return err
 	}
 
-	if active != 0 {
-		return fmt.Errorf("%w: the activity map has %d more bits than there are sessions", ErrDiverged, active)
+	if unmatchedBits != 0 {
+		return fmt.Errorf("%w: the activity map has %d more bits than there are sessions", ErrDiverged, unmatchedBits)
 	}
 
-	steps := int64(0)
-	if err := scanRows(view.snap, view.Horizon(), es.size, func(_ int64, r *row) {
-		if r.number > 0 && r.number%stepEvery == 0 {
-			steps++
+	indexedSteps := int64(0)
+	if err := scanRows(view.snap, view.Horizon(), er.size, func(_ int64, r *row) {
+		if r.number > 0 && r.number%stepIndexInterval == 0 {
+			indexedSteps++
 		}
 	}); err != nil {
 		return err
 	}
-	return checkStepIndex(ctx, view, es, steps)
+	return checkStepIndex(ctx, view, er, indexedSteps)
 }
 
 // checkStepIndex checks that the index of steps has the given number of records since the horizon, and that each of
 // them names the right entry.
-func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error {
+func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int64) error {
 	err := kv.ScanTable(ctx, v.snap, keyStep, func(key, value []byte) error {
 		id, number, found := bytes.Cut(key[1:], []byte{0})
 		index, err := kv.ParseIndex(value)
@@ -220,21 +220,21 @@ func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error
 			return nil
 		}
 
-		steps--
-		e, err := es.entry(index)
+		remaining--
+		e, err := er.readEntry(index)
 		if err != nil {
 			return err
 		}
 
-		r, err := readRow(es, index)
-		nodeNumber := stepEvery * binary.BigEndian.Uint64(number)
+		r, err := readRow(er, index)
+		nodeNumber := stepIndexInterval * binary.BigEndian.Uint64(number)
 		if err == nil && (e.Outcome.Session != string(id) || uint64(r.number) != nodeNumber) {
 			err = fmt.Errorf("%w: step %q references the wrong entry", ErrDiverged, key)
 		}
 		return err
 	})
-	if err == nil && steps != 0 {
-		err = fmt.Errorf("%w: %d session steps are missing from the index", ErrDiverged, steps)
+	if err == nil && remaining != 0 {
+		err = fmt.Errorf("%w: %d session steps are missing from the index", ErrDiverged, remaining)
 	}
 	return err
 }

@@ -13,9 +13,9 @@ import (
 
 // This file decides what counts against an agent. Package accounting keeps the counts.
 
-// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and grants, nor of
-// an unknown agent whose first proof was denied.
-func (eval *evaluation) onRecord() bool {
+// isTrackedAgent reports whether the state has a record of the sender's conduct. It has none of operators and grants,
+// nor of an unknown agent whose first proof was denied.
+func (eval *evaluation) isTrackedAgent() bool {
 	return eval.sender.IsAgent() && (!eval.sender.SelfRegistering || eval.out.Code == pci.Success)
 }
 
@@ -25,9 +25,9 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 		return nil
 	}
 
-	until, reason := eval.standing.Exhausted(m.exec())
+	until, reason := eval.agentState.Exhausted(m.exec())
 	child := eval.sender.child
-	if until == 0 && child != nil && child.UntilMillis() > eval.at.Log {
+	if until == 0 && child != nil && child.UntilMillis() > eval.now.Log {
 		until = child.UntilMillis()
 		reason = children.ReasonQuota
 	}
@@ -40,26 +40,26 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 		return module.Deny(pci.RejectRoleViolation, children.ReasonKey)
 	}
 
-	eval.limited = eval.standing.Status(eval.at)
-	eval.limited.Until = outcome.Time(eval.at.ClockAt(until)) // clients do not know log time
+	eval.quotaStatus = eval.agentState.Status(eval.now)
+	eval.quotaStatus.Until = outcome.Time(eval.now.ClockAt(until)) // clients do not know log time
 	return module.Deny(pci.RejectRateLimited, reason)
 }
 
-// countUsage counts the newest entry against its sender's quota.
-func (m *Machine) countUsage(eval *evaluation) error {
+// chargeQuota counts the newest entry against its sender's quota.
+func (m *Machine) chargeQuota(eval *evaluation) error {
 	if !eval.sender.IsAgent() {
 		return nil
 	}
 
-	size := int64(len(m.written))
+	size := int64(len(m.lastEntryBytes))
 	if eval.change != nil {
 		size += int64(len(eval.change.record))
 	}
 	for _, d := range attachment.DigestsIn(eval.env.Payload.Data) {
-		size += eval.storedBytes(d)
+		size += eval.attachmentCost(d)
 	}
 
-	if err := m.accounts.Charge(m.exec(), &eval.standing, size, eval.onRecord()); err != nil {
+	if err := m.accounts.Charge(m.exec(), &eval.agentState, size, eval.isTrackedAgent()); err != nil {
 		return err
 	}
 	if eval.sender.child != nil {
@@ -68,20 +68,20 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	return nil
 }
 
-// storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
-func (eval *evaluation) storedBytes(text attachment.Digest) int64 {
+// attachmentCost returns the most that a voter stores for a text of the proof. The state machine never sees the text.
+func (eval *evaluation) attachmentCost(digest attachment.Digest) int64 {
 	header := int64(attachment.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
 	if eval.act.name == action.MemoryStore && eval.out.Code == pci.Success {
-		return header + memory.StoredBytes(text)
+		return header + memory.StoredBytes(digest)
 	}
-	return header + text.BytesMax()
+	return header + digest.BytesMax()
 }
 
-// violates reports whether a proof costs reputation.
-func (eval *evaluation) violates() bool {
+// isViolation reports whether a proof costs reputation.
+func (eval *evaluation) isViolation() bool {
 	// An agent with instances serves many users. If denials counted, one of them could open the breaker for all.
 	countsDenials := !eval.sender.Agent.IsInstance()
-	return eval.onRecord() && (eval.lies || (countsDenials && eval.breaksRule()))
+	return eval.isTrackedAgent() && (eval.madeFalseClaim || (countsDenials && eval.breaksRule()))
 }
 
 // breaksRule reports whether a rule denies a call outright. A denial that the agent's own machine reports counts too.
@@ -94,33 +94,33 @@ func (eval *evaluation) breaksRule() bool {
 // needsPenalty reports whether a denial must get an entry even beyond the limit of denials. Otherwise an agent could
 // use up that limit with harmless mistakes, and then attack at no cost.
 func (eval *evaluation) needsPenalty() bool {
-	return eval.violates() && eval.standing.CanLoseReputation(eval.at)
+	return eval.isViolation() && eval.agentState.CanLoseReputation(eval.now)
 }
 
 // recordConduct counts the proof, records a violation, and adds the agent's new status to the outcome.
 func (m *Machine) recordConduct(eval *evaluation) error {
-	if !eval.onRecord() {
+	if !eval.isTrackedAgent() {
 		return nil
 	}
-	defer m.leave(m.enter(LayerConduct))
+	defer m.leaveLayer(m.enterLayer(LayerConduct))
 
-	m.accounts.CountProof(&eval.standing, eval.out.Code == pci.Success)
+	m.accounts.CountProof(&eval.agentState, eval.out.Code == pci.Success)
 
 	var err error
-	if eval.violates() {
-		err = eval.standing.Penalize(m.exec())
+	if eval.isViolation() {
+		err = eval.agentState.Penalize(m.exec())
 	} else if eval.breaksRule() {
-		err = eval.standing.NoteRuleDenial(m.exec())
+		err = eval.agentState.NoteRuleDenial(m.exec())
 	}
 
-	eval.out.Agent = eval.standing.Status(eval.at)
+	eval.out.Agent = eval.agentState.Status(eval.now)
 	return err
 }
 
-// countSerial notes the number of a call that gets an entry. A denied step counts too: it records a denied call.
-func (m *Machine) countSerial(eval *evaluation) error {
+// recordSerial notes the number of a call that gets an entry. A denied step counts too: it records a denied call.
+func (m *Machine) recordSerial(eval *evaluation) error {
 	serial := eval.act.call.Serial
-	if serial.Number == 0 || !eval.onRecord() {
+	if serial.Number == 0 || !eval.isTrackedAgent() {
 		return nil
 	}
 
@@ -132,7 +132,7 @@ func (m *Machine) countSerial(eval *evaluation) error {
 }
 
 func (m *Machine) resetBreaker(eval *evaluation) error {
-	agent, err := m.registry.KnownAgent(m.exec(), eval.act.subject)
+	agent, err := m.registry.KnownAgent(m.exec(), eval.act.resetAgentID)
 	if err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// analysisRoomBytes is the room that the largest envelope leaves for an analysis in an entry.
-const analysisRoomBytes = 2 << 10
+// analysisHeadroomBytes is the room that the largest envelope leaves for an analysis in an entry.
+const analysisHeadroomBytes = 2 << 10
 
 // checkAnalysis denies a proof whose analysis cannot be used. Such a proof gets no entry.
 func (m *Machine) checkAnalysis(eval *evaluation) error {
@@ -28,7 +28,7 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 	}
 
 	// The rules changed while the proof was queued, so labels, declarations or conditions may be missing.
-	if analysis.Policy != m.policy.applied.ID {
+	if analysis.Policy != m.policy.effective.ID {
 		return module.Deny(pci.RejectRateLimited, ReasonAnalysisStale)
 	}
 
@@ -38,7 +38,7 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 	}
 
 	// The analysis counts twice, because the outcome repeats its effects.
-	if len(eval.env.Canonical())+2*size > pci.EnvelopeBytesMax+analysisRoomBytes {
+	if len(eval.env.Canonical())+2*size > pci.EnvelopeBytesMax+analysisHeadroomBytes {
 		return pci.Rejectf(pci.RejectSchema, "the call and its analysis do not fit in one ledger entry: "+
 			"send the input as an attachment, or split the call")
 	}
@@ -55,8 +55,8 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 
 // Policy returns the active policy, or nil before genesis. Any goroutine may call it.
 func (m *Machine) Policy() *constitution.Policy {
-	if active := m.active.Load(); active != nil {
-		return active.applied
+	if active := m.activeDoc.Load(); active != nil {
+		return active.effective
 	}
 	return nil
 }
@@ -66,5 +66,5 @@ func (v *View) Policy() *constitution.Policy {
 	if v.doc == nil {
 		return nil
 	}
-	return v.doc.applied
+	return v.doc.effective
 }

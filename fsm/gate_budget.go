@@ -14,7 +14,7 @@ func readTier(data *pci.Object) *budget.Tier {
 		return nil
 	}
 
-	tier, ok := budget.ParseTier(data.Text("tier", wordsBytesMax))
+	tier, ok := budget.ParseTier(data.Text("tier", enumBytesMax))
 	if !ok {
 		data.Failf("data.tier must be %s", budget.TierNames)
 	}
@@ -22,10 +22,10 @@ func readTier(data *pci.Object) *budget.Tier {
 }
 
 // chooseTier returns the tier of a new session. A request for more than the constitution allows gets the maximum.
-func (m *Machine) chooseTier(wanted *budget.Tier) budget.Tier {
+func (m *Machine) chooseTier(requested *budget.Tier) budget.Tier {
 	tier := budget.DefaultTier
-	if wanted != nil {
-		tier = *wanted
+	if requested != nil {
+		tier = *requested
 	}
 	return min(tier, m.constitution.Budget.TierMax)
 }
@@ -38,10 +38,10 @@ func (r *sessionRecord) budget(con *constitution.Constitution) outcome.Budget {
 
 // checkBudget is the budget gate. All branches of a session share one count of calls, and no step lowers it.
 func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
-	defer m.leave(m.enter(LayerBudget))
+	defer m.leaveLayer(m.enterLayer(LayerBudget))
 
 	current := rec.budget(m.constitution)
-	if wanted := eval.act.tier; wanted != nil && m.chooseTier(wanted) != current.Tier {
+	if requested := eval.act.tier; requested != nil && m.chooseTier(requested) != current.Tier {
 		eval.out.Budget = &current
 		return module.Deny(pci.RejectBudgetExceeded, reasonTierFixed)
 	}

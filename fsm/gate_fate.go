@@ -36,46 +36,46 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	if !eval.act.isCall() {
 		return nil
 	}
-	defer m.leave(m.enter(LayerFATE))
+	defer m.leaveLayer(m.enterLayer(LayerFATE))
 
 	agent := &eval.sender.Agent
-	call := toolcall.Context{
-		Policy:      m.policy.applied,
+	fateContext := toolcall.Context{
+		Policy:      m.policy.effective,
 		Analysis:    eval.analysis,
 		Who:         new(agent.Who()),
 		Attended:    agent.Attended,
-		BreakerOpen: eval.standing.BreakerOpen(),
+		BreakerOpen: eval.agentState.BreakerOpen(),
 		ClaimedSNR:  eval.env.Metadata.SNRScore,
 	}
 
-	signed := &eval.act.call
+	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
-	facts := signed.Establish(&call, &eval.out.Details, limits.count)
+	facts := call.Establish(&fateContext, &eval.out.Details, limits.count)
 	if limits.err != nil {
 		return limits.err
 	}
 
 	// The scores are computed again if a signed approval turns out to be valid.
-	eval.out.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
-	eval.forbidden = signed.Forbidden
-	eval.lies = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
+	eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
+	eval.forbidden = call.Forbidden
+	eval.madeFalseClaim = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
 
-	if reason := finalDenial(eval.out.Fate); reason != "" {
+	if reason := unapprovableReason(eval.out.Fate); reason != "" {
 		return module.Deny(pci.RejectFateViolation, reason)
 	}
 
 	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and
 	// only the region can tell it whether a person signed.
-	if signed.Approval.Given {
-		if err := approvals.Spend(m.exec(), eval.attempt()); err != nil {
+	if call.Approval.Given {
+		if err := approvals.Spend(m.exec(), eval.approvalAttempt()); err != nil {
 			return err
 		}
 		facts.Approved = true
-		eval.out.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
+		eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
 	}
 
 	// A call with a request only asks, so it never runs.
-	if !eval.out.Fate.Passed || signed.Request != nil {
+	if !eval.out.Fate.Passed || call.Request != nil {
 		return m.requireApproval(eval)
 	}
 	return nil
@@ -94,8 +94,8 @@ func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 	return excess
 }
 
-// attempt returns the call or the memory of a proof, for package approvals.
-func (eval *evaluation) attempt() *approvals.Attempt {
+// approvalAttempt returns the call or the memory of a proof, for package approvals.
+func (eval *evaluation) approvalAttempt() *approvals.Attempt {
 	return &approvals.Attempt{
 		Proof:    eval.env,
 		Analysis: eval.analysis,
@@ -107,22 +107,22 @@ func (eval *evaluation) attempt() *approvals.Attempt {
 
 // requireApproval denies a call or a memory that needs approval, and keeps its request for [Machine.recordRequest].
 func (m *Machine) requireApproval(eval *evaluation) (err error) {
-	eval.asks, err = approvals.Ask(m.exec(), eval.attempt())
+	eval.newRequest, err = approvals.Ask(m.exec(), eval.approvalAttempt())
 	return err
 }
 
 // recordRequest stores the request of a denied proof that gets an entry, if it makes one.
 func (m *Machine) recordRequest(eval *evaluation) error {
-	if eval.asks == nil {
+	if eval.newRequest == nil {
 		return nil
 	}
 
 	defer m.scratch.Merge()
-	return approvals.Record(m.exec(), &eval.sender.Agent, eval.asks)
+	return approvals.Record(m.exec(), &eval.sender.Agent, eval.newRequest)
 }
 
-// finalDenial returns the reason of a denial that no approval can lift, or "".
-func finalDenial(decision *fate.Decision) string {
+// unapprovableReason returns the reason of a denial that no approval can lift, or "".
+func unapprovableReason(decision *fate.Decision) string {
 	scores := &decision.Scores
 	switch {
 	case scores.Ethics.Reason == fate.ReasonRuleDenies:
@@ -158,7 +158,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	if act.posesAsCall() {
 		step.Verdict = outcome.Denied
 		step.Reason = reasonEffectsState
-		step.Message = sentence(reasonEffectsState)
+		step.Message = explainReason(reasonEffectsState)
 		return step, nil
 	}
 	if !act.isCall() {
@@ -175,7 +175,7 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	step.Targets = signed.Rating()
 	step.Fate = fate.Evaluate(&facts, call.Policy.FateMin)
 
-	step.Reason = finalDenial(step.Fate)
+	step.Reason = unapprovableReason(step.Fate)
 	needsApproval := !step.Fate.Passed || signed.Request != nil || signed.Approval.Given
 	if step.Reason == "" && needsApproval {
 		step.Reason = outcome.ReasonApprovalNeeded
@@ -184,6 +184,6 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 
 	denial := Receipt{Reason: step.Reason, Details: step.Details}
 	denial.RuleMessage = ruleMessage(call.Policy.Rules, step.Ruling)
-	step.Message = denial.explain()
+	step.Message = denial.detailedMessage()
 	return step, nil
 }

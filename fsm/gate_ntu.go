@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-func (r *sessionRecord) unit() (ntu.Unit, error) {
+func (r *sessionRecord) decodeNTU() (ntu.Unit, error) {
 	if len(r.Unit) == 0 {
 		return ntu.New(ntu.Config{})
 	}
@@ -35,15 +35,15 @@ func (a *parsedAction) reportsFailure() bool {
 	return a.step.Previous == session.ResultFailed || a.step.To == session.Failed
 }
 
-// observe adds the result that an accepted step reports to the session's NTU. That decides nothing.
-func (m *Machine) observe(eval *evaluation, rec *sessionRecord) error {
+// updateSessionNTU adds the result that an accepted step reports to the session's NTU. That decides nothing.
+func (m *Machine) updateSessionNTU(eval *evaluation, rec *sessionRecord) error {
 	value, reported := eval.act.observation()
 	if !reported {
 		return nil
 	}
-	defer m.leave(m.enter(LayerNTU))
+	defer m.leaveLayer(m.enterLayer(LayerNTU))
 
-	unit, err := rec.unit()
+	unit, err := rec.decodeNTU()
 	if err != nil {
 		return fmt.Errorf("read NTU state of session %q: %w", rec.Session.ID, err)
 	}

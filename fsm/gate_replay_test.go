@@ -12,7 +12,7 @@ func TestANonceIsDroppedOnlyOutsideTheWindow(t *testing.T) {
 		"after too much time":    {1, window, false},
 		"after too many entries": {noncesMax, 1, false},
 	} {
-		n := newNonces(0, 0)
+		n := newNonceWindow(0, 0)
 		for i := range int64(3) {
 			n.add(uint64(i), i*c.entries, (i+1)*c.millis, i*c.millis, window)
 		}

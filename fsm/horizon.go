@@ -26,16 +26,17 @@ const (
 	// expiredDaysMax bounds the work of one proof after history_days was lowered, or the horizon has waited.
 	expiredDaysMax = 32
 
-	// hashPeriods is for how many times history_days nodes keep hashes, so that a region that was away can catch up.
-	hashPeriods = 12
+	// hashRetentionFactor is for how many times history_days nodes keep hashes, so that a region that was away can
+	// catch up.
+	hashRetentionFactor = 12
 )
 
 // FloorAdvice says what to do if wrong clocks have raised the floor, or make the horizon wait.
 const FloorAdvice = "fix the clocks; if they were ahead, adopt a constitution that has never been active, for " +
 	"example one with a different limits.history_days (`bizra constitution apply` or `bizra federation propose`)"
 
-// history is the part of the head that says how far back execution looks.
-type history struct {
+// horizonState is the part of the head that says how far back execution looks.
+type horizonState struct {
 	_             struct{} `cbor:",toarray"`
 	Horizon       int64    // index of the first entry that execution may read
 	HorizonMillis int64    // its log time
@@ -43,15 +44,15 @@ type history struct {
 	WaitsMillis   int64    // see [HorizonStatus.WaitsUntilMillis]
 	HashHorizon   int64    // see [View.HashHorizon]
 	HashDay       int64    // ordinal of the day that begins there
-	Sweeping      bool     // see [Machine.sweep]
+	Sweeping      bool     // see [Machine.sweepObsoleteRecords]
 
 	Oldest, Newest int64 // ordinals of the days with proofs since the horizon
 	Today          int64 // the newest one, in days of log time since 1970; 0 before the first proof
-	SignedMillis   int64 // newest timestamp of the proofs that no [span] covers yet
+	SignedMillis   int64 // newest timestamp of the proofs that no [daySpan] covers yet
 }
 
-// span sums up the proofs of one day under one constitution.
-type span struct {
+// daySpan sums up the proofs of one day under one constitution.
+type daySpan struct {
 	_            struct{} `cbor:",toarray"`
 	Policy       string
 	SignedMillis int64 // their newest timestamp
@@ -61,45 +62,45 @@ type span struct {
 
 func spansOf(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", day)) }
 
-func keptKey(index int64) []byte { return stateKept.Indexed(index) }
+func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(index) }
 
-// isLasting reports whether bundles, new voters, workstations or the index of memories need the entry, however old it
+// isPermanent reports whether bundles, new voters, workstations or the index of memories need the entry, however old it
 // is.
-func isLasting(e *entry.Entry) bool {
+func isPermanent(e *entry.Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
 	actions := []string{action.RegionVoter, action.RegionRecover, action.AttachmentErase, action.MemoryStore}
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 
-// age is the last thing that a proof with an entry does. The first one of a day moves the horizon.
+// advanceHorizon is the last thing that a proof with an entry does. The first one of a day moves the horizon.
 //
 // Other entries must not do that. Those of epochs are appended in the middle of a proof, which has read
 // its session by then, while re-execution applies them before the proof.
-func (m *Machine) age(e *entry.Entry) error {
+func (m *Machine) advanceHorizon(e *entry.Entry) error {
 	h := &m.head.History
 	today := e.TimeMillis / module.DayMillis
 	if h.Today != 0 && h.Today != today {
-		if err := m.closeSpan(e.Index, e.TimeMillis); err != nil {
+		if err := m.closeDaySpan(e.Index, e.TimeMillis); err != nil {
 			return err
 		}
 		h.Newest++
-		if err := m.moveHorizon(); err != nil {
+		if err := m.expireOldDays(); err != nil {
 			return err
 		}
 	}
 
 	h.Today = today
-	if e.Envelope.Payload.PolicyHash == m.limits.PolicyHash {
+	if e.Envelope.Payload.PolicyHash == m.thresholds.PolicyHash {
 		h.SignedMillis = max(h.SignedMillis, e.Envelope.TimestampMicros()/1000)
 	}
-	return m.sweep()
+	return m.sweepObsoleteRecords()
 }
 
-// closeSpan is called when a day ends or a document is replaced, with the entry at which that happens.
-func (m *Machine) closeSpan(index, logTime int64) error {
+// closeDaySpan is called when a day ends or a document is replaced, with the entry at which that happens.
+func (m *Machine) closeDaySpan(index, logTime int64) error {
 	h := &m.head.History
-	closed := span{Policy: m.limits.PolicyHash}
+	closed := daySpan{Policy: m.thresholds.PolicyHash}
 	key := spansOf(h.Newest).Key(closed.Policy)
 	if _, err := kv.Load(m.txn, key, &closed); err != nil {
 		return err
@@ -112,8 +113,8 @@ func (m *Machine) closeSpan(index, logTime int64) error {
 	return kv.Save(m.txn, key, &closed)
 }
 
-// moveHorizon expires the days beyond history_days. It never goes back, even if history_days has grown.
-func (m *Machine) moveHorizon() error {
+// expireOldDays expires the days beyond history_days. It never goes back, even if history_days has grown.
+func (m *Machine) expireOldDays() error {
 	h := &m.head.History
 	h.WaitsMillis = 0
 	for range min(h.Newest-h.Oldest-m.constitution.Limits.HistoryDays, expiredDaysMax) {
@@ -125,14 +126,14 @@ func (m *Machine) moveHorizon() error {
 		}
 	}
 
-	m.activity.forget(m.txn, h.Horizon)
+	m.activity.discardBefore(m.txn, h.Horizon)
 	m.sessions.removeIf(func(s cachedSession) bool { return s.index < h.Horizon })
-	return errors.Join(m.loadFloor(), m.moveHashHorizon())
+	return errors.Join(m.loadFloor(), m.advanceHashHorizon())
 }
 
-func (m *Machine) moveHashHorizon() error {
+func (m *Machine) advanceHashHorizon() error {
 	h := &m.head.History
-	for range min(h.Oldest-h.HashDay-(hashPeriods-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
+	for range min(h.Oldest-h.HashDay-(hashRetentionFactor-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
 		key := stateExpired.Indexed(h.HashDay)
 		if _, err := kv.Load(m.txn, key, &h.HashHorizon); err != nil {
 			return err
@@ -145,21 +146,21 @@ func (m *Machine) moveHashHorizon() error {
 
 // expireOldestDay moves the horizon by one day, or sets WaitsMillis.
 func (m *Machine) expireOldestDay() error {
-	past := &m.head.History
-	var spans []span
-	lower, upper := spansOf(past.Oldest).Range()
+	history := &m.head.History
+	var spans []daySpan
+	lower, upper := spansOf(history.Oldest).Range()
 	err := m.txn.Scan(lower, upper, func(_, value []byte) error {
-		spans = append(spans, span{})
+		spans = append(spans, daySpan{})
 		return kv.Unmarshal(value, &spans[len(spans)-1])
 	})
 	if err != nil {
-		return fmt.Errorf("read day %d of the history: %w", past.Oldest, err)
+		return fmt.Errorf("read day %d of the history: %w", history.Oldest, err)
 	}
 
 	// The clocks were ahead on that day, so its floor would refuse correct proofs.
 	for _, s := range spans {
-		if s.Policy == m.limits.PolicyHash && s.SignedMillis+module.DayMillis > m.clock {
-			past.WaitsMillis = s.SignedMillis + module.DayMillis
+		if s.Policy == m.thresholds.PolicyHash && s.SignedMillis+module.DayMillis > m.leaderClock {
+			history.WaitsMillis = s.SignedMillis + module.DayMillis
 			return nil
 		}
 	}
@@ -173,14 +174,14 @@ func (m *Machine) expireOldestDay() error {
 			return err
 		}
 
-		m.txn.Delete(spansOf(past.Oldest).Key(s.Policy))
-		past.Horizon = max(past.Horizon, s.End)
-		past.HorizonMillis = max(past.HorizonMillis, s.EndMillis)
+		m.txn.Delete(spansOf(history.Oldest).Key(s.Policy))
+		history.Horizon = max(history.Horizon, s.End)
+		history.HorizonMillis = max(history.HorizonMillis, s.EndMillis)
 	}
 
-	past.Oldest++
-	past.Sweeping = true
-	return kv.Save(m.txn, stateExpired.Indexed(past.Oldest-1), past.Horizon)
+	history.Oldest++
+	history.Sweeping = true
+	return kv.Save(m.txn, stateExpired.Indexed(history.Oldest-1), history.Horizon)
 }
 
 func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
@@ -190,7 +191,7 @@ func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
 
 // loadFloor copies the floor of the constitution in force to the head.
 func (m *Machine) loadFloor() (err error) {
-	m.head.History.FloorMillis, err = m.floorOf(m.limits.PolicyHash)
+	m.head.History.FloorMillis, err = m.floorOf(m.thresholds.PolicyHash)
 	return err
 }
 
@@ -242,7 +243,7 @@ func (v *View) HorizonStatus() HorizonStatus {
 func (v *View) EntryText(index int64) ([]byte, error) {
 	// The state comes first, so that a kept entry does not depend on the archive.
 	if index >= 0 && index < v.Horizon() {
-		text, err := v.snap.Get(keptKey(index))
+		text, err := v.snap.Get(permanentEntryKey(index))
 		if !errors.Is(err, ErrNotFound) {
 			return text, err
 		}
@@ -262,7 +263,7 @@ func (v *View) KeptBetween(from, to int64, visit func(*entry.Entry) error) error
 		return nil
 	}
 
-	return v.snap.Scan(keptKey(from), keptKey(to), func(key, text []byte) error {
+	return v.snap.Scan(permanentEntryKey(from), permanentEntryKey(to), func(key, text []byte) error {
 		entry, err := entry.Parse(slices.Clone(text))
 		if err != nil {
 			return fmt.Errorf("state %q: %w", key, err)

@@ -21,8 +21,8 @@ const (
 	LastingRecordsMax = 1_000_000
 )
 
-// checkKeptSize denies a proof that is too large for the state to keep.
-func checkKeptSize(env *pci.Envelope) error {
+// checkMemoryProofSize denies a proof that is too large for the state to keep.
+func checkMemoryProofSize(env *pci.Envelope) error {
 	size := len(env.Canonical())
 	if env.Payload.Action != action.MemoryStore || size <= MemoryProofBytesMax {
 		return nil
@@ -32,9 +32,9 @@ func checkKeptSize(env *pci.Envelope) error {
 		size, MemoryProofBytesMax)
 }
 
-// lastingRecords returns how many records of an action count against [LastingRecordsMax]. Revocations do not count:
-// they must always be possible, and add no record.
-func (a *parsedAction) lastingRecords() int64 {
+// permanentRecordCount returns how many records of an action count against [LastingRecordsMax]. Revocations do not
+// count: they must always be possible, and add no record.
+func (a *parsedAction) permanentRecordCount() int64 {
 	switch a.name {
 	case action.AgentRegister, action.AttachmentErase, action.RegionVoter, action.ChildRegister,
 		action.AccessInvite, action.AccessJoin:
@@ -46,25 +46,25 @@ func (a *parsedAction) lastingRecords() int64 {
 	}
 }
 
-// countLasting counts the records that an accepted proof has added, or denies it if its sender has too many.
-func (m *Machine) countLasting(eval *evaluation) error {
-	added := eval.act.lastingRecords()
-	party := eval.env.Sender.PublicKey[:]
+// chargePermanentRecords counts the records that an accepted proof has added, or denies it if its sender has too many.
+func (m *Machine) chargePermanentRecords(eval *evaluation) error {
+	added := eval.act.permanentRecordCount()
+	payer := eval.env.Sender.PublicKey[:]
 	if eval.sender.SelfRegistering {
 		added = 1
-		party = nil // anybody can make another key
+		payer = nil // anybody can make another key
 	}
 	if added == 0 {
 		return nil
 	}
 
 	var count int64
-	key := stateLasting.Key(string(party))
+	key := statePermanentCount.Key(string(payer))
 	if _, err := kv.Load(m.scratch, key, &count); err != nil {
 		return err
 	}
 	if count+added > LastingRecordsMax {
-		return module.Deny(pci.RejectInvariantFailed, reasonLastingFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonPermanentFull)
 	}
 	return kv.Save(m.scratch, key, count+added)
 }

@@ -19,15 +19,15 @@ import (
 // SweptMax is the most records that one proof looks at.
 const SweptMax = 16
 
-// sweep continues the pass over the state, if one is under way.
-func (m *Machine) sweep() error {
+// sweepObsoleteRecords continues the pass over the state, if one is under way.
+func (m *Machine) sweepObsoleteRecords() error {
 	if !m.head.History.Sweeping {
 		return nil
 	}
 
 	// Conducts are written once for each call. Replicas cut their calls differently, but must see the same records.
-	var from []byte
-	_, err := kv.Load(m.txn, stateSweep.Key(""), &from)
+	var cursor []byte
+	_, err := kv.Load(m.txn, stateSweep.Key(""), &cursor)
 	if err := errors.Join(err, m.accounts.Flush(m.txn)); err != nil {
 		return err
 	}
@@ -36,20 +36,20 @@ func (m *Machine) sweep() error {
 	sweepers := append(m.accounts.Sweepers(), approvals.Sweeper())
 	slices.SortFunc(sweepers, func(a, b module.Sweeper) int { return cmp.Compare(a.Prefix, b.Prefix) })
 
-	left := SweptMax
-	for _, kind := range sweepers {
-		ids, err := m.idsFrom(kind.Prefix, from, left+1)
+	remaining := SweptMax
+	for _, sweeper := range sweepers {
+		ids, err := m.listRecordIDs(sweeper.Prefix, cursor, remaining+1)
 		if err != nil {
 			return err
 		}
 
 		for _, id := range ids {
-			if left == 0 {
-				return kv.Save(m.txn, stateSweep.Key(""), kind.Prefix.Key(id))
+			if remaining == 0 {
+				return kv.Save(m.txn, stateSweep.Key(""), sweeper.Prefix.Key(id))
 			}
-			left--
-			if err := kind.Sweep(m.exec(), id); err != nil {
-				return fmt.Errorf("expire state %q: %w", kind.Prefix.Sub(id), err)
+			remaining--
+			if err := sweeper.Sweep(m.exec(), id); err != nil {
+				return fmt.Errorf("expire state %q: %w", sweeper.Prefix.Sub(id), err)
 			}
 		}
 	}
@@ -59,9 +59,9 @@ func (m *Machine) sweep() error {
 	return nil
 }
 
-// idsFrom returns the ids of at most countMax records with a name, from a key on.
-func (m *Machine) idsFrom(name kv.Prefix, from []byte, countMax int) (ids []string, err error) {
-	prefix, upper := name.Range()
+// listRecordIDs returns the ids of at most countMax records with a name, from a key on.
+func (m *Machine) listRecordIDs(kind kv.Prefix, from []byte, countMax int) (ids []string, err error) {
+	prefix, upper := kind.Range()
 	if bytes.Compare(from, upper) >= 0 {
 		return nil, nil
 	}

@@ -5,7 +5,7 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 // Tables of the machine. The ledger has D, E, H and L, the prefix tree T, and [kv.State] is S. In these
 // comments, "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
 const (
-	keyPending   = 'P' // ‖ state key that changed since the prefix tree was updated: empty
+	keyDirty     = 'P' // ‖ state key that changed since the prefix tree was updated: empty
 	keySession   = 'N' // ‖ session id: index of the newest entry that changed the session
 	keyRecord    = 'U' // ‖ index: record of the session that the entry changed, or empty
 	keyActivity  = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
@@ -24,12 +24,12 @@ const (
 const (
 	stateHead kv.Prefix = "head"
 
-	stateSpan    kv.Prefix = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
-	stateFloor   kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
-	stateExpired kv.Prefix = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
-	stateKept    kv.Prefix = "kept/"    // ‖ index: an entry that is needed for ever
-	stateLasting kv.Prefix = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
-	stateSweep   kv.Prefix = "sweep"    // key at which [Machine.sweep] continues
+	stateSpan           kv.Prefix = "span/"    // ‖ day ordinal in hexadecimal ‖ "/" ‖ policy hash
+	stateFloor          kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
+	stateExpired        kv.Prefix = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
+	statePermanentEntry kv.Prefix = "kept/"    // ‖ index: an entry that is needed for ever
+	statePermanentCount kv.Prefix = "lasting/" // ‖ public key (none for self-registration): see [LastingRecordsMax]
+	stateSweep          kv.Prefix = "sweep"    // key at which [Machine.sweepObsoleteRecords] continues
 
 	stateRegionRules kv.Prefix = "region-rules"
 )

@@ -28,12 +28,12 @@ import (
 // Changed state keys are collected and added to the state commitment together, so that they share the upper nodes of
 // its tree. The time of the update does not matter, because the root depends only on the current state.
 const (
-	// pendingMax is the number of changed keys after which the commitment is updated without a seal. If it were higher,
-	// a seal would block the region for longer.
-	pendingMax = 1 << 10
-	// pendingApart is the number of changed keys above which the records and the tree are written in two commits, since
-	// one could be too large.
-	pendingApart = 16 << 10
+	// dirtyKeysMax is the number of changed keys after which the commitment is updated without a seal. If it were
+	// higher, a seal would block the region for longer.
+	dirtyKeysMax = 1 << 10
+	// splitCommitThreshold is the number of changed keys above which the records and the tree are written in two
+	// commits, since one could be too large.
+	splitCommitThreshold = 16 << 10
 )
 
 // Config configures a machine.
@@ -58,18 +58,18 @@ type Config struct {
 // It owns all fields but sealed, pruning and published. Other goroutines read through [Machine.View].
 type Machine struct {
 	// These last as long as the machine.
-	cfg        Config
-	st         store.Store
-	cache      *recordCache
-	proofIndex *proofIndex
-	txn        *kv.Tx // changes of the current call
-	scratch    *kv.Tx // child of txn: changes of the current proof
-	sealed     sealed
-	pruning    pruning
+	cfg          Config
+	st           store.Store
+	cache        *recordCache
+	proofIndex   *proofIndex
+	txn          *kv.Tx // changes of the current call
+	scratch      *kv.Tx // child of txn: changes of the current proof
+	sealedStates sealedStates
+	pruning      pruneState
 
-	offered       []byte // see [Machine.OfferDocument]
-	offeredDigest [32]byte
-	stopped       error // set once this replica must stop
+	offeredDocument []byte // see [Machine.OfferDocument]
+	offeredDigest   [32]byte
+	stopErr         error // set once this replica must stop
 
 	// [Machine.reload] resets these three.
 	loadedState
@@ -83,21 +83,21 @@ type Machine struct {
 // loadedState is the part of the state that a machine keeps in memory.
 type loadedState struct {
 	log         *ledger.Log
-	meta        meta
-	head        head
-	headWritten head // the head as txn or the store has it
+	meta        replicaMeta
+	head        headRecord
+	savedHead   headRecord // the head as txn or the store has it
 	activity    *activityMap
-	nonces      nonces
-	recent      []row                      // rows of the newest entries, in order; not yet in the index
-	sessions    generations[cachedSession] // by id
+	nonces      nonceWindow
+	recentRows  []row                            // rows of the newest entries, in order; not yet in the index
+	sessions    generationalCache[cachedSession] // by id
 	registry    *registry.Registry
 	accounts    *accounting.Accounts
 	exchange    computemarket.Exchange
 	documents   *documents.Chain
-	servesAll   bool // saves a read for each proof once [Machine.checkOperatorsOnly] has found the region open
-	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
+	isOpenToAll bool // saves a read for each proof once [Machine.checkOperatorsOnly] has found the region open
+	// dirtyKeys has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.
-	pending map[string]bool
+	dirtyKeys map[string]bool
 }
 
 // activeRules follows from the state version and the federation document in force. It is zero before genesis.
@@ -107,33 +107,33 @@ type activeRules struct {
 	region       *federation.Region
 	constitution *constitution.Constitution
 	policy       *activeDocument
-	limits       pci.Thresholds
+	thresholds   pci.Thresholds
 }
 
 // currentCall is valid while one command or entry is applied.
 type currentCall struct {
-	clock     int64                // of the leader, according to the command or entry, in Unix milliseconds
-	certified int64                // number of seals that its certificate covers; 0 if there is none
-	attached  []byte               // canonical form of the document that it needs
-	replaying bool                 // it is an entry, and not a command of the region's Raft
-	adopting  *federation.Document // the document that the current proof adopts
+	leaderClock      int64                // of the leader, according to the command or entry, in Unix milliseconds
+	newlyCertified   int64                // number of seals that its certificate covers; 0 if there is none
+	attachedDocument []byte               // canonical form of the document that it needs
+	replaying        bool                 // it is an entry, and not a command of the region's Raft
+	nextDocument     *federation.Document // the document that the current proof adopts
 }
 
 // buffers are reused for each proof, to save allocations.
 type buffers struct {
-	current   evaluation  // the current proof
-	execution module.Exec // see [Machine.exec]
-	written   []byte      // the newest entry
-	row       []byte      // its row
-	record    []byte      // the newest record of a session
+	current        evaluation  // the current proof
+	execution      module.Exec // see [Machine.exec]
+	lastEntryBytes []byte      // the newest entry
+	rowBuf         []byte      // its row
+	recordBuf      []byte      // the newest record of a session
 }
 
 // published is what views read, on any goroutine.
 type published struct {
-	active    atomic.Pointer[activeDocument]
-	committed atomic.Pointer[marketAt] // as of the last commit
-	lastHead  atomic.Pointer[headAt]
-	stored    atomic.Pointer[storedRecords] // as of the last commit; nil during a commit, and before the first
+	activeDoc    atomic.Pointer[activeDocument]
+	marketStatus atomic.Pointer[cachedMarketStatus] // as of the last commit
+	lastHead     atomic.Pointer[cachedHead]
+	lastCommit   atomic.Pointer[committedRecords] // as of the last commit; nil during a commit, and before the first
 }
 
 // Stored is a machine with its store. Close closes both.
@@ -173,7 +173,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if err := m.reload(); err != nil {
 		return nil, fmt.Errorf("open state of region %q: %w", cfg.Region, err)
 	}
-	if err := m.resumeSealed(); err != nil {
+	if err := m.restoreSealedState(); err != nil {
 		return nil, fmt.Errorf("open checkpointed state of region %q: %w", cfg.Region, err)
 	}
 	return m, nil
@@ -184,11 +184,11 @@ func (m *Machine) reload() (err error) {
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
 
-	m.stored.Store(nil)
+	m.lastCommit.Store(nil)
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
-	m.loadedState = loadedState{sessions: newSessionCache(), pending: map[string]bool{}}
+	m.loadedState = loadedState{sessions: newSessionCache(), dirtyKeys: map[string]bool{}}
 	m.registry = registry.New(&m.head.Access, approvals.ForgetAccount)
 	m.accounts = accounting.New(&m.head.SelfRegistered)
 	m.activeRules = activeRules{}
@@ -208,8 +208,8 @@ func (m *Machine) reload() (err error) {
 		return err
 	}
 
-	m.headWritten = m.head
-	m.nonces = newNonces(0, math.MinInt64)
+	m.savedHead = m.head
+	m.nonces = newNonceWindow(0, math.MinInt64)
 	if m.activity, err = loadActivityMap(m.st, m.head.History.Horizon); err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (m *Machine) reload() (err error) {
 		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), state)
 	}
 
-	if err := errors.Join(m.loadProofIndex(), m.loadRecent(), m.loadPending()); err != nil {
+	if err := errors.Join(m.loadProofIndex(), m.loadRecentRows(), m.loadDirtyKeys()); err != nil {
 		return err
 	}
 	if !hasEntries {
@@ -237,11 +237,11 @@ func (m *Machine) reload() (err error) {
 }
 
 func (m *Machine) loadDocument() (err error) {
-	if m.version, err = m.cfg.stateVersion(m.head.StateVersion, ""); err != nil {
+	if m.version, err = m.cfg.findStateVersion(m.head.StateVersion, ""); err != nil {
 		return err
 	}
-	if was := m.active.Load(); was != nil && was.digest == m.head.DocumentDigest {
-		return m.adopt(was.doc)
+	if cached := m.activeDoc.Load(); cached != nil && cached.digest == m.head.DocumentDigest {
+		return m.useDocument(cached.doc)
 	}
 
 	b, err := documents.LoadText(m.st, m.head.DocumentDigest)
@@ -256,7 +256,7 @@ func (m *Machine) loadDocument() (err error) {
 	if err := m.documents.CheckLineage(m.txn, m.cfg.Region, doc); err != nil {
 		return fmt.Errorf("%w: %w", ErrStop, err)
 	}
-	return m.adopt(doc)
+	return m.useDocument(doc)
 }
 
 // parseDocument parses a federation document, or returns the node's own one if it has the same text. A node has many
@@ -270,15 +270,15 @@ func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 
 // activeDocument is the parsed document in force. Parsing one takes long, mostly because of the constitution's rules.
 type activeDocument struct {
-	digest     [32]byte
-	doc        *federation.Document
-	policyHash string
-	region     *entry.RegionRules   // may be nil
-	applied    *constitution.Policy // the constitution with the region's layer
+	digest      [32]byte
+	doc         *federation.Document
+	policyHash  string
+	regionRules *entry.RegionRules   // may be nil
+	effective   *constitution.Policy // the constitution with the region's layer
 }
 
-// adopt makes the machine use a document. It changes no stored state.
-func (m *Machine) adopt(doc *federation.Document) error {
+// useDocument makes the machine use a document. It changes no stored state.
+func (m *Machine) useDocument(doc *federation.Document) error {
 	region, ok := doc.Region(m.cfg.Region)
 	if !ok {
 		return fmt.Errorf("the federation document has no region %q", m.cfg.Region)
@@ -288,13 +288,13 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	m.doc = doc
 	m.region = region
 	m.constitution = con
-	m.limits = con.PCI()
+	m.thresholds = con.PCI()
 	return m.loadPolicy()
 }
 
-func (m *Machine) loadPending() error {
-	return m.st.Scan([]byte{keyPending}, []byte{keyPending + 1}, func(key, _ []byte) error {
-		m.pending[string(key[1:])] = true
+func (m *Machine) loadDirtyKeys() error {
+	return m.st.Scan([]byte{keyDirty}, []byte{keyDirty + 1}, func(key, _ []byte) error {
+		m.dirtyKeys[string(key[1:])] = true
 		return nil
 	})
 }
@@ -305,13 +305,13 @@ func (m *Machine) exec() *module.Exec {
 	m.execution = module.Exec{
 		Tx:     m.scratch,
 		Outer:  m.txn,
-		Now:    m.head.at(m.clock),
+		Now:    m.head.nextTime(m.leaderClock),
 		Index:  m.log.Size(),
 		Doc:    m.doc,
 		Region: m.region,
 	}
 	if m.policy != nil {
-		m.execution.Policy = m.policy.applied
+		m.execution.Policy = m.policy.effective
 	}
 	return &m.execution
 }
@@ -341,8 +341,8 @@ type Result struct {
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
 // together with its index. After an error, this replica must stop. The store then has the state at its applied index.
 func (m *Machine) Apply(cmds []Command) ([]Result, error) {
-	if m.stopped != nil {
-		return nil, m.stopped
+	if m.stopErr != nil {
+		return nil, m.stopErr
 	}
 
 	results := make([]Result, len(cmds))
@@ -351,7 +351,7 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 			results[i] = Result{Skipped: true, Size: m.log.Size()}
 			continue
 		}
-		if err := m.apply(&cmds[i], &results[i]); err != nil {
+		if err := m.applyCommand(&cmds[i], &results[i]); err != nil {
 			return nil, m.stop(fmt.Errorf("apply Raft entry %d: %w", cmds[i].Index, err))
 		}
 	}
@@ -359,8 +359,8 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 	return results, nil
 }
 
-func (m *Machine) apply(c *Command, res *Result) error {
-	if err := m.execute(c, res); err != nil {
+func (m *Machine) applyCommand(c *Command, res *Result) error {
+	if err := m.dispatchCommand(c, res); err != nil {
 		return err
 	}
 
@@ -371,15 +371,15 @@ func (m *Machine) apply(c *Command, res *Result) error {
 	var err error
 	if res.Seal != nil || res.Withheld != nil {
 		// The seal has updated the commitment, so no key is pending.
-		err = m.write(nil)
+		err = m.writeToStore(nil)
 	} else {
-		err = m.commit()
+		err = m.commitChanges()
 	}
-	if err := errors.Join(err, m.noteCertified()); err != nil {
+	if err := errors.Join(err, m.publishCertified()); err != nil {
 		return err
 	}
 	if res.Seal != nil {
-		return m.keepSealed(res.Seal)
+		return m.retainSealedState(res.Seal)
 	}
 	return nil
 }
@@ -388,17 +388,17 @@ func (m *Machine) stop(err error) error {
 	if !errors.Is(err, ErrStop) {
 		err = fmt.Errorf("%w: %w", ErrStop, err)
 	}
-	m.stopped = err
+	m.stopErr = err
 	return err
 }
 
-func (m *Machine) execute(c *Command, res *Result) error {
+func (m *Machine) dispatchCommand(c *Command, res *Result) error {
 	cmd, err := decodeCommand(c.Data)
 	if err != nil {
 		return err
 	}
 
-	m.clock = max(cmd.StampMillis, 0)
+	m.leaderClock = max(cmd.StampMillis, 0)
 	switch cmd.Kind {
 	case kindProofs:
 		analyses, err := decodeAnalyses(&cmd)
@@ -407,23 +407,23 @@ func (m *Machine) execute(c *Command, res *Result) error {
 		}
 		return m.applyProofs(c, cmd.Proofs, analyses, res)
 	case kindAdopt:
-		m.attached = cmd.Payload
-		defer func() { m.attached = nil }()
+		m.attachedDocument = cmd.Payload
+		defer func() { m.attachedDocument = nil }()
 		return m.applyProofs(c, cmd.Proofs, make([]*outcome.Analysis, len(cmd.Proofs)), res)
 	case kindGenesis:
 		return m.applyGenesis(cmd.Payload)
-	case kindRaise:
-		return m.raise(cmd.Payload)
+	case kindRaiseVersion:
+		return m.applyRaiseVersion(cmd.Payload)
 	case kindDocument:
-		return m.stepDocument(cmd.Payload)
+		return m.applyDocumentStep(cmd.Payload)
 	case kindSeal:
-		return m.seal(res)
+		return m.createSeal(res)
 	case kindVote, kindCertify, kindEvidence, kindLocks, kindAdvance:
-		decoded, err := decodeAttest(cmd.Kind, cmd.Payload)
+		decoded, err := decodeAttestation(cmd.Kind, cmd.Payload)
 		if err != nil {
 			return err
 		}
-		res.Attested, err = m.attest(decoded)
+		res.Attested, err = m.applyAttestation(decoded)
 		return err
 	default:
 		return fmt.Errorf("%w: unknown command kind %d: install the newer bizra that wrote it",
@@ -432,17 +432,17 @@ func (m *Machine) execute(c *Command, res *Result) error {
 }
 
 // applyProofs evaluates the proofs of a command in order, and puts a receipt for each into res.
-func (m *Machine) applyProofs(c *Command, proofs []shared, analyses []*outcome.Analysis, res *Result) error {
+func (m *Machine) applyProofs(c *Command, proofs []sharedBytes, analyses []*outcome.Analysis, res *Result) error {
 	res.Receipts = make([]Receipt, len(proofs))
 	for i, canonical := range proofs {
-		env, err := c.proof(i, canonical)
+		env, err := c.decodeProof(i, canonical)
 		if err != nil {
 			// Only a faulty leader proposes an invalid proof. Every replica gives it the same receipt.
 			res.Receipts[i] = Receipt{Code: pci.CodeOf(err), Reason: err.Error(), Region: m.cfg.Region}
 			continue
 		}
 
-		res.Receipts[i], err = m.proof(env, analyses[i], res)
+		res.Receipts[i], err = m.applyProof(env, analyses[i], res)
 		if err != nil {
 			return err
 		}
@@ -450,21 +450,21 @@ func (m *Machine) applyProofs(c *Command, proofs []shared, analyses []*outcome.A
 	return nil
 }
 
-// commit writes the changes of the current call. If many changed keys are pending, it also updates the state
+// commitChanges writes the changes of the current call. If many changed keys are pending, it also updates the state
 // commitment.
-func (m *Machine) commit() error {
-	if err := m.writeHeadAndConducts(); err != nil {
+func (m *Machine) commitChanges() error {
+	if err := m.flushHeadAndAccounts(); err != nil {
 		return err
 	}
 
-	marks := m.markPending()
-	if len(m.pending) <= pendingMax {
-		return m.write(marks)
+	marks := m.markDirtyKeys()
+	if len(m.dirtyKeys) <= dirtyKeysMax {
+		return m.writeToStore(marks)
 	}
 
 	// So many records and their tree could be too large for one commit.
-	if len(m.pending) > pendingApart {
-		if err := m.write(marks); err != nil {
+	if len(m.dirtyKeys) > splitCommitThreshold {
+		if err := m.writeToStore(marks); err != nil {
 			return err
 		}
 	}
@@ -472,21 +472,21 @@ func (m *Machine) commit() error {
 	if _, err := m.updateCommitment(); err != nil {
 		return err
 	}
-	return m.write(nil)
+	return m.writeToStore(nil)
 }
 
-// writeHeadAndConducts adds the head and the changed conducts of agents to the transaction.
-func (m *Machine) writeHeadAndConducts() error {
-	if err := m.accounts.Flush(m.txn); err != nil || m.head == m.headWritten {
+// flushHeadAndAccounts adds the head and the changed conducts of agents to the transaction.
+func (m *Machine) flushHeadAndAccounts() error {
+	if err := m.accounts.Flush(m.txn); err != nil || m.head == m.savedHead {
 		return err
 	}
-	m.headWritten = m.head
+	m.savedHead = m.head
 	return m.saveHead()
 }
 
-// write commits the transaction with the marks of pending keys from [Machine.markPending]. It needs no marks if the
-// commitment is up to date.
-func (m *Machine) write(marks []store.Write) error {
+// writeToStore commits the transaction with the marks of pending keys from [Machine.markDirtyKeys]. It needs no marks
+// if the commitment is up to date.
+func (m *Machine) writeToStore(marks []store.Write) error {
 	if err := kv.Save(m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
@@ -496,33 +496,33 @@ func (m *Machine) write(marks []store.Write) error {
 
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), marks...)
-	m.stored.Store(nil)
+	m.lastCommit.Store(nil)
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
-	m.stored.Store(&storedRecords{meta: m.meta, head: m.headWritten})
+	m.lastCommit.Store(&committedRecords{meta: m.meta, head: m.savedHead})
 
-	m.indexRecent()
+	m.indexRecentRows()
 	for i := range marks {
-		m.pending[string(marks[i].Key[1:])] = true
+		m.dirtyKeys[string(marks[i].Key[1:])] = true
 	}
 
-	m.cache.committed(writes)
+	m.cache.applyWrites(writes)
 	m.txn.Reset()
-	m.showMarket()
+	m.publishMarketStatus()
 	return nil
 }
 
-// markPending adds the state keys that the transaction changed to the pending ones. It returns the marks with which the
-// store remembers the new ones.
-func (m *Machine) markPending() (marks []store.Write) {
+// markDirtyKeys adds the state keys that the transaction changed to the pending ones. It returns the marks with which
+// the store remembers the new ones.
+func (m *Machine) markDirtyKeys() (marks []store.Write) {
 	for _, w := range m.txn.Writes() {
 		if w.Key[0] != kv.State {
 			continue
 		}
-		if _, waits := m.pending[string(w.Key)]; !waits {
-			m.pending[string(w.Key)] = false
-			marks = append(marks, store.Write{Key: append([]byte{keyPending}, w.Key...)})
+		if _, isDirty := m.dirtyKeys[string(w.Key)]; !isDirty {
+			m.dirtyKeys[string(w.Key)] = false
+			marks = append(marks, store.Write{Key: append([]byte{keyDirty}, w.Key...)})
 		}
 	}
 	return marks
@@ -530,40 +530,40 @@ func (m *Machine) markPending() (marks []store.Write) {
 
 // updateCommitment updates the state commitment with all pending keys and returns it.
 func (m *Machine) updateCommitment() ([32]byte, error) {
-	if err := m.writeHeadAndConducts(); err != nil {
+	if err := m.flushHeadAndAccounts(); err != nil {
 		return [32]byte{}, err
 	}
 
-	m.markPending()
-	keys := make([]string, 0, len(m.pending))
-	for k := range m.pending { //detlint:allow the keys are sorted below
-		keys = append(keys, k)
+	m.markDirtyKeys()
+	keys := make([]string, 0, len(m.dirtyKeys))
+	for key := range m.dirtyKeys { //detlint:allow the keys are sorted below
+		keys = append(keys, key)
 	}
 
 	slices.Sort(keys)
 	changes := make([]prefixtree.Change, 0, len(keys))
-	for _, k := range keys {
+	for _, key := range keys {
 		// A change without a value removes a deleted key from the tree.
-		c := prefixtree.Change{Key: prefixtree.KeyHash([]byte(k))}
-		b, err := m.txn.Get([]byte(k))
+		change := prefixtree.Change{Key: prefixtree.KeyHash([]byte(key))}
+		value, err := m.txn.Get([]byte(key))
 		if err == nil {
-			v := prefixtree.ValueHash(b)
-			c.Value = &v
+			hash := prefixtree.ValueHash(value)
+			change.Value = &hash
 		} else if !errors.Is(err, store.ErrNotFound) {
-			return [32]byte{}, fmt.Errorf("fold state %q: %w", k, err)
+			return [32]byte{}, fmt.Errorf("fold state %q: %w", key, err)
 		}
 
-		changes = append(changes, c)
-		if m.pending[k] {
-			m.txn.Delete(append([]byte{keyPending}, k...))
+		changes = append(changes, change)
+		if m.dirtyKeys[key] {
+			m.txn.Delete(append([]byte{keyDirty}, key...))
 		}
 	}
 
-	rest, err := prefixtree.Update(m.txn.Txn, changes)
+	treeRoot, err := prefixtree.Update(m.txn.Txn, changes)
 	if err != nil {
-		return rest, fmt.Errorf("update the state commitment: %w", err)
+		return treeRoot, fmt.Errorf("update the state commitment: %w", err)
 	}
 
-	clear(m.pending)
-	return entry.StateHash(m.activity.root(), rest), nil
+	clear(m.dirtyKeys)
+	return entry.StateHash(m.activity.root(), treeRoot), nil
 }

@@ -40,15 +40,15 @@ func Layers() (all []Layer) {
 	return all
 }
 
-// enter tells the observer that a layer begins. Use it as in defer m.leave(m.enter(l)).
-func (m *Machine) enter(l Layer) Layer {
+// enterLayer tells the observer that a layer begins. Use it as in defer m.leave(m.enter(l)).
+func (m *Machine) enterLayer(l Layer) Layer {
 	if m.cfg.Observer != nil {
 		m.cfg.Observer.Enter(l)
 	}
 	return l
 }
 
-func (m *Machine) leave(l Layer) {
+func (m *Machine) leaveLayer(l Layer) {
 	if m.cfg.Observer != nil {
 		m.cfg.Observer.Leave(l)
 	}

@@ -49,17 +49,17 @@ type Prediction struct {
 }
 
 // Passed reports whether no gate refuses the proof.
-func (v *Prediction) Passed() bool { return v.DecidedBy == GateNone }
+func (p *Prediction) Passed() bool { return p.DecidedBy == GateNone }
 
 // Verdict returns the verdict that the proof would get, or "" if it is not a call.
-func (v *Prediction) Verdict() outcome.Verdict {
-	if v.Step == nil || v.Step.Verdict == "" {
+func (p *Prediction) Verdict() outcome.Verdict {
+	if p.Step == nil || p.Step.Verdict == "" {
 		return ""
 	}
-	if v.DecidedBy != GateNone && v.DecidedBy != GateFate {
+	if p.DecidedBy != GateNone && p.DecidedBy != GateFate {
 		return outcome.Denied
 	}
-	return v.Step.Verdict
+	return p.Step.Verdict
 }
 
 // Predict says whether a proof would pass the constitution: the sender's claims, the rules about effects, and the four
@@ -75,12 +75,12 @@ func Predict(
 	actionName string, data pci.Value, claims Claims, analysis *outcome.Analysis,
 ) (Prediction, error) {
 	t := policy.Thresholds
-	decision := Prediction{
+	prediction := Prediction{
 		PolicyHash: policy.PolicyHash(),
 		Ihsan:      Threshold{Claimed: claims.Ihsan, Least: t.IhsanMin, Passed: claims.Ihsan >= t.IhsanMin},
 		SNR:        Threshold{Claimed: claims.SNR, Least: t.SNRMin, Passed: claims.SNR >= t.SNRMin},
 	}
-	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
+	prediction.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != prediction.PolicyHash
 	if actionName == action.SessionTransition {
 		step, err := EvaluateStep(toolcall.Context{
 			Policy:     policy.Policy(layer),
@@ -90,42 +90,42 @@ func Predict(
 			ClaimedSNR: claims.SNR,
 		}, data)
 		if err != nil {
-			return decision, err
+			return prediction, err
 		}
-		decision.Step = &step
+		prediction.Step = &step
 	}
 
 	switch {
-	case !decision.Ihsan.Passed:
-		decision.DecidedBy = GateIhsan
-	case !decision.SNR.Passed:
-		decision.DecidedBy = GateSNR
-	case decision.HashDiffers:
-		decision.DecidedBy = GatePolicyHash
-	case decision.Step != nil && decision.Step.Reason != "":
-		decision.DecidedBy = GateFate
+	case !prediction.Ihsan.Passed:
+		prediction.DecidedBy = GateIhsan
+	case !prediction.SNR.Passed:
+		prediction.DecidedBy = GateSNR
+	case prediction.HashDiffers:
+		prediction.DecidedBy = GatePolicyHash
+	case prediction.Step != nil && prediction.Step.Reason != "":
+		prediction.DecidedBy = GateFate
 	default:
-		decision.DecidedBy = GateNone
+		prediction.DecidedBy = GateNone
 	}
 
-	return decision, nil
+	return prediction, nil
 }
 
 // ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is
 // empty if the proof passes.
-func (v *Prediction) ToPass() []string {
+func (p *Prediction) ToPass() []string {
 	steps := []string{}
-	if !v.Ihsan.Passed || !v.SNR.Passed {
+	if !p.Ihsan.Passed || !p.SNR.Passed {
 		steps = append(steps, "redo the work: the sender scored it below the constitution's minimum")
 	}
-	if v.HashDiffers {
-		steps = append(steps, "sign again with policy_hash "+v.PolicyHash)
+	if p.HashDiffers {
+		steps = append(steps, "sign again with policy_hash "+p.PolicyHash)
 	}
-	if v.Step == nil {
+	if p.Step == nil {
 		return steps
 	}
-	if v.Step.Reason != "" {
-		steps = append(steps, v.Step.Message)
+	if p.Step.Reason != "" {
+		steps = append(steps, p.Step.Message)
 	}
 	return steps
 }
@@ -145,9 +145,11 @@ func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Cl
 		if err != nil {
 			return "", data, claims, err
 		}
-		own := Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}
-		own.Sender = env.Sender.AgentID
-		return env.Payload.Action, env.Payload.Data, own, nil
+		claimed := Claims{
+			Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash,
+		}
+		claimed.Sender = env.Sender.AgentID
+		return env.Payload.Action, env.Payload.Data, claimed, nil
 	}
 
 	o := pci.ReadObject(v)

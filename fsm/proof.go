@@ -18,33 +18,34 @@ import (
 
 // evaluation is the evaluation of one proof.
 type evaluation struct {
-	env      *pci.Envelope
-	analysis *outcome.Analysis // by the leader; may be nil
-	act      *parsedAction     // reused for all proofs, to save allocations
-	sender   sender
-	at       module.Time
-	unseen   bool                  // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
-	asks     *approvals.NewRequest // set if the proof makes a request
-	out      outcome.Proof
+	env            *pci.Envelope
+	analysis       *outcome.Analysis // by the leader; may be nil
+	act            *parsedAction     // reused for all proofs, to save allocations
+	sender         sender
+	now            module.Time
+	isCertainlyNew bool                  // neither the proof nor its nonce is in the ledger
+	newRequest     *approvals.NewRequest // set if the proof makes a request
+	out            outcome.Proof
 
 	// These describe the session that the proof names; see [Machine.checkTip].
-	session *sessionRecord // nil if there is none
-	newest  int64          // index of the entry that changed it last
-	parent  int64          // index of the entry that made the tip which the proof names
-	from    string         // state of that tip
-	change  *change        // what the proof changes; nil if nothing
+	session     *sessionRecord // nil if there is none
+	latestIndex int64          // index of the entry that changed it last
+	parentIndex int64          // index of the entry that made the tip which the proof names
+	parentState string         // state of that tip
+	change      *sessionChange // what the proof changes; nil if nothing
 
 	// These are set only if the sender is an agent.
-	standing   accounting.AgentState
-	registered bool                 // this proof has registered the agent, whatever its outcome
-	forbidden  bool                 // a rule without a limit denies the call
-	lies       bool                 // the call contradicts its input, or claims a false click
-	limited    *outcome.AgentStatus // set if the quota denied the proof
+	agentState     accounting.AgentState
+	justRegistered bool                 // this proof has registered the agent, whatever its outcome
+	forbidden      bool                 // a rule without a limit denies the call
+	madeFalseClaim bool                 // the call contradicts its input, or claims a false click
+	quotaStatus    *outcome.AgentStatus // set if the quota denied the proof
 }
 
-// proof evaluates one proof. analysis may be nil. A denial is a receipt. An error means that this replica must stop.
-func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Result) (Receipt, error) {
-	rec := Receipt{
+// applyProof evaluates one proof. analysis may be nil. A denial is a receipt. An error means that this replica must
+// stop.
+func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res *Result) (Receipt, error) {
+	receipt := Receipt{
 		Digest:     env.Digest(),
 		EnvelopeID: env.EnvelopeID,
 		Region:     m.cfg.Region,
@@ -52,83 +53,83 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		AgentID:    env.Sender.AgentID,
 	}
 	if m.doc == nil {
-		rec.Code = pci.RejectInternalError
-		rec.Reason = "the region has not been bootstrapped yet"
-		return rec, nil
+		receipt.Code = pci.RejectInternalError
+		receipt.Reason = "the region has not been bootstrapped yet"
+		return receipt, nil
 	}
 
 	if err := m.accounts.Trim(m.txn); err != nil {
-		return rec, err
+		return receipt, err
 	}
 
 	eval := &m.current
-	*eval = evaluation{env: env, analysis: analysis, act: eval.act, at: m.head.at(m.clock)}
+	*eval = evaluation{env: env, analysis: analysis, act: eval.act, now: m.head.nextTime(m.leaderClock)}
 
 	// A retry of a proof that is in the ledger gets the receipt of the first attempt.
-	eval.unseen = m.unseen(env, eval.at)
-	if !eval.unseen {
-		e, err := m.entryOf(rec.Digest)
+	eval.isCertainlyNew = m.isCertainlyNew(env, eval.now)
+	if !eval.isCertainlyNew {
+		e, err := m.findEntryByDigest(receipt.Digest)
 		if err == nil {
 			first := receiptOf(e, m.policy)
 			first.Repeated = true
 			return first, nil
 		}
 		if !errors.Is(err, ErrNotFound) {
-			return rec, err
+			return receipt, err
 		}
 	}
 
-	err := m.admitAndCatchUp(eval)
+	err := m.admitProof(eval)
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
-		rec.Code = rej.Code
-		rec.Reason = rej.Detail
-		rec.Agent = eval.limited
-		if rec.MissedTip() {
-			rec.Session = eval.act.step.Session
+		receipt.Code = rej.Code
+		receipt.Reason = rej.Detail
+		receipt.Agent = eval.quotaStatus
+		if receipt.MissedTip() {
+			receipt.Session = eval.act.step.Session
 		}
-		return rec, nil
+		return receipt, nil
 	}
 	if err != nil {
-		return rec, err
+		return receipt, err
 	}
 
-	limited, err := m.decide(eval, res)
+	rateLimited, err := m.decideOutcome(eval, res)
 	if denial, ok := errors.AsType[module.UnrecordedError](err); ok {
-		rec.Code = denial.Reject.Code
-		rec.Reason = denial.Reject.Detail
-		return rec, nil
+		receipt.Code = denial.Reject.Code
+		receipt.Reason = denial.Reject.Detail
+		return receipt, nil
 	}
 	if err != nil {
-		return rec, err
+		return receipt, err
 	}
-	if limited {
-		rec.Code = pci.RejectRateLimited
-		rec.Reason = "too many rejected proofs from this agent in the current minute"
+	if rateLimited {
+		receipt.Code = pci.RejectRateLimited
+		receipt.Reason = "too many rejected proofs from this agent in the current minute"
 		if eval.sender.IsAgent() {
 			// The leader denies further proofs of this agent until that time.
-			nextMinute := (eval.at.Log/module.MinuteMillis + 1) * module.MinuteMillis
-			rec.Agent = eval.standing.Status(eval.at)
-			rec.Agent.Until = outcome.Time(eval.at.ClockAt(nextMinute))
+			nextMinute := (eval.now.Log/module.MinuteMillis + 1) * module.MinuteMillis
+			receipt.Agent = eval.agentState.Status(eval.now)
+			receipt.Agent.Until = outcome.Time(eval.now.ClockAt(nextMinute))
 		}
-		return rec, nil
+		return receipt, nil
 	}
 
-	entry := m.nextEntry(entry.KindProof, eval.at.Log, entry.Outcome{Proof: eval.out})
+	entry := m.nextEntry(entry.KindProof, eval.now.Log, entry.Outcome{Proof: eval.out})
 	entry.Envelope = env
 	entry.Analysis = analysis
-	rec, err = m.append(&entry, eval.change)
+	receipt, err = m.appendEntry(&entry, eval.change)
 	if err != nil {
-		return rec, err
+		return receipt, err
 	}
-	if err := m.countUsage(eval); err != nil {
-		return rec, err
+	if err := m.chargeQuota(eval); err != nil {
+		return receipt, err
 	}
-	return rec, m.age(&entry)
+	return receipt, m.advanceHorizon(&entry)
 }
 
-// admitAndCatchUp runs all gates whose denials make no entry. Then it settles the market, if that is due.
-func (m *Machine) admitAndCatchUp(eval *evaluation) error {
-	if err := m.admit(eval); err != nil {
+// admitProof runs all gates whose denials make no entry. Then it settles the market, if that is due.
+func (m *Machine) admitProof(eval *evaluation) error {
+	if err := m.validateProof(eval); err != nil {
 		return err
 	}
 	if err := m.checkQuota(eval); err != nil {
@@ -137,18 +138,18 @@ func (m *Machine) admitAndCatchUp(eval *evaluation) error {
 	if err := m.checkAnalysis(eval); err != nil {
 		return err
 	}
-	return m.settleDue()
+	return m.settleMarketIfDue()
 }
 
-// decide judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
+// decideOutcome judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
 // reached its limit of denials in this minute. Such a proof gets no entry.
-func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
+func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool, err error) {
 	eval.out.Session = eval.act.step.Session
-	eval.out.From = eval.from
+	eval.out.From = eval.parentState
 	eval.out.Targets = eval.act.call.Rating()
 
 	accessBefore := m.head.Access
-	err = m.evaluate(eval)
+	err = m.authorizeAndExecute(eval)
 	if err != nil {
 		m.head.Access = accessBefore // the head is not part of scratch
 	}
@@ -170,58 +171,58 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		return false, module.UnrecordedError{Reject: rej}
 	case denied:
 		m.scratch.Reset()
-		setRefusal(&eval.out, rej)
+		setDenial(&eval.out, rej)
 		eval.change = nil
 
 		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
 		if child == nil {
-			benign := rej.Code == pci.RejectStateMismatch || fromRules(rej.Detail)
-			limited, err = accounting.CountDenial(m.exec(), eval.env.Sender.PublicKey, benign)
+			benign := rej.Code == pci.RejectStateMismatch || isRuleOrApprovalReason(rej.Detail)
+			rateLimited, err = accounting.CountDenial(m.exec(), eval.env.Sender.PublicKey, benign)
 
 			// A proof that changes the state must have an entry, or mirrors would diverge.
-			limited = limited && !eval.registered && !eval.needsPenalty()
-			if limited || err != nil {
-				return limited, err
+			rateLimited = rateLimited && !eval.justRegistered && !eval.needsPenalty()
+			if rateLimited || err != nil {
+				return rateLimited, err
 			}
 		}
 	case err != nil:
 		return false, err
 	default:
 		m.scratch.Merge()
-		if err := m.activateDocument(eval.at.Log); err != nil {
+		if err := m.activateDocument(eval.now.Log); err != nil {
 			return false, err
 		}
-		m.reportVoters(eval.act, res)
+		m.reportVoterChanges(eval.act, res)
 	}
 
 	m.setVerdict(eval)
-	if err := errors.Join(m.recordRequest(eval), m.countSerial(eval)); err != nil {
+	if err := errors.Join(m.recordRequest(eval), m.recordSerial(eval)); err != nil {
 		return false, err
 	}
 	return false, m.recordConduct(eval)
 }
 
-// setRefusal sets the denial in an outcome and removes what did not take effect.
-func setRefusal(o *outcome.Proof, rej *pci.Reject) {
-	o.Code = rej.Code
-	o.Reason = rej.Detail
-	o.Head = ""
-	o.State = ""
-	o.Record = ""
-	o.NTU = nil
+// setDenial sets the denial in an outcome and removes what did not take effect.
+func setDenial(out *outcome.Proof, rej *pci.Reject) {
+	out.Code = rej.Code
+	out.Reason = rej.Detail
+	out.Head = ""
+	out.State = ""
+	out.Record = ""
+	out.NTU = nil
 	if rej.Detail != outcome.ReasonApprovalNeeded {
-		o.Ends = 0 // of all denials, only a new request ends anything: the request that it replaces
+		out.Ends = 0 // of all denials, only a new request ends anything: the request that it replaces
 	}
 	if rej.Code != pci.RejectFateViolation {
-		o.Ruling = nil // the approval that let the step pass the rules was not spent
+		out.Ruling = nil // the approval that let the step pass the rules was not spent
 	}
 	if rej.Code != pci.RejectBudgetExceeded {
-		o.Budget = nil
+		out.Budget = nil
 	}
 }
 
-// reportVoters adds to the result what an accepted action changed about the region's voters.
-func (m *Machine) reportVoters(act *parsedAction, res *Result) {
+// reportVoterChanges adds to the result what an accepted action changed about the region's voters.
+func (m *Machine) reportVoterChanges(act *parsedAction, res *Result) {
 	if act.name == action.RegionRecover {
 		res.VotersChanged = true
 	}
@@ -243,16 +244,17 @@ type sender struct {
 	child *children.Sender // set if the agent is a region of a child
 }
 
-// admit runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
-func (m *Machine) admit(eval *evaluation) (err error) {
+// validateProof runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and
+// REPLAY.
+func (m *Machine) validateProof(eval *evaluation) (err error) {
 	env := eval.env
-	if err := m.version.check(env.Payload.Action); err != nil {
+	if err := m.version.checkActionSupported(env.Payload.Action); err != nil {
 		return err
 	}
 	if err := eval.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
 		return err
 	}
-	if err := checkKeptSize(env); err != nil {
+	if err := checkMemoryProofSize(env); err != nil {
 		return err
 	}
 	if err := eval.act.registry.CheckLedger(m.doc, m.cfg.Region); err != nil {
@@ -272,7 +274,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 				"the recovery key of region %q can only change its federation document and voters, "+
 					"and add or remove child federations", m.cfg.Region)
 		}
-		if _, refused := errors.AsType[*pci.Reject](err); refused && eval.act.senders == action.Operators {
+		if _, denied := errors.AsType[*pci.Reject](err); denied && eval.act.senders == action.Operators {
 			return pci.Rejectf(pci.RejectRoleViolation,
 				"this key does not belong to an operator of region %s: use a key listed by `bizra federation show`",
 				m.cfg.Region)
@@ -291,7 +293,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := m.checkTip(eval); err != nil {
 		return err
 	}
-	if err := env.CheckTime(eval.at.Clock, m.limits); err != nil {
+	if err := env.CheckTime(eval.now.Clock, m.thresholds); err != nil {
 		return err
 	}
 	if err := m.checkFloor(env); err != nil {
@@ -304,7 +306,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return nil
 	}
 
-	eval.standing, err = m.accounts.Load(m.exec(), &eval.sender.Agent)
+	eval.agentState, err = m.accounts.Load(m.exec(), &eval.sender.Agent)
 	return err
 }
 
@@ -325,8 +327,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		return sender{Sender: registry.Sender{Agent: child.Agent}, child: child}, nil
 	}
 
-	recovers := act.changesRegion() && m.region.IsRecoveryKey(key)
-	if recovers || m.region.IsOperator(key) {
+	byRecoveryKey := act.changesRegion() && m.region.IsRecoveryKey(key)
+	if byRecoveryKey || m.region.IsOperator(key) {
 		return sender{Sender: registry.Sender{Operator: true}}, nil
 	}
 
@@ -334,9 +336,9 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	return sender{Sender: agent}, err
 }
 
-// evaluate runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
-// from reasons.go.
-func (m *Machine) evaluate(eval *evaluation) error {
+// authorizeAndExecute runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials
+// have a reason from reasons.go.
+func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 	if err := m.checkClaims(eval); err != nil {
 		return err
 	}
@@ -355,7 +357,7 @@ func (m *Machine) evaluate(eval *evaluation) error {
 	}
 
 	if act.needsOperators() {
-		if err := registry.CheckOperators(m.exec(), env, act.cosigned); err != nil {
+		if err := registry.CheckOperators(m.exec(), env, act.cosigners); err != nil {
 			return err
 		}
 	}
@@ -369,7 +371,7 @@ func (m *Machine) evaluate(eval *evaluation) error {
 	if err := handlerOf(act.name).apply(m, eval); err != nil {
 		return err
 	}
-	return m.countLasting(eval)
+	return m.chargePermanentRecords(eval)
 }
 
 // selfRegister registers an unknown agent in an open region. Usually a denial undoes that.
@@ -377,7 +379,7 @@ func (m *Machine) selfRegister(eval *evaluation) error {
 	if err := m.registry.SelfRegister(m.exec(), &eval.sender.Sender); err != nil || !eval.act.isCall() {
 		return err
 	}
-	if err := m.countLasting(eval); err != nil {
+	if err := m.chargePermanentRecords(eval); err != nil {
 		return err
 	}
 
@@ -385,16 +387,16 @@ func (m *Machine) selfRegister(eval *evaluation) error {
 	// ask for approval, and its violations would be free.
 	m.scratch.Merge()
 	eval.sender.SelfRegistering = false
-	eval.registered = true
+	eval.justRegistered = true
 	return nil
 }
 
 // checkClaims runs the gates IHSAN, SNR and POLICY.
 func (m *Machine) checkClaims(eval *evaluation) error {
-	defer m.leave(m.enter(LayerClaims))
+	defer m.leaveLayer(m.enterLayer(LayerClaims))
 
 	// The recovery key needs no scores. Otherwise an operator could lock it out by raising their minimum.
-	if err := eval.env.CheckScores(m.limits); err != nil && !m.region.IsRecoveryKey(eval.env.Sender.PublicKey) {
+	if err := eval.env.CheckScores(m.thresholds); err != nil && !m.region.IsRecoveryKey(eval.env.Sender.PublicKey) {
 		reason := reasonIhsan
 		if pci.CodeOf(err) == pci.RejectSNRBelowMin {
 			reason = reasonSNR
@@ -402,7 +404,7 @@ func (m *Machine) checkClaims(eval *evaluation) error {
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reason}
 	}
 
-	if err := eval.env.CheckPolicy(m.limits); err != nil {
+	if err := eval.env.CheckPolicy(m.thresholds); err != nil {
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reasonPolicy}
 	}
 	return nil
@@ -413,44 +415,44 @@ func (m *Machine) nextEntry(kind string, logTime int64, out entry.Outcome) entry
 	return entry.Entry{Kind: kind, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: logTime, Outcome: out}
 }
 
-// appendOwn appends an entry that the region writes itself, without a proof.
-func (m *Machine) appendOwn(kind string, logTime int64, out entry.Outcome) error {
+// appendSystemEntry appends an entry that the region writes itself, without a proof.
+func (m *Machine) appendSystemEntry(kind string, logTime int64, out entry.Outcome) error {
 	entry := m.nextEntry(kind, logTime, out)
-	_, err := m.append(&entry, nil)
+	_, err := m.appendEntry(&entry, nil)
 	return err
 }
 
-// append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
-func (m *Machine) append(entry *entry.Entry, c *change) (Receipt, error) {
-	defer m.leave(m.enter(LayerLedger))
+// appendEntry appends an entry to the ledger, with its row and its change of a session. It also advances log time.
+func (m *Machine) appendEntry(entry *entry.Entry, change *sessionChange) (Receipt, error) {
+	defer m.leaveLayer(m.enterLayer(LayerLedger))
 
-	entry.AheadMillis = entry.TimeMillis - m.clock
+	entry.AheadMillis = entry.TimeMillis - m.leaderClock
 
 	// No mirror could get past an entry that [entry.Parse] refuses. The ledger checks the size, with the same limit.
 	var err error
-	if m.written, err = entry.AppendChecked(m.written[:0]); err != nil {
+	if m.lastEntryBytes, err = entry.AppendChecked(m.lastEntryBytes[:0]); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
-	if _, err := m.log.Append(m.txn.Txn, m.written); err != nil {
+	if _, err := m.log.Append(m.txn.Txn, m.lastEntryBytes); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
-	if isLasting(entry) {
-		m.txn.Set(keptKey(entry.Index), m.written)
+	if isPermanent(entry) {
+		m.txn.Set(permanentEntryKey(entry.Index), m.lastEntryBytes)
 	}
 
 	r := rowOf(entry)
-	m.writeChange(c, entry.Index, &r)
-	m.row = r.appendTo(m.row[:0])
-	m.txn.Set(kv.Numbered(keyRow, entry.Index), m.row)
-	m.recent = append(m.recent, r)
+	m.writeSessionChange(change, entry.Index, &r)
+	m.rowBuf = r.appendTo(m.rowBuf[:0])
+	m.txn.Set(kv.Numbered(keyRow, entry.Index), m.rowBuf)
+	m.recentRows = append(m.recentRows, r)
 
-	before := m.head.TimeMillis
+	previousMillis := m.head.TimeMillis
 	m.head.TimeMillis = entry.TimeMillis
 	m.head.AheadMillis = entry.AheadMillis
 	if entry.Envelope == nil {
 		return Receipt{}, nil
 	}
 
-	m.nonces.add(r.nonce, entry.Index, entry.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
+	m.nonces.add(r.nonce, entry.Index, entry.TimeMillis, previousMillis, m.constitution.Thresholds.NonceWindowMillis)
 	return receiptOf(entry, m.policy), nil
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// pruneBatch is the most seals or index records that pruning handles while a command waits.
-const pruneBatch = 512
+// pruneBatchSize is the most seals or index records that pruning handles while a command waits.
+const pruneBatchSize = 512
 
-// pruning lets [Machine.Prune] work beside the goroutine of Apply. Execution uses nothing that may be pruned, so only
-// its commits and reloads exclude a batch.
-type pruning struct {
-	mu     sync.Mutex // protects the fields below, and changes of the proof index
-	closed bool
-	swept  int64 // no seal or index record is left to delete before this entry
+// pruneState lets [Machine.Prune] work beside the goroutine of Apply. Execution uses nothing that may be pruned, so
+// only its commits and reloads exclude a batch.
+type pruneState struct {
+	mu           sync.Mutex // protects the fields below, and changes of the proof index
+	closed       bool
+	prunedBefore int64 // no seal or index record is left to delete before this entry
 }
 
-func (p *pruning) close() {
+func (p *pruneState) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
@@ -37,26 +37,26 @@ func (p *pruning) close() {
 // Any goroutine may call it. It works in small commits, and the next call finishes what an interrupted one has left.
 // Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) Prune(ctx context.Context, first int64) error {
-	swept := false
-	err := m.inBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
+	alreadyPruned := false
+	err := m.runInBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
 		first, err = v.cutSeries(txn, first)
-		swept = first <= m.pruning.swept
+		alreadyPruned = first <= m.pruning.prunedBefore
 		return false, err
 	})
-	if err != nil || swept {
+	if err != nil || alreadyPruned {
 		return err
 	}
 
 	finish := func(*View, *kv.Tx) (bool, error) {
-		m.proofIndex.forget(first)
-		m.pruning.swept = first
+		m.proofIndex.discardBefore(first)
+		m.pruning.prunedBefore = first
 		return false, nil
 	}
 	for _, step := range []pruneStep{
-		sweepSeals(first), sweepIndex(keySession, first), sweepIndex(keyStep, first), sweepIndex(keyEpoch, first),
+		pruneSeals(first), pruneIndex(keySession, first), pruneIndex(keyStep, first), pruneIndex(keyEpoch, first),
 		finish,
 	} {
-		if err := m.inBatches(ctx, step); err != nil {
+		if err := m.runInBatches(ctx, step); err != nil {
 			return err
 		}
 	}
@@ -66,7 +66,7 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 // pruneStep adds one batch of deletions to txn. Nothing else is committed between the view and txn.
 type pruneStep func(v *View, txn *kv.Tx) (more bool, err error)
 
-func (m *Machine) inBatches(ctx context.Context, step pruneStep) (err error) {
+func (m *Machine) runInBatches(ctx context.Context, step pruneStep) (err error) {
 	for more := true; more; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -95,16 +95,16 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 
 // cutSeries cuts all series as close to the wanted entry as is safe, and returns the new first entry.
 func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
-	was, err1 := v.Ledger().First()
-	wasHash, err2 := v.Ledger().FirstHash()
+	oldFirst, err1 := v.Ledger().First()
+	oldFirstHash, err2 := v.Ledger().FirstHash()
 	certified, err3 := v.CertifiedSize()
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, err
 	}
 
-	first = max(was, inFullGroups(min(wanted, v.Horizon(), certified-1)))
-	firstHash := inFullGroups(min(first, v.HashHorizon()))
-	if first == was && firstHash <= wasHash {
+	first = max(oldFirst, roundDownToGroup(min(wanted, v.Horizon(), certified-1)))
+	firstHash := roundDownToGroup(min(first, v.HashHorizon()))
+	if first == oldFirst && firstHash <= oldFirstHash {
 		return first, nil
 	}
 
@@ -118,18 +118,18 @@ func cutRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
-// sweepSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
+// pruneSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
 // [View.SealFrom] that no later one is missing.
-func sweepSeals(first int64) pruneStep {
+func pruneSeals(first int64) pruneStep {
 	return func(v *View, txn *kv.Tx) (bool, error) {
 		from, err1 := v.FirstSeal()
 		covering, err2 := v.SealCovering(first + 1)
-		stays := covering - 1
-		if err := errors.Join(err1, err2); err != nil || from >= stays {
+		firstRetained := covering - 1
+		if err := errors.Join(err1, err2); err != nil || from >= firstRetained {
 			return false, err
 		}
 
-		numbers, err := listSeals(v.snap, from, pruneBatch+1)
+		numbers, err := listSealNumbers(v.snap, from, pruneBatchSize+1)
 		if err != nil {
 			return false, err
 		}
@@ -137,27 +137,27 @@ func sweepSeals(first int64) pruneStep {
 		to := from
 		for i, number := range numbers {
 			to = number
-			if number >= stays || i == pruneBatch {
+			if number >= firstRetained || i == pruneBatchSize {
 				break
 			}
 			txn.Delete(sealKey(number))
 			attestation.PruneCertificate(txn, number)
 		}
 
-		setFirstSeal(txn, to)
-		return from < to && to < stays, nil
+		saveFirstSealNumber(txn, to)
+		return from < to && to < firstRetained, nil
 	}
 }
 
-// sweepIndex deletes the records with a prefix that name an entry before first. Each batch reads them anew, because
+// pruneIndex deletes the records with a prefix that name an entry before first. Each batch reads them anew, because
 // the id of an expired session may just have been opened again.
-func sweepIndex(prefix byte, first int64) pruneStep {
+func pruneIndex(prefix byte, first int64) pruneStep {
 	next := []byte{prefix}
 	return func(v *View, txn *kv.Tx) (bool, error) {
 		seen := 0
 		err := v.snap.Scan(next, []byte{prefix + 1}, func(key, value []byte) error {
 			seen++
-			if seen > pruneBatch {
+			if seen > pruneBatchSize {
 				next = bytes.Clone(key)
 				return store.ErrStopScan
 			}
@@ -168,14 +168,14 @@ func sweepIndex(prefix byte, first int64) pruneStep {
 			}
 			return err
 		})
-		return seen > pruneBatch, err
+		return seen > pruneBatchSize, err
 	}
 }
 
 // FirstSeal returns the number of the first seal that this replica has.
-func (v *View) FirstSeal() (int64, error) { return firstSeal(v.snap) }
+func (v *View) FirstSeal() (int64, error) { return loadFirstSealNumber(v.snap) }
 
-func firstSeal(g store.Getter) (int64, error) {
+func loadFirstSealNumber(g store.Getter) (int64, error) {
 	record, err := g.Get([]byte{keyFirstSeal})
 	if errors.Is(err, ErrNotFound) {
 		return 0, nil
@@ -186,19 +186,19 @@ func firstSeal(g store.Getter) (int64, error) {
 	return kv.ParseIndex(record)
 }
 
-func setFirstSeal(txn *kv.Tx, number int64) {
+func saveFirstSealNumber(txn *kv.Tx, number int64) {
 	record := kv.Numbered(keyFirstSeal, number)
 	txn.Set(record[:1], record[1:])
 }
 
-// orPruned returns the error of reading a seal or its certificate, or [merkle.ErrPruned] if that is why it was not
-// found.
-func orPruned(g store.Getter, number int64, readErr error) error {
+// translatePrunedError returns the error of reading a seal or its certificate, or [merkle.ErrPruned] if that is why it
+// was not found.
+func translatePrunedError(g store.Getter, number int64, readErr error) error {
 	if !errors.Is(readErr, ErrNotFound) {
 		return readErr
 	}
 
-	first, err := firstSeal(g)
+	first, err := loadFirstSealNumber(g)
 	if err != nil {
 		return err
 	}

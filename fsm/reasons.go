@@ -33,16 +33,16 @@ const (
 	reasonTierFixed     = "budget-tier-fixed"
 	ReasonAnalysisStale = "analysis-stale" // of a denial without an entry; the same proof may be sent again
 
-	reasonLastingFull = "too-many-lasting-records"
+	reasonPermanentFull = "too-many-lasting-records"
 
 	reasonRulesChanged = "rules-changed"
 	reasonRulesOlder   = "rules-not-newer"
 )
 
-// sentences explains each reason and says what to do.
+// reasonMessages explains each reason and says what to do.
 //
 //nolint:gochecknoglobals // constant
-var sentences = map[string]string{
+var reasonMessages = map[string]string{
 	reasonIhsan: "metadata.ihsan_score is below the constitution's minimum. See GET /v1/policy.",
 	reasonSNR:   "metadata.snr_score is below the constitution's minimum. See GET /v1/policy.",
 	reasonPolicy: "payload.policy_hash does not match the active constitution. " +
@@ -64,7 +64,7 @@ var sentences = map[string]string{
 	reasonTierFixed: "Only a session's first proof can set its tier. Omit data.tier, or open a new session.",
 	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. If the agent is not stuck in a loop, " +
 		"continue in a new session, whose first proof can set a larger data.tier.",
-	reasonLastingFull: fmt.Sprintf("Each operator key, each invitation and the group of self-registered agents is "+
+	reasonPermanentFull: fmt.Sprintf("Each operator key, each invitation and the group of self-registered agents is "+
 		"limited to %d permanent records. Use another operator key or a new invitation.",
 		LastingRecordsMax),
 	session.ReasonSessionExists: "A session with this ID already exists, and may belong to another agent. " +
@@ -94,10 +94,10 @@ var sentences = map[string]string{
 		rollbackStepsMax),
 }
 
-// sentence explains a reason and says what to do. It returns "" for an unknown reason.
-func sentence(reason string) string {
+// explainReason explains a reason and says what to do. It returns "" for an unknown reason.
+func explainReason(reason string) string {
 	return cmp.Or(
-		sentences[reason],
+		reasonMessages[reason],
 		computemarket.Explain(reason),
 		memories.Explain(reason),
 		approvals.Explain(reason),
@@ -115,7 +115,7 @@ func (r *Receipt) Message() string {
 		return "payload.policy_hash does not match the active constitution, whose hash is " + r.PolicyHash +
 			". Sign again with that hash."
 	}
-	if text := cmp.Or(r.explain(), sentence(r.Reason)); text != "" {
+	if text := cmp.Or(r.detailedMessage(), explainReason(r.Reason)); text != "" {
 		return text
 	}
 	if r.Reason != "" && r.Code != pci.Success {

@@ -60,10 +60,10 @@ func TestReasonsDocument(t *testing.T) {
 	want := rows.ReplaceAllStringFunc(manual.Read(t, path), func(row string) string {
 		cells := rows.FindStringSubmatch(row)
 		reason, code := cells[1], cells[2]
-		if sentence(reason) == "" {
+		if explainReason(reason) == "" {
 			return row // its message is computed
 		}
-		return manual.Row("`"+reason+"`", code, sentence(reason))
+		return manual.Row("`"+reason+"`", code, explainReason(reason))
 	})
 
 	manual.CheckFile(t, path, want)

@@ -1,7 +1,12 @@
 package fsm
 
 import (
+	"encoding/hex"
+
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -55,7 +60,7 @@ func (r *Receipt) Finality(attestedSize int64) string {
 
 // Public returns the receipt in the form that clients get. attestedSize is as in [Receipt.Finality].
 func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
-	shown := &outcome.Receipt{
+	public := &outcome.Receipt{
 		Version:    receiptVersion,
 		Digest:     hexOf(r.Digest[:]),
 		EnvelopeID: r.EnvelopeID,
@@ -72,11 +77,62 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 		PolicyHash: r.PolicyHash,
 	}
 	if r.HasEntry {
-		shown.Index = &r.Index
-		shown.Time = outcome.Time(r.TimeMillis)
+		public.Index = &r.Index
+		public.Time = outcome.Time(r.TimeMillis)
 	}
 	if r.AheadMillis != 0 {
-		shown.ClockTime = outcome.Time(r.TimeMillis - r.AheadMillis)
+		public.ClockTime = outcome.Time(r.TimeMillis - r.AheadMillis)
 	}
-	return shown
+	return public
 }
+
+// receiptOf returns the receipt of the entry's proof. active may be nil.
+func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
+	out := &recorded.Outcome
+	receipt := Receipt{
+		Digest:      recorded.Envelope.Digest(),
+		EnvelopeID:  recorded.Envelope.EnvelopeID,
+		Code:        out.Code,
+		Reason:      out.Reason,
+		Region:      recorded.Region,
+		HasEntry:    true,
+		Index:       recorded.Index,
+		TimeMillis:  recorded.TimeMillis,
+		Action:      recorded.Envelope.Payload.Action,
+		AgentID:     recorded.Envelope.Sender.AgentID,
+		Details:     out.Details,
+		AheadMillis: recorded.AheadMillis,
+	}
+	if active == nil {
+		return receipt
+	}
+
+	con := &active.doc.Constitution
+	if out.Reason == reasonPolicy {
+		receipt.PolicyHash = active.policyHash
+	}
+
+	claims := &recorded.Envelope.Metadata
+	switch out.Reason {
+	case reasonSNR:
+		receipt.Claim = claims.SNRScore
+		receipt.ClaimMin = con.Thresholds.SNRMin
+	case reasonIhsan:
+		receipt.Claim = claims.IhsanScore
+		receipt.ClaimMin = con.Thresholds.IhsanMin
+	}
+
+	// The message of a rule is known only while the constitution that judged the proof is in force.
+	if out.Ruling != nil && active.policyHash == recorded.Envelope.Payload.PolicyHash {
+		receipt.RuleMessage = ruleMessage(active.effective.Rules, out.Ruling)
+		if receipt.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
+			s := memory.ReadStore(pci.ReadObject(recorded.Envelope.Payload.Data))
+			receipt.RuleMessage += " The call ID is " + s.Call() + "; it changes with the attachment's salt."
+		}
+	}
+
+	return receipt
+}
+
+// hexOf is [hex.EncodeToString] with one allocation instead of two for a hash.
+func hexOf(b []byte) string { return string(hex.AppendEncode(make([]byte, 0, 64), b)) }

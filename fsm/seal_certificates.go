@@ -19,8 +19,8 @@ const UncertifiedSealsMax = 4
 // verified the certificate. The result is [attestation.RefusedSeal] if this replica does not have that seal. Call it
 // from the same goroutine as [Machine.ApplySeal].
 func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
-	if m.stopped != nil {
-		return nil, m.stopped
+	if m.stopErr != nil {
+		return nil, m.stopErr
 	}
 
 	res := &attestation.Result{
@@ -31,15 +31,15 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 		return res, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
 	}
 
-	number, err := sealFrom(m.txn, m.meta.Seals, 0, c.Size)
+	number, err := findSealNumber(m.txn, m.meta.Seals, 0, c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
 	}
 	if err == nil {
-		res, err = m.attest(&attestation.CertifyCommand{Number: number, Note: signed})
+		res, err = m.applyAttestation(&attestation.CertifyCommand{Number: number, Note: signed})
 	}
 	if err == nil {
-		err = errors.Join(m.commit(), m.noteCertified())
+		err = errors.Join(m.commitChanges(), m.publishCertified())
 	}
 	if err != nil {
 		return nil, m.stop(err)
@@ -47,14 +47,14 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	return res, nil
 }
 
-// sealsWaiting reports whether the maximum number of seals wait for their certificates. Seals under an earlier document
-// do not count: they get none of their own, and the next certificate covers them.
-func (m *Machine) sealsWaiting() (bool, error) {
-	certified, err := m.attestation(m.txn).Certified()
+// isSealBacklogFull reports whether the maximum number of seals wait for their certificates. Seals under an earlier
+// document do not count: they get none of their own, and the next certificate covers them.
+func (m *Machine) isSealBacklogFull() (bool, error) {
+	certified, err := m.attestationView(m.txn).Certified()
 	if err != nil || m.meta.Seals-certified < UncertifiedSealsMax {
 		return false, err
 	}
-	oldest, err := sealAt(m.txn, m.meta.Seals-UncertifiedSealsMax)
+	oldest, err := loadSeal(m.txn, m.meta.Seals-UncertifiedSealsMax)
 	if err != nil {
 		return false, err
 	}
@@ -105,7 +105,7 @@ func (v *View) Certificate(number int64) ([]byte, error) {
 	}
 	b, err := v.Attestation().Certificate(number)
 	if err != nil {
-		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, orPruned(v.snap, number, err))
+		return nil, fmt.Errorf("certificate of checkpoint %d: %w", number, translatePrunedError(v.snap, number, err))
 	}
 	return b, nil
 }

@@ -14,9 +14,9 @@ import (
 // sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.
 const sealedViewsMax = UncertifiedSealsMax + 1
 
-// sealed keeps views of the state at recent seals, to prove the state of sessions at a seal after the state has
+// sealedStates keeps views of the state at recent seals, to prove the state of sessions at a seal after the state has
 // changed. Any seal without a certificate may be certified next, so all of them are kept.
-type sealed struct {
+type sealedStates struct {
 	mu        sync.Mutex     // protects the other fields but readers
 	views     []*sealedView  // by seal, oldest first; at most sealedViewsMax
 	certified int64          // the seals below this number are certified or covered by a later certificate
@@ -27,19 +27,19 @@ type sealed struct {
 type sealedView struct {
 	seal     *entry.Seal
 	view     *View
-	uses     int                          // 1 for sealed, and 1 for each reader; guarded by sealed.mu
+	refs     int                          // 1 for sealed, and 1 for each reader; guarded by sealed.mu
 	activity func() (*activityMap, error) // loads the activity map and its tree, once
 }
 
-// keep adds the view of a seal.
-func (s *sealed) keep(v *View, seal *entry.Seal) error {
+// add adds the view of a seal.
+func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.views = append(s.views, &sealedView{
 		seal: seal,
 		view: v,
-		uses: 1,
+		refs: 1,
 		activity: sync.OnceValues(func() (*activityMap, error) {
 			a, err := loadActivityMap(v.snap, v.Horizon())
 			if err == nil {
@@ -50,26 +50,26 @@ func (s *sealed) keep(v *View, seal *entry.Seal) error {
 		}),
 	})
 
-	return s.drop()
+	return s.evictObsolete()
 }
 
-// certify sets the number of certified seals and drops views that are no longer needed.
-func (s *sealed) certify(next int64) error {
+// setCertified sets the number of certified seals and drops views that are no longer needed.
+func (s *sealedStates) setCertified(next int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.certified = next
-	return s.drop()
+	return s.evictObsolete()
 }
 
-// drop removes the views before the newest certified seal. If there are still too many, it removes the oldest ones
-// without a certificate. The caller holds the mutex.
-func (s *sealed) drop() (err error) {
+// evictObsolete removes the views before the newest certified seal. If there are still too many, it removes the oldest
+// ones without a certificate. The caller holds the mutex.
+func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
-		old := v.seal.Number < s.certified-1
-		if old {
+		obsolete := v.seal.Number < s.certified-1
+		if obsolete {
 			err = errors.Join(err, s.release(v))
 		}
-		return old
+		return obsolete
 	})
 
 	for len(s.views) > sealedViewsMax {
@@ -85,22 +85,22 @@ func (s *sealed) drop() (err error) {
 }
 
 // release ends one use of a view. The caller holds the mutex.
-func (s *sealed) release(v *sealedView) error {
-	v.uses--
-	if v.uses > 0 {
+func (s *sealedStates) release(v *sealedView) error {
+	v.refs--
+	if v.refs > 0 {
 		return nil
 	}
 	return v.view.Close()
 }
 
-// borrow returns the newest view whose seal matches, or [ErrNoSeal]. The reader must call done.
-func (s *sealed) borrow(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
+// acquire returns the newest view whose seal matches, or [ErrNoSeal]. The reader must call done.
+func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for _, v := range slices.Backward(s.views) {
 		if match(v.seal) {
-			v.uses++
+			v.refs++
 			s.readers.Add(1)
 			return v, func() error {
 				defer s.readers.Done()
@@ -115,7 +115,7 @@ func (s *sealed) borrow(match func(*entry.Seal) bool) (v *sealedView, done func(
 }
 
 // close releases every view and waits for the readers.
-func (s *sealed) close() error {
+func (s *sealedStates) close() error {
 	s.mu.Lock()
 	var err error
 	for _, v := range s.views {
@@ -127,8 +127,8 @@ func (s *sealed) close() error {
 	return err
 }
 
-// keepSealed keeps a view of the state at a seal, which was just committed.
-func (m *Machine) keepSealed(seal *entry.Seal) error {
+// retainSealedState keeps a view of the state at a seal, which was just committed.
+func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	v, err := m.View()
 	if err != nil {
 		return err
@@ -136,28 +136,28 @@ func (m *Machine) keepSealed(seal *entry.Seal) error {
 
 	// On an idle node this view stays open without end. It reads only the records of sessions that have not expired.
 	v.snap.AllowCuts()
-	return m.sealed.keep(v, seal)
+	return m.sealedStates.add(v, seal)
 }
 
-// noteCertified tells sealed about the certificate that the current call committed, if there is one.
-func (m *Machine) noteCertified() error {
-	if m.certified == 0 {
+// publishCertified tells sealed about the certificate that the current call committed, if there is one.
+func (m *Machine) publishCertified() error {
+	if m.newlyCertified == 0 {
 		return nil
 	}
-	next := m.certified
-	m.certified = 0
-	return m.sealed.certify(next)
+	next := m.newlyCertified
+	m.newlyCertified = 0
+	return m.sealedStates.setCertified(next)
 }
 
-// resumeSealed keeps a view of the newest seal at start, unless entries were appended since.
-func (m *Machine) resumeSealed() error {
-	certified, err := m.attestation(m.st).Certified()
+// restoreSealedState keeps a view of the newest seal at start, unless entries were appended since.
+func (m *Machine) restoreSealedState() error {
+	certified, err := m.attestationView(m.st).Certified()
 	if err != nil {
 		return err
 	}
 
-	m.sealed.certified = certified
-	last, err := sealAt(m.st, m.meta.Seals-1)
+	m.sealedStates.certified = certified
+	last, err := loadSeal(m.st, m.meta.Seals-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -167,7 +167,7 @@ func (m *Machine) resumeSealed() error {
 	if last.Size != m.log.Size() {
 		return nil
 	}
-	return m.keepSealed(last)
+	return m.retainSealedState(last)
 }
 
 // ErrNoSeal is returned if this replica does not have the state at the newest seal, or at the newest certified one. A
@@ -178,44 +178,44 @@ var ErrNoSeal = errors.New("this node cannot prove a session yet because no chec
 // ProveSealed proves the state of a session at the newest seal. It returns [ErrNotFound] if there was no such session,
 // and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
 func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
-	return m.prove(sessionID, func(*entry.Seal) bool { return true })
+	return m.proveSession(sessionID, func(*entry.Seal) bool { return true })
 }
 
 // ProveCertified is [Machine.ProveSealed] at the newest certified seal, whose certificate [View.Certificate] returns.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
-	return m.prove(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealed.certified-1 })
+	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certified-1 })
 }
 
-// prove proves the state of a session at the newest matching seal. It calls match with the mutex of sealed held.
-func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
-	at, done, err := m.sealed.borrow(match)
+// proveSession proves the state of a session at the newest matching seal. It calls match with the mutex of sealed held.
+func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
+	sealed, done, err := m.sealedStates.acquire(match)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 
-	proof = &entry.SessionProof{Seal: *at.seal}
-	if _, proof.Index, err = at.view.session(sessionID); err != nil {
+	proof = &entry.SessionProof{Seal: *sealed.seal}
+	if _, proof.Index, err = sealed.view.lookupSession(sessionID); err != nil {
 		return nil, err
 	}
-	if proof.Record, err = at.view.snap.Get(kv.Numbered(keyRecord, proof.Index)); err != nil {
+	if proof.Record, err = sealed.view.snap.Get(kv.Numbered(keyRecord, proof.Index)); err != nil {
 		return nil, fmt.Errorf("read the record of session %q: %w", sessionID, err)
 	}
 
-	a, err := at.activity()
+	activity, err := sealed.activity()
 	if err != nil {
 		return nil, err
 	}
-	if !a.active(proof.Index) {
+	if !activity.isActive(proof.Index) {
 		return nil, fmt.Errorf("%w: the activity map shows that session %q has changed since entry %d",
 			ErrDiverged, sessionID, proof.Index)
 	}
 
-	proof.Chunk = a.chunks[a.chunkOf(proof.Index)].bits
-	proof.Path = a.path(proof.Index)
-	proof.Root = a.root()
-	if proof.Rest, err = prefixtree.Root(at.view.snap); err != nil {
+	proof.Chunk = activity.chunks[activity.chunkOf(proof.Index)].bits
+	proof.Path = activity.auditPath(proof.Index)
+	proof.Root = activity.root()
+	if proof.Rest, err = prefixtree.Root(sealed.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
 	}
 	return proof, nil
@@ -224,7 +224,7 @@ func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (proof *
 // Close closes all views that the machine keeps, after waiting for their readers. It does not close the store. The
 // machine must not be used afterward.
 func (m *Machine) Close() error {
-	m.stopped = fmt.Errorf("%w: the state machine was closed", ErrStop)
+	m.stopErr = fmt.Errorf("%w: the state machine was closed", ErrStop)
 	m.pruning.close()
-	return m.sealed.close()
+	return m.sealedStates.close()
 }

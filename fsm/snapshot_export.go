@@ -23,22 +23,22 @@ type SnapshotRecord struct{ Key, Value []byte }
 
 // KeptEntry returns the text of the entry in a record, if it is one of [View.KeptEntries].
 func (r SnapshotRecord) KeptEntry() (text []byte, ok bool) {
-	return r.Value, bytes.HasPrefix(r.Key, stateKept.Key(""))
+	return r.Value, bytes.HasPrefix(r.Key, statePermanentEntry.Key(""))
 }
 
 // AtCertified calls read with the machine's newest certified seal and a view of the state at that seal, which it must
 // not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.
-func (v *View) AtCertified(read func(at *View, seal *entry.Seal) error) error {
+func (v *View) AtCertified(read func(sealed *View, seal *entry.Seal) error) error {
 	certified, err := v.Attestation().Certified()
 	if err != nil {
 		return err
 	}
 
-	at, done, err := v.sealed.borrow(func(s *entry.Seal) bool { return s.Number == certified-1 })
+	sealed, done, err := v.sealedStates.acquire(func(s *entry.Seal) bool { return s.Number == certified-1 })
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(at.view, at.seal), done())
+	return errors.Join(read(sealed.view, sealed.seal), done())
 }
 
 // Export visits the records of a snapshot of the view, in the order that [BeginImport] needs: the state, the sessions
@@ -128,7 +128,7 @@ func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
 		return nil, err
 	}
 
-	batch.Proof, err = tlog.ProveTree(want.Size, batch.end(), source)
+	batch.Proof, err = tlog.ProveTree(want.Size, batch.endIndex(), source)
 	return batch, err
 }
 
@@ -139,9 +139,9 @@ func (b *Batch) readEdge(source BatchSource, first int64) error {
 		return err
 	}
 
-	b.From = inFullGroups(max(min(max(b.From, oldest), first), 0))
+	b.From = roundDownToGroup(max(min(max(b.From, oldest), first), 0))
 	b.Edge, err = ledger.ReadEdge(source, b.From)
 	return err
 }
 
-func (b *Batch) end() int64 { return b.From + int64(len(b.Hashes)+len(b.Entries)) }
+func (b *Batch) endIndex() int64 { return b.From + int64(len(b.Hashes)+len(b.Entries)) }

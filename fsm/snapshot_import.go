@@ -39,15 +39,15 @@ const importEntriesMax = 1 << 33
 
 // Notes of an unfinished import, under keyImport. The key alone has its [importPosition].
 const (
-	noteRecord  = 'r' // ‖ index: record of the session that this entry changed last
-	noteSession = 's' // ‖ session id: [sessionNote]
-	noteParent  = 'p' // ‖ head that a step extends, other than its session's newest: index of its entry, or 0
+	tempRecord  = 'r' // ‖ index: record of the session that this entry changed last
+	tempSession = 's' // ‖ session id: [sessionProgress]
+	tempParent  = 'p' // ‖ head that a step extends, other than its session's newest: index of its entry, or 0
 )
 
-func noteKey(kind byte, id string) []byte { return append([]byte{keyImport, kind}, id...) }
+func tempKey(kind byte, id string) []byte { return append([]byte{keyImport, kind}, id...) }
 
-func recordNoteKey(index int64) []byte {
-	return append([]byte{keyImport}, kv.Numbered(noteRecord, index)...)
+func tempRecordKey(index int64) []byte {
+	return append([]byte{keyImport}, kv.Numbered(tempRecord, index)...)
 }
 
 // importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
@@ -67,9 +67,9 @@ type importPosition struct {
 // checkpoint. Begin or resume it, call [Import.Add] until [Import.Next] wants no more, and then [Import.Finish]. Until
 // then, [Open] refuses the store. Only one goroutine at a time may use it.
 type Import struct {
-	st  store.Store
-	txn *kv.Tx
-	at  importPosition
+	st       store.Store
+	txn      *kv.Tx
+	position importPosition
 }
 
 func newImport(st store.Store) *Import {
@@ -93,8 +93,8 @@ func BeginImport(
 			ErrSnapshot, sealNumber, point.Size, point.Region(), cfg.Region)
 	}
 
-	refuseRecord := func(_, _ []byte) error { return errors.New("import snapshot: the store is not empty") }
-	if err := st.Scan(nil, nil, refuseRecord); err != nil {
+	failIfAny := func(_, _ []byte) error { return errors.New("import snapshot: the store is not empty") }
+	if err := st.Scan(nil, nil, failIfAny); err != nil {
 		return nil, err
 	}
 
@@ -104,18 +104,18 @@ func BeginImport(
 	if point.Size > 1 {
 		sealNumber = max(sealNumber, 1)
 	}
-	imp.at.Certificate = certificate
-	imp.at.Seal = entry.Seal{
+	imp.position.Certificate = certificate
+	imp.position.Seal = entry.Seal{
 		Number: sealNumber, Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
 		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
 	}
 
-	loader := stateLoader{Import: imp, needed: map[[32]byte]bool{}}
+	loader := stateLoader{Import: imp, missingDocs: map[[32]byte]bool{}}
 	for record, err := range records {
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return nil, err
 		}
-		if err := loader.add(record); err != nil {
+		if err := loader.addRecord(record); err != nil {
 			return nil, err
 		}
 	}
@@ -129,10 +129,10 @@ func BeginImport(
 // for the region.
 func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 	imp := newImport(st)
-	if _, err := kv.Load(st, []byte{keyImport}, &imp.at); err != nil {
+	if _, err := kv.Load(st, []byte{keyImport}, &imp.position); err != nil {
 		return nil, err
 	}
-	if !imp.at.Verified || imp.Checkpoint().Region() != cfg.Region {
+	if !imp.position.Verified || imp.Checkpoint().Region() != cfg.Region {
 		return nil, ErrNoImport
 	}
 	return imp, nil
@@ -140,20 +140,20 @@ func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 
 // checkImportFinished refuses a store that has only a part of a snapshot.
 func checkImportFinished(g store.Getter) error {
-	var at importPosition
-	found, err := kv.Load(g, []byte{keyImport}, &at)
-	if err == nil && found && !at.Finished {
+	var position importPosition
+	found, err := kv.Load(g, []byte{keyImport}, &position)
+	if err == nil && found && !position.Finished {
 		return fmt.Errorf("%w: a snapshot import into this store has not finished", ErrStop)
 	}
 	return err
 }
 
 // Checkpoint returns the certified checkpoint at which the store will be.
-func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.at.Seal.Checkpoint() }
+func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Seal.Checkpoint() }
 
 // Progress returns how many entries the import has received, and how many it needs in all.
 func (imp *Import) Progress() (done, total int64) {
-	return max(imp.at.Leaves-imp.at.First, 0), imp.at.Seal.Size - imp.at.First
+	return max(imp.position.Leaves-imp.position.First, 0), imp.position.Seal.Size - imp.position.First
 }
 
 // commit writes the transaction with the position that it reaches.
@@ -166,22 +166,22 @@ func (imp *Import) commit(next importPosition) error {
 	if err := imp.st.Commit(imp.txn.Writes()); err != nil {
 		return fmt.Errorf("import snapshot: %w", err)
 	}
-	imp.at = next
+	imp.position = next
 	return nil
 }
 
 // stateLoader writes the records of a snapshot.
 type stateLoader struct {
 	*Import
-	lastKey  []byte              // of the state
-	changes  []prefixtree.Change // not yet in the tree
-	bytes    int                 // of the values in the transaction
-	head     head
-	activity *activityMap      // nil until all records of the state have come
-	needed   map[[32]byte]bool // documents that the state names, and that have not come yet
+	lastKey       []byte              // of the state
+	changes       []prefixtree.Change // not yet in the tree
+	bufferedBytes int                 // of the values in the transaction
+	head          headRecord
+	activity      *activityMap      // nil until all records of the state have come
+	missingDocs   map[[32]byte]bool // documents that the state names, and that have not come yet
 }
 
-func (l *stateLoader) add(r SnapshotRecord) (err error) {
+func (l *stateLoader) addRecord(r SnapshotRecord) (err error) {
 	if err := store.CheckWrites([]store.Write{{Key: r.Key, Value: r.Value}}); err != nil {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
@@ -192,7 +192,7 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 	case r.Key[0] == keyRecord:
 		err = l.addSession(r)
 	case documents.IsTextKey(r.Key):
-		err = documents.ImportText(l.txn, r.Key, r.Value, l.needed)
+		err = documents.ImportText(l.txn, r.Key, r.Value, l.missingDocs)
 	default:
 		err = errors.New("not covered by the checkpoint")
 	}
@@ -200,8 +200,8 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 		return fmt.Errorf("%w: record %.80q: %w", ErrSnapshot, r.Key, err)
 	}
 
-	l.bytes += len(r.Value)
-	if l.bytes < importBytesMax && len(l.txn.Writes()) < importWritesMax {
+	l.bufferedBytes += len(r.Value)
+	if l.bufferedBytes < importBytesMax && len(l.txn.Writes()) < importWritesMax {
 		return nil
 	}
 	_, err = l.flush()
@@ -215,8 +215,8 @@ func (l *stateLoader) flush() (root [32]byte, err error) {
 	}
 
 	l.changes = l.changes[:0]
-	l.bytes = 0
-	return root, l.commit(l.at)
+	l.bufferedBytes = 0
+	return root, l.commit(l.position)
 }
 
 func (l *stateLoader) addState(r SnapshotRecord) error {
@@ -232,98 +232,99 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 	switch {
 	case bytes.Equal(r.Key, stateHead.Key("")):
 		return kv.Unmarshal(r.Value, &l.head)
-	case bytes.HasPrefix(r.Key, stateKept.Key("")):
-		return l.noteDocument(r)
+	case bytes.HasPrefix(r.Key, statePermanentEntry.Key("")):
+		return l.indexDocumentEntry(r)
 	}
 	return nil
 }
 
-// noteDocument derives the record of a kept entry that names a document.
-func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
-	entry, err := entry.Parse(kept.Value)
+// indexDocumentEntry derives the record of a kept entry that names a document.
+func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
+	entry, err := entry.Parse(record.Value)
 	if err != nil {
 		return err
 	}
 
 	// A later entry would overwrite a forged record at its index, but not what is derived from it here.
-	if !bytes.Equal(kept.Key, keptKey(entry.Index)) || entry.Index >= l.at.Seal.Size {
-		return fmt.Errorf("it has entry %d of %d", entry.Index, l.at.Seal.Size)
+	if !bytes.Equal(record.Key, permanentEntryKey(entry.Index)) || entry.Index >= l.position.Seal.Size {
+		return fmt.Errorf("it has entry %d of %d", entry.Index, l.position.Seal.Size)
 	}
 
-	documents.ImportEntry(l.txn, entry, l.needed)
+	documents.ImportEntry(l.txn, entry, l.missingDocs)
 	return nil
 }
 
-// endState makes an empty activity map from the horizon on, unless there is one.
-func (l *stateLoader) endState() error {
+// initActivityMap makes an empty activity map from the horizon on, unless there is one.
+func (l *stateLoader) initActivityMap() error {
 	if l.activity != nil {
 		return nil
 	}
 
 	horizon := l.head.History.Horizon
-	if horizon < 0 || horizon >= l.at.Seal.Size || l.at.Seal.Size-horizon > importEntriesMax {
-		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.at.Seal.Size)
+	if horizon < 0 || horizon >= l.position.Seal.Size || l.position.Seal.Size-horizon > importEntriesMax {
+		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.position.Seal.Size)
 	}
 
-	l.activity = &activityMap{first: int(horizon / entry.ChunkEntries)}
-	l.activity.set(l.at.Seal.Size-1, false)
+	l.activity = &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
+	l.activity.set(l.position.Seal.Size-1, false)
 	return nil
 }
 
 // addSession sets the bit of a session's last entry. The record itself is verified when that entry comes.
 func (l *stateLoader) addSession(r SnapshotRecord) error {
-	if err := l.endState(); err != nil {
+	if err := l.initActivityMap(); err != nil {
 		return err
 	}
 
 	index, err := kv.ParseIndex(r.Key[1:])
-	if err != nil || index < l.head.History.Horizon || index >= l.at.Seal.Size || l.activity.active(index) {
+	if err != nil || index < l.head.History.Horizon || index >= l.position.Seal.Size || l.activity.isActive(index) {
 		return errors.New("it is not the only record of an entry after the horizon")
 	}
 
 	l.activity.set(index, true)
-	l.txn.Set(recordNoteKey(index), r.Value)
+	l.txn.Set(tempRecordKey(index), r.Value)
 	return nil
 }
 
 // verify compares all records with the certified state, and commits them as verified.
 func (l *stateLoader) verify(cfg Config) error {
-	if err := l.endState(); err != nil {
+	if err := l.initActivityMap(); err != nil {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 
-	rest, err := l.flush()
+	treeRoot, err := l.flush()
 	if err != nil {
 		return err
 	}
-	if entry.StateHash(l.activity.root(), rest) != l.at.Seal.State {
+	if entry.StateHash(l.activity.root(), treeRoot) != l.position.Seal.State {
 		return fmt.Errorf("%w: its records do not reproduce the certified state", ErrSnapshot)
 	}
-	if len(l.needed) > 0 {
-		return fmt.Errorf("%w: missing %d federation documents that the ledger references", ErrSnapshot, len(l.needed))
+	if len(l.missingDocs) > 0 {
+		return fmt.Errorf("%w: missing %d federation documents that the ledger references",
+			ErrSnapshot, len(l.missingDocs))
 	}
 
 	// Only now is the version believed. Otherwise a peer could tell the operator to install another program.
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
 	}
-	if _, err := cfg.stateVersion(l.head.StateVersion, ""); err != nil {
+	if _, err := cfg.findStateVersion(l.head.StateVersion, ""); err != nil {
 		return err
 	}
 
-	next := l.at
+	next := l.position
 	next.Verified = true
-	next.First = inFullGroups(l.head.History.Horizon)
+	next.First = roundDownToGroup(l.head.History.Horizon)
 	next.Rows = next.First
-	next.Leaves = inFullGroups(l.head.History.HashHorizon)
+	next.Leaves = roundDownToGroup(l.head.History.HashHorizon)
 	l.activity.save(l.txn)
 	return l.commit(next)
 }
 
 // Next returns the part of the ledger that the import needs next, or false if it has all.
 func (imp *Import) Next() (want Want, more bool) {
-	at := &imp.at
-	return Want{From: at.Leaves, First: at.First, Size: at.Seal.Size, Edge: !at.Begun}, at.Leaves < at.Seal.Size
+	pos := &imp.position
+	return Want{From: pos.Leaves, First: pos.First, Size: pos.Seal.Size, Edge: !pos.Begun}, pos.Leaves < pos.Seal.Size
 }
 
 // Add verifies an untrusted batch against the certified root, and stores it. It returns [ErrBatch] if the batch is
@@ -331,12 +332,12 @@ func (imp *Import) Next() (want Want, more bool) {
 func (imp *Import) Add(batch *Batch) error {
 	defer imp.txn.Reset()
 
-	if !imp.isNext(batch) {
+	if !imp.isNextBatch(batch) {
 		return fmt.Errorf("%w: got %d hashes and %d entries starting at index %d",
 			ErrBatch, len(batch.Hashes), len(batch.Entries), batch.From)
 	}
 
-	log, err := imp.logBefore(batch)
+	log, err := imp.openLog(batch)
 	if err != nil {
 		return err
 	}
@@ -345,30 +346,30 @@ func (imp *Import) Add(batch *Batch) error {
 	}
 
 	for i, data := range batch.Entries {
-		if err := imp.survey(batch.From+int64(i), data); err != nil {
+		if err := imp.scanEntry(batch.From+int64(i), data); err != nil {
 			return err
 		}
 	}
 
-	next := imp.at
+	next := imp.position
 	next.Begun = true
-	next.Leaves = batch.end()
+	next.Leaves = batch.endIndex()
 	return imp.commit(next)
 }
 
-// isNext reports whether a batch has the leaves that come next, with entries exactly from the first entry on.
-func (imp *Import) isNext(batch *Batch) bool {
-	at := &imp.at
-	follows := batch.From == at.Leaves
-	if !at.Begun {
-		follows = batch.From >= 0 && batch.From <= at.First && batch.From == inFullGroups(batch.From)
+// isNextBatch reports whether a batch has the leaves that come next, with entries exactly from the first entry on.
+func (imp *Import) isNextBatch(batch *Batch) bool {
+	pos := &imp.position
+	follows := batch.From == pos.Leaves
+	if !pos.Begun {
+		follows = batch.From >= 0 && batch.From <= pos.First && batch.From == roundDownToGroup(batch.From)
 	}
-	if items := batch.end() - batch.From; !follows || items == 0 || items > BatchItemsMax {
+	if items := batch.endIndex() - batch.From; !follows || items == 0 || items > BatchItemsMax {
 		return false
 	}
 
-	if batch.From < at.First {
-		return len(batch.Entries) == 0 && batch.end() <= at.First
+	if batch.From < pos.First {
+		return len(batch.Entries) == 0 && batch.endIndex() <= pos.First
 	}
 	return len(batch.Hashes) == 0
 }
@@ -390,19 +391,19 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	if err != nil {
 		return err
 	}
-	return merkle.CheckConsistency(batch.Proof, imp.at.Seal.Size, imp.at.Seal.Root, log.Size(), root)
+	return merkle.CheckConsistency(batch.Proof, imp.position.Seal.Size, imp.position.Seal.Root, log.Size(), root)
 }
 
-// logBefore returns the ledger to which a batch is appended. The first batch begins it, in the transaction.
-func (imp *Import) logBefore(batch *Batch) (*ledger.Log, error) {
-	if imp.at.Begun {
+// openLog returns the ledger to which a batch is appended. The first batch begins it, in the transaction.
+func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
+	if imp.position.Begun {
 		return ledger.Open(imp.st)
 	}
 
-	log, err := ledger.Begin(imp.txn.Txn, batch.From, batch.Edge, imp.at.First)
+	log, err := ledger.Begin(imp.txn.Txn, batch.From, batch.Edge, imp.position.First)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
 	}
-	cutRows(imp.txn, imp.at.First)
+	cutRows(imp.txn, imp.position.First)
 	return log, nil
 }

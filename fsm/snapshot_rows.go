@@ -20,8 +20,8 @@ import (
 // to an entry before the first one is 0. And if a session began before that entry and has expired, its steps count
 // from 1.
 
-// sessionNote is what an import knows of a session.
-type sessionNote struct {
+// sessionProgress is what an import knows of a session.
+type sessionProgress struct {
 	_ struct{} `cbor:",toarray"`
 
 	// Of the first pass:
@@ -34,11 +34,11 @@ type sessionNote struct {
 	Previous int64  // entry of the last step
 }
 
-func indexBytes(index int64) []byte { return kv.Numbered(0, index)[1:] }
+func encodeIndex(index int64) []byte { return kv.Numbered(0, index)[1:] }
 
-// survey is the first pass over a certified entry. It counts the steps of its session, and notes a parent that the
+// scanEntry is the first pass over a certified entry. It counts the steps of its session, and notes a parent that the
 // second pass must remember.
-func (imp *Import) survey(index int64, data []byte) error {
+func (imp *Import) scanEntry(index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
 		return fmt.Errorf("import entry %d: %w", index, err)
@@ -47,30 +47,30 @@ func (imp *Import) survey(index int64, data []byte) error {
 		return nil
 	}
 
-	var note sessionNote
-	key := noteKey(noteSession, entry.Outcome.Session)
-	if _, err := kv.Load(imp.txn, key, &note); err != nil {
+	var progress sessionProgress
+	key := tempKey(tempSession, entry.Outcome.Session)
+	if _, err := kv.Load(imp.txn, key, &progress); err != nil {
 		return err
 	}
 
 	payload := &entry.Envelope.Payload
 	if entry.OpensSession() {
-		note.Opened = true
-	} else if payload.StateHash != note.Head {
-		imp.txn.Set(noteKey(noteParent, payload.StateHash), indexBytes(0))
+		progress.Opened = true
+	} else if payload.StateHash != progress.Head {
+		imp.txn.Set(tempKey(tempParent, payload.StateHash), encodeIndex(0))
 	}
-	note.Steps++
-	note.Head = entry.Outcome.Head
+	progress.Steps++
+	progress.Head = entry.Outcome.Head
 
-	if err := imp.verifyRecord(index, entry, &note); err != nil {
+	if err := imp.verifySessionRecord(index, entry, &progress); err != nil {
 		return err
 	}
-	return kv.Save(imp.txn, key, &note)
+	return kv.Save(imp.txn, key, &progress)
 }
 
-// verifyRecord compares the snapshot's record of a session with the entry, if that is the session's last one.
-func (imp *Import) verifyRecord(index int64, entry *entry.Entry, note *sessionNote) error {
-	record, err := imp.txn.Get(recordNoteKey(index))
+// verifySessionRecord compares the snapshot's record of a session with the entry, if that is the session's last one.
+func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress *sessionProgress) error {
+	record, err := imp.txn.Get(tempRecordKey(index))
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -85,10 +85,10 @@ func (imp *Import) verifyRecord(index int64, entry *entry.Entry, note *sessionNo
 			ErrSnapshot, entry.Outcome.Session, index)
 	}
 
-	if !note.Opened {
-		note.Number = decoded.Session.Nodes - note.Steps
+	if !progress.Opened {
+		progress.Number = decoded.Session.Nodes - progress.Steps
 	}
-	imp.txn.Set(sessionKey(entry.Outcome.Session), indexBytes(index))
+	imp.txn.Set(sessionKey(entry.Outcome.Session), encodeIndex(index))
 	return nil
 }
 
@@ -101,15 +101,15 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 		return fmt.Errorf("finish import: entries %d to %d are missing", want.From, want.Size)
 	}
 
-	for imp.at.Rows < imp.at.Seal.Size {
-		if err := errors.Join(imp.deriveSome(), ctx.Err()); err != nil {
+	for imp.position.Rows < imp.position.Seal.Size {
+		if err := errors.Join(imp.deriveNextBatch(), ctx.Err()); err != nil {
 			return err
 		}
-		progress("index", imp.at.Rows-imp.at.First, imp.at.Seal.Size-imp.at.First)
+		progress("index", imp.position.Rows-imp.position.First, imp.position.Seal.Size-imp.position.First)
 	}
 
-	if !imp.at.Finished {
-		if err := imp.deleteNotes(ctx); err != nil {
+	if !imp.position.Finished {
+		if err := imp.deleteTempRecords(ctx); err != nil {
 			return err
 		}
 		if err := imp.commitSeal(); err != nil {
@@ -119,15 +119,15 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 	return imp.st.Sync()
 }
 
-// deriveSome is one commit of the second pass.
-func (imp *Import) deriveSome() error {
-	next := imp.at
+// deriveNextBatch is one commit of the second pass.
+func (imp *Import) deriveNextBatch() error {
+	next := imp.position
 	entries, err := ledger.View{Reader: imp.st}.Entries(next.Rows, next.Rows+groupEntries, importBytesMax)
 	if err != nil {
 		return err
 	}
 	for _, data := range entries {
-		if err := imp.derive(next.Rows, data); err != nil {
+		if err := imp.deriveRecords(next.Rows, data); err != nil {
 			return fmt.Errorf("import entry %d: %w", next.Rows, err)
 		}
 		next.Rows++
@@ -135,23 +135,23 @@ func (imp *Import) deriveSome() error {
 	return imp.commit(next)
 }
 
-// derive writes the records that follow from an entry.
-func (imp *Import) derive(index int64, data []byte) error {
+// deriveRecords writes the records that follow from an entry.
+func (imp *Import) deriveRecords(index int64, data []byte) error {
 	e, err := entry.Parse(data)
 	if err != nil {
 		return err
 	}
 	if e.Kind == entry.KindEpoch {
-		imp.txn.Set(epochKey(e.Outcome.Epoch.Number), indexBytes(index))
+		imp.txn.Set(epochKey(e.Outcome.Epoch.Number), encodeIndex(index))
 	}
 
 	var record []byte
 	r := rowOf(e)
-	if r.moved {
-		if err := imp.link(index, e, &r); err != nil {
+	if r.isStep {
+		if err := imp.linkRow(index, e, &r); err != nil {
 			return err
 		}
-		if record, err = imp.txn.Get(recordNoteKey(index)); err != nil && !errors.Is(err, ErrNotFound) {
+		if record, err = imp.txn.Get(tempRecordKey(index)); err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
 	}
@@ -161,72 +161,72 @@ func (imp *Import) derive(index int64, data []byte) error {
 	return nil
 }
 
-// link completes the row of a step, as [Machine.writeChange] does.
-func (imp *Import) link(index int64, entry *entry.Entry, step *row) (err error) {
-	var note sessionNote
-	key := noteKey(noteSession, entry.Outcome.Session)
-	if _, err := kv.Load(imp.txn, key, &note); err != nil {
+// linkRow completes the row of a step, as [Machine.writeSessionChange] does.
+func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err error) {
+	var progress sessionProgress
+	key := tempKey(tempSession, entry.Outcome.Session)
+	if _, err := kv.Load(imp.txn, key, &progress); err != nil {
 		return err
 	}
 
 	if payload := &entry.Envelope.Payload; !entry.OpensSession() {
-		step.number = uint32(max(note.Number, 1)) //nolint:gosec // a ledger has fewer entries
-		step.previous = note.Previous
-		if step.parent, err = imp.parent(payload.StateHash, note.Previous); err != nil {
+		step.number = uint32(max(progress.Number, 1)) //nolint:gosec // a ledger has fewer entries
+		step.previous = progress.Previous
+		if step.parent, err = imp.findParent(payload.StateHash, progress.Previous); err != nil {
 			return err
 		}
-		if step.number%stepEvery == 0 {
-			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(step.number)), indexBytes(index))
+		if step.number%stepIndexInterval == 0 {
+			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(step.number)), encodeIndex(index))
 		}
 	}
 
-	asParent := noteKey(noteParent, entry.Outcome.Head)
-	extendedLater, err := kv.Has(imp.txn, asParent)
+	parentKey := tempKey(tempParent, entry.Outcome.Head)
+	extendedLater, err := kv.Has(imp.txn, parentKey)
 	if err != nil {
 		return err
 	}
 	if extendedLater {
-		imp.txn.Set(asParent, indexBytes(index))
+		imp.txn.Set(parentKey, encodeIndex(index))
 	}
 
-	note.Number = uint64(step.number) + 1
-	note.Previous = index
-	return kv.Save(imp.txn, key, &note)
+	progress.Number = uint64(step.number) + 1
+	progress.Previous = index
+	return kv.Save(imp.txn, key, &progress)
 }
 
-// parent returns the entry that made a head. Without a note from the first pass, it is the session's previous one.
-func (imp *Import) parent(head string, previous int64) (int64, error) {
-	noted, err := imp.txn.Get(noteKey(noteParent, head))
+// findParent returns the entry that made a head. Without a note from the first pass, it is the session's previous one.
+func (imp *Import) findParent(head string, previous int64) (int64, error) {
+	stored, err := imp.txn.Get(tempKey(tempParent, head))
 	if errors.Is(err, ErrNotFound) {
 		return previous, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	return kv.ParseIndex(noted)
+	return kv.ParseIndex(stored)
 }
 
-// deleteNotes deletes the notes of both passes. The last deletions stay in the transaction.
-func (imp *Import) deleteNotes(ctx context.Context) error {
+// deleteTempRecords deletes the notes of both passes. The last deletions stay in the transaction.
+func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	return imp.st.Scan([]byte{keyImport, 0}, []byte{keyImport + 1}, func(key, _ []byte) error {
 		imp.txn.Delete(key)
 		if len(imp.txn.Writes()) < importWritesMax {
 			return ctx.Err()
 		}
-		return imp.commit(imp.at)
+		return imp.commit(imp.position)
 	})
 }
 
 // commitSeal makes the snapshot's seal the first and only one of the store, which finishes the import.
 func (imp *Import) commitSeal() error {
-	next := imp.at
+	next := imp.position
 	next.Finished = true
 
 	number := next.Seal.Number
-	setFirstSeal(imp.txn, number)
+	saveFirstSealNumber(imp.txn, number)
 	if err := errors.Join(
 		kv.Save(imp.txn, sealKey(number), &next.Seal),
-		kv.Save(imp.txn, []byte{keyMeta}, &meta{Seals: number + 1}),
+		kv.Save(imp.txn, []byte{keyMeta}, &replicaMeta{Seals: number + 1}),
 		attestation.PutCertificate(imp.txn, number, next.Certificate),
 	); err != nil {
 		return err

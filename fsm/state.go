@@ -13,8 +13,8 @@ import (
 // version in force, and later entries can raise it.
 const LatestStateVersion = 4
 
-// head is the part of the state that every entry changes.
-type head struct {
+// headRecord is the part of the state that every entry changes.
+type headRecord struct {
 	_              struct{} `cbor:",toarray"`
 	StateVersion   int64
 	TimeMillis     int64 // log time of the last entry
@@ -25,11 +25,11 @@ type head struct {
 	TimestampWindowMillis int64
 	SelfRegistered        accounting.Usage // quota that all self-registered agents share
 	Access                registry.Summary
-	History               history
+	History               horizonState
 }
 
-// latest returns the time of the latest entry.
-func (h *head) latest() module.Time {
+// latestTime returns the time of the latest entry.
+func (h *headRecord) latestTime() module.Time {
 	return module.Time{
 		Log:           h.TimeMillis,
 		Clock:         h.TimeMillis - h.AheadMillis,
@@ -38,11 +38,11 @@ func (h *head) latest() module.Time {
 	}
 }
 
-// at returns the time of the next entry, given the leader's clock.
-func (h *head) at(clock int64) module.Time { return h.latest().Next(clock) }
+// nextTime returns the time of the next entry, given the leader's clock.
+func (h *headRecord) nextTime(clock int64) module.Time { return h.latestTime().Next(clock) }
 
-// meta has what a replica keeps beside the replicated state.
-type meta struct {
+// replicaMeta has what a replica keeps beside the replicated state.
+type replicaMeta struct {
 	_        struct{} `cbor:",toarray"`
 	Index    uint64
 	Term     uint64

@@ -50,7 +50,7 @@ func TestActivity(t *testing.T) {
 				if active {
 					plain[index/8] |= 1 << (index % 8)
 				}
-				if a.active(index) != active {
+				if a.isActive(index) != active {
 					t.Fatalf("bit %d is not %v", index, active)
 				}
 			}
@@ -58,7 +58,7 @@ func TestActivity(t *testing.T) {
 			txn := kv.NewTx(st, st)
 			if rapid.Bool().Draw(t, "expire") {
 				horizon = rapid.Int64Range(horizon, size).Draw(t, "horizon")
-				a.forget(txn, horizon)
+				a.discardBefore(txn, horizon)
 				clear(plain[:horizon/8])
 				plain[horizon/8] &^= 1<<(horizon%8) - 1
 			}
@@ -74,8 +74,8 @@ func TestActivity(t *testing.T) {
 				t.Fatalf("root %v of %d chunks", root, len(chunks))
 			}
 
-			at := rapid.IntRange(a.first, len(chunks)-1).Draw(t, "chunk")
-			if err := merkle.CheckInclusion(a.path(int64(at)*entry.ChunkEntries), int64(len(chunks)), root, int64(at), merkle.LeafHash(chunks[at])); err != nil {
+			at := rapid.IntRange(a.firstChunk, len(chunks)-1).Draw(t, "chunk")
+			if err := merkle.CheckInclusion(a.auditPath(int64(at)*entry.ChunkEntries), int64(len(chunks)), root, int64(at), merkle.LeafHash(chunks[at])); err != nil {
 				t.Fatal(err)
 			}
 
@@ -85,11 +85,11 @@ func TestActivity(t *testing.T) {
 			}
 
 			again, err := loadActivityMap(st, horizon)
-			if err != nil || again.root() != root || again.count() != a.count() {
-				t.Fatalf("stored and read again it has %d bits: %v", again.count(), err)
+			if err != nil || again.root() != root || again.countActive() != a.countActive() {
+				t.Fatalf("stored and read again it has %d bits: %v", again.countActive(), err)
 			}
 
-			for i, c := range chunks[a.first:] {
+			for i, c := range chunks[a.firstChunk:] {
 				if !bytes.Equal(again.chunks[i].bits[:], c) {
 					t.Fatalf("chunk %d is read as %x", i, again.chunks[i].bits)
 				}
@@ -108,15 +108,15 @@ func TestNoncesAreBoundedAndComplete(t *testing.T) {
 	const window = 1000
 	rotated := 0
 	rapid.Check(t, func(t *rapid.T) {
-		n := newNonces(0, 0)
+		n := newNonceWindow(0, 0)
 		times := []int64{1}
 		for index := int64(1); index < 300; index++ {
 			before := times[index-1]
 			now := before + rapid.SampledFrom([]int64{0, 1, 10, 100, 900, 5000}).Draw(t, "pause")
 			times = append(times, now)
-			from := n.young.from
+			from := n.young.firstIndex
 			n.add(uint64(index), index, now, before, window)
-			if n.young.from != from {
+			if n.young.firstIndex != from {
 				rotated++
 			}
 
@@ -126,14 +126,14 @@ func TestNoncesAreBoundedAndComplete(t *testing.T) {
 					t.Fatalf("after entry %d the nonce of entry %d, %d ms before, is %d, %v",
 						index, i, now-times[i], at, found)
 				}
-				if times[i] > n.old.fromMillis && !found {
+				if times[i] > n.old.startMillis && !found {
 					t.Fatalf("after entry %d the nonce of entry %d is missing, though all after %d ms are said to be there",
-						index, i, n.old.fromMillis)
+						index, i, n.old.startMillis)
 				}
 			}
 
-			if held := len(n.young.newest) + len(n.old.newest); held > 2 && now-times[n.old.from] > 3*window+5000*2 && n.old.from > 0 {
-				t.Fatalf("%d nonces are held, the first of %d ms before", held, now-times[n.old.from])
+			if held := len(n.young.entryByNonce) + len(n.old.entryByNonce); held > 2 && now-times[n.old.firstIndex] > 3*window+5000*2 && n.old.firstIndex > 0 {
+				t.Fatalf("%d nonces are held, the first of %d ms before", held, now-times[n.old.firstIndex])
 			}
 		}
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Limits of one of the [generations]. The tree may have more records, because its nodes are small and a seal of a
+// Limits of one of the [generationalCache]. The tree may have more records, because its nodes are small and a seal of a
 // large state reads several of them for each changed key.
 const (
 	cacheRecordsMax     = 16 << 10
@@ -22,8 +22,8 @@ const (
 // with the store.
 type recordCache struct {
 	st    store.Getter
-	state generations[[]byte]
-	tree  generations[[]byte] // each seal reads the upper nodes again
+	state generationalCache[[]byte]
+	tree  generationalCache[[]byte] // each seal reads the upper nodes again
 }
 
 func newRecordCache(st store.Getter) *recordCache {
@@ -34,12 +34,12 @@ func newRecordCache(st store.Getter) *recordCache {
 
 func (c *recordCache) clear() {
 	size := func(record []byte) int { return len(record) }
-	c.state = newGenerations(cacheRecordsMax, size)
-	c.tree = newGenerations(cacheTreeRecordsMax, size)
+	c.state = newGenerationalCache(cacheRecordsMax, size)
+	c.tree = newGenerationalCache(cacheTreeRecordsMax, size)
 }
 
-// records returns the cache for a key, or nil if records of its kind are not cached.
-func (c *recordCache) records(key []byte) *generations[[]byte] {
+// cacheFor returns the cache for a key, or nil if records of its kind are not cached.
+func (c *recordCache) cacheFor(key []byte) *generationalCache[[]byte] {
 	switch key[0] {
 	case kv.State:
 		return &c.state
@@ -51,7 +51,7 @@ func (c *recordCache) records(key []byte) *generations[[]byte] {
 
 // Get implements [store.Getter].
 func (c *recordCache) Get(key []byte) (value []byte, err error) {
-	g := c.records(key)
+	g := c.cacheFor(key)
 	if g == nil {
 		return c.st.Get(key)
 	}
@@ -67,10 +67,10 @@ func (c *recordCache) Get(key []byte) (value []byte, err error) {
 	return append([]byte{}, value...), nil
 }
 
-// committed updates the cache after a commit.
-func (c *recordCache) committed(writes []store.Write) {
+// applyWrites updates the cache after a commit.
+func (c *recordCache) applyWrites(writes []store.Write) {
 	for _, w := range writes {
-		switch g := c.records(w.Key); {
+		switch g := c.cacheFor(w.Key); {
 		case g == nil:
 		case w.Delete:
 			g.remove(w.Key)
@@ -80,62 +80,62 @@ func (c *recordCache) committed(writes []store.Write) {
 	}
 }
 
-// generations is a cache with two generations. When the young one is full, it replaces the old one. A value in the
-// young one hides a value in the old one.
-type generations[V any] struct {
+// generationalCache is a cache with two generations. When the young one is full, it replaces the old one. A value in
+// the young one hides a value in the old one.
+type generationalCache[V any] struct {
 	young, old map[string]V
 	size       func(V) int // in bytes; 0 for the zero value
-	bytes      int         // in young
-	max        int         // records in young
+	youngBytes int         // in young
+	recordsMax int         // records in young
 }
 
-func newGenerations[V any](recordsMax int, size func(V) int) generations[V] {
-	return generations[V]{max: recordsMax, size: size, young: map[string]V{}, old: map[string]V{}}
+func newGenerationalCache[V any](recordsMax int, size func(V) int) generationalCache[V] {
+	return generationalCache[V]{recordsMax: recordsMax, size: size, young: map[string]V{}, old: map[string]V{}}
 }
 
 // get returns a value, which the caller must not change.
-func (g *generations[V]) get(key []byte) (value V, ok bool) {
-	value, ok = g.young[string(key)]
+func (c *generationalCache[V]) get(key []byte) (value V, ok bool) {
+	value, ok = c.young[string(key)]
 	if ok {
 		return value, true
 	}
-	value, ok = g.old[string(key)]
+	value, ok = c.old[string(key)]
 	if ok {
-		g.put(key, value)
+		c.put(key, value)
 	}
 	return value, ok
 }
 
 // put keeps value, which the caller must not change afterward.
-func (g *generations[V]) put(key []byte, value V) {
-	if len(g.young) >= g.max || g.bytes >= cacheBytesMax {
-		clear(g.old)
-		g.old, g.young = g.young, g.old
-		g.bytes = 0
+func (c *generationalCache[V]) put(key []byte, value V) {
+	if len(c.young) >= c.recordsMax || c.youngBytes >= cacheBytesMax {
+		clear(c.old)
+		c.old, c.young = c.young, c.old
+		c.youngBytes = 0
 	}
-	was, again := g.young[string(key)]
-	g.bytes += g.size(value) - g.size(was)
-	if !again {
-		g.bytes += len(key)
+	previous, exists := c.young[string(key)]
+	c.youngBytes += c.size(value) - c.size(previous)
+	if !exists {
+		c.youngBytes += len(key)
 	}
-	g.young[string(key)] = value
+	c.young[string(key)] = value
 }
 
-func (g *generations[V]) remove(key []byte) {
-	delete(g.old, string(key))
-	if was, ok := g.young[string(key)]; ok {
-		g.bytes -= len(key) + g.size(was)
-		delete(g.young, string(key))
+func (c *generationalCache[V]) remove(key []byte) {
+	delete(c.old, string(key))
+	if previous, ok := c.young[string(key)]; ok {
+		c.youngBytes -= len(key) + c.size(previous)
+		delete(c.young, string(key))
 	}
 }
 
 // removeIf removes the keys that have an obsolete value.
-func (g *generations[V]) removeIf(obsolete func(V) bool) {
-	maps.DeleteFunc(g.old, func(_ string, value V) bool { return obsolete(value) })
+func (c *generationalCache[V]) removeIf(obsolete func(V) bool) {
+	maps.DeleteFunc(c.old, func(_ string, value V) bool { return obsolete(value) })
 
-	for _, key := range slices.Sorted(maps.Keys(g.young)) {
-		if obsolete(g.young[key]) {
-			g.remove([]byte(key))
+	for _, key := range slices.Sorted(maps.Keys(c.young)) {
+		if obsolete(c.young[key]) {
+			c.remove([]byte(key))
 		}
 	}
 }

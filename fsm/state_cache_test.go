@@ -32,7 +32,7 @@ func TestHotIsExact(t *testing.T) {
 	st := store.NewMemory()
 	under := &counted{Getter: st}
 	h := newRecordCache(under)
-	h.tree.max = 100 // few of the reads are for nodes of the tree
+	h.tree.recordsMax = 100 // few of the reads are for nodes of the tree
 	const keys, rounds = 3 * cacheRecordsMax, 60_000
 	reads, misses := 0, 0
 	key := func() []byte {
@@ -62,11 +62,11 @@ func TestHotIsExact(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		h.committed(writes)
+		h.applyWrites(writes)
 		if len(h.state.young) > cacheRecordsMax || len(h.state.old) > cacheRecordsMax {
 			t.Fatalf("it holds %d and %d records", len(h.state.young), len(h.state.old))
 		}
-		if len(h.tree.young) > h.tree.max || len(h.tree.old) > h.tree.max {
+		if len(h.tree.young) > h.tree.recordsMax || len(h.tree.old) > h.tree.recordsMax {
 			t.Fatalf("it holds %d and %d nodes", len(h.tree.young), len(h.tree.old))
 		}
 
@@ -108,13 +108,13 @@ func TestHotIsBoundedInBytes(t *testing.T) {
 	turned := false
 	for i := range 3000 {
 		key := fmt.Appendf([]byte{kv.State}, "%d", i%700)
-		h.committed([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
-		if got := bytesOf(h.state.young); got != h.state.bytes {
-			t.Fatalf("%d bytes are held, %d counted", got, h.state.bytes)
+		h.applyWrites([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
+		if got := bytesOf(h.state.young); got != h.state.youngBytes {
+			t.Fatalf("%d bytes are held, %d counted", got, h.state.youngBytes)
 		}
 		turned = turned || len(h.state.old) > 0
-		if h.state.bytes > cacheBytesMax+2*recordBytes || bytesOf(h.state.old) > cacheBytesMax+2*recordBytes {
-			t.Fatalf("%d and %d bytes are held", h.state.bytes, bytesOf(h.state.old))
+		if h.state.youngBytes > cacheBytesMax+2*recordBytes || bytesOf(h.state.old) > cacheBytesMax+2*recordBytes {
+			t.Fatalf("%d and %d bytes are held", h.state.youngBytes, bytesOf(h.state.old))
 		}
 	}
 

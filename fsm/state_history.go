@@ -21,8 +21,8 @@ import (
 // index. The entry has the record's hash. The nodes of a session are not stored. Each is computed from its entry, and
 // the row of that entry has the index of the session's previous entry.
 
-// stepEvery is the distance between nodes of a session that can be looked up by their number.
-const stepEvery = 64
+// stepIndexInterval is the distance between nodes of a session that can be looked up by their number.
+const stepIndexInterval = 64
 
 func sessionKey(id string) []byte {
 	return append(append(make([]byte, 0, 1+len(id)), keySession), id...)
@@ -30,7 +30,7 @@ func sessionKey(id string) []byte {
 
 func stepKey(id string, number uint64) []byte {
 	b := append(append(make([]byte, 0, 1+len(id)+1+8), keyStep), id...)
-	return binary.BigEndian.AppendUint64(append(b, 0), number/stepEvery)
+	return binary.BigEndian.AppendUint64(append(b, 0), number/stepIndexInterval)
 }
 
 // loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such
@@ -65,20 +65,21 @@ type cachedSession struct {
 	bytes  int   // estimate of the record's memory: twice its encoding
 }
 
-func newSessionCache() generations[cachedSession] {
-	return newGenerations(cacheRecordsMax, func(s cachedSession) int { return s.bytes })
+func newSessionCache() generationalCache[cachedSession] {
+	return newGenerationalCache(cacheRecordsMax, func(s cachedSession) int { return s.bytes })
 }
 
-// session is [loadSession] with the machine's cache. Remove a session from the cache before you change its record.
-func (m *Machine) session(id string) (rec *sessionRecord, index int64, err error) {
+// lookupSession is [loadSession] with the machine's cache. Remove a session from the cache before you change its
+// record.
+func (m *Machine) lookupSession(id string) (rec *sessionRecord, index int64, err error) {
 	if cached, ok := m.sessions.get([]byte(id)); ok {
 		return cached.record, cached.index, nil
 	}
 	return loadSession(m.txn, id, m.head.History.Horizon)
 }
 
-// change is what an entry changes in a session.
-type change struct {
+// sessionChange is what an entry changes in a session.
+type sessionChange struct {
 	decoded  *sessionRecord
 	record   []byte // of the session after the entry; valid until the next proof
 	previous int64  // the session's previous entry; 0 if this one opens the session
@@ -86,41 +87,41 @@ type change struct {
 	number   uint64 // of the new node, from 0
 }
 
-// putSession prepares the session's new record for the current entry.
-func (m *Machine) putSession(eval *evaluation, rec *sessionRecord) {
-	m.record = rec.appendTo(m.record[:0])
+// stageSessionChange prepares the session's new record for the current entry.
+func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
+	m.recordBuf = rec.appendTo(m.recordBuf[:0])
 	last := rec.Session.Last
-	hash := sha256.Sum256(m.record)
+	hash := sha256.Sum256(m.recordBuf)
 	eval.out.Head = hexOf(last.Hash[:])
 	eval.out.State = last.State.String()
 	eval.out.Record = hexOf(hash[:])
-	eval.change = &change{
-		decoded: rec, record: m.record,
-		previous: eval.newest, parent: eval.parent, number: rec.Session.Nodes - 1,
+	eval.change = &sessionChange{
+		decoded: rec, record: m.recordBuf,
+		previous: eval.latestIndex, parent: eval.parentIndex, number: rec.Session.Nodes - 1,
 	}
 }
 
-// writeChange writes what an entry changed in a session, and completes the entry's row. c is nil if the entry changed
-// none.
-func (m *Machine) writeChange(c *change, index int64, r *row) {
-	m.activity.set(index, c != nil)
-	if c == nil {
+// writeSessionChange writes what an entry changed in a session, and completes the entry's row. c is nil if the entry
+// changed none.
+func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row) {
+	m.activity.set(index, change != nil)
+	if change == nil {
 		m.txn.Set(kv.Numbered(keyRecord, index), nil)
 		return
 	}
 
-	r.previous = c.previous
-	r.parent = c.parent
-	r.number = uint32(c.number)                                            //nolint:gosec // a ledger has fewer entries
-	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index)) //nolint:gosec // never negative
-	cached := cachedSession{record: c.decoded, index: index, bytes: 2 * len(c.record)}
-	m.sessions.put([]byte(c.decoded.Session.ID), cached)
-	m.txn.Set(kv.Numbered(keyRecord, index), c.record)
-	m.txn.Set(sessionKey(c.decoded.Session.ID), at)
-	if c.number > 0 {
-		m.activity.set(c.previous, false)
-		if c.number%stepEvery == 0 {
-			m.txn.Set(stepKey(c.decoded.Session.ID, c.number), at)
+	r.previous = change.previous
+	r.parent = change.parent
+	r.number = uint32(change.number)                                                 //nolint:gosec // a ledger has fewer entries
+	encodedIndex := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index)) //nolint:gosec // never negative
+	cached := cachedSession{record: change.decoded, index: index, bytes: 2 * len(change.record)}
+	m.sessions.put([]byte(change.decoded.Session.ID), cached)
+	m.txn.Set(kv.Numbered(keyRecord, index), change.record)
+	m.txn.Set(sessionKey(change.decoded.Session.ID), encodedIndex)
+	if change.number > 0 {
+		m.activity.set(change.previous, false)
+		if change.number%stepIndexInterval == 0 {
+			m.txn.Set(stepKey(change.decoded.Session.ID, change.number), encodedIndex)
 		}
 	}
 }
@@ -171,14 +172,14 @@ func sessionStateOf(e *entry.Entry) (session.State, error) {
 
 // Limits of the search for the ancestor that a rollback names.
 const (
-	rollbackStepsMax = 256 // number of the session's newest steps that are searched
-	rollbackMerge    = 16  // steps that a merge counts as, because its parents must be read from the entry
+	rollbackStepsMax  = 256 // number of the session's newest steps that are searched
+	rollbackMergeCost = 16  // steps that a merge counts as, because its parents must be read from the entry
 )
 
-// ancestor returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes through
-// the session's steps, newest first, and collects the parents of every ancestor of the tip. So it knows of each step
-// whether it is an ancestor.
-func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
+// findAncestorState returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes
+// through the session's steps, newest first, and collects the parents of every ancestor of the tip. So it knows of each
+// step whether it is an ancestor.
+func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	rollback := &eval.act.step
 	noAncestor := module.Deny(pci.RejectInvariantFailed, session.ReasonNoAncestor)
 	if rollback.Ancestor == rollback.StateHash {
@@ -186,28 +187,28 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 	}
 
 	// A row names one parent by its entry. The other parents of a merge are known only by their heads.
-	parents := map[int64]bool{eval.parent: true}
-	merged := map[shortHead]bool{}
-	es := m.entries()
-	index := eval.newest
-	for looked := 0; looked < rollbackStepsMax && index >= es.first; looked++ {
-		r, err := readRow(es, index)
+	parents := map[int64]bool{eval.parentIndex: true}
+	mergeParents := map[shortHead]bool{}
+	er := m.entryReader()
+	index := eval.latestIndex
+	for searched := 0; searched < rollbackStepsMax && index >= er.first; searched++ {
+		r, err := readRow(er, index)
 		if err != nil {
 			return 0, err
 		}
 
-		if parents[index] || merged[r.head()] {
-			named, err := es.visitAncestor(index, &r, rollback.Ancestor, merged)
+		if parents[index] || mergeParents[r.head()] {
+			target, err := er.visitAncestor(index, &r, rollback.Ancestor, mergeParents)
 			if err != nil {
 				return 0, err
 			}
-			if named != nil {
-				return sessionStateOf(named)
+			if target != nil {
+				return sessionStateOf(target)
 			}
 
 			parents[r.parent] = true
-			if r.merge {
-				looked += rollbackMerge - 1
+			if r.isMerge {
+				searched += rollbackMergeCost - 1
 			}
 		}
 
@@ -222,33 +223,33 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 
 // visitAncestor returns the entry at index if it made the wanted node, or else nil. If it made another node by a merge,
 // the parents of that node are added to merged. r is the entry's row, which mostly saves reading the entry.
-func (es entries) visitAncestor(
-	index int64, r *row, wanted session.Hash, merged map[shortHead]bool,
+func (er entryReader) visitAncestor(
+	index int64, r *row, wanted session.Hash, mergeParents map[shortHead]bool,
 ) (*entry.Entry, error) {
-	if !r.merge && r.head() != shorten(wanted) {
+	if !r.isMerge && r.head() != toShortHead(wanted) {
 		return nil, nil //nolint:nilnil // most ancestors are not the wanted one
 	}
 
-	e, err := es.entry(index)
+	e, err := er.readEntry(index)
 	if err != nil {
 		return nil, err
 	}
 	if e.Outcome.Head == wanted.String() {
 		return e, nil
 	}
-	if r.merge {
-		err = addParents(merged, e)
+	if r.isMerge {
+		err = addMergeParents(mergeParents, e)
 	}
 	return nil, err
 }
 
-func addParents(merged map[shortHead]bool, merge *entry.Entry) error {
+func addMergeParents(mergeParents map[shortHead]bool, merge *entry.Entry) error {
 	n, err := nodeOf(merge)
 	if err != nil {
 		return err
 	}
 	for _, p := range n.Parents {
-		merged[shorten(p)] = true
+		mergeParents[toShortHead(p)] = true
 	}
 	return nil
 }
@@ -261,10 +262,10 @@ type SessionState struct {
 	Budget outcome.Budget
 }
 
-func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, error) {
+func (r *sessionRecord) toSessionState(con *constitution.Constitution) (*SessionState, error) {
 	s := &SessionState{Session: r.Session, Failed: r.Failed, Budget: r.budget(con)}
 	if len(r.Unit) > 0 {
-		u, err := r.unit()
+		u, err := r.decodeNTU()
 		if err != nil {
 			return nil, fmt.Errorf("read NTU state of session %q: %w", r.Session.ID, err)
 		}
@@ -277,14 +278,14 @@ func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, er
 
 // Session returns the session with an id, or [ErrNotFound].
 func (v *View) Session(id string) (*SessionState, error) {
-	r, _, err := v.session(id)
+	r, _, err := v.lookupSession(id)
 	if err != nil {
 		return nil, err
 	}
-	return r.state(v.constitution())
+	return r.toSessionState(v.constitution())
 }
 
-func (v *View) session(id string) (*sessionRecord, int64, error) {
+func (v *View) lookupSession(id string) (*sessionRecord, int64, error) {
 	r, index, err := loadSession(v.snap, id, v.Horizon())
 	if err == nil && r == nil {
 		err = fmt.Errorf("session %q: %w", id, ErrNotFound)
@@ -334,16 +335,16 @@ type Step struct {
 // History lists a session's nodes, beginning with number from. It returns at most countMax and [PageMax]. If the
 // first ones are pruned, it begins later: see [Step.Number].
 func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
-	rec, index, err := v.session(id)
+	rec, index, err := v.lookupSession(id)
 	if err != nil {
 		return nil, err
 	}
 
-	es, err := v.entries()
+	er, err := v.entryReader()
 	if err != nil {
 		return nil, err
 	}
-	oldest, err := es.oldestStep(id, index, rec.Session.Nodes)
+	oldest, err := er.oldestStep(id, index, rec.Session.Nodes)
 	if err != nil {
 		return nil, fmt.Errorf("history of session %q: %w", id, err)
 	}
@@ -356,7 +357,7 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	}
 
 	// Rows link only backward. So begin at the first indexed node after the page, or else at the newest node.
-	if number := uint64(last/stepEvery+1) * stepEvery; number < rec.Session.Nodes { //nolint:gosec // never negative
+	if number := uint64(last/stepIndexInterval+1) * stepIndexInterval; number < rec.Session.Nodes { //nolint:gosec // never negative
 		b, err := v.snap.Get(stepKey(id, number))
 		if err == nil {
 			index, err = kv.ParseIndex(b)
@@ -366,16 +367,16 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 		}
 	}
 
-	return es.walkBack(id, index, from, last)
+	return er.walkBack(id, index, from, last)
 }
 
 // oldestStep returns the number of a session's first node that is not pruned. index is the session's newest entry.
-func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error) {
+func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, error) {
 	// The first indexed node that is still there saves most of the way back. Keys of later numbers than the session has
 	// are left from an expired one with its id.
-	err := es.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepEvery), func(_, value []byte) error {
+	err := er.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepIndexInterval), func(_, value []byte) error {
 		indexed, err := kv.ParseIndex(value)
-		if err != nil || indexed < es.first {
+		if err != nil || indexed < er.first {
 			return err
 		}
 		index = indexed
@@ -387,8 +388,8 @@ func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error
 
 	// State sync sets a link before the horizon to 0, as in a session's first row.
 	for {
-		r, err := readRow(es, index)
-		if err != nil || r.previous < max(es.first, 1) {
+		r, err := readRow(er, index)
+		if err != nil || r.previous < max(er.first, 1) {
 			return int64(r.number), err
 		}
 		if r.previous >= index {
@@ -400,17 +401,17 @@ func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error
 
 // walkBack follows a session's rows back from the entry at index. It returns the nodes with the numbers from to last,
 // oldest first.
-func (es entries) walkBack(id string, index, from, last int64) ([]Step, error) {
+func (er entryReader) walkBack(id string, index, from, last int64) ([]Step, error) {
 	steps := make([]Step, last-from+1)
 	for {
-		r, err := readRow(es, index)
+		r, err := readRow(er, index)
 		if err != nil {
 			return nil, err
 		}
 
 		number := int64(r.number)
 		if number <= last && number >= from {
-			if steps[number-from], err = es.step(number, index); err != nil {
+			if steps[number-from], err = er.readStep(number, index); err != nil {
 				return nil, fmt.Errorf("history of session %q: %w", id, err)
 			}
 		}
@@ -425,8 +426,8 @@ func (es entries) walkBack(id string, index, from, last int64) ([]Step, error) {
 	}
 }
 
-func (es entries) step(number, index int64) (st Step, err error) {
-	e, err := es.entry(index)
+func (er entryReader) readStep(number, index int64) (st Step, err error) {
+	e, err := er.readEntry(index)
 	if err != nil {
 		return st, err
 	}
@@ -438,20 +439,20 @@ func (es entries) step(number, index int64) (st Step, err error) {
 }
 
 // checkSession compares a session's record with the entry that changed the session last.
-func (m *Machine) checkSession(es entries, id []byte, index int64) error {
-	e, err := es.entry(index)
+func (m *Machine) checkSession(er entryReader, id []byte, index int64) error {
+	e, err := er.readEntry(index)
 	if err != nil {
 		return err
 	}
 
-	record, err := es.Get(kv.Numbered(keyRecord, index))
+	record, err := er.Get(kv.Numbered(keyRecord, index))
 	if err != nil {
 		return err
 	}
 
 	hash := sha256.Sum256(record)
 	matches := e.Outcome.Record == hexOf(hash[:]) && e.Outcome.Session == string(id)
-	if !matches || !m.activity.active(index) {
+	if !matches || !m.activity.isActive(index) {
 		return fmt.Errorf(
 			"%w: entry %d is recorded as the last to change session %q, but does not match the session's record",
 			ErrDiverged, index, id)

@@ -77,9 +77,9 @@ type proofKey struct {
 
 func (k proofKey) matches(r *row) bool {
 	if k.kind == byDigest {
-		return r.proof && k.fingerprint == r.digest
+		return r.isProof && k.fingerprint == r.digest
 	}
-	return r.proof && k.fingerprint == r.envelopeID
+	return r.isProof && k.fingerprint == r.envelopeID
 }
 
 func newProofIndex() *proofIndex {
@@ -88,8 +88,8 @@ func newProofIndex() *proofIndex {
 	return x
 }
 
-// inFullGroups returns how many of a ledger's entries are in full groups.
-func inFullGroups(size int64) int64 { return size - size%groupEntries }
+// roundDownToGroup returns how many of a ledger's entries are in full groups.
+func roundDownToGroup(size int64) int64 { return size - size%groupEntries }
 
 // locateGroup returns the block that has a group, the length of that block's slices, and the group's number within the
 // block.
@@ -104,22 +104,22 @@ func locateGroup(group int64) (block int, words, inBlock int64) {
 // hash returns the filter bits of a key, by double hashing, and its tag.
 func (x *proofIndex) hash(key proofKey) (positions [filterHashes]int64, tag byte) {
 	h := maphash.Comparable(x.seed, key)
-	at := uint32(h) //nolint:gosec // its lower half
+	position := uint32(h) //nolint:gosec // its lower half
 	step := uint32(h>>32) | 1
 	for i := range positions {
-		positions[i] = int64(at) * filterBits >> 32
-		at += step
+		positions[i] = int64(position) * filterBits >> 32
+		position += step
 	}
 	return positions, byte(h) //nolint:gosec // its last byte
 }
 
 // extend reads rows from r and indexes them, up to the last full group of a ledger with size entries.
 func (x *proofIndex) extend(r store.Reader, size int64) error {
-	return scanRows(r, x.size.Load(), inFullGroups(size), x.addRow)
+	return scanRows(r, x.size.Load(), roundDownToGroup(size), x.addRow)
 }
 
-// forget frees the blocks before an entry, which begins a group. An empty index then begins there.
-func (x *proofIndex) forget(first int64) {
+// discardBefore frees the blocks before an entry, which begins a group. An empty index then begins there.
+func (x *proofIndex) discardBefore(first int64) {
 	block, _, _ := locateGroup(first / groupEntries)
 	blocks := *x.blocks.Load()
 	kept := blocks[min(block, len(blocks)):]
@@ -134,7 +134,7 @@ func (m *Machine) loadProofIndex() error {
 		return err
 	}
 
-	m.proofIndex.forget(first)
+	m.proofIndex.discardBefore(first)
 	return m.proofIndex.extend(m.st, m.log.Size())
 }
 
@@ -151,7 +151,7 @@ func (x *proofIndex) addRow(index int64, r *row) {
 		x.blocks.Store(new(blocks))
 	}
 
-	if r.proof {
+	if r.isProof {
 		x.addKey(index, proofKey{byDigest, r.digest})
 		x.addKey(index, proofKey{byEnvelopeID, r.envelopeID})
 	}
@@ -240,99 +240,99 @@ func (b *filterBlock) candidates(
 }
 
 // find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
-func (es entries) find(key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
-	tail, err := es.tail()
+func (er entryReader) find(key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
+	tail, err := er.unindexedRows()
 	if err != nil {
 		return nil, err
 	}
-	return es.findWithTail(tail, key, confirm)
+	return er.findWithTail(tail, key, confirm)
 }
 
-// tail returns the rows that are not indexed. It reads the store only if a commit has replaced the rows in memory, or
-// has not published them yet.
-func (es entries) tail() (tailRows, error) {
-	first := min(es.proofIndex.size.Load(), inFullGroups(es.size))
-	count := es.size - first
+// unindexedRows returns the rows that are not indexed. It reads the store only if a commit has replaced the rows in
+// memory, or has not published them yet.
+func (er entryReader) unindexedRows() (tailRows, error) {
+	first := min(er.proofIndex.size.Load(), roundDownToGroup(er.size))
+	count := er.size - first
 
-	published := es.proofIndex.tail.Load()
+	published := er.proofIndex.tail.Load()
 	if published != nil && published.first == first && int64(len(published.rows)) >= count {
 		return tailRows{first, published.rows[:count]}, nil
 	}
 
 	rows := make([]row, count)
-	err := scanRows(es.committed, first, es.size, func(index int64, r *row) { rows[index-first] = *r })
+	err := scanRows(er.committed, first, er.size, func(index int64, r *row) { rows[index-first] = *r })
 	return tailRows{first, rows}, err
 }
 
 // findWithTail is find, given the rows that are not indexed.
-func (es entries) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
+func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for i := range slices.Backward(tail.rows) {
 		index := tail.first + int64(i)
-		if !key.matches(&tail.rows[i]) || index < es.first {
+		if !key.matches(&tail.rows[i]) || index < er.first {
 			continue
 		}
-		if e, err := es.entry(index); err != nil || confirm(e) {
+		if e, err := er.readEntry(index); err != nil || confirm(e) {
 			return e, err
 		}
 	}
 
-	return es.findIndexed(tail.first, key, confirm)
+	return er.findIndexed(tail.first, key, confirm)
 }
 
 // findIndexed is find for the first size entries, which must be indexed.
-func (es entries) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
-	for index := range es.proofIndex.candidates(key, size) {
-		if index < es.first {
+func (er entryReader) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
+	for index := range er.proofIndex.candidates(key, size) {
+		if index < er.first {
 			break
 		}
 
-		r, err := readRow(es, index)
+		r, err := readRow(er, index)
 		if err != nil {
 			return nil, err
 		}
 		if !key.matches(&r) {
 			continue
 		}
-		if e, err := es.entry(index); err != nil || confirm(e) {
+		if e, err := er.readEntry(index); err != nil || confirm(e) {
 			return e, err
 		}
 	}
 	return nil, ErrNotFound
 }
 
-// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it also
-// finds entries that are not committed yet.
-func (m *Machine) entryOf(digest [32]byte) (*entry.Entry, error) {
-	tail := tailRows{m.proofIndex.size.Load(), m.recent}
-	return m.entries().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
+// findEntryByDigest returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike
+// [entryReader.find], it also finds entries that are not committed yet.
+func (m *Machine) findEntryByDigest(digest [32]byte) (*entry.Entry, error) {
+	tail := tailRows{m.proofIndex.size.Load(), m.recentRows}
+	return m.entryReader().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
 }
 
-// indexRecent moves the full groups of committed entries from m.recent to the index.
-func (m *Machine) indexRecent() {
+// indexRecentRows moves the full groups of committed entries from m.recent to the index.
+func (m *Machine) indexRecentRows() {
 	from := m.proofIndex.size.Load()
-	full := m.recent[:inFullGroups(m.log.Size())-from]
+	full := m.recentRows[:roundDownToGroup(m.log.Size())-from]
 	for i := range full {
 		m.proofIndex.addRow(from+int64(i), &full[i])
 	}
 
 	// Views may still read the earlier rows, so their memory is not reused.
-	m.recent = m.recent[len(full):]
-	m.publishRecent()
+	m.recentRows = m.recentRows[len(full):]
+	m.publishRecentRows()
 }
 
-// publishRecent shows m.recent to views. All its rows must be committed.
-func (m *Machine) publishRecent() {
-	m.proofIndex.tail.Store(&tailRows{first: m.proofIndex.size.Load(), rows: m.recent})
+// publishRecentRows shows m.recent to views. All its rows must be committed.
+func (m *Machine) publishRecentRows() {
+	m.proofIndex.tail.Store(&tailRows{first: m.proofIndex.size.Load(), rows: m.recentRows})
 }
 
-// loadRecent reads the rows of the entries that are not indexed.
-func (m *Machine) loadRecent() error {
-	defer m.publishRecent()
+// loadRecentRows reads the rows of the entries that are not indexed.
+func (m *Machine) loadRecentRows() error {
+	defer m.publishRecentRows()
 	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) {
-		m.recent = append(m.recent, *r)
+		m.recentRows = append(m.recentRows, *r)
 	})
 }
 
-func hasDigest(digest [32]byte) func(*entry.Entry) bool {
+func matchDigest(digest [32]byte) func(*entry.Entry) bool {
 	return func(e *entry.Entry) bool { return e.Envelope != nil && e.Envelope.Digest() == digest }
 }

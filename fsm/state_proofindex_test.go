@@ -18,12 +18,12 @@ func TestProofIndex(t *testing.T) {
 	for from := int64(0); from < size; {
 		var writes []store.Write
 		for to := from + 1 + from%700; from < min(to, size); from++ {
-			r := row{proof: from%5 > 0, digest: uint64(from), envelopeID: uint64(from)}
+			r := row{isProof: from%5 > 0, digest: uint64(from), envelopeID: uint64(from)}
 			if from%shared == 0 {
 				r.digest, r.envelopeID = 0, 1
 			}
 			writes = append(writes, store.Write{Key: kv.Numbered(keyRow, from), Value: r.appendTo(nil)})
-			if r.proof {
+			if r.isProof {
 				for _, n := range []proofKey{{byDigest, r.digest}, {byEnvelopeID, r.envelopeID}} {
 					want[n] = append(want[n], from)
 				}
@@ -79,12 +79,12 @@ func TestProofIndexForgets(t *testing.T) {
 		first      = firstBlock + groupEntries
 	)
 	running, started := newProofIndex(), newProofIndex()
-	started.forget(first)
+	started.discardBefore(first)
 	for _, x := range []*proofIndex{running, started} {
 		for i := x.size.Load(); i < size; i++ {
-			x.addRow(i, &row{proof: true, digest: uint64(i)})
+			x.addRow(i, &row{isProof: true, digest: uint64(i)})
 		}
-		x.forget(first)
+		x.discardBefore(first)
 
 		found := slices.Collect(x.candidates(proofKey{byDigest, first}, size))
 		if freed := (*x.blocks.Load())[0] == nil; !freed || !slices.Contains(found, first) {

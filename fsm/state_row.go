@@ -16,26 +16,26 @@ import (
 // row has the facts about an entry that lookups need, so that they do not read the entry itself. All rows have the same
 // size and are stored in the order of their entries, so a scan reads thousands of them quickly.
 type row struct {
-	timeMillis int64 // log time
-	proof      bool  // the entry records a proof, whose digest, nonce and envelope id have these fingerprints:
-	digest     uint64
-	nonce      uint64
-	envelopeID uint64
-	moved      bool   // the entry changed a session; only then the following are set:
-	previous   int64  // entry that changed the session before; 0 if this one opened it
-	number     uint32 // of the node that the entry made, in its session, from 0
-	digestMore uint64 // the next 8 bytes of the proof's digest, see [row.head]
-	parent     int64  // entry that made the node that payload.state_hash names; 0 if this one opened the session
-	merge      bool   // the node has more parents
+	timeMillis   int64 // log time
+	isProof      bool  // the entry records a proof, whose digest, nonce and envelope id have these fingerprints:
+	digest       uint64
+	nonce        uint64
+	envelopeID   uint64
+	isStep       bool   // the entry changed a session; only then the following are set:
+	previous     int64  // entry that changed the session before; 0 if this one opened it
+	number       uint32 // of the node that the entry made, in its session, from 0
+	digestSuffix uint64 // the next 8 bytes of the proof's digest, see [row.head]
+	parent       int64  // entry that made the node that payload.state_hash names; 0 if this one opened the session
+	isMerge      bool   // the node has more parents
 }
 
 const rowBytes = 64
 
 // Flags of a row.
 const (
-	rowProof = 1 << iota
-	rowMoved
-	rowMerge
+	rowFlagProof = 1 << iota
+	rowFlagStep
+	rowFlagMerge
 )
 
 // fingerprint returns the first 8 bytes of a hash. Two hashes can have the same fingerprint, so a lookup
@@ -53,10 +53,10 @@ func hashedFingerprint(b []byte) uint64 {
 // until two of them have the same one.
 type shortHead [2]uint64
 
-func shorten(h session.Hash) shortHead { return shortHead{fingerprint(h[:]), fingerprint(h[8:])} }
+func toShortHead(h session.Hash) shortHead { return shortHead{fingerprint(h[:]), fingerprint(h[8:])} }
 
 // head returns the head of the node that the entry made.
-func (r *row) head() shortHead { return shortHead{r.digest, r.digestMore} }
+func (r *row) head() shortHead { return shortHead{r.digest, r.digestSuffix} }
 
 // rowOf returns the row of an entry without previous, number and parent, which depend on earlier entries.
 func rowOf(e *entry.Entry) (r row) {
@@ -66,14 +66,14 @@ func rowOf(e *entry.Entry) (r row) {
 	}
 
 	digest := e.Envelope.Digest()
-	r.proof = true
+	r.isProof = true
 	r.digest = fingerprint(digest[:])
 	r.nonce = hashedFingerprint(e.Envelope.Nonce[:])
 	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
 	if e.Outcome.Head != "" {
-		r.moved = true
-		r.merge = e.Envelope.Payload.Action == action.SessionMerge
-		r.digestMore = fingerprint(digest[8:])
+		r.isStep = true
+		r.isMerge = e.Envelope.Payload.Action == action.SessionMerge
+		r.digestSuffix = fingerprint(digest[8:])
 	}
 	return r
 }
@@ -81,14 +81,14 @@ func rowOf(e *entry.Entry) (r row) {
 // appendTo appends the row's record of [rowBytes].
 func (r *row) appendTo(b []byte) []byte {
 	flags := uint32(0)
-	if r.proof {
-		flags |= rowProof
+	if r.isProof {
+		flags |= rowFlagProof
 	}
-	if r.moved {
-		flags |= rowMoved
+	if r.isStep {
+		flags |= rowFlagStep
 	}
-	if r.merge {
-		flags |= rowMerge
+	if r.isMerge {
+		flags |= rowFlagMerge
 	}
 
 	b = binary.BigEndian.AppendUint64(b, uint64(r.timeMillis)) //nolint:gosec // never negative
@@ -96,7 +96,7 @@ func (r *row) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, r.nonce)
 	b = binary.BigEndian.AppendUint64(b, r.envelopeID)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.previous)) //nolint:gosec // never negative
-	b = binary.BigEndian.AppendUint64(b, r.digestMore)
+	b = binary.BigEndian.AppendUint64(b, r.digestSuffix)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.parent)) //nolint:gosec // never negative
 	b = binary.BigEndian.AppendUint32(b, r.number)
 	return binary.BigEndian.AppendUint32(b, flags)
@@ -110,17 +110,17 @@ func parseRow(b []byte) (r row, err error) {
 	word := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	flags := binary.BigEndian.Uint32(b[60:])
 	return row{
-		timeMillis: int64(word(0)), //nolint:gosec // written from an int64
-		digest:     word(1),
-		nonce:      word(2),
-		envelopeID: word(3),
-		previous:   int64(word(4)), //nolint:gosec // written from an int64
-		digestMore: word(5),
-		parent:     int64(word(6)), //nolint:gosec // written from an int64
-		number:     binary.BigEndian.Uint32(b[56:]),
-		proof:      flags&rowProof != 0,
-		moved:      flags&rowMoved != 0,
-		merge:      flags&rowMerge != 0,
+		timeMillis:   int64(word(0)), //nolint:gosec // written from an int64
+		digest:       word(1),
+		nonce:        word(2),
+		envelopeID:   word(3),
+		previous:     int64(word(4)), //nolint:gosec // written from an int64
+		digestSuffix: word(5),
+		parent:       int64(word(6)), //nolint:gosec // written from an int64
+		number:       binary.BigEndian.Uint32(b[56:]),
+		isProof:      flags&rowFlagProof != 0,
+		isStep:       flags&rowFlagStep != 0,
+		isMerge:      flags&rowFlagMerge != 0,
 	}, nil
 }
 
@@ -132,8 +132,8 @@ func readRow(g store.Getter, index int64) (row, error) {
 	return parseRow(b)
 }
 
-// entries reads rows and entries, including those of the current transaction.
-type entries struct {
+// entryReader reads rows and entries, including those of the current transaction.
+type entryReader struct {
 	store.Getter
 	size       int64
 	committed  store.Reader // without the current transaction
@@ -141,17 +141,17 @@ type entries struct {
 	first      int64 // for the machine, the horizon; for a view, the first entry that is not pruned
 }
 
-func (m *Machine) entries() entries {
-	return entries{m.txn, m.log.Size(), m.st, m.proofIndex, m.head.History.Horizon}
+func (m *Machine) entryReader() entryReader {
+	return entryReader{m.txn, m.log.Size(), m.st, m.proofIndex, m.head.History.Horizon}
 }
 
-func (v *View) entries() (entries, error) {
+func (v *View) entryReader() (entryReader, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
-		return entries{}, err
+		return entryReader{}, err
 	}
 	first, err := v.Ledger().First()
-	return entries{v.snap, size, v.snap, v.proofIndex, first}, err
+	return entryReader{v.snap, size, v.snap, v.proofIndex, first}, err
 }
 
 // scanRows visits the rows from ≤ index < to that are not pruned.
@@ -171,8 +171,8 @@ func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) e
 	})
 }
 
-func (es entries) entry(index int64) (*entry.Entry, error) {
-	data, err := ledger.ReadEntry(es, index)
+func (er entryReader) readEntry(index int64) (*entry.Entry, error) {
+	data, err := ledger.ReadEntry(er, index)
 	if err != nil {
 		return nil, err
 	}

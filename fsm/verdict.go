@@ -12,7 +12,7 @@ import (
 func (m *Machine) setVerdict(eval *evaluation) {
 	out := &eval.out
 	if eval.endsRunningCall() {
-		out.Ends = eval.parent
+		out.Ends = eval.parentIndex
 	}
 
 	isTransition := eval.act.name == action.SessionTransition
@@ -29,7 +29,7 @@ func (m *Machine) setVerdict(eval *evaluation) {
 	// FATE adds the effects of the calls that it scores. Without this, a sender could keep a payment out of a search
 	// by effect if it only recorded the call, or had an earlier gate deny it.
 	if isToolCall && out.Fate == nil {
-		out.Added = eval.act.call.Evidence(m.policy.applied, eval.analysis).Added()
+		out.Added = eval.act.call.Evidence(m.policy.effective, eval.analysis).Added()
 	}
 }
 
@@ -51,5 +51,5 @@ func verdictOf(isAccepted bool, reason string, isEvaluated bool) outcome.Verdict
 // branch leaves its tip in place.
 func (eval *evaluation) endsRunningCall() bool {
 	consumesTip := eval.out.Code == pci.Success && eval.act.name != action.SessionBranch
-	return consumesTip && eval.from == session.Computing.String()
+	return consumesTip && eval.parentState == session.Computing.String()
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,8 +22,8 @@ type StateVersion struct {
 // keep every released version, because re-executing a ledger from its first entry needs them all.
 func KnownStateVersions() []StateVersion { return []StateVersion{{Number: LatestStateVersion}} }
 
-// check refuses an action that this version no longer has.
-func (v *StateVersion) check(name string) error {
+// checkActionSupported refuses an action that this version no longer has.
+func (v *StateVersion) checkActionSupported(name string) error {
 	if slices.Contains(v.Retired, name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not supported by state version %d",
 			action.Clip(name), v.Number)
@@ -58,8 +57,9 @@ func (e *VersionError) Error() string {
 // Is reports whether target is [ErrStop].
 func (e *VersionError) Is(target error) bool { return target == ErrStop }
 
-// stateVersion returns the version with a number, or a [*VersionError]. program is a release that knows it, or empty.
-func (c *Config) stateVersion(version int64, program string) (*StateVersion, error) {
+// findStateVersion returns the version with a number, or a [*VersionError]. program is a release that knows it, or
+// empty.
+func (c *Config) findStateVersion(version int64, program string) (*StateVersion, error) {
 	for i := range c.StateVersions {
 		if c.StateVersions[i].Number == version {
 			return &c.StateVersions[i], nil
@@ -73,26 +73,8 @@ func (c *Config) stateVersion(version int64, program string) (*StateVersion, err
 	}
 }
 
-// EncodeGenesis returns the command that creates the ledger with a federation document, under [LatestStateVersion].
-func EncodeGenesis(stampMillis int64, document []byte) []byte {
-	return mustEncode(command{
-		Kind:        kindGenesis,
-		StampMillis: stampMillis,
-		Payload:     append(binary.AppendVarint(nil, LatestStateVersion), document...),
-	})
-}
-
-// applyGenesis applies the command of [EncodeGenesis].
-func (m *Machine) applyGenesis(payload []byte) error {
-	version, n := binary.Varint(payload)
-	if n <= 0 {
-		return fmt.Errorf("%w: the bootstrap command does not specify a state version", ErrStop)
-	}
-	return m.genesis(version, payload[n:])
-}
-
-// raiseCommand is the payload of kindRaise.
-type raiseCommand struct {
+// raiseVersionCommand is the payload of kindRaiseVersion.
+type raiseVersionCommand struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // the one after that in force
 	Program string   // release that proposes it
@@ -102,34 +84,34 @@ type raiseCommand struct {
 // region's voters know it, because the others stop. program is the caller's release. Nodes that do not know the version
 // name it in their error.
 func EncodeRaise(stampMillis, version int64, program string) []byte {
-	return mustEncode(command{
-		Kind:        kindRaise,
+	return encodeCommand(command{
+		Kind:        kindRaiseVersion,
 		StampMillis: stampMillis,
-		Payload:     kv.MustMarshal(raiseCommand{Version: version, Program: program}),
+		Payload:     kv.MustMarshal(raiseVersionCommand{Version: version, Program: program}),
 	})
 }
 
-// raise applies the command of [EncodeRaise]. A repeated command changes nothing.
-func (m *Machine) raise(payload []byte) error {
-	var c raiseCommand
+// applyRaiseVersion applies the command of [EncodeRaise]. A repeated command changes nothing.
+func (m *Machine) applyRaiseVersion(payload []byte) error {
+	var c raiseVersionCommand
 	if err := kv.Unmarshal(payload, &c); err != nil {
 		return fmt.Errorf("%w: decode the command that raises the state version: %w", ErrStop, err)
 	}
 	if m.doc == nil || c.Version != m.head.StateVersion+1 {
 		return nil
 	}
-	return m.raiseTo(c.Version, action.Clip(c.Program), m.head.at(m.clock).Log)
+	return m.raiseVersion(c.Version, action.Clip(c.Program), m.head.nextTime(m.leaderClock).Log)
 }
 
-// raiseTo appends the entry that puts the next version in force. The entry itself follows the old rules.
-func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
-	next, err := m.cfg.stateVersion(version, program)
+// raiseVersion appends the entry that puts the next version in force. The entry itself follows the old rules.
+func (m *Machine) raiseVersion(version int64, program string, logTime int64) error {
+	next, err := m.cfg.findStateVersion(version, program)
 	if err != nil {
 		return err
 	}
 
 	raised := entry.Outcome{Program: program, StateVersion: version}
-	if err := m.appendOwn(entry.KindVersion, logTime, raised); err != nil {
+	if err := m.appendSystemEntry(entry.KindVersion, logTime, raised); err != nil {
 		return err
 	}
 
@@ -138,13 +120,13 @@ func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
 	return nil
 }
 
-// reexecuteVersion re-executes an entry of kind version.
-func (m *Machine) reexecuteVersion(e *entry.Entry) error {
+// replayVersion re-executes an entry of kind version.
+func (m *Machine) replayVersion(e *entry.Entry) error {
 	if m.doc == nil || e.Outcome.StateVersion != m.head.StateVersion+1 {
 		return fmt.Errorf("%w: state version %d follows version %d",
 			ErrDiverged, e.Outcome.StateVersion, m.head.StateVersion)
 	}
-	return m.raiseTo(e.Outcome.StateVersion, e.Outcome.Program, e.TimeMillis)
+	return m.raiseVersion(e.Outcome.StateVersion, e.Outcome.Program, e.TimeMillis)
 }
 
 // IsVersionUnknown reports whether an error is a [*VersionError], which means that the program is too old or too new.

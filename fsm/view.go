@@ -28,29 +28,29 @@ const PageMax = kv.PageMax
 
 // View reads the state at one moment. It must be closed.
 type View struct {
-	snap       store.Snapshot
-	archive    ledger.Archive
-	region     string
-	head       head
-	meta       meta
-	lastHead   *atomic.Pointer[headAt]
-	proofIndex *proofIndex
-	sealed     *sealed
-	doc        *activeDocument // when the view was opened; nil before genesis
-	market     *marketAt       // when the view was opened; nil if it had not been computed
-	done       func()          // called once the view is closed; may be nil
+	snap         store.Snapshot
+	archive      ledger.Archive
+	region       string
+	head         headRecord
+	meta         replicaMeta
+	lastHead     *atomic.Pointer[cachedHead]
+	proofIndex   *proofIndex
+	sealedStates *sealedStates
+	doc          *activeDocument     // when the view was opened; nil before genesis
+	market       *cachedMarketStatus // when the view was opened; nil if it had not been computed
+	onClose      func()              // called once the view is closed; may be nil
 }
 
 // View opens a view of the current state. Any goroutine may call it.
 func (m *Machine) View() (*View, error) {
-	stored := m.stored.Load()
+	stored := m.lastCommit.Load()
 	v, err := m.newView().Reopen(m.st)
 	if err != nil {
 		return nil, err
 	}
 
 	// A commit has overlapped the snapshot, so only the snapshot knows which records it has.
-	if stored == nil || m.stored.Load() != stored {
+	if stored == nil || m.lastCommit.Load() != stored {
 		return v.loadRecords()
 	}
 
@@ -59,10 +59,10 @@ func (m *Machine) View() (*View, error) {
 	return v, nil
 }
 
-// storedRecords has the two records that every view needs. Reading them is most of the time of opening one.
-type storedRecords struct {
-	meta meta
-	head head
+// committedRecords has the two records that every view needs. Reading them is most of the time of opening one.
+type committedRecords struct {
+	meta replicaMeta
+	head headRecord
 }
 
 // Viewer returns a function that opens views of stores with the machine's current state. It works even after the
@@ -81,17 +81,17 @@ func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 // newView returns a view without a store.
 func (m *Machine) newView() View {
 	return View{
-		archive:    m.cfg.Archive,
-		region:     m.cfg.Region,
-		lastHead:   &m.lastHead,
-		proofIndex: m.proofIndex,
-		sealed:     &m.sealed,
-		doc:        m.active.Load(),
-		market:     m.committed.Load(),
+		archive:      m.cfg.Archive,
+		region:       m.cfg.Region,
+		lastHead:     &m.lastHead,
+		proofIndex:   m.proofIndex,
+		sealedStates: &m.sealedStates,
+		doc:          m.activeDoc.Load(),
+		market:       m.marketStatus.Load(),
 	}
 }
 
-// loadRecords reads the [storedRecords] from the view's snapshot. After an error, the view is closed.
+// loadRecords reads the [committedRecords] from the view's snapshot. After an error, the view is closed.
 func (v *View) loadRecords() (*View, error) {
 	_, err := kv.Load(v.snap, []byte{keyMeta}, &v.meta)
 	if err := errors.Join(v.loadHead(), err); err != nil {
@@ -109,14 +109,14 @@ func (v View) Reopen(st store.Store) (*View, error) {
 	}
 
 	v.snap = snap
-	v.done = nil
+	v.onClose = nil
 	return &v, nil
 }
 
-// headAt caches the head that was last written or read. Decoding it takes most of the time of opening a view.
-type headAt struct {
+// cachedHead caches the head that was last written or read. Decoding it takes most of the time of opening a view.
+type cachedHead struct {
 	record []byte
-	head   head
+	head   headRecord
 }
 
 func (m *Machine) saveHead() error {
@@ -125,7 +125,7 @@ func (m *Machine) saveHead() error {
 		return fmt.Errorf("encode state %q: %w", stateHead, err)
 	}
 	m.txn.Set(stateHead.Key(""), record)
-	m.lastHead.Store(&headAt{record, m.head})
+	m.lastHead.Store(&cachedHead{record, m.head})
 	return nil
 }
 
@@ -139,7 +139,7 @@ func (v *View) loadHead() error {
 
 	found, err := kv.Load(v.snap, key, &v.head)
 	if found {
-		v.lastHead.Store(&headAt{record, v.head})
+		v.lastHead.Store(&cachedHead{record, v.head})
 	}
 	return err
 }
@@ -147,25 +147,25 @@ func (v *View) loadHead() error {
 // Close releases the view.
 func (v *View) Close() error {
 	err := v.snap.Close()
-	if v.done != nil {
-		v.done()
-		v.done = nil
+	if v.onClose != nil {
+		v.onClose()
+		v.onClose = nil
 	}
 	return err
 }
 
 // OnClose makes Close call a function. With it, a caller can keep the store open until then.
-func (v *View) OnClose(done func()) { v.done = done }
+func (v *View) OnClose(done func()) { v.onClose = done }
 
-// snapshot returns the context of a module's queries.
-func (v *View) snapshot() module.Snapshot {
-	at := module.Snapshot{State: v.snap, Latest: v.head.latest(), Entry: v.Entry}
+// moduleSnapshot returns the context of a module's queries.
+func (v *View) moduleSnapshot() module.Snapshot {
+	snapshot := module.Snapshot{State: v.snap, Latest: v.head.latestTime(), Entry: v.Entry}
 	if v.doc != nil {
-		at.Doc = v.doc.doc
-		at.Region, _ = at.Doc.Region(v.region) // the machine adopts no document without its region
-		at.Policy = v.doc.applied
+		snapshot.Doc = v.doc.doc
+		snapshot.Region, _ = snapshot.Doc.Region(v.region) // the machine adopts no document without its region
+		snapshot.Policy = v.doc.effective
 	}
-	return at
+	return snapshot
 }
 
 // Region returns the name of the region.
@@ -175,18 +175,18 @@ func (v *View) Region() string { return v.region }
 func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap, Archive: v.archive} }
 
 // Approvals returns the requests and approvals for reading.
-func (v *View) Approvals() approvals.View { return approvals.NewView(v.snapshot()) }
+func (v *View) Approvals() approvals.View { return approvals.NewView(v.moduleSnapshot()) }
 
 // Accounting returns the quotas, reputations and spending of agents for reading.
 func (v *View) Accounting() accounting.View {
-	return accounting.NewView(v.snapshot(), v.head.SelfRegistered)
+	return accounting.NewView(v.moduleSnapshot(), v.head.SelfRegistered)
 }
 
 // Memories returns the memories and erasures for reading.
 func (v *View) Memories() memories.View { return memories.NewView(v.snap) }
 
 // Patterns returns the offered patterns for reading.
-func (v *View) Patterns() patterns.View { return patterns.NewView(v.snapshot()) }
+func (v *View) Patterns() patterns.View { return patterns.NewView(v.moduleSnapshot()) }
 
 // Trading returns the holders and licenses of the market for reading. See also [View.Market].
 func (v *View) Trading() computemarket.View { return computemarket.NewView(v.snap) }
@@ -196,7 +196,7 @@ func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }
 
 // ClockAt returns the Unix milliseconds that the leader's clock shows at a later log time, if nobody sets the clocks.
 func (v *View) ClockAt(logMillis int64) int64 {
-	return v.head.latest().ClockAt(logMillis)
+	return v.head.latestTime().ClockAt(logMillis)
 }
 
 // AheadMillis returns how far log time was ahead of the leader's clock at the last entry.
@@ -236,11 +236,11 @@ func (v *View) Receipt(digest [32]byte) (Receipt, error) {
 
 // EntryOf returns the entry of the proof with a digest, or [ErrNotFound].
 func (v *View) EntryOf(digest [32]byte) (*entry.Entry, error) {
-	es, err := v.entries()
+	er, err := v.entryReader()
 	if err != nil {
 		return nil, err
 	}
-	e, err := es.find(proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
+	e, err := er.find(proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
 	if err != nil {
 		return nil, fmt.Errorf("proof %s: %w", hexOf(digest[:]), err)
 	}
@@ -249,12 +249,12 @@ func (v *View) EntryOf(digest [32]byte) (*entry.Entry, error) {
 
 // HasProofs reports for each proof whether it has an entry.
 func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
-	es, err := v.entries()
+	er, err := v.entryReader()
 	if err != nil {
 		return nil, err
 	}
 
-	tail, err := es.tail()
+	tail, err := er.unindexedRows()
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 	found := make([]bool, len(proofs))
 	for i, proof := range proofs {
 		digest := proof.Digest()
-		_, err := es.findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
+		_, err := er.findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return nil, err
 		}
@@ -273,12 +273,12 @@ func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 
 // EntryByEnvelopeID returns the newest entry whose envelope has an id, or [ErrNotFound].
 func (v *View) EntryByEnvelopeID(id string) (*entry.Entry, error) {
-	es, err := v.entries()
+	er, err := v.entryReader()
 	if err != nil {
 		return nil, err
 	}
 
-	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *entry.Entry) bool {
+	e, err := er.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *entry.Entry) bool {
 		return e.Envelope != nil && e.Envelope.EnvelopeID == id
 	})
 	if err != nil {
@@ -304,10 +304,10 @@ func (v *View) Seals() int64 { return v.meta.Seals }
 
 // SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some seals before its
 // latest [RecentSealsKept], so use [View.NextSeal] to iterate.
-func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.snap, number) }
+func (v *View) SealAt(number int64) (*entry.Seal, error) { return loadSeal(v.snap, number) }
 
 // NextSeal returns the first seal from a number on that this replica has, or [ErrNotFound].
-func (v *View) NextSeal(number int64) (*entry.Seal, error) { return nextSeal(v.snap, number) }
+func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
@@ -316,7 +316,7 @@ func (v *View) Withheld() int64 { return v.meta.Withheld }
 // certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the newest
 // [WithheldKept] are kept; for others, the error is [ErrNotFound].
 func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
-	return sealUnder(v.snap, withheldKey(number))
+	return loadSealByKey(v.snap, withheldKey(number))
 }
 
 // SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
@@ -327,7 +327,7 @@ func (v *View) SealFrom(size int64) (int64, error) {
 
 // SealUnder is [View.SealFrom] without the seals from before a version of the federation document.
 func (v *View) SealUnder(document, size int64) (int64, error) {
-	return sealFrom(v.snap, v.meta.Seals, document, size)
+	return findSealNumber(v.snap, v.meta.Seals, document, size)
 }
 
 // SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers to which a later seal is as
@@ -337,8 +337,8 @@ func (v *View) SealCovering(size int64) (int64, error) {
 	return number, err
 }
 
-func sealFrom(g store.Reader, seals, document, size int64) (int64, error) {
-	number, certain, err := searchSeals(g, seals, document, size)
+func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, error) {
+	number, certain, err := searchSeals(g, sealCount, document, size)
 	if err == nil && !certain {
 		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.Pruned(g))
 	}
@@ -347,12 +347,12 @@ func sealFrom(g store.Reader, seals, document, size int64) (int64, error) {
 
 // searchSeals returns the first seal in g that has at least a document's version and a size, or else the number of
 // seals. certain is false if a pruned or discarded seal may have had them too.
-func searchSeals(g store.Reader, seals, document, size int64) (number int64, certain bool, failed error) {
+func searchSeals(g store.Reader, sealCount, document, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.Seal
-	from := sort.Search(int(seals), func(i int) bool {
-		s, err := nextSeal(g, int64(i))
+	from := sort.Search(int(sealCount), func(i int) bool {
+		s, err := loadNextSeal(g, int64(i))
 		if err != nil {
-			failed = err
+			readErr = err
 			return true
 		}
 		if s.Size < size || s.Document < document {
@@ -362,8 +362,8 @@ func searchSeals(g store.Reader, seals, document, size int64) (number int64, cer
 		found = s
 		return true
 	})
-	if failed != nil || found == nil {
-		return seals, true, failed
+	if readErr != nil || found == nil {
+		return sealCount, true, readErr
 	}
 
 	// The seals between the two numbers are missing.

@@ -45,7 +45,7 @@ func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, 
 		return invitee, false, err
 	}
 
-	invitee, err = v.Registry().TryJoin(env, &act.registry, doc, v.region, v.head.at(nowMillis))
+	invitee, err = v.Registry().TryJoin(env, &act.registry, doc, v.region, v.head.nextTime(nowMillis))
 	denial, denied := errors.AsType[*pci.Reject](err)
 	switch {
 	case !denied:
@@ -55,6 +55,6 @@ func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, 
 	case denial.Detail == grant.ReasonInvitationBusy:
 		return invitee, false, ErrInvitationBusy
 	default:
-		return invitee, false, module.Deny(denial.Code, cmp.Or(sentence(denial.Detail), denial.Detail))
+		return invitee, false, module.Deny(denial.Code, cmp.Or(explainReason(denial.Detail), denial.Detail))
 	}
 }

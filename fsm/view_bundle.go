@@ -23,14 +23,14 @@ func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err er
 	c = new(certificate.AnchorChain)
 	c.Certificate, err = v.Certificate(seal.Number)
 	if err == nil {
-		c.Documents, err = documentsFor(v, seal.Document)
+		c.Documents, err = listBundleDocuments(v, seal.Document)
 	}
 	return c, err
 }
 
-// documentsFor returns the documents of a bundle whose certificate names a version. If they do not fit, it leaves out
-// the oldest ones.
-func documentsFor(view *View, version int64) (list []entry.Adoption, err error) {
+// listBundleDocuments returns the documents of a bundle whose certificate names a version. If they do not fit, it
+// leaves out the oldest ones.
+func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err error) {
 	size := 0
 	add := func(a *entry.Adoption) bool {
 		size += len(a.Document)
@@ -57,14 +57,14 @@ func documentsFor(view *View, version int64) (list []entry.Adoption, err error) 
 		return nil, err
 	}
 
-	before, err := view.Documents().Text(oldest.Previous)
+	predecessor, err := view.Documents().Text(oldest.Previous)
 	if err != nil {
 		return nil, err
 	}
 
 	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the
 	// bundle can verify the signatures, so they are left out.
-	fits := add(&entry.Adoption{Version: oldest.Version - 1, Document: before})
+	fits := add(&entry.Adoption{Version: oldest.Version - 1, Document: predecessor})
 	if !fits {
 		first := &list[len(list)-1]
 		first.Decision = nil

@@ -20,7 +20,7 @@ func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if !last.proof {
+		if !last.isProof {
 			continue
 		}
 

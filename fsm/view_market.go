@@ -12,16 +12,16 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// marketAt caches the status of the market, because computing it takes a pass over all holders.
-type marketAt struct {
+// cachedMarketStatus caches the status of the market, because computing it takes a pass over all holders.
+type cachedMarketStatus struct {
 	size   int64 // of the ledger
 	status computemarket.Status
 }
 
-// showMarket caches the committed status of the market for views, if the market is open.
-func (m *Machine) showMarket() {
+// publishMarketStatus caches the committed status of the market for views, if the market is open.
+func (m *Machine) publishMarketStatus() {
 	if status, ok := m.exchange.Status(); ok {
-		m.committed.Store(&marketAt{m.log.Size(), status})
+		m.marketStatus.Store(&cachedMarketStatus{m.log.Size(), status})
 	}
 }
 
@@ -79,7 +79,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 		}
 
 		for i := len(records) - 1; i >= 0 && len(all) < countMax; i-- {
-			e, err := v.epochAt(records[i])
+			e, err := v.loadEpoch(records[i])
 			if errors.Is(err, merkle.ErrPruned) {
 				return all, nil // this record and the older ones are about to be deleted
 			}
@@ -95,7 +95,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	return all, nil
 }
 
-func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {
+func (v *View) loadEpoch(record []byte) (*outcome.Epoch, error) {
 	if len(record) != 8 {
 		return nil, fmt.Errorf("epoch record has an invalid size of %d bytes", len(record))
 	}
@@ -117,7 +117,7 @@ func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {
 
 // checkEpoch compares the record of an epoch with the entry that it names.
 func (v *View) checkEpoch(key, record []byte) (number int64, err error) {
-	s, err := v.epochAt(record)
+	s, err := v.loadEpoch(record)
 	if err != nil {
 		return 0, err
 	}

@@ -16,10 +16,10 @@ const endSearchMax = 1 << 14
 // EndOf returns the entry that [entry.Entry.Ends] a call. The error is [ErrNotFound] if it finds none. That is no proof
 // that there is none: the search in an archive, or among the many branches of a session, has a limit.
 func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
-	end, certain, err := v.endByRows(call)
+	end, certain, err := v.findEndInRows(call)
 	lacksRows := errors.Is(err, ErrNotFound) || errors.Is(err, merkle.ErrPruned)
 	if lacksRows || (err == nil && !certain) {
-		end, err = v.endByEntries(call)
+		end, err = v.findEndInEntries(call)
 	}
 
 	if err == nil && end == nil {
@@ -31,9 +31,9 @@ func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
 	return end, nil
 }
 
-// endByRows looks at the next steps of the call's session, at most [stepEvery] of them. certain is true if it has found
-// the end, or has seen all later steps.
-func (v *View) endByRows(call *entry.Entry) (end *entry.Entry, certain bool, err error) {
+// findEndInRows looks at the next steps of the call's session, at most [stepIndexInterval] of them. certain is true if
+// it has found the end, or has seen all later steps.
+func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool, err error) {
 	id := call.Outcome.Session
 	latest, err := v.LastEntryOf(id)
 	if err != nil {
@@ -46,13 +46,13 @@ func (v *View) endByRows(call *entry.Entry) (end *entry.Entry, certain bool, err
 
 	// If the session has expired and its id is in use again, the rows do not lead back to the call.
 	index := start
-	for looked := 0; index > call.Index && looked < stepEvery; looked++ {
+	for searched := 0; index > call.Index && searched < stepIndexInterval; searched++ {
 		step, err := readRow(v.snap, index)
 		if err != nil {
 			return nil, false, err
 		}
 
-		if step.parent == call.Index || step.merge {
+		if step.parent == call.Index || step.isMerge {
 			candidate, err := v.Entry(index)
 			if err != nil || candidate.Ends(call) {
 				return candidate, true, err
@@ -74,7 +74,7 @@ func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 		return 0, err
 	}
 
-	number := (step.number/stepEvery + 1) * stepEvery
+	number := (step.number/stepIndexInterval + 1) * stepIndexInterval
 	if number > last.number {
 		return latest, nil
 	}
@@ -86,8 +86,8 @@ func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 	return kv.ParseIndex(value)
 }
 
-// endByEntries reads the entries after a call, which may be in the archive. It returns nil if none of them ends it.
-func (v *View) endByEntries(call *entry.Entry) (end *entry.Entry, err error) {
+// findEndInEntries reads the entries after a call, which may be in the archive. It returns nil if none of them ends it.
+func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error) {
 	size, err := v.Ledger().Size()
 	from := call.Index + 1
 	if err != nil || from >= size {

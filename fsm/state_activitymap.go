@@ -19,11 +19,11 @@ import (
 // to the state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The
 // root of the map is that of an RFC 6962 tree over its chunks. The bits before the horizon are zero.
 type activityMap struct {
-	first   int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
-	chunks  []activityChunk
-	hashes  [][]merkle.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
-	stale   []int           // chunks that changed since hashes were computed
-	unsaved []int           // chunks that changed since they were written
+	firstChunk int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
+	chunks     []activityChunk
+	hashes     [][]merkle.Hash // by level, leaves first; a node without a sibling is repeated on the next level
+	stale      []int           // chunks that changed since hashes were computed
+	unsaved    []int           // chunks that changed since they were written
 }
 
 type activityChunk struct {
@@ -32,9 +32,9 @@ type activityChunk struct {
 }
 
 func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
-	a := &activityMap{first: int(horizon / entry.ChunkEntries)}
+	a := &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
-		number := int64(a.first + len(a.chunks))
+		number := int64(a.firstChunk + len(a.chunks))
 		if !bytes.Equal(key, kv.Numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
 			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, number)
 		}
@@ -46,20 +46,20 @@ func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 }
 
 // chunkOf returns the place in chunks of an entry's bit. It is negative if that chunk is no longer stored.
-func (a *activityMap) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.first }
+func (a *activityMap) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.firstChunk }
 
-// forget clears all bits before the horizon, and drops the chunks before its own.
-func (a *activityMap) forget(t *kv.Tx, horizon int64) {
+// discardBefore clears all bits before the horizon, and drops the chunks before its own.
+func (a *activityMap) discardBefore(txn *kv.Tx, horizon int64) {
 	if dropped := a.chunkOf(horizon); dropped > 0 {
-		a.save(t)
-		for at := range dropped {
-			t.Delete(kv.Numbered(keyActivity, int64(a.first+at)))
+		a.save(txn)
+		for slot := range dropped {
+			txn.Delete(kv.Numbered(keyActivity, int64(a.firstChunk+slot)))
 		}
 
-		*a = activityMap{first: a.first + dropped, chunks: a.chunks[dropped:]}
-		for at := range a.chunks {
-			a.chunks[at].stale = true
-			a.stale = append(a.stale, at)
+		*a = activityMap{firstChunk: a.firstChunk + dropped, chunks: a.chunks[dropped:]}
+		for slot := range a.chunks {
+			a.chunks[slot].stale = true
+			a.stale = append(a.stale, slot)
 		}
 	}
 
@@ -70,47 +70,47 @@ func (a *activityMap) forget(t *kv.Tx, horizon int64) {
 
 // set sets or clears the bit of an entry.
 func (a *activityMap) set(index int64, active bool) {
-	at := a.chunkOf(index)
-	for len(a.chunks) <= at {
-		a.touch(len(a.chunks))
+	slot := a.chunkOf(index)
+	for len(a.chunks) <= slot {
+		a.markChanged(len(a.chunks))
 	}
 
-	a.touch(at)
+	a.markChanged(slot)
 	bit := byte(1) << (index % 8)
-	if b := &a.chunks[at].bits[index%entry.ChunkEntries/8]; active {
+	if b := &a.chunks[slot].bits[index%entry.ChunkEntries/8]; active {
 		*b |= bit
 	} else {
 		*b &^= bit
 	}
 }
 
-func (a *activityMap) active(index int64) bool {
-	at := a.chunkOf(index)
-	return at >= 0 && at < len(a.chunks) && entry.ChunkBit(&a.chunks[at].bits, index)
+func (a *activityMap) isActive(index int64) bool {
+	slot := a.chunkOf(index)
+	return slot >= 0 && slot < len(a.chunks) && entry.ChunkBit(&a.chunks[slot].bits, index)
 }
 
-// touch marks a chunk as changed. It adds the chunk if it is the next one.
-func (a *activityMap) touch(at int) {
-	if at == len(a.chunks) {
+// markChanged marks a chunk as changed. It adds the chunk if it is the next one.
+func (a *activityMap) markChanged(slot int) {
+	if slot == len(a.chunks) {
 		a.chunks = append(a.chunks, activityChunk{})
 	}
-	c := &a.chunks[at]
+	c := &a.chunks[slot]
 	if !c.stale {
 		c.stale = true
-		a.stale = append(a.stale, at)
+		a.stale = append(a.stale, slot)
 	}
 	if !c.unsaved {
 		c.unsaved = true
-		a.unsaved = append(a.unsaved, at)
+		a.unsaved = append(a.unsaved, slot)
 	}
 }
 
 // save adds the chunks that changed since the last call to the transaction.
-func (a *activityMap) save(t *kv.Tx) {
-	for _, at := range a.unsaved {
-		c := &a.chunks[at]
+func (a *activityMap) save(txn *kv.Tx) {
+	for _, slot := range a.unsaved {
+		c := &a.chunks[slot]
 		c.unsaved = false
-		t.Set(kv.Numbered(keyActivity, int64(a.first+at)), c.bits[:])
+		txn.Set(kv.Numbered(keyActivity, int64(a.firstChunk+slot)), c.bits[:])
 	}
 	a.unsaved = a.unsaved[:0]
 }
@@ -128,10 +128,10 @@ func (a *activityMap) root() merkle.Hash {
 	slices.Sort(a.stale)
 	changed := a.stale
 	for i := range changed {
-		changed[i] += a.first
+		changed[i] += a.firstChunk
 	}
 
-	width := a.first + len(a.chunks)
+	width := a.firstChunk + len(a.chunks)
 	for level := 0; ; level++ {
 		if level == len(a.hashes) {
 			a.hashes = append(a.hashes, nil)
@@ -140,7 +140,7 @@ func (a *activityMap) root() merkle.Hash {
 		missing := width - a.width(level)
 		a.hashes[level] = append(a.hashes[level], make([]merkle.Hash, missing)...)
 		for _, i := range changed {
-			a.hashes[level][i-(a.first>>level)] = a.hashAt(level, i)
+			a.hashes[level][i-(a.firstChunk>>level)] = a.computeNode(level, i)
 		}
 
 		if width == 1 {
@@ -159,10 +159,10 @@ func (a *activityMap) root() merkle.Hash {
 	return a.hashes[len(a.hashes)-1][0]
 }
 
-// hashAt computes a node of the tree from the level below.
-func (a *activityMap) hashAt(level, i int) merkle.Hash {
+// computeNode computes a node of the tree from the level below.
+func (a *activityMap) computeNode(level, i int) merkle.Hash {
 	if level == 0 {
-		chunk := &a.chunks[i-a.first]
+		chunk := &a.chunks[i-a.firstChunk]
 		chunk.stale = false
 		return tlog.RecordHash(chunk.bits[:])
 	}
@@ -175,12 +175,12 @@ func (a *activityMap) hashAt(level, i int) merkle.Hash {
 }
 
 // width returns the number of nodes on a level, including those that are not stored.
-func (a *activityMap) width(level int) int { return (a.first >> level) + len(a.hashes[level]) }
+func (a *activityMap) width(level int) int { return (a.firstChunk >> level) + len(a.hashes[level]) }
 
 // node returns a node of the tree. Those that are not stored cover only zeros.
 func (a *activityMap) node(level, i int) merkle.Hash {
-	if at := i - (a.first >> level); at >= 0 {
-		return a.hashes[level][at]
+	if slot := i - (a.firstChunk >> level); slot >= 0 {
+		return a.hashes[level][slot]
 	}
 
 	zeros := tlog.RecordHash(make([]byte, entry.ChunkBytes))
@@ -190,8 +190,8 @@ func (a *activityMap) node(level, i int) merkle.Hash {
 	return zeros
 }
 
-// path returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
-func (a *activityMap) path(index int64) (path []merkle.Hash) {
+// auditPath returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
+func (a *activityMap) auditPath(index int64) (path []merkle.Hash) {
 	i := int(index / entry.ChunkEntries)
 	for level := range len(a.hashes) - 1 {
 		if sibling := i ^ 1; sibling < a.width(level) {
@@ -202,8 +202,8 @@ func (a *activityMap) path(index int64) (path []merkle.Hash) {
 	return path
 }
 
-// count returns the number of set bits.
-func (a *activityMap) count() (n int64) {
+// countActive returns the number of set bits.
+func (a *activityMap) countActive() (n int64) {
 	for i := range a.chunks {
 		for _, b := range a.chunks[i].bits {
 			n += int64(bits.OnesCount8(b))

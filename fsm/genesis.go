@@ -1,0 +1,73 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// EncodeGenesis returns the command that creates the ledger with a federation document, under [LatestStateVersion].
+func EncodeGenesis(stampMillis int64, document []byte) []byte {
+	return encodeCommand(command{
+		Kind:        kindGenesis,
+		StampMillis: stampMillis,
+		Payload:     append(binary.AppendVarint(nil, LatestStateVersion), document...),
+	})
+}
+
+// applyGenesis applies the command of [EncodeGenesis].
+func (m *Machine) applyGenesis(payload []byte) error {
+	version, n := binary.Varint(payload)
+	if n <= 0 {
+		return fmt.Errorf("%w: the bootstrap command does not specify a state version", ErrStop)
+	}
+	return m.appendGenesis(version, payload[n:])
+}
+
+// appendGenesis appends the first entry of the ledger, which names the federation document and the state version. The
+// document's voters become the region's voters. It does nothing if the ledger has entries: two leaders may both have
+// seen an empty one.
+func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
+	if m.log.Size() > 0 {
+		return nil
+	}
+	if m.version, err = m.cfg.findStateVersion(version, ""); err != nil {
+		return err
+	}
+
+	doc, err := m.parseDocument(document)
+	if err != nil {
+		return err
+	}
+	if err := m.documents.CheckLineage(m.txn, m.cfg.Region, doc); err != nil {
+		return err
+	}
+	if err := m.useDocument(doc); err != nil {
+		return err
+	}
+	if kept := m.region.Keeps.Entries; kept > 0 {
+		return fmt.Errorf("%w: region %s must continue its existing ledger, keeping %d entries",
+			documents.ErrUntrusted, m.cfg.Region, kept)
+	}
+
+	m.head = headRecord{
+		StateVersion: version, TimeMillis: m.leaderClock, Document: doc.Version, DocumentDigest: doc.Digest(),
+		TimestampWindowMillis: m.constitution.Thresholds.TimestampWindowMillis,
+	}
+	documents.Bootstrap(m.txn, doc)
+
+	if err := m.registry.Bootstrap(m.exec()); err != nil {
+		return err
+	}
+	m.scratch.Merge()
+
+	if err := m.activateMarketRules(); err != nil {
+		return err
+	}
+
+	return m.appendSystemEntry(entry.KindGenesis, m.head.TimeMillis, entry.Outcome{
+		Document: doc.Version, DocumentDigest: hexOf(m.head.DocumentDigest[:]), StateVersion: version,
+	})
+}
