@@ -23,8 +23,8 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 	return ex.Now.Clock + millis
 }
 
-// invite applies access.invite.
-func (r *Registry) invite(ex *module.Exec, by signers, invite *grant.Invite) error {
+// applyInvite applies access.invite.
+func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite) error {
 	invitation := &grant.Grant{
 		Name:          invite.Name,
 		Kind:          grant.KindInvitation,
@@ -41,7 +41,7 @@ func (r *Registry) invite(ex *module.Exec, by signers, invite *grant.Invite) err
 		HoldMillis:    invite.HoldMillis,
 	}
 
-	if err := by.checkTrust(ex, trustsInvitees(ex, invitation)); err != nil {
+	if err := by.checkQuorumIfRelaxing(ex, invitationRelaxesRule(ex, invitation)); err != nil {
 		return err
 	}
 	return r.issueGrant(ex, invitation)
@@ -49,24 +49,24 @@ func (r *Registry) invite(ex *module.Exec, by signers, invite *grant.Invite) err
 
 // issueGrant stores a grant that an operator has made. A retry changes nothing.
 func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
-	was, found, err := loadGrant(ex.Tx, g.Key)
+	existing, found, err := loadGrant(ex.Tx, g.Key)
 	if err != nil {
 		return err
 	}
 
-	if found && was.Name == g.Name && was.Kind == g.Kind && was.Role == g.Role {
-		return denyUnlessActive(was, ex.Now.Clock)
+	if found && existing.Name == g.Name && existing.Kind == g.Kind && existing.Role == g.Role {
+		return denyUnlessActive(existing, ex.Now.Clock)
 	}
 	if err := r.CheckKeyUnused(ex, g.Key); err != nil {
 		return err
 	}
 	if g.Role == grant.ReadReplica {
-		if err := denyVotersName(ex, g.Name); err != nil {
+		if err := checkNotVoterName(ex, g.Name); err != nil {
 			return err
 		}
 	}
 	if g.Reusable {
-		if err := r.rotate(ex, g); err != nil {
+		if err := r.rotateInvitation(ex, g); err != nil {
 			return err
 		}
 	}
@@ -80,8 +80,8 @@ func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	return nil
 }
 
-// namedGrant returns the grant that an operator names, or denies an unknown one.
-func namedGrant(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
+// resolveGrantRef returns the grant that an operator names, or denies an unknown one.
+func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	g, found, err := loadGrant(ex.Tx, ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
 		err = module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
@@ -89,10 +89,10 @@ func namedGrant(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	return g, err
 }
 
-// checkChanges denies a further item of an action that has changed too many grants, since the registry had a version.
-// One item can end an invitation with all its holders and their agents.
-func (r *Registry) checkChanges(since int64) error {
-	if r.summary.Version-since >= grant.ChangesMax {
+// checkChangeLimit denies a further item of an action that has changed too many grants, since the registry had a
+// version. One item can end an invitation with all its holders and their agents.
+func (r *Registry) checkChangeLimit(startVersion int64) error {
+	if r.summary.Version-startVersion >= grant.ChangesMax {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonChanges)
 	}
 	return nil
@@ -102,21 +102,21 @@ func (r *Registry) checkChanges(since int64) error {
 func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) error {
 	version := r.summary.Version
 	forOperator := false
-	trusted := false
+	relaxesRule := false
 
 	cosigners := ex.Doc.Cosigned(ex.Region.Name, action.AccessGrant, by.proof.Payload.Data, by.cosigned)
 	for i := range batch.Add {
-		if err := r.checkChanges(version); err != nil {
+		if err := r.checkChangeLimit(version); err != nil {
 			return err
 		}
-		if err := r.addItem(ex, &batch.Add[i], by.sender(), cosigners); err != nil {
+		if err := r.issueBatchItem(ex, &batch.Add[i], by.sender(), cosigners); err != nil {
 			return err
 		}
 		forOperator = forOperator || batch.Add[i].Role == grant.Operator
 	}
 
 	for _, ref := range batch.Accept {
-		g, err := namedGrant(ex, ref)
+		g, err := resolveGrantRef(ex, ref)
 		if err != nil {
 			return err
 		}
@@ -129,16 +129,18 @@ func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) 
 			return err
 		}
 		forOperator = forOperator || g.Role == grant.Operator
-		trusted = trusted || (isNewApprover && trustsApprover(ex, g.Teams))
+		relaxesRule = relaxesRule || (isNewApprover && approverRelaxesRule(ex, g.Teams))
 	}
 
 	if forOperator {
 		return by.checkQuorum(ex)
 	}
-	return by.checkTrust(ex, trusted)
+	return by.checkQuorumIfRelaxing(ex, relaxesRule)
 }
 
-func (r *Registry) addItem(ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
+func (r *Registry) issueBatchItem(
+	ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key,
+) error {
 	operator := cmp.Or(item.Operator, sender)
 	if !ex.Region.IsOperator(operator) {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
@@ -175,7 +177,7 @@ func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer)
 	case g.Role == grant.Approver:
 		return r.acceptApprover(ex, g)
 	case g.Role == grant.Operator && ex.Region.IsOperator(g.Keys[grant.OperatorKey]):
-		return r.settleGrant(ex, g)
+		return r.finalizeGrant(ex, g)
 	default:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
@@ -194,19 +196,19 @@ func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 
 	g.Accepted = true
 	g.State = grant.Active
-	agent := agentOfGrant(g, grant.ApproverID(key), key)
+	agent := newAgentForGrant(g, grant.ApproverID(key), key)
 	agent.Approver = true
 	return r.admitAgent(ex, g, agent)
 }
 
-// isSettled reports whether a grant is a key or a token that has been given a role, and is not revoked.
-func isSettled(g *grant.Grant, role grant.Role) bool {
+// isActiveAs reports whether a grant is a key or a token that has been given a role, and is not revoked.
+func isActiveAs(g *grant.Grant, role grant.Role) bool {
 	return g.Kind != grant.KindInvitation && g.Role == role && g.State == grant.Active
 }
 
-// settleGrant activates the grant of a voter, an operator or a region. Enough operators have agreed to it, so it no
+// finalizeGrant activates the grant of a voter, an operator or a region. Enough operators have agreed to it, so it no
 // longer ends with an invitation, which one of them could revoke.
-func (r *Registry) settleGrant(ex *module.Exec, g *grant.Grant) error {
+func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
 	}
@@ -227,22 +229,22 @@ func (r *Registry) settleGrant(ex *module.Exec, g *grant.Grant) error {
 // revokeAccess applies access.revoke.
 func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) error {
 	version := r.summary.Version
-	locksOut := false
+	locksOutOperator := false
 	for _, ref := range refs {
-		if err := r.checkChanges(version); err != nil {
+		if err := r.checkChangeLimit(version); err != nil {
 			return err
 		}
 
-		g, err := namedGrant(ex, ref)
+		g, err := resolveGrantRef(ex, ref)
 		switch {
 		case err != nil:
 			return err
-		case isSettled(g, grant.Voter):
+		case isActiveAs(g, grant.Voter):
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonVotes)
-		case isSettled(g, grant.Region):
+		case isActiveAs(g, grant.Region):
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 		case g.RoleAt(ex.Now.Clock) == grant.Operator && g.IssuedBy.Operator != by.sender():
-			locksOut = true
+			locksOutOperator = true
 		}
 
 		if err := r.revokeGrant(ex, g); err != nil {
@@ -250,14 +252,14 @@ func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) e
 		}
 	}
 
-	if locksOut {
+	if locksOutOperator {
 		return by.checkQuorum(ex)
 	}
 	return nil
 }
 
-// settleVoter checks the key of a new voter, and settles its grant if it has one.
-func (r *Registry) settleVoter(ex *module.Exec, node federation.Key, by grant.Issuer) error {
+// finalizeVoterGrant checks the key of a new voter, and settles its grant if it has one.
+func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by grant.Issuer) error {
 	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err
 	}
@@ -275,12 +277,12 @@ func (r *Registry) settleVoter(ex *module.Exec, node federation.Key, by grant.Is
 
 	g.Role = grant.Voter
 	g.AcceptedBy = &by
-	return r.settleGrant(ex, g)
+	return r.finalizeGrant(ex, g)
 }
 
 // closeInvitations ends the invitations with a use count after a recovery, because a lost entry may have used any of
 // them. Their holders stay. Reusable invitations stay too, like tokens: operators review them before region.reopen.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
 	r.summary.Version++
-	return kv.Save(ex.Tx, stateClosed.Key(""), ex.Index)
+	return kv.Save(ex.Tx, stateInvitationsClosed.Key(""), ex.Index)
 }

@@ -16,13 +16,13 @@ import (
 
 // Action is the parsed payload.data of an action that changes the registry. Only the fields for its name are set.
 type Action struct {
-	name     string
-	register Agent
-	subject  string // agent_id, of agent.revoke
-	teams    teamChange
-	voter    voterChange
-	access   *grant.Request        // nil for other actions than access.*
-	cosigned *federation.Cosigners // may be nil; that of region.voter is read by the machine
+	name          string
+	register      Agent
+	revokeAgentID string // agent_id, of agent.revoke
+	teams         teamChange
+	voter         voterChange
+	access        *grant.Request        // nil for other actions than access.*
+	cosigned      *federation.Cosigners // may be nil; that of region.voter is read by the machine
 }
 
 // Read parses payload.data of agent.register, agent.revoke, agent.teams, region.voter or access.*. It reports mistakes
@@ -33,7 +33,7 @@ func (a *Action) Read(name string, data *pci.Object) {
 	case action.AgentRegister:
 		a.readRegister(data)
 	case action.AgentRevoke:
-		a.subject = ReadSubject(data)
+		a.revokeAgentID = ReadSubject(data)
 	case action.AgentTeams:
 		a.readTeams(data)
 	case action.RegionVoter:
@@ -55,19 +55,19 @@ func (r *Registry) Apply(ex *module.Exec, env *pci.Envelope, from *Sender, act *
 	case action.AgentRegister:
 		return r.applyRegister(ex, by, act.register)
 	case action.AgentRevoke:
-		return r.applyRevoke(ex, act.subject)
+		return r.applyRevoke(ex, act.revokeAgentID)
 	case action.AgentTeams:
 		return r.setTeams(ex, by, &act.teams)
 	case action.RegionVoter:
 		return r.changeVoters(ex, by.issuer(ex), &act.voter)
 	case action.AccessInvite:
-		return r.invite(ex, by, &act.access.Invite)
+		return r.applyInvite(ex, by, &act.access.Invite)
 	case action.AccessGrant:
 		return r.grantAccess(ex, by, &act.access.Batch)
 	case action.AccessRevoke:
 		return r.revokeAccess(ex, by, act.access.Revoke)
 	case action.AccessJoin:
-		return r.join(ex, from.Grant, &act.access.Join)
+		return r.applyJoin(ex, from.Grant, &act.access.Join)
 	case action.AccessRegister:
 		return r.registerForWorkstation(ex, from.Grant, &act.access.Register)
 	case action.AccessRenew:
@@ -122,9 +122,9 @@ func (a *Action) readAccess(data *pci.Object) {
 		entry.ReadReason(data)
 	}
 
-	checkID := func(member, id string) {
+	checkID := func(field, id string) {
 		if err := entry.CheckAgentID(id); id != "" && err != nil {
-			data.Failf("%s: %v", member, err)
+			data.Failf("%s: %v", field, err)
 		}
 	}
 	checkID("data.owner", a.access.Invite.Owner)

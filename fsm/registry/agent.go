@@ -103,9 +103,9 @@ func (a *Agent) MayUseScope(scope string) bool {
 	return !isTeam || slices.Contains(a.Teams, team)
 }
 
-// holdsGrant reports whether the agent's own key was admitted, unlike that of a workstation's later agent. The agent of
-// a login does not count.
-func (a *Agent) holdsGrant() bool {
+// isInvitationHolder reports whether the agent's own key was admitted, unlike that of a workstation's later agent. The
+// agent of a login does not count.
+func (a *Agent) isInvitationHolder() bool {
 	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
 }
 
@@ -116,26 +116,26 @@ func AccountName(account string) string { return account[strings.LastIndexByte(a
 func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err error) {
 	found, err = kv.Load(state, stateAgent.Key(id), &agent)
 	if err == nil && found {
-		err = agent.followIssuers(state)
+		err = agent.applyOperatorRemovals(state)
 	}
 	return agent, found, err
 }
 
-// followIssuers applies the removals of operators to an agent as it is stored.
-func (a *Agent) followIssuers(state store.Getter) error {
+// applyOperatorRemovals applies the removals of operators to an agent as it is stored.
+func (a *Agent) applyOperatorRemovals(state store.Getter) error {
 	if a.RevokedMillis != 0 {
 		return nil
 	}
 
-	former, err := followIssuers(state, &a.IssuedBy, a.AcceptedBy, a.TeamsBy)
+	former, err := resolveIssuers(state, &a.IssuedBy, a.AcceptedBy, a.TeamsBy)
 	if former != nil {
 		a.RevokedMillis = former.LogMillis
 	}
 	return err
 }
 
-// dependOn makes an agent end with a grant, and with the operators who gave it.
-func (a *Agent) dependOn(g *grant.Grant) {
+// bindToGrant makes an agent end with a grant, and with the operators who gave it.
+func (a *Agent) bindToGrant(g *grant.Grant) {
 	a.Grant = g.Key
 	a.IssuedBy = g.IssuedBy
 	a.AcceptedBy = g.AcceptedBy
@@ -154,7 +154,7 @@ func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err e
 		return Agent{}, false, err
 	}
 	if r.summary.HasFormerOperators {
-		if err := loaded.agent.followIssuers(ex.Outer); err != nil {
+		if err := loaded.agent.applyOperatorRemovals(ex.Outer); err != nil {
 			return Agent{}, false, err
 		}
 	}
@@ -177,28 +177,29 @@ func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 
 // applyRegister applies agent.register, which an operator has signed.
 func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error {
-	was, _, err := LoadAgent(ex.Tx, agent.ID)
+	existing, _, err := LoadAgent(ex.Tx, agent.ID)
 	if err != nil {
 		return err
 	}
 
 	// An agent that has registered itself gets an owner and a grant now.
-	adopted := was.SelfRegistered && was.RevokedMillis == 0 && was.PublicKey == agent.PublicKey
-	if !adopted {
-		was.Teams = nil
+	upgradesSelfRegistered := existing.SelfRegistered && existing.RevokedMillis == 0 &&
+		existing.PublicKey == agent.PublicKey
+	if !upgradesSelfRegistered {
+		existing.Teams = nil
 	}
-	if err := by.checkTrust(ex, trustsAgent(ex, &agent, was.Teams)); err != nil {
+	if err := by.checkQuorumIfRelaxing(ex, agentRelaxesRule(ex, &agent, existing.Teams)); err != nil {
 		return err
 	}
 
-	own := grantOfAgent(&agent, by.issuer(ex))
-	if !adopted {
+	own := newAgentGrant(&agent, by.issuer(ex))
+	if !upgradesSelfRegistered {
 		return r.registerAgent(ex, own, agent)
 	}
 
-	agent.RegisteredMillis = was.RegisteredMillis
-	agent.RegisteredEntry = was.RegisteredEntry
-	agent.dependOn(own)
+	agent.RegisteredMillis = existing.RegisteredMillis
+	agent.RegisteredEntry = existing.RegisteredEntry
+	agent.bindToGrant(own)
 	own.Agents = []string{agent.ID}
 	if err := r.putAgent(ex, &agent); err != nil {
 		return err
@@ -206,8 +207,8 @@ func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error
 	return r.addGrant(ex, own)
 }
 
-// grantOfAgent returns a new grant for the key of an agent or an approver.
-func grantOfAgent(agent *Agent, issuer grant.Issuer) *grant.Grant {
+// newAgentGrant returns a new grant for the key of an agent or an approver.
+func newAgentGrant(agent *Agent, issuer grant.Issuer) *grant.Grant {
 	own := &grant.Grant{
 		Name:     agent.ID,
 		Kind:     grant.KindKey,
@@ -236,7 +237,7 @@ func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent)
 	}
 
 	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
-	isLogin := held.Kind == grant.KindKey && isSettled(held, grant.Operator)
+	isLogin := held.Kind == grant.KindKey && isActiveAs(held, grant.Operator)
 	if isLogin && held.IssuedBy.Operator == own.IssuedBy.Operator && !agent.Approver {
 		if err := r.checkKeyUnregistered(ex, agent.PublicKey); err != nil {
 			return err
@@ -258,27 +259,27 @@ func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent)
 
 // claimID denies a new agent whose id is in use, or was that of another owner's agent.
 func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
-	was, found, err := LoadAgent(ex.Tx, agent.ID)
+	existing, found, err := LoadAgent(ex.Tx, agent.ID)
 	switch {
 	case err != nil || !found:
 		return err
-	case was.RevokedMillis == 0:
+	case existing.RevokedMillis == 0:
 		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
-	case was.Owner != agent.Owner:
+	case existing.Owner != agent.Owner:
 		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
-	case was.IsInstance():
+	case existing.IsInstance():
 		return nil
 	}
 
 	// An agent that was revoked with its operator has left its approvals behind. The next one must not inherit them.
-	return r.onAccountEnd(ex, was.Account())
+	return r.onAccountEnd(ex, existing.Account())
 }
 
 // addAgent stores a new agent that ends with a grant. The caller has checked its id and its key.
 func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	agent.RegisteredMillis = ex.Now.Log
 	agent.RegisteredEntry = ex.Index
-	agent.dependOn(g)
+	agent.bindToGrant(g)
 	if err := r.putAgent(ex, &agent); err != nil {
 		return err
 	}

@@ -50,8 +50,8 @@ func awaitDocument(ex *module.Exec, g *grant.Grant) error {
 	return kv.Save(ex.Tx, stateAwaited.Key(string(key[:])), g.Key)
 }
 
-// awaitedGrant returns the pending grant that waits for a document with a key.
-func awaitedGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
+// findAwaitingGrant returns the pending grant that waits for a document with a key.
+func findAwaitingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
 	var holder federation.Key
 	found, err = kv.Load(ex.Tx, stateAwaited.Key(string(listed[:])), &holder)
 	if err != nil || !found {
@@ -65,17 +65,17 @@ func awaitedGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found
 // acceptOperators settles the logins of the operators that the document has added. An operator must be new: otherwise
 // any document would accept a login that somebody has requested with a stolen operator key.
 func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document) error {
-	was, _ := before.Region(ex.Region.Name)
+	previous, _ := before.Region(ex.Region.Name)
 	for _, operator := range ex.Region.Operators {
-		login, found, err := awaitedGrant(ex, operator)
+		login, found, err := findAwaitingGrant(ex, operator)
 		if err != nil {
 			return err
 		}
-		if !found || login.Role != grant.Operator || was.IsOperator(operator) {
+		if !found || login.Role != grant.Operator || previous.IsOperator(operator) {
 			continue
 		}
 
-		if err := r.settleGrant(ex, login); err != nil {
+		if err := r.finalizeGrant(ex, login); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 func (r *Registry) acceptRegions(ex *module.Exec) error {
 	for i := range ex.Doc.Regions {
 		region := &ex.Doc.Regions[i]
-		request, found, err := awaitedGrant(ex, region.LogKey)
+		request, found, err := findAwaitingGrant(ex, region.LogKey)
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func (r *Registry) acceptRegions(ex *module.Exec) error {
 		if err := kv.Save(ex.Tx, stateRegionGrant.Key(region.Name), request.Key); err != nil {
 			return err
 		}
-		if err := r.settleGrant(ex, request); err != nil {
+		if err := r.finalizeGrant(ex, request); err != nil {
 			return err
 		}
 	}
@@ -132,8 +132,8 @@ func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	return r.revokeGrantOf(ex, key)
 }
 
-// seedLogins records the logins of the document with which the ledger begins.
-func (r *Registry) seedLogins(ex *module.Exec) error {
+// addInitialLogins records the logins of the document with which the ledger begins.
+func (r *Registry) addInitialLogins(ex *module.Exec) error {
 	for _, login := range ex.Region.Logins {
 		if !ex.Region.IsOperator(login.Operator) {
 			continue

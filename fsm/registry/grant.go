@@ -23,15 +23,17 @@ const EndedMillis = 1
 
 func grantKey(key [32]byte) []byte { return stateGrant.Key(string(key[:])) }
 
-// openUnder returns what the index records of a parent's open grants begin with.
-func openUnder(parent federation.Key) kv.Prefix { return stateGrantOpen.Sub(string(parent[:]) + "/") }
+// openGrantsPrefix returns what the index records of a parent's open grants begin with.
+func openGrantsPrefix(parent federation.Key) kv.Prefix {
+	return stateGrantOpen.Sub(string(parent[:]) + "/")
+}
 
-func openKey(g *grant.Grant) []byte { return openUnder(g.Parent).Key(string(g.Key[:])) }
+func openGrantKey(g *grant.Grant) []byte { return openGrantsPrefix(g.Parent).Key(string(g.Key[:])) }
 
 // isOpen reports whether a grant can still matter. A spent invitation for one use lives on in its holder.
 func isOpen(g *grant.Grant) bool {
-	passedOn := g.IsSingleUse() && g.Uses > 0
-	return g.State != grant.Revoked && !passedOn
+	usedUp := g.IsSingleUse() && g.Uses > 0
+	return g.State != grant.Revoked && !usedUp
 }
 
 // loadGrant returns a grant as it stands after all removals of operators and all recoveries. It returns the zero grant
@@ -43,7 +45,7 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 		return g, found, err
 	}
 
-	former, err := followIssuers(state, &g.IssuedBy, g.AcceptedBy, g.TeamsBy)
+	former, err := resolveIssuers(state, &g.IssuedBy, g.AcceptedBy, g.TeamsBy)
 	switch {
 	case err != nil:
 		return g, true, err
@@ -59,15 +61,15 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 // closeIfRecovered closes an invitation from before the latest recovery. See [Registry.closeInvitations].
 func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 	var closedBefore int64
-	_, err := kv.Load(state, stateClosed.Key(""), &closedBefore)
+	_, err := kv.Load(state, stateInvitationsClosed.Key(""), &closedBefore)
 	if invitation.IssuedBy.Entry < closedBefore {
 		invitation.State = grant.Closed
 	}
 	return err
 }
 
-// indexedGrant is [loadGrant] for a key from an index, whose grant must exist.
-func indexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
+// loadIndexedGrant is [loadGrant] for a key from an index, whose grant must exist.
+func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, error) {
 	g, found, err := loadGrant(state, key)
 	if err == nil && !found {
 		err = fmt.Errorf("%w: an index references missing grant %v", kv.ErrDiverged, key)
@@ -84,23 +86,25 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// openGrants returns the keys of the open grants under a parent, apart by whether their time has run out. Each list is
-// sorted by expiry.
-func openGrants(state store.Reader, parent federation.Key, nowMillis int64) (live, ended []federation.Key, err error) {
+// listOpenGrants returns the keys of the open grants under a parent, apart by whether their time has run out. Each list
+// is sorted by expiry.
+func listOpenGrants(
+	state store.Reader, parent federation.Key, nowMillis int64,
+) (live, ended []federation.Key, err error) {
 	type record struct {
 		key     federation.Key
 		expires int64
 	}
 
 	var records []record
-	lower, upper := openUnder(parent).Range()
-	err = state.Scan(lower, upper, func(at, value []byte) error {
+	lower, upper := openGrantsPrefix(parent).Range()
+	err = state.Scan(lower, upper, func(key, value []byte) error {
 		var open record
-		if kv.Unmarshal(value, &open.expires) != nil || len(at) < len(open.key) {
-			return fmt.Errorf("%w: malformed open grant record %q", kv.ErrDiverged, at)
+		if kv.Unmarshal(value, &open.expires) != nil || len(key) < len(open.key) {
+			return fmt.Errorf("%w: malformed open grant record %q", kv.ErrDiverged, key)
 		}
 
-		copy(open.key[:], at[len(at)-len(open.key):])
+		copy(open.key[:], key[len(key)-len(open.key):])
 		records = append(records, open)
 		return nil
 	})
@@ -116,10 +120,10 @@ func openGrants(state store.Reader, parent federation.Key, nowMillis int64) (liv
 	return live, ended, err
 }
 
-// eachGrant reads each grant just before it visits it, so visit may change the others.
-func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
+// forEachGrant reads each grant just before it visits it, so visit may change the others.
+func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
-		g, err := indexedGrant(state, key)
+		g, err := loadIndexedGrant(state, key)
 		if err != nil {
 			return err
 		}
@@ -130,27 +134,27 @@ func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Gran
 	return nil
 }
 
-// eachChild visits the open grants under a parent, and the invitation that it has rotated.
-func eachChild(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
+// forEachChildGrant visits the open grants under a parent, and the invitation that it has rotated.
+func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
 	// A scan takes time for each write of the transaction, even if it finds nothing.
 	if parent.Kind != grant.KindInvitation && parent.Role != grant.Workstation {
 		return nil
 	}
 
-	live, ended, err := openGrants(ex.Tx, parent.Key, ex.Now.Clock)
+	live, ended, err := listOpenGrants(ex.Tx, parent.Key, ex.Now.Clock)
 	if err != nil {
 		return err
 	}
 	children := slices.Concat(live, ended)
 
-	previous, err := previousOf(ex.Tx, parent)
+	previous, err := findPreviousInvitation(ex.Tx, parent)
 	if err != nil {
 		return err
 	}
 	if previous != nil {
 		children = append(children, previous.Key)
 	}
-	return eachGrant(ex.Tx, children, visit)
+	return forEachGrant(ex.Tx, children, visit)
 }
 
 // addGrant stores a new grant. The caller has checked its key.
@@ -161,12 +165,12 @@ func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 
 // claimName stores a grant under its name. It denies a name that another grant still needs.
 func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
-	was, found, err := loadGrantByName(ex.Tx, g.Name)
+	existing, found, err := loadGrantByName(ex.Tx, g.Name)
 	if err != nil {
 		return err
 	}
-	if found && was.Key != g.Via {
-		if err := r.freeName(ex, was); err != nil {
+	if found && existing.Key != g.Via {
+		if err := r.freeName(ex, existing); err != nil {
 			return err
 		}
 	}
@@ -194,12 +198,12 @@ func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 		return true, nil
 	}
 
-	holders, _, err := openGrants(ex.Tx, g.Key, ex.Now.Clock)
+	holders, _, err := listOpenGrants(ex.Tx, g.Key, ex.Now.Clock)
 	if err != nil || len(holders) > 0 {
 		return true, err
 	}
 
-	previous, err := previousOf(ex.Tx, g)
+	previous, err := findPreviousInvitation(ex.Tx, g)
 	if err != nil || previous == nil {
 		return false, err
 	}
@@ -227,7 +231,7 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 		return err
 	}
 	if isOpen(g) && g.Parent != (federation.Key{}) {
-		if err := kv.Save(ex.Tx, openKey(g), g.ExpiresMillis); err != nil {
+		if err := kv.Save(ex.Tx, openGrantKey(g), g.ExpiresMillis); err != nil {
 			return err
 		}
 	}
@@ -241,9 +245,9 @@ func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 		return nil
 	}
 
-	listed, err := kv.Has(ex.Tx, openKey(g))
+	listed, err := kv.Has(ex.Tx, openGrantKey(g))
 	if listed {
-		ex.Tx.Delete(openKey(g))
+		ex.Tx.Delete(openGrantKey(g))
 	}
 	return err
 }
@@ -264,7 +268,7 @@ func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.putGrant(ex, g); err != nil {
 		return err
 	}
-	return eachChild(ex, g, func(child *grant.Grant) error { return r.revokeGrant(ex, child) })
+	return forEachChildGrant(ex, g, func(child *grant.Grant) error { return r.revokeGrant(ex, child) })
 }
 
 // revokeGrantOf revokes the grant of a key, if it has one.
@@ -276,9 +280,9 @@ func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	return r.revokeGrant(ex, g)
 }
 
-// forgetGrant deletes a holder whose time has run out. Its agent stays in the registry without rights, because
+// deleteGrant deletes a holder whose time has run out. Its agent stays in the registry without rights, because
 // sessions and memories name it.
-func (r *Registry) forgetGrant(ex *module.Exec, g *grant.Grant) error {
+func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	ex.Tx.Delete(grantKey(g.Key))
 	ex.Tx.Delete(stateGrantName.Key(g.Name))
 	g.ExpiresMillis = EndedMillis
@@ -287,7 +291,7 @@ func (r *Registry) forgetGrant(ex *module.Exec, g *grant.Grant) error {
 
 // updateAgents copies the end of a grant to its agents, so that evaluating a proof reads no grant.
 func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
-	return eachAgentOf(ex, g, func(agent *Agent) error {
+	return forEachAgent(ex, g, func(agent *Agent) error {
 		if g.State == grant.Revoked {
 			return r.RevokeAgent(ex, agent.ID)
 		}
@@ -300,8 +304,8 @@ func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	})
 }
 
-// eachAgentOf visits the agents of a grant that are not revoked.
-func eachAgentOf(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) error {
+// forEachAgent visits the agents of a grant that are not revoked.
+func forEachAgent(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) error {
 	for _, id := range g.Agents {
 		agent, _, err := LoadAgent(ex.Tx, id)
 		if err != nil {

@@ -20,8 +20,8 @@ import (
 // Invitations and holders have no quota. Instead their denials make no entry, nor does an action that would change
 // nothing, and each of their actions has a limit of its own.
 
-// signingGrant returns the invitation or the holder that has signed a proof, in any state.
-func signingGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
+// loadSigningGrant returns the invitation or the holder that has signed a proof, in any state.
+func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
 	g, _, err := loadGrant(state, env.Sender.PublicKey)
 	switch {
 	case err != nil:
@@ -45,12 +45,12 @@ const joinIntervalMillis = grant.HourMillis / grant.JoinsPerHour
 func checkJoin(
 	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
 ) ([]federation.Key, error) {
-	was, returns, err := loadGrant(state, join.Key)
+	existing, isRejoin, err := loadGrant(state, join.Key)
 	if err != nil {
 		return nil, err
 	}
-	if returns {
-		if err := checkReturn(was, invitation, join, at.Clock); err != nil {
+	if isRejoin {
+		if err := checkRejoin(existing, invitation, join, at.Clock); err != nil {
 			return nil, err
 		}
 	}
@@ -65,8 +65,8 @@ func checkJoin(
 	if err != nil {
 		return nil, err
 	}
-	if returns && !slices.Contains(replaced, was.Key) {
-		replaced = append(replaced, was.Key)
+	if isRejoin && !slices.Contains(replaced, existing.Key) {
+		replaced = append(replaced, existing.Key)
 	}
 	return replaced, nil
 }
@@ -77,7 +77,7 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 		return nil, nil
 	}
 
-	live, lapsed, err := openGrants(state, invitation.Key, nowMillis)
+	live, lapsed, err := listOpenGrants(state, invitation.Key, nowMillis)
 	if err != nil {
 		return nil, err
 	}
@@ -90,21 +90,21 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 	return lapsed, nil
 }
 
-// checkReturn denies a key that has a grant, unless only its time has run out.
-func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64) error {
-	state := was.StateAt(nowMillis)
-	ranOut := state == grant.Lapsed || state == grant.Expired
+// checkRejoin denies a key that has a grant, unless only its time has run out.
+func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis int64) error {
+	state := existing.StateAt(nowMillis)
+	timedOut := state == grant.Lapsed || state == grant.Expired
 
 	// A workstation's grant is never replaced, nor are those of its later agents and its approver.
-	ofWorkstation := was.Role == grant.Workstation || was.Parent != was.Via
-	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && !ofWorkstation
+	ofWorkstation := existing.Role == grant.Workstation || existing.Parent != existing.Via
+	replaceable := existing.Kind == grant.KindKey && existing.Role == join.Role && !ofWorkstation
 
 	switch {
-	case ranOut && replaceable:
+	case timedOut && replaceable:
 		return nil
 	case state != grant.Active && state != grant.Pending:
-		return denyUnlessActive(was, nowMillis)
-	case was.Via == invitation.Key && maps.Equal(was.Keys, join.Keys):
+		return denyUnlessActive(existing, nowMillis)
+	case existing.Via == invitation.Key && maps.Equal(existing.Keys, join.Keys):
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	default:
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
@@ -127,8 +127,8 @@ func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) 
 	return nil
 }
 
-// join applies access.join.
-func (r *Registry) join(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
+// applyJoin applies access.join.
+func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
 	replaced, err := checkJoin(ex.Tx, invitation, join, ex.Now)
 	if err != nil {
 		return err
@@ -137,8 +137,8 @@ func (r *Registry) join(ex *module.Exec, invitation *grant.Grant, join *grant.Jo
 	invitation.RefillLog = max(invitation.RefillLog, ex.Now.Log) + joinIntervalMillis
 	invitation.Uses++
 
-	forget := func(holder *grant.Grant) error { return r.forgetGrant(ex, holder) }
-	if err := errors.Join(r.putGrant(ex, invitation), eachGrant(ex.Tx, replaced, forget)); err != nil {
+	deleteHolder := func(holder *grant.Grant) error { return r.deleteGrant(ex, holder) }
+	if err := errors.Join(r.putGrant(ex, invitation), forEachGrant(ex.Tx, replaced, deleteHolder)); err != nil {
 		return err
 	}
 
@@ -179,7 +179,7 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 
 	if holder.Role == grant.Voter {
 		var err error
-		if holder.Name, err = voterName(ex, invitation, join.Key); err != nil {
+		if holder.Name, err = chooseVoterName(ex, invitation, join.Key); err != nil {
 			return nil, err
 		}
 	}
@@ -216,7 +216,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	if !holder.Role.HasAgents() {
 		return awaitDocument(ex, holder)
 	}
-	if err := r.admitAgent(ex, holder, agentOfGrant(holder, holder.Name, holder.Key)); err != nil {
+	if err := r.admitAgent(ex, holder, newAgentForGrant(holder, holder.Name, holder.Key)); err != nil {
 		return err
 	}
 
@@ -234,14 +234,14 @@ func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string)
 		return err
 	case agent.RevokedMillis != 0 || agent.PublicKey != holder.Key:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
-	case holder.Role != grant.Agent || !agent.holdsGrant() || agent.Owner != holder.Owner:
+	case holder.Role != grant.Agent || !agent.isInvitationHolder() || agent.Owner != holder.Owner:
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
 	agent.Admitted.Invitation = holder.Via
 	agent.Name = holder.Invitation
 	agent.Teams = holder.Teams
-	agent.dependOn(holder)
+	agent.bindToGrant(holder)
 	if err := r.putAgent(ex, agent); err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string)
 	return r.addGrant(ex, holder)
 }
 
-func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
+func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via, ExpiresMillis: g.ExpiresMillis}
 	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
 	if g.Role == grant.Agent {
@@ -272,11 +272,11 @@ func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) erro
 // addApprover records the approver key of a workstation. It waits for an operator, because the workstation's agents can
 // read the workstation's key, and could bring an approver of their own.
 func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key federation.Key) error {
-	was, found, err := loadGrant(ex.Tx, key)
+	existing, found, err := loadGrant(ex.Tx, key)
 	if err != nil {
 		return err
 	}
-	if found && was.Parent == workstation.Key && was.State != grant.Revoked {
+	if found && existing.Parent == workstation.Key && existing.State != grant.Revoked {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 	if err := r.CheckKeyUnused(ex, key); err != nil {
@@ -299,43 +299,45 @@ func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key fe
 }
 
 // registerForWorkstation applies access.register.
-func (r *Registry) registerForWorkstation(ex *module.Exec, workstation *grant.Grant, wanted *grant.Registration) error {
+func (r *Registry) registerForWorkstation(
+	ex *module.Exec, workstation *grant.Grant, request *grant.Registration,
+) error {
 	if err := denyUnlessActive(workstation, ex.Now.Clock); err != nil {
 		return err
 	}
 
-	underPrefix := wanted.Approver || strings.HasPrefix(wanted.AgentID, grant.AgentPrefix(workstation.Name))
+	underPrefix := request.Approver || strings.HasPrefix(request.AgentID, grant.AgentPrefix(workstation.Name))
 	switch {
 	case workstation.Role != grant.Workstation || !underPrefix:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonPrefix)
-	case !wanted.Consents(workstation.Key):
+	case !request.Consents(workstation.Key):
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
-	case wanted.Approver:
-		return r.addApprover(ex, workstation, wanted.Key)
+	case request.Approver:
+		return r.addApprover(ex, workstation, request.Key)
 	}
 
-	was, found, err := r.Agent(ex, wanted.AgentID)
+	existing, found, err := r.Agent(ex, request.AgentID)
 	switch {
 	case err != nil:
 		return err
-	case was.RevokedMillis != 0 && slices.Contains(workstation.Agents, was.ID):
+	case existing.RevokedMillis != 0 && slices.Contains(workstation.Agents, existing.ID):
 		// A workstation must not undo an operator's revocation with a new key.
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
-	case found && was.RevokedMillis == 0 && was.PublicKey == wanted.Key:
+	case found && existing.RevokedMillis == 0 && existing.PublicKey == request.Key:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	case len(workstation.Agents) >= grant.AgentsMax:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonAgentsFull)
 	}
 
-	if err := r.CheckKeyUnused(ex, wanted.Key); err != nil {
+	if err := r.CheckKeyUnused(ex, request.Key); err != nil {
 		return err
 	}
-	return r.addLaterAgent(ex, workstation, agentOfGrant(workstation, wanted.AgentID, wanted.Key))
+	return r.addWorkstationAgent(ex, workstation, newAgentForGrant(workstation, request.AgentID, request.Key))
 }
 
-// addLaterAgent stores a further agent of a workstation, with a grant that ends with the workstation's.
-func (r *Registry) addLaterAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
-	own := grantOfAgent(&agent, workstation.IssuedBy)
+// addWorkstationAgent stores a further agent of a workstation, with a grant that ends with the workstation's.
+func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
+	own := newAgentGrant(&agent, workstation.IssuedBy)
 	own.TeamsBy = workstation.TeamsBy
 	own.Invitation = workstation.Invitation
 	own.Via = workstation.Via

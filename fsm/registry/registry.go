@@ -24,8 +24,8 @@ type Registry struct {
 	agents     map[string]*cachedAgent // by id; each proof reads its agent
 	generation int                     // counts the changes of agents; each makes all cached ones stale
 
-	documentKeys map[[32]byte]struct{} // all keys in keysOf
-	keysOf       *federation.Document
+	documentKeys       map[[32]byte]struct{} // all keys in documentKeysSource
+	documentKeysSource *federation.Document
 }
 
 type cachedAgent struct {
@@ -52,7 +52,7 @@ func New(summary *Summary, onAccountEnd func(ex *module.Exec, account string) er
 
 // Bootstrap records the voters and the logins of the document with which the ledger begins.
 func (r *Registry) Bootstrap(ex *module.Exec) error {
-	var initial voters
+	var initial voterSet
 	for _, voter := range ex.Region.Voters {
 		added := Voter{Name: voter.Name, NodeKey: voter.NodeKey, Addresses: voter.Addresses}
 		initial.Active = append(initial.Active, added)
@@ -61,7 +61,7 @@ func (r *Registry) Bootstrap(ex *module.Exec) error {
 	if err := kv.Save(ex.Tx, stateVoters.Key(""), &initial); err != nil {
 		return err
 	}
-	return r.seedLogins(ex)
+	return r.addInitialLogins(ex)
 }
 
 // CheckKeyUnused denies a public key that has or had any role in the region.
@@ -78,11 +78,11 @@ func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
 
 // checkKeyUnregistered denies a key that belongs to an agent, a region, or a present or former operator or voter.
 func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
-	if r.inDocument(ex.Doc, key) {
+	if r.isKeyInDocument(ex.Doc, key) {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
-	for _, used := range []kv.Prefix{stateKey, stateSpent, stateFormer} {
+	for _, used := range []kv.Prefix{stateKey, stateFormerVoter, stateFormerOperator} {
 		taken, err := kv.Has(ex.Tx, used.Key(string(key[:])))
 		if err != nil {
 			return err
@@ -104,18 +104,18 @@ func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	return nil
 }
 
-// inDocument reports whether a federation document lists a key, for any region and in any role.
-func (r *Registry) inDocument(doc *federation.Document, key [32]byte) bool {
-	if r.keysOf != doc {
-		r.keysOf = doc
-		r.documentKeys = keysIn(doc)
+// isKeyInDocument reports whether a federation document lists a key, for any region and in any role.
+func (r *Registry) isKeyInDocument(doc *federation.Document, key [32]byte) bool {
+	if r.documentKeysSource != doc {
+		r.documentKeysSource = doc
+		r.documentKeys = collectDocumentKeys(doc)
 	}
 
 	_, listed := r.documentKeys[key]
 	return listed
 }
 
-func keysIn(doc *federation.Document) map[[32]byte]struct{} {
+func collectDocumentKeys(doc *federation.Document) map[[32]byte]struct{} {
 	keys := map[[32]byte]struct{}{}
 	for i := range doc.Regions {
 		region := &doc.Regions[i]

@@ -26,22 +26,24 @@ type formerOperator struct {
 	ClockMillis, LogMillis int64
 }
 
-func formerKey(operator federation.Key) []byte { return stateFormer.Key(string(operator[:])) }
+func formerOperatorKey(operator federation.Key) []byte {
+	return stateFormerOperator.Key(string(operator[:]))
+}
 
 func predecessorsKey(operator federation.Key) []byte {
 	return statePredecessors.Key(string(operator[:]))
 }
 
-// followIssuers replaces each removed operator with its successor. If a removal has revoked what one of the issuers
+// resolveIssuers replaces each removed operator with its successor. If a removal has revoked what one of the issuers
 // gave, it returns that operator's record. It skips issuers that are nil or zero.
-func followIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *formerOperator, err error) {
+func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *formerOperator, err error) {
 	for _, issuer := range issuers {
 		if issuer == nil || issuer.Operator == (federation.Key{}) {
 			continue
 		}
 
 		var former formerOperator
-		removed, err := kv.Load(state, formerKey(issuer.Operator), &former)
+		removed, err := kv.Load(state, formerOperatorKey(issuer.Operator), &former)
 		switch {
 		case err != nil:
 			return nil, err
@@ -132,14 +134,14 @@ func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error 
 	r.summary.Revocations++
 	r.summary.HasFormerOperators = true
 
-	passedOn, err := loadPredecessors(ex.Tx, removal.Operator)
+	issuers, err := loadPredecessors(ex.Tx, removal.Operator)
 	if err != nil {
 		return err
 	}
-	passedOn = append(passedOn, removal.Operator)
+	issuers = append(issuers, removal.Operator)
 	ex.Tx.Delete(predecessorsKey(removal.Operator))
 
-	for _, operator := range passedOn {
+	for _, operator := range issuers {
 		if err := recordRemoval(ex, operator, removal); err != nil {
 			return err
 		}
@@ -149,13 +151,13 @@ func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error 
 	}
 
 	present, err := loadPredecessors(ex.Tx, removal.Successor)
-	return errors.Join(err, kv.Save(ex.Tx, predecessorsKey(removal.Successor), append(present, passedOn...)))
+	return errors.Join(err, kv.Save(ex.Tx, predecessorsKey(removal.Successor), append(present, issuers...)))
 }
 
 // recordRemoval applies a removal to the grants that an operator issued: the removed one, or one of its predecessors.
 func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Removal) error {
 	var former formerOperator
-	wasRemoved, err := kv.Load(ex.Tx, formerKey(operator), &former)
+	wasRemoved, err := kv.Load(ex.Tx, formerOperatorKey(operator), &former)
 	if err != nil {
 		return err
 	}
@@ -171,5 +173,5 @@ func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Remov
 
 	former.Removal = removal
 	former.Removal.Operator = operator
-	return kv.Save(ex.Tx, formerKey(operator), &former)
+	return kv.Save(ex.Tx, formerOperatorKey(operator), &former)
 }

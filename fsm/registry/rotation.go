@@ -15,8 +15,8 @@ import (
 // the name, and the old one goes on as NAME.previous. The agents of both have one name and one account, so the same
 // rules, limits and approvals apply to them. Revoking NAME.previous ends the old one. Revoking NAME ends both.
 
-// rotate frees the name of a new reusable invitation, if the grant that has it is its predecessor.
-func (r *Registry) rotate(ex *module.Exec, next *grant.Grant) error {
+// rotateInvitation frees the name of a new reusable invitation, if the grant that has it is its predecessor.
+func (r *Registry) rotateInvitation(ex *module.Exec, next *grant.Grant) error {
 	current, found, err := loadGrantByName(ex.Tx, next.Name)
 	if err != nil || !found {
 		return err
@@ -30,7 +30,7 @@ func (r *Registry) rotate(ex *module.Exec, next *grant.Grant) error {
 		return denyIfInUse(ex, current, grant.ReasonDiffers)
 	}
 
-	previous, err := previousOf(ex.Tx, current)
+	previous, err := findPreviousInvitation(ex.Tx, current)
 	if err != nil {
 		return err
 	}
@@ -45,8 +45,9 @@ func (r *Registry) rotate(ex *module.Exec, next *grant.Grant) error {
 	return r.claimName(ex, current)
 }
 
-// previousOf returns the invitation that g has rotated. It returns nil if there is none, or if that is revoked.
-func previousOf(state store.Reader, g *grant.Grant) (previous *grant.Grant, err error) {
+// findPreviousInvitation returns the invitation that g has rotated. It returns nil if there is none, or if that is
+// revoked.
+func findPreviousInvitation(state store.Reader, g *grant.Grant) (previous *grant.Grant, err error) {
 	if !g.Reusable {
 		return nil, nil //nolint:nilnil // none is no error
 	}
@@ -56,11 +57,12 @@ func previousOf(state store.Reader, g *grant.Grant) (previous *grant.Grant, err 
 	if _, err := kv.Load(state, stateGrantName.Key(g.Name), &holder); err != nil || holder != g.Key {
 		return nil, err
 	}
-	return reusableNamed(state, grant.PreviousName(g.Name))
+	return findReusableInvitation(state, grant.PreviousName(g.Name))
 }
 
-// reusableNamed returns the reusable invitation with a name. It returns nil if there is none, or if that is revoked.
-func reusableNamed(state store.Reader, name string) (*grant.Grant, error) {
+// findReusableInvitation returns the reusable invitation with a name. It returns nil if there is none, or if that is
+// revoked.
+func findReusableInvitation(state store.Reader, name string) (*grant.Grant, error) {
 	g, found, err := loadGrantByName(state, name)
 	if err != nil || !found || !g.Reusable || g.State == grant.Revoked {
 		return nil, err
@@ -70,8 +72,8 @@ func reusableNamed(state store.Reader, name string) (*grant.Grant, error) {
 
 // hasInvitation reports whether the instances of an agent still have a reusable invitation that is not revoked.
 func hasInvitation(state store.Reader, agent *Agent) (bool, error) {
-	current, currentErr := reusableNamed(state, agent.Name)
-	previous, previousErr := reusableNamed(state, grant.PreviousName(agent.Name))
+	current, currentErr := findReusableInvitation(state, agent.Name)
+	previous, previousErr := findReusableInvitation(state, grant.PreviousName(agent.Name))
 	return current != nil || previous != nil, errors.Join(currentErr, previousErr)
 }
 

@@ -68,7 +68,7 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 		return Sender{}, err
 	}
 	if !found {
-		return r.unknownAgent(ex, env)
+		return r.resolveUnknownAgent(ex, env)
 	}
 
 	switch {
@@ -79,14 +79,14 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q has been revoked in region %q",
 			env.Sender.AgentID, ex.Region.Name)
 	case !agent.ActiveAt(ex.Now.Clock):
-		return Sender{}, denyEnded(ex, agent.Admitted.Holder)
+		return Sender{}, denyEndedGrant(ex, agent.Admitted.Holder)
 	}
 
 	return Sender{Agent: agent}, nil
 }
 
-// unknownAgent is [Registry.FindAgent] for an id that is not registered.
-func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
+// resolveUnknownAgent is [Registry.FindAgent] for an id that is not registered.
+func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
 	registeredAs, err := ex.Outer.Get(stateKey.Key(string(key[:])))
@@ -118,15 +118,15 @@ func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, err
 	}
 
 	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
-	if ex.Region.OperatorsNeeded > 1 && exempts(ex, agent.Who()) {
+	if ex.Region.OperatorsNeeded > 1 && isExemptFromRule(ex, agent.Who()) {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
 			"%.80q is exempt from a rule, so operators must register it: choose a different sender.agent_id", id)
 	}
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
 
-// denyEnded says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
-func denyEnded(ex *module.Exec, holder [32]byte) error {
+// denyEndedGrant says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
+func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	g, found, err := loadGrant(ex.Tx, holder)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func checkNameFree(ex *module.Exec, id string) error {
 
 // FindGrant returns the invitation or the holder that signed a proof, in any state. It denies an unknown key.
 func FindGrant(ex *module.Exec, env *pci.Envelope, senders action.Senders) (Sender, error) {
-	signer, err := signingGrant(ex.Tx, env, senders)
+	signer, err := loadSigningGrant(ex.Tx, env, senders)
 	return Sender{Grant: signer}, err
 }
 

@@ -32,18 +32,18 @@ func (a *Action) readTeams(data *pci.Object) {
 
 // setTeams applies agent.teams to the grant with a name and to all its agents, or else to the agent with that id.
 func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) error {
-	named, agent, err := findMember(ex, change.name)
+	named, agent, err := findTeamMember(ex, change.name)
 	if err != nil {
 		return err
 	}
 
-	isSigned := change.key == federation.Key{} || change.key == named.Key || change.key == agent.PublicKey
-	if !isSigned {
+	keyMatches := change.key == federation.Key{} || change.key == named.Key || change.key == agent.PublicKey
+	if !keyMatches {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
 	}
 
 	setter := &teamSetter{registry: r, ex: ex, teams: change.teams, by: by.issuer(ex)}
-	if hasTeams(named) {
+	if canHaveTeams(named) {
 		err = setter.setGrant(named)
 	} else {
 		err = setter.setAgent(&agent)
@@ -51,19 +51,19 @@ func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) err
 	if err != nil {
 		return err
 	}
-	return by.checkTrust(ex, setter.trusted)
+	return by.checkQuorumIfRelaxing(ex, setter.relaxesRule)
 }
 
-// hasTeams reports whether a grant is one whose agents or approver can belong to teams.
-func hasTeams(g *grant.Grant) bool {
+// canHaveTeams reports whether a grant is one whose agents or approver can belong to teams.
+func canHaveTeams(g *grant.Grant) bool {
 	return g.Kind != grant.KindToken && g.State != grant.Revoked && (g.Role.HasAgents() || g.Role == grant.Approver)
 }
 
-// findMember returns the grant with a name if it [hasTeams], and otherwise the agent with that id and its grant. What
-// does not exist is zero. It denies a name that has neither.
-func findMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
+// findTeamMember returns the grant with a name if it [canHaveTeams], and otherwise the agent with that id and its
+// grant. What does not exist is zero. It denies a name that has neither.
+func findTeamMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
 	named, found, err := loadGrantByName(ex.Tx, name)
-	if err != nil || (found && hasTeams(named)) {
+	if err != nil || (found && canHaveTeams(named)) {
 		return named, Agent{}, err
 	}
 
@@ -87,11 +87,11 @@ type teamSetter struct {
 	teams    []string
 	by       grant.Issuer
 
-	trusted bool // the change lifts a rule for somebody
+	relaxesRule bool // the change lifts a rule for somebody
 }
 
 func (s *teamSetter) setAgent(agent *Agent) error {
-	s.trusted = s.trusted || trustsTeams(s.ex, agent.Teams, s.teams)
+	s.relaxesRule = s.relaxesRule || teamChangeRelaxesRule(s.ex, agent.Teams, s.teams)
 	agent.Teams = s.teams
 	agent.TeamsBy = &s.by
 	return s.registry.putAgent(s.ex, agent)
@@ -99,20 +99,20 @@ func (s *teamSetter) setAgent(agent *Agent) error {
 
 // setGrant sets the teams of all present and future agents of a grant.
 func (s *teamSetter) setGrant(g *grant.Grant) error {
-	s.trusted = s.trusted || trustsTeams(s.ex, g.Teams, s.teams)
+	s.relaxesRule = s.relaxesRule || teamChangeRelaxesRule(s.ex, g.Teams, s.teams)
 	g.Teams = s.teams
 	g.TeamsBy = &s.by
 	if err := s.registry.putGrant(s.ex, g); err != nil {
 		return err
 	}
-	if err := eachAgentOf(s.ex, g, s.setAgent); err != nil {
+	if err := forEachAgent(s.ex, g, s.setAgent); err != nil {
 		return err
 	}
 
-	return eachChild(s.ex, g, func(child *grant.Grant) error {
+	return forEachChildGrant(s.ex, g, func(child *grant.Grant) error {
 		// A workstation's teams say what its agents may do. Who may approve for a team is a decision of its own.
 		isItsApprover := g.Role == grant.Workstation && child.Role == grant.Approver
-		if isItsApprover || !hasTeams(child) {
+		if isItsApprover || !canHaveTeams(child) {
 			return nil
 		}
 		return s.setGrant(child)

@@ -30,9 +30,10 @@ func (s signers) issuer(ex *module.Exec) grant.Issuer {
 // checkQuorum denies a proof that too few operators have signed.
 func (s signers) checkQuorum(ex *module.Exec) error { return CheckOperators(ex, s.proof, s.cosigned) }
 
-// checkTrust is [signers.checkQuorum] for a proof that gives what a rule trusts. It passes unless trusted is true.
-func (s signers) checkTrust(ex *module.Exec, trusted bool) error {
-	if !trusted {
+// checkQuorumIfRelaxing is [signers.checkQuorum] for a proof that gives what a rule trusts. It passes unless trusted is
+// true.
+func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error {
+	if !relaxesRule {
 		return nil
 	}
 
@@ -55,13 +56,13 @@ func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	return false
 }
 
-// exempts reports whether a rule exempts an agent.
-func exempts(ex *module.Exec, who effect.Who) bool {
+// isExemptFromRule reports whether a rule exempts an agent.
+func isExemptFromRule(ex *module.Exec, who effect.Who) bool {
 	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, who.Is) })
 }
 
-// exemptsPrefix reports whether a rule exempts some id that begins with a prefix.
-func exemptsPrefix(ex *module.Exec, prefix string) bool {
+// isPrefixExemptFromRule reports whether a rule exempts some id that begins with a prefix.
+func isPrefixExemptFromRule(ex *module.Exec, prefix string) bool {
 	couldMatch := func(name string) bool {
 		pattern, isAgent := strings.CutPrefix(name, effect.AgentPrefix)
 		return isAgent && (strings.HasPrefix(pattern, prefix) || effect.NameMatches(pattern, prefix))
@@ -69,54 +70,55 @@ func exemptsPrefix(ex *module.Exec, prefix string) bool {
 	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, couldMatch) })
 }
 
-// trustsTeams reports whether a change from some teams to others lifts a rule.
-func trustsTeams(ex *module.Exec, before, after []string) bool {
-	joined := effect.Who{Teams: without(after, before)}
-	left := effect.Who{Teams: without(before, after)}
-	isJoined := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && joined.Is(name) }
-	isLeft := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && left.Is(name) }
+// teamChangeRelaxesRule reports whether a change from some teams to others lifts a rule.
+func teamChangeRelaxesRule(ex *module.Exec, before, after []string) bool {
+	joined := effect.Who{Teams: teamsExcept(after, before)}
+	left := effect.Who{Teams: teamsExcept(before, after)}
+	isJoinedTeam := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && joined.Is(name) }
+	isLeftTeam := func(name string) bool { return strings.HasPrefix(name, effect.TeamPrefix) && left.Is(name) }
 
 	return anyRule(ex, func(rule *effect.Rule) bool {
-		exempted := slices.ContainsFunc(rule.Match.UnlessWho, isJoined)
-		released := slices.ContainsFunc(rule.Match.Who, isLeft)
-		return exempted || released || isJoined(rule.By)
+		exempted := slices.ContainsFunc(rule.Match.UnlessWho, isJoinedTeam)
+		released := slices.ContainsFunc(rule.Match.Who, isLeftTeam)
+		return exempted || released || isJoinedTeam(rule.By)
 	})
 }
 
-func without(teams, others []string) []string {
+func teamsExcept(teams, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(teams), func(team string) bool { return slices.Contains(others, team) })
 }
 
-// trustsApprover reports whether a rule asks an approver with these teams, where an operator's signature is not enough.
-func trustsApprover(ex *module.Exec, teams []string) bool {
-	asksOwners := anyRule(ex, func(rule *effect.Rule) bool { return rule.By == effect.ByOwner })
-	return asksOwners || trustsTeams(ex, nil, teams)
+// approverRelaxesRule reports whether a rule asks an approver with these teams, where an operator's signature is not
+// enough.
+func approverRelaxesRule(ex *module.Exec, teams []string) bool {
+	requiresOwner := anyRule(ex, func(rule *effect.Rule) bool { return rule.By == effect.ByOwner })
+	return requiresOwner || teamChangeRelaxesRule(ex, nil, teams)
 }
 
-// trustsAgent reports whether a rule trusts an agent or an approver. had has its teams so far.
-func trustsAgent(ex *module.Exec, agent *Agent, had []string) bool {
+// agentRelaxesRule reports whether a rule trusts an agent or an approver. had has its teams so far.
+func agentRelaxesRule(ex *module.Exec, agent *Agent, previousTeams []string) bool {
 	if agent.Approver {
-		return trustsApprover(ex, agent.Teams)
+		return approverRelaxesRule(ex, agent.Teams)
 	}
-	return exempts(ex, agent.Who()) || trustsTeams(ex, had, agent.Teams)
+	return isExemptFromRule(ex, agent.Who()) || teamChangeRelaxesRule(ex, previousTeams, agent.Teams)
 }
 
-// trustsInvitees reports whether a rule trusts some agent that an invitation can admit. An approver has no rights until
-// operators accept it, so it is checked then.
-func trustsInvitees(ex *module.Exec, invitation *grant.Grant) bool {
+// invitationRelaxesRule reports whether a rule trusts some agent that an invitation can admit. An approver has no
+// rights until operators accept it, so it is checked then.
+func invitationRelaxesRule(ex *module.Exec, invitation *grant.Grant) bool {
 	if !invitation.Role.HasAgents() {
 		return false
 	}
 
 	first := Agent{ID: invitation.Name, Owner: invitation.Owner, Teams: invitation.Teams}
 	first.Attended = invitation.Role == grant.Workstation
-	if trustsAgent(ex, &first, nil) {
+	if agentRelaxesRule(ex, &first, nil) {
 		return true
 	}
 
 	// Invitees choose the ends of their ids: with their keys, or when a workstation registers further agents.
 	if !invitation.IsSingleUse() {
-		return exemptsPrefix(ex, invitation.Name+"-")
+		return isPrefixExemptFromRule(ex, invitation.Name+"-")
 	}
-	return invitation.Role == grant.Workstation && exemptsPrefix(ex, grant.AgentPrefix(invitation.Name))
+	return invitation.Role == grant.Workstation && isPrefixExemptFromRule(ex, grant.AgentPrefix(invitation.Name))
 }

@@ -28,7 +28,7 @@ func (v View) Agents(after string, countMax int) ([]Agent, error) {
 	}
 
 	for i := range agents {
-		if err := agents[i].followIssuers(v.state); err != nil {
+		if err := agents[i].applyOperatorRemovals(v.state); err != nil {
 			return nil, err
 		}
 	}
@@ -41,7 +41,7 @@ func (v View) Agent(id string) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := agent.followIssuers(v.state); err != nil {
+	if err := agent.applyOperatorRemovals(v.state); err != nil {
 		return nil, err
 	}
 	return agent, nil
@@ -53,7 +53,7 @@ func (v View) AccountEnded(agent *Agent) (bool, error) {
 		return agent.RevokedMillis != 0, nil
 	}
 
-	invitation, err := indexedGrant(v.state, agent.Admitted.Invitation)
+	invitation, err := loadIndexedGrant(v.state, agent.Admitted.Invitation)
 	if err != nil || invitation.State != grant.Revoked {
 		return false, err
 	}
@@ -89,7 +89,7 @@ func (v View) VoterChanges() (indexes []int64, err error) {
 		indexes = append(indexes, voter.Index)
 	}
 
-	lower, upper := stateSpent.Range()
+	lower, upper := stateFormerVoter.Range()
 	err = v.state.Scan(lower, upper, func(_, value []byte) error {
 		var removal int64
 		err := kv.Unmarshal(value, &removal)
@@ -105,7 +105,7 @@ func (v View) Grant(name string) (*grant.Grant, error) {
 	if err != nil {
 		return nil, err
 	}
-	return indexedGrant(v.state, *key)
+	return loadIndexedGrant(v.state, *key)
 }
 
 // GrantByKey returns the grant that a public key holds, in any state, or [store.ErrNotFound]. It never returns an
@@ -145,7 +145,7 @@ func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 
 	grants := make([]grant.Grant, len(keys))
 	for i, key := range keys {
-		g, err := indexedGrant(v.state, key)
+		g, err := loadIndexedGrant(v.state, key)
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +156,7 @@ func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 
 // CountLeases returns how many keys hold a lease of a reusable invitation at a time, in Unix milliseconds.
 func (v View) CountLeases(invitation [32]byte, nowMillis int64) (int64, error) {
-	live, _, err := openGrants(v.state, invitation, nowMillis)
+	live, _, err := listOpenGrants(v.state, invitation, nowMillis)
 	return int64(len(live)), err
 }
 
@@ -176,7 +176,7 @@ func (v View) TryJoin(
 	env *pci.Envelope, act *Action, doc *federation.Document, region string, now module.Time,
 ) (invitee [32]byte, err error) {
 	join := &act.access.Join
-	invitation, err := signingGrant(v.state, env, action.Invitations)
+	invitation, err := loadSigningGrant(v.state, env, action.Invitations)
 	if err := cmp.Or(err, act.CheckLedger(doc, region)); err != nil {
 		return join.Key, err
 	}

@@ -16,10 +16,10 @@ import (
 // skippedNamesMax bounds the search for a free name, because an operator can occupy any number of them.
 const skippedNamesMax = 256
 
-// voterName returns the name of a future voter's grant, which is also its name as a voter. That is the name that an
-// operator gave to an invitation for one use, or else the next one such as eu-4. The invitee has no say, so it cannot
-// pose as another voter.
-func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (string, error) {
+// chooseVoterName returns the name of a future voter's grant, which is also its name as a voter. That is the name that
+// an operator gave to an invitation for one use, or else the next one such as eu-4. The invitee has no say, so it
+// cannot pose as another voter.
+func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (string, error) {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
 		return "", err
@@ -55,9 +55,9 @@ func voterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (s
 	return grant.NameFor(ex.Region.Name, node), nil
 }
 
-// denyVotersName denies a present voter's name for another node. The index of grants does not prevent that, because a
-// bootstrap voter has no grant.
-func denyVotersName(ex *module.Exec, name string) error {
+// checkNotVoterName denies a present voter's name for another node. The index of grants does not prevent that, because
+// a bootstrap voter has no grant.
+func checkNotVoterName(ex *module.Exec, name string) error {
 	vs, err := loadVoters(ex.Tx)
 	if err == nil && vs.hasName(name) {
 		err = module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
@@ -65,6 +65,6 @@ func denyVotersName(ex *module.Exec, name string) error {
 	return err
 }
 
-func (vs *voters) hasName(name string) bool {
+func (vs *voterSet) hasName(name string) bool {
 	return slices.ContainsFunc(vs.Active, func(v Voter) bool { return v.Name == name })
 }

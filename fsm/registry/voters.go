@@ -25,14 +25,14 @@ type Voter struct {
 	Index     int64 // of the entry that added it; 0 for a voter of the first document
 }
 
-// voters lists the nodes that should vote, in the order in which they were added.
-type voters struct {
+// voterSet lists the nodes that should vote, in the order in which they were added.
+type voterSet struct {
 	_      struct{} `cbor:",toarray"`
 	Active []Voter
 }
 
 // find returns the position of a voter, or denies an unknown one.
-func (vs *voters) find(node [32]byte) (int, error) {
+func (vs *voterSet) find(node [32]byte) (int, error) {
 	i := slices.IndexFunc(vs.Active, func(v Voter) bool { return v.NodeKey == node })
 	if i < 0 {
 		return 0, module.Deny(pci.RejectInvariantFailed, reasonVoterUnknown)
@@ -47,36 +47,36 @@ type voterChange struct {
 }
 
 func (a *Action) readVoter(data *pci.Object) {
-	wanted := voterChange{op: data.Text("op", 16)}
+	change := voterChange{op: data.Text("op", 16)}
 	key, err := federation.ParseKey(data.Text("node", 64))
 	if err != nil {
 		data.Failf("data.node: %v", err)
 	}
 
-	wanted.voter = Voter{NodeKey: key}
-	switch wanted.op {
+	change.voter = Voter{NodeKey: key}
+	switch change.op {
 	case action.VoterAdd, action.VoterReplace:
-		wanted.voter.Name = data.Text("name", voterNameBytesMax)
-		if err := entry.CheckAgentID(wanted.voter.Name); err != nil {
+		change.voter.Name = data.Text("name", voterNameBytesMax)
+		if err := entry.CheckAgentID(change.voter.Name); err != nil {
 			data.Failf("data.name: %v", err)
 		}
 		if data.Has("addresses") {
-			wanted.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
+			change.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
 		}
-		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
+		if err := federation.CheckAddresses(change.voter.Addresses); err != nil {
 			data.Failf("data.addresses: %v", err)
 		}
-		if wanted.op == action.VoterReplace {
-			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
+		if change.op == action.VoterReplace {
+			if change.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
 				data.Failf("data.replaces: %v", err)
 			}
 		}
 	case action.VoterRemove, action.VoterTransfer:
 	default:
-		data.Failf("invalid data.op %q: must be add, remove, replace or transfer", wanted.op)
+		data.Failf("invalid data.op %q: must be add, remove, replace or transfer", change.op)
 	}
 
-	a.voter = wanted
+	a.voter = change
 }
 
 // VoterOp returns data.op of region.voter, and "" for other actions.
@@ -86,8 +86,8 @@ func (a *Action) VoterOp() string { return a.voter.op }
 func (a *Action) VoterKey() [32]byte { return a.voter.voter.NodeKey }
 
 // loadVoters reads the nodes that should vote in the region.
-func loadVoters(g store.Getter) (*voters, error) {
-	vs := &voters{}
+func loadVoters(g store.Getter) (*voterSet, error) {
+	vs := &voterSet{}
 	_, err := kv.Load(g, stateVoters.Key(""), vs)
 	return vs, err
 }
@@ -124,22 +124,22 @@ func (r *Registry) changeVoters(ex *module.Exec, by grant.Issuer, c *voterChange
 	return kv.Save(ex.Tx, stateVoters.Key(""), vs)
 }
 
-func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter, by grant.Issuer) error {
+func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Issuer) error {
 	if _, err := vs.find(v.NodeKey); err == nil {
 		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
 	}
 
-	spent, err := kv.Has(ex.Tx, stateSpent.Key(string(v.NodeKey[:])))
+	wasVoter, err := kv.Has(ex.Tx, stateFormerVoter.Key(string(v.NodeKey[:])))
 	if err != nil {
 		return err
 	}
-	if spent {
+	if wasVoter {
 		return module.Deny(pci.RejectInvariantFailed, reasonVoterIDSpent)
 	}
 	if len(vs.Active) >= federation.VotersMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonVotersFull)
 	}
-	if err := r.settleVoter(ex, v.NodeKey, by); err != nil {
+	if err := r.finalizeVoterGrant(ex, v.NodeKey, by); err != nil {
 		return err
 	}
 
@@ -148,7 +148,7 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter, by grant.Issue
 	return nil
 }
 
-func (r *Registry) removeVoter(ex *module.Exec, vs *voters, node federation.Key) error {
+func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Key) error {
 	i, err := vs.find(node)
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (r *Registry) removeVoter(ex *module.Exec, vs *voters, node federation.Key)
 	}
 
 	vs.Active = slices.Delete(vs.Active, i, i+1)
-	return kv.Save(ex.Tx, stateSpent.Key(string(node[:])), ex.Index)
+	return kv.Save(ex.Tx, stateFormerVoter.Key(string(node[:])), ex.Index)
 }
 
 // KeepOnlyVoter removes all voters but the survivor of a recovery, so that their keys can never vote again. It also
