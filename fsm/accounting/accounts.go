@@ -46,7 +46,7 @@ func New(selfRegistered *Usage) *Accounts {
 	}
 }
 
-func (a *Accounts) conductOf(ex *module.Exec, id string) (*cachedConduct, error) {
+func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct, error) {
 	if cached := a.conducts[id]; cached != nil {
 		return cached, nil
 	}
@@ -60,8 +60,8 @@ func (a *Accounts) conductOf(ex *module.Exec, id string) (*cachedConduct, error)
 	return loaded, nil
 }
 
-// reputationOf returns the history of an account's violations. Whoever changes it must save it.
-func (a *Accounts) reputationOf(ex *module.Exec, account string) (*reputation.History, error) {
+// loadCachedReputation returns the history of an account's violations. Whoever changes it must save it.
+func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reputation.History, error) {
 	if cached := a.reputations[account]; cached != nil {
 		return cached, nil
 	}

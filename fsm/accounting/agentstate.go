@@ -48,15 +48,15 @@ type AgentState struct {
 // Load returns the state of the agent that sent the current proof.
 func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentState, err error) {
 	state.agent = agent
-	if state.conduct, err = a.conductOf(ex, agent.ID); err != nil {
+	if state.conduct, err = a.loadCachedConduct(ex, agent.ID); err != nil {
 		return AgentState{}, err
 	}
-	if state.violations, err = a.reputationOf(ex, agent.Account()); err != nil {
+	if state.violations, err = a.loadCachedReputation(ex, agent.Account()); err != nil {
 		return AgentState{}, err
 	}
 
 	state.status = state.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
-	state.quota, err = quotaOf(ex.Outer, agent, &state.conduct.conduct, a.selfRegistered)
+	state.quota, err = loadQuota(ex.Outer, agent, &state.conduct.conduct, a.selfRegistered)
 	return state, err
 }
 
@@ -65,7 +65,7 @@ func (s *AgentState) BreakerOpen() bool { return s.status.Open }
 
 // Status returns the agent's reputation for a receipt.
 func (s *AgentState) Status(now module.Time) *outcome.AgentStatus {
-	return agentStatus(s.agent, s.status, now)
+	return newAgentStatus(s.agent, s.status, now)
 }
 
 // CanLoseReputation reports whether another violation in this minute would still count.
@@ -74,11 +74,11 @@ func (s *AgentState) CanLoseReputation(now module.Time) bool {
 	return firstInMinute || s.violations.InMinute < reputation.BurstMax
 }
 
-func agentStatus(agent *registry.Agent, standing reputation.Status, at module.Time) *outcome.AgentStatus {
-	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: standing.Reputation}
-	if standing.Open {
+func newAgentStatus(agent *registry.Agent, current reputation.Status, now module.Time) *outcome.AgentStatus {
+	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: current.Reputation}
+	if current.Open {
 		status.Breaker = outcome.BreakerOpen
-		status.Closes = outcome.Time(at.ClockAt(standing.Closes * module.MinuteMillis))
+		status.Closes = outcome.Time(now.ClockAt(current.Closes * module.MinuteMillis))
 	}
 	return status
 }
@@ -101,9 +101,11 @@ func (s *AgentState) Penalize(ex *module.Exec) error {
 	return kv.Save(ex.Outer, stateReputation.Key(s.agent.Account()), s.violations)
 }
 
-// frequentDenials returns the thresholds between which denials count as frequent. They are those of the default
-// breaker, but do not follow the constitution, which may disable that.
-func frequentDenials() reputation.Breaker { return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6} }
+// frequentDenialThresholds returns the thresholds between which denials count as frequent. They are those of the
+// default breaker, but do not follow the constitution, which may disable that.
+func frequentDenialThresholds() reputation.Breaker {
+	return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6}
+}
 
 // NoteRuleDenial records a denial that costs no reputation, for [View.OftenDenied]. No gate reads that record.
 func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
@@ -113,7 +115,7 @@ func (s *AgentState) NoteRuleDenial(ex *module.Exec) error {
 		return err
 	}
 
-	denied.Penalize(ex.Now.Minute(), frequentDenials())
+	denied.Penalize(ex.Now.Minute(), frequentDenialThresholds())
 	return kv.Save(ex.Outer, key, &denied)
 }
 

@@ -5,10 +5,10 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 // The records of this package.
 const (
 	stateConduct       kv.Prefix = "conduct/"        // ‖ agent_id
-	stateLimit         kv.Prefix = "limit/"          // ‖ public key
+	stateDenialCounts  kv.Prefix = "limit/"          // ‖ public key
 	stateReputation    kv.Prefix = "reputation/"     // ‖ account, if it has had a violation
 	stateRuleDenials   kv.Prefix = "rule-denials/"   // ‖ account with instances, if a rule has denied a call
-	stateCounted       kv.Prefix = "counted/"        // ‖ account ‖ 0 ‖ name of a rule with a limit
+	stateLimitUsage    kv.Prefix = "counted/"        // ‖ account ‖ 0 ‖ name of a rule with a limit
 	stateGrantUsage    kv.Prefix = "access/usage/"   // ‖ key of an invitation: the quota that its agents share
 	stateOwnerSpending kv.Prefix = "spending/owner/" // ‖ owner
 	stateAgentSpending kv.Prefix = "spending/agent/" // ‖ agent_id

@@ -12,8 +12,8 @@ import (
 // A rule with a limit applies only above it. The region counts, so that the instances of an agent cannot overspend
 // together. Every accepted step counts, also if a person approved it, and also if its call then fails.
 
-// tally is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
-type tally struct {
+// limitUsage is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
+type limitUsage struct {
 	_           struct{} `cbor:",toarray"`
 	Sum         string
 	Per         effect.Period
@@ -27,30 +27,30 @@ func CountCall(
 	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, rule *effect.Rule,
 ) (*outcome.Excess, error) {
 	limit := &rule.Above
-	key := stateCounted.Key(agent.Account() + "\x00" + rule.Name)
-	var counted tally
-	if _, err := kv.Load(ex.Tx, key, &counted); err != nil {
+	key := stateLimitUsage.Key(agent.Account() + "\x00" + rule.Name)
+	var usage limitUsage
+	if _, err := kv.Load(ex.Tx, key, &usage); err != nil {
 		return nil, err
 	}
 
 	start, end := limit.Per.Bounds(ex.Now.Log)
-	if counted.StartMillis != start || counted.Per != limit.Per || counted.Sum != limit.Sum {
-		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
+	if usage.StartMillis != start || usage.Per != limit.Per || usage.Sum != limit.Sum {
+		usage = limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
 
-	excess := call.Excess(limit, counted.Used)
+	excess := call.Excess(limit, usage.Used)
 	if excess != nil {
 		excess.Resets = outcome.Time(ex.Now.ClockAt(end))
 	}
 
 	// Approved calls can pass the limit without end, but the sum must not overflow.
-	asked, _ := call.AmountFor(limit)
-	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
-	return excess, kv.Save(ex.Tx, key, &counted)
+	amount, _ := call.AmountFor(limit)
+	usage.Used = min(usage.Used+amount, 2*effect.AmountMax)
+	return excess, kv.Save(ex.Tx, key, &usage)
 }
 
-// denials counts the denied proofs of a key in one minute of log time.
-type denials struct {
+// denialCounts counts the denied proofs of a key in one minute of log time.
+type denialCounts struct {
 	_          struct{} `cbor:",toarray"`
 	Minute     int64
 	Refusals   int64
@@ -60,25 +60,25 @@ type denials struct {
 // CountDenial counts a denial against the limit of a key for this minute. limited is true if the limit was reached
 // before. Benign denials happen to honest agents too, so they have a limit of their own.
 func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err error) {
-	var counts denials
-	at := stateLimit.Key(string(key[:]))
-	if _, err := kv.Load(ex.Outer, at, &counts); err != nil {
+	var counts denialCounts
+	recordKey := stateDenialCounts.Key(string(key[:]))
+	if _, err := kv.Load(ex.Outer, recordKey, &counts); err != nil {
 		return false, err
 	}
 	if minute := ex.Now.Minute(); counts.Minute != minute {
-		counts = denials{Minute: minute}
+		counts = denialCounts{Minute: minute}
 	}
 
 	count := &counts.Refusals
-	most := ex.Doc.Constitution.Limits.RefusalsPerMinute
+	limit := ex.Doc.Constitution.Limits.RefusalsPerMinute
 	if benign {
 		count = &counts.Mismatches
-		most = ex.Doc.Constitution.Limits.StateMismatchesPerMinute
+		limit = ex.Doc.Constitution.Limits.StateMismatchesPerMinute
 	}
-	if *count >= most {
+	if *count >= limit {
 		return true, nil
 	}
 
 	*count++
-	return false, kv.Save(ex.Outer, at, &counts)
+	return false, kv.Save(ex.Outer, recordKey, &counts)
 }

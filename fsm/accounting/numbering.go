@@ -51,15 +51,15 @@ func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error 
 		}
 	}
 
-	listedUnder := newestGap(&numbering)
+	indexedAt := latestGapTime(&numbering)
 	addSerial(&numbering, serial, outcome.Time(ex.Now.Clock))
 
-	if newest := newestGap(&numbering); newest != listedUnder {
-		if listedUnder != 0 {
-			ex.Outer.Delete(gapKey(listedUnder, id))
+	if latest := latestGapTime(&numbering); latest != indexedAt {
+		if indexedAt != 0 {
+			ex.Outer.Delete(gapKey(indexedAt, id))
 		}
-		if newest != 0 {
-			ex.Outer.Set(gapKey(newest, id), []byte(id))
+		if latest != 0 {
+			ex.Outer.Set(gapKey(latest, id), []byte(id))
 		}
 	}
 	return kv.Save(ex.Outer, key, &numbering)
@@ -104,18 +104,18 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 		return false, err
 	}
 
-	gap := newestGap(numbering)
-	if gap != 0 && ex.Now.Clock-int64(gap) <= GapReportedMillis {
+	gapTime := latestGapTime(numbering)
+	if gapTime != 0 && ex.Now.Clock-int64(gapTime) <= GapReportedMillis {
 		return false, nil
 	}
 
 	ex.Outer.Delete(stateNumbering.Key(id))
-	ex.Outer.Delete(gapKey(gap, id))
+	ex.Outer.Delete(gapKey(gapTime, id))
 	return true, nil
 }
 
-// newestGap returns when the newest gap was noticed, or 0 if there is none.
-func newestGap(n *outcome.Numbering) outcome.Time {
+// latestGapTime returns when the newest gap was noticed, or 0 if there is none.
+func latestGapTime(n *outcome.Numbering) outcome.Time {
 	if len(n.Gaps) == 0 {
 		return 0
 	}
@@ -123,43 +123,47 @@ func newestGap(n *outcome.Numbering) outcome.Time {
 }
 
 // addSerial adds the number of a record that arrives now.
-func addSerial(seen *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
-	seen.HeardAt = now
+func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
+	numbering.HeardAt = now
 
 	// The machine has lost its counter, or has sent records to another region in between.
-	if serial.Series != seen.Series && serial.Series != seen.Former {
-		seen.Gaps = append(seen.Gaps, outcome.RecordGap{Series: seen.Series, First: seen.Highest + 1, Since: now})
-		seen.Former = seen.Series
-		seen.Series = serial.Series
-		seen.Highest = 0
+	if serial.Series != numbering.Series && serial.Series != numbering.Former {
+		numbering.Gaps = append(numbering.Gaps, outcome.RecordGap{
+			Series: numbering.Series,
+			First:  numbering.Highest + 1,
+			Since:  now,
+		})
+		numbering.Former = numbering.Series
+		numbering.Series = serial.Series
+		numbering.Highest = 0
 	}
 
-	if serial.Series == seen.Series && serial.Number > seen.Highest {
-		if serial.Number > seen.Highest+1 {
-			seen.Gaps = append(seen.Gaps, outcome.RecordGap{
+	if serial.Series == numbering.Series && serial.Number > numbering.Highest {
+		if serial.Number > numbering.Highest+1 {
+			numbering.Gaps = append(numbering.Gaps, outcome.RecordGap{
 				Series: serial.Series,
-				First:  seen.Highest + 1,
+				First:  numbering.Highest + 1,
 				Last:   serial.Number - 1,
 				Since:  now,
 			})
 		}
-		seen.Highest = serial.Number
+		numbering.Highest = serial.Number
 	} else {
-		seen.Gaps = withoutNumber(seen.Gaps, serial)
+		numbering.Gaps = removeFromGaps(numbering.Gaps, serial)
 	}
 
 	// A burst of new gaps, which may soon close, must not push out one that is still to be reported.
-	for len(seen.Gaps) > GapsMax {
-		if now-seen.Gaps[0].Since > GapReportedMillis {
-			seen.Gaps = seen.Gaps[1:]
+	for len(numbering.Gaps) > GapsMax {
+		if now-numbering.Gaps[0].Since > GapReportedMillis {
+			numbering.Gaps = numbering.Gaps[1:]
 		} else {
-			seen.Gaps = seen.Gaps[:GapsMax]
+			numbering.Gaps = numbering.Gaps[:GapsMax]
 		}
 	}
 }
 
-// withoutNumber removes a number from the gap that has it. That may split the gap, or close it.
-func withoutNumber(gaps []outcome.RecordGap, serial toolcall.Serial) []outcome.RecordGap {
+// removeFromGaps removes a number from the gap that has it. That may split the gap, or close it.
+func removeFromGaps(gaps []outcome.RecordGap, serial toolcall.Serial) []outcome.RecordGap {
 	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
 		return gap.Series == serial.Series && gap.First <= serial.Number && serial.Number <= gap.Last
 	})

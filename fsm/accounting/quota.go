@@ -57,33 +57,33 @@ func (u *Usage) add(logTime, size int64) {
 	u.DayBytes += size
 }
 
-// spentUntil returns the log time at which an exhausted quota is renewed, or 0 if none is exhausted.
-func (u Usage) spentUntil(logTime int64, l *constitution.Limits) int64 {
+// exhaustedUntil returns the log time at which an exhausted quota is renewed, or 0 if none is exhausted.
+func (u Usage) exhaustedUntil(logTime int64, limits *constitution.Limits) int64 {
 	u = u.at(logTime)
 	switch {
-	case u.DayProofs >= l.ProofsPerDay, u.DayBytes >= l.BytesPerDay:
+	case u.DayProofs >= limits.ProofsPerDay, u.DayBytes >= limits.BytesPerDay:
 		return (u.Minute/minutesPerDay + 1) * module.DayMillis
-	case u.MinuteProofs >= l.ProofsPerMinute, u.MinuteBytes >= l.BytesPerMinute:
+	case u.MinuteProofs >= limits.ProofsPerMinute, u.MinuteBytes >= limits.BytesPerMinute:
 		return (u.Minute + 1) * module.MinuteMillis
 	default:
 		return 0
 	}
 }
 
-func (u Usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {
+func (u Usage) toQuotas(logTime int64, limits *constitution.Limits) outcome.Quotas {
 	u = u.at(logTime)
 	return outcome.Quotas{
 		Minute: outcome.Quota{
 			Proofs:    u.MinuteProofs,
-			ProofsMax: l.ProofsPerMinute,
+			ProofsMax: limits.ProofsPerMinute,
 			Bytes:     u.MinuteBytes,
-			BytesMax:  l.BytesPerMinute,
+			BytesMax:  limits.BytesPerMinute,
 		},
 		Day: outcome.Quota{
 			Proofs:    u.DayProofs,
-			ProofsMax: l.ProofsPerDay,
+			ProofsMax: limits.ProofsPerDay,
 			Bytes:     u.DayBytes,
-			BytesMax:  l.BytesPerDay,
+			BytesMax:  limits.BytesPerDay,
 		},
 	}
 }
@@ -94,18 +94,18 @@ type quota struct {
 	reason string
 }
 
-// sharesInvitation reports whether an agent shares the quota of its invitation. An approver does not: an operator has
-// accepted it, and a person must be able to act when the agents have used up theirs.
-func sharesInvitation(a *registry.Agent) bool { return a.Admitted != nil && !a.Approver }
+// sharesInvitationQuota reports whether an agent shares the quota of its invitation. An approver does not: an operator
+// has accepted it, and a person must be able to act when the agents have used up theirs.
+func sharesInvitationQuota(a *registry.Agent) bool { return a.Admitted != nil && !a.Approver }
 
 func usageKey(a *registry.Admitted) []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
 
-// quotaOf returns the quota that counts for an agent.
-func quotaOf(state store.Getter, agent *registry.Agent, own *conduct, selfRegistered *Usage) (quota, error) {
+// loadQuota returns the quota that counts for an agent.
+func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegistered *Usage) (quota, error) {
 	switch {
 	case agent.SelfRegistered:
 		return quota{*selfRegistered, ReasonSharedQuota}, nil
-	case sharesInvitation(agent):
+	case sharesInvitationQuota(agent):
 		var used Usage
 		_, err := kv.Load(state, usageKey(agent.Admitted), &used)
 		return quota{used, reasonInvitationQuota}, err
@@ -117,7 +117,7 @@ func quotaOf(state store.Getter, agent *registry.Agent, own *conduct, selfRegist
 // Exhausted returns the log time at which the agent's quota is renewed, and the reason with which to deny its proofs
 // until then. untilMillis is 0 if the quota is not exhausted.
 func (s *AgentState) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
-	return s.quota.used.spentUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
+	return s.quota.used.exhaustedUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
 // Charge counts the size of an agent's entry against its quota. registered is false if the agent has failed to register
@@ -131,7 +131,7 @@ func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, r
 		state.conduct.Used.add(ex.Now.Log, sizeBytes)
 		a.markDirty(state.conduct)
 	}
-	if !sharesInvitation(agent) {
+	if !sharesInvitationQuota(agent) {
 		return nil
 	}
 

@@ -70,7 +70,7 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 		return err
 	}
 
-	ofOwner.Days = toFront(ofOwner.Days, today, SpendingDaysKept, func(d DaySpending) bool {
+	ofOwner.Days = moveToFront(ofOwner.Days, today, SpendingDaysKept, func(d DaySpending) bool {
 		return d.StartMillis == today.StartMillis
 	})
 	ofOwner.Days[0].Amount = ofOwner.Days[0].Plus(spent)
@@ -85,7 +85,7 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 	// The turns of a conversation share one sum: see [SessionSpending].
 	id, _, _ := strings.Cut(sessionID, ".")
 	hasID := func(s SessionSpending) bool { return s.ID == id }
-	ofAgent.Sessions = toFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)
+	ofAgent.Sessions = moveToFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)
 
 	ofAgent.Sessions[0].Amount = ofAgent.Sessions[0].Plus(spent)
 	if err := kv.Save(ex.Tx, ownerKey, &ofOwner); err != nil {
@@ -94,12 +94,12 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 	return kv.Save(ex.Tx, agentKey, &ofAgent)
 }
 
-// toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with
-// first.
-func toFront[T any](items []T, first T, countMax int, wanted func(T) bool) []T {
-	if i := slices.IndexFunc(items, wanted); i >= 0 {
-		first = items[i]
+// moveToFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins
+// with first.
+func moveToFront[T any](items []T, fallback T, countMax int, match func(T) bool) []T {
+	if i := slices.IndexFunc(items, match); i >= 0 {
+		fallback = items[i]
 		items = slices.Delete(items, i, i+1)
 	}
-	return slices.Insert(items[:min(len(items), countMax-1)], 0, first)
+	return slices.Insert(items[:min(len(items), countMax-1)], 0, fallback)
 }

@@ -8,31 +8,31 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// numberingKeptMillis is how long the region remembers a silent machine. If one returns later, its earlier records are
-// reported as missing, so this is longer than any holiday.
-const numberingKeptMillis = 366 * module.DayMillis
+// numberingRetentionMillis is how long the region remembers a silent machine. If one returns later, its earlier records
+// are reported as missing, so this is longer than any holiday.
+const numberingRetentionMillis = 366 * module.DayMillis
 
 // Sweepers returns the sweepers of the counts that no longer matter. Call [Accounts.Flush] before they run.
 func (a *Accounts) Sweepers() []module.Sweeper {
 	return []module.Sweeper{
 		{Prefix: stateConduct, Sweep: a.sweepConduct},
-		{Prefix: stateCounted, Sweep: sweepTally},
-		{Prefix: stateLimit, Sweep: sweepDenials},
+		{Prefix: stateLimitUsage, Sweep: sweepLimitUsage},
+		{Prefix: stateDenialCounts, Sweep: sweepDenialCounts},
 		{Prefix: stateNumbering, Sweep: sweepNumbering},
 		{Prefix: stateReputation, Sweep: a.sweepReputation},
 		{Prefix: stateRuleDenials, Sweep: sweepRuleDenials},
 	}
 }
 
-func sweepTally(ex *module.Exec, id string) error {
-	return kv.DeleteIf(ex.Outer, stateCounted.Key(id), func(counted *tally) bool {
-		_, end := counted.Per.Bounds(counted.StartMillis)
+func sweepLimitUsage(ex *module.Exec, id string) error {
+	return kv.DeleteIf(ex.Outer, stateLimitUsage.Key(id), func(usage *limitUsage) bool {
+		_, end := usage.Per.Bounds(usage.StartMillis)
 		return end <= ex.Now.HorizonMillis
 	})
 }
 
-func sweepDenials(ex *module.Exec, key string) error {
-	return kv.DeleteIf(ex.Outer, stateLimit.Key(key), func(counts *denials) bool {
+func sweepDenialCounts(ex *module.Exec, key string) error {
+	return kv.DeleteIf(ex.Outer, stateDenialCounts.Key(key), func(counts *denialCounts) bool {
 		return counts.Minute < ex.Now.HorizonMillis/module.MinuteMillis
 	})
 }
@@ -84,13 +84,13 @@ func sweepNumbering(ex *module.Exec, id string) error {
 	}
 
 	// HeardAt is by the leader's clock, and log time may be far ahead of that.
-	silentSince := ex.Now.HorizonMillis - (ex.Now.Log - ex.Now.Clock)
+	cutoff := ex.Now.HorizonMillis - (ex.Now.Log - ex.Now.Clock)
 	if !ended {
-		silentSince -= numberingKeptMillis
+		cutoff -= numberingRetentionMillis
 	}
-	if int64(numbering.HeardAt) < silentSince {
+	if int64(numbering.HeardAt) < cutoff {
 		ex.Outer.Delete(key)
-		ex.Outer.Delete(gapKey(newestGap(numbering), id))
+		ex.Outer.Delete(gapKey(latestGapTime(numbering), id))
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
-	q, err := quotaOf(v.state, agent, &own, &v.selfRegistered)
+	q, err := loadQuota(v.state, agent, &own, &v.selfRegistered)
 	if err != nil {
 		return nil, err
 	}
@@ -54,14 +54,14 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	}
 
 	now := v.timeAt(nowMillis)
-	status := agentStatus(agent, violations.At(now.Minute(), v.doc.Constitution.Breaker), now)
-	all := &outcome.Conduct{AgentStatus: *status, Accepted: own.Accepted, Refused: own.Refused}
+	status := newAgentStatus(agent, violations.At(now.Minute(), v.doc.Constitution.Breaker), now)
+	result := &outcome.Conduct{AgentStatus: *status, Accepted: own.Accepted, Refused: own.Refused}
 
 	limits := &v.doc.Constitution.Limits
-	all.Until = outcome.Time(q.used.spentUntil(v.latest.Log, limits))
-	all.Quotas = q.used.quotas(v.latest.Log, limits)
-	all.Quotas.Shared = q.reason != reasonQuota
-	return all, nil
+	result.Until = outcome.Time(q.used.exhaustedUntil(v.latest.Log, limits))
+	result.Quotas = q.used.toQuotas(v.latest.Log, limits)
+	result.Quotas.Shared = q.reason != reasonQuota
+	return result, nil
 }
 
 // timeAt returns the time at a reading of the clock, but none before the latest entry.
@@ -75,17 +75,19 @@ func (v View) OpenBreakers(nowMillis int64) (names []string, err error) {
 	if v.doc == nil {
 		return nil, nil
 	}
-	return v.listOpen(stateReputation, v.doc.Constitution.Breaker, nowMillis)
+	return v.listOpenBreakers(stateReputation, v.doc.Constitution.Breaker, nowMillis)
 }
 
 // OftenDenied returns the names of the agents with instances whose calls the rules deny so often that the default
 // breaker of any other agent would be open. nowMillis is as in [View.Conduct].
 func (v View) OftenDenied(nowMillis int64) (names []string, err error) {
-	return v.listOpen(stateRuleDenials, frequentDenials(), nowMillis)
+	return v.listOpenBreakers(stateRuleDenials, frequentDenialThresholds(), nowMillis)
 }
 
-// listOpen returns the names of the accounts whose histories open a breaker.
-func (v View) listOpen(histories kv.Prefix, breaker reputation.Breaker, nowMillis int64) (names []string, err error) {
+// listOpenBreakers returns the names of the accounts whose histories open a breaker.
+func (v View) listOpenBreakers(
+	histories kv.Prefix, breaker reputation.Breaker, nowMillis int64,
+) (names []string, err error) {
 	minute := v.timeAt(nowMillis).Minute()
 	lower, upper := histories.Range()
 	err = v.state.Scan(lower, upper, func(key, value []byte) error {

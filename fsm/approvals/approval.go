@@ -49,24 +49,24 @@ type approval struct {
 	Rules       []string // names of the rules that asked, or of the rule of a standing approval
 }
 
-// approvals has the approvals of one agent and its instances, oldest first.
-type approvals struct {
+// accountApprovals has the approvals of one agent and its instances, oldest first.
+type accountApprovals struct {
 	_    struct{} `cbor:",toarray"`
 	List []approval
 }
 
 // find returns the approval of a call, or nil.
-func (as *approvals) find(call [32]byte) *approval {
+func (as *accountApprovals) find(call [32]byte) *approval {
 	if i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == call }); i >= 0 {
 		return &as.List[i]
 	}
 	return nil
 }
 
-// standing returns the number of active standing approvals.
-func (as *approvals) standing() (n int) {
+// countActiveStanding returns the number of active standing approvals.
+func (as *accountApprovals) countActiveStanding() (n int) {
 	for i := range as.List {
-		if as.List[i].stands() {
+		if as.List[i].isActiveStanding() {
 			n++
 		}
 	}
@@ -74,51 +74,51 @@ func (as *approvals) standing() (n int) {
 }
 
 // add adds an approval in place of an earlier one of its call, and keeps the list within [PerAccountMax].
-func (as *approvals) add(p approval, at module.Time) {
-	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == p.Call })
+func (as *accountApprovals) add(added approval, now module.Time) {
+	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == added.Call })
 
-	useless := func(o approval) bool { return o.Spent != 0 || o.ended(at) }
-	replaceable := func(o approval) bool { return useless(o) || (!o.standing() && o.Request == 0) }
+	isUnusable := func(o approval) bool { return o.Spent != 0 || o.isExpired(now) }
+	isEvictable := func(o approval) bool { return isUnusable(o) || (!o.isStanding() && o.Request == 0) }
 	count := 0
 	for _, o := range as.List {
-		if replaceable(o) {
+		if isEvictable(o) {
 			count++
 		}
 	}
 
 	for ; count >= PerAccountMax; count-- {
-		i := slices.IndexFunc(as.List, useless)
+		i := slices.IndexFunc(as.List, isUnusable)
 		if i < 0 {
-			i = slices.IndexFunc(as.List, replaceable)
+			i = slices.IndexFunc(as.List, isEvictable)
 		}
 		as.List = slices.Delete(as.List, i, i+1)
 	}
-	as.List = append(as.List, p)
+	as.List = append(as.List, added)
 }
 
-func (p *approval) standing() bool { return p.UntilMillis == 0 }
+func (a *approval) isStanding() bool { return a.UntilMillis == 0 }
 
-func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
+func (a *approval) isActiveStanding() bool { return a.isStanding() && a.Spent == 0 }
 
-// ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
-// operator cannot prolong an approval by setting the clock back.
-func (p *approval) ended(at module.Time) bool {
-	return !p.standing() && (p.UntilMillis <= at.Clock || p.UntilMillis+p.AheadMillis <= at.Log)
+// isExpired reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so
+// an operator cannot prolong an approval by setting the clock back.
+func (a *approval) isExpired(now module.Time) bool {
+	return !a.isStanding() && (a.UntilMillis <= now.Clock || a.UntilMillis+a.AheadMillis <= now.Log)
 }
 
-// repeats reports whether a client has signed an approval again, because it got no answer. The old one then stays, so
+// isRetryOf reports whether a client has signed an approval again, because it got no answer. The old one then stays, so
 // that one that is spent cannot be used again. old may be nil.
-func (p *approval) repeats(old *approval) bool {
-	if old == nil || old.ApproverKey != p.ApproverKey {
+func (a *approval) isRetryOf(old *approval) bool {
+	if old == nil || old.ApproverKey != a.ApproverKey {
 		return false
 	}
 
-	sameCall := old.Effects == p.Effects && old.Binding == p.Binding
-	sameTerms := sameCall && old.UntilMillis == p.UntilMillis && old.Once == p.Once
-	sameRequest := p.Request == 0 || p.Request == old.Request
+	sameCall := old.Effects == a.Effects && old.Binding == a.Binding
+	sameTerms := sameCall && old.UntilMillis == a.UntilMillis && old.Once == a.Once
+	sameRequest := a.Request == 0 || a.Request == old.Request
 
 	// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
-	renews := old.standing() && old.Spent != 0
+	renews := old.isStanding() && old.Spent != 0
 	return sameTerms && sameRequest && !renews
 }
 

@@ -52,8 +52,8 @@ func (a *Action) Read(name string, data *pci.Object) {
 	}
 }
 
-// decidedCall returns the agent and the call that approval.grant or approval.end names.
-func decidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, error) {
+// loadDecidedCall returns the agent and the call that approval.grant or approval.end names.
+func loadDecidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, error) {
 	agent, found, err := registry.LoadAgent(ex.Tx, act.agent)
 	if err != nil {
 		return nil, nil, err
@@ -62,21 +62,21 @@ func decidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, err
 		return nil, nil, module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentUnknown)
 	}
 
-	asked, err := readerOf(ex).callState(&agent, act.approval.Call, ex.Now)
-	return &agent, &asked, err
+	state, err := readerOf(ex).loadCallState(&agent, act.approval.Call, ex.Now)
+	return &agent, &state, err
 }
 
 // Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call.
 // It writes the entry of the request that it decides to out.
 func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action, out *outcome.Details) error {
-	agent, asked, err := decidedCall(ex, act)
+	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
 		return err
 	}
-	if err := asked.checkNotDenied(pci.RejectInvariantFailed); err != nil {
+	if err := call.checkNotDenied(pci.RejectInvariantFailed); err != nil {
 		return err
 	}
-	granted, err := newApproval(ex, act, asked)
+	granted, err := newApproval(ex, act, call)
 	if err != nil {
 		return err
 	}
@@ -86,34 +86,34 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 	granted.ApprovedBy = from.Agent.Owner
 
 	// Void approvals go, so that those of a stolen key do not keep the list full.
-	stored, err := readerOf(ex).withoutVoid(agent)
-	if err != nil || granted.repeats(stored.find(granted.Call)) {
+	stored, err := readerOf(ex).loadAuthorized(agent)
+	if err != nil || granted.isRetryOf(stored.find(granted.Call)) {
 		return err
 	}
-	if err := checkGrant(ex, from, granted, agent, asked); err != nil {
+	if err := checkGrant(ex, from, granted, agent, call); err != nil {
 		return err
 	}
 
-	if asked.state != requestGone {
-		granted.Request = asked.Entry
-		out.Ends = asked.Entry
-		asked.ApprovedMillis = granted.UntilMillis
-		if err := kv.Save(ex.Tx, requestKey(agent, asked.Call), &asked.request); err != nil {
+	if call.state != requestGone {
+		granted.Request = call.Entry
+		out.Ends = call.Entry
+		call.ApprovedMillis = granted.UntilMillis
+		if err := kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request); err != nil {
 			return err
 		}
 	}
 
 	stored.add(*granted, ex.Now)
-	if stored.standing() > StandingMax {
+	if stored.countActiveStanding() > StandingMax {
 		return module.Deny(pci.RejectInvariantFailed, reasonApprovalsFull)
 	}
 	return kv.Save(ex.Tx, approvalsKey(agent), stored)
 }
 
 // newApproval returns the record that approval.grant would add, without its signer.
-func newApproval(ex *module.Exec, act *Action, asked *callState) (*approval, error) {
+func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, error) {
 	granted := act.approval
-	granted.Rules = asked.Rules
+	granted.Rules = call.Rules
 	if name := act.rule; name != "" {
 		// A standing approval names a rule, and does not expire.
 		rules := ex.Policy.Rules
@@ -134,25 +134,25 @@ func newApproval(ex *module.Exec, act *Action, asked *callState) (*approval, err
 
 // checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
 func checkGrant(
-	ex *module.Exec, signer *registry.Sender, granted *approval, agent *registry.Agent, asked *callState,
+	ex *module.Exec, signer *registry.Sender, granted *approval, agent *registry.Agent, call *callState,
 ) error {
-	if granted.Request != 0 && granted.Request != asked.Entry {
+	if granted.Request != 0 && granted.Request != call.Entry {
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
-	by := readerOf(ex).demandsOf(granted.Rules)
-	if err := checkApproverOf(signer, agent, by); err != nil {
+	required := readerOf(ex).requirementsOf(granted.Rules)
+	if err := checkMayApprove(signer, agent, required); err != nil {
 		return err
 	}
 
 	// The agent can replace its request while a person reads it. Only the entry says which amounts that person saw.
-	lacksEntry := granted.Request == 0 && len(by) > 0 && !asked.Memory
+	lacksRequestIndex := granted.Request == 0 && len(required) > 0 && !call.Memory
 	switch {
-	case by.needTeam() && !granted.Once:
+	case required.needsTeam() && !granted.Once:
 		return module.Deny(pci.RejectInvariantFailed, reasonApprovalNotOnce)
-	case asked.state == requestGone:
+	case call.state == requestGone:
 		return nil
-	case lacksEntry || granted.Effects != asked.Effects || granted.Binding != asked.Binding:
+	case lacksRequestIndex || granted.Effects != call.Effects || granted.Binding != call.Binding:
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestDiffers)
 	}
 	return nil
@@ -162,45 +162,45 @@ func checkGrant(
 // person rejects it. The agent itself only withdraws it, and gains nothing by that. End writes the entry of that
 // request to out.
 func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Details) error {
-	agent, asked, err := decidedCall(ex, act)
+	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
 		return err
 	}
 
 	// A person must learn that a rejection came too late.
-	named := &act.approval
-	if named.Request != 0 && named.Request != asked.Entry {
+	decision := &act.approval
+	if decision.Request != 0 && decision.Request != call.Entry {
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
 	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
 	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
-	if !withdraws && checkApproverOf(from, agent, nil) != nil {
-		if err := checkApproverOf(from, agent, readerOf(ex).demandsOf(asked.Rules)); err != nil {
+	if !withdraws && checkMayApprove(from, agent, nil) != nil {
+		if err := checkMayApprove(from, agent, readerOf(ex).requirementsOf(call.Rules)); err != nil {
 			return err
 		}
 	}
 
-	if err := closeApproval(ex, agent, named.Call); err != nil || !isOpenRequest(asked.state) {
+	if err := markSpent(ex, agent, decision.Call); err != nil || !isOpenRequest(call.state) {
 		return err
 	}
 
-	out.Ends = asked.Entry
+	out.Ends = call.Entry
 	if withdraws {
-		ex.Tx.Delete(requestKey(agent, asked.Call))
+		ex.Tx.Delete(requestKey(agent, call.Call))
 		return nil
 	}
 
-	asked.Rejected = ex.Index
-	asked.DeadlineMillis = ex.Now.Log
-	asked.ApprovedMillis = 0
-	return kv.Save(ex.Tx, requestKey(agent, asked.Call), &asked.request)
+	call.Rejected = ex.Index
+	call.DeadlineMillis = ex.Now.Log
+	call.ApprovedMillis = 0
+	return kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request)
 }
 
-// closeApproval marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
+// markSpent marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
 // grant does not renew it.
-func closeApproval(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
-	stored, err := readerOf(ex).all(agent)
+func markSpent(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
+	stored, err := readerOf(ex).loadAll(agent)
 	if err != nil {
 		return err
 	}

@@ -6,5 +6,5 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 const (
 	stateApproval      kv.Prefix = "approval/"      // ‖ account: approvals of its calls; see [registry.Agent.Account]
 	stateRequest       kv.Prefix = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ id of a call, both in hexadecimal
-	stateNewestRequest kv.Prefix = "newest-request" // index of the last entry that made one
+	stateLatestRequest kv.Prefix = "newest-request" // index of the last entry that made one
 )

@@ -41,8 +41,8 @@ const (
 )
 
 const (
-	// deniedMillis is how long a rejected or expired call stays denied, in log time.
-	deniedMillis = module.DayMillis
+	// denialCooldownMillis is how long a rejected or expired call stays denied, in log time.
+	denialCooldownMillis = module.DayMillis
 
 	requestGone outcome.RequestState = ""
 )
@@ -54,7 +54,7 @@ type request struct {
 	Agent   string   // agent_id of the instance that asked
 	Entry   int64    // index of the entry that asked
 	Effects [32]byte // their digest
-	Terms   [32]byte // see [terms]
+	Terms   [32]byte // see [termsDigest]
 	Binding [32]byte // see [Attempt.binding]
 	Memory  bool
 	// Rules are the names of the rules that asked. Who may approve follows the active rules, so that operators can
@@ -68,27 +68,27 @@ type request struct {
 	Rejected       int64 // index of the entry that rejected it; 0 if none did
 }
 
-// requestsOf returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
-func requestsOf(account string) kv.Prefix {
+// requestPrefix returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
+func requestPrefix(account string) kv.Prefix {
 	sum := sha256.Sum256([]byte(account))
 	return stateRequest.Sub(hex.EncodeToString(sum[:]) + "-")
 }
 
 func requestKey(agent *registry.Agent, call [32]byte) []byte {
-	return requestsOf(agent.Account()).Key(hex.EncodeToString(call[:]))
+	return requestPrefix(agent.Account()).Key(hex.EncodeToString(call[:]))
 }
 
-func (r *request) stateAt(at module.Time) outcome.RequestState {
+func (r *request) stateAt(now module.Time) outcome.RequestState {
 	switch {
-	case r.ApprovedMillis > at.Clock:
+	case r.ApprovedMillis > now.Clock:
 		return outcome.RequestApproved
-	case r.ApprovedMillis != 0, at.Log >= r.DeadlineMillis+deniedMillis:
+	case r.ApprovedMillis != 0, now.Log >= r.DeadlineMillis+denialCooldownMillis:
 		return requestGone
 	case r.Rejected != 0:
 		return outcome.RequestRejected
-	case at.Log >= r.DeadlineMillis:
+	case now.Log >= r.DeadlineMillis:
 		return outcome.RequestExpired
-	case r.Entry < at.Horizon:
+	case r.Entry < now.Horizon:
 		// Approvers may no longer be able to read the call, so it has to ask again.
 		return requestGone
 	}
@@ -118,44 +118,44 @@ func (c *callState) checkNotDenied(code pci.Code) error {
 	}
 }
 
-// callState reads the request of a call.
-func (r reader) callState(agent *registry.Agent, call [32]byte, at module.Time) (callState, error) {
-	var asked callState
-	found, err := kv.Load(r.state, requestKey(agent, call), &asked.request)
+// loadCallState reads the request of a call.
+func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.Time) (callState, error) {
+	var loaded callState
+	found, err := kv.Load(r.state, requestKey(agent, call), &loaded.request)
 	if err != nil || !found {
 		return callState{}, err
 	}
 
-	if asked.stateAt(at) == outcome.RequestApproved {
-		asked.approval, err = r.approvalOf(&asked.request, agent)
+	if loaded.stateAt(now) == outcome.RequestApproved {
+		loaded.approval, err = r.loadApprovalFor(&loaded.request, agent)
 		switch {
 		case err != nil:
 			return callState{}, err
-		case asked.approval == nil:
-			asked.ApprovedMillis = 0 // its signer has lost the right, so somebody else must decide
-		case asked.approval.ended(at):
+		case loaded.approval == nil:
+			loaded.ApprovedMillis = 0 // its signer has lost the right, so somebody else must decide
+		case loaded.approval.isExpired(now):
 			return callState{}, nil
 		}
 	}
 
-	asked.state = asked.stateAt(at)
-	if asked.state == requestGone {
+	loaded.state = loaded.stateAt(now)
+	if loaded.state == requestGone {
 		return callState{}, nil
 	}
-	return asked, nil
+	return loaded, nil
 }
 
-// approvalOf returns the approval of a request, or nil if that is void.
-func (r reader) approvalOf(asked *request, agent *registry.Agent) (*approval, error) {
-	stored, err := r.all(agent)
+// loadApprovalFor returns the approval of a request, or nil if that is void.
+func (r reader) loadApprovalFor(req *request, agent *registry.Agent) (*approval, error) {
+	stored, err := r.loadAll(agent)
 	if err != nil {
 		return nil, err
 	}
 
-	granted := stored.find(asked.Call)
-	valid := granted != nil && granted.Request == asked.Entry
+	granted := stored.find(req.Call)
+	valid := granted != nil && granted.Request == req.Entry
 	if valid {
-		valid, err = r.authorized(granted, agent, granted.Rules)
+		valid, err = r.isSignerAuthorized(granted, agent, granted.Rules)
 	}
 	if !valid {
 		return nil, err
@@ -163,35 +163,35 @@ func (r reader) approvalOf(asked *request, agent *registry.Agent) (*approval, er
 	return granted, nil
 }
 
-// waitMillis returns how long a call may wait. The rule with the least time counts.
-func waitMillis(call *toolcall.Call) int64 {
+// requestTimeoutMillis returns how long a call may wait. The rule with the least time counts.
+func requestTimeoutMillis(call *toolcall.Call) int64 {
 	if len(call.Asking) == 0 {
 		return effect.Day.Millis()
 	}
 
-	least := call.Asking[0].WaitMillis()
+	shortest := call.Asking[0].WaitMillis()
 	for _, rule := range call.Asking {
-		least = min(least, rule.WaitMillis())
+		shortest = min(shortest, rule.WaitMillis())
 	}
-	return least
+	return shortest
 }
 
 // NewRequest is a request that is not stored yet. [Ask] cannot store it, because a denial discards the transaction.
 type NewRequest struct {
-	add  request
-	gone [][]byte // keys of the account's records that no longer matter
+	request      request
+	obsoleteKeys [][]byte // keys of the account's records that no longer matter
 }
 
 // Ask denies a call that requires approval, so the error is never nil. If the call makes a new request, Ask also
 // returns that, for [Record].
 func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	call := attempt.Call
-	needed := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
+	denial := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
 	if call.Request == nil || attempt.Sender.SelfRegistering { // a denial undoes the registration
-		return nil, needed
+		return nil, denial
 	}
 
-	earlier, err := readerOf(ex).callState(&attempt.Sender.Agent, *call.Request, ex.Now)
+	earlier, err := readerOf(ex).loadCallState(&attempt.Sender.Agent, *call.Request, ex.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -211,30 +211,30 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 		Agent:          attempt.Sender.Agent.ID,
 		Entry:          ex.Index,
 		Effects:        digestOfEffects(call.Effects),
-		Terms:          terms(call, attempt.action()),
+		Terms:          termsDigest(call, attempt.action()),
 		Binding:        attempt.binding(),
 		Memory:         attempt.action() == action.MemoryStore,
 		Rules:          call.AskingNames(),
 		Conversation:   call.Conversation,
-		DeadlineMillis: ex.Now.Log + waitMillis(call),
+		DeadlineMillis: ex.Now.Log + requestTimeoutMillis(call),
 	}
-	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
+	hasNewRules := slices.ContainsFunc(next.Rules, func(name string) bool {
 		return !slices.Contains(earlier.Rules, name)
 	})
 
 	switch {
 	case earlier.state == requestGone:
-		gone, err := roomForRequest(ex, &attempt.Sender.Agent, call.Conversation)
+		obsoleteKeys, err := checkRequestLimits(ex, &attempt.Sender.Agent, call.Conversation)
 		if err != nil {
 			return nil, err
 		}
-		added = &NewRequest{add: next, gone: gone}
-	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || moreRulesAsk:
+		added = &NewRequest{request: next, obsoleteKeys: obsoleteKeys}
+	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || hasNewRules:
 		// An approval of the earlier request would not let this call run. Asking again gains no time.
 		if earlier.state == outcome.RequestPending {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
-		added = &NewRequest{add: next}
+		added = &NewRequest{request: next}
 		attempt.Outcome.Ends = earlier.Entry
 	default:
 		next = earlier.request // a retry, or another instance
@@ -242,38 +242,40 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 
 	ruling.Request = next.Entry
 	ruling.Expires = outcome.Time(ex.Now.ClockAt(next.DeadlineMillis))
-	return added, needed
+	return added, denial
 }
 
 // Record stores the request of a denied proof. Call it once it is certain that the proof gets an entry.
 func Record(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
-	for _, key := range added.gone {
+	for _, key := range added.obsoleteKeys {
 		ex.Tx.Delete(key)
 	}
 
-	asked := &added.add
+	req := &added.request
 	return errors.Join(
-		closeApproval(ex, agent, asked.Call),
-		kv.Save(ex.Tx, requestKey(agent, asked.Call), asked),
-		kv.Save(ex.Tx, stateNewestRequest.Key(""), asked.Entry),
+		markSpent(ex, agent, req.Call),
+		kv.Save(ex.Tx, requestKey(agent, req.Call), req),
+		kv.Save(ex.Tx, stateLatestRequest.Key(""), req.Entry),
 	)
 }
 
 // requestCount counts the requests that are not gone.
-type requestCount struct{ open, kept int }
+type requestCount struct{ open, total int }
 
 func (c *requestCount) add(state outcome.RequestState) {
-	c.kept++
+	c.total++
 	if isOpenRequest(state) {
 		c.open++
 	}
 }
 
-// roomForRequest denies a request if its agent or its conversation, which may be "", has too many. It returns the keys
-// of those that are gone.
-func roomForRequest(ex *module.Exec, agent *registry.Agent, conversation string) (gone [][]byte, err error) {
+// checkRequestLimits denies a request if its agent or its conversation, which may be "", has too many. It returns the
+// keys of those that are gone.
+func checkRequestLimits(
+	ex *module.Exec, agent *registry.Agent, conversation string,
+) (obsoleteKeys [][]byte, err error) {
 	var ofAgent, ofConversation requestCount
-	lower, upper := requestsOf(agent.Account()).Range()
+	lower, upper := requestPrefix(agent.Account()).Range()
 	err = ex.Tx.Scan(lower, upper, func(key, value []byte) error {
 		var stored request
 		if err := kv.Unmarshal(value, &stored); err != nil {
@@ -282,7 +284,7 @@ func roomForRequest(ex *module.Exec, agent *registry.Agent, conversation string)
 
 		state := stored.stateAt(ex.Now)
 		if state == requestGone {
-			gone = append(gone, slices.Clone(key))
+			obsoleteKeys = append(obsoleteKeys, slices.Clone(key))
 			return nil
 		}
 		ofAgent.add(state)
@@ -292,20 +294,20 @@ func roomForRequest(ex *module.Exec, agent *registry.Agent, conversation string)
 		return nil
 	})
 
-	agentIsFull := ofAgent.open >= OpenRequestsMax || ofAgent.kept >= RequestsMax
+	agentIsFull := ofAgent.open >= OpenRequestsMax || ofAgent.total >= RequestsMax
 	conversationIsFull := ofConversation.open >= ConversationOpenRequestsMax ||
-		ofConversation.kept >= ConversationRequestsMax
+		ofConversation.total >= ConversationRequestsMax
 	if err == nil && (agentIsFull || conversationIsFull) {
 		err = module.Deny(pci.RejectFateViolation, outcome.ReasonRequestsFull)
 	}
-	return gone, err
+	return obsoleteKeys, err
 }
 
 // ForgetAccount deletes the requests and approvals of an account. Its name can be given again, but they were for those
 // who had it before.
 func ForgetAccount(ex *module.Exec, account string) error {
 	keys := [][]byte{stateApproval.Key(account)}
-	lower, upper := requestsOf(account).Range()
+	lower, upper := requestPrefix(account).Range()
 	err := ex.Tx.Scan(lower, upper, func(key, _ []byte) error {
 		keys = append(keys, slices.Clone(key))
 		return nil
@@ -321,7 +323,7 @@ func ForgetAccount(ex *module.Exec, account string) error {
 func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
 
 func sweepRequest(ex *module.Exec, id string) error {
-	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(asked *request) bool {
-		return asked.Entry < ex.Now.Horizon && asked.stateAt(ex.Now) == requestGone
+	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(req *request) bool {
+		return req.Entry < ex.Now.Horizon && req.stateAt(ex.Now) == requestGone
 	})
 }

@@ -36,8 +36,9 @@ func (attempt *Attempt) binding() [32]byte {
 	return attachment.Binding(attempt.Proof.Payload.Data)
 }
 
-// terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
-func terms(call *toolcall.Call, actionName string) [32]byte {
+// termsDigest returns the digest of what a request shows besides its text. Its approval is valid only for the same
+// terms.
+func termsDigest(call *toolcall.Call, actionName string) [32]byte {
 	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, call.Tool, digestOfEffects(call.Effects))
 	text = fmt.Appendf(text, "%d %d\n", call.Needs.Kind, call.Needs.Quantity)
 	for _, given := range call.Amounts {
@@ -50,75 +51,75 @@ func terms(call *toolcall.Call, actionName string) [32]byte {
 // if the approval cannot be used.
 func Spend(ex *module.Exec, attempt *Attempt) error {
 	agent := &attempt.Sender.Agent
-	used, err := readerOf(ex).usableFor(attempt, ex.Now)
+	used, err := readerOf(ex).findUsable(attempt, ex.Now)
 	if err != nil {
 		return err
 	}
 
 	kind := outcome.ApprovalSigned
-	if used.standing() {
+	if used.isStanding() {
 		kind = outcome.ApprovalStanding
 	}
-	attempt.Outcome.Ruling = approved(attempt.Call, attempt.Outcome.Ruling, kind, used)
+	attempt.Outcome.Ruling = rulingWithApproval(attempt.Call, attempt.Outcome.Ruling, kind, used)
 
 	if !used.Once && attempt.action() != action.MemoryStore {
 		return nil
 	}
 	ex.Tx.Delete(requestKey(agent, used.Call))
-	return closeApproval(ex, agent, used.Call)
+	return markSpent(ex, agent, used.Call)
 }
 
-// usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
-func (r reader) usableFor(attempt *Attempt, now module.Time) (*approval, error) {
+// findUsable returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
+func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error) {
 	agent := &attempt.Sender.Agent
-	asked, err := r.callState(agent, attempt.Call.Approval.Call, now)
+	state, err := r.loadCallState(agent, attempt.Call.Approval.Call, now)
 	if err != nil {
 		return nil, err
 	}
-	if err := asked.checkNotDenied(pci.RejectFateViolation); err != nil {
+	if err := state.checkNotDenied(pci.RejectFateViolation); err != nil {
 		return nil, err
 	}
 
-	stored, err := r.all(agent)
+	stored, err := r.loadAll(agent)
 	if err != nil {
 		return nil, err
 	}
-	p := stored.find(attempt.Call.Approval.Call)
-	if p == nil {
+	granted := stored.find(attempt.Call.Approval.Call)
+	if granted == nil {
 		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalUnknown)
 	}
 
 	// More rules may ask now than when the person signed, for example because a limit has been reached since.
-	authorized, err := r.authorized(p, agent, append(attempt.Call.AskingNames(), p.Rules...))
+	authorized, err := r.isSignerAuthorized(granted, agent, append(attempt.Call.AskingNames(), granted.Rules...))
 	switch {
 	case err != nil:
 		return nil, err
-	case p.Spent != 0:
+	case granted.Spent != 0:
 		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalSpent)
-	case p.ended(now) || !authorized:
+	case granted.isExpired(now) || !authorized:
 		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalExpired)
-	case !p.covers(attempt, &asked):
+	case !granted.covers(attempt, &state):
 		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
 	}
-	return p, nil
+	return granted, nil
 }
 
 // covers reports whether an approval is for an action. asked is the request of the call that the action names.
-func (p *approval) covers(attempt *Attempt, asked *callState) bool {
+func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	call := attempt.Call
 	isMemory := attempt.action() == action.MemoryStore
 	switch {
-	case p.standing():
+	case a.isStanding():
 		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
 		// it. It covers no memory, because nobody has read its text.
-		return !isMemory && len(call.Asking) == 1 && constitution.RuleDigest(call.Asking[0]) == p.Effects
-	case p.Effects != digestOfEffects(call.Effects), p.Binding != attempt.binding():
+		return !isMemory && len(call.Asking) == 1 && constitution.RuleDigest(call.Asking[0]) == a.Effects
+	case a.Effects != digestOfEffects(call.Effects), a.Binding != attempt.binding():
 		return false
-	case p.Request != 0:
+	case a.Request != 0:
 		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
-		sameTerms := asked.Terms == terms(call, attempt.action()) ||
-			asked.Terms == terms(call, action.SessionTransition)
-		return p.Request == asked.Entry && sameTerms
+		sameTerms := state.Terms == termsDigest(call, attempt.action()) ||
+			state.Terms == termsDigest(call, action.SessionTransition)
+		return a.Request == state.Entry && sameTerms
 	}
 
 	// Without a request, there is no deadline, and a private call is bound only by its effects.
@@ -129,19 +130,21 @@ func (p *approval) covers(attempt *Attempt, asked *callState) bool {
 	return isMemory || !needsRequest
 }
 
-// approved returns the ruling of a call that has used a signed approval. r is that of the rules, or nil.
-func approved(call *toolcall.Call, r *outcome.RuleDecision, kind string, used *approval) *outcome.RuleDecision {
-	if r == nil {
-		r = &outcome.RuleDecision{Verdict: effect.Allow}
+// rulingWithApproval returns the ruling of a call that has used a signed approval. r is that of the rules, or nil.
+func rulingWithApproval(
+	call *toolcall.Call, ruling *outcome.RuleDecision, kind string, used *approval,
+) *outcome.RuleDecision {
+	if ruling == nil {
+		ruling = &outcome.RuleDecision{Verdict: effect.Allow}
 		if len(call.Effects) > 0 {
-			r.Effect = call.Effects[0]
+			ruling.Effect = call.Effects[0]
 		}
 	}
 
-	r.Approval = kind
-	r.Approver = used.Approver
-	r.ApprovedBy = used.ApprovedBy
-	r.Grant = used.Granted
-	r.Request = used.Request
-	return r
+	ruling.Approval = kind
+	ruling.Approver = used.Approver
+	ruling.ApprovedBy = used.ApprovedBy
+	ruling.Grant = used.Granted
+	ruling.Request = used.Request
+	return ruling
 }

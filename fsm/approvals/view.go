@@ -57,28 +57,28 @@ func (v View) List(agentID string) ([]Approval, error) {
 		return nil, err
 	}
 
-	stored, err := v.withoutVoid(&agent)
+	stored, err := v.loadAuthorized(&agent)
 	if err != nil {
 		return nil, err
 	}
 	list := make([]Approval, 0, len(stored.List))
 	for i := range stored.List {
-		p := &stored.List[i]
-		shown := Approval{
-			Call: p.Call, AgentID: agentID, Approver: p.Approver, UntilMillis: p.UntilMillis,
-			Once: p.Once, Granted: p.Granted, Spent: p.Spent,
+		granted := &stored.List[i]
+		item := Approval{
+			Call: granted.Call, AgentID: agentID, Approver: granted.Approver, UntilMillis: granted.UntilMillis,
+			Once: granted.Once, Granted: granted.Granted, Spent: granted.Spent,
 		}
-		if p.standing() {
-			shown.Rule = p.Rules[0]
+		if granted.isStanding() {
+			item.Rule = granted.Rules[0]
 		}
 
-		e, err := v.proofEntry(p.Granted)
+		e, err := v.readProofEntry(granted.Granted)
 		if err == nil {
-			shown.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
+			item.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
 		} else if !errors.Is(err, merkle.ErrPruned) {
-			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
+			return nil, fmt.Errorf("approval %x of agent %q: %w", granted.Call, agentID, err)
 		}
-		list = append(list, shown)
+		list = append(list, item)
 	}
 	return list, nil
 }
@@ -120,21 +120,21 @@ func (v View) Request(agentID string, call [32]byte, nowMillis int64) (*Request,
 		return nil, err
 	}
 
-	at := v.latest.Next(nowMillis)
-	asked, err := v.callState(agent, call, at)
+	now := v.latest.Next(nowMillis)
+	state, err := v.loadCallState(agent, call, now)
 	if err != nil {
 		return nil, err
 	}
-	if asked.state == requestGone {
+	if state.state == requestGone {
 		return nil, fmt.Errorf("request of call %x: %w", call, store.ErrNotFound)
 	}
-	return v.describeRequest(&asked, at)
+	return v.describeRequest(&state, now)
 }
 
 // State returns the state of a call's request at a time, or "" if it has none. It reads no entry.
 func (v View) State(agent *registry.Agent, call [32]byte, nowMillis int64) (outcome.RequestState, error) {
-	asked, err := v.callState(agent, call, v.latest.Next(nowMillis))
-	return asked.state, err
+	loaded, err := v.loadCallState(agent, call, v.latest.Next(nowMillis))
+	return loaded.state, err
 }
 
 // RequestFilter selects requests. An empty field does not restrict the result.
@@ -152,7 +152,7 @@ const requestScanMax = 4096
 // Requests lists at most countMax requests as they stand at a time. next is [RequestFilter.After] for the next page,
 // and "" on the last. A page can be empty although more follow.
 func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
-	at := v.latest.Next(nowMillis)
+	now := v.latest.Next(nowMillis)
 	prefix, upper := stateRequest.Range()
 	scanned := 0
 	last := ""
@@ -168,12 +168,12 @@ func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pag
 		if err := kv.Unmarshal(value, &stored); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
-		asked, selected, err := v.selectRequest(&stored, &filter, at)
+		state, selected, err := v.selectRequest(&stored, &filter, now)
 		if err != nil || !selected {
 			return err
 		}
 
-		described, err := v.describeRequest(&asked, at)
+		described, err := v.describeRequest(&state, now)
 		if err == nil {
 			page = append(page, *described)
 		}
@@ -183,8 +183,8 @@ func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pag
 }
 
 // selectRequest applies a filter without reading an entry.
-func (v View) selectRequest(stored *request, filter *RequestFilter, at module.Time) (callState, bool, error) {
-	if stored.stateAt(at) == requestGone || !strings.HasPrefix(hex.EncodeToString(stored.Call[:]), filter.Call) {
+func (v View) selectRequest(stored *request, filter *RequestFilter, now module.Time) (callState, bool, error) {
+	if stored.stateAt(now) == requestGone || !strings.HasPrefix(hex.EncodeToString(stored.Call[:]), filter.Call) {
 		return callState{}, false, nil
 	}
 
@@ -198,19 +198,19 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, at module.Ti
 		return callState{}, false, err
 	}
 	if filter.Approver != nil {
-		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.Clock); err != nil || !may {
+		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, now.Clock); err != nil || !may {
 			return callState{}, false, err
 		}
 	}
 	if filter.Decider != nil {
-		if may, err := v.MayDecide(*filter.Decider, agent, stored.Rules, at.Clock); err != nil || !may {
+		if may, err := v.MayDecide(*filter.Decider, agent, stored.Rules, now.Clock); err != nil || !may {
 			return callState{}, false, err
 		}
 	}
 
-	asked, err := v.callState(agent, stored.Call, at)
-	inState := filter.State == "" || filter.State == asked.state
-	return asked, asked.Entry == stored.Entry && inState, err
+	state, err := v.loadCallState(agent, stored.Call, now)
+	inState := filter.State == "" || filter.State == state.state
+	return state, state.Entry == stored.Entry && inState, err
 }
 
 // MayApprove reports whether a key could approve a call of an agent, about which the rules with these names ask.
@@ -226,67 +226,67 @@ func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, no
 		}
 		signer.Agent = *approver
 	}
-	return checkApproverOf(&signer, agent, v.demandsOf(rules)) == nil, nil
+	return checkMayApprove(&signer, agent, v.requirementsOf(rules)) == nil, nil
 }
 
 // MayDecide is like [View.MayApprove], but also true for a key that could only reject the call; see [End].
 func (v View) MayDecide(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
-	if mayStop, err := v.MayApprove(key, agent, nil, nowMillis); err != nil || mayStop {
-		return mayStop, err
+	if mayReject, err := v.MayApprove(key, agent, nil, nowMillis); err != nil || mayReject {
+		return mayReject, err
 	}
 	return v.MayApprove(key, agent, rules, nowMillis)
 }
 
 // LatestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
 func (v View) LatestRequest() (index int64, err error) {
-	_, err = kv.Load(v.state, stateNewestRequest.Key(""), &index)
+	_, err = kv.Load(v.state, stateLatestRequest.Key(""), &index)
 	return index, err
 }
 
 // describeRequest adds to a request what its entries and the active rules say.
-func (v View) describeRequest(asked *callState, at module.Time) (*Request, error) {
-	agent, err := registry.NewView(v.state).Agent(asked.Agent)
+func (v View) describeRequest(call *callState, now module.Time) (*Request, error) {
+	agent, err := registry.NewView(v.state).Agent(call.Agent)
 	if err != nil {
 		return nil, err
 	}
 
-	shown := &Request{
-		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
-		Rules: asked.Rules, Message: toolcall.Messages(v.rules, asked.Rules),
-		By: v.demandsOf(asked.Rules), Conversation: asked.Conversation,
+	described := &Request{
+		Call: call.Call, State: call.state, Entry: call.Entry, Agent: agent,
+		Rules: call.Rules, Message: toolcall.Messages(v.rules, call.Rules),
+		By: v.requirementsOf(call.Rules), Conversation: call.Conversation,
 	}
 
 	// A decision can outlast the entry that asked for it. A call that waits cannot.
-	recorded, err := v.proofEntry(asked.Entry)
+	recorded, err := v.readProofEntry(call.Entry)
 	if err == nil {
-		shown.AskedMillis = recorded.ClockMillis()
-		shown.Session = recorded.Outcome.Session
-		shown.readTerms(recorded, asked.Memory)
+		described.AskedMillis = recorded.ClockMillis()
+		described.Session = recorded.Outcome.Session
+		described.readTerms(recorded, call.Memory)
 	} else if !errors.Is(err, merkle.ErrPruned) {
 		return nil, err
 	}
 
-	switch asked.state {
+	switch call.state {
 	case outcome.RequestPending:
-		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis)
+		described.UntilMillis = now.ClockAt(call.DeadlineMillis)
 	case outcome.RequestApproved:
-		shown.UntilMillis = asked.ApprovedMillis
-		shown.Approver = asked.approval.Approver
-		shown.Decided = asked.approval.Granted
-		shown.Once = asked.approval.Once
+		described.UntilMillis = call.ApprovedMillis
+		described.Approver = call.approval.Approver
+		described.Decided = call.approval.Granted
+		described.Once = call.approval.Once
 	default:
-		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis + deniedMillis)
+		described.UntilMillis = now.ClockAt(call.DeadlineMillis + denialCooldownMillis)
 	}
-	if asked.Rejected == 0 {
-		return shown, nil
+	if call.Rejected == 0 {
+		return described, nil
 	}
 
-	rejection, err := v.proofEntry(asked.Rejected)
+	rejection, err := v.readProofEntry(call.Rejected)
 	if err != nil {
 		return nil, err
 	}
-	shown.readRejection(rejection)
-	return shown, nil
+	described.readRejection(rejection)
+	return described, nil
 }
 
 func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
@@ -299,20 +299,20 @@ func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 		return
 	}
 
-	var asked toolcall.Call
-	asked.Read(data)
+	var call toolcall.Call
+	call.Read(data)
 	if recorded.Analysis != nil {
-		asked.AddAmounts(recorded.Analysis.Amounts)
+		call.AddAmounts(recorded.Analysis.Amounts)
 	}
-	if asked.InputReceived(recorded.Analysis) {
+	if call.InputReceived(recorded.Analysis) {
 		r.Data = recorded.Envelope.Payload.Data
 	}
 
 	r.Text = r.Call
-	r.Tool = asked.Tool
+	r.Tool = call.Tool
 	r.Effects = recorded.Effects()
 	r.Amounts = map[string]int64{}
-	for _, given := range asked.Amounts {
+	for _, given := range call.Amounts {
 		r.Amounts[given.Argument] = given.Millionths
 	}
 }
@@ -329,8 +329,8 @@ func (r *Request) readRejection(recorded *entry.Entry) {
 	}
 }
 
-// proofEntry returns an entry that the state names as that of a proof.
-func (v View) proofEntry(index int64) (*entry.Entry, error) {
+// readProofEntry returns an entry that the state names as that of a proof.
+func (v View) readProofEntry(index int64) (*entry.Entry, error) {
 	recorded, err := v.readEntry(index)
 	if err == nil && recorded.Envelope == nil {
 		err = fmt.Errorf("%w: entry %d contains no proof", kv.ErrDiverged, index)

@@ -21,12 +21,12 @@ import (
 
 // Limits of payload.data.
 const (
-	toolBytesMax     = 1024
-	aboutBytesMax    = 4 << 10 // of a description or a rationale
-	metaMembersMax   = 64
-	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
-	serialIDBytesMax = 16
-	tagBytes         = 16 // of a conversation's tag, before it is encoded
+	toolBytesMax        = 1024
+	descriptionBytesMax = 4 << 10 // of a description or a rationale
+	metaFieldsMax       = 64
+	serialNumberMax     = 1 << 52 // JSON's numbers are exact up to 2^53
+	serialIDBytesMax    = 16
+	tagBytes            = 16 // of a conversation's tag, before it is encoded
 )
 
 // Call has the fields of payload.data that describe a tool call. [Call.Establish] adds to its effects and amounts.
@@ -53,10 +53,10 @@ type Call struct {
 	Asking    []*effect.Rule // the rules that require approval
 	Forbidden bool           // a rule without a limit denies the call
 
-	hasInput bool
-	relied   []string // IDs of the conditions in cleared that kept an enforced rule from applying
-	targets  effect.Targets
-	cleared  []string // IDs of the conditions that were false, sorted
+	hasInput        bool
+	decisiveCleared []string // IDs of the conditions in cleared that kept an enforced rule from applying
+	targets         effect.Targets
+	cleared         []string // IDs of the conditions that were false, sorted
 }
 
 // Approval is data.approval, the approval that a call claims to have.
@@ -118,7 +118,7 @@ func (c *Call) Read(data *pci.Object) {
 
 	c.Spent = readSpent(data)
 	c.Serial = readSerial(data)
-	c.readNeeds(data)
+	c.readResource(data)
 }
 
 // IsDescribed reports whether payload.data has any field that only a call has.
@@ -130,44 +130,44 @@ func (c *Call) IsDescribed() bool {
 // readMeta reads the fields of data.meta that the gates use. It ignores others.
 func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	// Each call of Get would read the object again.
-	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
-	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
-		data.Failf("data.meta must be an object with at most %d fields", metaMembersMax)
+	fields := meta.AppendFields(make([]pci.Field, 0, metaFieldsMax))
+	if meta.Kind() != pci.ObjectKind || len(fields) > metaFieldsMax {
+		data.Failf("data.meta must be an object with at most %d fields", metaFieldsMax)
 		return
 	}
 
-	for _, member := range members {
-		switch member.Name {
+	for _, field := range fields {
+		switch field.Name {
 		case "description", "rationale":
-			if !isText(member.Value, aboutBytesMax) {
+			if !isStringOrDigest(field.Value, descriptionBytesMax) {
 				data.Failf("data.meta.%s must be a string of at most %d bytes, or the digest of one",
-					member.Name, aboutBytesMax)
+					field.Name, descriptionBytesMax)
 			}
 		case "verdict":
-			c.DeniedLocally = member.Value.String() == outcome.VerdictDenied
+			c.DeniedLocally = field.Value.String() == outcome.VerdictDenied
 		}
 	}
 }
 
-// isText reports whether a value is a text of at most bytesMax bytes, or the digest of one.
-func isText(v pci.Value, bytesMax int) bool {
+// isStringOrDigest reports whether a value is a text of at most bytesMax bytes, or the digest of one.
+func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	if _, isDigest := attachment.ParseDigest(v); isDigest {
 		return true
 	}
 	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
 }
 
-func readClaimedApproval(o *pci.Object) (c Approval) {
-	text := o.OptionalText("approval", 64)
+func readClaimedApproval(data *pci.Object) (claimed Approval) {
+	text := data.OptionalText("approval", 64)
 	switch {
-	case text == "" && !o.Has("approval"):
+	case text == "" && !data.Has("approval"):
 	case text == outcome.ApprovalClick:
-		c.Click = true
+		claimed.Click = true
 	default:
-		c.Given = true
-		c.Call = ReadID(o, "approval", text)
+		claimed.Given = true
+		claimed.Call = ReadID(data, "approval", text)
 	}
-	return c
+	return claimed
 }
 
 // ReadID parses the id of a call, which is the text of data.NAME.
@@ -243,57 +243,58 @@ func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	return amounts
 }
 
-func readSpent(o *pci.Object) (a budget.Amount) {
-	if !o.Has("spent") {
-		return a
+func readSpent(data *pci.Object) (amount budget.Amount) {
+	if !data.Has("spent") {
+		return amount
 	}
-	spent := o.Object("spent")
-	a = budget.Amount{Tokens: spent.OptionalInt("tokens", 0), Cost: spent.OptionalInt("cost", 0)}
-	if min(a.Tokens, a.Cost) < 0 || max(a.Tokens, a.Cost) > budget.AmountMax {
-		o.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
+	spent := data.Object("spent")
+	amount = budget.Amount{Tokens: spent.OptionalInt("tokens", 0), Cost: spent.OptionalInt("cost", 0)}
+	if min(amount.Tokens, amount.Cost) < 0 || max(amount.Tokens, amount.Cost) > budget.AmountMax {
+		data.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
 	}
 	_ = spent.Done()
-	return a
+	return amount
 }
 
-func readSerial(o *pci.Object) Serial {
-	if !o.Has("serial") {
+func readSerial(data *pci.Object) Serial {
+	if !data.Has("serial") {
 		return Serial{}
 	}
 
-	members := o.Object("serial")
+	fields := data.Object("serial")
 	s := Serial{
-		Machine: members.Text("machine", serialIDBytesMax),
-		Series:  members.Text("series", serialIDBytesMax),
-		Number:  members.Int("number"),
+		Machine: fields.Text("machine", serialIDBytesMax),
+		Series:  fields.Text("series", serialIDBytesMax),
+		Number:  fields.Int("number"),
 	}
-	_ = members.Done() // o has the fault
+	_ = fields.Done() // o has the fault
 
 	if !entry.IsSessionID(s.Machine) || !entry.IsSessionID(s.Series) {
-		o.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
+		data.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'",
+			serialIDBytesMax)
 	}
 	if s.Number < 1 || s.Number > serialNumberMax {
-		o.Failf("data.serial.number must be from 1 to %d", int64(serialNumberMax))
+		data.Failf("data.serial.number must be from 1 to %d", int64(serialNumberMax))
 	}
 	return s
 }
 
-// readNeeds reads the resource that a transition uses.
-func (c *Call) readNeeds(o *pci.Object) {
-	if !o.Has("resource") {
+// readResource reads the resource that a transition uses.
+func (c *Call) readResource(data *pci.Object) {
+	if !data.Has("resource") {
 		return
 	}
 
-	r := o.Object("resource")
+	r := data.Object("resource")
 	c.Needs.Quantity = r.Int("quantity")
 	kind, ok := market.ParseResource(r.Text("type", 16))
 	if !ok {
-		o.Failf("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
+		data.Failf("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
 	}
 
 	c.Needs.Kind = kind
 	if c.Needs.Quantity < 1 {
-		o.Failf("data.resource.quantity must be at least 1")
+		data.Failf("data.resource.quantity must be at least 1")
 	}
 	_ = r.Done()
 }

@@ -37,15 +37,15 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 		facts.SNRExempt = effect.GovernOutsideTargets(policy.Rules)
 	}
 
-	out.Added = c.combine(policy, known.Analysis, &facts)
-	facts.EffectsUnknown = onlyUnknown(c.Effects)
+	out.Added = c.mergeEvidence(policy, known.Analysis, &facts)
+	facts.EffectsUnknown = areAllUnknown(c.Effects)
 	facts.EffectsPartial = slices.ContainsFunc(c.Effects, isUnknown)
-	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, c.asCall(known.Who))
+	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, c.toEffectCall(known.Who))
 
 	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
 	facts.RuleDenies = verdict == effect.Deny
 	facts.RuleAsks = verdict == effect.Ask
-	facts.ConditionClaimed = slices.ContainsFunc(c.relied, func(id string) bool {
+	facts.ConditionClaimed = slices.ContainsFunc(c.decisiveCleared, func(id string) bool {
 		return known.Analysis == nil || !slices.Contains(known.Analysis.Cleared, id)
 	})
 
@@ -89,15 +89,17 @@ func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis)
 	return evidence
 }
 
-// combine completes the call with its [Call.Evidence]. It returns the added effects, and sets the facts that depend on
-// them.
-func (c *Call) combine(policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts) []effect.Effect {
+// mergeEvidence completes the call with its [Call.Evidence]. It returns the added effects, and sets the facts that
+// depend on them.
+func (c *Call) mergeEvidence(
+	policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts,
+) []effect.Effect {
 	evidence := c.Evidence(policy, analysis)
 	if analysis != nil {
 		facts.AmountDiffers = c.AddAmounts(analysis.Amounts)
-		c.replaceConditions(analysis)
+		c.mergeConditionResults(analysis)
 	}
-	facts.Input = c.inputState(analysis)
+	facts.Input = c.classifyInput(analysis)
 	declared, isDeclared := evidence.Declared.Effect(evidence.DryRun)
 
 	// A sender that omits its effects claims nothing, so it cannot contradict itself.
@@ -109,23 +111,23 @@ func (c *Call) combine(policy *constitution.Policy, analysis *outcome.Analysis, 
 
 	added := evidence.Added()
 	c.Effects = effect.Union(c.Effects, added)
-	facts.OnlyReads = c.onlyReads(analysis, facts.Input)
+	facts.OnlyReads = c.isReadOnly(analysis, facts.Input)
 
 	unseen := !facts.Input.Disclosed() || facts.Input == fate.InputOpaque
 	facts.EffectsClaimed = unseen && !isDeclared
 	return added
 }
 
-// onlyReads reports whether an open breaker lets the call pass. Effects leave out changes that usually do no harm, such
-// as a POST request, so they decide alone only if the leader could not analyze the input.
-func (c *Call) onlyReads(analysis *outcome.Analysis, input fate.Input) bool {
+// isReadOnly reports whether an open breaker lets the call pass. Effects leave out changes that usually do no harm,
+// such as a POST request, so they decide alone only if the leader could not analyze the input.
+func (c *Call) isReadOnly(analysis *outcome.Analysis, input fate.Input) bool {
 	if analysis != nil && analysis.ReadOnly {
 		return len(c.Effects) == 0 || effect.OnlyReads(c.Effects)
 	}
 	return input != fate.InputAnalyzed && input != fate.InputPartial && effect.OnlyReads(c.Effects)
 }
 
-func (c *Call) inputState(analysis *outcome.Analysis) fate.Input {
+func (c *Call) classifyInput(analysis *outcome.Analysis) fate.Input {
 	switch {
 	case !c.hasInput:
 		return fate.InputMissing
@@ -137,7 +139,7 @@ func (c *Call) inputState(analysis *outcome.Analysis) fate.Input {
 		return fate.InputNeedsDirectories
 	case analysis.Gap == outcome.GapDisk:
 		return fate.InputNeedsDisk
-	case onlyUnknown(analysis.Effects):
+	case areAllUnknown(analysis.Effects):
 		return fate.InputOpaque
 	case slices.ContainsFunc(analysis.Effects, isUnknown):
 		return fate.InputPartial
@@ -151,8 +153,8 @@ func isUnknown(e effect.Effect) bool {
 	return e.What == effect.UnknownNoun || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }
 
-// onlyUnknown reports whether a call has effects, and nothing is known about any of them.
-func onlyUnknown(effects []effect.Effect) bool {
+// areAllUnknown reports whether a call has effects, and nothing is known about any of them.
+func areAllUnknown(effects []effect.Effect) bool {
 	isKnown := func(e effect.Effect) bool { return e.What != effect.UnknownNoun }
 	return len(effects) > 0 && !slices.ContainsFunc(effects, isKnown)
 }
@@ -178,9 +180,9 @@ func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
 	return differs
 }
 
-// replaceConditions takes the leader's result for each condition that it evaluated. The others need the agent's
+// mergeConditionResults takes the leader's result for each condition that it evaluated. The others need the agent's
 // context or history, and remain the sender's word.
-func (c *Call) replaceConditions(analysis *outcome.Analysis) {
+func (c *Call) mergeConditionResults(analysis *outcome.Analysis) {
 	isHeld := func(id string) bool {
 		_, held := slices.BinarySearch(analysis.Held, id)
 		return held

@@ -15,7 +15,7 @@ import (
 // CountFunc counts a call toward the limit of a rule, and returns nil if it fits.
 type CountFunc func(*effect.Rule) *outcome.Excess
 
-func (c *Call) asCall(who *effect.Who) effect.Call {
+func (c *Call) toEffectCall(who *effect.Who) effect.Call {
 	return effect.Call{Who: who, Tool: c.Tool, Effects: c.Effects}
 }
 
@@ -23,11 +23,11 @@ func (c *Call) asCall(who *effect.Who) effect.Call {
 // and the trials to out. It checks no approval.
 func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count CountFunc) effect.Verdict {
 	exceeded := map[string]*outcome.Excess{}
-	call := c.asCall(who)
+	call := c.toEffectCall(who)
 	call.Clears = func(rule *effect.Rule) bool {
 		_, found := slices.BinarySearch(c.cleared, rule.When.ID)
 		if found && !rule.Trial {
-			c.relied = append(c.relied, rule.When.ID)
+			c.decisiveCleared = append(c.decisiveCleared, rule.When.ID)
 		}
 		return found
 	}
@@ -92,14 +92,14 @@ func (c *Call) AmountFor(limit *effect.Limit) (millionths int64, valid bool) {
 
 // Excess returns how the call exceeds a limit of which some millionths are used, or nil if it fits.
 func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
-	asked, valid := c.AmountFor(limit)
-	if valid && used+asked <= limit.Most {
+	amount, valid := c.AmountFor(limit)
+	if valid && used+amount <= limit.Most {
 		return nil
 	}
 
 	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: used}
 	if valid {
-		excess.Asked = &asked
+		excess.Asked = &amount
 	}
 	return excess
 }
