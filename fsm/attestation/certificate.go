@@ -74,9 +74,9 @@ func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number
 // Certified returns the number of seals that are certified or covered by a later seal's certificate. The last of them
 // has its own certificate.
 func (v View) Certified() (int64, error) {
-	var at certifiedRecord
-	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &at)
-	return at.Next, err
+	var progress certifiedRecord
+	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &progress)
+	return progress.Next, err
 }
 
 // Certificate returns the certificate of a seal, or [store.ErrNotFound] if the seal has none of its own or was pruned.
@@ -91,7 +91,7 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 		}
 		visited++
 
-		number, signed, err := splitCertificate(key, value)
+		number, signed, err := parseCertificateRecord(key, value)
 		if err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 	})
 }
 
-func splitCertificate(key, value []byte) (number int64, signed []byte, err error) {
+func parseCertificateRecord(key, value []byte) (number int64, signed []byte, err error) {
 	if len(key) != 1+8 {
 		return 0, nil, fmt.Errorf("%w: malformed certificate record %q", kv.ErrDiverged, key)
 	}

@@ -23,7 +23,7 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 	}
 
 	return kv.ScanTable(ctx, v.state, keyEvidence, func(key, value []byte) error {
-		origin, err := recordedRegion(doc, string(key[1:]))
+		origin, err := findRecordRegion(doc, string(key[1:]))
 		if err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	next := int64(0)
 	if err := kv.ScanTable(ctx, v.state, keyCertificate, func(key, value []byte) error {
-		number, signed, err := splitCertificate(key, value)
+		number, signed, err := parseCertificateRecord(key, value)
 		if err != nil {
 			return err
 		}
@@ -71,8 +71,8 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	return err
 }
 
-// recordedRegion returns the region that a record is about.
-func recordedRegion(doc *federation.Document, name string) (*federation.Region, error) {
+// findRecordRegion returns the region that a record is about.
+func findRecordRegion(doc *federation.Document, name string) (*federation.Region, error) {
 	if doc != nil {
 		if r, ok := doc.Region(name); ok {
 			return r, nil
@@ -84,7 +84,7 @@ func recordedRegion(doc *federation.Document, name string) (*federation.Region, 
 
 // checkLock checks that a lock is one that Apply could have written.
 func (v View) checkLock(doc *federation.Document, name string) error {
-	if _, err := recordedRegion(doc, name); err != nil {
+	if _, err := findRecordRegion(doc, name); err != nil {
 		return err
 	}
 

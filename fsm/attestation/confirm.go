@@ -62,7 +62,7 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 		return deny("the federation document has changed: check the lock and confirm again")
 	}
 
-	origin, refusal := originUnder(ex, ex.Doc.Version, confirm.origin)
+	origin, refusal := findOrigin(ex, ex.Doc.Version, confirm.origin)
 	if refusal != "" {
 		return deny("%q is not another region of this federation", action.Clip(confirm.origin))
 	}

@@ -66,16 +66,16 @@ func (r *LockReport) CompleteFor(origin string) bool {
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 
-// noteSealed records the latest seal for the region's next report, when it adopts a document.
+// saveOwnHead records the latest seal for the region's next report, when it adopts a document.
 //
 // The region has no lock on itself, but it may be the only honest signer of one of its certificates, and lie later. A
 // founder signs its first certificates alone.
-func noteSealed(ex *module.Exec, seal *entry.Seal) error {
+func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 	sealed := checkpoint.HeadOf(seal.Checkpoint())
 	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
 		sealed = checkpoint.KeptHead(ex.Region.Keeps) // the region has not sealed in this generation
 	}
-	return kv.SaveVersioned(ex.Outer, sealedKey(), &sealed)
+	return kv.SaveVersioned(ex.Outer, ownHeadKey(), &sealed)
 }
 
 // ReportText returns the text of the report that the region would publish now. doc is the active document.
@@ -102,7 +102,7 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	for _, origin := range doc.RegionNames() {
 		lock, err := v.Lock(origin)
 		if err == nil && origin == v.region {
-			_, err = kv.LoadVersioned(v.state, sealedKey(), &lock.Head)
+			_, err = kv.LoadVersioned(v.state, ownHeadKey(), &lock.Head)
 		}
 		if err != nil {
 			return nil, err
@@ -112,23 +112,23 @@ func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 		}
 	}
 
-	var names [][]byte
+	var pending [][]byte
 	for _, origin := range last.Pending {
-		names = append(names, pci.AppendString(nil, origin))
+		pending = append(pending, pci.AppendString(nil, origin))
 	}
 
 	comma := []byte(",")
 	return fmt.Appendf(nil, `{"complete":%t,%s"locks":{%s},"pending":[%s]}`,
-		complete, earlier, bytes.Join(locks, comma), bytes.Join(names, comma)), nil
+		complete, earlier, bytes.Join(locks, comma), bytes.Join(pending, comma)), nil
 }
 
 // pastHandovers returns the region's latest handovers, oldest first. There is at least one.
 func (v View) pastHandovers() (past []PastHandover, err error) {
-	_, err1 := kv.LoadVersioned(v.state, pastKey(), &past)
-	takenUnder, err2 := v.locksTakenUnder()
+	_, err1 := kv.LoadVersioned(v.state, pastHandoversKey(), &past)
+	version, err2 := v.lastHandoverVersion()
 	pending, err3 := v.PendingOrigins()
 
-	past = append(past, PastHandover{Version: takenUnder, Pending: pending})
+	past = append(past, PastHandover{Version: version, Pending: pending})
 	return past[max(0, len(past)-PastHandoversMax):], errors.Join(err1, err2, err3)
 }
 
@@ -197,7 +197,7 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 	if err := errors.Join(err1, err2); err != nil || res.Repeated {
 		return "", err
 	}
-	if needs, err := own.NeedsKeys(); err != nil || needs {
+	if needsKeys, err := own.NeedsKeys(); err != nil || needsKeys {
 		return RefusedKeys, err
 	}
 
@@ -209,7 +209,7 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 
 	var pending []string
 	for _, origin := range origins {
-		done, err := takeLock(ex, c, origin)
+		done, err := takeOverLock(ex, c, origin)
 		if err != nil {
 			return "", err
 		}
@@ -218,7 +218,7 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 		}
 	}
 
-	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyTaken}, ex.Doc.Version))
+	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyHandover}, ex.Doc.Version))
 }
 
 // archiveHandover keeps the latest handover for later reports, before the next one replaces it.
@@ -227,11 +227,11 @@ func archiveHandover(ex *module.Exec) error {
 	if err != nil {
 		return err
 	}
-	return kv.SaveVersioned(ex.Outer, pastKey(), past)
+	return kv.SaveVersioned(ex.Outer, pastHandoversKey(), past)
 }
 
-// takeLock applies the part of a command that is about one origin, and reports whether that ends its handover.
-func takeLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
+// takeOverLock applies the part of a command that is about one origin, and reports whether that ends its handover.
+func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
 	if slices.Contains(c.Pending, origin) {
 		return false, nil
 	}
@@ -252,7 +252,7 @@ func (v View) PendingOrigins() (origins []string, err error) {
 }
 
 func setPending(ex *module.Exec, origins []string) error {
-	if was, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(was, origins) {
+	if current, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(current, origins) {
 		return err
 	}
 	return kv.SaveVersioned(ex.Outer, pendingKey(), origins)
@@ -269,7 +269,7 @@ func clearPending(ex *module.Exec, origin string) error {
 // LocksTaken reports whether the region has taken over the locks under the active document, except those on
 // [View.PendingOrigins].
 func (v View) LocksTaken() (bool, error) {
-	version, err := v.locksTakenUnder()
+	version, err := v.lastHandoverVersion()
 	return version == v.document, err
 }
 
@@ -280,9 +280,9 @@ func (v View) LocksTakenOn(origin string) (bool, error) {
 	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
 }
 
-// locksTakenUnder returns the version of the document under which the region last took over locks.
-func (v View) locksTakenUnder() (version int64, err error) {
+// lastHandoverVersion returns the version of the document under which the region last took over locks.
+func (v View) lastHandoverVersion() (version int64, err error) {
 	version = 1 // nobody voted before the first version
-	_, err = kv.LoadVersioned(v.state, []byte{keyTaken}, &version)
+	_, err = kv.LoadVersioned(v.state, []byte{keyHandover}, &version)
 	return version, err
 }

@@ -7,7 +7,7 @@ const (
 	keyCertified   = 'A' // number of certified seals
 	keyCertificate = 'C' // ‖ number of a seal: its certificate
 	keyLock        = 'V' // ‖ region: this region's [Lock] on it
-	keyTaken       = 'O' // see pendingKey, pastKey, sealedKey and [View.locksTakenUnder]
+	keyHandover    = 'O' // see pendingKey, pastHandoversKey, ownHeadKey and [View.lastHandoverVersion]
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
 	keyConfirmed   = 'c' // ‖ region: the [checkpoint.StateID] that this region's operators have confirmed for it
 )
@@ -21,10 +21,10 @@ func evidenceKey(origin string) []byte { return append([]byte{keyEvidence}, orig
 func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, origin...) }
 
 // pendingKey is the key of [View.PendingOrigins].
-func pendingKey() []byte { return []byte{keyTaken, '?'} }
+func pendingKey() []byte { return []byte{keyHandover, '?'} }
 
-// pastKey is the key of the record of [archiveHandover].
-func pastKey() []byte { return []byte{keyTaken, '<'} }
+// pastHandoversKey is the key of the record of [archiveHandover].
+func pastHandoversKey() []byte { return []byte{keyHandover, '<'} }
 
-// sealedKey is the key of the record of [noteSealed].
-func sealedKey() []byte { return []byte{keyTaken, '!'} }
+// ownHeadKey is the key of the record of [saveOwnHead].
+func ownHeadKey() []byte { return []byte{keyHandover, '!'} }

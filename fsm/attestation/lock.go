@@ -115,7 +115,7 @@ func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, 
 	res.Origin = cmd.Move.Origin
 	res.Size = cmd.Move.To.Size
 
-	if _, refusal := originUnder(ex, cmd.Document, cmd.Move.Origin); refusal != "" {
+	if _, refusal := findOrigin(ex, cmd.Document, cmd.Move.Origin); refusal != "" {
 		return refusal, nil
 	}
 	return moveLock(ex, &cmd.Move)
@@ -148,32 +148,32 @@ func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog
 // none.
 func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, replaying bool) error {
 	if latest != nil {
-		if err := noteSealed(ex, latest); err != nil {
+		if err := saveOwnHead(ex, latest); err != nil {
 			return err
 		}
 	}
 
 	for i := range ex.Doc.Regions {
-		was := &ex.Doc.Regions[i]
-		now, stays := next.Region(was.Name)
+		before := &ex.Doc.Regions[i]
+		after, stays := next.Region(before.Name)
 
 		// Nobody can verify evidence without its key, and the other regions have agreed to the new one.
-		if !stays || now.LogKey != was.LogKey {
-			ex.Outer.Delete(evidenceKey(was.Name))
+		if !stays || after.LogKey != before.LogKey {
+			ex.Outer.Delete(evidenceKey(before.Name))
 		}
-		if ex.Doc.SameLedger(next, was.Name) {
+		if ex.Doc.SameLedger(next, before.Name) {
 			continue
 		}
 
-		ex.Outer.Delete(confirmedKey(was.Name))
+		ex.Outer.Delete(confirmedKey(before.Name))
 
 		// A region that is restored from replayed entries gets its locks in the next handover. A lock from an old
 		// readmission could be older than all hashes by then.
 		var kept checkpoint.TreeHead
-		if stays && was.Name != ex.Region.Name && !replaying {
-			kept = checkpoint.KeptHead(now.Keeps)
+		if stays && before.Name != ex.Region.Name && !replaying {
+			kept = checkpoint.KeptHead(after.Keeps)
 		}
-		if err := restartLock(ex, was.Name, kept, 0); err != nil {
+		if err := restartLock(ex, before.Name, kept, 0); err != nil {
 			return err
 		}
 	}

@@ -23,7 +23,7 @@ type VoteCommand struct {
 func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindVote
 	res.Origin = cmd.Origin
-	origin, refusal, err := votedFor(ex, own, cmd)
+	origin, refusal, err := checkMayVote(ex, own, cmd)
 	if err != nil || refusal != "" {
 		return refusal, err
 	}
@@ -71,28 +71,28 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 	return "", saveLock(ex, cmd.Origin, lock)
 }
 
-// votedFor returns the region that a vote is for, or why this region cannot vote for it.
-func votedFor(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region, Refusal, error) {
-	origin, refusal := originUnder(ex, c.Document, c.Origin)
+// checkMayVote returns the region that a vote is for, or why this region cannot vote for it.
+func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region, Refusal, error) {
+	origin, refusal := findOrigin(ex, c.Document, c.Origin)
 	if refusal != "" {
 		return nil, refusal, nil
 	}
 	if taken, err := ViewOf(ex).LocksTakenOn(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
-	if needs, err := own.NeedsKeys(); err != nil || needs {
+	if needsKeys, err := own.NeedsKeys(); err != nil || needsKeys {
 		return nil, RefusedKeys, err
 	}
 
-	lied, err := ViewOf(ex).HasEvidence(c.Origin)
-	if lied {
+	hasEvidence, err := ViewOf(ex).HasEvidence(c.Origin)
+	if hasEvidence {
 		return nil, RefusedEvidence, err
 	}
 	return origin, "", err
 }
 
-// originUnder returns the other region that a command is about, or why the command does not apply.
-func originUnder(ex *module.Exec, document int64, name string) (*federation.Region, Refusal) {
+// findOrigin returns the other region that a command is about, or why the command does not apply.
+func findOrigin(ex *module.Exec, document int64, name string) (*federation.Region, Refusal) {
 	if ex.Doc == nil {
 		return nil, RefusedNotBootstrapped
 	}

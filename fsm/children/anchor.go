@@ -28,10 +28,10 @@ type regionLedger struct {
 
 // Extend applies child.anchor, which accepts a certificate of the sender's ledger. The signatures are checked last,
 // because they cost the most.
-func Extend(ex *module.Exec, from *Sender, a *entry.ChildAction) error {
+func Extend(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	last := &from.ledger.Last
-	signers := from.record.signers()
-	next, err := checkpoint.ParseUnverified(a.Certificate)
+	signers := from.record.signerDocument()
+	next, err := checkpoint.ParseUnverified(act.Certificate)
 	switch {
 	case err != nil:
 		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
@@ -43,11 +43,11 @@ func Extend(ex *module.Exec, from *Sender, a *entry.ChildAction) error {
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorDocument)
 	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
-	case !last.isExtendedBy(next, a.Proof):
+	case !last.isExtendedBy(next, act.Proof):
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
 
-	if _, err := next.CheckQuorum(a.Certificate, signers); err != nil {
+	if _, err := next.CheckQuorum(act.Certificate, signers); err != nil {
 		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}
 

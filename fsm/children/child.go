@@ -21,8 +21,8 @@ const (
 	RegionsEverMax = 64   // regions in all documents of a child together; later ones cannot anchor
 )
 
-// record is the state's record of a child. It stays after a removal, so that the name is never used again.
-type record struct {
+// childRecord is the state's record of a child. It stays after a removal, so that the name is never used again.
+type childRecord struct {
 	_              struct{} `cbor:",toarray"`
 	Name           string
 	Federation     string
@@ -42,8 +42,8 @@ type regionKeys struct {
 	Log, Cosign [32]byte
 }
 
-// signers returns as much of the child's document as is needed to verify a certificate.
-func (c *record) signers() *federation.Document {
+// signerDocument returns as much of the child's document as is needed to verify a certificate.
+func (c *childRecord) signerDocument() *federation.Document {
 	d := &federation.Document{Name: c.Federation, Regions: make([]federation.Region, len(c.Keys))}
 	for i, k := range c.Keys {
 		d.Regions[i] = federation.Region{Name: k.Region, Generation: k.Generation, LogKey: k.Log, CosignKey: k.Cosign}
@@ -53,7 +53,7 @@ func (c *record) signers() *federation.Document {
 
 // Register applies child.register.
 func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
-	c := &record{Name: act.Name}
+	c := &childRecord{Name: act.Name}
 	taken, err := kv.Has(ex.Tx, stateChild.Key(c.Name))
 	if err != nil {
 		return err
@@ -72,10 +72,10 @@ func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction
 		return module.Deny(pci.RejectInvariantFailed, reasonIsParent)
 	}
 
-	if err := countChildren(ex, 1); err != nil {
+	if err := adjustChildCount(ex, 1); err != nil {
 		return err
 	}
-	return put(ex, agents, c, doc)
+	return saveDocument(ex, agents, c, doc)
 }
 
 // isOwnRegion reports whether a child's region is a region of this federation. A key alone does not show that, because
@@ -85,21 +85,21 @@ func isOwnRegion(ex *module.Exec, federationName, region string, cosignKey feder
 	return listed && federationName == ex.Doc.Name && cosignKey == own.CosignKey
 }
 
-func countChildren(ex *module.Exec, more int64) error {
+func adjustChildCount(ex *module.Exec, delta int64) error {
 	var n int64
 	if _, err := kv.Load(ex.Tx, stateChildren.Key(""), &n); err != nil {
 		return err
 	}
-	n += more
+	n += delta
 	if n > Max {
 		return module.Deny(pci.RejectInvariantFailed, reasonFull)
 	}
 	return kv.Save(ex.Tx, stateChildren.Key(""), n)
 }
 
-// load returns a child's record, or refuses an unknown or removed child.
-func load(ex *module.Exec, name string) (*record, error) {
-	c := &record{}
+// loadChild returns a child's record, or refuses an unknown or removed child.
+func loadChild(ex *module.Exec, name string) (*childRecord, error) {
+	c := &childRecord{}
 	found, err := kv.Load(ex.Outer, stateChild.Key(name), c)
 	switch {
 	case err == nil && !found:
@@ -112,11 +112,11 @@ func load(ex *module.Exec, name string) (*record, error) {
 
 // Remove applies child.remove.
 func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
-	c, err := load(ex, act.Name)
+	c, err := loadChild(ex, act.Name)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(countChildren(ex, -1), setKeys(ex, agents, c, nil)); err != nil {
+	if err := errors.Join(adjustChildCount(ex, -1), replaceKeys(ex, agents, c, nil)); err != nil {
 		return err
 	}
 	c.Removed = true
@@ -130,7 +130,7 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 	a := &act.Adoption
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
-	if from.Unlisted && !signedByOneOf(a, child.Adopters) {
+	if from.Unlisted && !isSignedByOneOf(a, child.Adopters) {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 
@@ -138,31 +138,32 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 	if err != nil {
 		return fmt.Errorf("read federation document of child %q: %w", child.Name, err)
 	}
-	was, err := federation.Parse(text)
+	current, err := federation.Parse(text)
 	if err != nil {
 		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
 
 	const vouched = false // so a parent does not follow a restart
-	next, err := a.CheckStep(was, vouched)
+	next, err := a.CheckStep(current, vouched)
 	if err != nil {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 
 	child.Adoptions++
-	return put(ex, agents, child, next)
+	return saveDocument(ex, agents, child, next)
 }
 
-// signedByOneOf reports whether one of the keys has signed the document's digest. [entry.Adoption.CheckStep] finds
+// isSignedByOneOf reports whether one of the keys has signed the document's digest. [entry.Adoption.CheckStep] finds
 // that out too, but only after it has parsed the document, and a stranger can make that slow.
-func signedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
+func isSignedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
 	}
 	key := a.Proof.Sender.PublicKey
 	digest := federation.DigestOf(a.Document)
-	named, _ := a.Proof.Payload.Data.Get("digest")
-	return slices.Contains(keys, key) && named.String() == hex.EncodeToString(digest[:]) && a.Proof.Verify() == nil
+	signedDigest, _ := a.Proof.Payload.Data.Get("digest")
+	return slices.Contains(keys, key) && signedDigest.String() == hex.EncodeToString(digest[:]) &&
+		a.Proof.Verify() == nil
 }
 
 // adoptersOf returns the keys that may sign the next document of a child of one region. Several regions sign together.
@@ -179,9 +180,9 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 	return keys
 }
 
-// put makes a child's document the active one. The parent takes versions only in order, so a refusal would end the
-// anchors of all regions. Therefore it refuses nothing that [entry.FitsParent].
-func put(ex *module.Exec, agents *registry.Registry, child *record, doc *federation.Document) error {
+// saveDocument makes a child's document the active one. The parent takes versions only in order, so a refusal would end
+// the anchors of all regions. Therefore it refuses nothing that [entry.FitsParent].
+func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord, doc *federation.Document) error {
 	if !entry.FitsParent(doc) {
 		return module.Deny(pci.RejectInvariantFailed, reasonTooLarge)
 	}
@@ -202,7 +203,7 @@ func put(ex *module.Exec, agents *registry.Registry, child *record, doc *federat
 		}
 	}
 
-	if err := setKeys(ex, agents, child, keys); err != nil {
+	if err := replaceKeys(ex, agents, child, keys); err != nil {
 		return err
 	}
 
@@ -214,11 +215,11 @@ func put(ex *module.Exec, agents *registry.Registry, child *record, doc *federat
 	return kv.Save(ex.Tx, stateChild.Key(child.Name), child)
 }
 
-// setKeys revokes the agents of a child's former keys, and registers those of its new ones.
+// replaceKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
 // A document can list any key without proof that the child owns it. So the keys are neither reserved in the registry
 // nor compared with those in use. A region that lists somebody else's key cannot sign, and loses only its own anchors.
-func setKeys(ex *module.Exec, agents *registry.Registry, child *record, keys []regionKeys) error {
+func replaceKeys(ex *module.Exec, agents *registry.Registry, child *childRecord, keys []regionKeys) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
 			id := entry.ChildAgent(child.Name, k.Region)

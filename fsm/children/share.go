@@ -28,7 +28,7 @@ const (
 type Sender struct {
 	Agent registry.Agent
 
-	record *record
+	record *childRecord
 	region string
 	ledger regionLedger
 
@@ -43,12 +43,12 @@ func FindSender(
 ) (*Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
-	region, named := strings.CutPrefix(id, entry.ChildAgent(act.Name, ""))
-	if !named || action.Of(env.Payload.Action).Senders != action.Children {
+	region, hasChildID := strings.CutPrefix(id, entry.ChildAgent(act.Name, ""))
+	if !hasChildID || action.Of(env.Payload.Action).Senders != action.Children {
 		return nil, module.Deny(pci.RejectRoleViolation, reasonChildrenOnly)
 	}
 
-	child, err := load(ex, act.Name)
+	child, err := loadChild(ex, act.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -94,21 +94,24 @@ func (s *Sender) UntilMillis() int64 { return s.ledger.UntilMillis }
 // [module.Exec.Outer].
 func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 	signatures := 1
-	n := len(s.record.Keys)
+	regions := len(s.record.Keys)
 	switch actionName {
 	case action.ChildAnchor:
-		signatures += federation.Quorum(n)
+		signatures += federation.Quorum(regions)
 	case action.ChildAdopt:
 		signatures += adoptionSignatures
 	}
 
-	s.ledger.charge(ex.Now.Log, bytes, int64(signatures), int64(n))
+	s.ledger.charge(ex.Now.Log, bytes, int64(signatures), int64(regions))
 	return kv.Save(ex.Outer, ledgerKey(s.record.Name, s.region), &s.ledger)
 }
 
 // charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It
 // may send a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
-func (l *regionLedger) charge(logTime, bytes, signatures, n int64) {
-	cost := max(bytes*n*module.MinuteMillis/BytesPerMinute, signatures*n*module.MinuteMillis/SignaturesPerMinute)
+func (l *regionLedger) charge(logTime, bytes, signatures, regions int64) {
+	cost := max(
+		bytes*regions*module.MinuteMillis/BytesPerMinute,
+		signatures*regions*module.MinuteMillis/SignaturesPerMinute,
+	)
 	l.UntilMillis = max(l.UntilMillis, logTime-module.MinuteMillis) + cost + 1 // rounds up
 }

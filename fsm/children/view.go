@@ -33,26 +33,26 @@ type Region struct {
 
 // Get returns the child with a name, even if it was removed, or [store.ErrNotFound].
 func (v View) Get(name string) (*Child, error) {
-	r, err := kv.Get[record](v.state, stateChild.Key(name), fmt.Sprintf("child %.80q", name))
+	r, err := kv.Get[childRecord](v.state, stateChild.Key(name), fmt.Sprintf("child %.80q", name))
 	if err != nil {
 		return nil, err
 	}
-	c, err := v.childOf(r)
+	c, err := v.describeChild(r)
 	return &c, err
 }
 
 // List lists the children whose names come after the given one, sorted by name. It returns at most countMax and
 // [kv.PageMax].
 func (v View) List(after string, countMax int) ([]Child, error) {
-	records, err := kv.List[record](v.state, stateChild, stateChild.After(after), countMax)
+	records, err := kv.List[childRecord](v.state, stateChild, stateChild.After(after), countMax)
 	children := make([]Child, len(records))
 	for i := 0; i < len(records) && err == nil; i++ {
-		children[i], err = v.childOf(&records[i])
+		children[i], err = v.describeChild(&records[i])
 	}
 	return children, err
 }
 
-func (v View) childOf(r *record) (Child, error) {
+func (v View) describeChild(r *childRecord) (Child, error) {
 	c := Child{
 		Name:           r.Name,
 		Federation:     r.Federation,

@@ -49,7 +49,7 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 		return nil, module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
 	}
 
-	next, err := c.signedDocument(ex, p)
+	next, err := c.checkProposal(ex, p)
 	if err != nil {
 		return nil, err
 	}
@@ -92,10 +92,10 @@ func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, err
 	return next, nil
 }
 
-// signedDocument returns the document that came with a proof, if the signers of the proof may adopt it. It records
+// checkProposal returns the document that came with a proof, if the signers of the proof may adopt it. It records
 // their choice about the grants of the operators that the document removes.
-func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Document, error) {
-	next, err := c.nextDocument(ex, p.DocumentAction, p.Document, false)
+func (c *Chain) checkProposal(ex *module.Exec, p *Proposal) (*federation.Document, error) {
+	next, err := c.checkNextDocument(ex, p.DocumentAction, p.Document, false)
 	if err != nil {
 		return nil, err
 	}
@@ -108,9 +108,9 @@ func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Docume
 	return next, nil
 }
 
-// nextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
+// checkNextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
 // decided is true if a quorum of the regions has chosen the document.
-func (c *Chain) nextDocument(
+func (c *Chain) checkNextDocument(
 	ex *module.Exec, a *entry.DocumentAction, text []byte, decided bool,
 ) (*federation.Document, error) {
 	if a.Version != ex.Doc.Version+1 {
@@ -122,7 +122,7 @@ func (c *Chain) nextDocument(
 				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.Digest)
 	}
 
-	next, err := successor(ex.Doc, text, a)
+	next, err := parseSuccessor(ex.Doc, text, a)
 
 	// This region's registry and market cannot stop what a quorum has decided.
 	if err == nil && !decided {
@@ -132,7 +132,7 @@ func (c *Chain) nextDocument(
 		err = computemarket.CheckSupply(ex, next)
 	}
 	if err == nil && a.Recovery != nil {
-		err = c.checkAbandoned(ex, a.Recovery)
+		err = c.checkRecoveryPoint(ex, a.Recovery)
 	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		return nil, module.UnrecordedError{Reject: rej}
@@ -143,9 +143,9 @@ func (c *Chain) nextDocument(
 	return next, nil
 }
 
-// successor parses a document and checks that it may follow the active one. For region.recover, it checks that the
+// parseSuccessor parses a document and checks that it may follow the active one. For region.recover, it checks that the
 // document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
-func successor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
+func parseSuccessor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
 		return nil, pci.Rejectf(pci.RejectSchema, "cannot parse the proposed federation document: %.400s", err)
@@ -169,7 +169,7 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	for i := range next.Regions {
 		region := &next.Regions[i]
 		for _, key := range region.Keys() {
-			if was, ok := ex.Doc.Region(region.Name); ok && slices.Contains(was.Keys(), key) {
+			if current, ok := ex.Doc.Region(region.Name); ok && slices.Contains(current.Keys(), key) {
 				continue
 			}
 			if err := c.Registry.CheckKeyUnused(ex, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
@@ -194,9 +194,9 @@ func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.
 
 	err := own.CheckRelated(doc, region)
 	if err == nil && doc.Version > own.Version {
-		var came bool
-		came, err = kv.Has(state, textKey(own.Digest()))
-		if err == nil && !came {
+		var usedOwn bool
+		usedOwn, err = kv.Has(state, textKey(own.Digest()))
+		if err == nil && !usedOwn {
 			err = fmt.Errorf(
 				"it has version %d, but the ledger never used this node's own document, version %d with digest %x",
 				doc.Version, own.Version, own.Digest())
@@ -212,16 +212,16 @@ func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.
 // Bootstrap records the document with which a ledger begins.
 func Bootstrap(tx *kv.Tx, first *federation.Document) {
 	tx.Set(textKey(first.Digest()), first.Canonical())
-	noteNamed(tx, 0, first.Digest(), true)
+	saveReference(tx, 0, first.Digest(), true)
 }
 
 // Activate records that the next entry makes a document active, which ends the choice of that version. It writes to
 // [module.Exec.Outer].
 func Activate(ex *module.Exec, next *federation.Document) error {
-	noteNamed(ex.Outer, ex.Index, next.Digest(), true)
+	saveReference(ex.Outer, ex.Index, next.Digest(), true)
 
-	chosen, err := kv.Has(ex.Outer, stateChoice.Key(""))
-	if chosen {
+	hasChoice, err := kv.Has(ex.Outer, stateChoice.Key(""))
+	if hasChoice {
 		ex.Outer.Delete(stateChoice.Key(""))
 	}
 	return err

@@ -86,10 +86,10 @@ func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, lo
 	return slices.Contains(covering.Approved(r), next.Digest())
 }
 
-// approve records an approval, unless the operator has signed a newer one.
+// recordApproval records an approval, unless the operator has signed a newer one.
 // It reports whether the operator's latest approval is now for this document.
-func (c *Choice) approve(a Approval) (newest bool) {
-	i := slices.IndexFunc(c.Approvals, func(was Approval) bool { return was.Operator == a.Operator })
+func (c *Choice) recordApproval(a Approval) (isCurrent bool) {
+	i := slices.IndexFunc(c.Approvals, func(other Approval) bool { return other.Operator == a.Operator })
 	if i >= 0 && c.Approvals[i].AtMillis > a.AtMillis {
 		return c.Approvals[i].Digest == a.Digest
 	}
@@ -103,9 +103,9 @@ func (c *Choice) approve(a Approval) (newest bool) {
 	return true
 }
 
-// countSent counts an approval, and reports whether its sender is within the limit. Call [Choice.approve] first, which
-// adds the sender's record.
-func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
+// countSubmission counts an approval, and reports whether its sender is within the limit. Call [Choice.recordApproval]
+// first, which adds the sender's record.
+func (c *Choice) countSubmission(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a Approval) bool { return a.Operator == operator })]
 	if day := logMillis / module.DayMillis; day != a.Day {
 		a.Day = day
@@ -131,7 +131,7 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		return module.Deny(pci.RejectInvariantFailed, reasonOneRegion)
 	}
 
-	next, err := c.signedDocument(ex, proposal)
+	next, err := c.checkProposal(ex, proposal)
 	if err != nil {
 		return err
 	}
@@ -145,32 +145,33 @@ func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 		return Approval{Operator: operator, Digest: proposal.Digest, AtMillis: atMillis, DropsUpTo: proposal.DropsUpTo}
 	}
 
-	newest := choice.approve(approvalBy(proposal.Envelope.Sender.PublicKey, proposal.Envelope.TimestampMicros()/1000))
+	allCurrent := choice.recordApproval(
+		approvalBy(proposal.Envelope.Sender.PublicKey, proposal.Envelope.TimestampMicros()/1000))
 	if cosigned := proposal.Cosigners; cosigned != nil {
 		payload := &proposal.Envelope.Payload
 		for _, operator := range ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, cosigned) {
 			if operator != proposal.Envelope.Sender.PublicKey {
-				alsoNewest := choice.approve(approvalBy(operator, cosigned.AtMillis))
-				newest = newest && alsoNewest
+				isCurrent := choice.recordApproval(approvalBy(operator, cosigned.AtMillis))
+				allCurrent = allCurrent && isCurrent
 			}
 		}
 	}
 
 	// An outdated signature does no harm if enough other operators approve the document.
-	if !newest && !slices.Contains(choice.Approved(ex.Region), proposal.Digest) {
+	if !allCurrent && !slices.Contains(choice.Approved(ex.Region), proposal.Digest) {
 		return module.DenyUnrecorded(pci.RejectRoleViolation,
 			"one of the signing operators has since approved a different federation document: sign again, "+
 				"or approve that document")
 	}
 
-	if allowed := choice.countSent(proposal.Envelope.Sender.PublicKey, ex.Now.Log); !allowed {
+	if allowed := choice.countSubmission(proposal.Envelope.Sender.PublicKey, ex.Now.Log); !allowed {
 		return module.DenyUnrecorded(pci.RejectRoleViolation,
 			"this operator has sent %d approvals for version %d today: try again after midnight UTC, "+
 				"or have another operator send it", ApprovalsPerDayMax, proposal.Version)
 	}
 
 	ex.Tx.Set(textKey(proposal.Digest), next.Canonical())
-	noteNamed(ex.Tx, ex.Index, proposal.Digest, false)
+	saveReference(ex.Tx, ex.Index, proposal.Digest, false)
 	return kv.Save(ex.Tx, stateChoice.Key(""), choice)
 }
 

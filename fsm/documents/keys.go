@@ -4,8 +4,8 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 
 // The tables of this module. The ledger's entries determine them, but the state commitment does not cover them.
 const (
-	keyText  = 'B' // ‖ digest: federation document or lock report
-	keyNamed = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not become active
+	keyText      = 'B' // ‖ digest: federation document or lock report
+	keyReference = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not become active
 )
 
 const (
@@ -16,6 +16,6 @@ const (
 )
 
 // Tables returns the first bytes of the module's keys outside [kv.State].
-func Tables() []byte { return []byte{keyText, keyNamed} }
+func Tables() []byte { return []byte{keyText, keyReference} }
 
 func textKey(digest [32]byte) []byte { return append([]byte{keyText}, digest[:]...) }

@@ -44,15 +44,15 @@ func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document
 				"recover the region without a new document")
 	}
 
-	if err := c.checkAbandoned(ex, p.Recovery); err != nil {
+	if err := c.checkRecoveryPoint(ex, p.Recovery); err != nil {
 		return nil, err
 	}
 	return nil, c.beginGeneration(ex, p)
 }
 
-// checkAbandoned denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
+// checkRecoveryPoint denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
 // entry, because an entry would change that ledger.
-func (c *Chain) checkAbandoned(ex *module.Exec, a *entry.RecoverAction) error {
+func (c *Chain) checkRecoveryPoint(ex *module.Exec, a *entry.RecoverAction) error {
 	root, err := c.LedgerRoot()
 	if err != nil {
 		return err
@@ -129,8 +129,8 @@ func (v View) Recovery() (RecoveryState, error) { return LoadRecovery(v.state) }
 // makes no checkpoints and gives no votes.
 func NeedsKeys(state store.Getter, region string) (bool, error) {
 	r, err1 := LoadRecovery(state)
-	lied, err2 := attestation.HasEvidence(state, region)
-	return r.NeedsReadmission || lied, errors.Join(err1, err2)
+	hasEvidence, err2 := attestation.HasEvidence(state, region)
+	return r.NeedsReadmission || hasEvidence, errors.Join(err1, err2)
 }
 
 // NeedsKeys is [NeedsKeys] for the view's region.
@@ -142,8 +142,8 @@ func (v View) AwaitsReadmission() (bool, error) {
 	return r.NeedsReadmission, err
 }
 
-// clearNeedsKeys clears NeedsReadmission if the next document has new keys for the region.
-func clearNeedsKeys(ex *module.Exec, next *federation.Document) error {
+// clearNeedsReadmission clears NeedsReadmission if the next document has new keys for the region.
+func clearNeedsReadmission(ex *module.Exec, next *federation.Document) error {
 	r, err := LoadRecovery(ex.Outer)
 	if err != nil || !r.NeedsReadmission || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
 		return err

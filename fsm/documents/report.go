@@ -18,14 +18,15 @@ type reportRecord struct {
 	Digest  [32]byte
 }
 
-// report records the region's lock report, once under each document. The step must have the report's digest and the
-// region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
-func report(ex *module.Exec, s *entry.DocumentStep, text []byte) (taken bool, err error) {
+// recordLockReport records the region's lock report, once under each document. The step must have the report's digest
+// and the region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former
+// voter.
+func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (taken bool, err error) {
 	var last reportRecord
-	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= s.Version {
+	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= step.Version {
 		return false, err
 	}
-	if needs, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needs {
+	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
 		return false, err
 	}
 
@@ -37,13 +38,14 @@ func report(ex *module.Exec, s *entry.DocumentStep, text []byte) (taken bool, er
 		return false, err
 	}
 
-	if federation.DigestOf(text) != s.Report || !ex.Doc.SignedReport(ex.Region.Name, s.Report, s.Endorsements) {
+	if federation.DigestOf(text) != step.Report ||
+		!ex.Doc.SignedReport(ex.Region.Name, step.Report, step.Endorsements) {
 		return false, nil
 	}
 
-	ex.Outer.Set(textKey(s.Report), text)
-	noteNamed(ex.Outer, ex.Index, s.Report, false)
-	return true, kv.Save(ex.Outer, stateReport.Key(""), &reportRecord{Version: s.Version, Digest: s.Report})
+	ex.Outer.Set(textKey(step.Report), text)
+	saveReference(ex.Outer, ex.Index, step.Report, false)
+	return true, kv.Save(ex.Outer, stateReport.Key(""), &reportRecord{Version: step.Version, Digest: step.Report})
 }
 
 // LockReport returns the region's latest report.

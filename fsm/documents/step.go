@@ -54,7 +54,7 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	// round, or the regions that committed to the document would block all further changes.
 	step := &cmd.Step
 	if step.Seen > 0 {
-		return step.Seen < step.Round && quorumPrepared(ex, step, step.Seen), nil
+		return step.Seen < step.Round && hasPrepareQuorum(ex, step, step.Seen), nil
 	}
 
 	if federation.DigestOf(cmd.Document) != step.Digest {
@@ -92,11 +92,11 @@ func (c *Chain) TakeStep(
 		return false, nil, nil
 	}
 
-	due := ex.Doc.Version + 1
+	wantVersion := ex.Doc.Version + 1
 	if step.Step == entry.StepReport {
-		due = ex.Doc.Version
+		wantVersion = ex.Doc.Version
 	}
-	if step.Version != due {
+	if step.Version != wantVersion {
 		return false, nil, nil
 	}
 
@@ -104,7 +104,7 @@ func (c *Chain) TakeStep(
 	case entry.StepAdopt:
 		return c.adoptDecided(ex, step, text)
 	case entry.StepReport:
-		taken, err = report(ex, step, text)
+		taken, err = recordLockReport(ex, step, text)
 	default:
 		taken, err = voteForDocument(ex, step)
 	}
@@ -119,7 +119,7 @@ func (c *Chain) adoptDecided(
 		return false, nil, nil //nolint:nilerr // every replica refuses it
 	}
 
-	next, err = c.nextDocument(ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, true)
+	next, err = c.checkNextDocument(ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, true)
 	if _, refused := errors.AsType[module.UnrecordedError](err); refused {
 		return false, nil, nil // by every replica
 	}
@@ -133,7 +133,7 @@ func (c *Chain) adoptDecided(
 	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
 		return false, nil, err
 	}
-	if err := clearNeedsKeys(ex, next); err != nil {
+	if err := clearNeedsReadmission(ex, next); err != nil {
 		return false, nil, err
 	}
 
@@ -155,76 +155,76 @@ func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 }
 
 // voteForDocument records a vote or its signature.
-func voteForDocument(ex *module.Exec, s *entry.DocumentStep) (taken bool, err error) {
-	if needs, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needs {
+func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err error) {
+	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
 		return false, err
 	}
-	c, err := loadChoice(ex.Outer)
+	choice, err := loadChoice(ex.Outer)
 	if err != nil {
 		return false, err
 	}
 
-	if valid := applyStep(ex, c, s); !valid {
+	if valid := applyVoteStep(ex, choice, step); !valid {
 		return false, nil
 	}
-	return true, kv.Save(ex.Outer, stateChoice.Key(""), c)
+	return true, kv.Save(ex.Outer, stateChoice.Key(""), choice)
 }
 
-// applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is
-// not valid.
-func applyStep(ex *module.Exec, c *Choice, s *entry.DocumentStep) bool {
-	switch s.Step {
+// applyVoteStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c
+// is not valid.
+func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
+	switch step.Step {
 	case entry.StepPrepare:
-		if s.Round <= c.Round() {
+		if step.Round <= choice.Round() {
 			return false
 		}
-		boundToAnother := c.Committed.Round > 0 && c.Committed.Digest != s.Digest
-		if boundToAnother && !mayLeave(ex, c, s) {
+		lockedOnAnother := choice.Committed.Round > 0 && choice.Committed.Digest != step.Digest
+		if lockedOnAnother && !mayUnlock(ex, choice, step) {
 			return false
 		}
-		c.Prepared = append(c.Prepared, Ballot{Round: s.Round, Digest: s.Digest})
-		c.Prepared = c.Prepared[max(0, len(c.Prepared)-preparedMax):]
+		choice.Prepared = append(choice.Prepared, Ballot{Round: step.Round, Digest: step.Digest})
+		choice.Prepared = choice.Prepared[max(0, len(choice.Prepared)-preparedMax):]
 		return true
 	case entry.StepCommit:
-		outdated := s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round
-		if outdated || !quorumPrepared(ex, s, s.Round) {
+		outdated := step.Round < max(1, choice.Round()) || step.Round <= choice.Committed.Round
+		if outdated || !hasPrepareQuorum(ex, step, step.Round) {
 			return false
 		}
-		c.Committed = Ballot{Round: s.Round, Digest: s.Digest}
-		c.Proof = s.Endorsements
+		choice.Committed = Ballot{Round: step.Round, Digest: step.Digest}
+		choice.Proof = step.Endorsements
 		return true
 	case entry.StepSignPrepare:
-		return len(c.Prepared) > 0 && addSignature(ex, &c.Prepared[len(c.Prepared)-1], s)
+		return len(choice.Prepared) > 0 && addSignature(ex, &choice.Prepared[len(choice.Prepared)-1], step)
 	case entry.StepSignCommit:
-		return addSignature(ex, &c.Committed, s)
+		return addSignature(ex, &choice.Committed, step)
 	default:
 		return false
 	}
 }
 
-// mayLeave reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
+// mayUnlock reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
 // prepared the document since.
-func mayLeave(ex *module.Exec, c *Choice, s *entry.DocumentStep) bool {
-	return s.Seen > c.Committed.Round && s.Seen < s.Round && quorumPrepared(ex, s, s.Seen)
+func mayUnlock(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
+	return step.Seen > choice.Committed.Round && step.Seen < step.Round && hasPrepareQuorum(ex, step, step.Seen)
 }
 
-// quorumPrepared reports whether a step's endorsements show that a quorum prepared its document in a round.
-func quorumPrepared(ex *module.Exec, s *entry.DocumentStep, round int64) bool {
-	return ex.Doc.CheckQuorum(s.Vote(round, false), s.Endorsements) == nil
+// hasPrepareQuorum reports whether a step's endorsements show that a quorum prepared its document in a round.
+func hasPrepareQuorum(ex *module.Exec, step *entry.DocumentStep, round int64) bool {
+	return ex.Doc.CheckQuorum(step.Vote(round, false), step.Endorsements) == nil
 }
 
 // addSignature adds the region's signature to its latest vote.
-func addSignature(ex *module.Exec, b *Ballot, s *entry.DocumentStep) bool {
-	awaitsSignature := b.Round == s.Round && b.Digest == s.Digest && len(b.Signature) == 0
-	byThisRegion := len(s.Endorsements) == 1 && s.Endorsements[0].Region == ex.Region.Name
+func addSignature(ex *module.Exec, ballot *Ballot, step *entry.DocumentStep) bool {
+	awaitsSignature := ballot.Round == step.Round && ballot.Digest == step.Digest && len(ballot.Signature) == 0
+	byThisRegion := len(step.Endorsements) == 1 && step.Endorsements[0].Region == ex.Region.Name
 	if !awaitsSignature || !byThisRegion {
 		return false
 	}
 
-	vote := s.Vote(s.Round, s.Step == entry.StepSignCommit)
-	if ex.Doc.CheckEndorsement(vote, &s.Endorsements[0]) != nil {
+	vote := step.Vote(step.Round, step.Step == entry.StepSignCommit)
+	if ex.Doc.CheckEndorsement(vote, &step.Endorsements[0]) != nil {
 		return false
 	}
-	b.Signature = s.Endorsements[0].Signature[:]
+	ballot.Signature = step.Endorsements[0].Signature[:]
 	return true
 }

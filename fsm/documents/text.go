@@ -13,17 +13,17 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// noteNamed records that the entry at an index names a text, and whether it makes that the active document.
-func noteNamed(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
+// saveReference records that the entry at an index names a text, and whether it makes that the active document.
+func saveReference(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
 	record := digest[:]
 	if !activates {
 		record = append(record, 0)
 	}
-	tx.Set(kv.Numbered(keyNamed, index), record)
+	tx.Set(kv.Numbered(keyReference, index), record)
 }
 
-func readNamed(key, value []byte) (index int64, digest [32]byte, activates bool, err error) {
-	// One more byte follows the digest of a document that did not become active: see [noteNamed].
+func parseReference(key, value []byte) (index int64, digest [32]byte, activates bool, err error) {
+	// One more byte follows the digest of a document that did not become active: see [saveReference].
 	activates = len(value) == len(digest)
 	validLength := activates || len(value) == len(digest)+1
 	if len(key) != 1+8 || !validLength {
@@ -61,9 +61,9 @@ func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 
 // ImportEntry derives the record of an imported entry that names a text, and adds that text to the needed ones.
 func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
-	if digest, names := e.NeedsDocument(); names {
+	if digest, references := e.NeedsDocument(); references {
 		_, activates := e.Activates()
-		noteNamed(tx, e.Index, digest, activates)
+		saveReference(tx, e.Index, digest, activates)
 		needed[digest] = true
 	}
 }
@@ -71,8 +71,8 @@ func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
 // Check checks the digest of every document that the ledger names, and which one is active.
 func (v View) Check(ctx context.Context, active [32]byte) error {
 	last := [32]byte{}
-	err := kv.ScanTable(ctx, v.state, keyNamed, func(key, value []byte) error {
-		_, digest, activates, err := readNamed(key, value)
+	err := kv.ScanTable(ctx, v.state, keyReference, func(key, value []byte) error {
+		_, digest, activates, err := parseReference(key, value)
 		if err != nil {
 			return err
 		}

@@ -42,8 +42,8 @@ func (v View) Text(digest [32]byte) ([]byte, error) {
 // Next finds the first entry, at index from or later, that names a document. It returns the entry's index and
 // the document's digest. Replaying the entry needs the document. found is false if there is no such entry.
 func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err error) {
-	err = v.state.Scan(kv.Numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
-		if index, digest, _, err = readNamed(key, value); err != nil {
+	err = v.state.Scan(kv.Numbered(keyReference, from), []byte{keyReference + 1}, func(key, value []byte) error {
+		if index, digest, _, err = parseReference(key, value); err != nil {
 			return fmt.Errorf("list federation documents: %w", err)
 		}
 		found = true
@@ -57,10 +57,10 @@ func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err er
 func (v View) At(index int64) (*federation.Document, error) {
 	var digest [32]byte
 	found := false
-	err := v.state.Scan([]byte{keyNamed}, kv.Numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
-		_, named, activates, err := readNamed(key, value)
+	err := v.state.Scan([]byte{keyReference}, kv.Numbered(keyReference, max(index, 1)), func(key, value []byte) error {
+		_, referenced, activates, err := parseReference(key, value)
 		if activates {
-			digest = named
+			digest = referenced
 			found = true
 		}
 		return err
@@ -118,8 +118,8 @@ func (v View) ByVersion(version int64) (*federation.Document, error) {
 // Adoptions visits the adoptions of all documents but the first, latest first, until visit returns false.
 func (v View) Adoptions(visit func(*entry.Adoption) bool) error {
 	var indices []int64
-	err := v.state.Scan(kv.Numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
-		index, _, activates, err := readNamed(key, value)
+	err := v.state.Scan(kv.Numbered(keyReference, 1), []byte{keyReference + 1}, func(key, value []byte) error {
+		index, _, activates, err := parseReference(key, value)
 		if activates {
 			indices = append(indices, index)
 		}
