@@ -63,14 +63,14 @@ func CheckSupply(ex *module.Exec, next *federation.Document) error {
 		return nil
 	}
 
-	head, founded, err := recordsOf(ex).Head()
-	if err != nil || !founded {
+	head, exists, err := recordsOf(ex).Head()
+	if err != nil || !exists {
 		return err
 	}
-	if less := head.Supply - region.Market.Supply; less > head.Treasury {
+	if reduction := head.Supply - region.Market.Supply; reduction > head.Treasury {
 		return pci.Rejectf(pci.RejectSchema,
 			"cannot adopt the federation document: it lowers market.supply_micro by %d, "+
-				"but the treasury holds only %d and the rest belongs to owners", less, head.Treasury)
+				"but the treasury holds only %d and the rest belongs to owners", reduction, head.Treasury)
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 	if err != nil {
 		return err
 	}
-	if err := checkTraders(ex, &from.Agent, trade); err != nil {
+	if err := checkNotSelfRegistered(ex, &from.Agent, trade); err != nil {
 		return err
 	}
 
@@ -93,7 +93,7 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 	}
 
 	actor := market.Actor{Owner: from.Agent.Owner}
-	did, err := opened.Apply(ex.Now.Log, actor, trade)
+	result, err := opened.Apply(ex.Now.Log, actor, trade)
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
@@ -105,17 +105,17 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 		return fmt.Errorf("apply market transaction: %w", err)
 	}
 
-	out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
+	out.Market = &outcome.Trade{Paid: result.Paid, Tax: result.Tax, Lapsed: result.Lapsed, Revoked: result.Revoked}
 	if !isPayment {
-		out.Market.License = &did.License
+		out.Market.License = &result.License
 	}
 	return nil
 }
 
-// checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could
-// collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's
-// account. trade may be nil.
-func checkTraders(ex *module.Exec, agent *registry.Agent, trade market.Action) error {
+// checkNotSelfRegistered keeps agents that registered themselves out of the market. Their names cost nothing, so one
+// person could collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody
+// else's account. trade may be nil.
+func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market.Action) error {
 	if agent.SelfRegistered {
 		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}

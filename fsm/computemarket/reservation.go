@@ -77,19 +77,19 @@ func endReservation(ex *module.Exec, tip session.Hash) error {
 		return err
 	}
 
-	rec, err := reservationsOf(ex, owner)
+	rec, err := loadReservations(ex, owner)
 	if err != nil {
 		return err
 	}
 
 	ex.Tx.Delete(key)
 	rec.Calls = slices.DeleteFunc(rec.Calls, func(call reservation) bool { return call.Tip == tip })
-	return putReservations(ex, rec)
+	return saveReservations(ex, rec)
 }
 
 // Reserve reserves the units that a step needs. If it denies the step, out may say why.
 func (x *Exchange) Reserve(
-	ex *module.Exec, agent *registry.Agent, step *session.Step, needs effect.Resource, out *outcome.Details,
+	ex *module.Exec, agent *registry.Agent, step *session.Step, required effect.Resource, out *outcome.Details,
 ) error {
 	opened, err := x.open(ex)
 	if err != nil {
@@ -98,15 +98,15 @@ func (x *Exchange) Reserve(
 
 	// All regions share the constitution, which can declare a resource although this one has no market.
 	if opened == nil {
-		out.Unlicensed = &outcome.Unlicensed{Owner: agent.Owner, Resource: needs.Kind, Asked: needs.Quantity}
+		out.Unlicensed = &outcome.Unlicensed{Owner: agent.Owner, Resource: required.Kind, Asked: required.Quantity}
 		return module.Deny(pci.RejectADLInvalidTx, ReasonUnlicensed)
 	}
-	if err := checkTraders(ex, agent, nil); err != nil {
+	if err := checkNotSelfRegistered(ex, agent, nil); err != nil {
 		return err
 	}
 
 	owner := agent.Owner
-	rec, err := reservationsOf(ex, owner)
+	rec, err := loadReservations(ex, owner)
 	if err != nil {
 		return err
 	}
@@ -117,20 +117,20 @@ func (x *Exchange) Reserve(
 	}
 
 	reserved := dropExpired(ex, rec)
-	if needs.Quantity > held[needs.Kind]-reserved[needs.Kind] {
+	if required.Quantity > held[required.Kind]-reserved[required.Kind] {
 		out.Unlicensed = &outcome.Unlicensed{
 			Owner:    owner,
-			Resource: needs.Kind,
-			Asked:    needs.Quantity,
-			Held:     held[needs.Kind],
-			Reserved: reserved[needs.Kind],
+			Resource: required.Kind,
+			Asked:    required.Quantity,
+			Held:     held[required.Kind],
+			Reserved: reserved[required.Kind],
 		}
 		return module.Deny(pci.RejectADLInvalidTx, ReasonUnlicensed)
 	}
 
 	// A terminated node is not a tip, so no step could end its reservation.
 	if step.To == session.Terminated {
-		return putReservations(ex, rec)
+		return saveReservations(ex, rec)
 	}
 	if len(rec.Calls) >= market.ReservationsMax {
 		return module.Deny(pci.RejectADLInvalidTx, string(market.ReasonReservationsMax))
@@ -138,14 +138,14 @@ func (x *Exchange) Reserve(
 
 	rec.Calls = append(rec.Calls, reservation{
 		Tip:         step.Digest,
-		Resource:    needs.Kind,
-		Units:       needs.Quantity,
+		Resource:    required.Kind,
+		Units:       required.Quantity,
 		UntilMillis: ex.Now.Log + market.ReservationMillis,
 	})
 	if err := kv.Save(ex.Tx, reservingTipKey(step.Digest), owner); err != nil {
 		return err
 	}
-	return putReservations(ex, rec)
+	return saveReservations(ex, rec)
 }
 
 // dropExpired removes the expired reservations, and returns the units that stay reserved. The caller must store the
@@ -168,37 +168,37 @@ func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceC
 
 // sweepReservations removes expired reservations after an epoch.
 func sweepReservations(ex *module.Exec) error {
-	enough := errors.New("enough for one epoch")
+	errEnough := errors.New("enough for one epoch")
 	var owners []string
 	seen := 0
 	err := kv.Each(ex.Tx, stateReservations, func(rec reservations) error {
 		owners = append(owners, rec.Owner)
 		seen += len(rec.Calls)
 		if seen >= sweptReservationsMax {
-			return enough
+			return errEnough
 		}
 		return nil
 	})
-	if err != nil && !errors.Is(err, enough) {
+	if err != nil && !errors.Is(err, errEnough) {
 		return err
 	}
 
 	for _, owner := range owners {
-		rec, err := reservationsOf(ex, owner)
+		rec, err := loadReservations(ex, owner)
 		if err != nil {
 			return err
 		}
 
 		dropExpired(ex, rec)
-		if err := putReservations(ex, rec); err != nil {
+		if err := saveReservations(ex, rec); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// reservationsOf returns an owner's record, which is empty if the state has none.
-func reservationsOf(ex *module.Exec, owner string) (*reservations, error) {
+// loadReservations returns an owner's record, which is empty if the state has none.
+func loadReservations(ex *module.Exec, owner string) (*reservations, error) {
 	rec := &reservations{Owner: owner}
 	if _, err := kv.Load(ex.Tx, stateReservations.Key(owner), rec); err != nil {
 		return nil, err
@@ -212,7 +212,7 @@ func reservationsOf(ex *module.Exec, owner string) (*reservations, error) {
 	return rec, nil
 }
 
-func putReservations(ex *module.Exec, rec *reservations) error {
+func saveReservations(ex *module.Exec, rec *reservations) error {
 	key := stateReservations.Key(rec.Owner)
 	if len(rec.Calls) == 0 {
 		ex.Tx.Delete(key)

@@ -28,8 +28,8 @@ type Child struct {
 // NewChild creates a child with three voters in each region. Its keys derive from the name, which is also that of its
 // federation.
 func NewChild(name string, regions int, change ...func(*federation.Document)) *Child {
-	named := func(d *federation.Document) { d.Name = name }
-	return AsChild(name, NewSeeded(name+"/", regions, 3, append([]func(*federation.Document){named}, change...)...))
+	setName := func(d *federation.Document) { d.Name = name }
+	return AsChild(name, NewSeeded(name+"/", regions, 3, append([]func(*federation.Document){setName}, change...)...))
 }
 
 // AsChild returns a child with the keys of a federation.

@@ -275,9 +275,9 @@ func (f *Federation) Next(change func(*federation.Document)) *Federation {
 		d.LastRemoval = d.Version
 	}
 
-	again := *f
-	again.Document = d
-	return &again
+	next := *f
+	next.Document = d
+	return &next
 }
 
 // Adopts returns payload.data of the proof with which region a adopts the federation's document.

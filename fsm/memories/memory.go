@@ -27,8 +27,8 @@ type Memory struct {
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
 }
 
-func memoryTextKey(t entry.MemoryAttachment) []byte {
-	return stateMemoryText.Key(string(t.Text[:]) + t.Author)
+func attachmentKey(t entry.MemoryAttachment) []byte {
+	return stateMemoryByAttachment.Key(string(t.Text[:]) + t.Author)
 }
 
 // loadMemory returns the record of a memory, or denies an unknown id.
@@ -59,7 +59,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	}
 
 	// If two memories shared a text, forgetting one would erase both.
-	used, err := kv.Load(ex.Tx, memoryTextKey(rec.MemoryAttachment), new(string))
+	used, err := kv.Load(ex.Tx, attachmentKey(rec.MemoryAttachment), new(string))
 	if err != nil {
 		return err
 	}
@@ -73,17 +73,17 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 		}
 	}
 
-	if err := countMemory(ex, rec.Owner); err != nil {
+	if err := chargeMemoryLimit(ex, rec.Owner); err != nil {
 		return err
 	}
-	if err := kv.Save(ex.Tx, memoryTextKey(rec.MemoryAttachment), id); err != nil {
+	if err := kv.Save(ex.Tx, attachmentKey(rec.MemoryAttachment), id); err != nil {
 		return err
 	}
 	return kv.Save(ex.Tx, stateMemory.Key(id), &rec)
 }
 
-// countMemory counts a new memory, or denies it if its owner has too many.
-func countMemory(ex *module.Exec, owner string) error {
+// chargeMemoryLimit counts a new memory, or denies it if its owner has too many.
+func chargeMemoryLimit(ex *module.Exec, owner string) error {
 	var stored int64
 	key := stateMemoryCount.Key(owner)
 	if _, err := kv.Load(ex.Tx, key, &stored); err != nil {
@@ -141,7 +141,7 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 			rec.Forgotten = ex.Index
 			oldest = id
 			erased.Memories = append(erased.Memories, rec.MemoryAttachment)
-			ex.Tx.Delete(memoryTextKey(rec.MemoryAttachment))
+			ex.Tx.Delete(attachmentKey(rec.MemoryAttachment))
 			if err := kv.Save(ex.Tx, stateMemory.Key(id), &rec); err != nil {
 				return "", err
 			}

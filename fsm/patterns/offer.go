@@ -21,10 +21,10 @@ type offer struct {
 	_          struct{} `cbor:",toarray"`
 	Child      string   // "" for this region's agents
 	TimeMillis int64    // log time of the report
-	Patterns   []offered
+	Patterns   []offeredPattern
 }
 
-type offered struct {
+type offeredPattern struct {
 	_           struct{} `cbor:",toarray"`
 	ID          string   // see [pattern.ID]
 	Index       int64    // of the entry with the text
@@ -40,14 +40,14 @@ func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 		return err
 	}
 
-	added := offered{
+	added := offeredPattern{
 		ID:    pattern.ID(elevated.Name, elevated.Statement),
 		Index: ex.Index,
 		Agent: agentID,
 		Name:  elevated.Name,
 	}
 
-	own.Patterns = slices.DeleteFunc(own.Patterns, func(x offered) bool {
+	own.Patterns = slices.DeleteFunc(own.Patterns, func(x offeredPattern) bool {
 		return x.Agent == added.Agent && x.Name == added.Name
 	})
 	own.Patterns = slices.Insert(own.Patterns, 0, added)
@@ -61,13 +61,13 @@ func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 
 // oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is newest
 // first. Among agents with equally many, it takes the one whose pattern is oldest.
-func oldestOfBusiestAgent(patterns []offered) (oldest int) {
-	places := map[string]int{}
+func oldestOfBusiestAgent(patterns []offeredPattern) (oldest int) {
+	counts := map[string]int{}
 	most := 0
 	for i, p := range patterns {
-		places[p.Agent]++
-		if places[p.Agent] >= most {
-			most = places[p.Agent]
+		counts[p.Agent]++
+		if counts[p.Agent] >= most {
+			most = counts[p.Agent]
 			oldest = i
 		}
 	}
@@ -93,7 +93,7 @@ func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.Lis
 
 	o := offer{Child: child, TimeMillis: ex.Now.Log}
 	for _, x := range reported {
-		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: ex.Index})
+		o.Patterns = append(o.Patterns, offeredPattern{ID: pattern.ID(x.Name, x.Statement), Index: ex.Index})
 	}
 	return kv.Save(ex.Tx, key, &o)
 }

@@ -16,14 +16,14 @@ import (
 
 // View reads the offered patterns in one state. Any goroutine may use it.
 type View struct {
-	state   store.Reader
-	horizon int64
-	entry   func(index int64) (*entry.Entry, error)
+	state     store.Reader
+	horizon   int64
+	readEntry func(index int64) (*entry.Entry, error)
 }
 
 // NewView returns a view of the patterns in a state.
 func NewView(at module.Snapshot) View {
-	return View{state: at.State, horizon: at.Latest.Horizon, entry: at.Entry}
+	return View{state: at.State, horizon: at.Latest.Horizon, readEntry: at.Entry}
 }
 
 // Reported returns the IDs of the patterns that a region of a child has reported last. A report before the horizon
@@ -41,7 +41,7 @@ func (v View) Reported(child, region string) (ids []string, err error) {
 
 // candidate is an offered pattern with the number of children that report it.
 type candidate struct {
-	offered
+	offeredPattern
 	children int64
 	turn     int // its best place among the patterns of one child
 }
@@ -49,11 +49,11 @@ type candidate struct {
 // List returns the region's list: the patterns that the most children report, and then those of its agents. Among
 // equal counts, each child's first pattern comes before any child's second. elsewhere has the counts of the
 // federation's other regions, by ID. They affect only the order.
-func (v View) List(elsewhere map[string]int64) (list []outcome.ListedPattern, err error) {
-	all, err := v.candidates()
+func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern, err error) {
+	all, err := v.listCandidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
 		return cmp.Or(
-			cmp.Compare(b.children+elsewhere[b.ID], a.children+elsewhere[a.ID]),
+			cmp.Compare(b.children+remoteCounts[b.ID], a.children+remoteCounts[a.ID]),
 			cmp.Compare(a.turn, b.turn),
 			cmp.Compare(b.Index, a.Index),
 		)
@@ -61,12 +61,12 @@ func (v View) List(elsewhere map[string]int64) (list []outcome.ListedPattern, er
 
 	// The state has only the IDs of the patterns. Their texts are in the entries that offered them.
 	for _, c := range all[:min(len(all), pattern.ListMax)] {
-		e, err := v.entry(c.Index)
+		e, err := v.readEntry(c.Index)
 		if err != nil {
 			return nil, err
 		}
 
-		sent, err := patternsIn(e.Envelope)
+		sent, err := parsePatterns(e.Envelope)
 		if err != nil {
 			return nil, err
 		}
@@ -82,8 +82,8 @@ func (v View) List(elsewhere map[string]int64) (list []outcome.ListedPattern, er
 	return pattern.Fit(list), err
 }
 
-// patternsIn returns the patterns of an accepted proof, which is either a child's report or an agent's pattern.
-func patternsIn(env *pci.Envelope) ([]outcome.ListedPattern, error) {
+// parsePatterns returns the patterns of an accepted proof, which is either a child's report or an agent's pattern.
+func parsePatterns(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 	data := pci.ReadObject(env.Payload.Data)
 	data.Any("region") // the machine has checked it
 
@@ -96,8 +96,8 @@ func patternsIn(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 	return []outcome.ListedPattern{{Name: elevated.Name, Statement: elevated.Statement}}, data.Done()
 }
 
-// candidates counts the distinct children that report each pattern.
-func (v View) candidates() (all []*candidate, err error) {
+// listCandidates counts the distinct children that report each pattern.
+func (v View) listCandidates() (all []*candidate, err error) {
 	var offers []offer
 	lower, upper := stateOffer.Range()
 	err = v.state.Scan(lower, upper, func(_, value []byte) error {
@@ -111,12 +111,12 @@ func (v View) candidates() (all []*candidate, err error) {
 	turns := map[string]int{} // by child: how many of its patterns were counted
 
 	// Each region of a child has its own offer. They take turns: all first places come before any second place.
-	for place := range pattern.ListMax {
+	for rank := range pattern.ListMax {
 		for _, o := range offers {
-			if place >= len(o.Patterns) {
+			if rank >= len(o.Patterns) {
 				continue
 			}
-			item := o.Patterns[place]
+			item := o.Patterns[rank]
 			if item.Index < v.horizon || counted[report{o.Child, item.ID}] {
 				continue
 			}
@@ -124,7 +124,7 @@ func (v View) candidates() (all []*candidate, err error) {
 
 			c := byID[item.ID]
 			if c == nil {
-				c = &candidate{offered: item, turn: turns[o.Child]}
+				c = &candidate{offeredPattern: item, turn: turns[o.Child]}
 				byID[item.ID] = c
 				all = append(all, c)
 			}
