@@ -18,29 +18,29 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// enumBytesMax limits a field of payload.data that names one of a few values.
+// enumBytesMax limits the length of a payload.data field whose value is one of a few keywords.
 const enumBytesMax = 1024
 
-// parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
+// parsedAction is the parsed payload.data of a proof. Only the fields for the action in name are set.
 type parsedAction struct {
-	reader pci.ObjectReader // kept from one proof to the next, to save allocations
+	reader pci.ObjectReader // reused for each proof, to save allocations
 
 	name         string
 	senders      action.Senders
 	step         session.Step
 	call         toolcall.Call // of session.transition; memory.store has only effects and an approval
 	registry     registry.Action
-	tier         *budget.Tier // nil if the step names none
-	hasRegion    bool         // a transition has data.region
-	resetAgentID string       // agent_id, of agent.reset
+	tier         *budget.Tier // nil if the step specifies none
+	hasRegion    bool         // the transition includes data.region
+	resetAgentID string       // of agent.reset
 	rules        *entry.RegionRules
 	confirmation attestation.Confirmation
 	approval     approvals.Action
 	document     entry.DocumentAction
-	cosigners    *federation.Cosigners // signatures of further operators; nil if there are none
+	cosigners    *federation.Cosigners // signatures of additional operators; may be nil
 	erasure      entry.Erasure
 	memory       memory.Store
-	forgetID     string // id of a memory
+	forgetID     string // the memory ID of memory.forget
 	child        entry.ChildAction
 	elevated     pattern.Pattern
 	trade        market.Action // nil for other actions
@@ -48,23 +48,25 @@ type parsedAction struct {
 	generation string // of region.reopen
 }
 
+// changesRegion reports whether the action is one that the region's recovery key may sign.
 func (a *parsedAction) changesRegion() bool {
 	return action.ChangesRegion(a.name, a.registry.VoterOp())
 }
 
+// needsOperators reports whether the action requires the signatures of operators_needed operators.
 func (a *parsedAction) needsOperators() bool {
 	return action.NeedsOperators(a.name, a.registry.VoterOp())
 }
 
-// handler has the two halves of an action.
+// handler holds the functions that parse and execute one kind of action.
 type handler struct {
-	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Failf].
+	// read parses payload.data without looking at the state. It reports errors with [pci.Object.Failf].
 	read func(*parsedAction, *pci.Object)
 	// apply writes the action's changes to scratch, after [Machine.authorizeAndExecute] has checked its sender.
 	apply func(*Machine, *evaluation) error
 }
 
-// handlerOf is the table of handlers. It returns the zero handler for an unknown action.
+// handlerOf returns the handler of an action, or the zero handler if the action is unknown.
 func handlerOf(name string) handler {
 	switch name {
 	case action.SessionOpen:
@@ -120,12 +122,14 @@ func handlerOf(name string) handler {
 	}
 }
 
-// read parses and checks payload.data. That is the second half of the gate SCHEMA.
+// read parses and validates the envelope's payload.data into a, without reading the state. This completes the SCHEMA
+// gate, whose first half checked the envelope itself.
 func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) error {
 	info := action.Of(env.Payload.Action)
 	*a = parsedAction{reader: a.reader, name: env.Payload.Action, senders: info.Senders}
 
-	// A handler without a row in package action counts as unknown, because nothing says who may send it.
+	// An action that package action does not list counts as unknown even if it has a handler, because nothing defines
+	// who may send it.
 	readData := handlerOf(info.Name).read
 	if readData == nil {
 		return pci.Rejectf(pci.RejectSchema, "unknown payload.action %q; for a tool call, use %s",
@@ -147,7 +151,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 		return data.Done()
 	}
 
-	// Only a first transition needs the region: see [Machine.checkTip].
+	// Only a transition that opens its session must specify the region: see [Machine.checkTip].
 	a.hasRegion = a.name == action.SessionTransition && data.Has("region")
 	if a.hasRegion {
 		entry.CheckRegion(data, region)
@@ -160,7 +164,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 			a.call.Needs.Kind, noMarketMessage(region))
 	}
 
-	// An empty state_hash leaves the zero hash, which is the head of no session.
+	// An empty state_hash leaves the zero hash, which matches no tip.
 	if head, err := session.ParseHash(env.Payload.StateHash); err == nil {
 		a.step.StateHash = head
 	}
@@ -185,12 +189,15 @@ func (m *Machine) endApproval(eval *evaluation) error {
 	return approvals.End(m.exec(), &eval.sender.Sender, &eval.act.approval, &eval.out.Details)
 }
 
+// applySessionStep is the handler of all session.* actions. It completes the step with the log time and the proof's
+// digest, which becomes the new head, and applies it.
 func (m *Machine) applySessionStep(eval *evaluation) error {
 	eval.act.step.TimeMillis = eval.now.Log
 	eval.act.step.Digest = eval.env.Digest()
 	return m.openOrExtendSession(eval)
 }
 
+// readOpen parses payload.data of session.open.
 func (a *parsedAction) readOpen(data *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = entry.ReadSessionID(data)
@@ -219,6 +226,7 @@ func (a *parsedAction) readOpen(data *pci.Object) {
 	a.step.Agents = agents
 }
 
+// readStep parses payload.data of a transition, branch, merge or rollback.
 func (a *parsedAction) readStep(data *pci.Object) {
 	a.step.Session = entry.ReadSessionID(data)
 	switch a.name {
@@ -251,6 +259,7 @@ func (a *parsedAction) readStep(data *pci.Object) {
 	}
 }
 
+// readHashes parses the field name as a list of at most countMax distinct session heads.
 func readHashes(data *pci.Object, name string, countMax int) []session.Hash {
 	var hashes []session.Hash
 	for _, text := range data.Texts(name, countMax, 64) {
@@ -267,7 +276,7 @@ func readHashes(data *pci.Object, name string, countMax int) []session.Hash {
 	return hashes
 }
 
-// readTargetState reads data.to. The default is computing, which makes the transition a tool call.
+// readTargetState parses data.to. The default is computing, which makes the transition a tool call.
 func readTargetState(data *pci.Object) session.State {
 	if !data.Has("to") {
 		return session.Computing
@@ -281,6 +290,8 @@ func readTargetState(data *pci.Object) session.State {
 	return to
 }
 
+// readPreviousResult parses data.previous, the result of the session's running call. The result must be compatible with
+// the target state to.
 func readPreviousResult(data *pci.Object, to session.State) session.Result {
 	if !data.Has("previous") {
 		return session.NotReported
@@ -295,6 +306,7 @@ func readPreviousResult(data *pci.Object, to session.State) session.Result {
 	return previous
 }
 
+// readTransition parses the fields that are specific to session.transition, including the tool call.
 func (a *parsedAction) readTransition(data *pci.Object) {
 	a.step.To = readTargetState(data)
 	a.step.Previous = readPreviousResult(data, a.step.To)

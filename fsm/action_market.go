@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Agents act in the region's market on behalf of their owners. When an epoch of the market has ended, the next proof
-// that passes the first gates makes the machine append an entry that settles it.
+// Agents trade in the region's market on behalf of their owners. Settlement is lazy: after a market epoch has ended,
+// the next admitted proof is preceded by an entry that settles the epoch.
 
 func noMarketMessage(region string) string {
 	return fmt.Sprintf("region %q has no market, because its federation document does not define one; "+
@@ -28,8 +28,8 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	return m.exchange.Apply(m.exec(), &eval.sender.Sender, eval.act.trade, &eval.out.Details)
 }
 
-// checkLicenses is the License gate. It ends the reservations of the tips that a step replaces, and then reserves the
-// units that the step requires. So a call can reuse the units of the call before it. A denial undoes both.
+// checkLicenses is the license gate. It releases the reservations of the tips that a step replaces, and then reserves
+// the units that the step requires, so a call can reuse the units of its predecessor. A denial undoes both.
 func (m *Machine) checkLicenses(eval *evaluation) error {
 	step := &eval.act.step
 	if err := m.exchange.EndReservations(m.exec(), step); err != nil {
@@ -50,8 +50,8 @@ func (m *Machine) checkLicenses(eval *evaluation) error {
 	return nil
 }
 
-// requiredResources returns the resource that a step names, and the one that the constitution declares for its tool.
-// The sender can add to the declared resource, but cannot lower or replace it.
+// requiredResources returns the resources that a step must reserve: the one that its sender signed, and the one that
+// the constitution declares for its tool.
 func (m *Machine) requiredResources(act *parsedAction) (required []effect.Resource) {
 	signed := act.call.Needs
 	var declared effect.Resource
@@ -59,6 +59,7 @@ func (m *Machine) requiredResources(act *parsedAction) (required []effect.Resour
 		declared = m.policy.effective.Tools.FindResource(act.call.Tool)
 	}
 
+	// The sender can add to the declared resource, but must not be able to lower or replace it.
 	if signed.Kind == declared.Kind {
 		signed.Quantity = max(signed.Quantity, declared.Quantity)
 	} else if declared.Quantity > 0 {
@@ -80,7 +81,7 @@ func (m *Machine) activateMarketRules() error {
 	return nil
 }
 
-// settleMarketIfDue settles the market's epochs that have ended, if any, in one entry.
+// settleMarketIfDue calls [Machine.settleMarket] if a market epoch has ended.
 func (m *Machine) settleMarketIfDue() error {
 	if due, err := m.exchange.Due(m.exec()); err != nil || !due {
 		return err
@@ -90,6 +91,8 @@ func (m *Machine) settleMarketIfDue() error {
 
 func epochKey(number int64) []byte { return kv.Numbered(keyEpoch, number) }
 
+// settleMarket settles all market epochs that have ended, appends one entry for them, and indexes that entry by the
+// number of the last epoch.
 func (m *Machine) settleMarket() error {
 	ex := m.exec()
 	m.enterLayer(LayerMarket)
@@ -105,7 +108,8 @@ func (m *Machine) settleMarket() error {
 	return m.appendSystemEntry(entry.KindEpoch, ex.Now.Log, entry.Outcome{Epoch: settled})
 }
 
-// replayEpoch re-executes the entry of an epoch, which must be due at that log time.
+// replayEpoch replays an entry that settled the market. It returns [ErrDiverged] unless an epoch is due at the entry's
+// log time.
 func (m *Machine) replayEpoch(e *entry.Entry) error {
 	if m.region == nil {
 		return fmt.Errorf("%w: the entry settles an epoch before genesis", ErrDiverged)
@@ -124,7 +128,8 @@ func (m *Machine) replayEpoch(e *entry.Entry) error {
 	return m.settleMarket()
 }
 
-// checkMarket checks that the market's records are consistent, and compares its epochs with the ledger.
+// checkMarket is the stage of [Check] that audits the market's records, and compares the epoch index with the ledger.
+// It passes if the region has no market.
 func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 	rules, err := v.marketRules()
 	if errors.Is(err, ErrNotFound) {
@@ -150,6 +155,8 @@ func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 		lastRecorded, err = v.checkEpoch(key, value)
 		return err
 	})
+
+	// The scan skips entries before the horizon. If it found none, the last settlement may be among those.
 	allExpired := lastRecorded == 0 && v.Horizon() > 0
 	if err == nil && !allExpired && lastRecorded != lastSettled {
 		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",

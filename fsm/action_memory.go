@@ -21,7 +21,8 @@ func (a *parsedAction) readForget(data *pci.Object) { a.forgetID = memory.ReadID
 
 func (a *parsedAction) readErase(data *pci.Object) { a.erasure = entry.ReadErasure(data) }
 
-// storeMemory applies the rules last, so that nobody is asked to approve a memory that cannot be stored.
+// storeMemory is the handler of memory.store. It applies the rules last, so that nobody is asked to approve a memory
+// that cannot be stored.
 func (m *Machine) storeMemory(eval *evaluation) error {
 	if err := memories.Store(m.exec(), &eval.sender.Agent, eval.env.Digest(), &eval.act.memory); err != nil {
 		return err
@@ -29,15 +30,17 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	return m.checkMemoryRules(eval)
 }
 
-// checkMemoryRules applies the rules to a memory. Only a signed approval of exactly this memory satisfies a rule that
-// asks. An approval that the memory names must be valid even if no rule asks, see [Machine.checkFate].
+// checkMemoryRules applies the policy's rules to a memory.store, and denies it if they forbid it or it lacks a required
+// approval. Only a signed approval of exactly this memory counts. As in [Machine.checkFate], an approval that the proof
+// references must be valid even if no rule requires one, and is spent.
 func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	call := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
 	verdict := call.ApplyRules(m.policy.effective.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
 	eval.forbidden = call.Forbidden
 
-	// A memory could carry what misled the agent into later sessions.
+	// While the circuit breaker is open, every memory requires approval: it could carry whatever misled the agent into
+	// later sessions.
 	if eval.agentState.BreakerOpen() && verdict != effect.Deny {
 		call.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
@@ -58,8 +61,8 @@ func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	return approvals.Spend(m.exec(), eval.approvalAttempt())
 }
 
-// forgetMemory names the oldest erased memory in the outcome, so that a backup can tell from the entries alone which
-// attachments to erase.
+// forgetMemory is the handler of memory.forget. It records the oldest erased memory in the outcome, so that a backup
+// can tell from the entries alone which attachments to erase.
 func (m *Machine) forgetMemory(eval *evaluation) (err error) {
 	eval.out.Record, err = memories.Forget(m.exec(), &eval.sender.Sender, eval.act.forgetID)
 	return err

@@ -8,9 +8,11 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
+// readInjectionReport only validates payload.data of pattern.report, because the handler needs none of it.
 func (*parsedAction) readInjectionReport(data *pci.Object) { pattern.ReadReport(data) }
 
-// reportInjection accepts only a person's report. It changes no state, because finders read the entries.
+// reportInjection is the handler of pattern.report. It accepts the report only from an operator or an approver. It
+// changes no state, because the agents that mine these reports (finders) read them from the ledger.
 func (*Machine) reportInjection(eval *evaluation) error {
 	if !eval.sender.Operator && !eval.sender.Agent.Approver {
 		return module.Deny(pci.RejectRoleViolation, approvals.ReasonNoApprover)
@@ -24,6 +26,7 @@ func (m *Machine) elevatePattern(eval *evaluation) error {
 	return patterns.Elevate(m.exec(), eval.env.Sender.AgentID, &eval.act.elevated)
 }
 
+// recordChildPatterns is the handler of child.report.
 func (m *Machine) recordChildPatterns(eval *evaluation) error {
 	report := &eval.act.child
 	return patterns.RecordReport(m.exec(), eval.env.Sender.AgentID, report.Name, report.Patterns)

@@ -14,8 +14,8 @@ func (m *Machine) reopenRegion(eval *evaluation) error {
 	return documents.Reopen(m.exec(), eval.act.generation)
 }
 
-// checkOperatorsOnly denies a proof that a recovered region does not take before region.reopen. The same proof may be
-// sent again later.
+// checkOperatorsOnly denies proofs from anyone but operators while a recovered region waits for region.reopen. The lost
+// entries may have revoked that sender's access. A denied proof can be resubmitted later.
 func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 	if m.isOpenToAll {
 		return nil
@@ -35,8 +35,8 @@ func (m *Machine) checkOperatorsOnly(eval *evaluation) error {
 		return nil
 	}
 
-	// A recovery closes the invitations with a use count, so an open one is new. With it, an operator who has lost a
-	// login gets another. A reusable one may have lost its revocation.
+	// A recovery closes all invitations with a use count, so an open one was issued afterward. Accept it, so that an
+	// operator who has lost a login can get another. A reusable invitation may have been revoked in a lost entry.
 	if eval.act.senders == action.Invitations {
 		invitation, err := registry.FindGrant(m.exec(), eval.env, action.Invitations)
 		if err != nil || !invitation.Grant.Reusable {

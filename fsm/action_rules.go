@@ -10,10 +10,12 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// A region's operators change its own layer of rules alone, because a layer can only tighten. Other regions execute
-// the change like any entry. The policy hash does not cover the layer: the region applies it whatever a proof says.
+// A region's operators can change its layer of rules without the other regions' approval, because a layer can only add
+// restrictions. Other regions replay the change like any entry. The policy hash does not cover the layer: the region
+// applies it regardless of what a proof references.
 
-// replaceRegionRules applies region.rules. The layer counts from the next entry on.
+// replaceRegionRules is the handler of region.rules. The new layer applies from the next entry on. The proof must
+// reference the active document and the layer that it replaces.
 func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	next := eval.act.rules
 	old := m.policy.regionRules
@@ -21,8 +23,8 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesChanged)
 	}
 
-	// An agent's machine sees only the newest proof, and orders two of them by their document and then by their time.
-	// A counter would go back with a restore.
+	// An agent's machine sees only the latest proof, and orders two proofs by document and then by timestamp, so
+	// timestamps must increase. A counter would not work, because a restore would set it back.
 	if old != nil && old.Document == next.Document && eval.env.TimestampMicros() <= old.Proof.TimestampMicros() {
 		return module.Deny(pci.RejectStateMismatch, reasonRulesOlder)
 	}
@@ -30,10 +32,11 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	if err := kv.Save(m.scratch, stateRegionRules.Key(""), eval.env.Canonical()); err != nil {
 		return err
 	}
-	return m.loadPolicy() // no gate follows that could deny the proof
+	return m.loadPolicy() // this cannot be rolled back, but no later gate can deny the proof
 }
 
-// loadPolicy puts the rules of the document in force together with those of the region.
+// loadPolicy combines the active constitution with the region's stored layer of rules, and publishes the result as the
+// active policy.
 func (m *Machine) loadPolicy() error {
 	policy := &activeDocument{
 		digest:     m.doc.Digest(),

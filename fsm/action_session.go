@@ -11,9 +11,11 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// checkTip reads the session of a proof, and denies a step that does not build on one of its tips. It runs before all
-// gates that make an entry or count against the agent. So the steps that were signed ahead of a denied one leave no
-// trace.
+// checkTip loads the proof's session into eval, and denies a step that does not extend one of its tips. It passes
+// proofs without a session.
+//
+// It runs before all gates that create an entry or count against the agent. If one step of a presigned chain is denied,
+// the steps after it therefore leave no trace.
 func (m *Machine) checkTip(eval *evaluation) (err error) {
 	step := &eval.act.step
 	if step.Session == "" {
@@ -25,12 +27,12 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 		return err
 	}
 	if eval.session == nil {
-		// A first transition opens its session by naming the federation document, as session.open does.
+		// A first transition opens its session by referencing the federation document, as session.open does.
 		if eval.act.name != action.SessionTransition || step.StateHash != m.head.DocumentDigest {
 			return module.Deny(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 		}
 
-		// Otherwise anybody could replay the session in another region that accepts the agent's key.
+		// Otherwise anyone could replay the session in another region that accepts the agent's key.
 		if !eval.act.hasRegion {
 			return pci.Rejectf(pci.RejectSchema,
 				`data.region is required in the proof that opens a session: add "region": %q`, m.cfg.Region)
@@ -52,14 +54,16 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	return nil
 }
 
-// openOrExtendSession opens a session or adds a step to one, after [Machine.checkTip]. It runs the FATE, session,
-// budget and license gates.
+// openOrExtendSession opens a session or adds a step to one. It runs the FATE, session, budget and license gates in
+// that order, and stages the session's new record for the entry. [Machine.checkTip] must have passed.
 func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	step := &eval.act.step
 	step.Index = m.log.Size()
 	if step.Type == session.Genesis {
 		return m.openSession(eval)
 	}
+
+	// A first transition opens its session implicitly.
 	if eval.session == nil {
 		eval.session = m.newSession(session.Unopened(*step), eval.act.tier)
 	}
@@ -87,7 +91,8 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 		return err
 	}
 
-	// The cache must not keep a change that gets no entry. [Machine.writeSessionChange] puts the record back.
+	// rec may be shared with the cache, which must not keep a change that gets no entry. [Machine.writeSessionChange]
+	// puts the record back.
 	m.sessions.remove([]byte(current.ID))
 	rec.Session = *next
 	if eval.act.isCall() {
@@ -101,6 +106,8 @@ func (m *Machine) openOrExtendSession(eval *evaluation) error {
 	return accounting.AddSpent(m.exec(), &eval.sender.Agent, step.Session, eval.act.call.Spent)
 }
 
+// computeNextSession is the session gate. It returns the session as it would be after the proof's step, or denies an
+// invalid step. For a rollback, it first looks up the ancestor's state.
 func (m *Machine) computeNextSession(eval *evaluation) (_ *session.Session, err error) {
 	defer m.leaveLayer(m.enterLayer(LayerSession))
 	step := &eval.act.step
@@ -112,9 +119,10 @@ func (m *Machine) computeNextSession(eval *evaluation) (_ *session.Session, err 
 	return eval.session.Session.Apply(step)
 }
 
-// openSession opens a session. Its first proof names the federation document, and every later one names an earlier
-// proof. So no step of a session is valid in another federation.
+// openSession applies session.open, and denies it if the session already exists.
 func (m *Machine) openSession(eval *evaluation) error {
+	// The first proof references the federation document, and every later one references an earlier proof. No step of a
+	// session can therefore be replayed in another federation.
 	if eval.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
 		return module.Deny(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
 	}
@@ -130,7 +138,7 @@ func (m *Machine) openSession(eval *evaluation) error {
 
 // newSession returns the record of a new session. tier may be nil.
 func (m *Machine) newSession(opened session.Session, tier *budget.Tier) *sessionRecord {
-	// The record is cached. Its strings are parts of the envelope, which would stay in memory with them.
+	// The strings are slices of the envelope. Copy them, or the cached record would keep the whole envelope in memory.
 	opened.ID = strings.Clone(opened.ID)
 	opened.Opener = strings.Clone(opened.Opener)
 	for i, agent := range opened.Agents {

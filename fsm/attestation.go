@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// attestationVersion precedes the payload of each command of attestation, so that attestation can change without a new
-// version of other commands.
+// attestationVersion is the first byte of each attestation command's payload, so that these commands can change
+// independently of the others.
 const attestationVersion = 1
 
 // EncodeVote returns the [attestation.VoteCommand] for another region's signed checkpoint, under a version of the
@@ -25,7 +25,8 @@ func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof
 	})
 }
 
-// EncodeCertify returns the [attestation.CertifyCommand] for an own seal. The caller must have verified the note.
+// EncodeCertify returns the [attestation.CertifyCommand] for one of this region's seals. The caller must have verified
+// the note.
 func EncodeCertify(number int64, note []byte) []byte {
 	return encodeAttestation(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
 }
@@ -51,7 +52,8 @@ func encodeAttestation(kind uint8, cmd attestation.Command) []byte {
 	return encodeCommand(command{Kind: kind, Payload: append([]byte{attestationVersion}, kv.MustMarshal(cmd)...)})
 }
 
-// decodeAttestation decodes the payload of a command of attestation. An unknown payload gives an [ErrStop].
+// decodeAttestation decodes the payload of an attestation command. It returns [ErrStop] if the payload is malformed or
+// has an unknown version.
 func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) {
 	if len(payload) == 0 {
 		return nil, fmt.Errorf("%w: empty attestation command", ErrStop)
@@ -81,7 +83,8 @@ func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) 
 	return cmd, nil
 }
 
-// applyAttestation applies a command of attestation.
+// applyAttestation applies an attestation command. If the command records a new certificate, it saves that fact for
+// [Machine.publishCertified], which runs after the commit.
 func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result, error) {
 	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, SealAt: m.sealAt}
 	res, err := attestation.Apply(m.exec(), own, cmd)
@@ -95,7 +98,8 @@ func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result
 	return res, nil
 }
 
-// updateLocksForDocument prepares the module attestation for the next document.
+// updateLocksForDocument updates the region's locks and evidence before the document next becomes active. Outside a
+// replay, it also passes on the region's latest seal, which goes into its next lock report.
 func (m *Machine) updateLocksForDocument(next *federation.Document) (err error) {
 	var latest *entry.Seal
 	if !m.replaying && m.meta.Seals > 0 {
@@ -114,7 +118,7 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 	return attestation.Confirm(m.exec(), &eval.act.confirmation, m.replaying)
 }
 
-// attestationView returns the module's view of the store or of a transaction.
+// attestationView returns a view of the attestation records in state, which is the store or a transaction.
 func (m *Machine) attestationView(state store.Reader) attestation.View {
 	return attestation.NewView(state, m.cfg.Region, m.head.Document)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// This file has the rows of the table of handlers that belong to the module children.
+// This file connects the child.* actions in [handlerOf] to package children.
 
 func (a *parsedAction) readChild(data *pci.Object) { a.child = entry.ReadChildAction(a.name, data) }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Limits of a command.
+// Limits on a command.
 const (
 	BatchProofsMax  = 512
-	BatchBytesMax   = 512 << 10 // canonical forms together; a single proof is always smaller
+	BatchBytesMax   = 512 << 10 // total of the canonical forms; a single proof is always smaller
 	commandBytesMax = 2 << 20
 	commandVersion  = 1
 )
@@ -39,12 +39,12 @@ type Command struct {
 	Index uint64 // Raft index
 	Term  uint64
 	Data  []byte // version byte, then a command in CBOR; it must not change, because envelopes refer to it
-	// Decoded has the proofs in Data if this node has decoded them already. Otherwise it is nil.
+	// Decoded holds the proofs in Data if this node has already decoded them. Otherwise it is nil.
 	Decoded []*pci.Envelope
 }
 
-// decodeProof returns the i-th proof. It reuses the envelope in Decoded if that has the same bytes, and otherwise
-// decodes canonical. Then the envelope refers to canonical, which must not change any more.
+// decodeProof returns the command's i-th proof, whose bytes are canonical. It reuses the envelope in Decoded if that
+// has the same bytes. Otherwise the result aliases canonical, which the caller must not change afterward.
 func (c *Command) decodeProof(i int, canonical []byte) (*pci.Envelope, error) {
 	if i < len(c.Decoded) && bytes.Equal(c.Decoded[i].Canonical(), canonical) {
 		return c.Decoded[i], nil
@@ -69,6 +69,7 @@ func DecodeProofs(data []byte) []*pci.Envelope {
 	return proofs
 }
 
+// command is the CBOR body of [Command.Data].
 type command struct {
 	_           struct{} `cbor:",toarray"`
 	Kind        uint8
@@ -77,22 +78,22 @@ type command struct {
 	// Payload depends on Kind:
 	//   - kindProofs: nothing, or a CBOR array with the analysis of each proof or null
 	//   - kindGenesis: the state version as a varint, then the canonical form of the federation document
-	//   - kindAdopt: the canonical form of the federation document that the proof names
+	//   - kindAdopt: the canonical form of the federation document that the proof references
 	//   - kindRaiseVersion, kindDocument: a raiseVersionCommand or a documentCommand in CBOR
 	//   - commands of attestation: a version byte, then CBOR
 	Payload []byte
 }
 
-// sharedBytes is a byte string that is decoded without a copy. It refers to the command, which never changes.
+// sharedBytes is a byte string that is decoded without a copy. It aliases the command, which never changes.
 type sharedBytes []byte
 
-// UnmarshalBinary keeps b, which the CBOR library cuts from its input.
+// UnmarshalBinary keeps b, which is a slice of the CBOR decoder's input.
 func (s *sharedBytes) UnmarshalBinary(b []byte) error {
 	*s = b[:len(b):len(b)]
 	return nil
 }
 
-// encodeCommand encodes a command. The CBOR library gives the same bytes, but would copy each proof three times.
+// encodeCommand encodes a command. The CBOR library would produce the same bytes, but copy each proof three times.
 func encodeCommand(c command) []byte {
 	const fields, headBytesMax = 4, 9
 	size := (1+fields)*headBytesMax + len(c.Payload)
@@ -113,8 +114,8 @@ func encodeCommand(c command) []byte {
 }
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
-// [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. analyses is empty, or has an element for
-// each proof, which is nil unless that is a tool call whose input the leader received.
+// [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. analyses is empty, or has one element for
+// each proof. An element is nil unless the proof is a tool call whose input the leader received.
 func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.Analysis) []byte {
 	c := command{Kind: kindProofs, StampMillis: stampMillis}
 	if slices.ContainsFunc(analyses, func(a *outcome.Analysis) bool { return a != nil }) {
@@ -127,7 +128,8 @@ func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.An
 	return encodeCommand(c)
 }
 
-// EncodeAdopt returns the command that submits an operator's proof with the document that it names, both canonical.
+// EncodeAdopt returns the command that submits an operator's proof with the federation document that it references,
+// both in canonical form.
 func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
 	return encodeCommand(command{
 		Kind:        kindAdopt,
@@ -140,6 +142,8 @@ func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
 // EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.
 func EncodeSeal() []byte { return encodeCommand(command{Kind: kindSeal}) }
 
+// decodeCommand decodes [Command.Data]. It returns [ErrStop] if the command is malformed, too large, or of an unknown
+// version.
 func decodeCommand(data []byte) (command, error) {
 	var c command
 	if len(data) == 0 || len(data) > commandBytesMax {
@@ -160,7 +164,7 @@ func decodeCommand(data []byte) (command, error) {
 	return c, nil
 }
 
-// decodeAnalyses returns the analysis of each proof in a command of kindProofs, or nil in its place.
+// decodeAnalyses returns one analysis for each proof in a command of kindProofs. It is nil for a proof without one.
 func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 	if len(c.Payload) == 0 {
 		return make([]*outcome.Analysis, len(c.Proofs)), nil
@@ -176,7 +180,7 @@ func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 }
 
 // ReceiptsOf looks up the receipts of the proofs in an applied command. The receipt of a proof without an entry is
-// empty. A proof counts as repeated if its entry has another timestamp than the command.
+// empty. A proof counts as repeated if its entry's timestamp differs from the command's.
 func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
 	cmd, err := decodeCommand(data)
 	if err != nil {

@@ -13,10 +13,11 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// This file connects the module documents with the machine: it supplies the texts that entries name, and activates the
-// documents that the module returns.
+// This file connects package documents to the machine. It supplies the documents that entries reference, and activates
+// the documents that the package returns.
 
-// newDocumentChain returns the module documents. It must be made again whenever the registry or the log is.
+// newDocumentChain returns the state of package documents. The chain refers to m.registry and m.log, so create a new
+// one whenever either is replaced.
 func (m *Machine) newDocumentChain() *documents.Chain {
 	return &documents.Chain{
 		Own:        m.cfg.Own,
@@ -29,6 +30,7 @@ func (a *parsedAction) readDocumentAction(data *pci.Object) {
 	a.document = entry.ReadDocumentAction(a.name, data)
 }
 
+// newProposal bundles the current proof with the federation document that was sent with it.
 func (m *Machine) newProposal(eval *evaluation) *documents.Proposal {
 	return &documents.Proposal{
 		DocumentAction: &eval.act.document,
@@ -38,6 +40,8 @@ func (m *Machine) newProposal(eval *evaluation) *documents.Proposal {
 	}
 }
 
+// adoptDocument is the handler of federation.adopt. [Machine.activateDocument] activates the document once the proof is
+// accepted.
 func (m *Machine) adoptDocument(eval *evaluation) (err error) {
 	m.nextDocument, err = m.documents.Adopt(m.exec(), m.newProposal(eval))
 	return err
@@ -47,16 +51,19 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 	return m.documents.Approve(m.exec(), m.newProposal(eval))
 }
 
+// recoverRegion is the handler of region.recover.
 func (m *Machine) recoverRegion(eval *evaluation) (err error) {
+	// A recovery closes the region, so [Machine.checkOperatorsOnly] must read the state again.
 	m.isOpenToAll = false
 	m.nextDocument, err = m.documents.Recover(m.exec(), m.newProposal(eval))
 	return err
 }
 
+// needsKeys reports whether the region must get new keys before it signs anything; see [documents.NeedsKeys].
 func (m *Machine) needsKeys() (bool, error) { return documents.NeedsKeys(m.txn, m.cfg.Region) }
 
 // EncodeDocumentStep returns the [documents.StepCommand] by which a region takes a step toward the next federation
-// document. The command has no effect if the step does not follow from those before.
+// document. The command has no effect if the step is not valid after the region's earlier steps.
 func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byte, proof ...merkle.Hash) []byte {
 	return encodeCommand(command{
 		Kind:        kindDocument,
@@ -65,7 +72,8 @@ func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byt
 	})
 }
 
-// applyDocumentStep applies the command of [EncodeDocumentStep].
+// applyDocumentStep applies the command of [EncodeDocumentStep], and appends an entry if the step is valid. It ignores
+// an invalid step.
 func (m *Machine) applyDocumentStep(payload []byte) error {
 	var cmd documents.StepCommand
 	if err := kv.Unmarshal(payload, &cmd); err != nil {
@@ -79,7 +87,8 @@ func (m *Machine) applyDocumentStep(payload []byte) error {
 	return m.appendDocumentStep(&cmd.Step, next, m.head.nextTime(m.leaderClock).Log)
 }
 
-// appendDocumentStep appends the entry of a step that was taken. next is the document that it adopts, or nil.
+// appendDocumentStep appends the entry for a valid step toward the next federation document. If the step adopts a
+// document, next is that document, and it is activated first.
 func (m *Machine) appendDocumentStep(step *entry.DocumentStep, next *federation.Document, logTime int64) error {
 	m.nextDocument = next
 	if err := m.activateDocument(logTime); err != nil {
@@ -88,7 +97,8 @@ func (m *Machine) appendDocumentStep(step *entry.DocumentStep, next *federation.
 	return m.appendSystemEntry(entry.KindDocument, logTime, entry.Outcome{Step: step})
 }
 
-// activateDocument puts the document in force that the current entry adopts, if there is one.
+// activateDocument makes m.nextDocument the active federation document, and updates all state that depends on it:
+// locks, policy, grants and the market. It does nothing if the current entry adopts no document.
 func (m *Machine) activateDocument(logTime int64) error {
 	next := m.nextDocument
 	m.nextDocument = nil
@@ -105,7 +115,10 @@ func (m *Machine) activateDocument(logTime int64) error {
 		return err
 	}
 
+	// [Machine.isCertainlyNew] depends on the longest window under which any recorded proof was accepted.
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
+
+	// The new constitution may have a longer nonce window, and it has its own timestamp floor.
 	previous := m.doc
 	if err := errors.Join(m.useDocument(next), m.loadNonces(), m.loadFloor()); err != nil {
 		return err
@@ -123,8 +136,11 @@ func (m *Machine) activateDocument(logTime int64) error {
 	return m.activateMarketRules()
 }
 
-// lookupDocument returns the document that an entry names, for its re-execution. A command does not use this: it brings
-// its own document, so that all replicas have the same one.
+// lookupDocument returns the document or lock report with a digest, for replaying an entry. It tries the offered
+// document, [Config.Document] and [Config.Own].
+//
+// Raft commands must not use it, because the result differs between nodes. They carry their own document instead
+// (decision 0010).
 func (m *Machine) lookupDocument(digest [32]byte) ([]byte, bool) {
 	if m.offeredDocument != nil && m.offeredDigest == digest {
 		return m.offeredDocument, true
@@ -141,9 +157,9 @@ func (m *Machine) lookupDocument(digest [32]byte) ([]byte, bool) {
 	return nil, false
 }
 
-// OfferDocument gives the machine the canonical form of a document that the next entries name. It comes from the peer
-// that sends the entries. The machine uses it only if it is a version of [Config.Own], and ignores it if Own is nil. A
-// later offer replaces it. The error is [documents.ErrUntrusted] if the document is too long.
+// OfferDocument gives the machine the canonical form of a document that the next entries reference. It comes from the
+// peer that sends the entries. The machine uses it only if it is a version of [Config.Own], and ignores it if Own is
+// nil. A later offer replaces it. The error is [documents.ErrUntrusted] if the document is too long.
 func (m *Machine) OfferDocument(canonical []byte) error {
 	if len(canonical) > federation.DocumentBytesMax {
 		return fmt.Errorf("%w: received %d bytes, which exceeds the limit of %d",
@@ -173,7 +189,8 @@ func (m *Machine) ActiveDocument() *federation.Document {
 	return nil
 }
 
-// replayProofWithDocument re-executes an entry whose proof names a document.
+// replayProofWithDocument replays an entry whose proof references a federation document. The entry has only the digest,
+// so it returns [documents.ErrUntrusted] if this node lacks the document.
 func (m *Machine) replayProofWithDocument(e *entry.Entry) error {
 	digest := e.NamedDocument()
 	var ok bool
@@ -188,7 +205,8 @@ func (m *Machine) replayProofWithDocument(e *entry.Entry) error {
 	return err
 }
 
-// replayDocumentStep re-executes an entry of kind document.
+// replayDocumentStep replays an entry that records a step toward the next federation document. If the step is invalid,
+// it appends nothing, which [Machine.replayEntry] reports as a divergence.
 func (m *Machine) replayDocumentStep(e *entry.Entry) error {
 	step := e.Outcome.Step
 	if digest, ok := e.NeedsDocument(); ok {
@@ -207,11 +225,11 @@ func (m *Machine) replayDocumentStep(e *entry.Entry) error {
 	return m.appendDocumentStep(step, next, e.TimeMillis)
 }
 
-// Documents returns the view of the federation documents that the ledger names, and of the region's recoveries.
+// Documents returns the view of the federation documents that the ledger references, and of the region's recoveries.
 func (v *View) Documents() documents.View { return documents.NewView(v.snap, v.region, v) }
 
-// DueReport returns the digest of the report that the region would publish now. The leader signs it for
-// [entry.StepReport]. It fails if another version of the document is in force.
+// DueReport returns the digest of the lock report that the region would publish now. The leader signs it for
+// [entry.StepReport]. It fails if another version of the document is active.
 func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 	doc, err := v.Document()
 	if err != nil {

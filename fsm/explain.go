@@ -15,10 +15,11 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// This file turns the numbers of an outcome into sentences. They are made when a receipt is shown and are never stored.
+// This file renders the details of an outcome as messages for users. Messages are generated when a receipt is shown,
+// and are never stored.
 
-// detailedMessage states the verdict of an accepted call, or says why a proof was denied and what would make it pass.
-// It returns "" if the reason needs no numbers.
+// detailedMessage returns the verdict of an accepted call, or why a proof was denied and how to fix it, using the
+// details in the receipt. It returns "" if the fixed text of [explainReason] is enough.
 func (r *Receipt) detailedMessage() string {
 	switch {
 	case r.Code == pci.RejectIhsanBelowMin && r.Claim < r.ClaimMin:
@@ -52,6 +53,7 @@ func (r *Receipt) detailedMessage() string {
 	}
 }
 
+// explainUnlicensed describes a denial by the license gate, and how to get the missing units.
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	if u.Reserved > 0 {
 		return fmt.Sprintf("The step requires %d units of %v. Owner %.80q has licenses for %d, but other calls "+
@@ -72,7 +74,7 @@ func explainClaim(field string, claim, minimum float64) string {
 		claim, field, minimum)
 }
 
-// explainState names the state of a tip and the states that a step can reach. from is "" for a new session.
+// explainState describes the state of a tip and the states that a step can reach. from is "" for a new session.
 func explainState(from string) string {
 	state, _ := session.ParseState(from) // the zero state is init
 
@@ -83,7 +85,8 @@ func explainState(from string) string {
 	return fmt.Sprintf("The session is in state %v, where data.to can be: %s.", state, strings.Join(targets, ", "))
 }
 
-// explainRules says why the rules denied a transition and what would pass. message is that of the rule.
+// explainRules describes which rule denied or held a call, and what to do next. ruling may be nil. message is the
+// rule's own message.
 func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	nextStep := explainReason(reason)
 	if ruling != nil && ruling.Request != 0 && reason == outcome.ReasonApprovalNeeded {
@@ -117,7 +120,7 @@ func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	return text
 }
 
-// explainScores says which FATE scores are 0 for a reason that no approval can lift, and what to do.
+// explainScores describes each FATE score that is 0 for a reason that no approval can override, and how to fix it.
 func explainScores(details *outcome.Details) string {
 	scores := &details.Fate.Scores
 
@@ -140,7 +143,7 @@ func explainScores(details *outcome.Details) string {
 	return strings.Join(parts, " ")
 }
 
-// ruleMessage returns the message of the rule that matched, "" if there is no such rule.
+// ruleMessage returns the message of the rule that matched, or "" if there is no such rule.
 func ruleMessage(rules []effect.Rule, ruling *outcome.RuleDecision) string {
 	if ruling == nil {
 		return ""
@@ -148,8 +151,8 @@ func ruleMessage(rules []effect.Rule, ruling *outcome.RuleDecision) string {
 	return toolcall.Messages(rules, []string{ruling.Rule})
 }
 
-// isRuleOrApprovalReason reports whether a denial comes from the rules or from an approval. Honest agents get such
-// denials too.
+// isRuleOrApprovalReason reports whether a denial comes from the rules or from the approval process. Honest agents get
+// such denials too.
 func isRuleOrApprovalReason(reason string) bool {
 	switch reason {
 	case reasonFateRule, reasonEffectsState,

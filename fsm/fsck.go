@@ -13,24 +13,24 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// replayBatchBytesMax is the most bytes of entries that are re-executed in one commit.
+// replayBatchBytesMax limits the bytes of entries that are replayed in one commit.
 const replayBatchBytesMax = 1 << 20
 
 // Rederived is the result of [Rederive].
 type Rederived struct {
-	From     int64 // first entry that was executed again; Entries if none was
+	From     int64 // first entry that was replayed; Entries if none was
 	Entries  int64
 	Sessions int64
 	Agents   int64
-	Seals    int64    // that were compared
+	Seals    int64    // number of seals that were compared
 	Root     [32]byte // of the ledger
 	State    [32]byte // commitment
 }
 
-// Rederive executes all entries of a ledger again, in an empty scratch store. It compares every outcome, every seal,
-// and finally every record that the entries determine. It does not change st. The error names the first difference.
+// Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every seal,
+// and finally every record that the entries determine. It does not change st. The error describes the first difference.
 //
-// If scratch has an imported snapshot, it begins there. Without one, it can execute nothing of a pruned ledger.
+// If scratch contains an imported snapshot, the replay starts there. A pruned ledger cannot be replayed without one.
 func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress Progress) (_ Rederived, err error) {
 	disk, err := Open(st, cfg)
 	if err != nil {
@@ -53,6 +53,8 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	})
 }
 
+// replayAndCompare implements [Rederive]. m and v are the machine and view of the stored state. It replays their
+// entries into replayer, and then compares the two states.
 func (m *Machine) replayAndCompare(
 	ctx context.Context, v *View, replayer *Machine, progress Progress,
 ) (Rederived, error) {
@@ -64,6 +66,8 @@ func (m *Machine) replayAndCompare(
 	if err := errors.Join(err1, err2, err3, result.countSessionsAndAgents(ctx, v)); err != nil {
 		return result, err
 	}
+
+	// The next entry that replayer needs is pruned. Report that nothing was replayed.
 	if result.From < first {
 		result.From = result.Entries
 		return result, nil
@@ -89,7 +93,8 @@ func (m *Machine) replayAndCompare(
 	return result, nil
 }
 
-// replayWithSeals executes the entries of a view that a machine lacks, and compares and counts each seal on the way.
+// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored seal to compare it with the
+// one that replayer computes, and counts it in r.Seals.
 func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
 	first, err := disk.SealCovering(replayer.Size())
 	if err != nil {
@@ -102,6 +107,7 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 			return err
 		}
 
+		// Seal numbers have gaps, because a voter discards superseded seals.
 		number = s.Number
 		if s.Size < replayer.Size() || s.Size > r.Entries {
 			return fmt.Errorf("checkpoint %d covers %d entries: must be between %d and %d",
@@ -120,8 +126,8 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 	return replayUpTo(ctx, disk.Ledger(), replayer, r.Entries, r.Entries, progress)
 }
 
-// compareWithReplayed compares the machine's records with those that re-execution gave. If either store began with a
-// snapshot, or was pruned, only what execution can still read must be equal.
+// compareWithReplayed compares the machine's records with those that a replay produced. If either store started from a
+// snapshot or was pruned, only the records that execution can still read must be equal.
 func (m *Machine) compareWithReplayed(
 	ctx context.Context, v *View, replayedStore store.Reader, fromSnapshot bool,
 ) error {
@@ -135,13 +141,14 @@ func (m *Machine) compareWithReplayed(
 	return compareStores(ctx, v.snap, replayedStore, horizonFilter{m.txn, m}, horizonFilter{replayedStore, m})
 }
 
-// horizonFilter hides the records, and the links of rows, that a machine's execution can no longer read. It also hides
-// the seals, which were compared on the way.
+// horizonFilter is a [store.Getter] that hides what lies before a machine's horizon, and which execution can therefore
+// no longer read. It also hides seals, which [Rederived.replayWithSeals] has already compared.
 type horizonFilter struct {
 	store.Getter
 	machine *Machine
 }
 
+// Get returns the record under key, or [ErrNotFound] if it is hidden.
 func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	horizon := f.machine.head.History.Horizon
 	value, err := f.Getter.Get(key)
@@ -161,6 +168,8 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 		if index, _ := kv.ParseIndex(key[1:]); index < horizon {
 			return nil, ErrNotFound
 		}
+
+		// A snapshot import does not restore links that point before the horizon, so make all such links equal.
 		if r, parseErr := parseRow(value); parseErr == nil {
 			r.previous = max(r.previous, horizon-1)
 			r.parent = max(r.parent, horizon-1)
@@ -170,6 +179,7 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	return value, err
 }
 
+// countSessionsAndAgents sets r.Sessions to the number of unexpired sessions, and r.Agents to the number of agents.
 func (r *Rederived) countSessionsAndAgents(ctx context.Context, v *View) error {
 	countSession := func(_, value []byte) error {
 		index, err := kv.ParseIndex(value)
@@ -184,6 +194,7 @@ func (r *Rederived) countSessionsAndAgents(ctx context.Context, v *View) error {
 	return errors.Join(err, kv.ScanTable(ctx, v.snap, keySession, countSession))
 }
 
+// replayUpTo applies entries from source to m in batches, until m has to entries. total is only for progress reports.
 func replayUpTo(ctx context.Context, source ledger.View, m *Machine, to, total int64, progress Progress) error {
 	for m.Size() < to {
 		entries, err := source.Entries(m.Size(), to, replayBatchBytesMax)
@@ -201,9 +212,9 @@ func replayUpTo(ctx context.Context, source ledger.View, m *Machine, to, total i
 	return nil
 }
 
-// compareStores compares all records of two stores that the entries determine. It reads the disk's values from got,
-// which has the updated tree of the commitment, and the others from want. Equal roots do not show that the stored nodes
-// below are equal, so these are compared too.
+// compareStores returns [ErrDiverged] for the first difference among the records that the entries determine. It scans
+// the keys of disk and replayedStore, but reads their values from got and want, so that the caller can include
+// uncommitted updates of the prefix tree, and hide records.
 func compareStores(ctx context.Context, disk, replayedStore store.Reader, got, want store.Getter) error {
 	compareRecord := func(key, _ []byte) error {
 		stored, storedErr := got.Get(key)
@@ -224,6 +235,7 @@ func compareStores(ctx context.Context, disk, replayedStore store.Reader, got, w
 		return errors.Join(storedErr, replayedErr)
 	}
 
+	// Equal roots do not show that the stored nodes below them are equal, so the prefix tree is compared too.
 	tables := []byte{
 		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keySeal, keyEpoch,
 		prefixtree.KeyPrefix,

@@ -18,12 +18,12 @@ import (
 // Progress receives the progress of a check: done of total steps of a stage.
 type Progress func(stage string, done, total int64)
 
-// Check checks that the records of a store are consistent, without executing entries. It checks the ledger's hashes,
-// the rows, the state commitment, the sessions, the newest seal, the records of attestation, the documents and the
-// market. A node checks a received snapshot with it. The error names the first fault. The store may be pruned up to
-// the horizon.
+// Check verifies that the records of a store are consistent, without replaying entries. It covers the ledger's hashes,
+// the rows, the state commitment, the sessions, the latest seal, the attestation records, the documents and the market.
+// A node uses it on a received snapshot. The error describes the first inconsistency. The store may be pruned up to the
+// horizon.
 func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) error {
-	cfg.Archive = nil // it must not hide what the store lacks
+	cfg.Archive = nil // the archive would hide entries that the store lacks
 	m, err := Open(st, cfg)
 	if err != nil {
 		return err
@@ -49,6 +49,7 @@ func CheckApplied(ctx context.Context, st store.Store, cfg Config, progress Prog
 	return applied, m.Close()
 }
 
+// checkStore runs the stages of [Check] in order, and returns the first error.
 func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress) error {
 	er, err := view.entryReader()
 	if err != nil {
@@ -87,8 +88,7 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 	return nil
 }
 
-// checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous
-// entry.
+// checkEntry verifies that the stored [row] at index matches the entry data, and that its links are correct.
 func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
@@ -101,7 +101,7 @@ func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 		return err
 	}
 
-	// These three depend on earlier entries, so the entry alone does not give them.
+	// These three depend on earlier entries, so they cannot be computed here. [Machine.checkLinks] verifies them.
 	want.previous = got.previous
 	want.number = got.number
 	want.parent = got.parent
@@ -117,9 +117,11 @@ func (m *Machine) checkEntry(er entryReader, index int64, data []byte) error {
 	return m.checkLinks(er, entry, &got)
 }
 
-// checkLinks checks that the row of a step leads to the session's previous entry, and to the step's parent.
+// checkLinks verifies that r, the row of a session step, points to the session's previous entry and to the entry that
+// created the step's parent.
 func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
-	// Execution follows no link across the horizon, and a snapshot does not give those.
+	// Links that point before the horizon are not checked: execution never follows them, and a snapshot import does not
+	// restore them.
 	horizon := m.head.History.Horizon
 
 	if r.previous >= horizon {
@@ -144,7 +146,7 @@ func (m *Machine) checkLinks(er entryReader, entry *entry.Entry, r *row) error {
 	return nil
 }
 
-// checkCommitment builds the prefix tree anew from all records of the state, and compares it with the stored one.
+// checkCommitment rebuilds the prefix tree from all state records, and compares its root with that of the stored tree.
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	var scanErr error
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
@@ -159,6 +161,7 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 		return scanErr
 	}
 
+	// updateCommitment writes to the transaction. Reloading discards that, so the check changes nothing.
 	state, err := m.updateCommitment()
 	if err := errors.Join(err, m.reload()); err != nil {
 		return err
@@ -170,8 +173,8 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	return nil
 }
 
-// checkSessions checks that each session has the right newest entry and record, that its history can be looked up, and
-// that the activity map has the bits of exactly these entries.
+// checkSessions verifies that each unexpired session's record matches its latest entry, that the activity map has bits
+// for exactly these entries, and that the step index is complete.
 func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 	er, err := view.entryReader()
 	if err != nil {
@@ -207,8 +210,8 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 	return checkStepIndex(ctx, view, er, indexedSteps)
 }
 
-// checkStepIndex checks that the index of steps has the given number of records since the horizon, and that each of
-// them names the right entry.
+// checkStepIndex verifies that each record of the step index ([keyStep]) since the horizon points to the right entry,
+// and that there are exactly as many as the caller passes in remaining.
 func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int64) error {
 	err := kv.ScanTable(ctx, v.snap, keyStep, func(key, value []byte) error {
 		id, number, found := bytes.Cut(key[1:], []byte{0})
@@ -247,6 +250,8 @@ func (*Machine) checkDocuments(ctx context.Context, v *View) error {
 	return v.Documents().Check(ctx, v.head.DocumentDigest)
 }
 
+// checkSeals verifies that the first retained seal can be read, and that the root in the latest seal matches the
+// ledger.
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.Seals == 0 {
 		return nil

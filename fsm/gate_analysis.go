@@ -8,14 +8,16 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// analysisHeadroomBytes is the room that the largest envelope leaves for an analysis in an entry.
+// analysisHeadroomBytes is the space for an analysis in an entry that holds an envelope of the maximum size.
 const analysisHeadroomBytes = 2 << 10
 
-// checkAnalysis denies a proof whose analysis cannot be used. Such a proof gets no entry.
+// checkAnalysis validates the leader's analysis of a tool call's input. It denies the proof if the analysis is missing,
+// stale, malformed or too large. Its denials create no entry.
 func (m *Machine) checkAnalysis(eval *evaluation) error {
 	analysis := eval.analysis
 
-	// The leader refuses such a submission. This check makes the other regions enforce that too.
+	// The leader rejects a call whose input attachment is missing, so that a relay gains nothing by dropping it.
+	// Checking here makes the other regions enforce that too.
 	if analysis == nil && eval.act.isCall() && eval.act.call.InputIsAttached {
 		return attachment.MissingError("input")
 	}

@@ -21,7 +21,7 @@ func readTier(data *pci.Object) *budget.Tier {
 	return &tier
 }
 
-// chooseTier returns the tier of a new session. A request for more than the constitution allows gets the maximum.
+// chooseTier returns the requested budget tier, or the default if that is nil, capped at the constitution's tier_max.
 func (m *Machine) chooseTier(requested *budget.Tier) budget.Tier {
 	tier := budget.DefaultTier
 	if requested != nil {
@@ -30,13 +30,15 @@ func (m *Machine) chooseTier(requested *budget.Tier) budget.Tier {
 	return min(tier, m.constitution.Budget.TierMax)
 }
 
-// budget returns the session's budget. A lowered tier_max also applies to open sessions.
+// budget returns the session's tier, its calls so far, and its limit.
 func (r *sessionRecord) budget(con *constitution.Constitution) outcome.Budget {
+	// A lowered tier_max also applies to sessions that are already open.
 	tier := min(r.Tier, con.Budget.TierMax)
 	return outcome.Budget{Tier: tier, Calls: r.Calls, Limit: tier.Calls()}
 }
 
-// checkBudget is the budget gate. All branches of a session share one count of calls, and no step lowers it.
+// checkBudget is the budget gate. It denies a tool call if the session has used all the calls of its tier, and any step
+// that tries to change the tier. All branches of a session share one count, and no step lowers it.
 func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
 	defer m.leaveLayer(m.enterLayer(LayerBudget))
 
@@ -54,6 +56,7 @@ func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
 		return module.Deny(pci.RejectBudgetExceeded, outcome.ReasonBudgetExceeded)
 	}
 
+	// This updates only the outcome. The caller increments the session's count once all gates have passed.
 	current.Calls++
 	return nil
 }

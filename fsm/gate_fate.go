@@ -21,15 +21,18 @@ func (a *parsedAction) isCall() bool {
 	return a.name == action.SessionTransition && a.step.To == session.Computing
 }
 
-// posesAsCall reports whether a transition to another state has the fields of a call. If it were accepted, it would
-// look as if FATE had passed that call.
+// posesAsCall reports whether a transition that is not a tool call nevertheless has the fields of one, such as a tool
+// or effects.
 func (a *parsedAction) posesAsCall() bool {
 	// A step to suspended records a call that has already run or was stopped. A denial could not prevent anything.
 	return !a.isCall() && a.step.To != session.Suspended && a.call.IsDescribed()
 }
 
-// checkFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
+// checkFate is the FATE (fidelity, accountability, transparency, ethics) gate. It applies the rules to a tool call,
+// scores it, and spends the approval that it references. It then passes the call, denies it, or holds it for approval.
+// Other transitions have nothing to measure, and are not scored.
 func (m *Machine) checkFate(eval *evaluation) error {
+	// If a step that is not scored could describe a call, its entry would look as if FATE had passed that call.
 	if eval.act.posesAsCall() {
 		return module.Deny(pci.RejectFateViolation, reasonEffectsState)
 	}
@@ -60,12 +63,13 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	eval.forbidden = call.Forbidden
 	eval.madeFalseClaim = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
 
+	// Deny before spending or requesting an approval, because no approval could make this call pass.
 	if reason := unapprovableReason(eval.out.Fate); reason != "" {
 		return module.Deny(pci.RejectFateViolation, reason)
 	}
 
-	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and
-	// only the region can tell it whether a person signed.
+	// A referenced approval must be valid even if the region requires none. The agent's machine may have stricter
+	// rules, and only the region can tell it whether a person signed.
 	if call.Approval.Given {
 		if err := approvals.Spend(m.exec(), eval.approvalAttempt()); err != nil {
 			return err
@@ -74,27 +78,29 @@ func (m *Machine) checkFate(eval *evaluation) error {
 		eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
 	}
 
-	// A call with a request only asks, so it never runs.
+	// A step with data.request only requests approval, so it never runs, even if it passed.
 	if !eval.out.Fate.Passed || call.Request != nil {
 		return m.requireApproval(eval)
 	}
 	return nil
 }
 
-// limitCounter provides the [toolcall.CountFunc] of the state machine. Check err after using it.
+// limitCounter adapts [accounting.CountCall] to a [toolcall.CountFunc], which cannot return an error. Check err after
+// using it.
 type limitCounter struct {
 	machine *Machine
 	eval    *evaluation
 	err     error
 }
 
+// count adds the call to the agent's usage of a rule's limit. It returns nil unless the call exceeds the limit.
 func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, rule)
 	c.err = errors.Join(c.err, err)
 	return excess
 }
 
-// approvalAttempt returns the call or the memory of a proof, for package approvals.
+// approvalAttempt describes the proof's tool call or memory for package approvals.
 func (eval *evaluation) approvalAttempt() *approvals.Attempt {
 	return &approvals.Attempt{
 		Proof:    eval.env,
@@ -105,13 +111,15 @@ func (eval *evaluation) approvalAttempt() *approvals.Attempt {
 	}
 }
 
-// requireApproval denies a call or a memory that needs approval, and keeps its request for [Machine.recordRequest].
+// requireApproval denies a call or a memory that requires approval, so it always returns an error. The denial discards
+// m.scratch, so a new request is kept in eval until [Machine.recordRequest] stores it.
 func (m *Machine) requireApproval(eval *evaluation) (err error) {
 	eval.newRequest, err = approvals.Ask(m.exec(), eval.approvalAttempt())
 	return err
 }
 
-// recordRequest stores the request of a denied proof that gets an entry, if it makes one.
+// recordRequest stores the approval request that [Machine.requireApproval] created, if any. Call it once the denied
+// proof is certain to get an entry.
 func (m *Machine) recordRequest(eval *evaluation) error {
 	if eval.newRequest == nil {
 		return nil
@@ -121,7 +129,8 @@ func (m *Machine) recordRequest(eval *evaluation) error {
 	return approvals.Record(m.exec(), &eval.sender.Agent, eval.newRequest)
 }
 
-// unapprovableReason returns the reason of a denial that no approval can lift, or "".
+// unapprovableReason returns the denial reason if a FATE score is 0 in a way that no approval can override. Otherwise
+// it returns "".
 func unapprovableReason(decision *fate.Decision) string {
 	scores := &decision.Scores
 	switch {
@@ -143,8 +152,8 @@ type StepDecision struct {
 	Message         string // Reason as a sentence
 }
 
-// EvaluateStep applies the FATE gate to payload.data of a session.transition, without a ledger. So no limit counts as
-// used, and no signed approval as valid. The error is a [*pci.Reject] if the data is malformed.
+// EvaluateStep applies the FATE gate to payload.data of a session.transition, without a ledger. It therefore treats all
+// limits as unused, and all signed approvals as invalid. The error is a [*pci.Reject] if the data is malformed.
 func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	fields := pci.ReadObject(data)
 	act := parsedAction{name: action.SessionTransition}

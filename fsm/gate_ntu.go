@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
+// decodeNTU returns the session's NTU (neural-tensor unit), or a new one if it has observed nothing yet.
 func (r *sessionRecord) decodeNTU() (ntu.Unit, error) {
 	if len(r.Unit) == 0 {
 		return ntu.New(ntu.Config{})
@@ -17,7 +18,8 @@ func (r *sessionRecord) decodeNTU() (ntu.Unit, error) {
 	return u, err
 }
 
-// observation returns the result that a transition reports, from 0 to 1. reported is false if it has none.
+// observation returns the result that a transition reports for the NTU, from 0 (failed) to 1 (done). An explicit
+// data.observation takes precedence. reported is false if the action reports no result.
 func (a *parsedAction) observation() (value float64, reported bool) {
 	switch {
 	case a.name != action.SessionTransition:
@@ -35,7 +37,8 @@ func (a *parsedAction) reportsFailure() bool {
 	return a.step.Previous == session.ResultFailed || a.step.To == session.Failed
 }
 
-// updateSessionNTU adds the result that an accepted step reports to the session's NTU. That decides nothing.
+// updateSessionNTU feeds the result that an accepted step reports into the session's NTU (neural-tensor unit), and adds
+// the new values to the outcome. The NTU is informational, and never denies a step.
 func (m *Machine) updateSessionNTU(eval *evaluation, rec *sessionRecord) error {
 	value, reported := eval.act.observation()
 	if !reported {

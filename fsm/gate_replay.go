@@ -8,19 +8,21 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// noncesMax is the most entries that the replay window covers, however long it is. It bounds the memory for nonces.
+// noncesMax caps the number of entries in the replay window, regardless of its duration. It bounds the memory for
+// nonces.
 const noncesMax = 1 << 20
 
-// nonceWindow maps the fingerprint of each nonce in the replay window to the newest entry that used it. There are two
-// generations. Once the young one covers the whole window, the old one is dropped and a new one begins.
+// nonceWindow maps the fingerprint of each nonce in the replay window to the latest entry that used it. It expires
+// nonces in bulk: once the young generation covers the whole window, the old one is dropped and a new one begins.
 type nonceWindow struct {
 	young, old nonceGeneration
 }
 
+// nonceGeneration holds the nonces of a contiguous range of entries.
 type nonceGeneration struct {
 	entryByNonce map[uint64]int64
 	firstIndex   int64 // index of its first entry
-	startMillis  int64 // log time of the entry before that; all later nonces are in this generation or the next
+	startMillis  int64 // log time of the entry before it; later nonces are in this generation or the next
 }
 
 func newNonceGeneration(firstIndex, startMillis int64) nonceGeneration {
@@ -31,12 +33,12 @@ func newNonceWindow(firstIndex, startMillis int64) nonceWindow {
 	return nonceWindow{newNonceGeneration(firstIndex, startMillis), newNonceGeneration(firstIndex, startMillis)}
 }
 
-// loadNonces fills the replay window from the rows of the newest entries. It is called at start and when a constitution
-// comes in force, whose window may be longer.
+// loadNonces rebuilds the replay window from the rows of the latest entries. It runs at startup, and when a new
+// constitution becomes active, because its window may be longer.
 func (m *Machine) loadNonces() error {
 	er := m.entryReader()
 
-	// Find the first entry within the window. Log time never goes back, so a binary search will do.
+	// Find the first entry within the window. Log time never decreases, so binary search works.
 	var readErr error
 	first := max(er.first, er.size-noncesMax)
 	first += int64(sort.Search(int(er.size-first), func(i int) bool {
@@ -47,6 +49,7 @@ func (m *Machine) loadNonces() error {
 		return r.timeMillis > m.head.TimeMillis-m.constitution.Thresholds.NonceWindowMillis
 	}))
 
+	// If the window reaches back to the horizon, memory holds every nonce that execution may consider.
 	startMillis := int64(math.MinInt64)
 	if first > er.first {
 		previous, err := readRow(er, first-1)
@@ -75,7 +78,8 @@ func (m *Machine) loadNonces() error {
 	return err
 }
 
-// add adds the nonce of an entry with the log time timeMillis. The entry before it has the log time previousMillis.
+// add records that the entry at index, with log time timeMillis, used a nonce. previousMillis is the log time of the
+// entry before it. If the young generation already covers the window, add rotates the generations first.
 func (n *nonceWindow) add(nonce uint64, index, timeMillis, previousMillis, windowMillis int64) {
 	coversWindow := n.young.startMillis <= timeMillis-windowMillis || index-n.young.firstIndex >= noncesMax
 	if coversWindow && len(n.young.entryByNonce) > 0 {
@@ -85,7 +89,7 @@ func (n *nonceWindow) add(nonce uint64, index, timeMillis, previousMillis, windo
 	n.young.entryByNonce[nonce] = index
 }
 
-// find returns the newest entry with a nonce.
+// find returns the index of the latest entry that used a nonce. That entry may be older than the window.
 func (n *nonceWindow) find(nonce uint64) (index int64, found bool) {
 	index, found = n.young.entryByNonce[nonce]
 	if !found {
@@ -94,12 +98,12 @@ func (n *nonceWindow) find(nonce uint64) (index int64, found bool) {
 	return index, found
 }
 
-// isCertainlyNew returns true only if the proof is certainly not in the ledger since the horizon. It reads no record.
-//
-// If the proof were in the ledger, its nonce would be in memory: the proof's timestamp was close enough to the leader's
-// clock then, and is now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do
-// not go back that far, which happens after very many entries or after the window was shortened.
+// isCertainlyNew is the fast path of duplicate detection. It returns true only if the proof cannot be in the ledger
+// since the horizon, and uses only the nonces in memory. False means that the caller must look it up.
 func (m *Machine) isCertainlyNew(env *pci.Envelope, now module.Time) bool {
+	// If the proof were in the ledger, its timestamp would have been within the timestamp window then, as it is now. So
+	// at most two windows have passed, and its nonce is in memory if memory goes back that far. It may not, after very
+	// many entries or after the nonce window was shortened.
 	earliest := now.Clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
 	if earliest <= m.nonces.old.startMillis {
 		return false
@@ -108,12 +112,14 @@ func (m *Machine) isCertainlyNew(env *pci.Envelope, now module.Time) bool {
 	return !known && env.CheckTime(now.Clock, m.thresholds) == nil
 }
 
-// checkReplay is the gate REPLAY.
+// checkReplay is the NONCE_REPLAY gate. It denies a proof whose nonce another proof used within the nonce window.
 func (m *Machine) checkReplay(eval *evaluation) error {
 	if eval.isCertainlyNew {
 		return nil
 	}
 
+	// Replicas may hold different nonces beyond these two bounds, for example after a restart. Ignore those, so that
+	// all get the same result.
 	index, found := m.nonces.find(hashedFingerprint(eval.env.Nonce[:]))
 	if !found || index < m.head.History.Horizon || m.log.Size()-index > noncesMax {
 		return nil

@@ -26,10 +26,10 @@ func (m *Machine) applyGenesis(payload []byte) error {
 	return m.appendGenesis(version, payload[n:])
 }
 
-// appendGenesis appends the first entry of the ledger, which names the federation document and the state version. The
-// document's voters become the region's voters. It does nothing if the ledger has entries: two leaders may both have
-// seen an empty one.
+// appendGenesis appends the first entry of the ledger, which records the federation document and the state version, and
+// initializes the state from that document. It does nothing if the ledger has entries.
 func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
+	// Two leaders may both have seen an empty ledger, and both proposed genesis.
 	if m.log.Size() > 0 {
 		return nil
 	}
@@ -47,6 +47,8 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 	if err := m.useDocument(doc); err != nil {
 		return err
 	}
+
+	// The document readmits this region with a prefix of its former ledger, which a new ledger would contradict.
 	if kept := m.region.Keeps.Entries; kept > 0 {
 		return fmt.Errorf("%w: region %s must continue its existing ledger, keeping %d entries",
 			documents.ErrUntrusted, m.cfg.Region, kept)

@@ -14,58 +14,63 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Execution reads nothing before the horizon, so no result depends on what a node has pruned. The horizon lies
-// limits.history_days back. Only days of log time with a proof count, so a leap of the clock is one day.
+// Execution reads nothing before the horizon, so no result depends on what a node has pruned. The horizon is
+// limits.history_days in the past. Only days of log time with a proof count, so a clock jump counts as one day.
 //
-// A proof before the horizon is no longer recognized. If the leader's clock were set back, it could run twice. So the
-// state has a floor: the newest timestamp of such a proof. There is one floor for each constitution, because a proof
-// passes only under the one that it names. If wrong clocks have raised the floor above the real time, operators adopt
-// a constitution that was never in force. No old proof passes under that one, at any time.
+// A proof before the horizon is no longer recognized as a duplicate, so it could run twice if the leader's clock were
+// set back. The state therefore has a timestamp floor: the latest timestamp of such a proof. There is one floor for
+// each constitution, because a proof passes only under the one that it references. If wrong clocks have raised the
+// floor above the real time, operators adopt a constitution that was never active. No old proof passes under that one,
+// at any time. See decision 0033.
 
 const (
-	// expiredDaysMax bounds the work of one proof after history_days was lowered, or the horizon has waited.
+	// expiredDaysMax limits the days that one proof expires. It bounds the work after history_days was lowered, or the
+	// horizon has stalled.
 	expiredDaysMax = 32
 
-	// hashRetentionFactor is for how many times history_days nodes keep hashes, so that a region that was away can
-	// catch up.
+	// hashRetentionFactor is the multiple of history_days for which nodes keep ledger hashes, so that a region that was
+	// offline can catch up.
 	hashRetentionFactor = 12
 )
 
-// FloorAdvice says what to do if wrong clocks have raised the floor, or make the horizon wait.
+// FloorAdvice says what to do if wrong clocks have raised the floor, or stalled the horizon.
 const FloorAdvice = "fix the clocks; if they were ahead, adopt a constitution that has never been active, for " +
 	"example one with a different limits.history_days (`bizra constitution apply` or `bizra federation propose`)"
 
-// horizonState is the part of the head that says how far back execution looks.
+// horizonState is the part of the head record that tracks the horizon. Days with proofs are numbered by consecutive
+// ordinals.
 type horizonState struct {
 	_             struct{} `cbor:",toarray"`
 	Horizon       int64    // index of the first entry that execution may read
 	HorizonMillis int64    // its log time
-	FloorMillis   int64    // of the constitution in force; 0 if none of its proofs has expired
+	FloorMillis   int64    // of the active constitution; 0 if none of its proofs has expired
 	WaitsMillis   int64    // see [HorizonStatus.WaitsUntilMillis]
 	HashHorizon   int64    // see [View.HashHorizon]
-	HashDay       int64    // ordinal of the day that begins there
+	HashDay       int64    // ordinal of the day that begins at HashHorizon
 	Sweeping      bool     // see [Machine.sweepObsoleteRecords]
 
 	Oldest, Newest int64 // ordinals of the days with proofs since the horizon
-	Today          int64 // the newest one, in days of log time since 1970; 0 before the first proof
-	SignedMillis   int64 // newest timestamp of the proofs that no [daySpan] covers yet
+	Today          int64 // day of the latest proof, in days of log time since 1970; 0 before the first
+	SignedMillis   int64 // latest timestamp of the proofs that no [daySpan] covers yet
 }
 
-// daySpan sums up the proofs of one day under one constitution.
+// daySpan summarizes the proofs of one day under one constitution. When the day expires, its spans determine the new
+// horizon and the floors.
 type daySpan struct {
 	_            struct{} `cbor:",toarray"`
-	Policy       string
-	SignedMillis int64 // their newest timestamp
-	End          int64 // index of an entry after them
-	EndMillis    int64 // its log time
+	Policy       string   // the constitution's policy hash
+	SignedMillis int64    // latest timestamp of these proofs
+	End          int64    // index of an entry after them
+	EndMillis    int64    // its log time
 }
 
+// spansOf returns the key prefix of the [daySpan] records for the day with an ordinal.
 func spansOf(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", day)) }
 
 func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(index) }
 
-// isPermanent reports whether bundles, new voters, workstations or the index of memories need the entry, however old it
-// is.
+// isPermanent reports whether the state must keep a copy of the entry beyond the horizon. Bundles, new voters,
+// workstations and the memory index need such entries regardless of their age.
 func isPermanent(e *entry.Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
@@ -73,10 +78,11 @@ func isPermanent(e *entry.Entry) bool {
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 
-// advanceHorizon is the last thing that a proof with an entry does. The first one of a day moves the horizon.
+// advanceHorizon runs after each proof's entry e is appended. The first proof of a day closes the previous day and
+// expires old ones. Every proof then continues the sweep of obsolete records.
 //
-// Other entries must not do that. Those of epochs are appended in the middle of a proof, which has read
-// its session by then, while re-execution applies them before the proof.
+// Entries without a proof must not call it. A market settlement is appended in the middle of a proof that has already
+// loaded its session, whereas a replay applies it before that proof.
 func (m *Machine) advanceHorizon(e *entry.Entry) error {
 	h := &m.head.History
 	today := e.TimeMillis / module.DayMillis
@@ -91,13 +97,16 @@ func (m *Machine) advanceHorizon(e *entry.Entry) error {
 	}
 
 	h.Today = today
+
+	// Only proofs that reference the active constitution count toward its timestamp floor.
 	if e.Envelope.Payload.PolicyHash == m.thresholds.PolicyHash {
 		h.SignedMillis = max(h.SignedMillis, e.Envelope.TimestampMicros()/1000)
 	}
 	return m.sweepObsoleteRecords()
 }
 
-// closeDaySpan is called when a day ends or a document is replaced, with the entry at which that happens.
+// closeDaySpan saves the proofs since its last call in the current day's [daySpan]. It runs when a day ends or the
+// federation document is replaced. index and logTime belong to the entry at which that happens.
 func (m *Machine) closeDaySpan(index, logTime int64) error {
 	h := &m.head.History
 	closed := daySpan{Policy: m.thresholds.PolicyHash}
@@ -113,7 +122,8 @@ func (m *Machine) closeDaySpan(index, logTime int64) error {
 	return kv.Save(m.txn, key, &closed)
 }
 
-// expireOldDays expires the days beyond history_days. It never goes back, even if history_days has grown.
+// expireOldDays moves the horizon past the days beyond history_days, and drops the sessions that expire with them. The
+// horizon never moves backward, even if history_days has grown.
 func (m *Machine) expireOldDays() error {
 	h := &m.head.History
 	h.WaitsMillis = 0
@@ -126,11 +136,15 @@ func (m *Machine) expireOldDays() error {
 		}
 	}
 
+	// A session expires once its latest entry is before the horizon. The cache must not keep it alive, or replicas
+	// would disagree.
 	m.activity.discardBefore(m.txn, h.Horizon)
 	m.sessions.removeIf(func(s cachedSession) bool { return s.index < h.Horizon })
 	return errors.Join(m.loadFloor(), m.advanceHashHorizon())
 }
 
+// advanceHashHorizon advances the first entry whose hashes nodes must keep, so that it stays [hashRetentionFactor]
+// times history_days in the past.
 func (m *Machine) advanceHashHorizon() error {
 	h := &m.head.History
 	for range min(h.Oldest-h.HashDay-(hashRetentionFactor-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
@@ -144,7 +158,8 @@ func (m *Machine) advanceHashHorizon() error {
 	return nil
 }
 
-// expireOldestDay moves the horizon by one day, or sets WaitsMillis.
+// expireOldestDay moves the horizon forward by one day, and raises the timestamp floor of each constitution that was
+// active on that day. If that would block current proofs, it only sets WaitsMillis.
 func (m *Machine) expireOldestDay() error {
 	history := &m.head.History
 	var spans []daySpan
@@ -157,7 +172,8 @@ func (m *Machine) expireOldestDay() error {
 		return fmt.Errorf("read day %d of the history: %w", history.Oldest, err)
 	}
 
-	// The clocks were ahead on that day, so its floor would refuse correct proofs.
+	// If the clocks were ahead on that day, its floor would reject proofs with correct timestamps. Stall the horizon
+	// until the floor is at least a day in the past.
 	for _, s := range spans {
 		if s.Policy == m.thresholds.PolicyHash && s.SignedMillis+module.DayMillis > m.leaderClock {
 			history.WaitsMillis = s.SignedMillis + module.DayMillis
@@ -184,18 +200,20 @@ func (m *Machine) expireOldestDay() error {
 	return kv.Save(m.txn, stateExpired.Indexed(history.Oldest-1), history.Horizon)
 }
 
+// floorOf returns the timestamp floor of a constitution, or 0 if none of its proofs has expired.
 func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
 	_, err = kv.Load(m.txn, stateFloor.Key(policyHash), &millis)
 	return millis, err
 }
 
-// loadFloor copies the floor of the constitution in force to the head.
+// loadFloor copies the timestamp floor of the active constitution to the head record.
 func (m *Machine) loadFloor() (err error) {
 	m.head.History.FloorMillis, err = m.floorOf(m.thresholds.PolicyHash)
 	return err
 }
 
-// checkFloor refuses a proof that may lie before the horizon.
+// checkFloor rejects a proof whose timestamp is not above the floor. It could be a replay of a proof before the
+// horizon, which duplicate detection no longer recognizes.
 func (m *Machine) checkFloor(env *pci.Envelope) error {
 	floor := m.head.History.FloorMillis
 	if floor == 0 || env.TimestampMicros()/1000 > floor {
@@ -204,7 +222,8 @@ func (m *Machine) checkFloor(env *pci.Envelope) error {
 
 	switch env.Payload.Action {
 	case action.FederationAdopt, action.FederationApprove, action.RegionRecover:
-		// These are the way out. None takes effect twice: each names the next document, or the whole ledger.
+		// These must pass, because they are how operators escape a floor that wrong clocks have raised. None can take
+		// effect twice: each references the next document, or the whole ledger.
 		return nil
 	}
 	return pci.Rejectf(pci.RejectTimestampStale,
@@ -215,16 +234,16 @@ func (m *Machine) checkFloor(env *pci.Envelope) error {
 // Horizon returns the index of the first entry that execution may read. It is the same on every replica.
 func (v *View) Horizon() int64 { return v.head.History.Horizon }
 
-// HashHorizon returns the first entry whose hashes nodes keep. It lies twelve times as far back as the horizon.
+// HashHorizon returns the first entry whose hashes nodes keep. It is twelve times as far in the past as the horizon.
 func (v *View) HashHorizon() int64 { return v.head.History.HashHorizon }
 
 // HorizonStatus says where the horizon is, and whether wrong clocks affect it. Times are Unix milliseconds.
 type HorizonStatus struct {
 	Entry int64 // see [View.Horizon]
-	Days  int64 // with proofs since then, without today
+	Days  int64 // days with proofs since the horizon, excluding today
 	// WaitsUntilMillis is not 0 if the horizon could not move today, because the clocks were ahead on its day.
 	WaitsUntilMillis int64
-	// FloorMillis is the timestamp up to which proofs are refused. If it is in the future, see [FloorAdvice].
+	// FloorMillis is the timestamp up to which proofs are rejected. If it is in the future, see [FloorAdvice].
 	FloorMillis int64
 }
 
@@ -239,9 +258,10 @@ func (v *View) HorizonStatus() HorizonStatus {
 	}
 }
 
-// EntryText returns the canonical form of the entry at an index. A kept entry is never pruned.
+// EntryText returns the canonical form of the entry at an index. Entries in [View.KeptEntries] are available even after
+// pruning.
 func (v *View) EntryText(index int64) ([]byte, error) {
-	// The state comes first, so that a kept entry does not depend on the archive.
+	// Try the state's permanent copy first, so that such an entry does not depend on the archive.
 	if index >= 0 && index < v.Horizon() {
 		text, err := v.snap.Get(permanentEntryKey(index))
 		if !errors.Is(err, ErrNotFound) {
@@ -251,13 +271,13 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 	return v.Ledger().Entry(index)
 }
 
-// KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
-// voters, erase texts, or store or forget a memory. visit may end it with store.ErrStopScan.
+// KeptEntries visits the entries that the state keeps permanently, oldest first: those that reference a document,
+// change the voters, erase attachments, or store or forget a memory. visit can stop early with store.ErrStopScan.
 func (v *View) KeptEntries(visit func(*entry.Entry) error) error {
 	return v.KeptBetween(0, math.MaxInt64, visit)
 }
 
-// KeptBetween is [View.KeptEntries] for the indexes from one on, and before another.
+// KeptBetween is [View.KeptEntries] for the indexes in the range [from, to).
 func (v *View) KeptBetween(from, to int64, visit func(*entry.Entry) error) error {
 	if from >= to {
 		return nil

@@ -7,21 +7,22 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// A record that outlives the horizon stays on each node of the region, in each mirror and in each snapshot. So each
-// kind has a limit of size and one of number; docs/reference/protocol.md lists them. This file has the limits that
-// do not follow from the form of an action, or from the limit of another kind.
+// A record that outlives the horizon stays on every node of the region, in every mirror and in every snapshot. Each
+// kind is therefore limited in size and in number; see "What outlives the horizon" in docs/reference/protocol.md. This
+// file has the limits that do not follow from an action's schema or from another limit.
 
 const (
 	// MemoryProofBytesMax limits the envelope of memory.store, of which the state keeps a copy. The fields of the
 	// largest memory leave room for some conditions in data.cleared.
 	MemoryProofBytesMax = 4 << 10
 
-	// LastingRecordsMax limits the records that one operator key or one invitation adds, and the agents that register
-	// themselves. The limit is for each key, so a thief cannot use up that of the other operators.
+	// LastingRecordsMax limits the permanent records that one operator key or one invitation adds, and the number of
+	// self-registered agents. The limit is per key, so a stolen key cannot use up the other operators' allowance.
 	LastingRecordsMax = 1_000_000
 )
 
-// checkMemoryProofSize denies a proof that is too large for the state to keep.
+// checkMemoryProofSize rejects a memory.store proof that exceeds [MemoryProofBytesMax], because the state keeps a
+// permanent copy of it.
 func checkMemoryProofSize(env *pci.Envelope) error {
 	size := len(env.Canonical())
 	if env.Payload.Action != action.MemoryStore || size <= MemoryProofBytesMax {
@@ -32,8 +33,8 @@ func checkMemoryProofSize(env *pci.Envelope) error {
 		size, MemoryProofBytesMax)
 }
 
-// permanentRecordCount returns how many records of an action count against [LastingRecordsMax]. Revocations do not
-// count: they must always be possible, and add no record.
+// permanentRecordCount returns how many records the action adds toward [LastingRecordsMax]. Revocations do not count:
+// they must always be possible, and add no record.
 func (a *parsedAction) permanentRecordCount() int64 {
 	switch a.name {
 	case action.AgentRegister, action.AttachmentErase, action.RegionVoter, action.ChildRegister,
@@ -46,13 +47,14 @@ func (a *parsedAction) permanentRecordCount() int64 {
 	}
 }
 
-// chargePermanentRecords counts the records that an accepted proof has added, or denies it if its sender has too many.
+// chargePermanentRecords adds the permanent records that a proof has created to its sender's total. It denies the proof
+// if the total would exceed [LastingRecordsMax].
 func (m *Machine) chargePermanentRecords(eval *evaluation) error {
 	added := eval.act.permanentRecordCount()
 	payer := eval.env.Sender.PublicKey[:]
 	if eval.sender.SelfRegistering {
 		added = 1
-		payer = nil // anybody can make another key
+		payer = nil // self-registered agents share one total, because anyone can generate keys
 	}
 	if added == 0 {
 		return nil

@@ -13,26 +13,28 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Traffic leaves records in the state that later stop to matter. When the horizon has moved, the next proofs go through
-// them, a few each, and delete those.
+// Proofs leave records in the state that eventually become obsolete, such as old counters. After the horizon has moved,
+// each following proof examines a few records and deletes the obsolete ones.
 
-// SweptMax is the most records that one proof looks at.
+// SweptMax is the maximum number of records that one proof examines.
 const SweptMax = 16
 
-// sweepObsoleteRecords continues the pass over the state, if one is under way.
+// sweepObsoleteRecords continues the incremental sweep of the state, if one is in progress. It passes up to [SweptMax]
+// records to their modules' sweepers, and saves a cursor for the next proof.
 func (m *Machine) sweepObsoleteRecords() error {
 	if !m.head.History.Sweeping {
 		return nil
 	}
 
-	// Conducts are written once for each call. Replicas cut their calls differently, but must see the same records.
+	// Cached account records are normally flushed once per commit. Replicas batch their commits differently, but the
+	// sweep must see the same records on all of them, so flush now.
 	var cursor []byte
 	_, err := kv.Load(m.txn, stateSweep.Key(""), &cursor)
 	if err := errors.Join(err, m.accounts.Flush(m.txn)); err != nil {
 		return err
 	}
 
-	// The pass continues at a key, so it must visit the kinds of records in the order of their keys.
+	// The cursor is a key, so the sweep must visit the kinds of records in key order.
 	sweepers := append(m.accounts.Sweepers(), approvals.Sweeper())
 	slices.SortFunc(sweepers, func(a, b module.Sweeper) int { return cmp.Compare(a.Prefix, b.Prefix) })
 
@@ -59,7 +61,7 @@ func (m *Machine) sweepObsoleteRecords() error {
 	return nil
 }
 
-// listRecordIDs returns the ids of at most countMax records with a name, from a key on.
+// listRecordIDs returns the IDs of up to countMax records of a kind, starting at the key from.
 func (m *Machine) listRecordIDs(kind kv.Prefix, from []byte, countMax int) (ids []string, err error) {
 	prefix, upper := kind.Range()
 	if bytes.Compare(from, upper) >= 0 {

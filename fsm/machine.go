@@ -25,14 +25,15 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Changed state keys are collected and added to the state commitment together, so that they share the upper nodes of
-// its tree. The time of the update does not matter, because the root depends only on the current state.
+// Dirty keys are state keys that changed since the state commitment was last updated. They are added to it in batches,
+// so that they share the upper nodes of its tree. When that happens does not matter, because the root depends only on
+// the current state.
 const (
-	// dirtyKeysMax is the number of changed keys after which the commitment is updated without a seal. If it were
-	// higher, a seal would block the region for longer.
+	// dirtyKeysMax is the number of dirty keys above which the commitment is updated without waiting for a seal. If it
+	// were higher, a seal would block the region for longer.
 	dirtyKeysMax = 1 << 10
-	// splitCommitThreshold is the number of changed keys above which the records and the tree are written in two
-	// commits, since one could be too large.
+	// splitCommitThreshold is the number of dirty keys above which the records and the tree are written in separate
+	// commits.
 	splitCommitThreshold = 16 << 10
 )
 
@@ -55,14 +56,15 @@ type Config struct {
 }
 
 // Machine is the state machine of one region. Only one goroutine at a time may call Apply, ApplyEntries and ApplySeal.
-// It owns all fields but sealed, pruning and published. Other goroutines read through [Machine.View].
+// That goroutine owns all fields except sealedStates, pruning and published. Other goroutines read through
+// [Machine.View].
 type Machine struct {
-	// These last as long as the machine.
+	// These live as long as the machine.
 	cfg          Config
 	st           store.Store
 	cache        *recordCache
 	proofIndex   *proofIndex
-	txn          *kv.Tx // changes of the current call
+	txn          *kv.Tx // uncommitted changes of the current command or batch of entries
 	scratch      *kv.Tx // child of txn: changes of the current proof
 	sealedStates sealedStates
 	pruning      pruneState
@@ -85,22 +87,22 @@ type loadedState struct {
 	log         *ledger.Log
 	meta        replicaMeta
 	head        headRecord
-	savedHead   headRecord // the head as txn or the store has it
+	savedHead   headRecord // the head record as last written to txn or the store
 	activity    *activityMap
 	nonces      nonceWindow
-	recentRows  []row                            // rows of the newest entries, in order; not yet in the index
-	sessions    generationalCache[cachedSession] // by id
+	recentRows  []row                            // rows of the latest entries, in order; not yet in proofIndex
+	sessions    generationalCache[cachedSession] // by ID
 	registry    *registry.Registry
 	accounts    *accounting.Accounts
 	exchange    computemarket.Exchange
 	documents   *documents.Chain
-	isOpenToAll bool // saves a read for each proof once [Machine.checkOperatorsOnly] has found the region open
-	// dirtyKeys has the state keys that changed since the commitment was updated. The value is true if the store has a
-	// mark for the key.
+	isOpenToAll bool // caches that [Machine.checkOperatorsOnly] found the region open, to save a read per proof
+	// dirtyKeys holds the state keys that changed since the commitment was updated. The value is true if the key's
+	// marker (see [keyDirty]) is in the store.
 	dirtyKeys map[string]bool
 }
 
-// activeRules follows from the state version and the federation document in force. It is zero before genesis.
+// activeRules is derived from the active state version and federation document. It is zero before genesis.
 type activeRules struct {
 	version      *StateVersion
 	doc          *federation.Document
@@ -110,25 +112,25 @@ type activeRules struct {
 	thresholds   pci.Thresholds
 }
 
-// currentCall is valid while one command or entry is applied.
+// currentCall holds values that are valid only while one command or entry is applied.
 type currentCall struct {
-	leaderClock      int64                // of the leader, according to the command or entry, in Unix milliseconds
-	newlyCertified   int64                // number of seals that its certificate covers; 0 if there is none
+	leaderClock      int64                // from the command or entry, in Unix milliseconds
+	newlyCertified   int64                // number of seals that the command's certificate covers, or 0
 	attachedDocument []byte               // canonical form of the document that it needs
-	replaying        bool                 // it is an entry, and not a command of the region's Raft
-	nextDocument     *federation.Document // the document that the current proof adopts
+	replaying        bool                 // a ledger entry is being replayed, as opposed to a Raft command
+	nextDocument     *federation.Document // the document that the current proof adopts, if any
 }
 
 // buffers are reused for each proof, to save allocations.
 type buffers struct {
 	current        evaluation  // the current proof
 	execution      module.Exec // see [Machine.exec]
-	lastEntryBytes []byte      // the newest entry
+	lastEntryBytes []byte      // the entry that was appended last
 	rowBuf         []byte      // its row
-	recordBuf      []byte      // the newest record of a session
+	recordBuf      []byte      // the session record that was staged last
 }
 
-// published is what views read, on any goroutine.
+// published holds the values that views read from other goroutines.
 type published struct {
 	activeDoc    atomic.Pointer[activeDocument]
 	marketStatus atomic.Pointer[cachedMarketStatus] // as of the last commit
@@ -179,7 +181,8 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	return m, nil
 }
 
-// reload reads the state again from the store. It is called at start, and to undo a failed call.
+// reload discards all uncommitted changes and caches, and reads the state from the store. It runs at startup, and to
+// roll back a failed replay.
 func (m *Machine) reload() (err error) {
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
@@ -214,6 +217,8 @@ func (m *Machine) reload() (err error) {
 		return err
 	}
 
+	// The genesis entry and the head record are committed together, so one without the other means that the store is
+	// damaged.
 	hasEntries := m.log.Size() > 0
 	if found != hasEntries {
 		state := "missing"
@@ -236,10 +241,14 @@ func (m *Machine) reload() (err error) {
 	return m.loadNonces()
 }
 
+// loadDocument restores the active state version and federation document from the store. It returns [ErrStop] if the
+// document is not a version of [Config.Own].
 func (m *Machine) loadDocument() (err error) {
 	if m.version, err = m.cfg.findStateVersion(m.head.StateVersion, ""); err != nil {
 		return err
 	}
+
+	// Parsing a document is slow, so a rollback reuses the one that is already parsed.
 	if cached := m.activeDoc.Load(); cached != nil && cached.digest == m.head.DocumentDigest {
 		return m.useDocument(cached.doc)
 	}
@@ -259,8 +268,8 @@ func (m *Machine) loadDocument() (err error) {
 	return m.useDocument(doc)
 }
 
-// parseDocument parses a federation document, or returns the node's own one if it has the same text. A node has many
-// machines with the same document, and a parsed one is large.
+// parseDocument parses a federation document, or returns [Config.Own] if that has the same canonical form. A node has
+// many machines with the same document, and a parsed one is large.
 func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 	if own := m.cfg.Own; own != nil && own.Is(text) {
 		return own, nil
@@ -268,7 +277,8 @@ func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// activeDocument is the parsed document in force. Parsing one takes long, mostly because of the constitution's rules.
+// activeDocument is the active federation document, with the policy derived from it. It is cached because parsing is
+// slow, mostly due to the constitution's rules.
 type activeDocument struct {
 	digest      [32]byte
 	doc         *federation.Document
@@ -277,7 +287,8 @@ type activeDocument struct {
 	effective   *constitution.Policy // the constitution with the region's layer
 }
 
-// useDocument makes the machine use a document. It changes no stored state.
+// useDocument sets the machine's in-memory rules from doc. Unlike [Machine.activateDocument], it changes no stored
+// state.
 func (m *Machine) useDocument(doc *federation.Document) error {
 	region, ok := doc.Region(m.cfg.Region)
 	if !ok {
@@ -292,6 +303,7 @@ func (m *Machine) useDocument(doc *federation.Document) error {
 	return m.loadPolicy()
 }
 
+// loadDirtyKeys restores m.dirtyKeys from the markers in the store.
 func (m *Machine) loadDirtyKeys() error {
 	return m.st.Scan([]byte{keyDirty}, []byte{keyDirty + 1}, func(key, _ []byte) error {
 		m.dirtyKeys[string(key[1:])] = true
@@ -330,12 +342,12 @@ type Result struct {
 	Skipped       bool                // the command had been applied before
 	Size          int64               // of the ledger after the command, in entries
 	Receipts      []Receipt           // one for each proof, in order
-	Seal          *entry.Seal         // made by this command; nil if the ledger has not grown since the last one
-	Withheld      *entry.Seal         // made instead of Seal, see [View.WithheldAt]
-	Sealed        int64               // of a seal command: entries under the latest seal; below Size if withheld
+	Seal          *entry.Seal         // created by this command; nil if the ledger has not grown since the last one
+	Withheld      *entry.Seal         // created instead of Seal, see [View.WithheldAt]
+	Sealed        int64               // of a seal command: size of the latest seal; below Size if withheld
 	VotersChanged bool                // an operator changed the voters
 	Transfer      *[32]byte           // node key of the voter to which an operator transfers leadership
-	Attested      *attestation.Result // result of a command of attestation
+	Attested      *attestation.Result // result of an attestation command
 }
 
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
@@ -347,6 +359,7 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 
 	results := make([]Result, len(cmds))
 	for i := range cmds {
+		// After a restart, Raft replays entries that the store may already contain (decision 0002).
 		if cmds[i].Index <= m.meta.Index {
 			results[i] = Result{Skipped: true, Size: m.log.Size()}
 			continue
@@ -359,6 +372,8 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 	return results, nil
 }
 
+// applyCommand executes one Raft command, and commits its changes atomically with its Raft index. It then updates the
+// sealed states from which sessions are proved.
 func (m *Machine) applyCommand(c *Command, res *Result) error {
 	if err := m.dispatchCommand(c, res); err != nil {
 		return err
@@ -370,7 +385,7 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 
 	var err error
 	if res.Seal != nil || res.Withheld != nil {
-		// The seal has updated the commitment, so no key is pending.
+		// The seal has updated the commitment, so no key is dirty.
 		err = m.writeToStore(nil)
 	} else {
 		err = m.commitChanges()
@@ -384,6 +399,7 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 	return nil
 }
 
+// stop halts the machine permanently. It returns err wrapped in [ErrStop], as do all later attempts to apply anything.
 func (m *Machine) stop(err error) error {
 	if !errors.Is(err, ErrStop) {
 		err = fmt.Errorf("%w: %w", ErrStop, err)
@@ -392,6 +408,7 @@ func (m *Machine) stop(err error) error {
 	return err
 }
 
+// dispatchCommand decodes a Raft command, and runs the function for its kind. The changes stay uncommitted in m.txn.
 func (m *Machine) dispatchCommand(c *Command, res *Result) error {
 	cmd, err := decodeCommand(c.Data)
 	if err != nil {
@@ -450,8 +467,8 @@ func (m *Machine) applyProofs(c *Command, proofs []sharedBytes, analyses []*outc
 	return nil
 }
 
-// commitChanges writes the changes of the current call. If many changed keys are pending, it also updates the state
-// commitment.
+// commitChanges commits m.txn to the store. It defers the update of the state commitment until more than [dirtyKeysMax]
+// keys are dirty. Until then, it stores a marker for each, so that the update can follow a restart.
 func (m *Machine) commitChanges() error {
 	if err := m.flushHeadAndAccounts(); err != nil {
 		return err
@@ -475,7 +492,7 @@ func (m *Machine) commitChanges() error {
 	return m.writeToStore(nil)
 }
 
-// flushHeadAndAccounts adds the head and the changed conducts of agents to the transaction.
+// flushHeadAndAccounts writes the cached account records to m.txn, and the head record if it has changed.
 func (m *Machine) flushHeadAndAccounts() error {
 	if err := m.accounts.Flush(m.txn); err != nil || m.head == m.savedHead {
 		return err
@@ -484,8 +501,8 @@ func (m *Machine) flushHeadAndAccounts() error {
 	return m.saveHead()
 }
 
-// writeToStore commits the transaction with the marks of pending keys from [Machine.markDirtyKeys]. It needs no marks
-// if the commitment is up to date.
+// writeToStore commits m.txn to the store without a sync, and then updates the caches and what views see. marks are the
+// dirty key markers from [Machine.markDirtyKeys], or nil if the state commitment is up to date.
 func (m *Machine) writeToStore(marks []store.Write) error {
 	if err := kv.Save(m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
@@ -496,6 +513,9 @@ func (m *Machine) writeToStore(marks []store.Write) error {
 
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), marks...)
+
+	// A view that opens during the commit cannot tell which side of it its snapshot is on. nil makes [Machine.View]
+	// read the records from that snapshot.
 	m.lastCommit.Store(nil)
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
@@ -513,8 +533,8 @@ func (m *Machine) writeToStore(marks []store.Write) error {
 	return nil
 }
 
-// markDirtyKeys adds the state keys that the transaction changed to the pending ones. It returns the marks with which
-// the store remembers the new ones.
+// markDirtyKeys adds the state keys that m.txn changed to m.dirtyKeys. It returns a marker write for each newly dirty
+// key, so that the set survives a restart.
 func (m *Machine) markDirtyKeys() (marks []store.Write) {
 	for _, w := range m.txn.Writes() {
 		if w.Key[0] != kv.State {
@@ -528,7 +548,8 @@ func (m *Machine) markDirtyKeys() (marks []store.Write) {
 	return marks
 }
 
-// updateCommitment updates the state commitment with all pending keys and returns it.
+// updateCommitment applies all dirty keys to the prefix tree, and returns the new state commitment. The changes stay
+// uncommitted in m.txn.
 func (m *Machine) updateCommitment() ([32]byte, error) {
 	if err := m.flushHeadAndAccounts(); err != nil {
 		return [32]byte{}, err

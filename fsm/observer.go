@@ -19,7 +19,7 @@ const (
 	LayerSession              // the step and its node's hash
 	LayerBudget               // the count of calls
 	LayerMarket               // licenses, steps and epochs of the market
-	LayerNTU                  // the session's unit observes
+	LayerNTU                  // the update of the session's NTU
 	LayerConduct              // the agent's reputation
 	LayerLedger               // the entry and the replay window
 )
@@ -40,7 +40,7 @@ func Layers() (all []Layer) {
 	return all
 }
 
-// enterLayer tells the observer that a layer begins. Use it as in defer m.leave(m.enter(l)).
+// enterLayer tells the observer that a layer begins. It returns l, for use as in defer m.leaveLayer(m.enterLayer(l)).
 func (m *Machine) enterLayer(l Layer) Layer {
 	if m.cfg.Observer != nil {
 		m.cfg.Observer.Enter(l)

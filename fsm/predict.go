@@ -26,16 +26,16 @@ type Threshold struct {
 	Passed  bool    `json:"passed"`
 }
 
-// Gate names the first gate that refuses a proof.
+// Gate identifies the first gate that denies a proof.
 type Gate string
 
-// The decisions, in the order of the gates.
+// The gates that [Predict] checks, in order.
 const (
 	GateIhsan      Gate = "ihsan_score"
 	GateSNR        Gate = "snr_score"
 	GatePolicyHash Gate = "policy_hash"
 	GateFate       Gate = "fate" // the four scores, which include the rules
-	GateNone       Gate = "none" // no gate refuses it
+	GateNone       Gate = "none" // no gate denies it
 )
 
 // Prediction is the result of [Predict].
@@ -43,12 +43,12 @@ type Prediction struct {
 	DecidedBy   Gate
 	Ihsan, SNR  Threshold
 	PolicyHash  string // of the constitution
-	HashDiffers bool   // the proof names another one
+	HashDiffers bool   // the proof references a different one
 	// Step is nil for actions other than transitions. Rules and scores apply only to transitions.
 	Step *StepDecision
 }
 
-// Passed reports whether no gate refuses the proof.
+// Passed reports whether no gate denies the proof.
 func (p *Prediction) Passed() bool { return p.DecidedBy == GateNone }
 
 // Verdict returns the verdict that the proof would get, or "" if it is not a call.
@@ -68,8 +68,8 @@ func (p *Prediction) Verdict() outcome.Verdict {
 // It does not read the ledger. A [Machine] may therefore deny a proof that passes here, because of its time, a replay,
 // the agent's role, the session's state, the breaker, an approval or the budget.
 //
-// The error is a [*pci.Reject] for a transition with malformed data.
-// layer is the region's own, and analysis is what its leader would find in the input. Both may be nil.
+// The error is a [*pci.Reject] for a transition with malformed data. layer is the region's layer of rules, and analysis
+// is what its leader would find in the input. Both may be nil.
 func Predict(
 	policy *constitution.Constitution, layer *constitution.Layer,
 	actionName string, data pci.Value, claims Claims, analysis *outcome.Analysis,
@@ -130,7 +130,8 @@ func (p *Prediction) ToPass() []string {
 	return steps
 }
 
-// ParseProof parses a signed envelope, or a bare payload with the given claims. It checks no signature.
+// ParseProof parses a signed envelope, or a bare payload such as {"action": …, "data": …}. It returns the envelope's
+// own claims, or the given ones for a bare payload. It does not verify the signature.
 func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
 	if text, _, err = attachment.Split(text); err != nil {
 		return "", data, claims, err

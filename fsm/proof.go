@@ -16,34 +16,39 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// evaluation is the evaluation of one proof.
+// evaluation holds the state of one proof while it passes through [Machine.applyProof].
 type evaluation struct {
 	env            *pci.Envelope
-	analysis       *outcome.Analysis // by the leader; may be nil
+	analysis       *outcome.Analysis // the leader's analysis of the call's input; may be nil
 	act            *parsedAction     // reused for all proofs, to save allocations
 	sender         sender
 	now            module.Time
 	isCertainlyNew bool                  // neither the proof nor its nonce is in the ledger
-	newRequest     *approvals.NewRequest // set if the proof makes a request
-	out            outcome.Proof
+	newRequest     *approvals.NewRequest // set if the proof requests an approval
+	out            outcome.Proof         // the outcome for the proof's entry
 
-	// These describe the session that the proof names; see [Machine.checkTip].
+	// These describe the session that the proof references; see [Machine.checkTip].
 	session     *sessionRecord // nil if there is none
-	latestIndex int64          // index of the entry that changed it last
-	parentIndex int64          // index of the entry that made the tip which the proof names
+	latestIndex int64          // index of the session's latest entry
+	parentIndex int64          // index of the entry that created the tip that the proof extends
 	parentState string         // state of that tip
-	change      *sessionChange // what the proof changes; nil if nothing
+	change      *sessionChange // nil unless the proof changes the session
 
 	// These are set only if the sender is an agent.
 	agentState     accounting.AgentState
 	justRegistered bool                 // this proof has registered the agent, whatever its outcome
 	forbidden      bool                 // a rule without a limit denies the call
-	madeFalseClaim bool                 // the call contradicts its input, or claims a false click
+	madeFalseClaim bool                 // the call contradicts its input, or falsely claims a click approval
 	quotaStatus    *outcome.AgentStatus // set if the quota denied the proof
 }
 
-// applyProof evaluates one proof. analysis may be nil. A denial is a receipt. An error means that this replica must
-// stop.
+// applyProof runs one proof through the state machine, and returns its receipt. analysis may be nil. A denial is
+// reported in the receipt. An error means that this replica must stop. The steps are:
+//
+//  1. Return the original receipt if the proof is a duplicate.
+//  2. [Machine.admitProof] runs the gates whose denials create no ledger entry.
+//  3. [Machine.decideOutcome] runs the other gates, and executes the action or records its denial.
+//  4. Append the entry, charge it to the sender's quota, and advance the horizon.
 func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res *Result) (Receipt, error) {
 	receipt := Receipt{
 		Digest:     env.Digest(),
@@ -58,6 +63,7 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 		return receipt, nil
 	}
 
+	// Trimming the cache invalidates every loaded agent state, so it can only happen between proofs.
 	if err := m.accounts.Trim(m.txn); err != nil {
 		return receipt, err
 	}
@@ -65,7 +71,8 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 	eval := &m.current
 	*eval = evaluation{env: env, analysis: analysis, act: eval.act, now: m.head.nextTime(m.leaderClock)}
 
-	// A retry of a proof that is in the ledger gets the receipt of the first attempt.
+	// A retry of a proof that is in the ledger gets the receipt of the first attempt. The nonces in memory usually rule
+	// that out without a lookup.
 	eval.isCertainlyNew = m.isCertainlyNew(env, eval.now)
 	if !eval.isCertainlyNew {
 		e, err := m.findEntryByDigest(receipt.Digest)
@@ -106,7 +113,7 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 		receipt.Code = pci.RejectRateLimited
 		receipt.Reason = "too many rejected proofs from this agent in the current minute"
 		if eval.sender.IsAgent() {
-			// The leader denies further proofs of this agent until that time.
+			// The leader rejects further proofs from this agent until that time.
 			nextMinute := (eval.now.Log/module.MinuteMillis + 1) * module.MinuteMillis
 			receipt.Agent = eval.agentState.Status(eval.now)
 			receipt.Agent.Until = outcome.Time(eval.now.ClockAt(nextMinute))
@@ -127,7 +134,7 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 	return receipt, m.advanceHorizon(&entry)
 }
 
-// admitProof runs all gates whose denials make no entry. Then it settles the market, if that is due.
+// admitProof runs all gates whose denials create no ledger entry, and then settles the market if that is due.
 func (m *Machine) admitProof(eval *evaluation) error {
 	if err := m.validateProof(eval); err != nil {
 		return err
@@ -141,8 +148,11 @@ func (m *Machine) admitProof(eval *evaluation) error {
 	return m.settleMarketIfDue()
 }
 
-// decideOutcome judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
-// reached its limit of denials in this minute. Such a proof gets no entry.
+// decideOutcome executes an admitted proof and fills in eval.out. It keeps the action's changes if the proof is
+// accepted. If it is denied, it discards them and counts the denial against the sender.
+//
+// The proof gets no entry if the error is a [module.UnrecordedError], or if rateLimited is true, which means that the
+// sender has reached its limit of denials for this minute.
 func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool, err error) {
 	eval.out.Session = eval.act.step.Session
 	eval.out.From = eval.parentState
@@ -151,7 +161,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	accessBefore := m.head.Access
 	err = m.authorizeAndExecute(eval)
 	if err != nil {
-		m.head.Access = accessBefore // the head is not part of scratch
+		m.head.Access = accessBefore // resetting scratch does not undo changes to the head record
 	}
 
 	rej, denied := errors.AsType[*pci.Reject](err)
@@ -163,10 +173,11 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 		m.scratch.Reset()
 		return false, err
 	case denied && child != nil && child.Unlisted:
-		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
+		// Anyone can send a proof with an unlisted key. An entry would let them use up the child's share.
 		m.scratch.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied && eval.sender.Grant != nil:
+		// Invitations and their holders have no quota, so recorded denials would let them fill the ledger.
 		m.scratch.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied:
@@ -174,12 +185,13 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 		setDenial(&eval.out, rej)
 		eval.change = nil
 
-		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
+		// A child is limited by its share instead. Only entries count toward that share, so every proof that was
+		// verified must get one.
 		if child == nil {
 			benign := rej.Code == pci.RejectStateMismatch || isRuleOrApprovalReason(rej.Detail)
 			rateLimited, err = accounting.CountDenial(m.exec(), eval.env.Sender.PublicKey, benign)
 
-			// A proof that changes the state must have an entry, or mirrors would diverge.
+			// A proof that changes the state must get an entry even above the limit, or mirrors would diverge.
 			rateLimited = rateLimited && !eval.justRegistered && !eval.needsPenalty()
 			if rateLimited || err != nil {
 				return rateLimited, err
@@ -188,6 +200,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	case err != nil:
 		return false, err
 	default:
+		// The proof is accepted, so keep its changes.
 		m.scratch.Merge()
 		if err := m.activateDocument(eval.now.Log); err != nil {
 			return false, err
@@ -202,7 +215,7 @@ func (m *Machine) decideOutcome(eval *evaluation, res *Result) (rateLimited bool
 	return false, m.recordConduct(eval)
 }
 
-// setDenial sets the denial in an outcome and removes what did not take effect.
+// setDenial records a denial in out, and clears the fields that describe changes that were rolled back.
 func setDenial(out *outcome.Proof, rej *pci.Reject) {
 	out.Code = rej.Code
 	out.Reason = rej.Detail
@@ -211,7 +224,7 @@ func setDenial(out *outcome.Proof, rej *pci.Reject) {
 	out.Record = ""
 	out.NTU = nil
 	if rej.Detail != outcome.ReasonApprovalNeeded {
-		out.Ends = 0 // of all denials, only a new request ends anything: the request that it replaces
+		out.Ends = 0 // a denial ends an earlier call only if its new request replaces that call's
 	}
 	if rej.Code != pci.RejectFateViolation {
 		out.Ruling = nil // the approval that let the step pass the rules was not spent
@@ -221,7 +234,8 @@ func setDenial(out *outcome.Proof, rej *pci.Reject) {
 	}
 }
 
-// reportVoterChanges adds to the result what an accepted action changed about the region's voters.
+// reportVoterChanges records in res whether an accepted action changed the region's voters, or requested a leadership
+// transfer.
 func (m *Machine) reportVoterChanges(act *parsedAction, res *Result) {
 	if act.name == action.RegionRecover {
 		res.VotersChanged = true
@@ -241,11 +255,11 @@ func (m *Machine) reportVoterChanges(act *parsedAction, res *Result) {
 // sender is the signer of a proof.
 type sender struct {
 	registry.Sender
-	child *children.Sender // set if the agent is a region of a child
+	child *children.Sender // set if the agent is a region of a child federation
 }
 
-// validateProof runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and
-// REPLAY.
+// validateProof checks the proof's schema, sender, session tip, timestamp and nonce, in that order. Its denials create
+// no ledger entry. It fills eval with the parsed action, the sender, the session and the agent's state.
 func (m *Machine) validateProof(eval *evaluation) (err error) {
 	env := eval.env
 	if err := m.version.checkActionSupported(env.Payload.Action); err != nil {
@@ -257,18 +271,20 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	if err := checkMemoryProofSize(env); err != nil {
 		return err
 	}
+
+	// Anyone can replay an access.* proof that was signed for another ledger, so it must be denied without an entry.
 	if err := eval.act.registry.CheckLedger(m.doc, m.cfg.Region); err != nil {
 		return err
 	}
 
-	// This comes before the sender is known, because the recovery may have lost its registration too.
+	// This precedes the sender lookup, because a recovery may have lost the sender's registration too.
 	if err := m.checkOperatorsOnly(eval); err != nil {
 		return err
 	}
 
 	eval.sender, err = m.findSender(eval)
 	if err != nil {
-		// In these two cases, the advice to register an agent would mislead.
+		// The default denial advises registering an agent, which would be misleading in these two cases.
 		if m.region.IsRecoveryKey(env.Sender.PublicKey) {
 			return pci.Rejectf(pci.RejectRoleViolation,
 				"the recovery key of region %q can only change its federation document and voters, "+
@@ -285,6 +301,9 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	if err := eval.sender.CheckID(env); err != nil {
 		return err
 	}
+
+	// An approver's key signs only decisions. If other actions were denied with an entry, that key alone could write to
+	// the ledger.
 	if eval.sender.Agent.Approver {
 		if err := registry.CheckDecision(env); err != nil {
 			return err
@@ -293,6 +312,9 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	if err := m.checkTip(eval); err != nil {
 		return err
 	}
+
+	// The timestamp is compared with the leader's clock, not with log time, which stays ahead after wrong clocks are
+	// corrected (decision 0021).
 	if err := env.CheckTime(eval.now.Clock, m.thresholds); err != nil {
 		return err
 	}
@@ -310,7 +332,8 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	return err
 }
 
-// findSender returns who signed a proof, or denies an unknown or revoked signer.
+// findSender resolves the proof's signer to a grant, a region of a child federation, an operator or an agent. It denies
+// an unknown or revoked signer. It does not verify the signature.
 func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	env := eval.env
 	act := eval.act
@@ -319,6 +342,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		holder, err := registry.FindGrant(m.exec(), env, act.senders)
 		return sender{Sender: holder}, err
 	}
+
+	// A child's agent ID takes this path for any action, so that it cannot act as an ordinary agent.
 	if act.senders == action.Children || entry.IsChildAgent(env.Sender.AgentID) {
 		child, err := children.FindSender(m.exec(), m.registry, env, &act.child)
 		if err != nil {
@@ -327,6 +352,7 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		return sender{Sender: registry.Sender{Agent: child.Agent}, child: child}, nil
 	}
 
+	// The recovery key acts as an operator, but only for actions that change the region.
 	byRecoveryKey := act.changesRegion() && m.region.IsRecoveryKey(key)
 	if byRecoveryKey || m.region.IsOperator(key) {
 		return sender{Sender: registry.Sender{Operator: true}}, nil
@@ -336,8 +362,10 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	return sender{Sender: agent}, err
 }
 
-// authorizeAndExecute runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials
-// have a reason from reasons.go.
+// authorizeAndExecute checks the proof's claimed scores, policy hash and role, and then runs the action's handler,
+// which writes to m.scratch. The caller merges or discards those writes.
+//
+// A [*pci.Reject] from it gets a ledger entry, so its reason must be a fixed token, like those in reasons.go.
 func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 	if err := m.checkClaims(eval); err != nil {
 		return err
@@ -374,7 +402,8 @@ func (m *Machine) authorizeAndExecute(eval *evaluation) error {
 	return m.chargePermanentRecords(eval)
 }
 
-// selfRegister registers an unknown agent in an open region. Usually a denial undoes that.
+// selfRegister registers the proof's unknown sender in a region with open registration. If the proof is then denied,
+// the registration is rolled back, unless the proof is a tool call.
 func (m *Machine) selfRegister(eval *evaluation) error {
 	if err := m.registry.SelfRegister(m.exec(), &eval.sender.Sender); err != nil || !eval.act.isCall() {
 		return err
@@ -384,18 +413,19 @@ func (m *Machine) selfRegister(eval *evaluation) error {
 	}
 
 	// A tool call registers its agent even if it is denied, as session.open would have. Otherwise the agent could not
-	// ask for approval, and its violations would be free.
+	// request approval, and its violations would cost no reputation.
 	m.scratch.Merge()
 	eval.sender.SelfRegistering = false
 	eval.justRegistered = true
 	return nil
 }
 
-// checkClaims runs the gates IHSAN, SNR and POLICY.
+// checkClaims runs the IHSAN, SNR and POLICY gates: the envelope's self-reported scores must reach the constitution's
+// minimums, and its policy hash must be that of the active constitution.
 func (m *Machine) checkClaims(eval *evaluation) error {
 	defer m.leaveLayer(m.enterLayer(LayerClaims))
 
-	// The recovery key needs no scores. Otherwise an operator could lock it out by raising their minimum.
+	// The recovery key is exempt from the scores. Otherwise an operator could lock it out by raising their minimum.
 	if err := eval.env.CheckScores(m.thresholds); err != nil && !m.region.IsRecoveryKey(eval.env.Sender.PublicKey) {
 		reason := reasonIhsan
 		if pci.CodeOf(err) == pci.RejectSNRBelowMin {
@@ -415,20 +445,22 @@ func (m *Machine) nextEntry(kind string, logTime int64, out entry.Outcome) entry
 	return entry.Entry{Kind: kind, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: logTime, Outcome: out}
 }
 
-// appendSystemEntry appends an entry that the region writes itself, without a proof.
+// appendSystemEntry appends an entry without a proof, such as the genesis entry or a market settlement.
 func (m *Machine) appendSystemEntry(kind string, logTime int64, out entry.Outcome) error {
 	entry := m.nextEntry(kind, logTime, out)
 	_, err := m.appendEntry(&entry, nil)
 	return err
 }
 
-// appendEntry appends an entry to the ledger, with its row and its change of a session. It also advances log time.
+// appendEntry appends an entry to the ledger, along with its [row] and its session change, which may be nil. It
+// advances log time, and adds the proof's nonce to the replay window. The receipt is empty if the entry has no proof.
 func (m *Machine) appendEntry(entry *entry.Entry, change *sessionChange) (Receipt, error) {
 	defer m.leaveLayer(m.enterLayer(LayerLedger))
 
 	entry.AheadMillis = entry.TimeMillis - m.leaderClock
 
-	// No mirror could get past an entry that [entry.Parse] refuses. The ledger checks the size, with the same limit.
+	// No mirror could get past an entry that [entry.Parse] rejects, so check it before it is appended. The ledger
+	// checks the size, with the same limit.
 	var err error
 	if m.lastEntryBytes, err = entry.AppendChecked(m.lastEntryBytes[:0]); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
@@ -436,6 +468,8 @@ func (m *Machine) appendEntry(entry *entry.Entry, change *sessionChange) (Receip
 	if _, err := m.log.Append(m.txn.Txn, m.lastEntryBytes); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
+
+	// The ledger can be pruned, so the state keeps its own copy.
 	if isPermanent(entry) {
 		m.txn.Set(permanentEntryKey(entry.Index), m.lastEntryBytes)
 	}

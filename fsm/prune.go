@@ -13,15 +13,15 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// pruneBatchSize is the most seals or index records that pruning handles while a command waits.
+// pruneBatchSize limits the seals or index records in one pruning commit, which blocks Apply's commits.
 const pruneBatchSize = 512
 
-// pruneState lets [Machine.Prune] work beside the goroutine of Apply. Execution uses nothing that may be pruned, so
-// only its commits and reloads exclude a batch.
+// pruneState lets [Machine.Prune] run concurrently with Apply. Execution reads nothing that may be pruned, so only its
+// commits and reloads need to exclude a pruning batch.
 type pruneState struct {
 	mu           sync.Mutex // protects the fields below, and changes of the proof index
 	closed       bool
-	prunedBefore int64 // no seal or index record is left to delete before this entry
+	prunedBefore int64 // all seals and index records before this entry are deleted
 }
 
 func (p *pruneState) close() {
@@ -30,13 +30,15 @@ func (p *pruneState) close() {
 	p.closed = true
 }
 
-// Prune deletes the entries before first, with their rows, records, seals, certificates and indexes, and those of
-// their hashes that are before [View.HashHorizon]. It lowers first to the horizon, to the last certified entry and to a
-// multiple of 256, so no argument can change a result. Open views can still read what they had by its index.
+// Prune deletes the entries before first, with their rows, records, seals, certificates and indexes, and those of their
+// hashes that are before [View.HashHorizon]. It caps first at the horizon and at the last certified entry, and rounds
+// it down to a multiple of 256, so no argument can affect execution. Open views can still read their entries by index.
 //
 // Any goroutine may call it. It works in small commits, and the next call finishes what an interrupted one has left.
 // Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) Prune(ctx context.Context, first int64) error {
+	// First truncate the append-only series in one commit. The seals and indexes that point into them follow in
+	// batches.
 	alreadyPruned := false
 	err := m.runInBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
 		first, err = v.cutSeries(txn, first)
@@ -63,9 +65,11 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 	return nil
 }
 
-// pruneStep adds one batch of deletions to txn. Nothing else is committed between the view and txn.
+// pruneStep adds one batch of deletions to txn, and reports whether more remain. Nothing else is committed between the
+// opening of v and the commit of txn.
 type pruneStep func(v *View, txn *kv.Tx) (more bool, err error)
 
+// runInBatches runs and commits step repeatedly, until it reports that nothing remains or ctx ends.
 func (m *Machine) runInBatches(ctx context.Context, step pruneStep) (err error) {
 	for more := true; more; {
 		if err := ctx.Err(); err != nil {
@@ -78,6 +82,8 @@ func (m *Machine) runInBatches(ctx context.Context, step pruneStep) (err error) 
 	return nil
 }
 
+// commitBatch runs step once on a fresh view, and commits its writes. It holds m.pruning.mu, which excludes Apply's
+// commits, so any goroutine may call it. It returns [ErrNoState] if the machine is closed.
 func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 	m.pruning.mu.Lock()
 	defer m.pruning.mu.Unlock()
@@ -93,7 +99,8 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 	return more, m.st.Commit(txn.Writes())
 }
 
-// cutSeries cuts all series as close to the wanted entry as is safe, and returns the new first entry.
+// cutSeries truncates the append-only series (entries, hashes, rows and session records) as close to the entry wanted
+// as is safe. It returns the index of the new first entry.
 func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 	oldFirst, err1 := v.Ledger().First()
 	oldFirstHash, err2 := v.Ledger().FirstHash()
@@ -102,6 +109,7 @@ func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 		return 0, err
 	}
 
+	// Execution reads everything since the horizon, and entries that no certificate covers must stay too.
 	first = max(oldFirst, roundDownToGroup(min(wanted, v.Horizon(), certified-1)))
 	firstHash := roundDownToGroup(min(first, v.HashHorizon()))
 	if first == oldFirst && firstHash <= oldFirstHash {
@@ -112,18 +120,19 @@ func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 	return first, v.Ledger().Prune(txn.Txn, firstHash, first)
 }
 
-// cutRows makes the rows and the records of sessions begin at an entry.
+// cutRows deletes the rows and session records before the entry first.
 func cutRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRow, first))
 	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
-// pruneSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
-// [View.SealFrom] that no later one is missing.
+// pruneSeals returns a step that deletes the seals before the entry first, and their certificates.
 func pruneSeals(first int64) pruneStep {
 	return func(v *View, txn *kv.Tx) (bool, error) {
 		from, err1 := v.FirstSeal()
 		covering, err2 := v.SealCovering(first + 1)
+
+		// The last of these seals stays, because it shows [View.SealFrom] that no later one is missing.
 		firstRetained := covering - 1
 		if err := errors.Join(err1, err2); err != nil || from >= firstRetained {
 			return false, err
@@ -149,8 +158,8 @@ func pruneSeals(first int64) pruneStep {
 	}
 }
 
-// pruneIndex deletes the records with a prefix that name an entry before first. Each batch reads them anew, because
-// the id of an expired session may just have been opened again.
+// pruneIndex returns a step that deletes the records of an index table that point to an entry before first. Each batch
+// reads the records afresh, because the ID of an expired session may just have been reused.
 func pruneIndex(prefix byte, first int64) pruneStep {
 	next := []byte{prefix}
 	return func(v *View, txn *kv.Tx) (bool, error) {
@@ -191,8 +200,8 @@ func saveFirstSealNumber(txn *kv.Tx, number int64) {
 	txn.Set(record[:1], record[1:])
 }
 
-// translatePrunedError returns the error of reading a seal or its certificate, or [merkle.ErrPruned] if that is why it
-// was not found.
+// translatePrunedError takes the error from reading the seal or certificate with a number. If it is [ErrNotFound]
+// because that seal was pruned, it returns [merkle.ErrPruned] instead.
 func translatePrunedError(g store.Getter, number int64, readErr error) error {
 	if !errors.Is(readErr, ErrNotFound) {
 		return readErr

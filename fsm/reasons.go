@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Reasons of denials, which entries have beside a reject code. Other regions compute the same entries, so a reason
-// must never change. Therefore it is a token, and its sentence is not part of the entry. Packages session, grant and
-// market have further reasons.
+// Denial reasons, which an entry records along with the reject code. Other regions must compute the same entries, so a
+// reason must never change. It is therefore a token, and its message is not part of the entry. The modules and packages
+// session, grant and market define more.
 const (
 	reasonIhsan         = "ihsan-below-min"
 	reasonSNR           = "snr-below-min"
@@ -39,7 +39,7 @@ const (
 	reasonRulesOlder   = "rules-not-newer"
 )
 
-// reasonMessages explains each reason and says what to do.
+// reasonMessages maps each reason to a message that explains it and says what to do.
 //
 //nolint:gochecknoglobals // constant
 var reasonMessages = map[string]string{
@@ -94,7 +94,7 @@ var reasonMessages = map[string]string{
 		rollbackStepsMax),
 }
 
-// explainReason explains a reason and says what to do. It returns "" for an unknown reason.
+// explainReason returns the message for a denial reason from any package, or "" if the reason is unknown.
 func explainReason(reason string) string {
 	return cmp.Or(
 		reasonMessages[reason],
@@ -109,7 +109,7 @@ func explainReason(reason string) string {
 	)
 }
 
-// Message says in a sentence what happened and what to do.
+// Message returns a message for the user that says what happened and what to do.
 func (r *Receipt) Message() string {
 	if r.PolicyHash != "" {
 		return "payload.policy_hash does not match the active constitution, whose hash is " + r.PolicyHash +

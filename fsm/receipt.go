@@ -24,14 +24,14 @@ type Receipt struct {
 	Action          string   `cbor:"9,keyasint,omitempty"`
 	AgentID         string   `cbor:"10,keyasint,omitempty"`
 	outcome.Details          // of the entry; without one, of a denial by the agent's quota
-	// RuleMessage is the message of the rule in Ruling, if its constitution is still in force.
+	// RuleMessage is the message of the rule in Ruling, if its constitution is still active.
 	RuleMessage string `cbor:"19,keyasint,omitempty"`
 	// Claim is the ihsan_score or snr_score for which the proof was denied, and ClaimMin the lowest one with which
 	// such a proof can pass.
 	Claim    float64 `cbor:"28,keyasint,omitempty"`
 	ClaimMin float64 `cbor:"21,keyasint,omitempty"`
 	Repeated bool    `cbor:"14,keyasint,omitempty"` // a retry got the receipt of the first attempt
-	// PolicyHash is the hash of the constitution in force, if the proof was denied because it names another one.
+	// PolicyHash is the hash of the active constitution, if the proof was denied for referencing another one.
 	PolicyHash string `cbor:"20,keyasint,omitempty"`
 	// AheadMillis is how far TimeMillis is ahead of the leader's clock.
 	AheadMillis int64 `cbor:"29,keyasint,omitempty"`
@@ -40,8 +40,8 @@ type Receipt struct {
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
-// MissedTip reports whether the proof is a step that named no tip of its session. Such a step has no entry, and may
-// still be accepted after the step before it.
+// MissedTip reports whether the proof is a step whose parent is not a tip of its session. Such a step has no entry, and
+// may still be accepted once its parent is.
 func (r *Receipt) MissedTip() bool { return r.Code == pci.RejectStateMismatch && !r.HasEntry }
 
 const receiptVersion = 1
@@ -86,7 +86,8 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 	return public
 }
 
-// receiptOf returns the receipt of the entry's proof. active may be nil.
+// receiptOf returns the receipt for the proof in an entry. If active is not nil, it adds details from the active
+// constitution that the entry does not store, such as the rule's message.
 func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 	out := &recorded.Outcome
 	receipt := Receipt{
@@ -122,7 +123,7 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 		receipt.ClaimMin = con.Thresholds.IhsanMin
 	}
 
-	// The message of a rule is known only while the constitution that judged the proof is in force.
+	// A rule's message is known only while the constitution that the proof was evaluated under is active.
 	if out.Ruling != nil && active.policyHash == recorded.Envelope.Payload.PolicyHash {
 		receipt.RuleMessage = ruleMessage(active.effective.Rules, out.Ruling)
 		if receipt.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// ApplyEntries re-executes entries of this region's ledger, in order, and commits them together. If an entry does not
-// give exactly the recorded result, it returns [ErrDiverged] and changes nothing. It does not verify signatures.
+// ApplyEntries replays entries of this region's ledger in order, and commits them together. If an entry does not
+// produce exactly the recorded result, it returns [ErrDiverged] and changes nothing. It does not verify signatures.
 func (m *Machine) ApplyEntries(entries [][]byte) error {
 	parsed := make([]*entry.Entry, len(entries))
 	for i, data := range entries {
@@ -41,6 +41,7 @@ func (m *Machine) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	return nil
 }
 
+// rollBack discards all uncommitted changes by reloading the state. If that fails, it stops the machine.
 func (m *Machine) rollBack() error {
 	if err := m.reload(); err != nil {
 		return m.stop(err)
@@ -48,7 +49,8 @@ func (m *Machine) rollBack() error {
 	return nil
 }
 
-// replayEntry executes an entry again. That must append exactly one entry, with the same bytes as data.
+// replayEntry executes a recorded entry as the next one. data is its canonical form. It returns [ErrDiverged] unless
+// the execution appends exactly one entry with the same bytes.
 func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 	index := m.log.Size()
 	if recorded.Index != index || recorded.Region != m.cfg.Region {
@@ -60,6 +62,8 @@ func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 			ErrDiverged, index, m.head.TimeMillis, recorded.TimeMillis)
 	}
 
+	// Log time follows from the previous entry and the leader's clock, so check it instead of trusting the entry
+	// (decision 0021).
 	m.leaderClock = recorded.ClockMillis()
 	if t := m.head.nextTime(m.leaderClock).Log; t != recorded.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock (%d) implies %d",
@@ -87,12 +91,17 @@ func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 	if err != nil {
 		return fmt.Errorf("replay entry %d: %w", index, err)
 	}
+
+	// The size matters too: a proof that was denied without an entry appends nothing, and one that triggers a market
+	// settlement appends two entries.
 	if m.log.Size() != index+1 || string(m.lastEntryBytes) != string(data) {
 		return fmt.Errorf("%w: entry %d: recorded %.300s, replayed %.300s", ErrDiverged, index, data, m.lastEntryBytes)
 	}
 	return nil
 }
 
+// replayGenesis replays the ledger's first entry. The entry has only the digest of the federation document, so it
+// returns [documents.ErrUntrusted] if this node lacks the document.
 func (m *Machine) replayGenesis(e *entry.Entry) error {
 	var digest [32]byte
 	if !pci.DecodeHex(digest[:], e.Outcome.DocumentDigest) {
@@ -100,7 +109,7 @@ func (m *Machine) replayGenesis(e *entry.Entry) error {
 			e.Outcome.DocumentDigest)
 	}
 	if _, err := m.cfg.findStateVersion(e.Outcome.StateVersion, ""); err != nil {
-		return err // checked first, because an unknown version may also have another form of document
+		return err // checked first, because an unknown version may also have a different document format
 	}
 
 	doc, ok := m.lookupDocument(digest)

@@ -13,13 +13,14 @@ import (
 
 func sealKey(number int64) []byte { return kv.Numbered(keySeal, number) }
 
-// WithheldKept is the number of withheld seals that are kept, the newest ones.
+// WithheldKept is the number of latest withheld seals that a replica keeps.
 const WithheldKept = 64
 
 func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) }
 
-// withholdSeal computes a seal that nobody signs. The region's voters compare it, so they notice a difference in their
-// states even while certificates of other regions are missing.
+// withholdSeal computes and stores a seal that will not be signed, and sets res.Withheld. The region's voters still
+// compare it, so they detect diverging states even while no regular seals are created. It does nothing if the ledger
+// has not grown since the last withheld seal.
 func (m *Machine) withholdSeal(res *Result) error {
 	number := m.meta.Withheld
 	switch last, err := loadSealByKey(m.txn, withheldKey(number-1)); {
@@ -43,8 +44,8 @@ func (m *Machine) withholdSeal(res *Result) error {
 	return kv.Save(m.txn, withheldKey(number), s)
 }
 
-// createSeal makes a seal, unless the ledger has not grown since the last one. It withholds the seal if too many wait
-// for their certificates, or if the region needs new keys.
+// createSeal applies a seal command: it records the ledger's size, root and state commitment, which the region then
+// signs as a checkpoint. It does nothing if the ledger has not grown since the last seal.
 func (m *Machine) createSeal(res *Result) error {
 	if m.doc == nil {
 		return nil
@@ -65,6 +66,9 @@ func (m *Machine) createSeal(res *Result) error {
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
+
+	// A region that needs new keys must not sign checkpoints, and the number of uncertified seals is bounded. In both
+	// cases, compute a seal that is only compared between voters.
 	if needsKeys || backlogFull {
 		return m.withholdSeal(res)
 	}
@@ -82,19 +86,19 @@ func (m *Machine) createSeal(res *Result) error {
 	return m.discardIfSuperseded(s.Number - RecentSealsKept)
 }
 
-// RecentSealsKept is the number of latest seals that a voter never discards. At the highest rate, they last 20 s. A
-// mirror that lags further has certificates for those that it misses.
+// RecentSealsKept is the number of latest seals that a voter never discards. At the highest seal rate, they cover 20 s.
+// A mirror that lags further has certificates for those that it misses.
 const RecentSealsKept = 4096
 
-// discardIfSuperseded deletes a seal and its certificate if the next seal is as good, and of the same second of log
-// time. So waiting clients leave about as many seals as the periodic ones.
-//
-// The seal is older than the latest certified one, so no result depends on it.
+// discardIfSuperseded deletes a seal and its certificate if the next seal is certified, and has the same federation
+// document and second of log time. The frequent seals that waiting clients trigger are thus thinned out to about one
+// per second.
 func (m *Machine) discardIfSuperseded(number int64) error {
 	if number < 0 {
 		return nil
 	}
 
+	// Only seals before the latest certified one may be deleted, because no result depends on them.
 	certificates := m.attestationView(m.txn)
 	certified, err := certificates.Certified()
 	if err != nil || number >= certified-1 {
@@ -126,6 +130,8 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 	return nil
 }
 
+// computeSeal updates the state commitment, and returns a seal of the current ledger and state. It does not store the
+// seal.
 func (m *Machine) computeSeal() (*entry.Seal, error) {
 	state, err := m.updateCommitment()
 	if err != nil {
@@ -150,6 +156,7 @@ func (m *Machine) putSeal(s *entry.Seal) error {
 
 func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return loadSeal(m.txn, number) }
 
+// loadSeal returns the seal with a number, [ErrNotFound], or [merkle.ErrPruned].
 func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("checkpoint %d: %w", number, ErrNotFound)
@@ -159,7 +166,8 @@ func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
 	return s, translatePrunedError(g, number, err)
 }
 
-// loadNextSeal returns the first stored seal from a number on, or [ErrNotFound].
+// loadNextSeal returns the first stored seal whose number is at least number, or [ErrNotFound]. Seal numbers can have
+// gaps.
 func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	seal, err := loadSealByKey(g, sealKey(number))
 	if !errors.Is(err, ErrNotFound) {
@@ -173,7 +181,7 @@ func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
 	return loadSealByKey(g, sealKey(numbers[0]))
 }
 
-// listSealNumbers returns the numbers of at most countMax stored seals, from a number on.
+// listSealNumbers returns the numbers of up to countMax stored seals, starting at from.
 func listSealNumbers(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
 	err = g.Scan(sealKey(from), []byte{keySeal + 1}, func(key, _ []byte) error {
 		number, err := kv.ParseIndex(key[1:])
@@ -190,8 +198,8 @@ func loadSealByKey(g store.Getter, key []byte) (*entry.Seal, error) {
 	return kv.Get[entry.Seal](g, key, fmt.Sprintf("checkpoint %q", key))
 }
 
-// ApplySeal records a seal of the region. The machine must have applied exactly the entries that the seal covers. It
-// returns [ErrDiverged] if it computes another seal.
+// ApplySeal records a seal of the region on a replica that follows the ledger without Raft. The machine must have
+// applied exactly the entries that the seal covers. It returns [ErrDiverged] if it computes a different seal.
 func (m *Machine) ApplySeal(s *entry.Seal) error {
 	if m.stopErr != nil {
 		return m.stopErr
@@ -205,6 +213,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 		return m.stop(err)
 	}
 
+	// A follower may skip seals, so it takes the number from s instead of counting.
 	computed.Number = s.Number
 	if string(computed.Body()) != string(s.Body()) {
 		diverged := fmt.Errorf("%w: checkpoint %d of size %d: recorded %q, replayed %q",
@@ -223,7 +232,8 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 	return nil
 }
 
-// StateRoot returns the state commitment as of now, which a seal would have.
+// StateRoot returns the current state commitment, as a seal would record it. It commits the updated prefix tree, so
+// only the goroutine that applies commands may call it.
 func (m *Machine) StateRoot() ([32]byte, error) {
 	if m.stopErr != nil {
 		return [32]byte{}, m.stopErr

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// UncertifiedSealsMax is the number of seals that may wait for their certificates. Further seals are withheld until one
-// is certified. Proofs do not wait.
+// UncertifiedSealsMax is the number of seals that may be awaiting certificates. Further seals are withheld until one is
+// certified. Proofs do not wait.
 const UncertifiedSealsMax = 4
 
 // ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
@@ -47,8 +47,8 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	return res, nil
 }
 
-// isSealBacklogFull reports whether the maximum number of seals wait for their certificates. Seals under an earlier
-// document do not count: they get none of their own, and the next certificate covers them.
+// isSealBacklogFull reports whether [UncertifiedSealsMax] seals are awaiting certificates under the active federation
+// document.
 func (m *Machine) isSealBacklogFull() (bool, error) {
 	certified, err := m.attestationView(m.txn).Certified()
 	if err != nil || m.meta.Seals-certified < UncertifiedSealsMax {
@@ -58,10 +58,13 @@ func (m *Machine) isSealBacklogFull() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
+	// Seals under an earlier document do not count. They will never get their own certificate, and the next one covers
+	// them.
 	return oldest.Document == m.head.Document, nil
 }
 
-// CertifiedSize returns the number of entries that the newest certificate covers.
+// CertifiedSize returns the number of entries that the latest certificate covers.
 func (v *View) CertifiedSize() (int64, error) {
 	next, err := v.Attestation().Certified()
 	if err != nil || next == 0 {
@@ -74,7 +77,7 @@ func (v *View) CertifiedSize() (int64, error) {
 	return s.Size, nil
 }
 
-// LatestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
+// LatestCertificate returns the latest certificate of the region's ledger and its seal, or a nil seal if there is none.
 func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	next, err := v.Attestation().Certified()
 	if err != nil || next == 0 {
@@ -85,10 +88,11 @@ func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	return seal, note, errors.Join(err1, err2)
 }
 
-// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its newest
-// certificate alone, as in a federation of one region. The document in force does not tell, because it may be newer
-// than the certificate.
+// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its latest
+// certificate alone, as in a federation of one region.
 func (v *View) AttestedSize() (int64, error) {
+	// Count the note's signature lines. The number of regions in the active document does not tell, because that
+	// document may be newer than the certificate.
 	seal, note, err := v.LatestCertificate()
 	signatures := bytes.Count(note, []byte("\n— "))
 	if err != nil || signatures < 2 {
@@ -116,7 +120,7 @@ type SealCertificate struct {
 	Note []byte
 }
 
-// CertificatesFrom lists the certificates of the seals from a number on, in order. It returns at most countMax.
+// CertificatesFrom lists the certificates in order, starting at the seal with a number. It returns at most countMax.
 func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
 	err = v.Attestation().Certificates(number, countMax, func(number int64, signed []byte) error {
 		seal, err := v.SealAt(number)

@@ -11,27 +11,27 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.
+// sealedViewsMax is the number of sealed states that are kept: the latest certified one, and all later ones.
 const sealedViewsMax = UncertifiedSealsMax + 1
 
-// sealedStates keeps views of the state at recent seals, to prove the state of sessions at a seal after the state has
-// changed. Any seal without a certificate may be certified next, so all of them are kept.
+// sealedStates keeps views of the state at recent seals, so that a session can be proved at a seal after the state has
+// moved on. Any uncertified seal may be certified next, so all of them are kept.
 type sealedStates struct {
-	mu        sync.Mutex     // protects the other fields but readers
+	mu        sync.Mutex     // protects views and certified
 	views     []*sealedView  // by seal, oldest first; at most sealedViewsMax
 	certified int64          // the seals below this number are certified or covered by a later certificate
 	readers   sync.WaitGroup // close waits for them
 }
 
-// sealedView is a view with a count of its uses. It is closed after the last one.
+// sealedView is a reference-counted view of the state at a seal. It is closed when the last reference is released.
 type sealedView struct {
 	seal     *entry.Seal
 	view     *View
-	refs     int                          // 1 for sealed, and 1 for each reader; guarded by sealed.mu
+	refs     int                          // 1 for sealedStates, plus 1 per reader; guarded by sealedStates.mu
 	activity func() (*activityMap, error) // loads the activity map and its tree, once
 }
 
-// add adds the view of a seal.
+// add takes ownership of v, the view of the state at seal, and evicts views that are no longer needed.
 func (s *sealedStates) add(v *View, seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +61,8 @@ func (s *sealedStates) setCertified(next int64) error {
 	return s.evictObsolete()
 }
 
-// evictObsolete removes the views before the newest certified seal. If there are still too many, it removes the oldest
-// ones without a certificate. The caller holds the mutex.
+// evictObsolete releases the views before the latest certified seal. If there are still too many, it releases the
+// oldest uncertified ones. The caller must hold mu.
 func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
 		obsolete := v.seal.Number < s.certified-1
@@ -84,7 +84,7 @@ func (s *sealedStates) evictObsolete() (err error) {
 	return err
 }
 
-// release ends one use of a view. The caller holds the mutex.
+// release drops one reference to a view, and closes it after the last. The caller must hold mu.
 func (s *sealedStates) release(v *sealedView) error {
 	v.refs--
 	if v.refs > 0 {
@@ -93,7 +93,8 @@ func (s *sealedStates) release(v *sealedView) error {
 	return v.view.Close()
 }
 
-// acquire returns the newest view whose seal matches, or [ErrNoSeal]. The reader must call done.
+// acquire returns a reference to the latest view whose seal matches, or [ErrNoSeal]. It calls match with mu held. The
+// caller must call done to release the view.
 func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,19 +128,22 @@ func (s *sealedStates) close() error {
 	return err
 }
 
-// retainSealedState keeps a view of the state at a seal, which was just committed.
+// retainSealedState keeps a view of the current state, for proofs of sessions at seal. The seal must have just been
+// committed.
 func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	v, err := m.View()
 	if err != nil {
 		return err
 	}
 
-	// On an idle node this view stays open without end. It reads only the records of sessions that have not expired.
+	// On an idle node this view stays open indefinitely, and would keep pruning from freeing disk space. It needs only
+	// the records of unexpired sessions.
 	v.snap.AllowCuts()
 	return m.sealedStates.add(v, seal)
 }
 
-// publishCertified tells sealed about the certificate that the current call committed, if there is one.
+// publishCertified tells m.sealedStates about the certificate that was just committed, if there is one, so that it can
+// release older views.
 func (m *Machine) publishCertified() error {
 	if m.newlyCertified == 0 {
 		return nil
@@ -149,7 +153,8 @@ func (m *Machine) publishCertified() error {
 	return m.sealedStates.setCertified(next)
 }
 
-// restoreSealedState keeps a view of the newest seal at start, unless entries were appended since.
+// restoreSealedState initializes m.sealedStates at startup. Views do not survive a restart, so it can retain the state
+// at the latest seal only if no entries were appended since.
 func (m *Machine) restoreSealedState() error {
 	certified, err := m.attestationView(m.st).Certified()
 	if err != nil {
@@ -170,24 +175,25 @@ func (m *Machine) restoreSealedState() error {
 	return m.retainSealedState(last)
 }
 
-// ErrNoSeal is returned if this replica does not have the state at the newest seal, or at the newest certified one. A
+// ErrNoSeal is returned if this replica does not have the state at the latest seal, or at the latest certified one. A
 // replica that has just started can lack it until the next seal.
 var ErrNoSeal = errors.New("this node cannot prove a session yet because no checkpoint has been created or certified " +
 	"since it started; try again after the next checkpoint")
 
-// ProveSealed proves the state of a session at the newest seal. It returns [ErrNotFound] if there was no such session,
+// ProveSealed proves the state of a session at the latest seal. It returns [ErrNotFound] if there was no such session,
 // and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
 func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
 	return m.proveSession(sessionID, func(*entry.Seal) bool { return true })
 }
 
-// ProveCertified is [Machine.ProveSealed] at the newest certified seal, whose certificate [View.Certificate] returns.
+// ProveCertified is [Machine.ProveSealed] at the latest certified seal, whose certificate [View.Certificate] returns.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
 	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certified-1 })
 }
 
-// proveSession proves the state of a session at the newest matching seal. It calls match with the mutex of sealed held.
+// proveSession proves the state of a session at the latest seal that matches: it returns the session's record, and the
+// Merkle path from its bit in the activity map to the state commitment. It calls match with m.sealedStates.mu held.
 func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
 	sealed, done, err := m.sealedStates.acquire(match)
 	if err != nil {

@@ -15,18 +15,18 @@ import (
 )
 
 // A snapshot is the state at a certified seal. With it and the entries since its horizon, a replica can continue
-// without executing anything before it. It holds only what the checkpoint covers. The receiver derives all other
-// records. Package snapshot has the file and verifies the certificate.
+// without replaying earlier entries. It holds only what the checkpoint covers. The receiver derives all other records.
+// Package snapshot defines the file format and verifies the certificate.
 
 // SnapshotRecord is a record of the store that a snapshot holds.
 type SnapshotRecord struct{ Key, Value []byte }
 
-// KeptEntry returns the text of the entry in a record, if it is one of [View.KeptEntries].
+// KeptEntry returns the canonical form of the entry in the record, if it is one of [View.KeptEntries].
 func (r SnapshotRecord) KeptEntry() (text []byte, ok bool) {
 	return r.Value, bytes.HasPrefix(r.Key, statePermanentEntry.Key(""))
 }
 
-// AtCertified calls read with the machine's newest certified seal and a view of the state at that seal, which it must
+// AtCertified calls read with the machine's latest certified seal and a view of the state at that seal, which it must
 // not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.
 func (v *View) AtCertified(read func(sealed *View, seal *entry.Seal) error) error {
 	certified, err := v.Attestation().Certified()
@@ -67,26 +67,26 @@ func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) err
 	return v.Documents().Export(ctx, asStored)
 }
 
-// BatchItemsMax is the most entries or leaf hashes in a [Batch].
+// BatchItemsMax is the maximum number of entries or leaf hashes in a [Batch].
 const BatchItemsMax = 1 << 14
 
-// Want is the part of a ledger that an [Import] needs next.
+// Want is a request for the part of a ledger that an [Import] needs next.
 type Want struct {
 	_     struct{} `cbor:",toarray"`
 	From  int64    // index of the first leaf
 	First int64    // before this index, leaf hashes are enough
 	Size  int64    // of the certified ledger
-	Edge  bool     // the import has no leaves yet, so it needs the edge, and accepts any From up to First
+	Edge  bool     // the import is empty: it needs [Batch.Edge], and accepts any From up to First
 }
 
-// Batch answers a [Want] with leaf hashes or with entries.
+// Batch is the response to a [Want]. It contains either leaf hashes or entries.
 type Batch struct {
 	_       struct{} `cbor:",toarray"`
 	From    int64
-	Edge    []merkle.Hash // of the tree before From; only if it was wanted
+	Edge    []merkle.Hash // right edge of the Merkle tree before From; only if requested
 	Hashes  []merkle.Hash
 	Entries [][]byte
-	Proof   []merkle.Hash // that the certified tree begins with the one that ends with this batch
+	Proof   []merkle.Hash // consistency proof from the end of this batch to the certified tree
 }
 
 // BatchSource is a ledger from which an import can be fed, such as a [ledger.View].
@@ -97,8 +97,8 @@ type BatchSource interface {
 	Entries(from, to int64, bytesMax int) ([][]byte, error)
 }
 
-// ReadBatch answers an untrusted [Want] with about bytesMax bytes. It returns [merkle.ErrPruned] if the ledger no
-// longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or if the want makes no sense.
+// ReadBatch responds to an untrusted [Want] with about bytesMax bytes. It returns [merkle.ErrPruned] if the ledger no
+// longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or the request is invalid.
 func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
 	size, err := source.Size()
 	if err != nil {
@@ -132,7 +132,8 @@ func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
 	return batch, err
 }
 
-// readEdge moves the batch to the beginning of a tile whose hashes the source has, at most to first.
+// readEdge chooses where an import starts, and sets b.Edge to the Merkle tree's right edge there. It moves b.From up to
+// the oldest hash that source has, caps it at first, and rounds it down to a tile boundary.
 func (b *Batch) readEdge(source BatchSource, first int64) error {
 	oldest, err := source.FirstHash()
 	if err != nil {
@@ -144,4 +145,5 @@ func (b *Batch) readEdge(source BatchSource, first int64) error {
 	return err
 }
 
+// endIndex returns the index after the batch's last leaf.
 func (b *Batch) endIndex() int64 { return b.From + int64(len(b.Hashes)+len(b.Entries)) }

@@ -20,7 +20,7 @@ import (
 // Errors of an import.
 var (
 	// ErrSnapshot is returned if a snapshot is malformed, or differs from what its certificate covers. Discard the
-	// store, and take another snapshot.
+	// store, and fetch another snapshot.
 	ErrSnapshot = errors.New("invalid snapshot")
 	// ErrBatch is returned if a batch is not the next part of the certified ledger. The import has not changed.
 	ErrBatch = errors.New("the batch is not the next part of the certified ledger")
@@ -28,20 +28,22 @@ var (
 	ErrNoImport = errors.New("no import is in progress")
 )
 
-// An import commits when it has collected this many writes or bytes. That bounds its memory, but for the activity map.
+// An import commits when it has collected this many writes or bytes. That bounds its memory, except for the activity
+// map.
 const (
 	importWritesMax = 4096
 	importBytesMax  = 4 << 20
 )
 
-// importEntriesMax is the most entries since the horizon. Their activity map takes a GiB.
+// importEntriesMax limits the number of entries since the horizon. At the limit, their activity map takes 1 GiB.
 const importEntriesMax = 1 << 33
 
-// Notes of an unfinished import, under keyImport. The key alone has its [importPosition].
+// Kinds of temporary records of an unfinished import. Their keys begin with keyImport, which by itself holds the
+// [importPosition].
 const (
-	tempRecord  = 'r' // ‖ index: record of the session that this entry changed last
-	tempSession = 's' // ‖ session id: [sessionProgress]
-	tempParent  = 'p' // ‖ head that a step extends, other than its session's newest: index of its entry, or 0
+	tempRecord  = 'r' // ‖ index of a session's latest entry: the session's record from the snapshot
+	tempSession = 's' // ‖ session ID: [sessionProgress]
+	tempParent  = 'p' // ‖ head that a step extends, unless it was the session's latest: index of its entry, or 0
 )
 
 func tempKey(kind byte, id string) []byte { return append([]byte{keyImport, kind}, id...) }
@@ -55,17 +57,17 @@ type importPosition struct {
 	_           struct{} `cbor:",toarray"`
 	Seal        entry.Seal
 	Certificate []byte
-	Verified    bool  // the store has all records of the snapshot, and they give the certified state
-	First       int64 // the first entry
-	Begun       bool  // the ledger has its edge
+	Verified    bool  // all records of the snapshot are stored, and match the certified state
+	First       int64 // first entry to import; before it, only hashes are imported
+	Begun       bool  // the ledger was initialized from [Batch.Edge]
 	Leaves      int64 // index of the next leaf
 	Rows        int64 // index of the next entry whose row is missing
 	Finished    bool
 }
 
 // Import fills a store from a snapshot and from the entries since its horizon. It executes nothing, and trusts only the
-// checkpoint. Begin or resume it, call [Import.Add] until [Import.Next] wants no more, and then [Import.Finish]. Until
-// then, [Open] refuses the store. Only one goroutine at a time may use it.
+// checkpoint. Begin or resume it, call [Import.Add] until [Import.Next] returns false, and then [Import.Finish]. Until
+// then, [Open] rejects the store. Only one goroutine at a time may use it.
 type Import struct {
 	st       store.Store
 	txn      *kv.Tx
@@ -76,9 +78,9 @@ func newImport(st store.Store) *Import {
 	return &Import{st: st, txn: kv.NewTx(st, st)}
 }
 
-// BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state that a
-// certificate names. The caller must have verified the certificate. Its seal gets the given number, which is local to
-// each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
+// BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state
+// commitment in a certificate. The caller must have verified the certificate. Its seal gets the given number, which is
+// local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
 func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
@@ -100,7 +102,8 @@ func BeginImport(
 
 	imp := newImport(st)
 
-	// No certificate covers the number. A false 0 would make this replica believe that it lacks no earlier seal.
+	// The certificate does not cover the seal's number, so a peer can lie about it. A false 0 would make this replica
+	// believe that it has all earlier seals.
 	if point.Size > 1 {
 		sealNumber = max(sealNumber, 1)
 	}
@@ -125,7 +128,7 @@ func BeginImport(
 	return imp, st.Sync()
 }
 
-// ResumeImport continues the import in a store, also one that has finished. It returns [ErrNoImport] if there is none
+// ResumeImport continues the import in a store, even one that has finished. It returns [ErrNoImport] if there is none
 // for the region.
 func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 	imp := newImport(st)
@@ -138,7 +141,7 @@ func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 	return imp, nil
 }
 
-// checkImportFinished refuses a store that has only a part of a snapshot.
+// checkImportFinished returns [ErrStop] if the store contains a partially imported snapshot.
 func checkImportFinished(g store.Getter) error {
 	var position importPosition
 	found, err := kv.Load(g, []byte{keyImport}, &position)
@@ -148,7 +151,7 @@ func checkImportFinished(g store.Getter) error {
 	return err
 }
 
-// Checkpoint returns the certified checkpoint at which the store will be.
+// Checkpoint returns the certified checkpoint that the store will match when the import is finished.
 func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Seal.Checkpoint() }
 
 // Progress returns how many entries the import has received, and how many it needs in all.
@@ -156,7 +159,7 @@ func (imp *Import) Progress() (done, total int64) {
 	return max(imp.position.Leaves-imp.position.First, 0), imp.position.Seal.Size - imp.position.First
 }
 
-// commit writes the transaction with the position that it reaches.
+// commit atomically commits imp.txn together with next, the position at which the import would resume.
 func (imp *Import) commit(next importPosition) error {
 	defer imp.txn.Reset()
 
@@ -170,17 +173,19 @@ func (imp *Import) commit(next importPosition) error {
 	return nil
 }
 
-// stateLoader writes the records of a snapshot.
+// stateLoader writes the records of a snapshot to the store, and rebuilds the state commitment from them.
 type stateLoader struct {
 	*Import
-	lastKey       []byte              // of the state
+	lastKey       []byte              // key of the previous state record
 	changes       []prefixtree.Change // not yet in the tree
 	bufferedBytes int                 // of the values in the transaction
 	head          headRecord
-	activity      *activityMap      // nil until all records of the state have come
-	missingDocs   map[[32]byte]bool // documents that the state names, and that have not come yet
+	activity      *activityMap      // nil until all state records have arrived
+	missingDocs   map[[32]byte]bool // documents that the state references, and that have not arrived yet
 }
 
+// addRecord stores one untrusted record of the snapshot, and commits if enough are buffered. It returns [ErrSnapshot]
+// for an invalid record, or one of a kind that the checkpoint does not cover.
 func (l *stateLoader) addRecord(r SnapshotRecord) (err error) {
 	if err := store.CheckWrites([]store.Write{{Key: r.Key, Value: r.Value}}); err != nil {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
@@ -219,6 +224,8 @@ func (l *stateLoader) flush() (root [32]byte, err error) {
 	return root, l.commit(l.position)
 }
 
+// addState stores a record of the table [kv.State], and queues it for the prefix tree. These records must arrive in
+// ascending key order, and before all session records.
 func (l *stateLoader) addState(r SnapshotRecord) error {
 	if l.activity != nil || bytes.Compare(l.lastKey, r.Key) >= 0 {
 		return errors.New("record is out of order")
@@ -238,14 +245,16 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 	return nil
 }
 
-// indexDocumentEntry derives the record of a kept entry that names a document.
+// indexDocumentEntry checks the permanent copy of an entry. If the entry references a federation document, it indexes
+// the reference and adds the document to l.missingDocs.
 func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 	entry, err := entry.Parse(record.Value)
 	if err != nil {
 		return err
 	}
 
-	// A later entry would overwrite a forged record at its index, but not what is derived from it here.
+	// Reject a copy under a wrong or future index. A later entry would overwrite such a forged record, and so hide it
+	// from later verifications, but would not undo what is derived from it here.
 	if !bytes.Equal(record.Key, permanentEntryKey(entry.Index)) || entry.Index >= l.position.Seal.Size {
 		return fmt.Errorf("it has entry %d of %d", entry.Index, l.position.Seal.Size)
 	}
@@ -254,12 +263,14 @@ func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 	return nil
 }
 
-// initActivityMap makes an empty activity map from the horizon on, unless there is one.
+// initActivityMap creates an empty activity map that covers the entries from the horizon to the seal, unless there is
+// one. That ends the state records.
 func (l *stateLoader) initActivityMap() error {
 	if l.activity != nil {
 		return nil
 	}
 
+	// The head record is not verified yet, so its horizon must not cause an unbounded allocation.
 	horizon := l.head.History.Horizon
 	if horizon < 0 || horizon >= l.position.Seal.Size || l.position.Seal.Size-horizon > importEntriesMax {
 		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.position.Seal.Size)
@@ -270,7 +281,8 @@ func (l *stateLoader) initActivityMap() error {
 	return nil
 }
 
-// addSession sets the bit of a session's last entry. The record itself is verified when that entry comes.
+// addSession sets the activity bit of a session's latest entry, and stores the session's record temporarily.
+// [Import.verifySessionRecord] checks the record when that entry arrives.
 func (l *stateLoader) addSession(r SnapshotRecord) error {
 	if err := l.initActivityMap(); err != nil {
 		return err
@@ -286,7 +298,8 @@ func (l *stateLoader) addSession(r SnapshotRecord) error {
 	return nil
 }
 
-// verify compares all records with the certified state, and commits them as verified.
+// verify checks that the loaded records reproduce the certified state commitment, and that no document is missing. It
+// then marks the import as verified, and sets where the ledger import starts.
 func (l *stateLoader) verify(cfg Config) error {
 	if err := l.initActivityMap(); err != nil {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
@@ -304,7 +317,8 @@ func (l *stateLoader) verify(cfg Config) error {
 			ErrSnapshot, len(l.missingDocs))
 	}
 
-	// Only now is the version believed. Otherwise a peer could tell the operator to install another program.
+	// Trust the state version only after the state is verified. Otherwise a peer could trick the operator into
+	// installing another binary.
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
 	}
@@ -321,7 +335,7 @@ func (l *stateLoader) verify(cfg Config) error {
 	return l.commit(next)
 }
 
-// Next returns the part of the ledger that the import needs next, or false if it has all.
+// Next returns the part of the ledger that the import needs next, or false if it is complete.
 func (imp *Import) Next() (want Want, more bool) {
 	pos := &imp.position
 	return Want{From: pos.Leaves, First: pos.First, Size: pos.Seal.Size, Edge: !pos.Begun}, pos.Leaves < pos.Seal.Size
@@ -357,10 +371,13 @@ func (imp *Import) Add(batch *Batch) error {
 	return imp.commit(next)
 }
 
-// isNextBatch reports whether a batch has the leaves that come next, with entries exactly from the first entry on.
+// isNextBatch reports whether a batch starts where the import left off, and has the right kind of items: hashes before
+// the first entry to import, and entries from there on.
 func (imp *Import) isNextBatch(batch *Batch) bool {
 	pos := &imp.position
 	follows := batch.From == pos.Leaves
+
+	// The source chooses where the first batch starts, because it may have pruned older hashes.
 	if !pos.Begun {
 		follows = batch.From >= 0 && batch.From <= pos.First && batch.From == roundDownToGroup(batch.From)
 	}
@@ -374,7 +391,8 @@ func (imp *Import) isNextBatch(batch *Batch) bool {
 	return len(batch.Hashes) == 0
 }
 
-// appendLeaves appends a batch to the transaction, and checks that the certified tree begins with the result.
+// appendLeaves appends a batch to the transaction, and verifies its consistency proof: the resulting ledger must be a
+// prefix of the certified one.
 func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	for _, leaf := range batch.Hashes {
 		if err := log.AppendLeaf(imp.txn.Txn, leaf); err != nil {
@@ -394,7 +412,8 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	return merkle.CheckConsistency(batch.Proof, imp.position.Seal.Size, imp.position.Seal.Root, log.Size(), root)
 }
 
-// openLog returns the ledger to which a batch is appended. The first batch begins it, in the transaction.
+// openLog returns the ledger to which a batch is appended. For the first batch, it initializes the ledger from the
+// batch's edge, in the transaction.
 func (imp *Import) openLog(batch *Batch) (*ledger.Log, error) {
 	if imp.position.Begun {
 		return ledger.Open(imp.st)

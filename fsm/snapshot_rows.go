@@ -12,32 +12,33 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Rows decide rollbacks and replays, but no checkpoint covers them, so an import derives them from the entries. It
-// needs two passes. A session may have begun before the first entry, and only its last record tells how many steps it
-// had by then. But rows can only be appended.
+// Rollbacks and replay protection depend on rows, but no checkpoint covers them, so an import derives them from the
+// entries. It needs two passes. A session may have begun before the first entry, and only its last record tells how
+// many steps it had by then. Rows can only be appended, so the first pass finds that number, and the second writes the
+// rows.
 //
 // The rows equal those of a replica that has executed everything, with two exceptions that execution never sees. A link
 // to an entry before the first one is 0. And if a session began before that entry and has expired, its steps count
 // from 1.
 
-// sessionProgress is what an import knows of a session.
+// sessionProgress is the temporary record in which an import tracks a session during both passes.
 type sessionProgress struct {
 	_ struct{} `cbor:",toarray"`
 
-	// Of the first pass:
-	Steps  uint64 // that it has seen
-	Opened bool   // it has seen session.open
+	// Set by the first pass:
+	Steps  uint64 // steps seen so far
+	Opened bool   // the entry that opened the session was seen
 	Head   string // of the last step
 
-	// Of the second pass:
+	// Set by the second pass:
 	Number   uint64 // of the next step; 0 if it is not known
 	Previous int64  // entry of the last step
 }
 
 func encodeIndex(index int64) []byte { return kv.Numbered(0, index)[1:] }
 
-// scanEntry is the first pass over a certified entry. It counts the steps of its session, and notes a parent that the
-// second pass must remember.
+// scanEntry is the first pass over a certified entry. If the entry is a session step, it counts the step, and verifies
+// the session's record if it is the last one.
 func (imp *Import) scanEntry(index int64, data []byte) error {
 	entry, err := entry.Parse(data)
 	if err != nil {
@@ -53,6 +54,8 @@ func (imp *Import) scanEntry(index int64, data []byte) error {
 		return err
 	}
 
+	// The second pass assumes that a step extends the session's previous one. Mark any other parent, so that
+	// [Import.linkRow] saves its index.
 	payload := &entry.Envelope.Payload
 	if entry.OpensSession() {
 		progress.Opened = true
@@ -68,7 +71,8 @@ func (imp *Import) scanEntry(index int64, data []byte) error {
 	return kv.Save(imp.txn, key, &progress)
 }
 
-// verifySessionRecord compares the snapshot's record of a session with the entry, if that is the session's last one.
+// verifySessionRecord compares the snapshot's record of a session with the hash in entry, if that is the session's
+// latest entry. It returns [ErrSnapshot] if they differ, and otherwise indexes the session by its ID.
 func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress *sessionProgress) error {
 	record, err := imp.txn.Get(tempRecordKey(index))
 	if errors.Is(err, ErrNotFound) {
@@ -85,6 +89,7 @@ func (imp *Import) verifySessionRecord(index int64, entry *entry.Entry, progress
 			ErrSnapshot, entry.Outcome.Session, index)
 	}
 
+	// The session began before the first imported entry, so derive the number of its first imported step.
 	if !progress.Opened {
 		progress.Number = decoded.Session.Nodes - progress.Steps
 	}
@@ -119,7 +124,7 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 	return imp.st.Sync()
 }
 
-// deriveNextBatch is one commit of the second pass.
+// deriveNextBatch runs the second pass over the next batch of entries, and commits the result.
 func (imp *Import) deriveNextBatch() error {
 	next := imp.position
 	entries, err := ledger.View{Reader: imp.st}.Entries(next.Rows, next.Rows+groupEntries, importBytesMax)
@@ -135,7 +140,8 @@ func (imp *Import) deriveNextBatch() error {
 	return imp.commit(next)
 }
 
-// deriveRecords writes the records that follow from an entry.
+// deriveRecords writes the records that execution would have written for an entry: its row, its session record, and its
+// index records.
 func (imp *Import) deriveRecords(index int64, data []byte) error {
 	e, err := entry.Parse(data)
 	if err != nil {
@@ -161,7 +167,8 @@ func (imp *Import) deriveRecords(index int64, data []byte) error {
 	return nil
 }
 
-// linkRow completes the row of a step, as [Machine.writeSessionChange] does.
+// linkRow fills in the node number and the links of a session step's row, and updates the step index, as
+// [Machine.writeSessionChange] does during execution.
 func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err error) {
 	var progress sessionProgress
 	key := tempKey(tempSession, entry.Outcome.Session)
@@ -194,7 +201,8 @@ func (imp *Import) linkRow(index int64, entry *entry.Entry, step *row) (err erro
 	return kv.Save(imp.txn, key, &progress)
 }
 
-// findParent returns the entry that made a head. Without a note from the first pass, it is the session's previous one.
+// findParent returns the index of the entry that created head. Unless the first pass marked head, that is previous, the
+// session's previous entry.
 func (imp *Import) findParent(head string, previous int64) (int64, error) {
 	stored, err := imp.txn.Get(tempKey(tempParent, head))
 	if errors.Is(err, ErrNotFound) {
@@ -206,7 +214,8 @@ func (imp *Import) findParent(head string, previous int64) (int64, error) {
 	return kv.ParseIndex(stored)
 }
 
-// deleteTempRecords deletes the notes of both passes. The last deletions stay in the transaction.
+// deleteTempRecords deletes the temporary records of both passes in batches. The last batch stays uncommitted in
+// imp.txn.
 func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	return imp.st.Scan([]byte{keyImport, 0}, []byte{keyImport + 1}, func(key, _ []byte) error {
 		imp.txn.Delete(key)

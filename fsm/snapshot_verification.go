@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// A mirror that starts from a snapshot takes its state from signatures. Its region may have missed the retirement of
-// those keys, and cannot know that at the time. So the state must be verified again after each change of keys; see
-// "Imported states" in docs/design/safety.md. This file has the records for that.
+// A mirror that starts from a snapshot trusts its state because of signatures. Its region may have missed the
+// retirement of those keys, and cannot know that at the time. So the state must be verified again after each change of
+// keys; see "Imported states" in docs/design/safety.md. This file has the records for that.
 
 // AnyVersion is the [Verification.Version] of a state that does not depend on signatures, and so never expires.
 const AnyVersion = math.MaxInt64
@@ -54,7 +54,7 @@ func (v *View) Verifications() (list Verifications, err error) {
 }
 
 // VerifiedFrom returns the size from which a mirror's states are verified under the keys of a document. If ok is false,
-// use only data from the mirror that verifies itself, such as a consistency proof.
+// use only self-verifying data from the mirror, such as a consistency proof.
 func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err error) {
 	list, err := v.Verifications()
 	if err != nil {
@@ -86,6 +86,6 @@ func (m *Machine) RecordVerification(verification Verification) error {
 		return err
 	}
 
-	// A lost record cannot be repeated once the keys have changed again.
+	// Sync, because a lost verification cannot be repeated once the keys have changed again.
 	return m.st.Sync()
 }

@@ -9,19 +9,19 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// LatestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
-// version in force, and later entries can raise it.
+// LatestStateVersion is the latest state version that this binary supports. The genesis entry of a ledger sets the
+// initial version, and later entries can raise it.
 const LatestStateVersion = 4
 
-// headRecord is the part of the state that every entry changes.
+// headRecord is the state record with the region's global values, such as log time. Every entry changes it.
 type headRecord struct {
 	_              struct{} `cbor:",toarray"`
 	StateVersion   int64
 	TimeMillis     int64 // log time of the last entry
 	AheadMillis    int64 // how far log time was ahead of the leader's clock then
-	Document       int64
+	Document       int64 // version of the active federation document
 	DocumentDigest [32]byte
-	// TimestampWindowMillis is the longest timestamp_window_ms that was ever in force.
+	// TimestampWindowMillis is the longest timestamp_window_ms that was ever active.
 	TimestampWindowMillis int64
 	SelfRegistered        accounting.Usage // quota that all self-registered agents share
 	Access                registry.Summary
@@ -41,7 +41,7 @@ func (h *headRecord) latestTime() module.Time {
 // nextTime returns the time of the next entry, given the leader's clock.
 func (h *headRecord) nextTime(clock int64) module.Time { return h.latestTime().Next(clock) }
 
-// replicaMeta has what a replica keeps beside the replicated state.
+// replicaMeta holds what a replica stores outside the state commitment: its applied Raft index and its seal counters.
 type replicaMeta struct {
 	_        struct{} `cbor:",toarray"`
 	Index    uint64
@@ -55,7 +55,7 @@ var (
 	// ErrStop is returned if this replica must stop, for example after a command of an unknown version or an error of
 	// the store. The store has the state at the applied index.
 	ErrStop = kv.ErrStop
-	// ErrDiverged is returned if re-executing an entry gives a result other than the recorded one, or if records of the
+	// ErrDiverged is returned if replaying an entry gives a result other than the recorded one, or if records of the
 	// store contradict each other.
 	ErrDiverged = kv.ErrDiverged
 	// ErrCorrupt is returned if a record of the state does not match the state commitment.

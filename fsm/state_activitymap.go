@@ -14,12 +14,13 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// activityMap is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last
-// that changed its session. The entry has the hash of the session's record, so the map and the ledger together commit
-// to the state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The
-// root of the map is that of an RFC 6962 tree over its chunks. The bits before the horizon are zero.
+// activityMap tracks which session records are current (decision 0025). It has a bit for each entry of the ledger,
+// which is set if the entry is the latest one that changed its session. The entry has the hash of the session's record,
+// so the map and the ledger together commit to the state of every session. A step costs one set bit and one cleared
+// bit, however many sessions there are. The root of the map is that of an RFC 6962 tree over its chunks. The bits
+// before the horizon are zero.
 type activityMap struct {
-	firstChunk int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
+	firstChunk int // number of chunks[0]; hashes[level] begins at firstChunk>>level
 	chunks     []activityChunk
 	hashes     [][]merkle.Hash // by level, leaves first; a node without a sibling is repeated on the next level
 	stale      []int           // chunks that changed since hashes were computed
@@ -31,6 +32,8 @@ type activityChunk struct {
 	stale, unsaved bool
 }
 
+// loadActivityMap reads the stored chunks, which must be contiguous from the one that contains the horizon. The tree is
+// computed by the first call of [activityMap.root].
 func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 	a := &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
@@ -45,12 +48,14 @@ func loadActivityMap(r store.Reader, horizon int64) (*activityMap, error) {
 	return a, err
 }
 
-// chunkOf returns the place in chunks of an entry's bit. It is negative if that chunk is no longer stored.
+// chunkOf returns the index in a.chunks of the chunk with an entry's bit. It is negative if that chunk is no longer
+// stored.
 func (a *activityMap) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.firstChunk }
 
-// discardBefore clears all bits before the horizon, and drops the chunks before its own.
+// discardBefore clears all bits before the horizon, and deletes the chunks that lie entirely before it.
 func (a *activityMap) discardBefore(txn *kv.Tx, horizon int64) {
 	if dropped := a.chunkOf(horizon); dropped > 0 {
+		// Dropping chunks renumbers the rest, so save them first, and then rebuild the tree.
 		a.save(txn)
 		for slot := range dropped {
 			txn.Delete(kv.Numbered(keyActivity, int64(a.firstChunk+slot)))
@@ -84,12 +89,13 @@ func (a *activityMap) set(index int64, active bool) {
 	}
 }
 
+// isActive reports whether the entry at index is the latest one of an unexpired session.
 func (a *activityMap) isActive(index int64) bool {
 	slot := a.chunkOf(index)
 	return slot >= 0 && slot < len(a.chunks) && entry.ChunkBit(&a.chunks[slot].bits, index)
 }
 
-// markChanged marks a chunk as changed. It adds the chunk if it is the next one.
+// markChanged queues a chunk for rehashing and saving. If slot is len(a.chunks), it appends the chunk.
 func (a *activityMap) markChanged(slot int) {
 	if slot == len(a.chunks) {
 		a.chunks = append(a.chunks, activityChunk{})
@@ -115,7 +121,7 @@ func (a *activityMap) save(txn *kv.Tx) {
 	a.unsaved = a.unsaved[:0]
 }
 
-// root brings the tree up to date and returns its root.
+// root returns the Merkle root over all chunks. It first rehashes the paths above the chunks that changed.
 func (a *activityMap) root() merkle.Hash {
 	switch {
 	case len(a.chunks) == 0:
@@ -159,7 +165,7 @@ func (a *activityMap) root() merkle.Hash {
 	return a.hashes[len(a.hashes)-1][0]
 }
 
-// computeNode computes a node of the tree from the level below.
+// computeNode computes hash i of a tree level from its children, or from the chunk on level 0.
 func (a *activityMap) computeNode(level, i int) merkle.Hash {
 	if level == 0 {
 		chunk := &a.chunks[i-a.firstChunk]
@@ -167,6 +173,7 @@ func (a *activityMap) computeNode(level, i int) merkle.Hash {
 		return tlog.RecordHash(chunk.bits[:])
 	}
 
+	// RFC 6962 promotes a node without a sibling unchanged.
 	left := a.node(level-1, 2*i)
 	if 2*i+1 == a.width(level-1) {
 		return left
@@ -177,7 +184,7 @@ func (a *activityMap) computeNode(level, i int) merkle.Hash {
 // width returns the number of nodes on a level, including those that are not stored.
 func (a *activityMap) width(level int) int { return (a.firstChunk >> level) + len(a.hashes[level]) }
 
-// node returns a node of the tree. Those that are not stored cover only zeros.
+// node returns a node of the tree. Nodes before the first stored chunk cover only zeros, so their hash is computed.
 func (a *activityMap) node(level, i int) merkle.Hash {
 	if slot := i - (a.firstChunk >> level); slot >= 0 {
 		return a.hashes[level][slot]

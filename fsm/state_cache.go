@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Limits of one of the [generationalCache]. The tree may have more records, because its nodes are small and a seal of a
-// large state reads several of them for each changed key.
+// Limits of one generation of a [generationalCache]. The prefix tree's cache may have more records, because its nodes
+// are small and a seal of a large state reads several of them for each changed key.
 const (
 	cacheRecordsMax     = 16 << 10
 	cacheTreeRecordsMax = 64 << 10
@@ -38,7 +38,7 @@ func (c *recordCache) clear() {
 	c.tree = newGenerationalCache(cacheTreeRecordsMax, size)
 }
 
-// cacheFor returns the cache for a key, or nil if records of its kind are not cached.
+// cacheFor returns the cache for a key's table, or nil if that table is not cached.
 func (c *recordCache) cacheFor(key []byte) *generationalCache[[]byte] {
 	switch key[0] {
 	case kv.State:
@@ -67,7 +67,7 @@ func (c *recordCache) Get(key []byte) (value []byte, err error) {
 	return append([]byte{}, value...), nil
 }
 
-// applyWrites updates the cache after a commit.
+// applyWrites updates the cache with writes that were just committed to the store.
 func (c *recordCache) applyWrites(writes []store.Write) {
 	for _, w := range writes {
 		switch g := c.cacheFor(w.Key); {
@@ -80,20 +80,20 @@ func (c *recordCache) applyWrites(writes []store.Write) {
 	}
 }
 
-// generationalCache is a cache with two generations. When the young one is full, it replaces the old one. A value in
-// the young one hides a value in the old one.
+// generationalCache approximates an LRU cache with two generations. When the young one is full, it replaces the old
+// one. A value in the young generation hides one in the old.
 type generationalCache[V any] struct {
 	young, old map[string]V
 	size       func(V) int // in bytes; 0 for the zero value
-	youngBytes int         // in young
-	recordsMax int         // records in young
+	youngBytes int         // size of the keys and values in young
+	recordsMax int         // limit for young
 }
 
 func newGenerationalCache[V any](recordsMax int, size func(V) int) generationalCache[V] {
 	return generationalCache[V]{recordsMax: recordsMax, size: size, young: map[string]V{}, old: map[string]V{}}
 }
 
-// get returns a value, which the caller must not change.
+// get returns a value, and promotes it to the young generation. The caller must not change the value.
 func (c *generationalCache[V]) get(key []byte) (value V, ok bool) {
 	value, ok = c.young[string(key)]
 	if ok {
@@ -106,7 +106,8 @@ func (c *generationalCache[V]) get(key []byte) (value V, ok bool) {
 	return value, ok
 }
 
-// put keeps value, which the caller must not change afterward.
+// put stores a value, and first rotates the generations if the young one is full. The caller must not change the value
+// afterward.
 func (c *generationalCache[V]) put(key []byte, value V) {
 	if len(c.young) >= c.recordsMax || c.youngBytes >= cacheBytesMax {
 		clear(c.old)

@@ -21,19 +21,21 @@ import (
 // index. The entry has the record's hash. The nodes of a session are not stored. Each is computed from its entry, and
 // the row of that entry has the index of the session's previous entry.
 
-// stepIndexInterval is the distance between nodes of a session that can be looked up by their number.
+// stepIndexInterval is the spacing of the step index ([keyStep]), which maps every 64th node of a session to its entry.
+// Other nodes are found by following rows backward from there.
 const stepIndexInterval = 64
 
 func sessionKey(id string) []byte {
 	return append(append(make([]byte, 0, 1+len(id)), keySession), id...)
 }
 
+// stepKey returns the key of the step index for a session's node number, rounded down to [stepIndexInterval].
 func stepKey(id string, number uint64) []byte {
 	b := append(append(make([]byte, 0, 1+len(id)+1+8), keyStep), id...)
 	return binary.BigEndian.AppendUint64(append(b, 0), number/stepIndexInterval)
 }
 
-// loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such
+// loadSession reads a session and the index of the latest entry that changed it. rec is nil if there is no such
 // session, or if it has expired.
 func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
@@ -46,6 +48,9 @@ func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, 
 	if err != nil {
 		return nil, 0, fmt.Errorf("look up session %q: %w", id, err)
 	}
+
+	// The session has expired. Its record may still be stored, but the result must not depend on what this node has
+	// pruned.
 	if index < horizon {
 		return nil, 0, nil
 	}
@@ -61,7 +66,7 @@ func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, 
 // cachedSession is a session that changed recently. It leaves the cache when the horizon passes it.
 type cachedSession struct {
 	record *sessionRecord
-	index  int64 // of the newest entry that changed it
+	index  int64 // of the latest entry that changed it
 	bytes  int   // estimate of the record's memory: twice its encoding
 }
 
@@ -78,16 +83,17 @@ func (m *Machine) lookupSession(id string) (rec *sessionRecord, index int64, err
 	return loadSession(m.txn, id, m.head.History.Horizon)
 }
 
-// sessionChange is what an entry changes in a session.
+// sessionChange is a staged update of a session, which [Machine.writeSessionChange] writes along with the entry.
 type sessionChange struct {
 	decoded  *sessionRecord
 	record   []byte // of the session after the entry; valid until the next proof
 	previous int64  // the session's previous entry; 0 if this one opens the session
-	parent   int64  // the entry that made the tip which this one extends; 0 likewise
+	parent   int64  // the entry that created the tip that this one extends; 0 likewise
 	number   uint64 // of the new node, from 0
 }
 
-// stageSessionChange prepares the session's new record for the current entry.
+// stageSessionChange encodes the session's new record into eval.change, and adds the new head, state and record hash to
+// the outcome. Nothing is written until the entry is appended.
 func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
 	m.recordBuf = rec.appendTo(m.recordBuf[:0])
 	last := rec.Session.Last
@@ -101,11 +107,12 @@ func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
 	}
 }
 
-// writeSessionChange writes what an entry changed in a session, and completes the entry's row. c is nil if the entry
-// changed none.
+// writeSessionChange writes the session record of the entry at index, updates the activity map, the indexes and the
+// cache, and fills in the links of the entry's row r. change is nil if the entry changed no session.
 func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row) {
 	m.activity.set(index, change != nil)
 	if change == nil {
+		// The records form a [store.Series], which must not have gaps.
 		m.txn.Set(kv.Numbered(keyRecord, index), nil)
 		return
 	}
@@ -126,7 +133,8 @@ func (m *Machine) writeSessionChange(change *sessionChange, index int64, r *row)
 	}
 }
 
-// nodeOf computes the session node that an entry made.
+// nodeOf reconstructs the session node that an entry created. Nodes are not stored, so it parses the entry's proof
+// again.
 func nodeOf(recorded *entry.Entry) (*session.Node, error) {
 	if recorded.Envelope == nil || recorded.Outcome.Head == "" {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, recorded.Index)
@@ -151,7 +159,7 @@ func nodeOf(recorded *entry.Entry) (*session.Node, error) {
 
 	from := session.Init
 	if recorded.OpensSession() {
-		n.Parents = nil // state_hash names the federation document
+		n.Parents = nil // state_hash references the federation document
 	} else {
 		from, _ = session.ParseState(recorded.Outcome.From) // the machine wrote it
 	}
@@ -170,15 +178,17 @@ func sessionStateOf(e *entry.Entry) (session.State, error) {
 	return state, nil
 }
 
-// Limits of the search for the ancestor that a rollback names.
+// Limits of the search for the ancestor that a rollback targets.
 const (
-	rollbackStepsMax  = 256 // number of the session's newest steps that are searched
+	rollbackStepsMax  = 256 // number of the session's latest steps that are searched
 	rollbackMergeCost = 16  // steps that a merge counts as, because its parents must be read from the entry
 )
 
-// findAncestorState returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes
-// through the session's steps, newest first, and collects the parents of every ancestor of the tip. So it knows of each
-// step whether it is an ancestor.
+// findAncestorState returns the state of the node that a rollback targets. It denies the rollback unless that node is
+// an ancestor of the tip, within the horizon and the session's last [rollbackStepsMax] steps.
+//
+// It walks all steps of the session backward. A step is an ancestor if it is the tip, or the parent of an ancestor that
+// was already visited.
 func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	rollback := &eval.act.step
 	noAncestor := module.Deny(pci.RejectInvariantFailed, session.ReasonNoAncestor)
@@ -186,7 +196,7 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 		return 0, noAncestor
 	}
 
-	// A row names one parent by its entry. The other parents of a merge are known only by their heads.
+	// A row links to one parent by its entry index. The other parents of a merge are known only by their heads.
 	parents := map[int64]bool{eval.parentIndex: true}
 	mergeParents := map[shortHead]bool{}
 	er := m.entryReader()
@@ -207,6 +217,8 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 			}
 
 			parents[r.parent] = true
+
+			// The merge's entry had to be read, so it costs more of the search limit.
 			if r.isMerge {
 				searched += rollbackMergeCost - 1
 			}
@@ -221,8 +233,8 @@ func (m *Machine) findAncestorState(eval *evaluation) (session.State, error) {
 	return 0, noAncestor
 }
 
-// visitAncestor returns the entry at index if it made the wanted node, or else nil. If it made another node by a merge,
-// the parents of that node are added to merged. r is the entry's row, which mostly saves reading the entry.
+// visitAncestor returns the entry at index if it created the node wanted, and otherwise nil. If the entry is another
+// merge, it adds that node's parents to mergeParents. r is the entry's row, which usually saves reading the entry.
 func (er entryReader) visitAncestor(
 	index int64, r *row, wanted session.Hash, mergeParents map[shortHead]bool,
 ) (*entry.Entry, error) {
@@ -243,6 +255,7 @@ func (er entryReader) visitAncestor(
 	return nil, err
 }
 
+// addMergeParents adds the heads of all parents of the node that merge created to mergeParents.
 func addMergeParents(mergeParents map[shortHead]bool, merge *entry.Entry) error {
 	n, err := nodeOf(merge)
 	if err != nil {
@@ -262,6 +275,7 @@ type SessionState struct {
 	Budget outcome.Budget
 }
 
+// toSessionState returns the public form of a session, with its NTU decoded and its budget under con.
 func (r *sessionRecord) toSessionState(con *constitution.Constitution) (*SessionState, error) {
 	s := &SessionState{Session: r.Session, Failed: r.Failed, Budget: r.budget(con)}
 	if len(r.Unit) > 0 {
@@ -276,7 +290,7 @@ func (r *sessionRecord) toSessionState(con *constitution.Constitution) (*Session
 	return s, nil
 }
 
-// Session returns the session with an id, or [ErrNotFound].
+// Session returns the session with an ID, or [ErrNotFound].
 func (v *View) Session(id string) (*SessionState, error) {
 	r, _, err := v.lookupSession(id)
 	if err != nil {
@@ -285,6 +299,7 @@ func (v *View) Session(id string) (*SessionState, error) {
 	return r.toSessionState(v.constitution())
 }
 
+// lookupSession returns a session's record and the index of its latest entry, or [ErrNotFound].
 func (v *View) lookupSession(id string) (*sessionRecord, int64, error) {
 	r, index, err := loadSession(v.snap, id, v.Horizon())
 	if err == nil && r == nil {
@@ -293,7 +308,7 @@ func (v *View) lookupSession(id string) (*sessionRecord, int64, error) {
 	return r, index, err
 }
 
-// LastEntryOf returns the index of the newest entry that changed a session, or [ErrNotFound]. It also finds an expired
+// LastEntryOf returns the index of the latest entry that changed a session, or [ErrNotFound]. It also finds an expired
 // session, until this node has pruned it.
 func (v *View) LastEntryOf(sessionID string) (int64, error) {
 	value, err := v.snap.Get(sessionKey(sessionID))
@@ -303,7 +318,8 @@ func (v *View) LastEntryOf(sessionID string) (int64, error) {
 	return kv.ParseIndex(value)
 }
 
-// Sessions lists sessions whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
+// Sessions lists sessions whose IDs come after the given one, sorted by ID. It returns at most min(countMax, [PageMax])
+// items.
 func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 	sessions := make([]SessionState, 0, min(countMax, PageMax))
 	err := v.snap.Scan(append(sessionKey(after), 0), []byte{keySession + 1}, func(key, value []byte) error {
@@ -326,14 +342,14 @@ func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 
 // Step is one node of a session's history.
 type Step struct {
-	Number int64 // in the order in which the nodes were made, from 0
+	Number int64 // in order of creation, from 0
 	Hash   session.Hash
 	Node   *session.Node
-	Index  int64 // of the entry that made it
+	Index  int64 // of the entry that created it
 }
 
-// History lists a session's nodes, beginning with number from. It returns at most countMax and [PageMax]. If the
-// first ones are pruned, it begins later: see [Step.Number].
+// History lists a session's nodes, beginning with number from. It returns at most min(countMax, [PageMax]) items. If
+// the first ones are pruned, it begins later: see [Step.Number].
 func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	rec, index, err := v.lookupSession(id)
 	if err != nil {
@@ -356,7 +372,7 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 		return nil, nil
 	}
 
-	// Rows link only backward. So begin at the first indexed node after the page, or else at the newest node.
+	// Rows link only backward. So begin at the first indexed node after the page, or else at the latest node.
 	if number := uint64(last/stepIndexInterval+1) * stepIndexInterval; number < rec.Session.Nodes { //nolint:gosec // never negative
 		b, err := v.snap.Get(stepKey(id, number))
 		if err == nil {
@@ -370,10 +386,11 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	return er.walkBack(id, index, from, last)
 }
 
-// oldestStep returns the number of a session's first node that is not pruned. index is the session's newest entry.
+// oldestStep returns the number of a session's first node that is not pruned. index is the session's latest entry, and
+// nodes is its number of nodes.
 func (er entryReader) oldestStep(id string, index int64, nodes uint64) (int64, error) {
-	// The first indexed node that is still there saves most of the way back. Keys of later numbers than the session has
-	// are left from an expired one with its id.
+	// Start at the first indexed node that is not pruned, which saves most of the walk back. The scan ends at the
+	// session's length, because later keys are left over from an expired session with the same ID.
 	err := er.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepIndexInterval), func(_, value []byte) error {
 		indexed, err := kv.ParseIndex(value)
 		if err != nil || indexed < er.first {
@@ -419,6 +436,8 @@ func (er entryReader) walkBack(id string, index, from, last int64) ([]Step, erro
 		if number <= from {
 			return steps, nil
 		}
+
+		// A damaged link must not cause an endless loop.
 		if r.previous >= index {
 			return nil, fmt.Errorf("%w: row %d does not reference an earlier entry", ErrDiverged, index)
 		}
@@ -426,6 +445,7 @@ func (er entryReader) walkBack(id string, index, from, last int64) ([]Step, erro
 	}
 }
 
+// readStep returns the session step that the entry at index created, with the given node number.
 func (er entryReader) readStep(number, index int64) (st Step, err error) {
 	e, err := er.readEntry(index)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// proofIndex finds the entry of a proof by the proof's digest or envelope id. An index on disk would cost a random
+// proofIndex finds the entry of a proof by the proof's digest or envelope ID. An index on disk would cost a random
 // write for each proof, so this one is in memory only, and is rebuilt from the rows at start. It takes 6 bytes for each
 // entry.
 //
@@ -22,7 +22,7 @@ import (
 //  1. Each group has a Bloom filter, which rules out almost all groups.
 //  2. Each entry has a one-byte tag, which rules out almost all entries of a remaining group.
 //  3. The entry's [row] on disk has an 8-byte fingerprint.
-//  4. The entry itself has the whole digest or id.
+//  4. The entry itself has the whole digest or ID.
 //
 // Only full groups are indexed. A lookup scans the rows after the last one. One goroutine adds entries while others
 // search.
@@ -35,7 +35,7 @@ type proofIndex struct {
 	filter [filterBits / 64]uint64 // of the group that is being added
 }
 
-// tailRows has the rows after the last full group. They never change.
+// tailRows holds the rows after the last full group, which are not in a Bloom filter yet. They never change.
 type tailRows struct {
 	first int64 // index of the entry of rows[0]
 	rows  []row
@@ -47,7 +47,7 @@ type tailRows struct {
 type filterBlock struct {
 	sliceWords int64           // length of a slice; each word covers 64 groups
 	slices     []atomic.Uint64 // filterBits slices, one after the other
-	tags       []byte          // for each group: the tags of its digests, then those of its envelope ids
+	tags       []byte          // for each group: the tags of its digests, then those of its envelope IDs
 }
 
 const (
@@ -69,12 +69,13 @@ const (
 	keyKinds
 )
 
-// proofKey is what a lookup searches for. Two proofs can have the same key.
+// proofKey is a search key: the fingerprint of a proof's digest or envelope ID. Two proofs can have the same key.
 type proofKey struct {
 	kind        keyKind
 	fingerprint uint64
 }
 
+// matches reports whether a row has the key's fingerprint. The entry must still be compared in full.
 func (k proofKey) matches(r *row) bool {
 	if k.kind == byDigest {
 		return r.isProof && k.fingerprint == r.digest
@@ -88,12 +89,13 @@ func newProofIndex() *proofIndex {
 	return x
 }
 
-// roundDownToGroup returns how many of a ledger's entries are in full groups.
+// roundDownToGroup rounds a ledger size down to a multiple of [groupEntries].
 func roundDownToGroup(size int64) int64 { return size - size%groupEntries }
 
-// locateGroup returns the block that has a group, the length of that block's slices, and the group's number within the
-// block.
+// locateGroup returns the [filterBlock] that contains a group, the length of that block's slices, and the group's
+// number within the block.
 func locateGroup(group int64) (block int, words, inBlock int64) {
+	// The first block holds only 64 groups, so that a small ledger takes little memory.
 	if group < 64 {
 		return 0, 1, group
 	}
@@ -118,7 +120,8 @@ func (x *proofIndex) extend(r store.Reader, size int64) error {
 	return scanRows(r, x.size.Load(), roundDownToGroup(size), x.addRow)
 }
 
-// discardBefore frees the blocks before an entry, which begins a group. An empty index then begins there.
+// discardBefore frees the blocks that lie entirely before the entry first, which must begin a group. An empty index
+// then starts at first.
 func (x *proofIndex) discardBefore(first int64) {
 	block, _, _ := locateGroup(first / groupEntries)
 	blocks := *x.blocks.Load()
@@ -138,7 +141,7 @@ func (m *Machine) loadProofIndex() error {
 	return m.proofIndex.extend(m.st, m.log.Size())
 }
 
-// addRow adds the next entry. Lookups see it when its group is full.
+// addRow indexes the next entry. Lookups see it once its group is full.
 func (x *proofIndex) addRow(index int64, r *row) {
 	blocks := *x.blocks.Load()
 	if block, words, _ := locateGroup(index / groupEntries); block == len(blocks) {
@@ -161,6 +164,7 @@ func (x *proofIndex) addRow(index int64, r *row) {
 	}
 }
 
+// addKey adds a key of the entry at index to the Bloom filter of the current group, and stores its tag.
 func (x *proofIndex) addKey(index int64, key proofKey) {
 	block, _, group := locateGroup(index / groupEntries)
 	b := (*x.blocks.Load())[block]
@@ -185,11 +189,12 @@ func (x *proofIndex) storeFilter(group int64) {
 	clear(x.filter[:])
 }
 
+// tagsOf returns the tags of one kind of key for a group in the block, one byte per entry.
 func (b *filterBlock) tagsOf(group int64, kind keyKind) []byte {
 	return b.tags[(group*int64(keyKinds)+int64(kind))*groupEntries:][:groupEntries]
 }
 
-// candidates yields the entries below size that may have a key, newest first. size is a multiple of groupEntries, and
+// candidates yields the entries below size that may have a key, latest first. size is a multiple of groupEntries, and
 // at most x.size.
 func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
@@ -211,7 +216,7 @@ func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 	}
 }
 
-// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, newest
+// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, latest
 // first, as offsets from the block's first entry.
 func (b *filterBlock) candidates(
 	positions *[filterHashes]int64, lastGroup int64, kind keyKind, tag byte,
@@ -227,6 +232,8 @@ func (b *filterBlock) candidates(
 			matches &^= 1 << highest
 
 			group := 64*word + int64(highest)
+
+			// The writer may have added later groups than the caller's view contains.
 			if group > lastGroup {
 				continue
 			}
@@ -239,7 +246,8 @@ func (b *filterBlock) candidates(
 	return offsets
 }
 
-// find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
+// find returns the latest entry that matches key, or [ErrNotFound]. Keys can collide, so it calls confirm to compare
+// each candidate in full.
 func (er entryReader) find(key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	tail, err := er.unindexedRows()
 	if err != nil {
@@ -264,7 +272,7 @@ func (er entryReader) unindexedRows() (tailRows, error) {
 	return tailRows{first, rows}, err
 }
 
-// findWithTail is find, given the rows that are not indexed.
+// findWithTail is [entryReader.find], given the unindexed rows. It searches those first, because they are the latest.
 func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for i := range slices.Backward(tail.rows) {
 		index := tail.first + int64(i)
@@ -279,7 +287,8 @@ func (er entryReader) findWithTail(tail tailRows, key proofKey, confirm func(*en
 	return er.findIndexed(tail.first, key, confirm)
 }
 
-// findIndexed is find for the first size entries, which must be indexed.
+// findIndexed is [entryReader.find] for the first size entries, which must be indexed. It narrows the candidates by
+// Bloom filter, then by row, and only then reads an entry.
 func (er entryReader) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for index := range er.proofIndex.candidates(key, size) {
 		if index < er.first {
@@ -307,7 +316,7 @@ func (m *Machine) findEntryByDigest(digest [32]byte) (*entry.Entry, error) {
 	return m.entryReader().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, matchDigest(digest))
 }
 
-// indexRecentRows moves the full groups of committed entries from m.recent to the index.
+// indexRecentRows moves the full groups in m.recentRows to the proof index. All its rows must be committed.
 func (m *Machine) indexRecentRows() {
 	from := m.proofIndex.size.Load()
 	full := m.recentRows[:roundDownToGroup(m.log.Size())-from]
@@ -320,7 +329,7 @@ func (m *Machine) indexRecentRows() {
 	m.publishRecentRows()
 }
 
-// publishRecentRows shows m.recent to views. All its rows must be committed.
+// publishRecentRows makes m.recentRows visible to views. All its rows must be committed.
 func (m *Machine) publishRecentRows() {
 	m.proofIndex.tail.Store(&tailRows{first: m.proofIndex.size.Load(), rows: m.recentRows})
 }

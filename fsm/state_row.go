@@ -13,20 +13,20 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// row has the facts about an entry that lookups need, so that they do not read the entry itself. All rows have the same
-// size and are stored in the order of their entries, so a scan reads thousands of them quickly.
+// row is a fixed-size summary of a ledger entry, with what lookups need, so that they do not have to read the entry
+// itself. Rows are stored in the order of their entries, so a scan reads thousands of them quickly.
 type row struct {
 	timeMillis   int64 // log time
-	isProof      bool  // the entry records a proof, whose digest, nonce and envelope id have these fingerprints:
+	isProof      bool  // the entry records a proof, whose digest, nonce and envelope ID have these fingerprints:
 	digest       uint64
 	nonce        uint64
 	envelopeID   uint64
 	isStep       bool   // the entry changed a session; only then the following are set:
 	previous     int64  // entry that changed the session before; 0 if this one opened it
-	number       uint32 // of the node that the entry made, in its session, from 0
+	number       uint32 // of the node that the entry created, in its session, from 0
 	digestSuffix uint64 // the next 8 bytes of the proof's digest, see [row.head]
-	parent       int64  // entry that made the node that payload.state_hash names; 0 if this one opened the session
-	isMerge      bool   // the node has more parents
+	parent       int64  // entry that created the node in payload.state_hash; 0 if this one opened the session
+	isMerge      bool   // the node has more than one parent
 }
 
 const rowBytes = 64
@@ -49,13 +49,13 @@ func hashedFingerprint(b []byte) uint64 {
 	return fingerprint(h[:])
 }
 
-// shortHead is the first 16 bytes of a head. A fingerprint is too short to name a node: its signer could try proofs
-// until two of them have the same one.
+// shortHead is the first 16 bytes of a head. A fingerprint is too short to identify a node: a signer could generate
+// proofs until two of them collide.
 type shortHead [2]uint64
 
 func toShortHead(h session.Hash) shortHead { return shortHead{fingerprint(h[:]), fingerprint(h[8:])} }
 
-// head returns the head of the node that the entry made.
+// head returns the head of the node that the entry created.
 func (r *row) head() shortHead { return shortHead{r.digest, r.digestSuffix} }
 
 // rowOf returns the row of an entry without previous, number and parent, which depend on earlier entries.
@@ -78,7 +78,7 @@ func rowOf(e *entry.Entry) (r row) {
 	return r
 }
 
-// appendTo appends the row's record of [rowBytes].
+// appendTo appends the row's encoding, which is [rowBytes] long.
 func (r *row) appendTo(b []byte) []byte {
 	flags := uint32(0)
 	if r.isProof {
@@ -102,6 +102,7 @@ func (r *row) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, flags)
 }
 
+// parseRow decodes the result of [row.appendTo].
 func parseRow(b []byte) (r row, err error) {
 	if len(b) != rowBytes {
 		return r, fmt.Errorf("%w: row is %d bytes, want %d", ErrDiverged, len(b), rowBytes)
@@ -132,7 +133,7 @@ func readRow(g store.Getter, index int64) (row, error) {
 	return parseRow(b)
 }
 
-// entryReader reads rows and entries, including those of the current transaction.
+// entryReader reads rows and entries, either for a view, or for the machine, including its uncommitted ones.
 type entryReader struct {
 	store.Getter
 	size       int64

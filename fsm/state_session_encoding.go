@@ -13,7 +13,7 @@ import (
 type sessionRecord entry.SessionRecord
 
 // appendTo appends the record in CBOR's core deterministic encoding (RFC 8949, section 4.2.1). Each struct is an array
-// of its fields. The CBOR library gives the same bytes, but its reflection took 5 % of the time of Apply.
+// of its fields. The CBOR library gives the same bytes, but its reflection took 5% of the time of Apply.
 func (r *sessionRecord) appendTo(b []byte) []byte {
 	s := &r.Session
 	out := cborWriter{b}
@@ -50,7 +50,7 @@ func (w *cborWriter) writeTip(t *session.Tip) {
 	w.writeInt(t.Index)
 }
 
-// The first byte of an item of CBOR, without its argument.
+// CBOR major types, as the first byte of an item without its argument, and null.
 const (
 	cborUnsigned = 0x00
 	cborNegative = 0x20
@@ -60,11 +60,11 @@ const (
 	cborNull     = 0xf6
 )
 
-// cborWriter appends items of CBOR, each in its shortest form.
+// cborWriter appends CBOR items, each in its shortest form.
 type cborWriter struct{ buf []byte }
 
-// writeHead writes the type of an item, and its value or length.
-// A number below 24 fits into the first byte. There, 24 to 27 announce a number of 1, 2, 4 or 8 bytes.
+// writeHead writes an item's major type and its argument n, which is a value or a length (RFC 8949, section 3). An
+// argument below 24 fits in the first byte. Otherwise, 24 to 27 there announce 1, 2, 4 or 8 more bytes.
 func (w *cborWriter) writeHead(kind byte, n uint64) {
 	switch {
 	case n < 24:
@@ -80,7 +80,7 @@ func (w *cborWriter) writeHead(kind byte, n uint64) {
 	}
 }
 
-// writeSliceHead writes the head of a slice. A nil slice is null.
+// writeSliceHead writes the head of an array or a byte string, or null for a nil slice.
 func (w *cborWriter) writeSliceHead(kind byte, length int, isNil bool) {
 	if isNil {
 		w.buf = append(w.buf, cborNull)

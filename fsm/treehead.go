@@ -45,7 +45,8 @@ func (v *View) ProveConsistent(a, b checkpoint.TreeHead) (tlog.TreeProof, error)
 	return v.Ledger().Local().ConsistencyProof(min(a.Size, b.Size), max(a.Size, b.Size))
 }
 
-// IsUnproven reports whether an error of [View.Contains] is an answer about the ledger, and not a storage failure.
+// IsUnproven reports whether an error of [View.Contains] means that the ledger does not provably contain the head, as
+// opposed to a storage failure.
 func IsUnproven(err error) bool {
 	return errors.Is(err, ErrOtherRoot) || errors.Is(err, merkle.ErrPruned) || errors.Is(err, merkle.ErrOutOfRange)
 }

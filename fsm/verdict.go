@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// setVerdict completes the outcome of an evaluated proof with what all readers show: the verdict and the effects of
-// its call, and the earlier call that it ends.
+// setVerdict completes the outcome of an evaluated proof with the fields that all readers display: the call's verdict
+// and added effects, and the earlier call that the proof ends.
 func (m *Machine) setVerdict(eval *evaluation) {
 	out := &eval.out
 	if eval.endsRunningCall() {
@@ -18,7 +18,7 @@ func (m *Machine) setVerdict(eval *evaluation) {
 	isTransition := eval.act.name == action.SessionTransition
 	isToolCall := isTransition && (eval.act.isCall() || eval.act.call.IsDescribed())
 
-	// A memory is a call only if a rule has something to say about it.
+	// A memory is a call only if a rule matches it.
 	isRuledMemory := eval.act.name == action.MemoryStore && (out.Ruling != nil || len(out.Trials) > 0)
 	if !isToolCall && !isRuledMemory {
 		return

@@ -15,14 +15,14 @@ import (
 // differences from m.version and never compares numbers. CONTRIBUTING.md says how to add a version.
 type StateVersion struct {
 	Number  int64
-	Retired []string // actions of earlier versions that this one refuses
+	Retired []string // actions of earlier versions that this one rejects
 }
 
 // KnownStateVersions returns the state versions that this program can execute, oldest first and without gaps. It must
-// keep every released version, because re-executing a ledger from its first entry needs them all.
+// keep every released version, because replaying a ledger from its first entry needs them all.
 func KnownStateVersions() []StateVersion { return []StateVersion{{Number: LatestStateVersion}} }
 
-// checkActionSupported refuses an action that this version no longer has.
+// checkActionSupported rejects an action that this version has retired.
 func (v *StateVersion) checkActionSupported(name string) error {
 	if slices.Contains(v.Retired, name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not supported by state version %d",
@@ -32,14 +32,14 @@ func (v *StateVersion) checkActionSupported(name string) error {
 }
 
 // VersionError stops a replica before an entry that needs an unknown state version. It is an [ErrStop]. The replica can
-// continue with a program that knows the version.
+// continue with a binary that supports the version.
 type VersionError struct {
 	Version        int64  // that the ledger uses from this entry on
 	Oldest, Latest int64  // known to this program
 	Program        string // a release that knows Version; empty if unknown
 }
 
-// Error says which program to install.
+// Error says which release to install.
 func (e *VersionError) Error() string {
 	if e.Version < e.Oldest {
 		return fmt.Sprintf("state version %d is active, but this binary supports only version %d and later: "+
@@ -76,13 +76,13 @@ func (c *Config) findStateVersion(version int64, program string) (*StateVersion,
 // raiseVersionCommand is the payload of kindRaiseVersion.
 type raiseVersionCommand struct {
 	_       struct{} `cbor:",toarray"`
-	Version int64    // the one after that in force
+	Version int64    // the active version plus one
 	Program string   // release that proposes it
 }
 
-// EncodeRaise returns the command that puts the next state version in force. The caller must have made sure that the
-// region's voters know it, because the others stop. program is the caller's release. Nodes that do not know the version
-// name it in their error.
+// EncodeRaise returns the command that activates the next state version. The caller must have checked that the region's
+// voters support it, because any that do not will stop. program is the caller's release, which such nodes tell their
+// operators to install.
 func EncodeRaise(stampMillis, version int64, program string) []byte {
 	return encodeCommand(command{
 		Kind:        kindRaiseVersion,
@@ -103,7 +103,8 @@ func (m *Machine) applyRaiseVersion(payload []byte) error {
 	return m.raiseVersion(c.Version, action.Clip(c.Program), m.head.nextTime(m.leaderClock).Log)
 }
 
-// raiseVersion appends the entry that puts the next version in force. The entry itself follows the old rules.
+// raiseVersion appends the entry that activates a state version. The entry itself still follows the old version's
+// rules. It returns a [*VersionError] if this binary does not support the new version.
 func (m *Machine) raiseVersion(version int64, program string, logTime int64) error {
 	next, err := m.cfg.findStateVersion(version, program)
 	if err != nil {
@@ -120,7 +121,7 @@ func (m *Machine) raiseVersion(version int64, program string, logTime int64) err
 	return nil
 }
 
-// replayVersion re-executes an entry of kind version.
+// replayVersion replays an entry that raised the state version, which must be by exactly one.
 func (m *Machine) replayVersion(e *entry.Entry) error {
 	if m.doc == nil || e.Outcome.StateVersion != m.head.StateVersion+1 {
 		return fmt.Errorf("%w: state version %d follows version %d",
@@ -129,11 +130,11 @@ func (m *Machine) replayVersion(e *entry.Entry) error {
 	return m.raiseVersion(e.Outcome.StateVersion, e.Outcome.Program, e.TimeMillis)
 }
 
-// IsVersionUnknown reports whether an error is a [*VersionError], which means that the program is too old or too new.
+// IsVersionUnknown reports whether an error is a [*VersionError], which means that this binary is too old or too new.
 func IsVersionUnknown(err error) bool {
 	_, unknown := errors.AsType[*VersionError](err)
 	return unknown
 }
 
-// StateVersion returns the state version in force, or 0 before genesis.
+// StateVersion returns the active state version, or 0 before genesis.
 func (v *View) StateVersion() int64 { return v.head.StateVersion }

@@ -23,10 +23,10 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// PageMax is the most items that a query returns in one list.
+// PageMax is the maximum number of items that a query returns.
 const PageMax = kv.PageMax
 
-// View reads the state at one moment. It must be closed.
+// View is a consistent, read-only snapshot of the state. It must be closed.
 type View struct {
 	snap         store.Snapshot
 	archive      ledger.Archive
@@ -49,7 +49,8 @@ func (m *Machine) View() (*View, error) {
 		return nil, err
 	}
 
-	// A commit has overlapped the snapshot, so only the snapshot knows which records it has.
+	// If a commit overlapped the opening of the snapshot, the cached records may not match it, so read them from the
+	// snapshot.
 	if stored == nil || m.lastCommit.Load() != stored {
 		return v.loadRecords()
 	}
@@ -59,14 +60,15 @@ func (m *Machine) View() (*View, error) {
 	return v, nil
 }
 
-// committedRecords has the two records that every view needs. Reading them is most of the time of opening one.
+// committedRecords caches the two records that every view needs. Reading them would take most of the time of opening a
+// view.
 type committedRecords struct {
 	meta replicaMeta
 	head headRecord
 }
 
-// Viewer returns a function that opens views of stores with the machine's current state. It works even after the
-// machine has changed or was closed. Any goroutine may call both.
+// Viewer returns a function that opens a view of a store that holds the machine's current state. The function still
+// works after the machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 	unopened := m.newView()
 	return func(st store.Store) (*View, error) {
@@ -119,6 +121,7 @@ type cachedHead struct {
 	head   headRecord
 }
 
+// saveHead writes the head record to m.txn, and caches it so that views need not decode it.
 func (m *Machine) saveHead() error {
 	record, err := kv.Marshal(&m.head)
 	if err != nil {
@@ -129,6 +132,7 @@ func (m *Machine) saveHead() error {
 	return nil
 }
 
+// loadHead reads the head record from the view's snapshot. It skips decoding if the bytes equal the cached ones.
 func (v *View) loadHead() error {
 	key := stateHead.Key("")
 	record, err := v.snap.Get(key)
@@ -154,7 +158,7 @@ func (v *View) Close() error {
 	return err
 }
 
-// OnClose makes Close call a function. With it, a caller can keep the store open until then.
+// OnClose registers a function that Close calls, so that a caller can keep the store open until then.
 func (v *View) OnClose(done func()) { v.onClose = done }
 
 // moduleSnapshot returns the context of a module's queries.
@@ -202,7 +206,7 @@ func (v *View) ClockAt(logMillis int64) int64 {
 // AheadMillis returns how far log time was ahead of the leader's clock at the last entry.
 func (v *View) AheadMillis() int64 { return v.head.AheadMillis }
 
-// Document returns the federation document in force, or [ErrNotFound] before genesis. The caller must not change it.
+// Document returns the active federation document, or [ErrNotFound] before genesis. The caller must not change it.
 func (v *View) Document() (*federation.Document, error) {
 	if v.doc != nil && v.doc.digest == v.head.DocumentDigest {
 		return v.doc.doc, nil
@@ -217,7 +221,7 @@ func (v *View) Document() (*federation.Document, error) {
 // DocumentAt returns the document under which the entry at an index was evaluated. See [documents.View.At].
 func (v *View) DocumentAt(index int64) (*federation.Document, error) { return v.Documents().At(index) }
 
-// constitution returns the constitution in force, or nil before genesis.
+// constitution returns the active constitution, or nil before genesis.
 func (v *View) constitution() *constitution.Constitution {
 	if v.doc == nil {
 		return nil
@@ -271,7 +275,7 @@ func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 	return found, nil
 }
 
-// EntryByEnvelopeID returns the newest entry whose envelope has an id, or [ErrNotFound].
+// EntryByEnvelopeID returns the latest entry whose envelope has an ID, or [ErrNotFound].
 func (v *View) EntryByEnvelopeID(id string) (*entry.Entry, error) {
 	er, err := v.entryReader()
 	if err != nil {
@@ -306,15 +310,15 @@ func (v *View) Seals() int64 { return v.meta.Seals }
 // latest [RecentSealsKept], so use [View.NextSeal] to iterate.
 func (v *View) SealAt(number int64) (*entry.Seal, error) { return loadSeal(v.snap, number) }
 
-// NextSeal returns the first seal from a number on that this replica has, or [ErrNotFound].
+// NextSeal returns the first stored seal whose number is at least number, or [ErrNotFound].
 func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
 
-// WithheldAt returns the withheld seal with a number. A seal is withheld if too many others wait for their
-// certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the newest
-// [WithheldKept] are kept; for others, the error is [ErrNotFound].
+// WithheldAt returns the withheld seal with a number. A seal is withheld if too many others are awaiting certificates,
+// or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the latest [WithheldKept]
+// are kept; for others, the error is [ErrNotFound].
 func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 	return loadSealByKey(v.snap, withheldKey(number))
 }
@@ -325,18 +329,19 @@ func (v *View) SealFrom(size int64) (int64, error) {
 	return v.SealUnder(0, size)
 }
 
-// SealUnder is [View.SealFrom] without the seals from before a version of the federation document.
+// SealUnder is like [View.SealFrom], but skips seals from before a version of the federation document.
 func (v *View) SealUnder(document, size int64) (int64, error) {
 	return findSealNumber(v.snap, v.meta.Seals, document, size)
 }
 
-// SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers to which a later seal is as
-// good, and never returns [merkle.ErrPruned].
+// SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers that can use a later seal
+// instead, and never returns [merkle.ErrPruned].
 func (v *View) SealCovering(size int64) (int64, error) {
 	number, _, err := searchSeals(v.snap, v.meta.Seals, 0, size)
 	return number, err
 }
 
+// findSealNumber is [searchSeals], but returns [merkle.ErrPruned] if the result is not certain.
 func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, error) {
 	number, certain, err := searchSeals(g, sealCount, document, size)
 	if err == nil && !certain {
@@ -345,8 +350,9 @@ func findSealNumber(g store.Reader, sealCount, document, size int64) (int64, err
 	return number, err
 }
 
-// searchSeals returns the first seal in g that has at least a document's version and a size, or else the number of
-// seals. certain is false if a pruned or discarded seal may have had them too.
+// searchSeals binary-searches for the first stored seal with at least the given document version and size. It returns
+// that seal's number, or sealCount if there is none. certain is false if an earlier seal that was pruned or discarded
+// may also have matched.
 func searchSeals(g store.Reader, sealCount, document, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.Seal
 	from := sort.Search(int(sealCount), func(i int) bool {
@@ -366,6 +372,7 @@ func searchSeals(g store.Reader, sealCount, document, size int64) (number int64,
 		return sealCount, true, readErr
 	}
 
-	// The seals between the two numbers are missing.
+	// The seals from number from up to found.Number are missing. Sizes increase, so none of them matches if found has
+	// exactly the size.
 	return found.Number, found.Size == size || found.Number == int64(from), nil
 }

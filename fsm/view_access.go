@@ -27,9 +27,9 @@ func (v *View) Revocations() int64 { return v.head.Access.Revocations }
 // ErrInvitationBusy means that an invitation has reached [grant.JoinsPerHour]. The join can succeed a second later.
 var ErrInvitationBusy = errors.New("the invitation is rate limited")
 
-// CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
-// Raft's log. It returns the invitee's key, and whether it has joined already. A denial is a [*pci.Reject] whose
-// Detail is a sentence, or [ErrInvitationBusy]. The caller verifies the proof's signature.
+// CheckJoin does a dry run of an access.join proof at nowMillis, so that a node can keep a join that would fail out of
+// Raft's log. It returns the invitee's key, and whether it has already joined. A denial is [ErrInvitationBusy], or a
+// [*pci.Reject] whose Detail is a message for the user. The caller must verify the proof's signature.
 func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (invitee [32]byte, joined bool, err error) {
 	if env.Payload.Action != action.AccessJoin {
 		return invitee, false, pci.Rejectf(pci.RejectSchema, "payload.action must be %s", action.AccessJoin)

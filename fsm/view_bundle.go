@@ -18,7 +18,7 @@ func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error
 	return c.Bundle(entry), err
 }
 
-// AnchorChain returns the chain of a root: the certificate of a seal with its documents, and no anchors.
+// AnchorChain returns the anchor chain of a root federation: the seal's certificate with its documents, and no anchors.
 func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err error) {
 	c = new(certificate.AnchorChain)
 	c.Certificate, err = v.Certificate(seal.Number)
@@ -28,8 +28,8 @@ func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err er
 	return c, err
 }
 
-// listBundleDocuments returns the documents of a bundle whose certificate names a version. If they do not fit, it
-// leaves out the oldest ones.
+// listBundleDocuments returns the chain of federation documents up to version, oldest first, for a bundle. If they
+// exceed [certificate.DocumentsBytesMax], it omits the oldest ones. It returns nil if the ledger adopted none.
 func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err error) {
 	size := 0
 	add := func(a *entry.Adoption) bool {
@@ -41,7 +41,7 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 		return true
 	}
 
-	// The adoptions come newest first.
+	// The adoptions come latest first.
 	err = view.Documents().Adoptions(func(a *entry.Adoption) bool {
 		if a.Version > version {
 			return true
@@ -62,8 +62,8 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 		return nil, err
 	}
 
-	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the
-	// bundle can verify the signatures, so they are left out.
+	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the bundle
+	// can verify the signatures, so they are omitted.
 	fits := add(&entry.Adoption{Version: oldest.Version - 1, Document: predecessor})
 	if !fits {
 		first := &list[len(list)-1]
@@ -75,7 +75,7 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 	return list, nil
 }
 
-// Include returns an entry with its proof in the tree of the given size. The view may be newer.
+// Include returns an entry with its inclusion proof in the tree of the given size. The view's ledger may be longer.
 func (v *View) Include(index, size int64) (in certificate.Included, err error) {
 	in.Index = index
 	if in.Data, err = v.Ledger().Entry(index); err != nil {

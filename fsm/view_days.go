@@ -2,7 +2,7 @@ package fsm
 
 import "github.com/bizra/bizra/fsm/internal/module"
 
-// DayStarts returns the first entry of each day of log time that has a proof, the newest day first. It ends after
+// DayStarts returns the first entry of each day of log time that has a proof, the latest day first. It ends after
 // countMax days, or at the first entry that this replica has.
 func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 	first, err := v.Ledger().First()
@@ -33,7 +33,8 @@ func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 	return starts, nil
 }
 
-// firstRowSince returns the first index from low on whose log time is at least millis, or high if none before it is.
+// firstRowSince binary-searches the rows in [low, high) for the first whose log time is at least millis. It returns
+// high if there is none.
 func (v *View) firstRowSince(millis, low, high int64) (int64, error) {
 	for low < high {
 		middle := low + (high-low)/2

@@ -56,15 +56,15 @@ func (v *View) Market() (*computemarket.Status, error) {
 	return v.Trading().Status(*rules)
 }
 
-// Epochs lists the settlements of the market before the given epoch, newest first. It returns at most countMax and
-// [PageMax].
+// Epochs lists the settlements of the market before the given epoch, latest first. It returns at most min(countMax,
+// [PageMax]) items.
 func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	last, err := v.Trading().LastEpoch()
 	if err != nil {
 		return nil, err
 	}
 
-	// Stores scan only forwards, and epochs without an entry have no record. So scan ever longer ranges, going back.
+	// Stores scan only forward, and epochs without an entry have no record. So go backward in ranges of doubling size.
 	var all []outcome.Epoch
 	before = min(before, last+1)
 	countMax = min(countMax, PageMax)
@@ -95,6 +95,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	return all, nil
 }
 
+// loadEpoch returns the settlement in the entry that a record of the epoch index ([keyEpoch]) points to.
 func (v *View) loadEpoch(record []byte) (*outcome.Epoch, error) {
 	if len(record) != 8 {
 		return nil, fmt.Errorf("epoch record has an invalid size of %d bytes", len(record))
@@ -115,7 +116,8 @@ func (v *View) loadEpoch(record []byte) (*outcome.Epoch, error) {
 	return s, nil
 }
 
-// checkEpoch compares the record of an epoch with the entry that it names.
+// checkEpoch verifies that a record of the epoch index points to the entry that settled that epoch, and returns the
+// epoch's number.
 func (v *View) checkEpoch(key, record []byte) (number int64, err error) {
 	s, err := v.loadEpoch(record)
 	if err != nil {

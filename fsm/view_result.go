@@ -10,11 +10,12 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// endSearchMax is the number of entries after a call in which [View.EndOf] looks if the rows cannot tell.
+// endSearchMax is the number of entries after a call that [View.EndOf] scans if the rows are inconclusive.
 const endSearchMax = 1 << 14
 
-// EndOf returns the entry that [entry.Entry.Ends] a call. The error is [ErrNotFound] if it finds none. That is no proof
-// that there is none: the search in an archive, or among the many branches of a session, has a limit.
+// EndOf returns the entry that ends a call by consuming its tip; see [entry.Entry.Ends]. It returns [ErrNotFound] if it
+// finds none. That does not prove that there is none, because the search is bounded in an archive and in a session with
+// many branches.
 func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
 	end, certain, err := v.findEndInRows(call)
 	lacksRows := errors.Is(err, ErrNotFound) || errors.Is(err, merkle.ErrPruned)
@@ -31,8 +32,9 @@ func (v *View) EndOf(call *entry.Entry) (*entry.Entry, error) {
 	return end, nil
 }
 
-// findEndInRows looks at the next steps of the call's session, at most [stepIndexInterval] of them. certain is true if
-// it has found the end, or has seen all later steps.
+// findEndInRows searches the rows of the session's next steps, at most [stepIndexInterval], for the entry that ends a
+// call. Rows link only backward, so it starts after the call and walks back to it. certain is true if it found the
+// entry, or has seen all later steps.
 func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool, err error) {
 	id := call.Outcome.Session
 	latest, err := v.LastEntryOf(id)
@@ -44,7 +46,7 @@ func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool,
 		return nil, false, err
 	}
 
-	// If the session has expired and its id is in use again, the rows do not lead back to the call.
+	// If the session has expired and its ID is in use again, the rows do not lead back to the call.
 	index := start
 	for searched := 0; index > call.Index && searched < stepIndexInterval; searched++ {
 		step, err := readRow(v.snap, index)
@@ -63,7 +65,8 @@ func (v *View) findEndInRows(call *entry.Entry) (end *entry.Entry, certain bool,
 	return nil, index == call.Index && start == latest, nil
 }
 
-// indexedStepAfter returns the entry of a session's first indexed node after a step, or else its latest entry.
+// indexedStepAfter returns the entry of a session's first node in the step index after the entry at index. If there is
+// none, it returns latest, the session's latest entry.
 func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 	step, err := readRow(v.snap, index)
 	if err != nil {
@@ -86,7 +89,8 @@ func (v *View) indexedStepAfter(id string, index, latest int64) (int64, error) {
 	return kv.ParseIndex(value)
 }
 
-// findEndInEntries reads the entries after a call, which may be in the archive. It returns nil if none of them ends it.
+// findEndInEntries scans up to [endSearchMax] entries after a call, which may be in the archive, for the one that ends
+// it. It returns nil if there is none.
 func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error) {
 	size, err := v.Ledger().Size()
 	from := call.Index + 1
@@ -97,6 +101,7 @@ func (v *View) findEndInEntries(call *entry.Entry) (end *entry.Entry, err error)
 	var parseErr error
 	head := []byte(call.Outcome.Head)
 	err = v.Ledger().VisitEntries(from, min(size, from+endSearchMax), func(text []byte) bool {
+		// The entry must reference the call's head, so skip parsing those that do not contain it.
 		if !bytes.Contains(text, head) {
 			return true
 		}
