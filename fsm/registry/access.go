@@ -12,8 +12,9 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// This file has what operators do with grants, directly or by changing the voters. One operator is enough, except
-// for the logins and tokens of operators, and for what a rule trusts. join.go has what invitees and holders do.
+// This file implements the operators' actions on grants, including the effects of voter changes. One operator is
+// enough, except for operators' logins and tokens, and for changes that relax a rule (trust.go). join.go implements the
+// actions of invitees and holders.
 
 // expiresAfter returns [grant.Grant.ExpiresMillis] for a duration from now. A duration of 0 never ends.
 func expiresAfter(ex *module.Exec, millis int64) int64 {
@@ -23,7 +24,7 @@ func expiresAfter(ex *module.Exec, millis int64) int64 {
 	return ex.Now.Clock + millis
 }
 
-// applyInvite applies access.invite.
+// applyInvite applies access.invite, which records the public key of a new invitation.
 func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite) error {
 	invitation := &grant.Grant{
 		Name:          invite.Name,
@@ -47,7 +48,7 @@ func (r *Registry) applyInvite(ex *module.Exec, by signers, invite *grant.Invite
 	return r.issueGrant(ex, invitation)
 }
 
-// issueGrant stores a grant that an operator has made. A retry changes nothing.
+// issueGrant stores a new grant from an operator. It denies a key or a name that is in use. A retry changes nothing.
 func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	existing, found, err := loadGrant(ex.Tx, g.Key)
 	if err != nil {
@@ -73,6 +74,7 @@ func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
 	return r.addGrant(ex, g)
 }
 
+// denyUnlessActive denies a grant that is not active at nowMillis, with the reason why.
 func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	if reason := g.Refusal(nowMillis); reason != "" {
 		return module.Deny(pci.RejectRoleViolation, reason)
@@ -80,7 +82,7 @@ func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	return nil
 }
 
-// resolveGrantRef returns the grant that an operator names, or denies an unknown one.
+// resolveGrantRef returns the grant that an operator references. It denies the proof unless both key and name match.
 func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	g, found, err := loadGrant(ex.Tx, ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
@@ -89,8 +91,9 @@ func resolveGrantRef(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
 	return g, err
 }
 
-// checkChangeLimit denies a further item of an action that has changed too many grants, since the registry had a
-// version. One item can end an invitation with all its holders and their agents.
+// checkChangeLimit denies an action that has already made [grant.ChangesMax] changes since the registry was at
+// startVersion. Call it before each item. Limiting the number of items would not bound the work, because one item can
+// revoke an invitation with all its holders and their agents.
 func (r *Registry) checkChangeLimit(startVersion int64) error {
 	if r.summary.Version-startVersion >= grant.ChangesMax {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonChanges)
@@ -98,7 +101,8 @@ func (r *Registry) checkChangeLimit(startVersion int64) error {
 	return nil
 }
 
-// grantAccess applies access.grant.
+// grantAccess applies access.grant, which adds keys and tokens, and accepts pending grants. It requires a quorum of
+// operators if one of the grants is an operator's, or relaxes a rule.
 func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) error {
 	version := r.summary.Version
 	forOperator := false
@@ -138,6 +142,8 @@ func (r *Registry) grantAccess(ex *module.Exec, by signers, batch *grant.Batch) 
 	return by.checkQuorumIfRelaxing(ex, relaxesRule)
 }
 
+// issueBatchItem issues the key or token in one item of access.grant. Its issuer is the item's operator, or else the
+// sender.
 func (r *Registry) issueBatchItem(
 	ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key,
 ) error {
@@ -146,7 +152,8 @@ func (r *Registry) issueBatchItem(
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 
-	// A login ends with its operator. A thief must not keep one by recording it as that of an operator who stays.
+	// A login is revoked with its operator. The holder of a stolen key must not be able to keep one by attributing it
+	// to an operator who stays.
 	if operator != sender && !slices.Contains(cosigners, operator) {
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
@@ -163,7 +170,9 @@ func (r *Registry) issueBatchItem(
 	})
 }
 
-// acceptGrant accepts a pending grant as far as that takes no vote and no document.
+// acceptGrant accepts a pending grant. An approver, or another login of a current operator, becomes active. A future
+// voter may only follow as a read replica until region.voter adds it. It denies new operators and regions, which only a
+// federation document can admit.
 func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer) error {
 	if g.StateAt(ex.Now.Clock) != grant.Pending {
 		return denyUnlessActive(g, ex.Now.Clock)
@@ -183,11 +192,12 @@ func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, by grant.Issuer)
 	}
 }
 
-// acceptApprover registers the key with which a person signs approvals. It ends with the grant.
+// acceptApprover activates an approver's grant, and registers the key that signs its approvals as an agent that is
+// bound to the grant.
 func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	key := g.Key
 	if g.IsLogin() {
-		// No grant has reserved this key, so it may belong to somebody else by now.
+		// No grant has reserved this key, so it may belong to someone else by now.
 		key = g.Keys[grant.ApproverKey]
 		if err := r.CheckKeyUnused(ex, key); err != nil {
 			return err
@@ -201,13 +211,13 @@ func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	return r.admitAgent(ex, g, agent)
 }
 
-// isActiveAs reports whether a grant is a key or a token that has been given a role, and is not revoked.
+// isActiveAs reports whether g is a key or a token, not an invitation, with the given role and the stored state active.
 func isActiveAs(g *grant.Grant, role grant.Role) bool {
 	return g.Kind != grant.KindInvitation && g.Role == role && g.State == grant.Active
 }
 
-// finalizeGrant activates the grant of a voter, an operator or a region. Enough operators have agreed to it, so it no
-// longer ends with an invitation, which one of them could revoke.
+// finalizeGrant activates the grant of a voter, an operator or a region, and detaches it from its invitation. A quorum
+// of operators has agreed to it, so a single operator must not be able to end it by revoking the invitation.
 func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
@@ -219,14 +229,15 @@ func (r *Registry) finalizeGrant(ex *module.Exec, g *grant.Grant) error {
 	g.Leased = false
 	g.ExpiresMillis = 0
 	if g.Role == grant.Operator {
-		// The operator's own key has consented to this login, so it does not end with those who let it in.
+		// The operator's own key has consented to this login, so it is not revoked with the operators who admitted it.
 		g.IssuedBy = grant.Issuer{Operator: g.Keys[grant.OperatorKey], Entry: ex.Index, Personal: true}
 		g.AcceptedBy = nil
 	}
 	return r.putGrant(ex, g)
 }
 
-// revokeAccess applies access.revoke.
+// revokeAccess applies access.revoke. It denies the grants of active voters and regions, which end only when they are
+// removed.
 func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) error {
 	version := r.summary.Version
 	locksOutOperator := false
@@ -252,13 +263,15 @@ func (r *Registry) revokeAccess(ex *module.Exec, by signers, refs []grant.Ref) e
 		}
 	}
 
+	// One operator alone must not be able to lock out another.
 	if locksOutOperator {
 		return by.checkQuorum(ex)
 	}
 	return nil
 }
 
-// finalizeVoterGrant checks the key of a new voter, and settles its grant if it has one.
+// finalizeVoterGrant denies a new voter's key if it has another role or was revoked. If the key has a node's grant, it
+// makes that an active voter's grant.
 func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by grant.Issuer) error {
 	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err
@@ -280,8 +293,9 @@ func (r *Registry) finalizeVoterGrant(ex *module.Exec, node federation.Key, by g
 	return r.finalizeGrant(ex, g)
 }
 
-// closeInvitations ends the invitations with a use count after a recovery, because a lost entry may have used any of
-// them. Their holders stay. Reusable invitations stay too, like tokens: operators review them before region.reopen.
+// closeInvitations closes all invitations with a use count after a recovery, because a lost entry may have used any of
+// them. It stores only the entry's index, which [loadGrant] applies. Existing holders keep their access. Reusable
+// invitations stay open too, like tokens: operators review them before region.reopen.
 func (r *Registry) closeInvitations(ex *module.Exec) error {
 	r.summary.Version++
 	return kv.Save(ex.Tx, stateInvitationsClosed.Key(""), ex.Index)

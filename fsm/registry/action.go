@@ -21,12 +21,12 @@ type Action struct {
 	revokeAgentID string // agent_id, of agent.revoke
 	teams         teamChange
 	voter         voterChange
-	access        *grant.Request        // nil for other actions than access.*
+	access        *grant.Request        // nil unless the action is access.*
 	cosigned      *federation.Cosigners // may be nil; that of region.voter is read by the machine
 }
 
-// Read parses payload.data of agent.register, agent.revoke, agent.teams, region.voter or access.*. It reports mistakes
-// to data.
+// Read parses payload.data of agent.register, agent.revoke, agent.teams, region.voter or access.*. It reports errors
+// through data.
 func (a *Action) Read(name string, data *pci.Object) {
 	a.name = name
 	switch name {
@@ -82,13 +82,14 @@ func (r *Registry) Apply(ex *module.Exec, env *pci.Envelope, from *Sender, act *
 // GrantsAdded returns the number of grants that access.grant adds.
 func (a *Action) GrantsAdded() int64 { return int64(len(a.access.Batch.Add)) }
 
-// ReadSubject reads payload.data of an action that names only an agent and a reason, and returns the agent's id.
+// ReadSubject reads payload.data of an action that has only an agent and a reason, and returns the agent's ID.
 func ReadSubject(data *pci.Object) string {
 	id := readManagedID(data)
 	entry.ReadReason(data)
 	return id
 }
 
+// readRegister parses payload.data of agent.register into a.register.
 func (a *Action) readRegister(data *pci.Object) {
 	a.register = Agent{
 		ID:    readManagedID(data),
@@ -116,6 +117,7 @@ func (a *Action) readRegister(data *pci.Object) {
 	}
 }
 
+// readAccess parses payload.data of an access.* action, and validates its owner names and agent IDs.
 func (a *Action) readAccess(data *pci.Object) {
 	a.access = grant.Read(a.name, data)
 	if a.name == action.AccessRevoke {
@@ -134,8 +136,8 @@ func (a *Action) readAccess(data *pci.Object) {
 	}
 }
 
-// CheckLedger denies an access.* action that was signed for another ledger. Anybody can replay one, so the denial
-// must make no entry.
+// CheckLedger denies an access.* action that was signed for another ledger. Anyone can replay one, so the denial must
+// create no entry.
 func (a *Action) CheckLedger(doc *federation.Document, region string) error {
 	if a.access != nil && a.access.Ledger != grant.Ledger(doc, region) {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLedger)
@@ -143,7 +145,8 @@ func (a *Action) CheckLedger(doc *federation.Document, region string) error {
 	return nil
 }
 
-// readManagedID is [entry.ReadAgentID] for an agent that operators register and revoke one by one.
+// readManagedID is like [entry.ReadAgentID], but rejects the IDs of child federations' agents, which operators cannot
+// manage individually.
 func readManagedID(data *pci.Object) string {
 	id := entry.ReadAgentID(data)
 	if entry.IsChildAgent(id) {

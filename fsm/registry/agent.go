@@ -23,17 +23,18 @@ type Agent struct {
 	Type             string // PAT or SAT
 	Owner            string
 	RegisteredMillis int64     // log time
-	RegisteredEntry  int64     // index of the entry; what the id signed before that is another key's
+	RegisteredEntry  int64     // index of the entry; earlier proofs with this ID were signed by another key
 	RevokedMillis    int64     // log time; 0 unless revoked
 	Approver         bool      // signs only decisions about the calls of its owner's agents, and for its teams
 	Attended         bool      // runs on a person's machine, so a click there can approve a call
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
-	Name             string    // that it shares with its instances: that of an invitation for agents, or ""
+	Name             string    // shared with its instances: the name of their invitation, or ""
 	Teams            []string  // sorted
 
-	// Grant is the key of the grant with which it ends. It is zero if the agent has registered itself, or belongs to a
-	// child federation. The issuers are copies from that grant, so that evaluating a proof reads no grant.
+	// Grant is the key of the grant that the agent is bound to, and is revoked with. It is zero if the agent is
+	// self-registered, or belongs to a child federation. The issuers are copied from that grant, so that evaluating a
+	// proof reads no grant.
 	Grant               federation.Key
 	IssuedBy            grant.Issuer
 	AcceptedBy, TeamsBy *grant.Issuer
@@ -69,14 +70,14 @@ func (a *Agent) DecidesWith(key [32]byte, nowMillis int64) bool {
 func (a *Agent) Who() effect.Who {
 	who := effect.Who{Agent: a.ID, Name: a.Name, Owner: a.Owner, Teams: a.Teams, Unattended: !a.Attended}
 	if a.SelfRegistered {
-		who.Owner = "" // it has chosen that name
+		who.Owner = "" // the agent chose that name itself
 		who.Unattended = false
 	}
 	return who
 }
 
-// SharedOwner has the sums of all agents that registered themselves. Otherwise each new key would get a new limit.
-// No other owner's name contains a colon.
+// SharedOwner is the owner that all self-registered agents are charged to. Otherwise each new key would get a new
+// limit. No other owner's name contains a colon.
 const SharedOwner = ":self-registered"
 
 // Payer returns the owner whose sums include what the agent spends.
@@ -87,8 +88,8 @@ func (a *Agent) Payer() string {
 	return a.Owner
 }
 
-// Account names what an agent shares with its instances: the counts of limits, and approvals. Each container has a key
-// and an id of its own, so otherwise a restart would bring a new limit.
+// Account returns the key under which the agent and its instances share limits, reputation and approvals. Each
+// container has its own key and ID, so otherwise a restart would reset its limits.
 func (a *Agent) Account() string { return a.Payer() + "\x00" + cmp.Or(a.Name, a.ID) }
 
 // SharesCallsWith reports whether other is the agent itself or one of its instances.
@@ -97,19 +98,19 @@ func (a *Agent) SharesCallsWith(other *Agent) bool { return a.Account() == other
 // IsInstance reports whether the agent's invitation can admit others under the same name.
 func (a *Agent) IsInstance() bool { return a.Name != "" && a.Name != a.ID }
 
-// MayUseScope reports whether the agent may store and recall memories in a scope. That of a team needs membership.
+// MayUseScope reports whether the agent may store and recall memories in a scope. A team's scope requires membership.
 func (a *Agent) MayUseScope(scope string) bool {
 	team, isTeam := strings.CutPrefix(scope, memory.TeamPrefix)
 	return !isTeam || slices.Contains(a.Teams, team)
 }
 
-// isInvitationHolder reports whether the agent's own key was admitted, unlike that of a workstation's later agent. The
-// agent of a login does not count.
+// isInvitationHolder reports whether the agent's own key joined with an invitation. It is false for the additional
+// agents of a workstation, and for the agent of an operator's login.
 func (a *Agent) isInvitationHolder() bool {
 	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
 }
 
-// AccountName returns the part of an [Agent.Account] that people know: an agent's id, or the name of its instances.
+// AccountName returns the part of an [Agent.Account] that users see: an agent's ID, or the name of its instances.
 func AccountName(account string) string { return account[strings.LastIndexByte(account, 0)+1:] }
 
 // LoadAgent reads an agent without the cache. It returns the zero agent if there is none.
@@ -121,7 +122,8 @@ func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err erro
 	return agent, found, err
 }
 
-// applyOperatorRemovals applies the removals of operators to an agent as it is stored.
+// applyOperatorRemovals updates a freshly decoded agent for operators that have been removed since it was stored. The
+// agent passes to their successors, or is marked as revoked. See [resolveIssuers].
 func (a *Agent) applyOperatorRemovals(state store.Getter) error {
 	if a.RevokedMillis != 0 {
 		return nil
@@ -134,7 +136,7 @@ func (a *Agent) applyOperatorRemovals(state store.Getter) error {
 	return err
 }
 
-// bindToGrant makes an agent end with a grant, and with the operators who gave it.
+// bindToGrant ties the agent to g, so that it is revoked along with that grant or with the operators who issued it.
 func (a *Agent) bindToGrant(g *grant.Grant) {
 	a.Grant = g.Key
 	a.IssuedBy = g.IssuedBy
@@ -162,11 +164,11 @@ func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err e
 	if len(r.agents) >= cachedAgentsMax {
 		clear(r.agents)
 	}
-	r.agents[loaded.agent.ID] = loaded // id is part of an envelope, which would stay in memory with it
+	r.agents[loaded.agent.ID] = loaded // id would keep its whole envelope in memory
 	return loaded.agent, true, nil
 }
 
-// KnownAgent is [Registry.Agent] for an agent that a proof names. It denies an unknown one.
+// KnownAgent is [Registry.Agent] for an agent that a proof references. It denies an unknown one.
 func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 	agent, found, err := r.Agent(ex, id)
 	if err == nil && !found {
@@ -175,14 +177,14 @@ func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
 	return agent, err
 }
 
-// applyRegister applies agent.register, which an operator has signed.
+// applyRegister applies agent.register, which registers a new agent, or gives a self-registered one an owner and a
+// grant.
 func (r *Registry) applyRegister(ex *module.Exec, by signers, agent Agent) error {
 	existing, _, err := LoadAgent(ex.Tx, agent.ID)
 	if err != nil {
 		return err
 	}
 
-	// An agent that has registered itself gets an owner and a grant now.
 	upgradesSelfRegistered := existing.SelfRegistered && existing.RevokedMillis == 0 &&
 		existing.PublicKey == agent.PublicKey
 	if !upgradesSelfRegistered {
@@ -225,7 +227,8 @@ func newAgentGrant(agent *Agent, issuer grant.Issuer) *grant.Grant {
 	return own
 }
 
-// registerAgent stores a new agent with a grant of its own, unless its key is the login of that grant's issuer.
+// registerAgent stores a new agent together with own, its grant. If the agent's key is the issuing operator's login,
+// the agent is bound to that login instead. It denies an ID or a key that is in use.
 func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent) error {
 	if err := r.claimID(ex, &agent); err != nil {
 		return err
@@ -257,7 +260,8 @@ func (r *Registry) registerAgent(ex *module.Exec, own *grant.Grant, agent Agent)
 	return r.addAgent(ex, own, agent)
 }
 
-// claimID denies a new agent whose id is in use, or was that of another owner's agent.
+// claimID denies a new agent's ID if it is in use, or belonged to another owner's agent. If it belonged to a revoked
+// agent, it deletes that agent's requests and approvals.
 func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 	existing, found, err := LoadAgent(ex.Tx, agent.ID)
 	switch {
@@ -267,6 +271,7 @@ func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
 	case existing.Owner != agent.Owner:
 		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
+	// Other instances may still use the account, so its approvals stay.
 	case existing.IsInstance():
 		return nil
 	}
@@ -275,7 +280,7 @@ func (r *Registry) claimID(ex *module.Exec, agent *Agent) error {
 	return r.onAccountEnd(ex, existing.Account())
 }
 
-// addAgent stores a new agent that ends with a grant. The caller has checked its id and its key.
+// addAgent stores a new agent, and binds it to the grant g. The caller must have checked its ID and key.
 func (r *Registry) addAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	agent.RegisteredMillis = ex.Now.Log
 	agent.RegisteredEntry = ex.Index
@@ -309,7 +314,8 @@ func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
 	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
 }
 
-// applyRevoke also revokes the agent's grant, which would still let it connect and register others.
+// applyRevoke applies agent.revoke. It also revokes the agent's grant, which would otherwise still let the key connect
+// and register other agents.
 func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
 	agent, _, err := r.Agent(ex, id)
 	if err != nil {
@@ -343,7 +349,7 @@ func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
 	r.summary.Revocations++
 	agent.RevokedMillis = ex.Now.Log
 
-	// The calls of an instance go on in the others, and end with their invitation.
+	// Instances share their requests and approvals, so these stay until the invitation is revoked.
 	if !agent.IsInstance() {
 		if err := r.onAccountEnd(ex, agent.Account()); err != nil {
 			return err

@@ -13,18 +13,19 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// This file has what a federation document does to grants. The work depends only on the size of the document.
+// This file applies a new federation document to the grants. The work depends only on the size of the document.
 
-// Adopt brings the grants in line with the document that has just become active. before is its predecessor, and chosen
-// has what the region's operators have chosen for those that it removes.
+// Adopt updates the grants for the federation document that has just become active: it activates those of new operators
+// and regions, and handles those of removed ones. before is the previous document. chosen specifies what happens to the
+// grants of each removed operator.
 func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []entry.Removal) error {
-	// New operators come first, so that a login does not end with the inviter whom the same document removes.
+	// New operators come first, so that a login is not revoked with its inviter if the same document removes that one.
 	if err := errors.Join(r.acceptOperators(ex, before), r.acceptRegions(ex), r.removeRegions(ex, before)); err != nil {
 		return err
 	}
 
 	for _, operator := range before.RemovedOperators(ex.Doc, ex.Region.Name) {
-		// A region cannot refuse what a quorum has decided, although its ledger may lack an approval after a recovery.
+		// A region cannot reject what a quorum has decided, although its ledger may lack an approval after a recovery.
 		// Nobody has reviewed the grants then, so they are revoked.
 		removal := entry.Removal{Operator: operator}
 		if i := slices.IndexFunc(chosen, func(c entry.Removal) bool { return c.Operator == operator }); i >= 0 {
@@ -38,7 +39,8 @@ func (r *Registry) Adopt(ex *module.Exec, before *federation.Document, chosen []
 	return nil
 }
 
-// awaitDocument records that the grant of an operator or a region waits for a document with its key.
+// awaitDocument indexes the pending grant of a new operator or region by its operator key or log key, so that a
+// document that lists this key can activate it. It ignores other grants.
 func awaitDocument(ex *module.Exec, g *grant.Grant) error {
 	key, waits := g.Keys[grant.LogKey]
 	if !waits {
@@ -50,7 +52,7 @@ func awaitDocument(ex *module.Exec, g *grant.Grant) error {
 	return kv.Save(ex.Tx, stateAwaited.Key(string(key[:])), g.Key)
 }
 
-// findAwaitingGrant returns the pending grant that waits for a document with a key.
+// findAwaitingGrant returns the pending grant that [awaitDocument] indexed under a key.
 func findAwaitingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, found bool, err error) {
 	var holder federation.Key
 	found, err = kv.Load(ex.Tx, stateAwaited.Key(string(listed[:])), &holder)
@@ -62,8 +64,7 @@ func findAwaitingGrant(ex *module.Exec, listed federation.Key) (_ *grant.Grant, 
 	return g, g.State == grant.Pending, err
 }
 
-// acceptOperators settles the logins of the operators that the document has added. An operator must be new: otherwise
-// any document would accept a login that somebody has requested with a stolen operator key.
+// acceptOperators activates the pending logins of the operators that the active document has added.
 func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document) error {
 	previous, _ := before.Region(ex.Region.Name)
 	for _, operator := range ex.Region.Operators {
@@ -71,6 +72,9 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 		if err != nil {
 			return err
 		}
+
+		// The operator must be new. Otherwise any document would activate a login that someone requested with a stolen
+		// operator key.
 		if !found || login.Role != grant.Operator || previous.IsOperator(operator) {
 			continue
 		}
@@ -82,7 +86,8 @@ func (r *Registry) acceptOperators(ex *module.Exec, before *federation.Document)
 	return nil
 }
 
-// acceptRegions settles the requests of the regions that the document lists.
+// acceptRegions activates the pending grant of each region that the active document lists with the same name and log
+// key.
 func (r *Registry) acceptRegions(ex *module.Exec) error {
 	for i := range ex.Doc.Regions {
 		region := &ex.Doc.Regions[i]
@@ -108,6 +113,7 @@ func (r *Registry) acceptRegions(ex *module.Exec) error {
 	return nil
 }
 
+// removeRegions revokes the grants of the regions that are in before, but not in the active document.
 func (r *Registry) removeRegions(ex *module.Exec, before *federation.Document) error {
 	for _, name := range before.RegionNames() {
 		if _, stays := ex.Doc.Region(name); stays {
@@ -132,7 +138,7 @@ func (r *Registry) revokeRegion(ex *module.Exec, name string) error {
 	return r.revokeGrantOf(ex, key)
 }
 
-// addInitialLogins records the logins of the document with which the ledger begins.
+// addInitialLogins creates a grant for each operator login in the ledger's first document.
 func (r *Registry) addInitialLogins(ex *module.Exec) error {
 	for _, login := range ex.Region.Logins {
 		if !ex.Region.IsOperator(login.Operator) {
@@ -148,7 +154,8 @@ func (r *Registry) addInitialLogins(ex *module.Exec) error {
 			IssuedBy: grant.Issuer{Operator: login.Operator, Personal: true},
 		})
 
-		// Two operators' keys can be made to begin alike. That must not stop the nodes that copy this ledger.
+		// The name is a prefix of the operator's key, so two keys can be made to collide. That must not stop the nodes
+		// that replay this ledger.
 		if _, nameTaken := errors.AsType[*pci.Reject](err); err != nil && !nameTaken {
 			return err
 		}

@@ -13,31 +13,32 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// A grant is stored under its key, so a server needs one read to know who asks. A revoked grant stays there, and so its
-// key never returns. One index leads from names to keys. Another lists the open grants under their parents: an
-// invitation is the parent of its holders, and a workstation that of its approver and its later agents. No action
-// visits all grants.
+// A grant is stored under its public key, so a server identifies a caller with one read. A revoked grant stays there,
+// so its key can never be reused. One index maps names to keys. Another lists the open grants under their parents: an
+// invitation is the parent of its holders, and a workstation is the parent of its approver and its additional agents.
+// No action visits all grants.
 
-// EndedMillis is [Admitted.ExpiresMillis] of an agent whose grant has ended, whatever a clock shows.
+// EndedMillis is [Admitted.ExpiresMillis] of an agent whose grant has ended, regardless of the clock.
 const EndedMillis = 1
 
 func grantKey(key [32]byte) []byte { return stateGrant.Key(string(key[:])) }
 
-// openGrantsPrefix returns what the index records of a parent's open grants begin with.
+// openGrantsPrefix returns the key prefix of the index of a parent's open grants.
 func openGrantsPrefix(parent federation.Key) kv.Prefix {
 	return stateGrantOpen.Sub(string(parent[:]) + "/")
 }
 
 func openGrantKey(g *grant.Grant) []byte { return openGrantsPrefix(g.Parent).Key(string(g.Key[:])) }
 
-// isOpen reports whether a grant can still matter. A spent invitation for one use lives on in its holder.
+// isOpen reports whether a grant belongs in the index of open grants: it is not revoked, and is not a single-use
+// invitation that has been used, and so replaced by its holder.
 func isOpen(g *grant.Grant) bool {
 	usedUp := g.IsSingleUse() && g.Uses > 0
 	return g.State != grant.Revoked && !usedUp
 }
 
-// loadGrant returns a grant as it stands after all removals of operators and all recoveries. It returns the zero grant
-// if there is none.
+// loadGrant reads a grant, and applies the operator removals and recoveries since it was stored, which may revoke or
+// close it (decision 0041). It returns the zero grant if there is none.
 func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
 	found, err = kv.Load(state, grantKey(key), g)
@@ -49,6 +50,7 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 	switch {
 	case err != nil:
 		return g, true, err
+	// Active voters and regions survive the removal of their issuer, because losing a vote could break the quorum.
 	case former != nil && !g.OutlivesIssuers():
 		g.State = grant.Revoked
 		g.RevokedMillis = former.ClockMillis
@@ -58,7 +60,8 @@ func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bo
 	return g, true, err
 }
 
-// closeIfRecovered closes an invitation from before the latest recovery. See [Registry.closeInvitations].
+// closeIfRecovered marks an invitation as closed, in memory, if it was issued before the latest recovery. See
+// [Registry.closeInvitations].
 func closeIfRecovered(state store.Getter, invitation *grant.Grant) error {
 	var closedBefore int64
 	_, err := kv.Load(state, stateInvitationsClosed.Key(""), &closedBefore)
@@ -77,6 +80,7 @@ func loadIndexedGrant(state store.Getter, key federation.Key) (*grant.Grant, err
 	return g, err
 }
 
+// loadGrantByName is [loadGrant] for the latest grant with a name, but returns nil if the name is unknown.
 func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found bool, err error) {
 	var key federation.Key
 	found, err = kv.Load(state, stateGrantName.Key(name), &key)
@@ -86,8 +90,8 @@ func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found boo
 	return loadGrant(state, key)
 }
 
-// listOpenGrants returns the keys of the open grants under a parent, apart by whether their time has run out. Each list
-// is sorted by expiry.
+// listOpenGrants returns the keys of the open grants under a parent, split by whether they have expired at nowMillis.
+// Each list is sorted by expiry.
 func listOpenGrants(
 	state store.Reader, parent federation.Key, nowMillis int64,
 ) (live, ended []federation.Key, err error) {
@@ -120,7 +124,8 @@ func listOpenGrants(
 	return live, ended, err
 }
 
-// forEachGrant reads each grant just before it visits it, so visit may change the others.
+// forEachGrant calls visit for the grant of each key. It reads each grant just before the call, so visit may change the
+// others.
 func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
 		g, err := loadIndexedGrant(state, key)
@@ -134,9 +139,11 @@ func forEachGrant(state store.Reader, keys []federation.Key, visit func(*grant.G
 	return nil
 }
 
-// forEachChildGrant visits the open grants under a parent, and the invitation that it has rotated.
+// forEachChildGrant calls visit for each open grant under parent, and for the previous invitation if parent has
+// replaced one by rotation.
 func forEachChildGrant(ex *module.Exec, parent *grant.Grant, visit func(*grant.Grant) error) error {
-	// A scan takes time for each write of the transaction, even if it finds nothing.
+	// Only invitations and workstations have children. Skip the scan for others, because its cost grows with the
+	// transaction's writes even if it finds nothing.
 	if parent.Kind != grant.KindInvitation && parent.Role != grant.Workstation {
 		return nil
 	}
@@ -163,12 +170,14 @@ func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
 	return r.claimName(ex, g)
 }
 
-// claimName stores a grant under its name. It denies a name that another grant still needs.
+// claimName stores a grant, and points its name to it. It denies a name that another grant still needs.
 func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	existing, found, err := loadGrantByName(ex.Tx, g.Name)
 	if err != nil {
 		return err
 	}
+
+	// The holder of a single-use invitation takes over that invitation's name.
 	if found && existing.Key != g.Via {
 		if err := r.freeName(ex, existing); err != nil {
 			return err
@@ -178,8 +187,8 @@ func (r *Registry) claimName(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
 }
 
-// freeName revokes a grant that has ended, so that another one can take its name. It denies that while operators may
-// need the name to revoke the grant or its holders.
+// freeName revokes a grant that has ended, so that another can take its name. It denies the proof while the grant or
+// its holders still have access, because operators need the name to revoke them.
 func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 	// A grant that was revoked with its operator has left its approvals behind. The next one must not inherit them.
 	if g.State == grant.Revoked {
@@ -192,7 +201,7 @@ func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
 	return r.revokeGrant(ex, g)
 }
 
-// isInUse reports whether a grant, one of its holders, or the invitation that it has rotated still has access.
+// isInUse reports whether a grant, one of its holders, or the previous invitation that it replaced still has access.
 func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 	if state := g.StateAt(ex.Now.Clock); state == grant.Active || state == grant.Pending {
 		return true, nil
@@ -210,13 +219,13 @@ func isInUse(ex *module.Exec, g *grant.Grant) (bool, error) {
 	return isInUse(ex, previous)
 }
 
-// endAccountOf ends the account of the agents that are known by a grant's name.
+// endAccountOf deletes the requests and approvals that the agents of a grant share under its name.
 func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
 	if !g.Role.HasAgents() {
 		return nil
 	}
 
-	// After a rotation, the account goes on under the new invitation.
+	// After a rotation, the account continues under the new invitation.
 	if g.Reusable && grant.IsPreviousName(g.Name) {
 		return nil
 	}
@@ -225,7 +234,7 @@ func (r *Registry) endAccountOf(ex *module.Exec, g *grant.Grant) error {
 	return r.onAccountEnd(ex, named.Account())
 }
 
-// putGrant stores a grant, and brings the index and its agents in line with it.
+// putGrant stores a grant, updates the index of open grants, and propagates its expiry or revocation to its agents.
 func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	if err := r.unlistGrant(ex, g); err != nil {
 		return err
@@ -238,7 +247,8 @@ func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(kv.Save(ex.Tx, grantKey(g.Key), g), r.updateAgents(ex, g))
 }
 
-// unlistGrant removes a grant from the index of open grants. Every change of a grant begins with it.
+// unlistGrant removes a grant from the index of open grants, and increments the registry's version. Every change of a
+// grant begins with it.
 func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	r.summary.Version++
 	if g.Parent == (federation.Key{}) {
@@ -252,7 +262,7 @@ func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
 	return err
 }
 
-// revokeGrant ends a grant permanently, with all that it admitted.
+// revokeGrant revokes a grant permanently, along with its agents and, recursively, all grants that it admitted.
 func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
 	// If it is revoked already, its name and its account may belong to another grant by now.
 	if g.State != grant.Revoked {
@@ -280,8 +290,8 @@ func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
 	return r.revokeGrant(ex, g)
 }
 
-// deleteGrant deletes a holder whose time has run out. Its agent stays in the registry without rights, because
-// sessions and memories name it.
+// deleteGrant deletes the grant of a holder that has expired or is displaced, so that its key can join again. Its agent
+// stays in the registry without permissions, because sessions and memories reference it.
 func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	ex.Tx.Delete(grantKey(g.Key))
 	ex.Tx.Delete(stateGrantName.Key(g.Name))
@@ -289,7 +299,7 @@ func (r *Registry) deleteGrant(ex *module.Exec, g *grant.Grant) error {
 	return errors.Join(r.unlistGrant(ex, g), r.updateAgents(ex, g))
 }
 
-// updateAgents copies the end of a grant to its agents, so that evaluating a proof reads no grant.
+// updateAgents copies a grant's revocation or expiry to its agents, so that evaluating a proof reads no grant.
 func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	return forEachAgent(ex, g, func(agent *Agent) error {
 		if g.State == grant.Revoked {
@@ -304,7 +314,7 @@ func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
 	})
 }
 
-// forEachAgent visits the agents of a grant that are not revoked.
+// forEachAgent calls visit for each agent that is bound to g and is not revoked.
 func forEachAgent(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) error {
 	for _, id := range g.Agents {
 		agent, _, err := LoadAgent(ex.Tx, id)
@@ -312,7 +322,7 @@ func forEachAgent(ex *module.Exec, g *grant.Grant, visit func(*Agent) error) err
 			return err
 		}
 
-		// The later agents of a workstation have grants of their own. And a revoked id may belong to another key now.
+		// A workstation's additional agents have their own grants, and a revoked ID may now belong to another key.
 		if agent.RevokedMillis != 0 || agent.Grant != g.Key {
 			continue
 		}

@@ -17,10 +17,11 @@ import (
 // An invitation is a private key. An operator records its public key, and an invitee signs access.join with it. So the
 // ledger has no secret, and the signature is of no use to another invitee.
 //
-// Invitations and holders have no quota. Instead their denials make no entry, nor does an action that would change
-// nothing, and each of their actions has a limit of its own.
+// Invitations and holders have no quota. Instead, their denials create no entry, an action that would change nothing is
+// denied, and each action has its own limit.
 
-// loadSigningGrant returns the invitation or the holder that has signed a proof, in any state.
+// loadSigningGrant returns the invitation or the holder that signed a proof, in any state. It denies an unknown key, a
+// grant of the wrong kind for senders, and a wrong sender ID.
 func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
 	g, _, err := loadGrant(state, env.Sender.PublicKey)
 	switch {
@@ -37,11 +38,11 @@ func loadSigningGrant(state store.Reader, env *pci.Envelope, senders action.Send
 	return g, nil
 }
 
-// joinIntervalMillis is the log time in which an invitation regains one join.
+// joinIntervalMillis is the log time in which an invitation's token bucket regains one join.
 const joinIntervalMillis = grant.HourMillis / grant.JoinsPerHour
 
-// checkJoin denies a join that the invitation does not allow. It returns the holders that the join replaces: the
-// invitee's own earlier grant, and the result of [displacedHolders].
+// checkJoin denies a join that the invitation does not allow. It changes nothing, and returns the keys of the holders
+// that the join replaces: the invitee's own earlier grant, and the result of [displacedHolders].
 func checkJoin(
 	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
 ) ([]federation.Key, error) {
@@ -57,6 +58,8 @@ func checkJoin(
 	if err := checkInvitation(invitation, join, at); err != nil {
 		return nil, err
 	}
+
+	// Each key must have signed its own admission, or the invitee could enroll someone else's key.
 	if !join.Consents(invitation.Key) {
 		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
@@ -71,7 +74,8 @@ func checkJoin(
 	return replaced, nil
 }
 
-// displacedHolders returns the holders of a reusable invitation that end when another one joins.
+// displacedHolders returns the holders of a reusable invitation whose grants are deleted when another one joins: all
+// whose leases have lapsed, and at [grant.HoldersMax] also the one whose lease expires first.
 func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int64) ([]federation.Key, error) {
 	if !invitation.Reusable {
 		return nil, nil
@@ -82,20 +86,22 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 		return nil, err
 	}
 
-	// A killed container never releases its lease, so refusing the invitee would let dead holders lock out new ones.
-	// The holder that has been silent the longest makes room. If it is still running, it joins again with its key.
+	// A killed container never releases its lease, so rejecting the invitee would let dead holders lock out new ones
+	// (decision 0044). The holder that has been silent the longest makes room. If it is still running, it joins again
+	// with its key.
 	if len(live) >= grant.HoldersMax {
 		return append(lapsed, live[0]), nil
 	}
 	return lapsed, nil
 }
 
-// checkRejoin denies a key that has a grant, unless only its time has run out.
+// checkRejoin decides whether a key that already has a grant may join again. It may only if that grant has lapsed or
+// expired, and has the same role. A retry of a successful join is denied with [grant.ReasonUnchanged].
 func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis int64) error {
 	state := existing.StateAt(nowMillis)
 	timedOut := state == grant.Lapsed || state == grant.Expired
 
-	// A workstation's grant is never replaced, nor are those of its later agents and its approver.
+	// A workstation's grant is never replaced, nor are those of its additional agents and its approver.
 	ofWorkstation := existing.Role == grant.Workstation || existing.Parent != existing.Via
 	replaceable := existing.Kind == grant.KindKey && existing.Role == join.Role && !ofWorkstation
 
@@ -111,23 +117,28 @@ func checkRejoin(existing, invitation *grant.Grant, join *grant.Join, nowMillis 
 	}
 }
 
+// checkInvitation denies a join if the invitation is not active, has expired by log time, is for another role, or is
+// rate limited.
 func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) error {
 	if err := denyUnlessActive(invitation, at.Clock); err != nil {
 		return err
 	}
 
 	switch {
+	// Log time never decreases, so setting the clock back cannot revive an invitation.
 	case at.Log >= invitation.ExpiresLog:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationExpired)
 	case join.Role != invitation.Role:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationRole)
+	// RefillLog is the log time at which the token bucket is full again. The bucket holds one hour of joins.
 	case invitation.RefillLog+joinIntervalMillis > at.Log+grant.HourMillis:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationBusy)
 	}
 	return nil
 }
 
-// applyJoin applies access.join.
+// applyJoin applies access.join. It uses the invitation, deletes the grants that the join replaces, and adds a grant
+// for the invitee.
 func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
 	replaced, err := checkJoin(ex.Tx, invitation, join, ex.Now)
 	if err != nil {
@@ -149,7 +160,8 @@ func (r *Registry) applyJoin(ex *module.Exec, invitation *grant.Grant, join *gra
 	return r.addHolder(ex, holder)
 }
 
-// newHolder returns the grant that an invitation gives to an invitee.
+// newHolder returns the grant that an invitation gives to an invitee, without storing it. The grant is pending if its
+// role requires an operator's acceptance.
 func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*grant.Grant, error) {
 	holder := &grant.Grant{
 		Name:          invitation.HolderName(join.Key),
@@ -197,8 +209,9 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 	return holder, nil
 }
 
-// addHolder stores the grant of an invitee, with its agent and its approver.
+// addHolder stores the grant of an invitee, and registers its agent and its approver if it has them.
 func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
+	// A key that already belongs to an agent can only be rejoining.
 	id, err := ex.Tx.Get(stateKey.Key(string(holder.Key[:])))
 	if err == nil {
 		return r.readmitAgent(ex, holder, string(id))
@@ -226,7 +239,7 @@ func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
 	return nil
 }
 
-// readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its id, so it can finish its sessions.
+// readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its ID, so it can finish its sessions.
 func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string) error {
 	agent, err := NewView(ex.Tx).Agent(id)
 	switch {
@@ -251,6 +264,8 @@ func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string)
 	return r.addGrant(ex, holder)
 }
 
+// newAgentForGrant returns the record for an agent that g admits, with g's owner, teams and expiry. It does not store
+// it.
 func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via, ExpiresMillis: g.ExpiresMillis}
 	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
@@ -261,7 +276,7 @@ func newAgentForGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	return agent
 }
 
-// admitAgent registers an agent that ends with a grant. The caller has checked its key.
+// admitAgent claims the agent's ID, and registers it bound to the grant g. The caller must have checked its key.
 func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	if err := r.claimID(ex, &agent); err != nil {
 		return err
@@ -269,8 +284,8 @@ func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) erro
 	return r.addAgent(ex, g, agent)
 }
 
-// addApprover records the approver key of a workstation. It waits for an operator, because the workstation's agents can
-// read the workstation's key, and could bring an approver of their own.
+// addApprover stores a pending grant for a workstation's approver key. An operator must accept it, because the
+// workstation's agents can read the workstation's key, and could otherwise register their own approver.
 func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key federation.Key) error {
 	existing, found, err := loadGrant(ex.Tx, key)
 	if err != nil {
@@ -298,7 +313,8 @@ func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key fe
 	})
 }
 
-// registerForWorkstation applies access.register.
+// registerForWorkstation applies access.register, by which a workstation adds an approver key, or an agent whose ID
+// starts with the workstation's name.
 func (r *Registry) registerForWorkstation(
 	ex *module.Exec, workstation *grant.Grant, request *grant.Registration,
 ) error {
@@ -335,7 +351,8 @@ func (r *Registry) registerForWorkstation(
 	return r.addWorkstationAgent(ex, workstation, newAgentForGrant(workstation, request.AgentID, request.Key))
 }
 
-// addWorkstationAgent stores a further agent of a workstation, with a grant that ends with the workstation's.
+// addWorkstationAgent registers an additional agent of a workstation, with its own grant that ends with the
+// workstation's.
 func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant, agent Agent) error {
 	own := newAgentGrant(&agent, workstation.IssuedBy)
 	own.TeamsBy = workstation.TeamsBy
@@ -351,12 +368,14 @@ func (r *Registry) addWorkstationAgent(ex *module.Exec, workstation *grant.Grant
 	return r.putGrant(ex, workstation)
 }
 
-// renewLease applies access.renew. A lapsed holder must join again, so it needs an invitation that is still valid.
+// renewLease applies access.renew, which extends a holder's lease. A lapsed holder must join again instead, which
+// requires an invitation that is still valid.
 func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 	if err := denyUnlessActive(holder, ex.Now.Clock); err != nil {
 		return err
 	}
 
+	// Holders have no quota, so a renewal that comes too soon must not get an entry.
 	expires := expiresAfter(ex, grant.LeaseMillis)
 	if !holder.Leased || expires-holder.ExpiresMillis < grant.RenewAfterMillis {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
@@ -366,12 +385,13 @@ func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
 	return r.putGrant(ex, holder)
 }
 
-// releaseLease applies access.release.
+// releaseLease applies access.release, which ends a holder's lease now.
 func (r *Registry) releaseLease(ex *module.Exec, holder *grant.Grant) error {
 	if !holder.Leased || holder.StateAt(ex.Now.Clock) != grant.Active {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
+	// An expiry of 0 would mean never.
 	holder.ExpiresMillis = max(ex.Now.Clock, EndedMillis)
 	return r.putGrant(ex, holder)
 }

@@ -9,12 +9,12 @@ const (
 	stateVoters      kv.Prefix = "voters"
 	stateFormerVoter kv.Prefix = "spent/"        // ‖ node key of a removed voter: index of the entry that removed it
 	stateGrant       kv.Prefix = "access/grant/" // ‖ public key, or hash of a token
-	stateGrantName   kv.Prefix = "access/name/"  // ‖ name: key of the newest grant with it
+	stateGrantName   kv.Prefix = "access/name/"  // ‖ name: key of the latest grant with it
 	stateGrantOpen   kv.Prefix = "access/open/"  // ‖ parent's key ‖ "/" ‖ key of an open grant: its expiry
 
 	stateAwaited           kv.Prefix = "access/awaited/"      // ‖ operator key or log key: latest grant that brought it
 	stateRegionGrant       kv.Prefix = "access/region/"       // ‖ name of a region: key of its active grant
 	stateInvitationsClosed kv.Prefix = "access/closed"        // index of the entry that closed all earlier invitations
-	stateFormerOperator    kv.Prefix = "access/former/"       // ‖ key of a removed operator: what became of its grants
+	stateFormerOperator    kv.Prefix = "access/former/"       // ‖ key of a removed operator: see [formerOperator]
 	statePredecessors      kv.Prefix = "access/predecessors/" // ‖ key of an operator: those whose grants passed to it
 )

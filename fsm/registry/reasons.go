@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Reasons of denials. They are bytes of the ledger, so they must never change. Package grant has further ones.
+// Denial reasons. They are part of the ledger, so they must never change. Package grant has more.
 const (
 	reasonOperatorsFew  = "operators-too-few"
 	reasonCosignersLate = "cosigners-expired"

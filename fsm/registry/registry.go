@@ -2,8 +2,8 @@
 // grants (invitations, their holders, logins and tokens), and Raft voters.
 //
 // A public key has at most one role in a region, and a revoked key never returns. Every agent and approver that an
-// operator let in has a grant, and ends with it. A grant passes to the successor of a removed operator, or is revoked.
-// The package does not verify the signature of a proof, and does not decide what an agent may do.
+// operator admitted has a grant, and is revoked with it. A grant passes to the successor of a removed operator, or is
+// revoked. The package does not verify the signature of a proof, and does not decide what an agent may do.
 package registry
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// cachedAgentsMax is the most agents that a [Registry] keeps decoded.
+// cachedAgentsMax is the maximum number of agents that a [Registry] keeps decoded.
 const cachedAgentsMax = 4 << 10
 
 // Registry applies changes to the registry. Only the goroutine that applies commands may use it.
@@ -21,8 +21,8 @@ type Registry struct {
 	summary      *Summary
 	onAccountEnd func(ex *module.Exec, account string) error
 
-	agents     map[string]*cachedAgent // by id; each proof reads its agent
-	generation int                     // counts the changes of agents; each makes all cached ones stale
+	agents     map[string]*cachedAgent // cache by ID, because every proof reads its agent
+	generation int                     // incremented by each change of an agent, to invalidate the cache
 
 	documentKeys       map[[32]byte]struct{} // all keys in documentKeysSource
 	documentKeysSource *federation.Document
@@ -33,8 +33,8 @@ type cachedAgent struct {
 	generation int // of the registry when the agent was read
 }
 
-// Summary sums up the grants of a region. It is part of the machine's head record, so the caller saves it, and restores
-// it after a denial.
+// Summary has counters that track changes to the region's grants. It is part of the machine's head record, so the
+// caller saves it, and restores it after a denial.
 type Summary struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // grows with each change of a grant
@@ -76,7 +76,7 @@ func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
 	return r.checkKeyUnregistered(ex, key)
 }
 
-// checkKeyUnregistered denies a key that belongs to an agent, a region, or a present or former operator or voter.
+// checkKeyUnregistered denies a key that belongs to an agent, a region, or a current or former operator or voter.
 func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	if r.isKeyInDocument(ex.Doc, key) {
 		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
@@ -104,7 +104,8 @@ func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
 	return nil
 }
 
-// isKeyInDocument reports whether a federation document lists a key, for any region and in any role.
+// isKeyInDocument reports whether a federation document lists a key, for any region and in any role. It caches the keys
+// of the last document.
 func (r *Registry) isKeyInDocument(doc *federation.Document, key [32]byte) bool {
 	if r.documentKeysSource != doc {
 		r.documentKeysSource = doc
@@ -115,6 +116,7 @@ func (r *Registry) isKeyInDocument(doc *federation.Document, key [32]byte) bool 
 	return listed
 }
 
+// collectDocumentKeys returns the set of all keys in a document: those of its regions, operators and voters.
 func collectDocumentKeys(doc *federation.Document) map[[32]byte]struct{} {
 	keys := map[[32]byte]struct{}{}
 	for i := range doc.Regions {

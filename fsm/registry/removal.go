@@ -13,16 +13,16 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// A thief can issue millions of grants, so the removal of an operator visits none of them. It writes one record, and
-// [loadGrant] and [LoadAgent] apply that record to whatever they read. A grant or an agent that is stored as active may
-// therefore be revoked, and must never be decoded in any other way.
+// A stolen operator key can issue millions of grants, so removing an operator visits none of them (decision 0041). It
+// writes one record, and [loadGrant] and [LoadAgent] apply that record to whatever they read. A grant or an agent that
+// is stored as active may therefore be revoked, and must never be decoded in any other way.
 
-// formerOperator says what became of the grants of a removed operator.
+// formerOperator records whether the grants of a removed operator passed to a successor or were revoked.
 type formerOperator struct {
 	_ struct{} `cbor:",toarray"`
-	// Removal always names a present operator as the successor, or none, so one read is enough to apply it.
+	// Removal always has a current operator as the successor, or none, so one read is enough to apply it.
 	Removal entry.Removal
-	// These are the time at which it last revoked grants.
+	// The time at which a removal last revoked any of the operator's grants.
 	ClockMillis, LogMillis int64
 }
 
@@ -34,8 +34,8 @@ func predecessorsKey(operator federation.Key) []byte {
 	return statePredecessors.Key(string(operator[:]))
 }
 
-// resolveIssuers replaces each removed operator with its successor. If a removal has revoked what one of the issuers
-// gave, it returns that operator's record. It skips issuers that are nil or zero.
+// resolveIssuers replaces each issuer that has been removed with its successor, in place. If a removal revoked what one
+// of the issuers granted, it returns that operator's record, and otherwise nil. It skips issuers that are nil or zero.
 func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *formerOperator, err error) {
 	for _, issuer := range issuers {
 		if issuer == nil || issuer.Operator == (federation.Key{}) {
@@ -58,7 +58,7 @@ func resolveIssuers(state store.Getter, issuers ...*grant.Issuer) (revoked *form
 }
 
 // CheckRemovals denies a proof for the next document, unless it has a valid choice for each operator that the document
-// removes from this region. The denial makes no entry, because replaying it would need the document.
+// removes from this region. The denial creates no entry, because replaying it would need the document.
 func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.Removal) error {
 	removed := ex.Doc.RemovedOperators(next, ex.Region.Name)
 	isFor := func(operator federation.Key, removal entry.Removal) bool { return removal.Operator == operator }
@@ -92,8 +92,8 @@ func CheckRemovals(ex *module.Exec, next *federation.Document, removals []entry.
 	return nil
 }
 
-// checkPredecessors denies removals that give a successor too many predecessors. The limit bounds the work of removing
-// that successor, so a revocation is always possible.
+// checkPredecessors denies removals after which successor would inherit from more than [grant.PredecessorsMax] former
+// operators. The limit bounds the work of removing that successor, so a revocation is always possible.
 func checkPredecessors(ex *module.Exec, successor federation.Key, removals []entry.Removal) error {
 	present, err := loadPredecessors(ex.Tx, successor)
 	if err != nil {
@@ -127,8 +127,10 @@ func loadPredecessors(state store.Getter, operator federation.Key) (predecessors
 	return predecessors, err
 }
 
-// removeOperator passes on or revokes all that an operator has issued or inherited.
+// removeOperator revokes all grants that an operator has issued or inherited, or passes them to its successor. It
+// writes only one [formerOperator] record for the operator and each of its predecessors.
 func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error {
+	// Any cached agent may depend on this operator.
 	r.generation++
 	r.summary.Version++
 	r.summary.Revocations++
@@ -154,7 +156,8 @@ func (r *Registry) removeOperator(ex *module.Exec, removal entry.Removal) error 
 	return errors.Join(err, kv.Save(ex.Tx, predecessorsKey(removal.Successor), append(present, issuers...)))
 }
 
-// recordRemoval applies a removal to the grants that an operator issued: the removed one, or one of its predecessors.
+// recordRemoval updates the [formerOperator] record of operator, which is the removed operator or one of its
+// predecessors.
 func recordRemoval(ex *module.Exec, operator federation.Key, removal entry.Removal) error {
 	var former formerOperator
 	wasRemoved, err := kv.Load(ex.Tx, formerOperatorKey(operator), &former)

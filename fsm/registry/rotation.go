@@ -12,10 +12,12 @@ import (
 )
 
 // A rollout runs old and new containers side by side, so a name can have two reusable invitations. The new one takes
-// the name, and the old one goes on as NAME.previous. The agents of both have one name and one account, so the same
+// the name, and the old one continues as NAME.previous. The agents of both have one name and one account, so the same
 // rules, limits and approvals apply to them. Revoking NAME.previous ends the old one. Revoking NAME ends both.
 
-// rotateInvitation frees the name of a new reusable invitation, if the grant that has it is its predecessor.
+// rotateInvitation frees the name for next, a new reusable invitation, by renaming the current reusable invitation of
+// that name to NAME.previous. It does nothing if there is none with the same role. It denies the rotation while the one
+// before that is still in use.
 func (r *Registry) rotateInvitation(ex *module.Exec, next *grant.Grant) error {
 	current, found, err := loadGrantByName(ex.Tx, next.Name)
 	if err != nil || !found {
@@ -45,11 +47,11 @@ func (r *Registry) rotateInvitation(ex *module.Exec, next *grant.Grant) error {
 	return r.claimName(ex, current)
 }
 
-// findPreviousInvitation returns the invitation that g has rotated. It returns nil if there is none, or if that is
-// revoked.
+// findPreviousInvitation returns the invitation that g replaced by rotation, now called NAME.previous. It returns nil
+// if there is none, or if it is revoked.
 func findPreviousInvitation(state store.Reader, g *grant.Grant) (previous *grant.Grant, err error) {
 	if !g.Reusable {
-		return nil, nil //nolint:nilnil // none is no error
+		return nil, nil //nolint:nilnil // having none is not an error
 	}
 
 	// The name may have passed to another invitation after g was revoked.
@@ -77,7 +79,7 @@ func hasInvitation(state store.Reader, agent *Agent) (bool, error) {
 	return current != nil || previous != nil, errors.Join(currentErr, previousErr)
 }
 
-// denyIfInUse denies with a reason if a grant [isInUse].
+// denyIfInUse denies the proof with reason if the grant or any of its holders still has access; see [isInUse].
 func denyIfInUse(ex *module.Exec, g *grant.Grant, reason string) error {
 	inUse, err := isInUse(ex, g)
 	if err == nil && inUse {

@@ -25,8 +25,7 @@ type Sender struct {
 // IsAgent reports whether the sender is neither an operator nor the holder of a grant.
 func (s *Sender) IsAgent() bool { return !s.Operator && s.Grant == nil }
 
-// CheckID denies an operator who signs under another id than that of the key, and anybody else who signs under an
-// operator's id.
+// CheckID denies an operator whose sender ID is not derived from its key, and anyone else who uses an operator's ID.
 func (s *Sender) CheckID(env *pci.Envelope) error {
 	id := env.Sender.AgentID
 	if s.Operator && id != outcome.OperatorID(env.Sender.PublicKey) {
@@ -42,8 +41,9 @@ func (s *Sender) CheckID(env *pci.Envelope) error {
 	return nil
 }
 
-// CheckDecision denies a proof of an approver, unless it is a decision about another agent's call. Nodes ask for a
-// login or a token only with those. The denial must make no entry, or the key alone could write to the ledger.
+// CheckDecision denies a proof signed by an approver, unless it is a decision about another agent's call. Nodes require
+// a login or a token only for such decisions. The denial must create no entry, or the approver key alone could write to
+// the ledger.
 func CheckDecision(env *pci.Envelope) error {
 	switch env.Payload.Action {
 	case action.ApprovalGrant, action.PatternReport:
@@ -85,7 +85,8 @@ func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error)
 	return Sender{Agent: agent}, nil
 }
 
-// resolveUnknownAgent is [Registry.FindAgent] for an id that is not registered.
+// resolveUnknownAgent handles a sender whose ID is not registered. With open registration, it returns the sender as
+// [Sender.SelfRegistering] if its key and ID are free. Otherwise it denies the proof.
 func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
 	id := env.Sender.AgentID
 	key := env.Sender.PublicKey
@@ -118,6 +119,8 @@ func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Send
 	}
 
 	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
+
+	// Registering an exempt ID relaxes a rule, which requires a quorum of operators.
 	if ex.Region.OperatorsNeeded > 1 && isExemptFromRule(ex, agent.Who()) {
 		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
 			"%.80q is exempt from a rule, so operators must register it: choose a different sender.agent_id", id)
@@ -125,19 +128,21 @@ func (r *Registry) resolveUnknownAgent(ex *module.Exec, env *pci.Envelope) (Send
 	return Sender{Agent: agent, SelfRegistering: true}, nil
 }
 
-// denyEndedGrant says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
+// denyEndedGrant returns the denial for an agent whose grant has ended, with the grant's reason.
 func denyEndedGrant(ex *module.Exec, holder [32]byte) error {
 	g, found, err := loadGrant(ex.Tx, holder)
 	if err != nil {
 		return err
 	}
+
+	// Only a lapsed grant is ever deleted.
 	if !found {
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
 	}
 	return module.Deny(pci.RejectRoleViolation, g.Refusal(ex.Now.Clock))
 }
 
-// checkNameFree denies an agent that would register itself under the name of an invitation. Rules would take it for
+// checkNameFree denies an agent that would register itself under the name of an invitation. Rules would mistake it for
 // one of that invitation's agents.
 func checkNameFree(ex *module.Exec, id string) error {
 	invited, found, err := loadGrantByName(ex.Tx, id)

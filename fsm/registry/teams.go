@@ -8,17 +8,18 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// Teams are in the registry and not in the constitution, so that hiring somebody needs no new federation document.
+// Teams are in the registry and not in the constitution, so that hiring someone needs no new federation document.
 
 // teamChange is payload.data of agent.teams.
 type teamChange struct {
 	name  string // of an agent, or of a grant with agents
 	teams []string
-	// key is the key of that grant, or else of that agent. It may be zero. Cosigners name it, because one operator can
-	// give the name to another key while they sign.
+	// key is the key of that grant, or else of that agent. It may be zero. Cosigners specify it, because one operator
+	// could give the name to another key while they are signing.
 	key federation.Key
 }
 
+// readTeams parses payload.data of agent.teams.
 func (a *Action) readTeams(data *pci.Object) {
 	if !data.Has("teams") {
 		data.Failf("data.teams is required: use an empty list to remove the agent from all teams")
@@ -30,13 +31,14 @@ func (a *Action) readTeams(data *pci.Object) {
 	}
 }
 
-// setTeams applies agent.teams to the grant with a name and to all its agents, or else to the agent with that id.
+// setTeams applies agent.teams to the grant with a name and to all its agents, or else to the agent with that ID.
 func (r *Registry) setTeams(ex *module.Exec, by signers, change *teamChange) error {
 	named, agent, err := findTeamMember(ex, change.name)
 	if err != nil {
 		return err
 	}
 
+	// One operator could have given the name to another key while the cosigners were signing.
 	keyMatches := change.key == federation.Key{} || change.key == named.Key || change.key == agent.PublicKey
 	if !keyMatches {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
@@ -59,8 +61,9 @@ func canHaveTeams(g *grant.Grant) bool {
 	return g.Kind != grant.KindToken && g.State != grant.Revoked && (g.Role.HasAgents() || g.Role == grant.Approver)
 }
 
-// findTeamMember returns the grant with a name if it [canHaveTeams], and otherwise the agent with that id and its
-// grant. What does not exist is zero. It denies a name that has neither.
+// findTeamMember resolves the name in agent.teams. It returns the grant with that name if it [canHaveTeams], and
+// otherwise the agent with that ID and its grant. A result that does not exist is zero. It denies a name that matches
+// neither.
 func findTeamMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
 	named, found, err := loadGrantByName(ex.Tx, name)
 	if err != nil || (found && canHaveTeams(named)) {
@@ -75,21 +78,22 @@ func findTeamMember(ex *module.Exec, name string) (*grant.Grant, Agent, error) {
 		return nil, agent, module.Deny(pci.RejectInvariantFailed, ReasonAgentUnknown)
 	}
 
-	// The id of an invited approver is not the name of its grant.
+	// The ID of an invited approver is not the name of its grant.
 	held, _, err := loadGrant(ex.Tx, agent.Grant)
 	return held, agent, err
 }
 
-// teamSetter applies one change of teams.
+// teamSetter applies one change of teams to a grant or an agent, and to everything that it admitted.
 type teamSetter struct {
 	registry *Registry
 	ex       *module.Exec
 	teams    []string
 	by       grant.Issuer
 
-	relaxesRule bool // the change lifts a rule for somebody
+	relaxesRule bool // the change relaxes a rule for at least one of them
 }
 
+// setAgent replaces an agent's teams, and records in s.relaxesRule whether that relaxes a rule.
 func (s *teamSetter) setAgent(agent *Agent) error {
 	s.relaxesRule = s.relaxesRule || teamChangeRelaxesRule(s.ex, agent.Teams, s.teams)
 	agent.Teams = s.teams
@@ -110,7 +114,7 @@ func (s *teamSetter) setGrant(g *grant.Grant) error {
 	}
 
 	return forEachChildGrant(s.ex, g, func(child *grant.Grant) error {
-		// A workstation's teams say what its agents may do. Who may approve for a team is a decision of its own.
+		// A workstation's teams say what its agents may do. Who may approve for a team is a separate decision.
 		isItsApprover := g.Role == grant.Workstation && child.Role == grant.Approver
 		if isItsApprover || !canHaveTeams(child) {
 			return nil

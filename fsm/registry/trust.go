@@ -11,8 +11,9 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// A rule can exempt a name with unless_who, or ask a name with by. Whoever gives that name lifts the rule, so it needs
-// as many operators as a change of the rule. So does taking an agent out of a team that a rule restricts with who.
+// A rule can exempt an agent or team with unless_who, or require its approval with by. Granting such a name relaxes the
+// rule, so it requires as many operators as changing the rule would. So does removing an agent from a team that a rule
+// restricts with who. See "Trusted names" in docs/reference/protocol.md.
 
 // signers are the operators who have signed a proof.
 type signers struct {
@@ -30,14 +31,13 @@ func (s signers) issuer(ex *module.Exec) grant.Issuer {
 // checkQuorum denies a proof that too few operators have signed.
 func (s signers) checkQuorum(ex *module.Exec) error { return CheckOperators(ex, s.proof, s.cosigned) }
 
-// checkQuorumIfRelaxing is [signers.checkQuorum] for a proof that gives what a rule trusts. It passes unless trusted is
-// true.
+// checkQuorumIfRelaxing requires a quorum of operators if relaxesRule is true. Otherwise the sender alone is enough.
 func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error {
 	if !relaxesRule {
 		return nil
 	}
 
-	// A client learns from this reason that it must collect signatures. That is routine, and so makes no entry.
+	// A client learns from this reason that it must collect signatures. That is routine, and so creates no entry.
 	err := s.checkQuorum(ex)
 	if err != nil && s.cosigned == nil {
 		return module.DenyUnrecorded(pci.RejectRoleViolation, grant.ReasonTrusted)
@@ -45,7 +45,7 @@ func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error 
 	return err
 }
 
-// anyRule reports whether an enforced rule satisfies a condition.
+// anyRule reports whether any rule that is not in audit mode satisfies a condition.
 func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	rules := ex.Policy.Rules
 	for i := range rules {
@@ -56,12 +56,13 @@ func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	return false
 }
 
-// isExemptFromRule reports whether a rule exempts an agent.
+// isExemptFromRule reports whether the unless_who of an enforced rule matches an agent.
 func isExemptFromRule(ex *module.Exec, who effect.Who) bool {
 	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, who.Is) })
 }
 
-// isPrefixExemptFromRule reports whether a rule exempts some id that begins with a prefix.
+// isPrefixExemptFromRule reports whether the unless_who of an enforced rule could match an agent ID that begins with
+// prefix.
 func isPrefixExemptFromRule(ex *module.Exec, prefix string) bool {
 	couldMatch := func(name string) bool {
 		pattern, isAgent := strings.CutPrefix(name, effect.AgentPrefix)
@@ -70,7 +71,8 @@ func isPrefixExemptFromRule(ex *module.Exec, prefix string) bool {
 	return anyRule(ex, func(rule *effect.Rule) bool { return slices.ContainsFunc(rule.Match.UnlessWho, couldMatch) })
 }
 
-// teamChangeRelaxesRule reports whether a change from some teams to others lifts a rule.
+// teamChangeRelaxesRule reports whether moving from the teams before to the teams after relaxes a rule: by joining a
+// team that it exempts or that may approve for it, or by leaving a team that it restricts.
 func teamChangeRelaxesRule(ex *module.Exec, before, after []string) bool {
 	joined := effect.Who{Teams: teamsExcept(after, before)}
 	left := effect.Who{Teams: teamsExcept(before, after)}
@@ -88,14 +90,15 @@ func teamsExcept(teams, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(teams), func(team string) bool { return slices.Contains(others, team) })
 }
 
-// approverRelaxesRule reports whether a rule asks an approver with these teams, where an operator's signature is not
-// enough.
+// approverRelaxesRule reports whether a new approver with these teams could approve calls that an operator's signature
+// cannot, because a rule requires the owner or one of these teams.
 func approverRelaxesRule(ex *module.Exec, teams []string) bool {
 	requiresOwner := anyRule(ex, func(rule *effect.Rule) bool { return rule.By == effect.ByOwner })
 	return requiresOwner || teamChangeRelaxesRule(ex, nil, teams)
 }
 
-// agentRelaxesRule reports whether a rule trusts an agent or an approver. had has its teams so far.
+// agentRelaxesRule reports whether registering an agent or an approver relaxes a rule. previousTeams are the teams that
+// it already has.
 func agentRelaxesRule(ex *module.Exec, agent *Agent, previousTeams []string) bool {
 	if agent.Approver {
 		return approverRelaxesRule(ex, agent.Teams)
@@ -103,8 +106,8 @@ func agentRelaxesRule(ex *module.Exec, agent *Agent, previousTeams []string) boo
 	return isExemptFromRule(ex, agent.Who()) || teamChangeRelaxesRule(ex, previousTeams, agent.Teams)
 }
 
-// invitationRelaxesRule reports whether a rule trusts some agent that an invitation can admit. An approver has no
-// rights until operators accept it, so it is checked then.
+// invitationRelaxesRule reports whether an invitation can admit an agent that relaxes a rule. An approver has no
+// permissions until operators accept it, so it is checked then.
 func invitationRelaxesRule(ex *module.Exec, invitation *grant.Grant) bool {
 	if !invitation.Role.HasAgents() {
 		return false
@@ -116,7 +119,8 @@ func invitationRelaxesRule(ex *module.Exec, invitation *grant.Grant) bool {
 		return true
 	}
 
-	// Invitees choose the ends of their ids: with their keys, or when a workstation registers further agents.
+	// Invitees control the suffixes of their IDs, through their keys, or when a workstation registers additional
+	// agents.
 	if !invitation.IsSingleUse() {
 		return isPrefixExemptFromRule(ex, invitation.Name+"-")
 	}

@@ -20,7 +20,8 @@ type View struct{ state store.Reader }
 // NewView returns a view of the registry in a state.
 func NewView(state store.Reader) View { return View{state: state} }
 
-// Agents lists agents whose ids come after the given one, sorted by id. It returns at most countMax and [kv.PageMax].
+// Agents lists agents whose IDs come after the given one, sorted by ID. It returns at most min(countMax, [kv.PageMax])
+// items.
 func (v View) Agents(after string, countMax int) ([]Agent, error) {
 	agents, err := kv.List[Agent](v.state, stateAgent, stateAgent.After(after), countMax)
 	if err != nil {
@@ -35,7 +36,7 @@ func (v View) Agents(after string, countMax int) ([]Agent, error) {
 	return agents, nil
 }
 
-// Agent returns the agent with an id, or [store.ErrNotFound].
+// Agent returns the agent with an ID, or [store.ErrNotFound].
 func (v View) Agent(id string) (*Agent, error) {
 	agent, err := kv.Get[Agent](v.state, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
 	if err != nil {
@@ -78,7 +79,7 @@ func (v View) Voters() ([]Voter, error) {
 	return vs.Active, err
 }
 
-// VoterChanges returns the indexes of the entries that added the present voters or removed former ones. An index may
+// VoterChanges returns the indexes of the entries that added the current voters or removed former ones. An index may
 // appear twice.
 func (v View) VoterChanges() (indexes []int64, err error) {
 	voters, err := v.Voters()
@@ -124,6 +125,7 @@ func (v View) Invitation(key [32]byte) (*grant.Grant, error) {
 	return v.grantOfKind(grant.KindInvitation, key)
 }
 
+// grantOfKind returns the grant under key, or [store.ErrNotFound] if there is none of the given kind.
 func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
 	g, _, err := loadGrant(v.state, key)
 	if err != nil {
@@ -135,8 +137,8 @@ func (v View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
 	return g, nil
 }
 
-// Grants lists grants whose names come after the given one, sorted by name. It returns at most countMax and
-// [kv.PageMax].
+// Grants lists grants whose names come after the given one, sorted by name. It returns at most min(countMax,
+// [kv.PageMax]) items.
 func (v View) Grants(after string, countMax int) ([]grant.Grant, error) {
 	keys, err := kv.List[[32]byte](v.state, stateGrantName, stateGrantName.After(after), countMax)
 	if err != nil {

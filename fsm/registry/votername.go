@@ -16,9 +16,9 @@ import (
 // skippedNamesMax bounds the search for a free name, because an operator can occupy any number of them.
 const skippedNamesMax = 256
 
-// chooseVoterName returns the name of a future voter's grant, which is also its name as a voter. That is the name that
-// an operator gave to an invitation for one use, or else the next one such as eu-4. The invitee has no say, so it
-// cannot pose as another voter.
+// chooseVoterName returns the name for a future voter's grant, which is also its name as a voter. That is the name that
+// an operator gave to a single-use invitation, or else the next free number, such as eu-4. The invitee cannot choose
+// it, so it cannot impersonate another voter.
 func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.Key) (string, error) {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
@@ -55,8 +55,8 @@ func chooseVoterName(ex *module.Exec, invitation *grant.Grant, node federation.K
 	return grant.NameFor(ex.Region.Name, node), nil
 }
 
-// checkNotVoterName denies a present voter's name for another node. The index of grants does not prevent that, because
-// a bootstrap voter has no grant.
+// checkNotVoterName denies a name that belongs to a current voter. The index of grant names does not catch that,
+// because a bootstrap voter has no grant.
 func checkNotVoterName(ex *module.Exec, name string) error {
 	vs, err := loadVoters(ex.Tx)
 	if err == nil && vs.hasName(name) {

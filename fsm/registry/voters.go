@@ -46,6 +46,7 @@ type voterChange struct {
 	replaces federation.Key
 }
 
+// readVoter parses payload.data of region.voter.
 func (a *Action) readVoter(data *pci.Object) {
 	change := voterChange{op: data.Text("op", 16)}
 	key, err := federation.ParseKey(data.Text("node", 64))
@@ -92,8 +93,8 @@ func loadVoters(g store.Getter) (*voterSet, error) {
 	return vs, err
 }
 
-// changeVoters changes which nodes should vote. The leader then changes Raft's configuration accordingly. A removed
-// voter can never return with the same key: it may have lost its disk since, and with it the votes that it gave.
+// changeVoters applies region.voter, which adds, removes or replaces a voter. The leader then changes Raft's
+// configuration to match. A leadership transfer changes no state, so it only checks that the target is a voter.
 func (r *Registry) changeVoters(ex *module.Exec, by grant.Issuer, c *voterChange) error {
 	vs, err := loadVoters(ex.Tx)
 	if err != nil {
@@ -124,11 +125,15 @@ func (r *Registry) changeVoters(ex *module.Exec, by grant.Issuer, c *voterChange
 	return kv.Save(ex.Tx, stateVoters.Key(""), vs)
 }
 
+// addVoter appends a voter to vs, which the caller must save. It denies a current or former voter, and one above
+// [federation.VotersMax].
 func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Issuer) error {
 	if _, err := vs.find(v.NodeKey); err == nil {
 		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
 	}
 
+	// A removed voter can never return with the same key: it may have lost its disk since, and with it the Raft votes
+	// that it cast.
 	wasVoter, err := kv.Has(ex.Tx, stateFormerVoter.Key(string(v.NodeKey[:])))
 	if err != nil {
 		return err
@@ -148,6 +153,8 @@ func (r *Registry) addVoter(ex *module.Exec, vs *voterSet, v Voter, by grant.Iss
 	return nil
 }
 
+// removeVoter deletes a voter from vs, which the caller must save. It revokes the voter's grant, and retires its key
+// permanently.
 func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Key) error {
 	i, err := vs.find(node)
 	if err != nil {
@@ -161,7 +168,7 @@ func (r *Registry) removeVoter(ex *module.Exec, vs *voterSet, node federation.Ke
 	return kv.Save(ex.Tx, stateFormerVoter.Key(string(node[:])), ex.Index)
 }
 
-// KeepOnlyVoter removes all voters but the survivor of a recovery, so that their keys can never vote again. It also
+// KeepOnlyVoter removes all voters except the survivor of a recovery, so that their keys can never vote again. It also
 // closes all invitations. It denies a survivor that is not a voter.
 func (r *Registry) KeepOnlyVoter(ex *module.Exec, survivor federation.Key) error {
 	vs, err := loadVoters(ex.Tx)
