@@ -13,27 +13,29 @@ import (
 	"github.com/bizra/bizra/governance/reputation"
 )
 
-// cachedAgentsMax is the number of conducts at which [Accounts.Trim] empties the cache.
+// cachedAgentsMax is the number of cached [conduct] records at which [Accounts.Trim] empties the cache.
 const cachedAgentsMax = 4 << 10
 
-// Accounts keeps the conduct, quota and reputation of agents. Only the goroutine that applies commands may use it.
+// Accounts tracks the proof counts, quota and reputation of agents. Only the goroutine that applies commands may use
+// it.
 //
-// Nearly each proof changes its agent's conduct. So changed conducts stay in a cache, and [Accounts.Flush] writes them
-// once for each commit.
+// Nearly every proof changes its agent's [conduct], so these records stay in a write-back cache, and [Accounts.Flush]
+// writes them once per commit.
 type Accounts struct {
 	selfRegistered *Usage
 
-	conducts map[string]*cachedConduct // by agent id
+	conducts map[string]*cachedConduct // by agent ID
 	dirty    []*cachedConduct
 
-	// reputations are by account. Most accounts have no record, and the store is slow to say so.
+	// reputations caches violation histories by account, including empty ones. Most accounts have no record, and
+	// looking up a missing key in the store is slow.
 	reputations map[string]*reputation.History
 }
 
 type cachedConduct struct {
 	conduct
 	agentID string
-	dirty   bool // the transaction does not have this conduct yet
+	dirty   bool // changed since the last flush
 }
 
 // New returns accounts with an empty cache. selfRegistered is the usage that all self-registered agents share. It is
@@ -46,12 +48,14 @@ func New(selfRegistered *Usage) *Accounts {
 	}
 }
 
+// loadCachedConduct returns the cached [conduct] of an agent, and loads it on a cache miss. Call [Accounts.markDirty]
+// after changing it.
 func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct, error) {
 	if cached := a.conducts[id]; cached != nil {
 		return cached, nil
 	}
 
-	// id may be part of an envelope, which would stay in memory with it.
+	// The ID may be a slice of an envelope. Copy it, or the cache would keep the whole envelope in memory.
 	loaded := &cachedConduct{agentID: strings.Clone(id)}
 	if err := loadConduct(ex.Outer, id, &loaded.conduct); err != nil {
 		return nil, err
@@ -60,7 +64,8 @@ func (a *Accounts) loadCachedConduct(ex *module.Exec, id string) (*cachedConduct
 	return loaded, nil
 }
 
-// loadCachedReputation returns the history of an account's violations. Whoever changes it must save it.
+// loadCachedReputation returns the cached violation history of an account, and loads it on a cache miss. A caller that
+// changes it must also save it.
 func (a *Accounts) loadCachedReputation(ex *module.Exec, account string) (*reputation.History, error) {
 	if cached := a.reputations[account]; cached != nil {
 		return cached, nil
@@ -80,7 +85,7 @@ func (a *Accounts) markDirty(cached *cachedConduct) {
 	}
 }
 
-// Flush writes the changed conducts to the outermost transaction.
+// Flush writes the changed [conduct] records to outer, the outermost transaction.
 func (a *Accounts) Flush(outer *kv.Tx) error {
 	for i, cached := range a.dirty {
 		if err := kv.Save(outer, stateConduct.Key(cached.agentID), &cached.conduct); err != nil {

@@ -11,18 +11,18 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// An agent's reputation feeds the accountability score. It belongs to the agent's account, so neither a new key nor a
-// new instance clears it. The state has a record only of accounts with a violation.
+// An agent's reputation drives its circuit breaker, and so FATE's accountability score. It belongs to the agent's
+// account, so neither a new key nor a new instance clears it. The state has a record only of accounts with a violation.
 
-// conduct counts an agent's entries.
+// conduct is the state record that counts an agent's accepted and denied proofs, and its quota usage.
 type conduct struct {
 	_        struct{} `cbor:",toarray"`
-	Accepted int64    // number of accepted proofs, whatever the action
+	Accepted int64    // number of accepted proofs, of any action
 	Refused  int64
 	Used     Usage // of the agent's quota
 }
 
-// loadConduct reads an agent's conduct. That of an agent without proofs is zero.
+// loadConduct reads an agent's [conduct]. It leaves into unchanged if the agent has no record.
 func loadConduct(state store.Getter, id string, into *conduct) error {
 	if _, err := kv.Load(state, stateConduct.Key(id), into); err != nil {
 		return fmt.Errorf("read reputation of agent %q: %w", id, err)
@@ -30,13 +30,14 @@ func loadConduct(state store.Getter, id string, into *conduct) error {
 	return nil
 }
 
+// loadReputation reads an account's violation history. An account without a record has a clean one.
 func loadReputation(state store.Getter, account string) (*reputation.History, error) {
 	violations := reputation.Clean()
 	_, err := kv.Load(state, stateReputation.Key(account), &violations)
 	return &violations, err
 }
 
-// AgentState is what the accounts know about the agent of the current proof.
+// AgentState holds the counts, reputation and quota of the agent that sent the current proof.
 type AgentState struct {
 	agent      *registry.Agent
 	conduct    *cachedConduct
@@ -68,12 +69,14 @@ func (s *AgentState) Status(now module.Time) *outcome.AgentStatus {
 	return newAgentStatus(s.agent, s.status, now)
 }
 
-// CanLoseReputation reports whether another violation in this minute would still count.
+// CanLoseReputation reports whether another violation would still lower the agent's reputation. Only the first
+// [reputation.BurstMax] violations of a minute do.
 func (s *AgentState) CanLoseReputation(now module.Time) bool {
 	firstInMinute := s.violations.QuietFrom <= now.Minute()
 	return firstInMinute || s.violations.InMinute < reputation.BurstMax
 }
 
+// newAgentStatus converts a reputation to the form in which receipts show it, with times by the leader's clock.
 func newAgentStatus(agent *registry.Agent, current reputation.Status, now module.Time) *outcome.AgentStatus {
 	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: current.Reputation}
 	if current.Open {
@@ -93,7 +96,8 @@ func (a *Accounts) CountProof(state *AgentState, accepted bool) {
 	a.markDirty(state.conduct)
 }
 
-// Penalize records a violation. It survives a denial.
+// Penalize records a violation, which lowers the agent's reputation. It writes to [module.Exec.Outer], so it survives a
+// denial.
 func (s *AgentState) Penalize(ex *module.Exec) error {
 	breaker := ex.Doc.Constitution.Breaker
 	s.violations.Penalize(ex.Now.Minute(), breaker)
@@ -101,8 +105,8 @@ func (s *AgentState) Penalize(ex *module.Exec) error {
 	return kv.Save(ex.Outer, stateReputation.Key(s.agent.Account()), s.violations)
 }
 
-// frequentDenialThresholds returns the thresholds between which denials count as frequent. They are those of the
-// default breaker, but do not follow the constitution, which may disable that.
+// frequentDenialThresholds returns the thresholds at which an agent's denials start and stop counting as frequent. They
+// equal those of the default circuit breaker, but do not follow the constitution, which may disable the breaker.
 func frequentDenialThresholds() reputation.Breaker {
 	return reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6}
 }

@@ -13,5 +13,5 @@ const (
 	stateOwnerSpending kv.Prefix = "spending/owner/" // ‖ owner
 	stateAgentSpending kv.Prefix = "spending/agent/" // ‖ agent_id
 	stateNumbering     kv.Prefix = "numbering/"      // ‖ agent_id ‖ 0 ‖ machine
-	stateGap           kv.Prefix = "gap/"            // ‖ time of its newest gap ‖ agent_id ‖ 0 ‖ machine: the rest
+	stateGap           kv.Prefix = "gap/"            // ‖ time of latest gap ‖ agent_id ‖ 0 ‖ machine: its ID
 )

@@ -9,10 +9,10 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A rule with a limit applies only above it. The region counts, so that the instances of an agent cannot overspend
-// together. Every accepted step counts, also if a person approved it, and also if its call then fails.
+// A rule with a limit applies only above that limit. The region tracks the usage, so that the instances of an agent
+// cannot overspend together. Every accepted step counts, even if a person approved it or its call later fails.
 
-// limitUsage is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
+// limitUsage is what an account has used of a rule's limit in one period. It is kept if only the limit's value changes.
 type limitUsage struct {
 	_           struct{} `cbor:",toarray"`
 	Sum         string
@@ -21,8 +21,8 @@ type limitUsage struct {
 	Used        int64 // in millionths
 }
 
-// CountCall adds a call to an agent's tally of a rule with a limit, and returns nil if it fits. A denial discards that,
-// so a step that does not run counts nothing.
+// CountCall adds a call to the agent's usage of a rule's limit. It returns nil if the call fits, and otherwise how it
+// exceeds the limit. It writes to [module.Exec.Tx], so a denied step is not counted.
 func CountCall(
 	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, rule *effect.Rule,
 ) (*outcome.Excess, error) {
@@ -33,6 +33,7 @@ func CountCall(
 		return nil, err
 	}
 
+	// Start from zero in a new period, or if the rule now measures something else.
 	start, end := limit.Per.Bounds(ex.Now.Log)
 	if usage.StartMillis != start || usage.Per != limit.Per || usage.Sum != limit.Sum {
 		usage = limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
@@ -43,7 +44,7 @@ func CountCall(
 		excess.Resets = outcome.Time(ex.Now.ClockAt(end))
 	}
 
-	// Approved calls can pass the limit without end, but the sum must not overflow.
+	// Approved calls can exceed the limit indefinitely, so saturate the sum to prevent an overflow.
 	amount, _ := call.AmountFor(limit)
 	usage.Used = min(usage.Used+amount, 2*effect.AmountMax)
 	return excess, kv.Save(ex.Tx, key, &usage)
@@ -57,8 +58,8 @@ type denialCounts struct {
 	Mismatches int64 // denials that happen to honest agents too, with a limit of their own
 }
 
-// CountDenial counts a denial against the limit of a key for this minute. limited is true if the limit was reached
-// before. Benign denials happen to honest agents too, so they have a limit of their own.
+// CountDenial counts a denial against a key's limit for this minute. If the limit was already reached, it counts
+// nothing and returns true. Benign denials, which honest agents also get, have a separate limit.
 func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err error) {
 	var counts denialCounts
 	recordKey := stateDenialCounts.Key(string(key[:]))

@@ -11,16 +11,16 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A machine numbers the records of each of its agents, in data.serial of a transition. The region remembers the highest
-// number and the lower ones that are missing. So it shows if records were deleted before they were sent.
+// An agent's machine gives each record a sequence number, in data.serial of a transition. The region remembers the
+// highest number and the ranges of missing ones (gaps), which reveal records that were deleted before they were sent.
 //
-// The region denies no step for its number. Records of different sessions overtake each other, so most gaps close
-// within moments. A number may also arrive twice, because a machine signs a denied record again.
+// The region never denies a step because of its number. Records of different sessions arrive out of order, so most gaps
+// close quickly. A number may also arrive twice, because a machine signs a denied record again.
 
 const (
-	// GapsMax is the most gaps that the state keeps for one agent on one machine.
+	// GapsMax is the maximum number of gaps that the state keeps for one agent on one machine.
 	GapsMax = 128
-	// MachinesMax is the most machines that the state keeps for one agent. The agent chooses their ids.
+	// MachinesMax is the maximum number of machines that the state keeps for one agent. The agent chooses their IDs.
 	MachinesMax = 32
 	// GapGraceMillis is how long late records may take to close a gap before the region reports it.
 	GapGraceMillis = 10 * module.MinuteMillis
@@ -31,12 +31,13 @@ const (
 // numberingID identifies an agent on a machine. No agent_id has a zero byte.
 func numberingID(agentID, machine string) string { return agentID + "\x00" + machine }
 
-// gapKey returns the key that lists a numbering under the time of its newest gap.
+// gapKey returns the key that indexes a machine's numbering by the time of its latest gap.
 func gapKey(since outcome.Time, id string) []byte {
 	return stateGap.Key(since.String() + id)
 }
 
-// CountSerial notes the number of an agent's call that gets an entry. It survives a denial.
+// CountSerial records the sequence number of an agent's call that gets an entry, and updates the gaps of its machine.
+// It writes to [module.Exec.Outer], so it survives a denial.
 func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error {
 	id := numberingID(agentID, serial.Machine)
 	key := stateNumbering.Key(id)
@@ -74,10 +75,8 @@ type numberingSummary struct {
 	Gaps                             cbor.RawMessage
 }
 
-// makeRoomForMachine forgets the machine that has been silent longest, if the sender has [MachinesMax]. If that one
-// returns, its earlier records are reported as missing.
-//
-// New machines must not push out a gap that is still to be reported. They are not noted until it is old enough.
+// makeRoomForMachine reports whether a new machine of the agent can be tracked. If the agent already has [MachinesMax],
+// it evicts the one that has been silent longest. If that machine returns, its earlier records are reported as missing.
 func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
@@ -104,6 +103,8 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 		return false, err
 	}
 
+	// The agent chooses its machine IDs, so it could invent new ones to push out a gap that is still to be reported.
+	// Ignore new machines until the gap is old enough.
 	gapTime := latestGapTime(numbering)
 	if gapTime != 0 && ex.Now.Clock-int64(gapTime) <= GapReportedMillis {
 		return false, nil
@@ -114,7 +115,7 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 	return true, nil
 }
 
-// latestGapTime returns when the newest gap was noticed, or 0 if there is none.
+// latestGapTime returns when the latest gap was noticed, or 0 if there is none.
 func latestGapTime(n *outcome.Numbering) outcome.Time {
 	if len(n.Gaps) == 0 {
 		return 0
@@ -122,11 +123,13 @@ func latestGapTime(n *outcome.Numbering) outcome.Time {
 	return n.Gaps[len(n.Gaps)-1].Since
 }
 
-// addSerial adds the number of a record that arrives now.
+// addSerial updates a machine's numbering for a record that arrives at now. A skipped number opens a gap, and a late
+// one shrinks or closes its gap.
 func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
 	numbering.HeardAt = now
 
-	// The machine has lost its counter, or has sent records to another region in between.
+	// A new series means that the machine has lost its counter, or has sent records to another region in between. The
+	// end of the old series is unknown, so its gap is open-ended.
 	if serial.Series != numbering.Series && serial.Series != numbering.Former {
 		numbering.Gaps = append(numbering.Gaps, outcome.RecordGap{
 			Series: numbering.Series,
@@ -162,7 +165,7 @@ func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome
 	}
 }
 
-// removeFromGaps removes a number from the gap that has it. That may split the gap, or close it.
+// removeFromGaps removes a number from the gap that contains it, if any. That may split the gap or close it.
 func removeFromGaps(gaps []outcome.RecordGap, serial toolcall.Serial) []outcome.RecordGap {
 	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
 		return gap.Series == serial.Series && gap.First <= serial.Number && serial.Number <= gap.Last

@@ -11,12 +11,12 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// The archive only grows, so the constitution limits how much each agent may add to a ledger. A quota limits the
-// number of entries and their bytes, including session records and attachments, for each minute and each day of
-// log time. Agents that registered themselves share one quota, and so do the agents of one invitation. Otherwise a
-// client could get more by making more keys.
+// The archive only grows, so the constitution limits how much each agent may add to a ledger. A quota limits the number
+// of entries and their bytes, including session records and attachments, for each minute and each day of log time.
+// Agents that registered themselves share one quota, and so do the agents of one invitation. Otherwise a client could
+// get more by generating more keys.
 
-// Reasons of a denial by a quota. Such a denial has no entry.
+// Reasons for a denial by a quota. Such a denial creates no entry.
 const (
 	reasonQuota           = "quota"
 	ReasonSharedQuota     = "shared-quota" // of all agents that registered themselves
@@ -25,7 +25,7 @@ const (
 
 const minutesPerDay = 24 * 60
 
-// Usage counts what was added to the ledger in one minute of log time and in the day around it.
+// Usage counts what was added to the ledger in one minute of log time and in the day that contains it.
 type Usage struct {
 	_            struct{} `cbor:",toarray"`
 	Minute       int64
@@ -49,6 +49,7 @@ func (u Usage) at(logTime int64) Usage {
 	return now
 }
 
+// add counts one entry of size bytes at logTime.
 func (u *Usage) add(logTime, size int64) {
 	*u = u.at(logTime)
 	u.MinuteProofs++
@@ -57,7 +58,8 @@ func (u *Usage) add(logTime, size int64) {
 	u.DayBytes += size
 }
 
-// exhaustedUntil returns the log time at which an exhausted quota is renewed, or 0 if none is exhausted.
+// exhaustedUntil returns the log time at which an exhausted quota resets, or 0 if neither the day's nor the minute's is
+// exhausted.
 func (u Usage) exhaustedUntil(logTime int64, limits *constitution.Limits) int64 {
 	u = u.at(logTime)
 	switch {
@@ -70,6 +72,7 @@ func (u Usage) exhaustedUntil(logTime int64, limits *constitution.Limits) int64 
 	}
 }
 
+// toQuotas returns the usage at logTime together with its limits, for clients.
 func (u Usage) toQuotas(logTime int64, limits *constitution.Limits) outcome.Quotas {
 	u = u.at(logTime)
 	return outcome.Quotas{
@@ -88,7 +91,7 @@ func (u Usage) toQuotas(logTime int64, limits *constitution.Limits) outcome.Quot
 	}
 }
 
-// quota is the usage that counts for an agent, with the reason of the denial if it is exhausted.
+// quota is the usage that applies to an agent, with the denial reason to use if it is exhausted.
 type quota struct {
 	used   Usage
 	reason string
@@ -100,9 +103,12 @@ func sharesInvitationQuota(a *registry.Agent) bool { return a.Admitted != nil &&
 
 func usageKey(a *registry.Admitted) []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
 
-// loadQuota returns the quota that counts for an agent.
+// loadQuota returns the quota that applies to an agent: the one shared by all self-registered agents, that of its
+// invitation, or its own.
 func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegistered *Usage) (quota, error) {
 	switch {
+	// Self-registered agents share a quota, and so do those of one invitation. Otherwise a client could get more by
+	// generating more keys.
 	case agent.SelfRegistered:
 		return quota{*selfRegistered, ReasonSharedQuota}, nil
 	case sharesInvitationQuota(agent):
@@ -114,14 +120,14 @@ func loadQuota(state store.Getter, agent *registry.Agent, own *conduct, selfRegi
 	}
 }
 
-// Exhausted returns the log time at which the agent's quota is renewed, and the reason with which to deny its proofs
-// until then. untilMillis is 0 if the quota is not exhausted.
+// Exhausted returns the log time at which the agent's quota resets, and the reason with which to deny its proofs until
+// then. untilMillis is 0 if the quota is not exhausted.
 func (s *AgentState) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
 	return s.quota.used.exhaustedUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
-// Charge counts the size of an agent's entry against its quota. registered is false if the agent has failed to register
-// itself, so that the state has no record of it.
+// Charge counts the size of an agent's entry against its quota. registered is false if the agent's self-registration
+// was denied. Only the shared quota is charged then.
 func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, registered bool) error {
 	agent := state.agent
 	if agent.SelfRegistered {
@@ -144,7 +150,7 @@ func IsQuotaReason(reason string) bool {
 	return reason == reasonQuota || reason == ReasonSharedQuota || reason == reasonInvitationQuota
 }
 
-// ExplainQuota says which quota is exhausted and when it is renewed.
+// ExplainQuota says which quota is exhausted and when it resets.
 func ExplainQuota(s *outcome.AgentStatus, agent, reason string) string {
 	if reason == ReasonSharedQuota {
 		return fmt.Sprintf("Agent %.80q is self-registered, and the quota shared by all self-registered agents is "+

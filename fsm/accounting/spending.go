@@ -10,23 +10,22 @@ import (
 	"github.com/bizra/bizra/governance/budget"
 )
 
-// A gateway reports in data.spent what a call of a model has used, and the region adds it up. Gateways enforce the
-// limits. The region denies no step for its amount, because the answer has been paid for by then.
+// A gateway reports the usage of a model call in data.spent, and the region adds it up. Gateways enforce the limits.
+// The region never denies a step because of its amount, since the response has already been paid for.
 //
-// There is one record for each owner and one for each agent, both of limited size. So the sums grow only with the
-// registry.
+// There is one record of bounded size for each owner and for each agent, so the totals grow only with the registry.
 
-// Limits of the sums that the state keeps.
+// Limits of the totals that the state keeps.
 const (
-	SpendingDaysKept     = 31 // for each owner: the newest days on which it spent
+	SpendingDaysKept     = 31 // for each owner: the latest days on which it spent
 	SpendingSessionsKept = 16 // for each agent: the sessions in which it spent last
 )
 
-// OwnerSpending has what all agents of an owner have spent.
+// OwnerSpending is what all agents of an owner have spent.
 type OwnerSpending struct {
 	_     struct{} `cbor:",toarray"`
 	Owner string
-	Days  []DaySpending // newest first
+	Days  []DaySpending // latest first
 }
 
 // DaySpending is the sum of one day of log time.
@@ -36,23 +35,23 @@ type DaySpending struct {
 	budget.Amount
 }
 
-// AgentSpending has what one agent has spent.
+// AgentSpending is what one agent has spent.
 type AgentSpending struct {
 	_        struct{} `cbor:",toarray"`
 	Payer    string
 	Day      DaySpending       // its part of the payer's sum, on the last day on which it spent
-	Sessions []SessionSpending // newest first
+	Sessions []SessionSpending // latest first
 }
 
-// SessionSpending is the sum of the sessions whose ids are equal before the first dot. The turns of a conversation have
-// such ids.
+// SessionSpending is the sum of the sessions whose IDs match up to the first dot. The turns of a conversation have such
+// IDs.
 type SessionSpending struct {
 	_  struct{} `cbor:",toarray"`
 	ID string
 	budget.Amount
 }
 
-// AddSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
+// AddSpent adds data.spent of an accepted transition to the totals of the agent and its owner.
 func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent budget.Amount) error {
 	if spent == (budget.Amount{}) {
 		return nil
@@ -94,8 +93,8 @@ func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent bu
 	return kv.Save(ex.Tx, agentKey, &ofAgent)
 }
 
-// moveToFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins
-// with first.
+// moveToFront moves the first item that matches to the front of a most-recently-used list, or inserts fallback there if
+// none does. It truncates the list to countMax items.
 func moveToFront[T any](items []T, fallback T, countMax int, match func(T) bool) []T {
 	if i := slices.IndexFunc(items, match); i >= 0 {
 		fallback = items[i]

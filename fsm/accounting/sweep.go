@@ -12,7 +12,7 @@ import (
 // are reported as missing, so this is longer than any holiday.
 const numberingRetentionMillis = 366 * module.DayMillis
 
-// Sweepers returns the sweepers of the counts that no longer matter. Call [Accounts.Flush] before they run.
+// Sweepers returns the sweepers that delete this package's obsolete records. Call [Accounts.Flush] before they run.
 func (a *Accounts) Sweepers() []module.Sweeper {
 	return []module.Sweeper{
 		{Prefix: stateConduct, Sweep: a.sweepConduct},
@@ -24,6 +24,7 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 	}
 }
 
+// sweepLimitUsage deletes the usage of a rule's limit if its period ended before the horizon.
 func sweepLimitUsage(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.Outer, stateLimitUsage.Key(id), func(usage *limitUsage) bool {
 		_, end := usage.Per.Bounds(usage.StartMillis)
@@ -31,12 +32,14 @@ func sweepLimitUsage(ex *module.Exec, id string) error {
 	})
 }
 
+// sweepDenialCounts deletes a key's denial counts if they are from before the horizon.
 func sweepDenialCounts(ex *module.Exec, key string) error {
 	return kv.DeleteIf(ex.Outer, stateDenialCounts.Key(key), func(counts *denialCounts) bool {
 		return counts.Minute < ex.Now.HorizonMillis/module.MinuteMillis
 	})
 }
 
+// sweepReputation deletes an account's violation history once its reputation is fully restored.
 func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
 	delete(a.reputations, account)
 	return kv.DeleteIf(ex.Outer, stateReputation.Key(account), func(violations *reputation.History) bool {
@@ -44,14 +47,15 @@ func (a *Accounts) sweepReputation(ex *module.Exec, account string) error {
 	})
 }
 
+// sweepRuleDenials deletes an account's history of rule denials once it has fully decayed.
 func sweepRuleDenials(ex *module.Exec, account string) error {
 	return kv.DeleteIf(ex.Outer, stateRuleDenials.Key(account), func(denied *reputation.History) bool {
 		return denied.Restored(ex.Now.Minute())
 	})
 }
 
-// sweepConduct deletes the conduct and the sums of an instance that ended before the horizon. Its agent stays in the
-// registry, because memories and old calls name it.
+// sweepConduct deletes the [conduct] and the spending totals of an instance that has ended, and has sent nothing since
+// the horizon. The agent stays in the registry, because memories and old calls reference it.
 func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	ended, err := isEndedInstance(ex, id)
 	if err != nil || !ended {
@@ -72,6 +76,8 @@ func (a *Accounts) sweepConduct(ex *module.Exec, id string) error {
 	return nil
 }
 
+// sweepNumbering deletes a machine's sequence numbers if it has been silent since the horizon. Unless its agent is an
+// instance that has ended, the machine gets [numberingRetentionMillis] longer.
 func sweepNumbering(ex *module.Exec, id string) error {
 	key := stateNumbering.Key(id)
 	numbering, err := kv.Get[outcome.Numbering](ex.Outer, key, "numbering")
@@ -95,6 +101,7 @@ func sweepNumbering(ex *module.Exec, id string) error {
 	return nil
 }
 
+// isEndedInstance reports whether an agent is an instance that was revoked, or whose grant has expired.
 func isEndedInstance(ex *module.Exec, id string) (bool, error) {
 	agent, _, err := registry.LoadAgent(ex.Outer, id)
 	return agent.IsInstance() && !agent.ActiveAt(ex.Now.Clock), err

@@ -26,8 +26,8 @@ func NewView(at module.Snapshot, selfRegistered Usage) View {
 	return View{state: at.State, latest: at.Latest, doc: at.Doc, selfRegistered: selfRegistered}
 }
 
-// Conduct returns how an agent's proofs ended and what it may do now, or [store.ErrNotFound]. A reputation recovers
-// without entries, so the caller passes its clock in Unix milliseconds. 0 stands for the time of the latest entry.
+// Conduct returns an agent's proof counts, reputation and quotas, or [store.ErrNotFound]. Reputation recovers over time
+// without any entries, so the caller passes its clock in Unix milliseconds. 0 means the time of the latest entry.
 func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	agent, err := registry.NewView(v.state).Agent(id)
 	if err != nil {
@@ -64,7 +64,7 @@ func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	return result, nil
 }
 
-// timeAt returns the time at a reading of the clock, but none before the latest entry.
+// timeAt returns the log time for a clock reading, but never a time before the latest entry.
 func (v View) timeAt(nowMillis int64) module.Time {
 	return v.latest.Next(max(nowMillis, v.latest.Clock))
 }
@@ -84,7 +84,8 @@ func (v View) OftenDenied(nowMillis int64) (names []string, err error) {
 	return v.listOpenBreakers(stateRuleDenials, frequentDenialThresholds(), nowMillis)
 }
 
-// listOpenBreakers returns the names of the accounts whose histories open a breaker.
+// listOpenBreakers returns the names of the accounts for which breaker is open, given their violation histories under
+// the prefix histories.
 func (v View) listOpenBreakers(
 	histories kv.Prefix, breaker reputation.Breaker, nowMillis int64,
 ) (names []string, err error) {
@@ -105,7 +106,7 @@ func (v View) listOpenBreakers(
 }
 
 // Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
-// countMax and [kv.PageMax].
+// min(countMax, [kv.PageMax]) items.
 func (v View) Spending(after string, countMax int) ([]OwnerSpending, error) {
 	return kv.List[OwnerSpending](v.state, stateOwnerSpending, stateOwnerSpending.After(after), countMax)
 }
@@ -123,7 +124,8 @@ func (v View) AgentSpending(id string) (s AgentSpending, err error) {
 	return s, err
 }
 
-// Numberings returns at most countMax machines that have sent numbered records of an agent, sorted by their ids.
+// Numberings returns the sequence numbers of up to countMax machines that have sent records for an agent, sorted by
+// machine ID.
 func (v View) Numberings(agentID string, countMax int) ([]outcome.Numbering, error) {
 	prefix := stateNumbering.Sub(numberingID(agentID, ""))
 	return kv.List[outcome.Numbering](v.state, prefix, prefix.Key(""), countMax)

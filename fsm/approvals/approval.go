@@ -16,13 +16,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Limits of approvals.
+// Limits on approvals.
 const (
 	// MillisMax is the longest duration of an approval, by the leader's clock: 30 days.
 	MillisMax = 30 * module.DayMillis
-	// PerAccountMax is the number of approvals that the state has for one agent. Another one replaces the oldest that
-	// is spent or has expired, or else the oldest. Active standing approvals and those of open requests have limits of
-	// their own, and are never replaced.
+	// PerAccountMax is the number of approvals that the state keeps for one agent. A new one evicts the oldest that is
+	// spent or expired, or else the oldest. Active standing approvals and those of open requests have their own limits,
+	// and are never evicted.
 	PerAccountMax = 32
 	// StandingMax is the number of standing approvals that can be active for one agent.
 	StandingMax = 64
@@ -30,8 +30,8 @@ const (
 
 // approval is the state's record of a person's approval of one call. The effects are in the entry that granted it.
 //
-// A standing approval is for all calls that only one rule asks about. Its Effects are the digest of that rule, and its
-// UntilMillis is 0.
+// A standing approval covers every call for which one given rule, and no other, requires approval. Its Effects are the
+// digest of that rule, and its UntilMillis is 0.
 type approval struct {
 	_           struct{} `cbor:",toarray"`
 	Call        [32]byte
@@ -42,14 +42,14 @@ type approval struct {
 	Once        bool     // valid for one transition
 	Approver    string   // agent_id of the signer
 	ApprovedBy  string   // the signer's owner; "" for an operator
-	ApproverKey [32]byte // of the signer, because an id can be registered again with another key
+	ApproverKey [32]byte // of the signer, because an ID can be registered again with another key
 	Granted     int64    // index of the entry that granted it
 	Spent       int64    // index of the entry that used it up or ended it; 0 if none did
-	Request     int64    // index of the entry that asked for it; 0 if none did
-	Rules       []string // names of the rules that asked, or of the rule of a standing approval
+	Request     int64    // index of the entry that requested it; 0 if none did
+	Rules       []string // rules that required it, or the rule of a standing approval
 }
 
-// accountApprovals has the approvals of one agent and its instances, oldest first.
+// accountApprovals holds the approvals of one agent and its instances, oldest first.
 type accountApprovals struct {
 	_    struct{} `cbor:",toarray"`
 	List []approval
@@ -73,7 +73,8 @@ func (as *accountApprovals) countActiveStanding() (n int) {
 	return n
 }
 
-// add adds an approval in place of an earlier one of its call, and keeps the list within [PerAccountMax].
+// add appends an approval, replacing any earlier one for the same call. It evicts others as described at
+// [PerAccountMax].
 func (as *accountApprovals) add(added approval, now module.Time) {
 	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == added.Call })
 
@@ -96,18 +97,21 @@ func (as *accountApprovals) add(added approval, now module.Time) {
 	as.List = append(as.List, added)
 }
 
+// isStanding reports whether the approval covers a rule instead of a single call.
 func (a *approval) isStanding() bool { return a.UntilMillis == 0 }
 
 func (a *approval) isActiveStanding() bool { return a.isStanding() && a.Spent == 0 }
 
-// isExpired reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so
-// an operator cannot prolong an approval by setting the clock back.
+// isExpired reports whether the approval has expired, by the leader's clock or by log time. A standing approval never
+// expires.
 func (a *approval) isExpired(now module.Time) bool {
+	// Log time never decreases, so checking it too keeps an operator from extending an approval by setting the clock
+	// back.
 	return !a.isStanding() && (a.UntilMillis <= now.Clock || a.UntilMillis+a.AheadMillis <= now.Log)
 }
 
-// isRetryOf reports whether a client has signed an approval again, because it got no answer. The old one then stays, so
-// that one that is spent cannot be used again. old may be nil.
+// isRetryOf reports whether a is the same approval as old, signed again by a client that got no response. The caller
+// then keeps old, so that a retry cannot renew an approval that is already spent. old may be nil.
 func (a *approval) isRetryOf(old *approval) bool {
 	if old == nil || old.ApproverKey != a.ApproverKey {
 		return false
@@ -122,8 +126,8 @@ func (a *approval) isRetryOf(old *approval) bool {
 	return sameTerms && sameRequest && !renews
 }
 
-// digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted
-// order.
+// digestOfEffects hashes a list of effects. Equal sets have equal digests, because [effect.ReadList] accepts effects
+// only in sorted order.
 func digestOfEffects(effects []effect.Effect) [32]byte {
 	var b []byte
 	for i := range effects {

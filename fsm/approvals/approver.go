@@ -21,10 +21,11 @@ func (r approverRequirements) needsTeam() bool {
 	return slices.ContainsFunc(r, func(by string) bool { return by != effect.ByOwner })
 }
 
-// checkMayApprove denies a sender that may not approve a call of an agent. Without demands, operators may, and
-// approvers of the same owner.
+// checkMayApprove denies a signer who may not approve the calls of agent. If required is empty, operators and approvers
+// with the agent's owner may. Otherwise the signer must be an approver who satisfies every requirement.
 func checkMayApprove(signer *registry.Sender, agent *registry.Agent, required approverRequirements) error {
 	switch {
+	// A revoked instance's requests remain, because its other instances share them.
 	case agent.RevokedMillis != 0 && !agent.IsInstance():
 		return module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentRevoked)
 	case signer.Operator && len(required) > 0:
@@ -43,7 +44,7 @@ func checkMayApprove(signer *registry.Sender, agent *registry.Agent, required ap
 	for _, requirement := range required {
 		satisfied := sameOwner
 		if team, isTeam := strings.CutPrefix(requirement, effect.TeamPrefix); isTeam {
-			// A team is asked so that a second person looks at the call.
+			// A rule requires a team so that a second person reviews the call. The agent's own owner does not count.
 			satisfied = !sameOwner && slices.Contains(signer.Agent.Teams, team)
 		}
 		if !satisfied {
@@ -53,7 +54,7 @@ func checkMayApprove(signer *registry.Sender, agent *registry.Agent, required ap
 	return nil
 }
 
-// reader reads approvals for the state machine and for its views, so that both count the same ones.
+// reader reads approvals for the state machine and for its views, so that both agree on which are valid.
 type reader struct {
 	state  store.Reader
 	region *federation.Region
@@ -64,14 +65,15 @@ func readerOf(ex *module.Exec) reader {
 	return reader{state: ex.Tx, region: ex.Region, rules: ex.Policy.Rules}
 }
 
-// isSignerAuthorized reports whether the key that signed an approval could grant it now, if the rules with these names
-// ask. An approval is void if that fails for its own rules.
+// isSignerAuthorized reports whether the key that signed an approval could still grant it now, for a call that the
+// named rules hold. An approval is void once this is false for its own rules.
 func (r reader) isSignerAuthorized(granted *approval, agent *registry.Agent, rules []string) (bool, error) {
 	signer, err := r.loadSigner(granted)
 	return err == nil && r.mayStillGrant(signer, granted, agent, rules), err
 }
 
-// loadSigner returns who has the id of an approval's signer now.
+// loadSigner returns the operator or agent that now has the ID of an approval's signer. Its key may differ from the one
+// that signed.
 func (r reader) loadSigner(granted *approval) (_ *registry.Sender, err error) {
 	signer := &registry.Sender{Operator: granted.Approver == outcome.OperatorID(granted.ApproverKey)}
 	if !signer.Operator {
@@ -80,20 +82,25 @@ func (r reader) loadSigner(granted *approval) (_ *registry.Sender, err error) {
 	return signer, err
 }
 
-// mayStillGrant is [reader.isSignerAuthorized] with the result of [reader.loadSigner].
+// mayStillGrant reports whether signer, the result of [reader.loadSigner], still has the key that signed an approval,
+// and could grant it again under the named rules.
 func (r reader) mayStillGrant(signer *registry.Sender, granted *approval, agent *registry.Agent, rules []string) bool {
 	active := signer.Operator && r.region.IsOperator(granted.ApproverKey)
 	if !signer.Operator {
-		// An approval ends with a revoked approver. It has an end of its own, so no clock matters here.
+		// Revoking the approver voids the approval. The approval has its own expiry, so check the approver at a fixed
+		// time that ignores the clock.
 		active = signer.Agent.PublicKey == granted.ApproverKey && signer.Agent.ActiveAt(registry.EndedMillis)
 	}
 
+	// An approval on behalf of a team must be single-use, and the rule may have required a team only since it was
+	// granted.
 	required := r.requirementsOf(rules)
 	isReusableTeamApproval := required.needsTeam() && !granted.Once
 	return active && !isReusableTeamApproval && checkMayApprove(signer, agent, required) == nil
 }
 
-// requirementsOf returns what the active rules with these names demand of an approver.
+// requirementsOf returns who must approve a call that the named rules hold, according to their active definitions.
+// Rules in audit mode do not count.
 func (r reader) requirementsOf(names []string) (required approverRequirements) {
 	for i := range r.rules {
 		rule := &r.rules[i]
@@ -105,14 +112,14 @@ func (r reader) requirementsOf(names []string) (required approverRequirements) {
 	return slices.Compact(required)
 }
 
-// loadAll returns the approvals that the state has for an agent.
+// loadAll returns all stored approvals of an agent, including those that are spent, expired or void.
 func (r reader) loadAll(agent *registry.Agent) (*accountApprovals, error) {
 	stored := &accountApprovals{}
 	_, err := kv.Load(r.state, approvalsKey(agent), stored)
 	return stored, err
 }
 
-// loadAuthorized returns the approvals of an agent whose signers could still grant them.
+// loadAuthorized returns the stored approvals of an agent whose signers could still grant them.
 func (r reader) loadAuthorized(agent *registry.Agent) (*accountApprovals, error) {
 	stored, err := r.loadAll(agent)
 	if err != nil {
@@ -120,7 +127,7 @@ func (r reader) loadAuthorized(agent *registry.Agent) (*accountApprovals, error)
 	}
 
 	authorized := &accountApprovals{}
-	signers := map[string]*registry.Sender{} // most approvals have the same few, and each costs reads
+	signers := map[string]*registry.Sender{} // a cache: most approvals share a few signers
 	for _, granted := range stored.List {
 		if signers[granted.Approver] == nil {
 			if signers[granted.Approver], err = r.loadSigner(&granted); err != nil {

@@ -23,7 +23,7 @@ type Action struct {
 	approval approval
 }
 
-// Read parses payload.data of approval.grant or approval.end. It reports mistakes to data.
+// Read parses payload.data of approval.grant or approval.end. It reports errors through data.
 func (a *Action) Read(name string, data *pci.Object) {
 	a.agent = entry.ReadAgentID(data)
 	a.approval.Call = toolcall.ReadID(data, "call", data.Text("call", 64))
@@ -52,7 +52,8 @@ func (a *Action) Read(name string, data *pci.Object) {
 	}
 }
 
-// loadDecidedCall returns the agent and the call that approval.grant or approval.end names.
+// loadDecidedCall returns the agent that an approval.grant or approval.end references, and the state of the call's
+// request. It denies an unknown agent.
 func loadDecidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, error) {
 	agent, found, err := registry.LoadAgent(ex.Tx, act.agent)
 	if err != nil {
@@ -66,13 +67,15 @@ func loadDecidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState,
 	return &agent, &state, err
 }
 
-// Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call.
-// It writes the entry of the request that it decides to out.
+// Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call. If
+// the call has a request, it sets out.Ends to that request's entry.
 func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
 		return err
 	}
+
+	// A rejection or an expiry is final for a day, so no approver can override it.
 	if err := call.checkNotDenied(pci.RejectInvariantFailed); err != nil {
 		return err
 	}
@@ -85,7 +88,7 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 	granted.ApproverKey = env.Sender.PublicKey
 	granted.ApprovedBy = from.Agent.Owner
 
-	// Void approvals go, so that those of a stolen key do not keep the list full.
+	// Drop void approvals, so that those signed with a stolen key do not keep the list full.
 	stored, err := readerOf(ex).loadAuthorized(agent)
 	if err != nil || granted.isRetryOf(stored.find(granted.Call)) {
 		return err
@@ -110,12 +113,13 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 	return kv.Save(ex.Tx, approvalsKey(agent), stored)
 }
 
-// newApproval returns the record that approval.grant would add, without its signer.
+// newApproval returns the record that approval.grant would add, without its signer. It denies an expiry that is out of
+// range, and a standing approval for a rule that allows none.
 func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, error) {
 	granted := act.approval
 	granted.Rules = call.Rules
 	if name := act.rule; name != "" {
-		// A standing approval names a rule, and does not expire.
+		// A standing approval references a rule, and does not expire.
 		rules := ex.Policy.Rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
 		if i < 0 || rules[i].NeedsApprovalEachTime() {
@@ -132,7 +136,7 @@ func newApproval(ex *module.Exec, act *Action, call *callState) (*approval, erro
 	return &granted, nil
 }
 
-// checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
+// checkGrant denies an approval that its signer may not give, or that does not match the call's request.
 func checkGrant(
 	ex *module.Exec, signer *registry.Sender, granted *approval, agent *registry.Agent, call *callState,
 ) error {
@@ -145,7 +149,8 @@ func checkGrant(
 		return err
 	}
 
-	// The agent can replace its request while a person reads it. Only the entry says which amounts that person saw.
+	// The agent can replace its request while a person reviews it. Only the request's entry index identifies the
+	// amounts that the person saw, so it is mandatory if a rule specifies the approver.
 	lacksRequestIndex := granted.Request == 0 && len(required) > 0 && !call.Memory
 	switch {
 	case required.needsTeam() && !granted.Once:
@@ -158,22 +163,21 @@ func checkGrant(
 	return nil
 }
 
-// End applies approval.end. It ends the approval of a call, if it has one. If the call's request is open, a
-// person rejects it. The agent itself only withdraws it, and gains nothing by that. End writes the entry of that
-// request to out.
+// End applies approval.end, which ends the approval of a call, if it has one. If the call has an open request, End
+// rejects it, or only withdraws it if the sender is the agent itself. It then sets out.Ends to that request's entry.
 func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Details) error {
 	agent, call, err := loadDecidedCall(ex, act)
 	if err != nil {
 		return err
 	}
 
-	// A person must learn that a rejection came too late.
+	// The request has since been used or replaced. Deny, so that the person learns that the rejection came too late.
 	decision := &act.approval
 	if decision.Request != 0 && decision.Request != call.Entry {
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
-	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
+	// Operators and the owner's approvers can reject any call, even one that only a team can approve.
 	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
 	if !withdraws && checkMayApprove(from, agent, nil) != nil {
 		if err := checkMayApprove(from, agent, readerOf(ex).requirementsOf(call.Rules)); err != nil {
@@ -186,6 +190,8 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 	}
 
 	out.Ends = call.Entry
+
+	// A withdrawal leaves no record, so the agent can request again. A rejection stays, and denies the call for a day.
 	if withdraws {
 		ex.Tx.Delete(requestKey(agent, call.Call))
 		return nil
@@ -197,8 +203,8 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 	return kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request)
 }
 
-// markSpent marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
-// grant does not renew it.
+// markSpent marks the approval of a call as spent, if it has one. It stays in the list, so that a retry of its grant
+// does not renew it.
 func markSpent(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
 	stored, err := readerOf(ex).loadAll(agent)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Reasons of denials. They are bytes of the ledger, so they must never change. Package outcome has those that
-// clients test for.
+// Denial reasons. They are part of the ledger, so they must never change. Package outcome has those that clients test
+// for.
 const (
 	reasonApprovalUntil   = "approval-until-out-of-range"
 	reasonApprovalRule    = "approval-rule-unknown"

@@ -17,21 +17,22 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A call that requires approval is a held entry, and the state notes it as a request. Approvers find it there from
-// any machine, and all instances of its agent learn the decision there.
+// A call that requires approval gets an entry with the verdict held, and the state records it as a request. Approvers
+// find it there from any machine, and all instances of its agent learn the decision there.
 //
-//	waiting ──► approved ──► gone, when the approval is used up or has ended
+//	pending ──► approved ──► gone, when the approval is used up or has ended
 //	   │           │
 //	   ├───────────┴──► rejected ──► gone after a day
 //	   └──────────────► expired ───► gone after a day
 //
-// Only a call whose request is gone can ask again. Its agent can withdraw a request that is waiting or approved.
+// A call can request approval again only once its request is gone. Its agent can withdraw a request that is pending or
+// approved.
 
-// Limits of the requests of one agent with its instances. A further one is refused, so that a flood of calls can push
-// out neither a call that waits nor a rejection.
+// Limits on the requests of one agent and its instances. Further requests are denied instead of evicting old ones, so
+// that a flood of calls can push out neither a pending call nor a rejection.
 const (
-	OpenRequestsMax = 256  // waiting or approved
-	RequestsMax     = 1024 // with those that are rejected or have expired
+	OpenRequestsMax = 256  // pending or approved
+	RequestsMax     = 1024 // including those that are rejected or expired
 )
 
 // The same limits for one conversation, so that one user cannot use up those of an agent that serves many.
@@ -47,18 +48,18 @@ const (
 	requestGone outcome.RequestState = ""
 )
 
-// request is the state's record of a call that has asked. Its entry has the tool, the effects and the amounts.
+// request is the state's record of an approval request. The request's entry has the tool, the effects and the amounts.
 type request struct {
 	_       struct{} `cbor:",toarray"`
 	Call    [32]byte
-	Agent   string   // agent_id of the instance that asked
-	Entry   int64    // index of the entry that asked
-	Effects [32]byte // their digest
+	Agent   string   // agent_id of the instance that sent the request
+	Entry   int64    // index of the request's entry
+	Effects [32]byte // digest of the call's effects
 	Terms   [32]byte // see [termsDigest]
 	Binding [32]byte // see [Attempt.binding]
 	Memory  bool
-	// Rules are the names of the rules that asked. Who may approve follows the active rules, so that operators can
-	// correct the name of a team while calls wait.
+	// Rules are the names of the rules that require approval. Their active definitions determine who may approve, so
+	// that operators can correct a team's name while calls are pending.
 	Rules []string
 
 	Conversation string // see [toolcall.Call.Conversation]
@@ -68,7 +69,8 @@ type request struct {
 	Rejected       int64 // index of the entry that rejected it; 0 if none did
 }
 
-// requestPrefix returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
+// requestPrefix returns the key prefix of an account's requests. The account is hashed to keep pagination cursors
+// short.
 func requestPrefix(account string) kv.Prefix {
 	sum := sha256.Sum256([]byte(account))
 	return stateRequest.Sub(hex.EncodeToString(sum[:]) + "-")
@@ -78,6 +80,8 @@ func requestKey(agent *registry.Agent, call [32]byte) []byte {
 	return requestPrefix(agent.Account()).Key(hex.EncodeToString(call[:]))
 }
 
+// stateAt returns the state of the request at a time. It does not check that an approval is still valid; see
+// [reader.loadCallState].
 func (r *request) stateAt(now module.Time) outcome.RequestState {
 	switch {
 	case r.ApprovedMillis > now.Clock:
@@ -89,7 +93,7 @@ func (r *request) stateAt(now module.Time) outcome.RequestState {
 	case now.Log >= r.DeadlineMillis:
 		return outcome.RequestExpired
 	case r.Entry < now.Horizon:
-		// Approvers may no longer be able to read the call, so it has to ask again.
+		// Approvers may no longer be able to read the call, so it must request approval again.
 		return requestGone
 	}
 	return outcome.RequestPending
@@ -99,14 +103,14 @@ func isOpenRequest(state outcome.RequestState) bool {
 	return state == outcome.RequestPending || state == outcome.RequestApproved
 }
 
-// callState is a call's request as it stands at one moment. The zero value means that it has none.
+// callState is a call's request with its state at one moment. The zero value means that the call has no request.
 type callState struct {
 	request
 	state    outcome.RequestState
 	approval *approval // set if the call is approved
 }
 
-// checkNotDenied returns a denial with a code if the call is rejected or has expired.
+// checkNotDenied returns a denial with the given code if the call's request was rejected or has expired.
 func (c *callState) checkNotDenied(code pci.Code) error {
 	switch c.state {
 	case outcome.RequestRejected:
@@ -118,7 +122,8 @@ func (c *callState) checkNotDenied(code pci.Code) error {
 	}
 }
 
-// loadCallState reads the request of a call.
+// loadCallState returns a call's request and its state at now, taking into account whether its approval is still valid.
+// It returns the zero value if there is no request, or if it is gone.
 func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.Time) (callState, error) {
 	var loaded callState
 	found, err := kv.Load(r.state, requestKey(agent, call), &loaded.request)
@@ -132,7 +137,7 @@ func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.T
 		case err != nil:
 			return callState{}, err
 		case loaded.approval == nil:
-			loaded.ApprovedMillis = 0 // its signer has lost the right, so somebody else must decide
+			loaded.ApprovedMillis = 0 // the signer lost the right to approve, so someone else must decide
 		case loaded.approval.isExpired(now):
 			return callState{}, nil
 		}
@@ -145,7 +150,7 @@ func (r reader) loadCallState(agent *registry.Agent, call [32]byte, now module.T
 	return loaded, nil
 }
 
-// loadApprovalFor returns the approval of a request, or nil if that is void.
+// loadApprovalFor returns the approval that was granted for a request, or nil if it is missing or void.
 func (r reader) loadApprovalFor(req *request, agent *registry.Agent) (*approval, error) {
 	stored, err := r.loadAll(agent)
 	if err != nil {
@@ -163,7 +168,8 @@ func (r reader) loadApprovalFor(req *request, agent *registry.Agent) (*approval,
 	return granted, nil
 }
 
-// requestTimeoutMillis returns how long a call may wait. The rule with the least time counts.
+// requestTimeoutMillis returns how long a call's request stays pending: the shortest timeout among the rules that
+// require approval, or a day if there are none.
 func requestTimeoutMillis(call *toolcall.Call) int64 {
 	if len(call.Asking) == 0 {
 		return effect.Day.Millis()
@@ -179,15 +185,15 @@ func requestTimeoutMillis(call *toolcall.Call) int64 {
 // NewRequest is a request that is not stored yet. [Ask] cannot store it, because a denial discards the transaction.
 type NewRequest struct {
 	request      request
-	obsoleteKeys [][]byte // keys of the account's records that no longer matter
+	obsoleteKeys [][]byte // keys of the account's requests that are gone
 }
 
-// Ask denies a call that requires approval, so the error is never nil. If the call makes a new request, Ask also
-// returns that, for [Record].
+// Ask denies a call that requires approval, so the error is never nil. If the call creates a new request or replaces an
+// earlier one, Ask also returns it, for [Record].
 func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 	call := attempt.Call
 	denial := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
-	if call.Request == nil || attempt.Sender.SelfRegistering { // a denial undoes the registration
+	if call.Request == nil || attempt.Sender.SelfRegistering { // the denial undoes the registration
 		return nil, denial
 	}
 
@@ -196,7 +202,7 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 		return nil, err
 	}
 
-	// Without a ruling, only a rule on the agent's machine asks.
+	// Without a ruling, only a rule on the agent's machine requires approval.
 	if attempt.Outcome.Ruling == nil {
 		attempt.Outcome.Ruling = &outcome.RuleDecision{Verdict: effect.Ask}
 	}
@@ -230,14 +236,15 @@ func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
 		}
 		added = &NewRequest{request: next, obsoleteKeys: obsoleteKeys}
 	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || hasNewRules:
-		// An approval of the earlier request would not let this call run. Asking again gains no time.
+		// An approval of the earlier request would not cover this call, so replace the request. That must not extend
+		// its deadline.
 		if earlier.state == outcome.RequestPending {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
 		added = &NewRequest{request: next}
 		attempt.Outcome.Ends = earlier.Entry
 	default:
-		next = earlier.request // a retry, or another instance
+		next = earlier.request // a retry, or the same call from another instance
 	}
 
 	ruling.Request = next.Entry
@@ -251,6 +258,7 @@ func Record(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
 		ex.Tx.Delete(key)
 	}
 
+	// The new request also ends any earlier approval of its call.
 	req := &added.request
 	return errors.Join(
 		markSpent(ex, agent, req.Call),
@@ -269,8 +277,8 @@ func (c *requestCount) add(state outcome.RequestState) {
 	}
 }
 
-// checkRequestLimits denies a request if its agent or its conversation, which may be "", has too many. It returns the
-// keys of those that are gone.
+// checkRequestLimits denies a new request if the agent or the conversation, which may be "", has too many. It also
+// returns the keys of the agent's requests that are gone, for the caller to delete.
 func checkRequestLimits(
 	ex *module.Exec, agent *registry.Agent, conversation string,
 ) (obsoleteKeys [][]byte, err error) {
@@ -303,8 +311,8 @@ func checkRequestLimits(
 	return obsoleteKeys, err
 }
 
-// ForgetAccount deletes the requests and approvals of an account. Its name can be given again, but they were for those
-// who had it before.
+// ForgetAccount deletes the requests and approvals of an account. Its name can be reused, and the next agent with that
+// name must not inherit them.
 func ForgetAccount(ex *module.Exec, account string) error {
 	keys := [][]byte{stateApproval.Key(account)}
 	lower, upper := requestPrefix(account).Range()
@@ -322,6 +330,7 @@ func ForgetAccount(ex *module.Exec, account string) error {
 // Sweeper returns the sweeper of the requests that are gone.
 func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
 
+// sweepRequest deletes a request that is gone, once its entry is before the horizon.
 func sweepRequest(ex *module.Exec, id string) error {
 	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(req *request) bool {
 		return req.Entry < ex.Now.Horizon && req.stateAt(ex.Now) == requestGone

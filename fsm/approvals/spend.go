@@ -36,8 +36,8 @@ func (attempt *Attempt) binding() [32]byte {
 	return attachment.Binding(attempt.Proof.Payload.Data)
 }
 
-// termsDigest returns the digest of what a request shows besides its text. Its approval is valid only for the same
-// terms.
+// termsDigest hashes what an approver sees of a request besides its attachment: the action, tool, effects, resource and
+// amounts. An approval is valid only for the same terms.
 func termsDigest(call *toolcall.Call, actionName string) [32]byte {
 	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, call.Tool, digestOfEffects(call.Effects))
 	text = fmt.Appendf(text, "%d %d\n", call.Needs.Kind, call.Needs.Quantity)
@@ -47,8 +47,8 @@ func termsDigest(call *toolcall.Call, actionName string) [32]byte {
 	return sha256.Sum256(text)
 }
 
-// Spend uses the approval that a transition or a memory names, and notes it in the ruling. It denies the proof
-// if the approval cannot be used.
+// Spend uses the approval that a transition or a memory references, and records it in the ruling. A single-use
+// approval, or any that a memory uses, is then marked as spent. It denies the proof if the approval cannot be used.
 func Spend(ex *module.Exec, attempt *Attempt) error {
 	agent := &attempt.Sender.Agent
 	used, err := readerOf(ex).findUsable(attempt, ex.Now)
@@ -69,7 +69,8 @@ func Spend(ex *module.Exec, attempt *Attempt) error {
 	return markSpent(ex, agent, used.Call)
 }
 
-// findUsable returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
+// findUsable returns the approval that an attempt references. It returns a [*pci.Reject] if that approval is unknown,
+// spent, expired or void, or does not cover the attempt.
 func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error) {
 	agent := &attempt.Sender.Agent
 	state, err := r.loadCallState(agent, attempt.Call.Approval.Call, now)
@@ -89,7 +90,8 @@ func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error)
 		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalUnknown)
 	}
 
-	// More rules may ask now than when the person signed, for example because a limit has been reached since.
+	// More rules may require approval now than when the person signed, for example because a limit has been reached
+	// since.
 	authorized, err := r.isSignerAuthorized(granted, agent, append(attempt.Call.AskingNames(), granted.Rules...))
 	switch {
 	case err != nil:
@@ -104,33 +106,36 @@ func (r reader) findUsable(attempt *Attempt, now module.Time) (*approval, error)
 	return granted, nil
 }
 
-// covers reports whether an approval is for an action. asked is the request of the call that the action names.
+// covers reports whether the approval applies to the attempt's call or memory. state is the request of the call ID that
+// the attempt references.
 func (a *approval) covers(attempt *Attempt, state *callState) bool {
 	call := attempt.Call
 	isMemory := attempt.action() == action.MemoryStore
 	switch {
 	case a.isStanding():
-		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
-		// it. It covers no memory, because nobody has read its text.
+		// The approved rule must be the only one that requires approval. Otherwise any step could claim the approver's
+		// consent. A memory is never covered, because nobody has read its text.
 		return !isMemory && len(call.Asking) == 1 && constitution.RuleDigest(call.Asking[0]) == a.Effects
 	case a.Effects != digestOfEffects(call.Effects), a.Binding != attempt.binding():
 		return false
 	case a.Request != 0:
-		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
+		// A transition may request approval on behalf of a memory. The agent's machine needs that if only its own rules
+		// require approval, or to withhold the text.
 		sameTerms := state.Terms == termsDigest(call, attempt.action()) ||
 			state.Terms == termsDigest(call, action.SessionTransition)
 		return a.Request == state.Entry && sameTerms
 	}
 
-	// Without a request, there is no deadline, and a private call is bound only by its effects.
-	// The id of a memory binds all of it.
+	// The approval was given in advance. It then has no deadline, and binds a private call only by its effects, so it
+	// does not satisfy a rule with by or within. A memory is exempt, because its call ID binds all of it.
 	needsRequest := slices.ContainsFunc(call.Asking, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
 	return isMemory || !needsRequest
 }
 
-// rulingWithApproval returns the ruling of a call that has used a signed approval. r is that of the rules, or nil.
+// rulingWithApproval adds the approval that a call has used to its ruling, and returns the ruling. If no rule matched,
+// ruling is nil, and a new one is created.
 func rulingWithApproval(
 	call *toolcall.Call, ruling *outcome.RuleDecision, kind string, used *approval,
 ) *outcome.RuleDecision {

@@ -49,8 +49,8 @@ type Approval struct {
 	Spent       int64           // index of the entry that used it up or ended it; 0 if none did
 }
 
-// List lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
-// It leaves out those whose signer could no longer grant them.
+// List lists the approvals of an agent's calls, oldest first, with those that are spent or have expired. It omits those
+// whose signer could no longer grant them.
 func (v View) List(agentID string) ([]Approval, error) {
 	agent, found, err := registry.LoadAgent(v.state, agentID)
 	if err != nil || !found {
@@ -83,14 +83,14 @@ func (v View) List(agentID string) ([]Approval, error) {
 	return list, nil
 }
 
-// Request is a call that has asked for a person's approval. Times are Unix milliseconds, by the leader's clock.
+// Request is a call that has requested a person's approval. Times are Unix milliseconds, by the leader's clock.
 type Request struct {
 	Call        [32]byte
 	State       outcome.RequestState
 	UntilMillis int64 // when that state ends
-	Entry       int64 // index of the entry that asked
+	Entry       int64 // index of the request's entry
 	AskedMillis int64
-	Agent       *registry.Agent // the instance that asked
+	Agent       *registry.Agent // the instance that sent the request
 	Session     string
 
 	Conversation string // its tag, or ""
@@ -102,9 +102,9 @@ type Request struct {
 	Text    [32]byte         // digest of the attachment of Entry
 	Data    pci.Value        // payload.data of a call whose input the region received; otherwise null
 
-	Rules   []string // names of the rules that asked
+	Rules   []string // names of the rules that require approval
 	Message string   // of these rules
-	By      []string // what they demand now, sorted; see [effect.Rule.By]
+	By      []string // who may approve now, sorted; see [effect.Rule.By]
 
 	Approver   string // agent_id of who approved or rejected the call
 	Decided    int64  // index of the entry that did
@@ -143,14 +143,14 @@ type RequestFilter struct {
 	Approver *[32]byte // a key that may approve the call
 	Decider  *[32]byte // a key that may approve or reject it
 	State    outcome.RequestState
-	Call     string // the beginning of the call's id, in hexadecimal
+	Call     string // a prefix of the call's ID, in hexadecimal
 }
 
 // requestScanMax bounds the work for one page of requests, in records.
 const requestScanMax = 4096
 
-// Requests lists at most countMax requests as they stand at a time. next is [RequestFilter.After] for the next page,
-// and "" on the last. A page can be empty although more follow.
+// Requests lists at most countMax requests with their states at nowMillis. next is [RequestFilter.After] for the next
+// page, and "" on the last. A page can be empty although more follow.
 func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
 	now := v.latest.Next(nowMillis)
 	prefix, upper := stateRequest.Range()
@@ -182,7 +182,8 @@ func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pag
 	return page, next, err
 }
 
-// selectRequest applies a filter without reading an entry.
+// selectRequest reports whether a stored request matches filter, and returns its current state. It reads no ledger
+// entry.
 func (v View) selectRequest(stored *request, filter *RequestFilter, now module.Time) (callState, bool, error) {
 	if stored.stateAt(now) == requestGone || !strings.HasPrefix(hex.EncodeToString(stored.Call[:]), filter.Call) {
 		return callState{}, false, nil
@@ -193,7 +194,8 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 		return callState{}, false, err
 	}
 
-	// The removal of an operator visits no agent, so it leaves their requests in the state.
+	// Removing an operator does not rewrite the agents that it revokes, so their requests are still in the state
+	// (decision 0041).
 	if ended, err := registry.NewView(v.state).AccountEnded(agent); err != nil || ended {
 		return callState{}, false, err
 	}
@@ -213,7 +215,7 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 	return state, state.Entry == stored.Entry && inState, err
 }
 
-// MayApprove reports whether a key could approve a call of an agent, about which the rules with these names ask.
+// MayApprove reports whether a key could approve a call of agent that the named rules hold.
 func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
 	signer := registry.Sender{Operator: v.region.IsOperator(key)}
 	if !signer.Operator {
@@ -237,13 +239,14 @@ func (v View) MayDecide(key [32]byte, agent *registry.Agent, rules []string, now
 	return v.MayApprove(key, agent, rules, nowMillis)
 }
 
-// LatestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
+// LatestRequest returns the index of the last entry that created a request, or 0. It is a cheap way to detect new
+// requests.
 func (v View) LatestRequest() (index int64, err error) {
 	_, err = kv.Load(v.state, stateLatestRequest.Key(""), &index)
 	return index, err
 }
 
-// describeRequest adds to a request what its entries and the active rules say.
+// describeRequest returns the public form of a request, completed from its ledger entries and the active rules.
 func (v View) describeRequest(call *callState, now module.Time) (*Request, error) {
 	agent, err := registry.NewView(v.state).Agent(call.Agent)
 	if err != nil {
@@ -256,7 +259,8 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 		By: v.requirementsOf(call.Rules), Conversation: call.Conversation,
 	}
 
-	// A decision can outlast the entry that asked for it. A call that waits cannot.
+	// The request's entry may be pruned if the call was already decided. That of a pending call is never before the
+	// horizon.
 	recorded, err := v.readProofEntry(call.Entry)
 	if err == nil {
 		described.AskedMillis = recorded.ClockMillis()
@@ -289,6 +293,7 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 	return described, nil
 }
 
+// readTerms fills in the tool, effects, amounts and input of the call from its request's entry.
 func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 	data := pci.ReadObject(recorded.Envelope.Payload.Data)
 	if isMemory {
@@ -317,6 +322,7 @@ func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
 	}
 }
 
+// readRejection fills in who rejected the call and why, from the entry of approval.end.
 func (r *Request) readRejection(recorded *entry.Entry) {
 	r.Approver = recorded.Envelope.Sender.AgentID
 	r.Decided = recorded.Index
@@ -329,7 +335,7 @@ func (r *Request) readRejection(recorded *entry.Entry) {
 	}
 }
 
-// readProofEntry returns an entry that the state names as that of a proof.
+// readProofEntry returns the entry at index, which must contain a proof. Otherwise it returns [kv.ErrDiverged].
 func (v View) readProofEntry(index int64) (*entry.Entry, error) {
 	recorded, err := v.readEntry(index)
 	if err == nil && recorded.Envelope == nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Limits of payload.data.
+// Limits on payload.data.
 const (
 	toolBytesMax        = 1024
 	descriptionBytesMax = 4 << 10 // of a description or a rationale
@@ -36,7 +36,7 @@ type Call struct {
 	Amounts  []outcome.Amount // sorted by argument
 	Needs    effect.Resource  // data.resource
 	Approval Approval
-	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
+	Request  *[32]byte // ID of the call, if it requests approval or is a memory
 
 	// Conversation is the keyed tag of the call's conversation, or empty. The sender chooses it.
 	Conversation string
@@ -54,7 +54,7 @@ type Call struct {
 	Forbidden bool           // a rule without a limit denies the call
 
 	hasInput        bool
-	decisiveCleared []string // IDs of the conditions in cleared that kept an enforced rule from applying
+	decisiveCleared []string // IDs in cleared that kept an enforced rule from applying
 	targets         effect.Targets
 	cleared         []string // IDs of the conditions that were false, sorted
 }
@@ -62,7 +62,7 @@ type Call struct {
 // Approval is data.approval, the approval that a call claims to have.
 type Approval struct {
 	Click bool // a person approved the call in the agent CLI
-	Given bool // the state has a signed approval for Call
+	Given bool // the proof references a signed approval for Call
 	Call  [32]byte
 }
 
@@ -82,7 +82,7 @@ func (c *Call) ReadMemory(data *pci.Object, stored *memory.Store) {
 	c.Request = new(ReadID(data, "text", stored.Call()))
 }
 
-// Read reads the fields of a transition that describe its call. It reports mistakes to data.
+// Read reads the fields of a transition that describe its call. It reports errors through data.
 func (c *Call) Read(data *pci.Object) {
 	c.Tool = data.OptionalText("tool", toolBytesMax)
 	input, _ := data.Any("input")
@@ -149,7 +149,7 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 	}
 }
 
-// isStringOrDigest reports whether a value is a text of at most bytesMax bytes, or the digest of one.
+// isStringOrDigest reports whether v is a string of at most bytesMax bytes, or the digest of an attachment.
 func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	if _, isDigest := attachment.ParseDigest(v); isDigest {
 		return true
@@ -157,6 +157,7 @@ func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
 }
 
+// readClaimedApproval parses data.approval, which is "click" or the ID of an approved call.
 func readClaimedApproval(data *pci.Object) (claimed Approval) {
 	text := data.OptionalText("approval", 64)
 	switch {
@@ -170,7 +171,7 @@ func readClaimedApproval(data *pci.Object) (claimed Approval) {
 	return claimed
 }
 
-// ReadID parses the id of a call, which is the text of data.NAME.
+// ReadID parses text, the value of the field name, as a call ID. It reports errors through o.
 func ReadID(o *pci.Object, name, text string) (call [32]byte) {
 	if !pci.DecodeHex(call[:], text) {
 		o.Failf("data.%s must be a call ID (64 lowercase hexadecimal digits)", name)
@@ -178,6 +179,7 @@ func ReadID(o *pci.Object, name, text string) (call [32]byte) {
 	return call
 }
 
+// readConversation parses data.conversation, the keyed tag of the call's conversation. It returns "" if there is none.
 func readConversation(data *pci.Object) string {
 	if !data.Has("conversation") {
 		return ""
@@ -192,6 +194,7 @@ func readConversation(data *pci.Object) string {
 	return value.String()
 }
 
+// readCleared parses data.cleared, the IDs of the rule conditions that the agent's machine found false, and sorts them.
 func readCleared(data *pci.Object) []string {
 	if !data.Has("cleared") {
 		return nil
@@ -217,9 +220,10 @@ func (c *Call) readRequest(data *pci.Object) {
 	c.Approval = Approval{}
 }
 
-// amountsMax allows another argument for each limit of both layers.
+// amountsMax allows a different argument for each limit in the federation's and the region's rules.
 const amountsMax = 2 * constitution.LimitsMax
 
+// readAmounts parses data.amounts, the arguments that rules with a limit add up, in millionths.
 func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	if !data.Has("amounts") {
 		return nil
@@ -243,6 +247,7 @@ func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	return amounts
 }
 
+// readSpent parses data.spent, the tokens and cost of a model call.
 func readSpent(data *pci.Object) (amount budget.Amount) {
 	if !data.Has("spent") {
 		return amount
@@ -256,6 +261,7 @@ func readSpent(data *pci.Object) (amount budget.Amount) {
 	return amount
 }
 
+// readSerial parses data.serial, the call's sequence number on the agent's machine.
 func readSerial(data *pci.Object) Serial {
 	if !data.Has("serial") {
 		return Serial{}
@@ -267,7 +273,7 @@ func readSerial(data *pci.Object) Serial {
 		Series:  fields.Text("series", serialIDBytesMax),
 		Number:  fields.Int("number"),
 	}
-	_ = fields.Done() // o has the fault
+	_ = fields.Done() // any error is also recorded in data
 
 	if !entry.IsSessionID(s.Machine) || !entry.IsSessionID(s.Series) {
 		data.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'",
@@ -279,7 +285,7 @@ func readSerial(data *pci.Object) Serial {
 	return s
 }
 
-// readResource reads the resource that a transition uses.
+// readResource parses data.resource, the compute resource that a transition uses, into c.Needs.
 func (c *Call) readResource(data *pci.Object) {
 	if !data.Has("resource") {
 		return

@@ -22,8 +22,9 @@ type Context struct {
 	ClaimedSNR  float64
 }
 
-// Establish collects the facts about a call, except whether its signed approval is valid. It writes the added effects
-// and the decision of the rules to out.
+// Establish collects the facts that FATE scores about a call, except whether its signed approval is valid. It adds the
+// effects and amounts that the region knows of to c, and applies the rules. It writes the added effects and the ruling
+// to out.
 func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
 	policy := known.Policy
 	facts := fate.Facts{
@@ -45,6 +46,8 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
 	facts.RuleDenies = verdict == effect.Deny
 	facts.RuleAsks = verdict == effect.Ask
+
+	// A rule that was skipped because of a condition that the leader did not confirm rests only on the sender's claim.
 	facts.ConditionClaimed = slices.ContainsFunc(c.decisiveCleared, func(id string) bool {
 		return known.Analysis == nil || !slices.Contains(known.Analysis.Cleared, id)
 	})
@@ -53,7 +56,7 @@ func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) 
 		c.Hold(rule, out)
 	}
 
-	// Only the agent's own key says that there was a click, so a rule can demand a signature instead.
+	// A click is attested only by the agent's own key, so it does not satisfy a rule that specifies the approver.
 	needsSignature := slices.ContainsFunc(c.Asking, func(rule *effect.Rule) bool { return rule.By != "" })
 	clickSuffices := len(c.Asking) > 0 && !needsSignature && !facts.RuleDenies
 	if c.Approval.Click && known.Attended && clickSuffices {
@@ -89,8 +92,9 @@ func (c *Call) Evidence(policy *constitution.Policy, analysis *outcome.Analysis)
 	return evidence
 }
 
-// mergeEvidence completes the call with its [Call.Evidence]. It returns the added effects, and sets the facts that
-// depend on them.
+// mergeEvidence adds the effects, amounts and condition results from the tool's declaration and the leader's analysis
+// to the call. It returns the added effects, and sets the facts that depend on them, such as whether the sender hid an
+// effect.
 func (c *Call) mergeEvidence(
 	policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts,
 ) []effect.Effect {
@@ -118,15 +122,18 @@ func (c *Call) mergeEvidence(
 	return added
 }
 
-// isReadOnly reports whether an open breaker lets the call pass. Effects leave out changes that usually do no harm,
-// such as a POST request, so they decide alone only if the leader could not analyze the input.
+// isReadOnly reports whether the call only reads, and may therefore pass an open circuit breaker.
 func (c *Call) isReadOnly(analysis *outcome.Analysis, input fate.Input) bool {
 	if analysis != nil && analysis.ReadOnly {
 		return len(c.Effects) == 0 || effect.OnlyReads(c.Effects)
 	}
+
+	// Effects omit changes that are usually harmless, such as a POST request. They are enough by themselves only if the
+	// leader could not analyze the input.
 	return input != fate.InputAnalyzed && input != fate.InputPartial && effect.OnlyReads(c.Effects)
 }
 
+// classifyInput returns how much of the call's input the leader received and could analyze.
 func (c *Call) classifyInput(analysis *outcome.Analysis) fate.Input {
 	switch {
 	case !c.hasInput:
@@ -180,8 +187,8 @@ func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
 	return differs
 }
 
-// mergeConditionResults takes the leader's result for each condition that it evaluated. The others need the agent's
-// context or history, and remain the sender's word.
+// mergeConditionResults replaces the sender's result with the leader's for each rule condition that the leader
+// evaluated. The others need the agent's context or history, so they remain the sender's claim.
 func (c *Call) mergeConditionResults(analysis *outcome.Analysis) {
 	isHeld := func(id string) bool {
 		_, held := slices.BinarySearch(analysis.Held, id)

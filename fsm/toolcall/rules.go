@@ -19,8 +19,9 @@ func (c *Call) toEffectCall(who *effect.Who) effect.Call {
 	return effect.Call{Who: who, Tool: c.Tool, Effects: c.Effects}
 }
 
-// ApplyRules applies the rules to a call or a memory, and counts it toward their limits. It writes the deciding rule
-// and the trials to out. It checks no approval.
+// ApplyRules applies the rules to a call or a memory, counts it toward their limits, and returns the strictest verdict.
+// It sets c.Asking and c.Forbidden, and writes the deciding rule and the matching audit mode rules to out. It does not
+// check approvals.
 func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count CountFunc) effect.Verdict {
 	exceeded := map[string]*outcome.Excess{}
 	call := c.toEffectCall(who)
@@ -49,6 +50,8 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	}
 
 	name := rules[decision.Rule].Name
+
+	// Two rules require approvers from different teams, which denies the call.
 	if decision.Conflict > 0 {
 		out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: effect.Deny, Conflict: rules[decision.Conflict].Name}
 		return effect.Deny
@@ -69,7 +72,7 @@ func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
 	}
 }
 
-// AskingNames returns the names of the rules that ask about the call.
+// AskingNames returns the names of the rules that require approval for the call.
 func (c *Call) AskingNames() (names []string) {
 	for _, rule := range c.Asking {
 		names = append(names, rule.Name)
@@ -90,7 +93,8 @@ func (c *Call) AmountFor(limit *effect.Limit) (millionths int64, valid bool) {
 	return 0, false
 }
 
-// Excess returns how the call exceeds a limit of which some millionths are used, or nil if it fits.
+// Excess returns how the call exceeds a limit, given the millionths already used, or nil if it fits. A missing or
+// invalid amount exceeds every limit.
 func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
 	amount, valid := c.AmountFor(limit)
 	if valid && used+amount <= limit.Most {
