@@ -20,10 +20,12 @@ type certifiedRecord struct {
 // caller must have verified it.
 type CertifyCommand struct {
 	_      struct{} `cbor:",toarray"`
-	Number int64    // of the own seal
+	Number int64    // of this region's seal
 	Note   []byte
 }
 
+// apply stores the certificate if its body matches the seal, and the seal is later than the last certified one. It does
+// not verify signatures.
 func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindCertificate
 	res.Number = cmd.Number
@@ -50,7 +52,7 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 		return "", err
 	}
 	if body, err := checkpoint.UnverifiedBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
-		return RefusedSeal, nil //nolint:nilerr // a note that is none is a refusal, not a fault of this replica
+		return RefusedSeal, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
 	}
 
 	res.Size = s.Size
@@ -82,7 +84,8 @@ func (v View) Certified() (int64, error) {
 // Certificate returns the certificate of a seal, or [store.ErrNotFound] if the seal has none of its own or was pruned.
 func (v View) Certificate(number int64) ([]byte, error) { return v.state.Get(certificateKey(number)) }
 
-// Certificates visits at most countMax certificates in order, from the seal with a number on, until visit fails.
+// Certificates visits at most countMax certificates in order, starting at the seal with the number from, until visit
+// fails.
 func (v View) Certificates(from int64, countMax int, visit func(number int64, signed []byte) error) error {
 	visited := 0
 	return v.state.Scan(certificateKey(max(from, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
@@ -99,6 +102,7 @@ func (v View) Certificates(from int64, countMax int, visit func(number int64, si
 	})
 }
 
+// parseCertificateRecord returns the seal number from a certificate's key, and a copy of the certificate.
 func parseCertificateRecord(key, value []byte) (number int64, signed []byte, err error) {
 	if len(key) != 1+8 {
 		return 0, nil, fmt.Errorf("%w: malformed certificate record %q", kv.ErrDiverged, key)

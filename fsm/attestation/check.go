@@ -35,7 +35,7 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 	})
 }
 
-// checkCertificates checks that each certificate signs the text of its seal, and that the latest one agrees with the
+// checkCertificates checks that each certificate has the body of its seal, and that the latest one agrees with the
 // recorded number of certified seals.
 func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	next := int64(0)
@@ -71,7 +71,8 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 	return err
 }
 
-// findRecordRegion returns the region that a record is about.
+// findRecordRegion returns the region that a stored lock or evidence record is about. It returns [kv.ErrDiverged] if
+// doc, which may be nil, does not list it.
 func findRecordRegion(doc *federation.Document, name string) (*federation.Region, error) {
 	if doc != nil {
 		if r, ok := doc.Region(name); ok {
@@ -82,7 +83,8 @@ func findRecordRegion(doc *federation.Document, name string) (*federation.Region
 		kv.ErrDiverged, name)
 }
 
-// checkLock checks that a lock is one that Apply could have written.
+// checkLock verifies that the stored lock on a region is one that [Apply] could have written: its votes are valid, and
+// its head is not behind the last of them.
 func (v View) checkLock(doc *federation.Document, name string) error {
 	if _, err := findRecordRegion(doc, name); err != nil {
 		return err
@@ -112,7 +114,8 @@ func (v View) checkLock(doc *federation.Document, name string) error {
 	return nil
 }
 
-// checkVotes checks that a region signed each checkpoint that this one voted for, and that they only move forward.
+// checkVotes verifies that the origin called name signed each checkpoint in votes, that their sizes increase, and that
+// their log times do not decrease.
 func checkVotes(doc *federation.Document, name string, votes [][]byte) error {
 	origin, _ := doc.Region(name)
 	previous := &checkpoint.Checkpoint{}

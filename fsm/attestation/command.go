@@ -5,7 +5,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Command is the payload of a Raft command of attestation. It is a pointer to one of this package's command types.
+// Command is the payload of a Raft command for attestation. It is a pointer to one of this package's command types.
 type Command interface {
 	apply(ex *module.Exec, own Own, res *Result) (Refusal, error)
 }
@@ -30,7 +30,7 @@ func Apply(ex *module.Exec, own Own, cmd Command) (*Result, error) {
 	return res, err
 }
 
-// Result is the result of a command of attestation.
+// Result is the result of a [Command].
 type Result struct {
 	Kind     Kind
 	Origin   string // the region that the command is about
@@ -40,10 +40,10 @@ type Result struct {
 	Repeated bool // the command had been applied before, and changed nothing
 }
 
-// Accepted reports whether the state has what the command states.
+// Accepted reports whether the command took effect, now or earlier.
 func (a *Result) Accepted() bool { return a.Refusal == "" }
 
-// Kind is the kind of a command of attestation.
+// Kind is the kind of a [Command].
 type Kind string
 
 // The kinds of commands.
@@ -55,21 +55,21 @@ const (
 	KindAdvance     Kind = "advance"
 )
 
-// Refusal says why a command of attestation changed nothing, or is "".
+// Refusal is the reason why a [Command] had no effect, or "".
 type Refusal string
 
 // The refusals.
 const (
 	RefusedNotBootstrapped Refusal = "unfounded"   // the region has no ledger yet
-	RefusedDocument        Refusal = "document"    // another version of the federation document is in force
+	RefusedDocument        Refusal = "document"    // another version of the federation document is active
 	RefusedOrigin          Refusal = "origin"      // the origin is this region, or is not in the document
 	RefusedEvidence        Refusal = "evidence"    // the origin signed contradicting checkpoints
 	RefusedNote            Refusal = "note"        // the note is not a checkpoint that the origin signed
 	RefusedSmaller         Refusal = "smaller"     // the lock has more entries
 	RefusedOther           Refusal = "other"       // the lock or the last vote differs at the same size
 	RefusedConsistency     Refusal = "consistency" // the proof does not show that the checkpoint extends the lock
-	RefusedTime            Refusal = "time"        // log time goes back
-	RefusedSeal            Refusal = "seal"        // the region has no such seal, or it has another text
+	RefusedTime            Refusal = "time"        // log time decreases
+	RefusedSeal            Refusal = "seal"        // the region has no such seal, or its body differs
 	RefusedNoEvidence      Refusal = "no-evidence" // the evidence does not show contradicting checkpoints
 	RefusedLocks           Refusal = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            Refusal = "keys"        // this region needs new keys, see [Own]

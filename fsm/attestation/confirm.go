@@ -18,7 +18,7 @@ type Confirmation struct {
 	state      checkpoint.StateID
 }
 
-// ReadConfirmation reads payload.data of region.confirm. It reports mistakes with [pci.Object.Failf].
+// ReadConfirmation reads payload.data of region.confirm. It reports errors with [pci.Object.Failf].
 func ReadConfirmation(data *pci.Object) Confirmation {
 	var confirm Confirmation
 	if !pci.DecodeHex(confirm.document[:], data.Text("document", 64)) {
@@ -50,9 +50,9 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 	return confirm
 }
 
-// Confirm applies region.confirm, by which the operators restart the lock on an origin, or vouch for one of
-// its states. It names the document and the old lock, so that signatures collected for one situation cannot be used in
-// a later one.
+// Confirm applies region.confirm, by which the operators restart the lock on an origin without a proof, or vouch for
+// one of its states (docs/design/safety.md, invariant 5). The proof references the active document and the old lock, so
+// that signatures collected for one situation cannot be reused in a later one. Its denials create no entry.
 func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 	deny := func(format string, args ...any) error {
 		return module.DenyUnrecorded(pci.RejectStateMismatch, format, args...)
@@ -74,7 +74,8 @@ func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 			origin.Name, origin.Keeps.Entries)
 	}
 
-	// A replay has no locks. The voters have checked the rest, and a denial has no entry.
+	// Locks are not in the ledger, so a replay cannot check the rest. The voters have: a denial would have left no
+	// entry.
 	if replaying {
 		return nil
 	}

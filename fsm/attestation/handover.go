@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Two quorums share an honest region, so its [Lock] keeps their certificates consistent. That argument fails when the
-// federation's members change, because the regions with the lock may leave. So locks are handed over at each change, as
-// in the view change of PBFT:
+// Two quorums share an honest region, so its [Lock] keeps their certificates consistent. That argument fails when
+// regions join or leave, because the regions with the lock may be the ones that leave. So locks are handed over at each
+// change, as in the view change of PBFT:
 //
 //  1. When a region has adopted the next document, it publishes its locks in a [LockReport].
 //  2. Each region extends its locks to those in a quorum of reports ([HandoverCommand]). Only then may it vote again.
@@ -40,7 +40,7 @@ type LockReport struct {
 	Earlier []PastHandover
 }
 
-// PastHandover is a handover as it stood when the region adopted a later document. It has finished for all origins
+// PastHandover is the state of a handover when the region adopted a later document. It has finished for all origins
 // that are not pending.
 type PastHandover struct {
 	Pending []string `json:"pending,omitempty"`
@@ -66,10 +66,10 @@ func (r *LockReport) CompleteFor(origin string) bool {
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 
-// saveOwnHead records the latest seal for the region's next report, when it adopts a document.
+// saveOwnHead stores the size and root of the region's latest seal when it adopts a document, for its next lock report.
 //
-// The region has no lock on itself, but it may be the only honest signer of one of its certificates, and lie later. A
-// founder signs its first certificates alone.
+// The region has no lock on itself, but it may be the only honest signer of one of its certificates, and turn Byzantine
+// later. For example, the initial region of a federation signs its first certificates alone.
 func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 	sealed := checkpoint.HeadOf(seal.Checkpoint())
 	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
@@ -78,7 +78,7 @@ func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
 	return kv.SaveVersioned(ex.Outer, ownHeadKey(), &sealed)
 }
 
-// ReportText returns the text of the report that the region would publish now. doc is the active document.
+// ReportText returns the JSON of the [LockReport] that the region would publish now. doc is the active document.
 func (v View) ReportText(doc *federation.Document) ([]byte, error) {
 	past, err := v.pastHandovers()
 	if err != nil {
@@ -181,6 +181,8 @@ type HandoverCommand struct {
 	Pending  []string
 }
 
+// apply moves the locks, marks the handover as done under the active document, and records which origins remain
+// pending.
 func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindLocks
 	if ex.Doc == nil || c.Document != ex.Doc.Version {
@@ -189,6 +191,8 @@ func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal,
 
 	taken, err1 := ViewOf(ex).LocksTaken()
 	origins, err2 := ViewOf(ex).PendingOrigins()
+
+	// The first command under a document covers all other regions. Later ones cover only those still pending.
 	if !taken {
 		origins = slices.DeleteFunc(ex.Doc.RegionNames(), func(name string) bool { return name == ex.Region.Name })
 	}
@@ -230,7 +234,8 @@ func archiveHandover(ex *module.Exec) error {
 	return kv.SaveVersioned(ex.Outer, pastHandoversKey(), past)
 }
 
-// takeOverLock applies the part of a command that is about one origin, and reports whether that ends its handover.
+// takeOverLock applies the command's move for one origin, and reports whether the handover is now finished for it. It
+// is not if the command lists the origin as pending, or if the move's consistency proof fails.
 func takeOverLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
 	if slices.Contains(c.Pending, origin) {
 		return false, nil
@@ -251,6 +256,7 @@ func (v View) PendingOrigins() (origins []string, err error) {
 	return origins, err
 }
 
+// setPending stores the list of origins whose handover is unfinished, if it has changed.
 func setPending(ex *module.Exec, origins []string) error {
 	if current, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(current, origins) {
 		return err
@@ -258,6 +264,7 @@ func setPending(ex *module.Exec, origins []string) error {
 	return kv.SaveVersioned(ex.Outer, pendingKey(), origins)
 }
 
+// clearPending removes origin from the list of origins whose handover is unfinished.
 func clearPending(ex *module.Exec, origin string) error {
 	pending, err := ViewOf(ex).PendingOrigins()
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // This file enforces invariants 3 to 5 of docs/design/safety.md. Only two functions change the tree head of a lock:
 //
 //   - [Lock.extend] needs a consistency proof. Votes, handovers and [AdvanceCommand] use it.
-//   - [restartLock] needs a decision of people: a document that readmits the origin, or region.confirm.
+//   - [restartLock] needs an operator decision: a document that readmits the origin, or region.confirm.
 //
 // Locks are in the region's Raft, but not in its ledger. So no entry may depend on them, and a replica that only
 // replays entries has none.
@@ -52,7 +52,8 @@ func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	return checkpoint.ParseUnverified(l.Votes[len(l.Votes)-1])
 }
 
-// extend moves the lock to next, if proof shows that next extends it. Otherwise it returns why not.
+// extend moves the lock to next, if the consistency proof shows that next extends it. Otherwise it returns the refusal.
+// It does not save the lock.
 func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
 	switch {
 	case next.Size < l.Head.Size:
@@ -89,7 +90,7 @@ type LockMove struct {
 	Proof  tlog.TreeProof // from the lock's head to To
 }
 
-// moveLock applies a [LockMove].
+// moveLock extends the lock on an origin and saves it, or returns a refusal if the move's consistency proof fails.
 func moveLock(ex *module.Exec, move *LockMove) (Refusal, error) {
 	lock, err := ViewOf(ex).Lock(move.Origin)
 	if err != nil {
@@ -110,6 +111,7 @@ type AdvanceCommand struct {
 	Move     LockMove
 }
 
+// apply moves the lock on the origin, if the command's document is active and its consistency proof is valid.
 func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, error) {
 	res.Kind = KindAdvance
 	res.Origin = cmd.Move.Origin
@@ -122,11 +124,12 @@ func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, 
 }
 
 // FreezeForReadmission reports whether the region may prepare a document that readmits an origin, and then freezes its
-// lock. proof must show that the lock and the entries that the origin keeps are on one ledger.
+// lock. proof must be a consistency proof between the lock and the prefix that the origin keeps; either may be longer.
 //
 // The lock extends every certificate that this region has cosigned or learned of in a handover. The freeze keeps it
 // from cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
 func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog.TreeProof) (ok bool, err error) {
+	// Until the handover is finished, the lock may not extend the certificates under earlier documents.
 	if taken, err := ViewOf(ex).LocksTakenOn(origin.Name); err != nil || !taken {
 		return false, err
 	}
@@ -157,7 +160,7 @@ func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, repla
 		before := &ex.Doc.Regions[i]
 		after, stays := next.Region(before.Name)
 
-		// Nobody can verify evidence without its key, and the other regions have agreed to the new one.
+		// Evidence cannot be verified without the key that signed it, and the other regions have agreed to the new one.
 		if !stays || after.LogKey != before.LogKey {
 			ex.Outer.Delete(evidenceKey(before.Name))
 		}
@@ -167,8 +170,9 @@ func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, repla
 
 		ex.Outer.Delete(confirmedKey(before.Name))
 
-		// A region that is restored from replayed entries gets its locks in the next handover. A lock from an old
-		// readmission could be older than all hashes by then.
+		// The origin leaves or starts a new generation, so its lock restarts at the prefix that it keeps. A replay sets
+		// no lock, because one from an old readmission could be older than all hashes. A region that is restored from
+		// replayed entries gets its locks in the next handover.
 		var kept checkpoint.TreeHead
 		if stays && before.Name != ex.Region.Name && !replaying {
 			kept = checkpoint.KeptHead(after.Keeps)

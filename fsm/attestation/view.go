@@ -5,7 +5,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// View answers queries about the module's records.
+// View reads the module's records.
 type View struct {
 	state    store.Reader
 	region   string

@@ -20,6 +20,8 @@ type VoteCommand struct {
 	Proof    tlog.TreeProof // that the checkpoint extends the lock
 }
 
+// apply verifies the origin's signature on the checkpoint and the consistency proof from the lock. It then moves the
+// lock to the checkpoint, and records the vote (docs/design/safety.md, invariants 3 and 4).
 func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
 	res.Kind = KindVote
 	res.Origin = cmd.Origin
@@ -42,6 +44,9 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 	if err != nil {
 		return "", err
 	}
+
+	// The region has prepared to readmit the origin. Another vote could certify entries that contradict the
+	// readmission; see [FreezeForReadmission].
 	if lock.FrozenUnder == ex.Doc.Version {
 		return RefusedFrozen, nil
 	}
@@ -55,7 +60,7 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 		return "", nil
 	}
 
-	// Equal roots are not enough, because a checkpoint also names a state and a time.
+	// Equal roots are not enough, because a checkpoint also contains a state and a time.
 	if next.Size == last.Size {
 		return RefusedOther, nil
 	}
@@ -71,12 +76,15 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 	return "", saveLock(ex, cmd.Origin, lock)
 }
 
-// checkMayVote returns the region that a vote is for, or why this region cannot vote for it.
+// checkMayVote returns the origin that a vote is for, or the refusal if this region may not vote for it now.
 func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region, Refusal, error) {
 	origin, refusal := findOrigin(ex, c.Document, c.Origin)
 	if refusal != "" {
 		return nil, refusal, nil
 	}
+
+	// Before the handover, the lock may not extend certificates under earlier documents (docs/design/safety.md,
+	// invariant 6).
 	if taken, err := ViewOf(ex).LocksTakenOn(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
@@ -91,7 +99,8 @@ func checkMayVote(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region,
 	return origin, "", err
 }
 
-// findOrigin returns the other region that a command is about, or why the command does not apply.
+// findOrigin returns the other region called name. It returns a refusal if there is none, or if document is not the
+// active version of the federation document.
 func findOrigin(ex *module.Exec, document int64, name string) (*federation.Region, Refusal) {
 	if ex.Doc == nil {
 		return nil, RefusedNotBootstrapped

@@ -26,8 +26,8 @@ type regionLedger struct {
 	UntilMillis int64 // see [regionLedger.charge]
 }
 
-// Extend applies child.anchor, which accepts a certificate of the sender's ledger. The signatures are checked last,
-// because they cost the most.
+// Extend applies child.anchor. It accepts a certificate of the sender's own ledger if it extends the last anchor and is
+// signed by a quorum of the child.
 func Extend(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	last := &from.ledger.Last
 	signers := from.record.signerDocument()
@@ -37,6 +37,7 @@ func Extend(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	case next.Federation() != signers.Name || next.Region() != from.region:
 		return module.Deny(pci.RejectRoleViolation, reasonAnchorOrigin)
+	// A new generation has a new origin line, and need not extend the earlier anchors.
 	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
 	case next.Document != from.record.Document || next.DocumentDigest != from.record.DocumentDigest:
@@ -47,6 +48,7 @@ func Extend(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
 
+	// Signatures are checked last, because they are the most expensive.
 	if _, err := next.CheckQuorum(act.Certificate, signers); err != nil {
 		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits of children. share.go has those in log time.
+// Limits on children. The rate limits are in share.go.
 const (
 	Max            = 1024 // children of a region, without removed ones
-	RegionsEverMax = 64   // regions in all documents of a child together; later ones cannot anchor
+	RegionsEverMax = 64   // distinct regions across all documents of a child; later ones cannot anchor
 )
 
 // childRecord is the state's record of a child. It stays after a removal, so that the name is never used again.
@@ -51,7 +51,7 @@ func (c *childRecord) signerDocument() *federation.Document {
 	return d
 }
 
-// Register applies child.register.
+// Register applies child.register, which adds a child federation under a name that was never used.
 func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
 	c := &childRecord{Name: act.Name}
 	taken, err := kv.Has(ex.Tx, stateChild.Key(c.Name))
@@ -67,6 +67,7 @@ func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction
 		return module.DenyUnrecorded(pci.RejectSchema, "data.document: %.400s", err)
 	}
 
+	// A federation cannot be its own child.
 	isOther := func(r federation.Region) bool { return !isOwnRegion(ex, doc.Name, r.Name, r.CosignKey) }
 	if !slices.ContainsFunc(doc.Regions, isOther) {
 		return module.Deny(pci.RejectInvariantFailed, reasonIsParent)
@@ -85,6 +86,7 @@ func isOwnRegion(ex *module.Exec, federationName, region string, cosignKey feder
 	return listed && federationName == ex.Doc.Name && cosignKey == own.CosignKey
 }
 
+// adjustChildCount adds delta to the number of registered children. It denies the proof if the result exceeds [Max].
 func adjustChildCount(ex *module.Exec, delta int64) error {
 	var n int64
 	if _, err := kv.Load(ex.Tx, stateChildren.Key(""), &n); err != nil {
@@ -97,7 +99,7 @@ func adjustChildCount(ex *module.Exec, delta int64) error {
 	return kv.Save(ex.Tx, stateChildren.Key(""), n)
 }
 
-// loadChild returns a child's record, or refuses an unknown or removed child.
+// loadChild returns a child's record, or denies an unknown or removed child.
 func loadChild(ex *module.Exec, name string) (*childRecord, error) {
 	c := &childRecord{}
 	found, err := kv.Load(ex.Outer, stateChild.Key(name), c)
@@ -110,7 +112,8 @@ func loadChild(ex *module.Exec, name string) (*childRecord, error) {
 	return c, err
 }
 
-// Remove applies child.remove.
+// Remove applies child.remove. It revokes the child's agents and deletes its document, but keeps its name and last
+// anchors.
 func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
 	c, err := loadChild(ex, act.Name)
 	if err != nil {
@@ -124,12 +127,13 @@ func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) 
 	return kv.Save(ex.Tx, stateChild.Key(c.Name), c)
 }
 
-// Adopt applies child.adopt, which follows a child to its next document.
+// Adopt applies child.adopt. It verifies that the adoption leads from the child's stored federation document to the
+// next one, and then stores that.
 func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.ChildAction) error {
 	child := from.record
 	a := &act.Adoption
 
-	// Anybody can send this proof, so it is refused before any document is parsed.
+	// Anyone can send this proof with an unlisted key, so check a signature before the costly parsing of documents.
 	if from.Unlisted && !isSignedByOneOf(a, child.Adopters) {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
@@ -143,7 +147,7 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
 
-	const vouched = false // so a parent does not follow a restart
+	const vouched = false // a parent does not follow a child's restart, which no quorum has signed
 	next, err := a.CheckStep(current, vouched)
 	if err != nil {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
@@ -153,8 +157,9 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 	return saveDocument(ex, agents, child, next)
 }
 
-// isSignedByOneOf reports whether one of the keys has signed the document's digest. [entry.Adoption.CheckStep] finds
-// that out too, but only after it has parsed the document, and a stranger can make that slow.
+// isSignedByOneOf reports whether the adoption's proof is validly signed by one of keys, and references the document's
+// digest. [entry.Adoption.CheckStep] also checks that, but only after parsing the document, which an attacker can make
+// slow.
 func isSignedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
@@ -166,7 +171,8 @@ func isSignedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 		a.Proof.Verify() == nil
 }
 
-// adoptersOf returns the keys that may sign the next document of a child of one region. Several regions sign together.
+// adoptersOf returns the keys that may sign the next document of a single-region child: its operators and its recovery
+// key. It returns nil for several regions, which decide by quorum.
 func adoptersOf(doc *federation.Document) []federation.Key {
 	if len(doc.Regions) > 1 {
 		return nil
@@ -180,8 +186,10 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 	return keys
 }
 
-// saveDocument makes a child's document the active one. The parent takes versions only in order, so a refusal would end
-// the anchors of all regions. Therefore it refuses nothing that [entry.FitsParent].
+// saveDocument makes doc the child's active federation document, and updates its regions and their agents.
+//
+// It denies only a document that fails [entry.FitsParent]. The parent accepts versions only in order, so rejecting one
+// would end the anchors of all the child's regions.
 func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord, doc *federation.Document) error {
 	if !entry.FitsParent(doc) {
 		return module.Deny(pci.RejectInvariantFailed, reasonTooLarge)
@@ -215,10 +223,11 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 	return kv.Save(ex.Tx, stateChild.Key(child.Name), child)
 }
 
-// replaceKeys revokes the agents of a child's former keys, and registers those of its new ones.
+// replaceKeys revokes the agents of a child's former keys, and registers agents for its new ones.
 //
-// A document can list any key without proof that the child owns it. So the keys are neither reserved in the registry
-// nor compared with those in use. A region that lists somebody else's key cannot sign, and loses only its own anchors.
+// A document can list any key without proof that the child owns it. The keys are therefore neither reserved in the
+// registry nor compared with those in use. A region that lists someone else's key cannot sign, and loses only its own
+// anchors.
 func replaceKeys(ex *module.Exec, agents *registry.Registry, child *childRecord, keys []regionKeys) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {

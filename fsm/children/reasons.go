@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Reasons of denials. They are part of the ledger, so they must never change.
+// Denial reasons. They are part of the ledger, so they must never change.
 const (
 	reasonExists             = "child-exists"
 	ReasonUnknown            = "child-unknown"

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// What one child may cost its parent, in log time. Each region of the child has an equal share of the bytes and
-// signatures, so a bad one cannot starve the others. A denied proof costs as much as an accepted one.
+// Rate limits for one child, in log time. Each region of the child has an equal share of the bytes and signatures, so a
+// Byzantine one cannot starve the others. A denied proof costs as much as an accepted one.
 const (
 	BytesPerMinute      = 2 << 20 // of entries
 	SignaturesPerMinute = 6000
@@ -32,12 +32,13 @@ type Sender struct {
 	region string
 	ledger regionLedger
 
-	// Unlisted is true if the key is not the region's, as far as this region knows. See [FindSender].
+	// Unlisted is true if the proof's key is not the one in the parent's copy of the child's document. See
+	// [FindSender].
 	Unlisted bool
 }
 
-// FindSender returns the sender of a proof that has the agent id or the action of a child. Children send only their
-// own actions, and nobody else sends these. Its denials are cheap, and make no entry.
+// FindSender resolves the sender of a proof that has a child's agent ID or a child's action. Children may send only
+// their own actions, and nobody else may send those. Its denials are cheap, and create no entry.
 func FindSender(
 	ex *module.Exec, agents *registry.Registry, env *pci.Envelope, act *entry.ChildAction,
 ) (*Sender, error) {
@@ -64,8 +65,8 @@ func FindSender(
 	from := &Sender{Agent: agent, record: child, region: region, Unlisted: agent.PublicKey != key}
 	adopts := env.Payload.Action == action.ChildAdopt
 
-	// If the only region of a child gets new keys, nobody has the key that is listed here. So any key may bring the
-	// next document of such a child. It gets an entry only if the adoption is valid.
+	// If the only region of a child gets new keys, nobody has the key that is listed here. Any key may therefore submit
+	// the next document of such a child. It gets an entry only if the adoption is valid.
 	anyKeyMaySend := adopts && len(child.Keys) <= 1
 	wrongKey := from.Unlisted && !anyKeyMaySend
 	if !found || agent.RevokedMillis != 0 || wrongKey {
@@ -106,8 +107,9 @@ func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
 	return kv.Save(ex.Outer, ledgerKey(s.record.Name, s.region), &s.ledger)
 }
 
-// charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It
-// may send a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
+// charge is a token bucket. It advances UntilMillis by the time in which one region's share, 1/regions of the child's
+// limits, earns back the cost of a proof. A region can accumulate up to one minute of credit. From UntilMillis on, it
+// may send one proof of any cost, and then waits accordingly.
 func (l *regionLedger) charge(logTime, bytes, signatures, regions int64) {
 	cost := max(
 		bytes*regions*module.MinuteMillis/BytesPerMinute,

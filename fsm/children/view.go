@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// View answers queries about children.
+// View reads children.
 type View struct{ state store.Reader }
 
 // NewView returns the view of a region's state.
@@ -41,8 +41,8 @@ func (v View) Get(name string) (*Child, error) {
 	return &c, err
 }
 
-// List lists the children whose names come after the given one, sorted by name. It returns at most countMax and
-// [kv.PageMax].
+// List lists the children whose names come after the given one, sorted by name. It returns at most min(countMax,
+// [kv.PageMax]) items.
 func (v View) List(after string, countMax int) ([]Child, error) {
 	records, err := kv.List[childRecord](v.state, stateChild, stateChild.After(after), countMax)
 	children := make([]Child, len(records))
@@ -52,6 +52,7 @@ func (v View) List(after string, countMax int) ([]Child, error) {
 	return children, err
 }
 
+// describeChild returns the public form of a child's record, with the last anchor of each region.
 func (v View) describeChild(r *childRecord) (Child, error) {
 	c := Child{
 		Name:           r.Name,

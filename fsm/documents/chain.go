@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// ErrUntrusted is returned if this node does not have a federation document that the ledger names, or if that document
-// is not a version of the node's own one.
+// ErrUntrusted is returned if this node does not have a federation document that the ledger references, or if that
+// document is not a version of the node's own one.
 var ErrUntrusted = errors.New("the ledger's federation document")
 
 // Chain extends a region's chain of federation documents. Its fields are what it needs from the rest of the state
@@ -36,11 +36,11 @@ type Proposal struct {
 
 	Envelope  *pci.Envelope
 	Cosigners *federation.Cosigners // nil if there are none
-	Document  []byte                // the text that came with the proof, or nil
+	Document  []byte                // the canonical document that was sent with the proof, or nil
 }
 
-// Adopt applies federation.adopt, and returns the document that the caller must activate. Several regions choose a
-// document together instead: see [Chain.Approve].
+// Adopt applies federation.adopt, or region.recover in a single-region federation. It returns the document that the
+// caller must activate. Several regions choose a document together instead: see [Chain.Approve].
 func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	if p.Restart {
 		return c.restart(ex, p)
@@ -69,8 +69,8 @@ func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error
 	return next, nil
 }
 
-// restart applies a federation.adopt by which the recovery key removes other regions without a quorum. No verifier
-// follows that step, so all must pin the new document.
+// restart applies a federation.adopt by which the recovery key removes other regions without a quorum. Verifiers do not
+// follow that step, so each must pin the new document; see "Restarts" in docs/design/safety.md.
 func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	if !ex.Region.IsRecoveryKey(p.Envelope.Sender.PublicKey) {
 		return nil, module.DenyUnrecorded(pci.RejectRoleViolation,
@@ -92,8 +92,8 @@ func (c *Chain) restart(ex *module.Exec, p *Proposal) (*federation.Document, err
 	return next, nil
 }
 
-// checkProposal returns the document that came with a proof, if the signers of the proof may adopt it. It records
-// their choice about the grants of the operators that the document removes.
+// checkProposal validates the document that was sent with a proof, checks that the proof's signers may adopt it, and
+// returns it. It also stores their choice for the grants of any operators that the document removes.
 func (c *Chain) checkProposal(ex *module.Exec, p *Proposal) (*federation.Document, error) {
 	next, err := c.checkNextDocument(ex, p.DocumentAction, p.Document, false)
 	if err != nil {
@@ -108,8 +108,9 @@ func (c *Chain) checkProposal(ex *module.Exec, p *Proposal) (*federation.Documen
 	return next, nil
 }
 
-// checkNextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
-// decided is true if a quorum of the regions has chosen the document.
+// checkNextDocument parses text, the document that was sent with a proof or a step, and checks that it may succeed the
+// active one. decided is true if a quorum of the regions has chosen it. For an invalid document, it returns a
+// [module.UnrecordedError].
 func (c *Chain) checkNextDocument(
 	ex *module.Exec, a *entry.DocumentAction, text []byte, decided bool,
 ) (*federation.Document, error) {
@@ -134,6 +135,8 @@ func (c *Chain) checkNextDocument(
 	if err == nil && a.Recovery != nil {
 		err = c.checkRecoveryPoint(ex, a.Recovery)
 	}
+
+	// Deny without an entry, because replaying that entry would require the rejected document.
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		return nil, module.UnrecordedError{Reject: rej}
 	}
@@ -144,7 +147,7 @@ func (c *Chain) checkNextDocument(
 }
 
 // parseSuccessor parses a document and checks that it may follow the active one. For region.recover, it checks that the
-// document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
+// document may begin the region's next generation. It returns a [*pci.Reject] for an invalid document.
 func parseSuccessor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
@@ -164,7 +167,7 @@ func parseSuccessor(active *federation.Document, data []byte, a *entry.DocumentA
 	return next, nil
 }
 
-// checkNewKeys refuses a document with a new key that is already used in this region.
+// checkNewKeys rejects a document that introduces a key that has or had another role in this region.
 func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	for i := range next.Regions {
 		region := &next.Regions[i]
@@ -184,14 +187,16 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	return nil
 }
 
-// CheckLineage returns [ErrUntrusted] for a document that is not a version of the node's own one. If it is later, the
-// ledger must have used the node's own document before.
+// CheckLineage returns [ErrUntrusted] unless doc is a version of c.Own, the node's trust anchor. Without this check, a
+// forged ledger could supply its own forged document.
 func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.Document) error {
 	own := c.Own
 	if own == nil {
 		return nil
 	}
 
+	// Each version contains the digest of its predecessor, so a later one is linked to the trust anchor only if the
+	// ledger has used the anchor.
 	err := own.CheckRelated(doc, region)
 	if err == nil && doc.Version > own.Version {
 		var usedOwn bool

@@ -11,15 +11,15 @@ import (
 )
 
 // In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
-// document with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's
-// ledger, which the other regions follow. docs/reference/protocol.md has the rules and explains why they are safe.
-// Package consensus/amend decides when to take which step.
+// document with a proof. The regions then agree on one in numbered rounds, with a prepare and a commit phase as in
+// Tendermint. Each step is an entry of the region's ledger, which the other regions follow. docs/reference/protocol.md
+// has the rules and explains why they are safe. Package consensus/amend decides when to take which step.
 
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
 const preparedMax = 16
 
 // ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each
-// can add a document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use
+// can add a document of 1 MiB to the store of every node permanently. Each key has its own count, so a thief cannot use
 // up the approvals of the other operators or of the recovery key.
 const ApprovalsPerDayMax = 16
 
@@ -28,8 +28,8 @@ type Choice struct {
 	_         struct{}                 `cbor:",toarray"`
 	Approvals []Approval               // latest approval of each operator of the region
 	Prepared  []Ballot                 // by ascending rounds, at most [preparedMax]
-	Committed Ballot                   // that the region is bound to; its round is 0 if there is none
-	Proof     []federation.Endorsement // of a quorum that prepared what the region is bound to
+	Committed Ballot                   // the region is locked on it; its round is 0 if there is none
+	Proof     []federation.Endorsement // of a quorum that prepared the Committed document
 }
 
 // Ballot is a vote for a document in a round.
@@ -74,20 +74,22 @@ func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
 	return digests
 }
 
-// AcceptsLoss reports whether region r accepts what the readmission in next drops. locked is the size of r's lock on
-// the readmitted region. The lock may have grown since the operators approved, so their approvals name a limit.
+// AcceptsLoss reports whether enough operators of region r have accepted the loss of entries that the readmission in
+// next causes. locked is the size of r's lock on the readmitted region (docs/design/safety.md, invariant 5).
 func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, locked int64) bool {
 	if locked <= next.Readmitted().Keeps.Entries {
 		return true
 	}
 
+	// The lock may have grown since an operator approved, so each approval counts only up to the size that it specifies
+	// (decision 0050).
 	isTooLow := func(a Approval) bool { return a.DropsUpTo < locked }
 	covering := Choice{Approvals: slices.DeleteFunc(slices.Clone(c.Approvals), isTooLow)}
 	return slices.Contains(covering.Approved(r), next.Digest())
 }
 
-// recordApproval records an approval, unless the operator has signed a newer one.
-// It reports whether the operator's latest approval is now for this document.
+// recordApproval replaces an operator's approval with a, unless the stored one was signed later. It reports whether the
+// operator's latest approval is now for a's document.
 func (c *Choice) recordApproval(a Approval) (isCurrent bool) {
 	i := slices.IndexFunc(c.Approvals, func(other Approval) bool { return other.Operator == a.Operator })
 	if i >= 0 && c.Approvals[i].AtMillis > a.AtMillis {
@@ -103,8 +105,8 @@ func (c *Choice) recordApproval(a Approval) (isCurrent bool) {
 	return true
 }
 
-// countSubmission counts an approval, and reports whether its sender is within the limit. Call [Choice.recordApproval]
-// first, which adds the sender's record.
+// countSubmission counts an approval that an operator sent, and reports whether it is within [ApprovalsPerDayMax]. Call
+// [Choice.recordApproval] first, which adds the operator's record.
 func (c *Choice) countSubmission(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a Approval) bool { return a.Operator == operator })]
 	if day := logMillis / module.DayMillis; day != a.Day {
@@ -124,8 +126,8 @@ func (c *Choice) Round() int64 {
 	return round
 }
 
-// Approve applies federation.approve, by which an operator approves the next document. A faulty document is refused
-// without an entry, because replaying the entry would need the document.
+// Approve applies federation.approve, by which an operator and any cosigners approve the next document. An invalid
+// document is rejected without an entry, because replaying the entry would require the document.
 func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
 	if len(ex.Doc.Regions) == 1 {
 		return module.Deny(pci.RejectInvariantFailed, reasonOneRegion)

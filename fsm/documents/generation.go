@@ -2,13 +2,13 @@ package documents
 
 import "fmt"
 
-// After a recovery, new entries get the indexes of lost ones. So a position in the ledger is an index and the id of a
-// generation.
+// After a recovery, new entries get the indexes of lost ones. A position in the ledger is therefore an index plus a
+// generation ID.
 //
-// The generation's number in the federation document cannot be that id. It changes only when the other regions have
+// The generation's number in the federation document cannot be that ID. It changes only when the other regions have
 // readmitted the region, and two restores from one backup get the same number.
 
-// FirstGeneration is the id of a ledger that was never recovered.
+// FirstGeneration is the ID of a ledger that was never recovered.
 const FirstGeneration = "0"
 
 // Recovery is the beginning of a generation.
@@ -27,8 +27,8 @@ func (v View) Generations() (Generations, error) {
 	return r.Began, err
 }
 
-// ID returns the id of the latest generation. It has the number of entries that no recovery has touched, and the time
-// of the last recovery.
+// ID returns the ID of the latest generation. It consists of the number of entries that no recovery has touched, and
+// the time of the last recovery.
 func (g Generations) ID() string {
 	if len(g) == 0 {
 		return FirstGeneration
@@ -36,7 +36,7 @@ func (g Generations) ID() string {
 	return fmt.Sprintf("%d-%d", g[0].Kept, g[len(g)-1].SignedMillis)
 }
 
-// Of returns the id of the generation that appended an entry.
+// Of returns the ID of the generation that appended an entry.
 func (g Generations) Of(index int64) string {
 	for len(g) > 0 && g[len(g)-1].Kept > index {
 		g = g[:len(g)-1]
@@ -44,8 +44,8 @@ func (g Generations) Of(index int64) string {
 	return g.ID()
 }
 
-// Shared returns how many entries the ledger certainly shares with another generation than its newest. It returns false
-// if that generation began later, so this copy of the ledger is the outdated one.
+// Shared returns how many entries this ledger certainly shares with the generation id, which must not be its latest. ok
+// is false if that ID is malformed, or began later, which means that this copy of the ledger is the outdated one.
 func (g Generations) Shared(id string) (entries int64, ok bool) {
 	for i := range g {
 		if g[:i].ID() == id {
@@ -64,7 +64,7 @@ func (g Generations) Shared(id string) (entries int64, ok bool) {
 	return min(untouched, g[0].Kept), true
 }
 
-// Recoveries returns how often the region continued from one disk.
+// Recoveries returns how many times the region was recovered.
 func (v View) Recoveries() (times int64, err error) {
 	g, err := v.Generations()
 	return int64(len(g)), err

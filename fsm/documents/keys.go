@@ -5,7 +5,7 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 // The tables of this module. The ledger's entries determine them, but the state commitment does not cover them.
 const (
 	keyText      = 'B' // ‖ digest: federation document or lock report
-	keyReference = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not become active
+	keyReference = 'F' // ‖ index of an entry that references a document: its digest, and 0 unless it activates it
 )
 
 const (

@@ -1,6 +1,6 @@
 package documents
 
-// Reasons of denials. They are part of the ledger, so they must never change.
+// Denial reasons. They are part of the ledger, so they must never change.
 const (
 	reasonNeedsQuorum     = "needs-quorum"
 	reasonOneRegion       = "one-region"

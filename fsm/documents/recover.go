@@ -20,7 +20,7 @@ import (
 // document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
 // then.
 
-// RecoveryState says when the region continued from one disk, and what remains to be done.
+// RecoveryState records the region's recoveries, and what remains to be done after the latest one.
 type RecoveryState struct {
 	_     struct{}    `cbor:",toarray"`
 	Began Generations // a voter that knows of fewer was left behind
@@ -50,8 +50,8 @@ func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document
 	return nil, c.beginGeneration(ex, p)
 }
 
-// checkRecoveryPoint denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
-// entry, because an entry would change that ledger.
+// checkRecoveryPoint denies a recovery unless the ledger has exactly the size and root that the operator signed. The
+// denial creates no entry, because an entry would change that ledger.
 func (c *Chain) checkRecoveryPoint(ex *module.Exec, a *entry.RecoverAction) error {
 	root, err := c.LedgerRoot()
 	if err != nil {
@@ -84,14 +84,14 @@ func (c *Chain) beginGeneration(ex *module.Exec, p *Proposal) error {
 	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
 }
 
-// generationBytesMax limits the id of a generation, which has two numbers.
+// generationBytesMax limits the ID of a generation, which has two numbers.
 const generationBytesMax = 41
 
 // ReadGeneration reads payload.data of region.reopen.
 func ReadGeneration(data *pci.Object) string { return data.Text("generation", generationBytesMax) }
 
 // Reopen applies region.reopen, by which an operator confirms that the lost revocations and erasures were repeated. It
-// names a generation, so that a confirmation for one recovery does not count for another. In a federation, it must
+// specifies a generation, so that a confirmation for one recovery does not count for another. In a federation, it must
 // follow the readmission.
 func Reopen(ex *module.Exec, generation string) error {
 	r, err := LoadRecovery(ex.Tx)
@@ -115,7 +115,7 @@ func Reopen(ex *module.Exec, generation string) error {
 	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
 }
 
-// LoadRecovery returns the zero value for a region that was never recovered.
+// LoadRecovery reads the region's [RecoveryState]. It returns the zero value if the region was never recovered.
 func LoadRecovery(state store.Getter) (r RecoveryState, err error) {
 	_, err = kv.Load(state, stateRecovery.Key(""), &r)
 	return r, err
@@ -126,7 +126,7 @@ func (v View) Recovery() (RecoveryState, error) { return LoadRecovery(v.state) }
 
 // NeedsKeys reports whether a region needs new keys. Either there is evidence against it, or it was recovered in a
 // federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
-// makes no checkpoints and gives no votes.
+// neither creates checkpoints nor votes.
 func NeedsKeys(state store.Getter, region string) (bool, error) {
 	r, err1 := LoadRecovery(state)
 	hasEvidence, err2 := attestation.HasEvidence(state, region)
@@ -136,7 +136,7 @@ func NeedsKeys(state store.Getter, region string) (bool, error) {
 // NeedsKeys is [NeedsKeys] for the view's region.
 func (v View) NeedsKeys() (bool, error) { return NeedsKeys(v.state, v.region) }
 
-// AwaitsReadmission reports whether the view's region was recovered, and has not got its new keys yet.
+// AwaitsReadmission reports whether the view's region was recovered, and does not have its new keys yet.
 func (v View) AwaitsReadmission() (bool, error) {
 	r, err := LoadRecovery(v.state)
 	return r.NeedsReadmission, err

@@ -14,17 +14,19 @@ import (
 
 // A proof for a document that removes operators says what happens to their grants. With several regions, the document
 // becomes active later, and other operators can approve it in between. So the choice is stored under the document's
-// digest. An operator whom the document removes may be a thief, who must neither keep grants alone nor soften a choice.
+// digest. The key of a removed operator may be stolen, so it must be able neither to keep grants by itself nor to
+// weaken an earlier choice (decision 0041).
 
 func removalsKey(digest [32]byte) []byte { return stateRemovals.Key(string(digest[:])) }
 
-// recordRemovals stores what a proposal chooses for the operators that its document removes, or denies the proposal.
+// recordRemovals stores the proposal's choice, keep or revoke, for the grants of each operator that next removes. It
+// denies a choice to keep them that the signers may not make.
 func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Document) error {
 	if err := registry.CheckRemovals(ex, next, proposal.Removals); err != nil || len(proposal.Removals) == 0 {
 		return err
 	}
 
-	// An earlier choice names the same operators in the same order, because the document is the same.
+	// An earlier choice lists the same operators in the same order, because the document is the same.
 	var earlier []entry.Removal
 	chosenBefore, err := kv.Load(ex.Tx, removalsKey(proposal.Digest), &earlier)
 	if err != nil {
@@ -40,10 +42,12 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 		changesChoice := chosenBefore && removal != earlier[i]
 		switch {
 		case !removal.Keeps():
+		// The key that is being removed may be stolen, so it must not keep its grants by itself (decision 0041).
 		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
 				"an operator who is being removed cannot keep grants on their own: "+
 					"sign with a remaining operator or the recovery key, or add the new operator first")
+		// Nor may it alter an earlier choice to keep them, and nobody can undo a choice to revoke them.
 		case changesChoice && (senderLeaves || !earlier[i].Keeps()):
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
 				"the region has already decided what happens to the grants of operator %.16v, "+
@@ -54,8 +58,8 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 	return kv.Save(ex.Tx, removalsKey(proposal.Digest), proposal.Removals)
 }
 
-// mayKeepWhileLeaving reports whether a proposal may keep grants, although its document removes its sender. after is
-// the region in that document.
+// mayKeepWhileLeaving reports whether a proposal may keep grants although its document removes its sender. For
+// federation.approve, that requires a cosigner who stays. after is the region in that document.
 func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.Region) bool {
 	// Whoever can adopt a document alone could as well add an operator who stays, so a denial would protect nothing.
 	payload := &proposal.Envelope.Payload
@@ -67,8 +71,8 @@ func mayKeepWhileLeaving(ex *module.Exec, proposal *Proposal, after *federation.
 	return slices.ContainsFunc(cosigners, after.IsOperator)
 }
 
-// TakeRemovals returns what the region's operators have chosen for a document that becomes active. It deletes that, and
-// the choices for all rivals of the document, of which each operator can add [ApprovalsPerDayMax] a day.
+// TakeRemovals returns the choices for the grants of the operators that next removes, when it becomes active. It
+// deletes them from the state, along with those for all competing documents.
 func TakeRemovals(ex *module.Exec, next *federation.Document) (removals []entry.Removal, err error) {
 	if _, err := kv.Load(ex.Tx, removalsKey(next.Digest()), &removals); err != nil {
 		return nil, err

@@ -11,16 +11,15 @@ import (
 )
 
 // reportRecord points to the region's latest report. A report is too long for a ledger entry, so the entry has only its
-// digest. The text is stored and replicated like a federation document.
+// digest. The report itself is stored and replicated like a federation document.
 type reportRecord struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // see [attestation.LockReport]
 	Digest  [32]byte
 }
 
-// recordLockReport records the region's lock report, once under each document. The step must have the report's digest
-// and the region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former
-// voter.
+// recordLockReport stores the region's lock report, at most once per document version, and reports whether it did. text
+// is the report, or nil on a voter.
 func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (taken bool, err error) {
 	var last reportRecord
 	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= step.Version {
@@ -30,7 +29,7 @@ func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (t
 		return false, err
 	}
 
-	// A voter makes the text itself. A node that follows the ledger receives it with the entry.
+	// A voter generates the report from its locks. A replay has no locks, and receives the report with the entry.
 	if text == nil {
 		text, err = attestation.ViewOf(ex).ReportText(ex.Doc)
 	}
@@ -38,6 +37,8 @@ func recordLockReport(ex *module.Exec, step *entry.DocumentStep, text []byte) (t
 		return false, err
 	}
 
+	// Other regions act on a report before a checkpoint covers it. Without the region's signature, a compromised former
+	// voter could serve them a forged one.
 	if federation.DigestOf(text) != step.Report ||
 		!ex.Doc.SignedReport(ex.Region.Name, step.Report, step.Endorsements) {
 		return false, nil

@@ -23,8 +23,8 @@ type StepCommand struct {
 	Proof tlog.TreeProof
 }
 
-// Apply checks a step against the region's locks, which a replay cannot do because locks are not in the ledger. Then
-// it continues like [Chain.TakeStep]. A prepare that readmits a region freezes the lock on it.
+// Apply applies a step from the region's own Raft log. It first checks the step against the region's locks, which a
+// replay cannot do because locks are not in the ledger, and then calls [Chain.TakeStep].
 func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *federation.Document, err error) {
 	if ex.Doc == nil {
 		return false, nil, nil
@@ -48,10 +48,12 @@ func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *fede
 	return c.TakeStep(ex, &cmd.Step, text)
 }
 
-// mayPrepare checks the document of a prepare against the region's locks.
+// mayPrepare reports whether the region may cast a prepare vote: the document must be a valid successor, and a
+// readmission must be compatible with the region's lock. If it permits a readmission, it also freezes that lock.
 func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
-	// The first quorum for a document has checked it. A region whose lock is on a fork must be able to join a later
-	// round, or the regions that committed to the document would block all further changes.
+	// A quorum has prepared the document in the earlier round Seen, and has checked it. A region whose lock is on a
+	// fork must be able to join a later round, or the regions that committed to the document would block all further
+	// changes.
 	step := &cmd.Step
 	if step.Seen > 0 {
 		return step.Seen < step.Round && hasPrepareQuorum(ex, step, step.Seen), nil
@@ -83,8 +85,9 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 	return attestation.FreezeForReadmission(ex, origin, cmd.Proof)
 }
 
-// TakeStep records a step in [module.Exec.Outer], if it follows from the steps before. The caller must then activate
-// next, unless that is nil, and append the step's entry. text is the document or the report that the step needs.
+// TakeStep records a step in [module.Exec.Outer], and returns false if it is not valid after the region's earlier
+// steps. If taken is true, the caller must activate next, unless that is nil, and append the step's entry. text is the
+// document or lock report that the step needs.
 func (c *Chain) TakeStep(
 	ex *module.Exec, step *entry.DocumentStep, text []byte,
 ) (taken bool, next *federation.Document, err error) {
@@ -111,17 +114,18 @@ func (c *Chain) TakeStep(
 	return taken, nil, err
 }
 
-// adoptDecided returns the document that a quorum of the regions has chosen.
+// adoptDecided verifies that a quorum committed to the step's document, stores it, and returns it for activation. taken
+// is false if the decision or the document is invalid, or if the document ends this region's ledger.
 func (c *Chain) adoptDecided(
 	ex *module.Exec, step *entry.DocumentStep, text []byte,
 ) (taken bool, next *federation.Document, err error) {
 	if ex.Doc.CheckDecision(step.Decision()) != nil {
-		return false, nil, nil //nolint:nilerr // every replica refuses it
+		return false, nil, nil //nolint:nilerr // every replica rejects it
 	}
 
 	next, err = c.checkNextDocument(ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, true)
 	if _, refused := errors.AsType[module.UnrecordedError](err); refused {
-		return false, nil, nil // by every replica
+		return false, nil, nil // every replica rejects it
 	}
 	if err != nil {
 		return false, nil, err
@@ -143,8 +147,9 @@ func (c *Chain) adoptDecided(
 
 // continuesUnder reports whether the next document lets the region continue its ledger.
 //
-// It does not compare the root of the kept entries, because not every replica has their hashes. An honest leader does,
-// with fsm.View.Continues. A dishonest one gains nothing, because the kept entries become the other regions' lock.
+// It does not compare the root of the kept entries, because not every replica has their hashes. An honest leader
+// compares it, with fsm.View.Continues. A dishonest one gains nothing, because the kept entries become the other
+// regions' lock.
 func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 	if ex.Doc.SameLedger(next, ex.Region.Name) {
 		return true
@@ -154,7 +159,8 @@ func continuesUnder(ex *module.Exec, next *federation.Document) bool {
 	return readmitted != nil && readmitted.Name == ex.Region.Name && readmitted.Keeps.Entries <= ex.Index
 }
 
-// voteForDocument records a vote or its signature.
+// voteForDocument records the region's prepare or commit vote, or its signature of that vote, and reports whether the
+// step was valid. A region that needs new keys does not vote.
 func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err error) {
 	if needsKeys, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needsKeys {
 		return false, err
@@ -170,14 +176,17 @@ func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err
 	return true, kv.Save(ex.Outer, stateChoice.Key(""), choice)
 }
 
-// applyVoteStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c
-// is not valid.
+// applyVoteStep applies a prepare vote, a commit vote or a signature to choice. It returns false if the step breaks a
+// rule of "Choosing the next document" in docs/reference/protocol.md. The caller must then discard choice.
 func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
 	switch step.Step {
 	case entry.StepPrepare:
+		// Rule 1: a region prepares at most one document per round, and its rounds only increase.
 		if step.Round <= choice.Round() {
 			return false
 		}
+
+		// Rule 3: the document that it committed to may already be decided, so it stays locked on that one.
 		lockedOnAnother := choice.Committed.Round > 0 && choice.Committed.Digest != step.Digest
 		if lockedOnAnother && !mayUnlock(ex, choice, step) {
 			return false
@@ -186,6 +195,7 @@ func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bo
 		choice.Prepared = choice.Prepared[max(0, len(choice.Prepared)-preparedMax):]
 		return true
 	case entry.StepCommit:
+		// Rule 2: a commit requires a quorum of prepares in its round, and no vote in a later round.
 		outdated := step.Round < max(1, choice.Round()) || step.Round <= choice.Committed.Round
 		if outdated || !hasPrepareQuorum(ex, step, step.Round) {
 			return false
@@ -202,8 +212,8 @@ func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bo
 	}
 }
 
-// mayUnlock reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
-// prepared the document since.
+// mayUnlock reports whether a region that has committed to one document may prepare another. It may if the step shows
+// that a quorum prepared the other one in a round between that commit and this step.
 func mayUnlock(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
 	return step.Seen > choice.Committed.Round && step.Seen < step.Round && hasPrepareQuorum(ex, step, step.Seen)
 }
@@ -213,7 +223,8 @@ func hasPrepareQuorum(ex *module.Exec, step *entry.DocumentStep, round int64) bo
 	return ex.Doc.CheckQuorum(step.Vote(round, false), step.Endorsements) == nil
 }
 
-// addSignature adds the region's signature to its latest vote.
+// addSignature verifies the region's own signature in step, and adds it to ballot. It returns false if the signature is
+// invalid or for another vote, or if ballot is already signed.
 func addSignature(ex *module.Exec, ballot *Ballot, step *entry.DocumentStep) bool {
 	awaitsSignature := ballot.Round == step.Round && ballot.Digest == step.Digest && len(ballot.Signature) == 0
 	byThisRegion := len(step.Endorsements) == 1 && step.Endorsements[0].Region == ex.Region.Name

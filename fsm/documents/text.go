@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// saveReference records that the entry at an index names a text, and whether it makes that the active document.
+// saveReference records that the entry at index references the document or lock report with a digest, and whether it
+// activates that document.
 func saveReference(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
 	record := digest[:]
 	if !activates {
@@ -22,6 +23,7 @@ func saveReference(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
 	tx.Set(kv.Numbered(keyReference, index), record)
 }
 
+// parseReference decodes a record of [saveReference].
 func parseReference(key, value []byte) (index int64, digest [32]byte, activates bool, err error) {
 	// One more byte follows the digest of a document that did not become active: see [saveReference].
 	activates = len(value) == len(digest)
@@ -38,7 +40,7 @@ func parseReference(key, value []byte) (index int64, digest [32]byte, activates 
 // LoadText returns the stored document or lock report with a digest, or [store.ErrNotFound].
 func LoadText(state store.Getter, digest [32]byte) ([]byte, error) { return state.Get(textKey(digest)) }
 
-// Export visits the records that a snapshot needs: those of all texts. [ImportEntry] derives the others.
+// Export visits the records that a snapshot needs: all documents and lock reports. [ImportEntry] derives the others.
 func (v View) Export(ctx context.Context, visit func(key, value []byte) error) error {
 	return kv.ScanTable(ctx, v.state, keyText, visit)
 }
@@ -46,8 +48,8 @@ func (v View) Export(ctx context.Context, visit func(key, value []byte) error) e
 // IsTextKey reports whether a key, which must not be empty, is in the table that [View.Export] visits.
 func IsTextKey(key []byte) bool { return key[0] == keyText }
 
-// ImportText stores an untrusted record of [View.Export], and removes it from the needed texts. It fails if the text is
-// not needed, or is under another key than its own.
+// ImportText stores an untrusted record of [View.Export], and removes its digest from needed. It fails if the digest is
+// not in needed, or does not match the key.
 func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 	digest := federation.DigestOf(text)
 	if !needed[digest] || !bytes.Equal(key, textKey(digest)) {
@@ -59,7 +61,8 @@ func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
 	return nil
 }
 
-// ImportEntry derives the record of an imported entry that names a text, and adds that text to the needed ones.
+// ImportEntry records the document or lock report that an imported entry references, if any, and adds its digest to
+// needed.
 func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
 	if digest, references := e.NeedsDocument(); references {
 		_, activates := e.Activates()
@@ -68,7 +71,8 @@ func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
 	}
 }
 
-// Check checks the digest of every document that the ledger names, and which one is active.
+// Check verifies that every document that the ledger references is stored with the right digest, and that the last one
+// to be activated has the digest active.
 func (v View) Check(ctx context.Context, active [32]byte) error {
 	last := [32]byte{}
 	err := kv.ScanTable(ctx, v.state, keyReference, func(key, value []byte) error {

@@ -18,19 +18,19 @@ type Ledger interface {
 	Entry(index int64) (*entry.Entry, error)
 }
 
-// View answers queries about the module's records.
+// View reads the module's records.
 type View struct {
 	state  store.Reader
 	region string
 	ledger Ledger
 }
 
-// NewView returns the view of a region's state. The ledger must be of the same moment.
+// NewView returns the view of a region's state. The ledger must be from the same snapshot.
 func NewView(state store.Reader, region string, ledger Ledger) View {
 	return View{state: state, region: region, ledger: ledger}
 }
 
-// Text returns the canonical form of a document that the ledger names, or [store.ErrNotFound].
+// Text returns the canonical form of a document or lock report that the ledger references, or [store.ErrNotFound].
 func (v View) Text(digest [32]byte) ([]byte, error) {
 	b, err := v.state.Get(textKey(digest))
 	if err != nil {
@@ -39,8 +39,8 @@ func (v View) Text(digest [32]byte) ([]byte, error) {
 	return b, nil
 }
 
-// Next finds the first entry, at index from or later, that names a document. It returns the entry's index and
-// the document's digest. Replaying the entry needs the document. found is false if there is no such entry.
+// Next finds the first entry, at index from or later, that references a document. It returns the entry's index and the
+// document's digest. Replaying the entry needs the document. found is false if there is no such entry.
 func (v View) Next(from int64) (index int64, digest [32]byte, found bool, err error) {
 	err = v.state.Scan(kv.Numbered(keyReference, from), []byte{keyReference + 1}, func(key, value []byte) error {
 		if index, digest, _, err = parseReference(key, value); err != nil {
@@ -115,7 +115,7 @@ func (v View) ByVersion(version int64) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// Adoptions visits the adoptions of all documents but the first, latest first, until visit returns false.
+// Adoptions visits the adoptions of all documents except the first, latest first, until visit returns false.
 func (v View) Adoptions(visit func(*entry.Adoption) bool) error {
 	var indices []int64
 	err := v.state.Scan(kv.Numbered(keyReference, 1), []byte{keyReference + 1}, func(key, value []byte) error {
