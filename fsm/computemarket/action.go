@@ -24,12 +24,13 @@ func Read(name string, data *pci.Object) market.Action {
 		return market.Release{License: readLicense(data)}
 	default:
 		to := data.Text("to", entry.AgentIDBytesMax)
-		if err := entry.CheckAgentID(to); err != nil { // owners' names have the form of agent ids
+		if err := entry.CheckAgentID(to); err != nil { // owner names have the form of agent IDs
 			data.Failf("data.to: %v", err)
 		}
 		pay := market.Pay{To: to, Amount: data.Int("amount_micro")}
 
-		// Only the payee gives this key a meaning: it keeps two of its providers from crediting one payment.
+		// The state machine only validates this key. The payee uses it so that two of its providers cannot credit the
+		// same payment.
 		var provider [32]byte
 		if data.Has("for") && !pci.DecodeHex(provider[:], data.Text("for", 2*len(provider))) {
 			data.Failf("data.for must be a provider's public key, as 64 hexadecimal digits")
@@ -46,6 +47,7 @@ func readResource(data *pci.Object, name string) market.Resource {
 	return r
 }
 
+// readBuy parses payload.data of market.buy. Without data.quantity, it buys the whole license.
 func readBuy(data *pci.Object) market.Buy {
 	buy := market.Buy{License: readLicense(data), Limit: data.Int("limit_micro"), Price: data.Int("price_micro")}
 	if !data.Has("quantity") {

@@ -20,7 +20,7 @@ import (
 // commands may use it, always with the same [module.Exec.Tx].
 type Exchange struct{ market *market.Market }
 
-// open returns the region's market, or nil if it has none.
+// open returns the region's market, and loads it on first use. It returns nil if the region has none.
 func (x *Exchange) open(ex *module.Exec) (*market.Market, error) {
 	if ex.Region.Market == nil || x.market != nil {
 		return x.market, nil
@@ -112,9 +112,10 @@ func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Ac
 	return nil
 }
 
-// checkNotSelfRegistered keeps agents that registered themselves out of the market. Their names cost nothing, so one
-// person could collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody
-// else's account. trade may be nil.
+// checkNotSelfRegistered denies a trade by a self-registered agent, or a payment to one. trade may be nil.
+//
+// Such agents cost nothing to create, so one person could collect many shares of the tax. They also choose their
+// owner's name, which may be that of someone else's account.
 func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market.Action) error {
 	if agent.SelfRegistered {
 		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
@@ -131,7 +132,7 @@ func checkNotSelfRegistered(ex *module.Exec, agent *registry.Agent, trade market
 		return err
 	}
 
-	// Nobody can stop the payments to an existing account by taking its name.
+	// If the account already exists, allow the payment. Otherwise anyone could block it by registering under its name.
 	if _, exists, err := recordsOf(ex).Holder(pay.To); err != nil || exists {
 		return err
 	}
@@ -147,7 +148,7 @@ func (x *Exchange) Due(ex *module.Exec) (bool, error) {
 	return opened.Due(ex.Now.Log), nil
 }
 
-// Settle settles all epochs that have ended, and removes expired reservations. Call it only if that is [Exchange.Due].
+// Settle settles all epochs that have ended, and removes expired reservations. Call it only if [Exchange.Due] is true.
 func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
 	settled, err := x.market.Epoch(ex.Now.Log)
 	if err != nil {
@@ -161,6 +162,7 @@ func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
 	return epochOf(&head, &settled), nil
 }
 
+// epochOf returns the outcome for the ledger entry of a settlement.
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
 		Number:       h.Epoch,

@@ -1,6 +1,6 @@
 package computemarket
 
-// Reasons of denials. They are bytes of the ledger, so they must never change. Package market has further ones.
+// Denial reasons. They are part of the ledger, so they must never change. Package market has more.
 const (
 	ReasonUnlicensed     = "unlicensed"
 	reasonSelfRegistered = "self-registered"

@@ -15,15 +15,16 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A step that names a resource reserves its units until its tip moves on, for at most [market.ReservationMillis]. The
-// time limit also covers sessions that are abandoned or expire. Each owner has one record with its reservations. A
-// second record leads from the tip to the owner, because an agent of another owner may take the next step.
+// A step that requires a resource reserves its units until the next step replaces its tip, for at most
+// [market.ReservationMillis]. The time limit also covers sessions that are abandoned or expire. Each owner has one
+// record with its reservations. A second record leads from the tip to the owner, because an agent of another owner may
+// take the next step.
 //
 // A reservation outlives its license, because the call is still running. Otherwise an owner could release units, buy
 // them back, and use them again.
 
-// sweptReservationsMax is the number of reservations after which an epoch looks at no further owner, so that it fits in
-// one commit. The gate does not depend on the sweep: it drops expired reservations before it counts.
+// sweptReservationsMax is the number of reservations after which a settlement sweeps no further owners, so that it fits
+// in one commit. The license gate does not depend on the sweep: it drops expired reservations before it counts.
 const sweptReservationsMax = 1 << 14
 
 // reservations is the record of an owner whose units are in use.
@@ -87,7 +88,8 @@ func endReservation(ex *module.Exec, tip session.Hash) error {
 	return saveReservations(ex, rec)
 }
 
-// Reserve reserves the units that a step needs. If it denies the step, out may say why.
+// Reserve reserves licensed units of the agent's owner for a step. If the owner has too few unreserved units, it denies
+// the step and sets out.Unlicensed.
 func (x *Exchange) Reserve(
 	ex *module.Exec, agent *registry.Agent, step *session.Step, required effect.Resource, out *outcome.Details,
 ) error {
@@ -166,7 +168,7 @@ func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceC
 	return reserved
 }
 
-// sweepReservations removes expired reservations after an epoch.
+// sweepReservations removes expired reservations when an epoch is settled, up to about [sweptReservationsMax].
 func sweepReservations(ex *module.Exec) error {
 	errEnough := errors.New("enough for one epoch")
 	var owners []string
@@ -212,6 +214,7 @@ func loadReservations(ex *module.Exec, owner string) (*reservations, error) {
 	return rec, nil
 }
 
+// saveReservations stores an owner's record, or deletes it if no reservations remain.
 func saveReservations(ex *module.Exec, rec *reservations) error {
 	key := stateReservations.Key(rec.Owner)
 	if len(rec.Calls) == 0 {

@@ -74,8 +74,8 @@ func (v View) Holder(owner string) (*market.Holder, error) {
 	return kv.Get[market.Holder](v.state, stateHolder.Key(owner), what)
 }
 
-// Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most countMax
-// and [kv.PageMax].
+// Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most
+// min(countMax, [kv.PageMax]) items.
 func (v View) Holders(after string, countMax int) ([]market.Holder, error) {
 	return kv.List[market.Holder](v.state, stateHolder, stateHolder.After(after), countMax)
 }
@@ -85,7 +85,7 @@ func (v View) License(number int64) (*market.License, error) {
 	return kv.Get[market.License](v.state, stateLicense.Indexed(number), fmt.Sprintf("license %d", number))
 }
 
-// Licenses lists the licenses from a number on, in order. It returns at most countMax and [kv.PageMax].
+// Licenses lists the licenses starting at a number, in order. It returns at most min(countMax, [kv.PageMax]) items.
 func (v View) Licenses(from int64, countMax int) ([]market.License, error) {
 	return kv.List[market.License](v.state, stateLicense, stateLicense.Indexed(max(from, 0)), countMax)
 }

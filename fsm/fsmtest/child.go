@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// Child is a federation without nodes that makes valid anchors. All its regions have the same ledger, of any size.
+// Child is a federation without nodes that creates valid anchors. All its regions have the same ledger, of any size.
 type Child struct {
 	*Federation
 	Name     string           // under which it is registered
@@ -102,7 +102,7 @@ func (f *Federation) Certificate(region string, size int64, root merkle.Hash, no
 	return note
 }
 
-// Sparse is an endless ledger whose entries are empty, except for those that it has by index. Its hashes cost little,
+// Sparse is an endless ledger whose entries are empty, except for those in the map. Its hashes are cheap to compute,
 // because empty subtrees of one height are equal.
 type Sparse map[int64][]byte
 
@@ -133,7 +133,7 @@ func (s Sparse) ReadHashes(indexes []int64) (hashes []merkle.Hash, _ error) {
 	return hashes, nil
 }
 
-// Root returns the root of the first entries.
+// Root returns the Merkle root of the first size entries.
 func (s Sparse) Root(size int64) merkle.Hash {
 	root, err := tlog.TreeHash(size, s)
 	must(err)

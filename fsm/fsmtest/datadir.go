@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 )
 
-// tester is a part of testing.TB. Programs import this package too, so it does not import package testing.
+// tester is a subset of testing.TB. Programs import this package too, so it does not import package testing.
 type tester interface {
 	Helper()
 	TempDir() string

@@ -111,7 +111,7 @@ func NewSeeded(label string, regions, voters int, change ...func(*federation.Doc
 // OpenRegistration lets unknown agents register with their first proof.
 func OpenRegistration(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 
-// Lenient switches off the breaker and the quotas, so that agents can make any number of denied calls.
+// Lenient disables the circuit breaker and the quotas, so that agents can make any number of denied calls.
 func Lenient(d *federation.Document) {
 	Unlimited(d)
 	d.Constitution.Breaker.OpenBelow = 0
@@ -177,7 +177,7 @@ type Sender struct {
 	Document   string // digest of the federation document; Sign puts it in a session.open without a state hash
 	NowMillis  int64
 	count      uint64
-	operatorID string // while AgentID is this, proofs have the operator's id of Key, which a test may replace
+	operatorID string // while AgentID is this, proofs have the operator's ID of Key, which a test may replace
 }
 
 // Agent returns the signer of an agent.
@@ -299,7 +299,7 @@ func (f *Federation) Restarts() map[string]any {
 // Stricter raises the minimum ihsan_score.
 func Stricter(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.96 }
 
-// Later makes the document a later version, with a previous one.
+// Later returns a change that gives a document this version, and a dummy digest as its predecessor.
 func Later(version int64) func(*federation.Document) {
 	return func(d *federation.Document) {
 		d.Version = version
@@ -307,7 +307,8 @@ func Later(version int64) func(*federation.Document) {
 	}
 }
 
-// DayMillis is a day. A machine has no clock, so a test leaps by adding it to its stamps and to [Sender.NowMillis].
+// DayMillis is a day. A machine has no clock, so a test skips ahead by adding it to its stamps and to
+// [Sender.NowMillis].
 const DayMillis = 24 * 3_600_000
 
 // ShortHistory sets the shortest history. The first proof of the fourth day with proofs then moves the horizon.

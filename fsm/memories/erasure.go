@@ -8,9 +8,10 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Erase applies attachment.erase. It denies an unknown agent, which may be a typing error. A session can have
-// attachments although the state does not know it: all its calls were denied, or it has expired.
+// Erase applies attachment.erase. It only records the erasure, which the voters then carry out.
 func Erase(ex *module.Exec, erasure *entry.Erasure) error {
+	// An unknown agent is denied, because it may be a typo. A session is not checked: it can have attachments although
+	// the state does not know it, if all its calls were denied or it has expired.
 	if erasure.Agent != "" {
 		_, found, err := registry.LoadAgent(ex.Tx, erasure.Agent)
 		if err != nil {

@@ -19,9 +19,9 @@ import (
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
 	entry.MemoryAttachment
-	Owner      string // [registry.Agent.Payer] of the author then, so an agent that registered itself cannot choose it
+	Owner      string // the author's [registry.Agent.Payer], which a self-registered agent cannot choose
 	Scope      string
-	Replaces   string // id of a memory, or ""
+	Replaces   string // ID of a memory, or ""
 	ReplacedBy string
 	Version    int64 // 1 if it replaced none
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
@@ -31,7 +31,7 @@ func attachmentKey(t entry.MemoryAttachment) []byte {
 	return stateMemoryByAttachment.Key(string(t.Text[:]) + t.Author)
 }
 
-// loadMemory returns the record of a memory, or denies an unknown id.
+// loadMemory returns the record of a memory, or denies an unknown ID.
 func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 	found, err := kv.Load(ex.Tx, stateMemory.Key(id), &rec)
 	if err == nil && !found {
@@ -40,8 +40,8 @@ func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 	return rec, err
 }
 
-// Store applies memory.store, or denies it. The digest of the proof becomes the memory's id. The caller then applies
-// the rules.
+// Store applies memory.store, or denies it. The digest of the proof becomes the memory's ID. The caller must then apply
+// the policy's rules.
 func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory.Store) error {
 	id := hex.EncodeToString(digest[:])
 	rec := Memory{
@@ -58,7 +58,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
 
-	// If two memories shared a text, forgetting one would erase both.
+	// If two memories shared an attachment, forgetting one would erase both.
 	used, err := kv.Load(ex.Tx, attachmentKey(rec.MemoryAttachment), new(string))
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	return kv.Save(ex.Tx, stateMemory.Key(id), &rec)
 }
 
-// chargeMemoryLimit counts a new memory, or denies it if its owner has too many.
+// chargeMemoryLimit counts a new memory against its owner's limit, or denies it if the limit is reached.
 func chargeMemoryLimit(ex *module.Exec, owner string) error {
 	var stored int64
 	key := stateMemoryCount.Key(owner)
@@ -95,7 +95,8 @@ func chargeMemoryLimit(ex *module.Exec, owner string) error {
 	return kv.Save(ex.Tx, key, stored+1)
 }
 
-// replaceMemory makes a new memory the next version of the one that it names.
+// replaceMemory links rec, the new memory with the given ID, as the next version of rec.Replaces. It denies an old
+// memory that has another scope or owner, is already replaced or forgotten, or has too many versions.
 func replaceMemory(ex *module.Exec, id string, rec *Memory) error {
 	old, err := loadMemory(ex, rec.Replaces)
 	if err != nil {
@@ -117,12 +118,13 @@ func replaceMemory(ex *module.Exec, id string, rec *Memory) error {
 	return kv.Save(ex.Tx, stateMemory.Key(rec.Replaces), &old)
 }
 
+// mayForget reports whether the sender is an operator, the memory's author, or an agent of its owner.
 func mayForget(from *registry.Sender, rec *Memory) bool {
 	return from.Operator || from.Agent.ID == rec.Author || from.Agent.Payer() == rec.Owner
 }
 
-// Forget erases a memory and those that it replaced, back to the first one that the sender may not forget.
-// It returns the id of the oldest one that it erased, or "".
+// Forget applies memory.forget. It erases the memory latest and its earlier versions, and stops at the first one that
+// the sender may not forget. It returns the ID of the oldest one that it erased, or "".
 func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest string, err error) {
 	var erased entry.Erasure
 	for id := latest; id != ""; {

@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/protocol/memory"
 )
 
-// Reasons of denials. They are bytes of the ledger, so they must never change.
+// Denial reasons. They are part of the ledger, so they must never change.
 const (
 	reasonMemoryTeam     = "memory-of-another-team"
 	reasonMemoryUnknown  = "memory-unknown"

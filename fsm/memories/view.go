@@ -14,7 +14,7 @@ type View struct{ state store.Reader }
 // NewView returns a view of the memories and erasures in a state.
 func NewView(state store.Reader) View { return View{state: state} }
 
-// Get returns the record of the memory with an id, or [store.ErrNotFound].
+// Get returns the record of the memory with an ID, or [store.ErrNotFound].
 func (v View) Get(id string) (*Memory, error) {
 	return kv.Get[Memory](v.state, stateMemory.Key(id), "memory "+id)
 }
@@ -25,7 +25,7 @@ func (v View) Any() (bool, error) {
 	return len(first) > 0, err
 }
 
-// Erasures lists the erasures of the entries from an index on.
+// Erasures lists the erasures of the entries starting at index from.
 func (v View) Erasures(from int64) (list []entry.Erasure, err error) {
 	prefix, upper := stateErasure.Range()
 	err = v.state.Scan(stateErasure.Indexed(max(from, 0)), upper, func(key, value []byte) error {

@@ -1,8 +1,8 @@
 // Package patterns is the state machine module that ranks the patterns which a region's agents have elevated and its
 // child federations have reported.
 //
-// The state holds a bounded list of IDs for each source, so no source can crowd out the others. The texts stay in the
-// ledger. The package does not mine or match patterns.
+// The state holds a bounded list of IDs for each source, so no source can crowd out the others. The statements stay in
+// the ledger. The package does not mine or match patterns.
 package patterns
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents.
-// Their texts stay in the ledger.
+// offer is the list of patterns from one source: the latest report of one region of a child, or the latest patterns of
+// this region's own agents. The statements stay in the ledger.
 type offer struct {
 	_          struct{} `cbor:",toarray"`
 	Child      string   // "" for this region's agents
@@ -27,12 +27,12 @@ type offer struct {
 type offeredPattern struct {
 	_           struct{} `cbor:",toarray"`
 	ID          string   // see [pattern.ID]
-	Index       int64    // of the entry with the text
+	Index       int64    // of the entry with the statement
 	Agent, Name string   // only of an agent's pattern
 }
 
-// Elevate adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses
-// its oldest.
+// Elevate applies pattern.elevate. It puts an agent's pattern first in the region's offer, replacing that agent's
+// pattern of the same name. If the offer is full, the agent with the most patterns loses its oldest.
 func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 	var own offer
 	key := stateOffer.Key("")
@@ -59,8 +59,8 @@ func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
 	return kv.Save(ex.Tx, key, &own)
 }
 
-// oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is newest
-// first. Among agents with equally many, it takes the one whose pattern is oldest.
+// oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is latest
+// first. A tie goes to the oldest pattern.
 func oldestOfBusiestAgent(patterns []offeredPattern) (oldest int) {
 	counts := map[string]int{}
 	most := 0

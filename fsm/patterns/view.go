@@ -43,12 +43,12 @@ func (v View) Reported(child, region string) (ids []string, err error) {
 type candidate struct {
 	offeredPattern
 	children int64
-	turn     int // its best place among the patterns of one child
+	turn     int // its best rank among the patterns of one child
 }
 
-// List returns the region's list: the patterns that the most children report, and then those of its agents. Among
-// equal counts, each child's first pattern comes before any child's second. elsewhere has the counts of the
-// federation's other regions, by ID. They affect only the order.
+// List returns the region's ranked list: the patterns that the most children report, and then those of its own agents.
+// Among equal counts, each child's first pattern comes before any child's second. remoteCounts has the counts from the
+// federation's other regions, by pattern ID, which affect only the order.
 func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern, err error) {
 	all, err := v.listCandidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
@@ -59,7 +59,7 @@ func (v View) List(remoteCounts map[string]int64) (list []outcome.ListedPattern,
 		)
 	})
 
-	// The state has only the IDs of the patterns. Their texts are in the entries that offered them.
+	// The state has only the IDs of the patterns. Their statements are in the entries that offered them.
 	for _, c := range all[:min(len(all), pattern.ListMax)] {
 		e, err := v.readEntry(c.Index)
 		if err != nil {
@@ -96,7 +96,8 @@ func parsePatterns(env *pci.Envelope) ([]outcome.ListedPattern, error) {
 	return []outcome.ListedPattern{{Name: elevated.Name, Statement: elevated.Statement}}, data.Done()
 }
 
-// listCandidates counts the distinct children that report each pattern.
+// listCandidates returns every pattern that was offered since the horizon, with the number of distinct children that
+// report it.
 func (v View) listCandidates() (all []*candidate, err error) {
 	var offers []offer
 	lower, upper := stateOffer.Range()
@@ -110,13 +111,16 @@ func (v View) listCandidates() (all []*candidate, err error) {
 	byID := map[string]*candidate{}
 	turns := map[string]int{} // by child: how many of its patterns were counted
 
-	// Each region of a child has its own offer. They take turns: all first places come before any second place.
+	// Each region of a child has its own offer. Interleave them, so that every first pattern comes before any second
+	// one.
 	for rank := range pattern.ListMax {
 		for _, o := range offers {
 			if rank >= len(o.Patterns) {
 				continue
 			}
 			item := o.Patterns[rank]
+
+			// A child counts once per pattern, however many of its regions report it.
 			if item.Index < v.horizon || counted[report{o.Child, item.ID}] {
 				continue
 			}
