@@ -87,6 +87,10 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 	}
 
 	err := m.admitProof(eval)
+	if err == nil {
+		// An epoch that has ended gets its own entry, which must precede the proof's.
+		err = m.settleMarketIfDue()
+	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		receipt.Code = rej.Code
 		receipt.Reason = rej.Detail
@@ -134,7 +138,8 @@ func (m *Machine) applyProof(env *pci.Envelope, analysis *outcome.Analysis, res 
 	return receipt, m.advanceHorizon(&entry)
 }
 
-// admitProof runs all gates whose denials create no ledger entry, and then settles the market if that is due.
+// admitProof runs all gates whose denials create no ledger entry: those of [Machine.validateProof], the quota, and
+// the check of the leader's analysis. A denial is a [*pci.Reject].
 func (m *Machine) admitProof(eval *evaluation) error {
 	if err := m.validateProof(eval); err != nil {
 		return err
@@ -142,10 +147,7 @@ func (m *Machine) admitProof(eval *evaluation) error {
 	if err := m.checkQuota(eval); err != nil {
 		return err
 	}
-	if err := m.checkAnalysis(eval); err != nil {
-		return err
-	}
-	return m.settleMarketIfDue()
+	return m.checkAnalysis(eval)
 }
 
 // decideOutcome executes an admitted proof and fills in eval.out. It keeps the action's changes if the proof is
