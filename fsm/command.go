@@ -79,8 +79,8 @@ type command struct {
 	//   - kindProofs: nothing, or a CBOR array with the analysis of each proof or null
 	//   - kindGenesis: the state version as a varint, then the canonical form of the federation document
 	//   - kindAdopt: the canonical form of the federation document that the proof references
-	//   - kindRaiseVersion, kindDocument: a raiseVersionCommand or a documentCommand in CBOR
-	//   - commands of attestation: a version byte, then CBOR
+	//   - kindRaiseVersion, kindDocument: a [raiseVersionCommand] or a documents.StepCommand in CBOR
+	//   - attestation commands: a version byte, then CBOR
 	Payload []byte
 }
 
