@@ -44,16 +44,16 @@ func mirrorsOn(
 	return NewMirrors(cfg)
 }
 
-func (c *Mirror) reaches(t testing.TB, o *origin) {
+func (m *Mirror) reaches(t testing.TB, o *origin) {
 	t.Helper()
 	check.Eventually(t, patience, "the mirror has all of its origin", func() bool {
-		return c.Status().Size == o.m.Size()
+		return m.Status().Size == o.m.Size()
 	})
 	check.Eventually(t, patience, "the mirror has the newest seal", func() bool {
-		seal := c.Status().Seal
+		seal := m.Status().Seal
 		return seal != nil && seal.Size == o.m.Size()
 	})
-	mirrored(t, o, c)
+	mirrored(t, o, m)
 }
 
 // TestMirrorsOverLibp2p lets a voter of region b mirror region a's ledger, with real access rules. The origin restarts.
@@ -99,7 +99,7 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 	knows(fresh, copying)
 	f := followRegionOn(t, fed, fresh, "b", copying.ID())
 	check.Eventually(t, patience, "a node that no ledger names is refused", func() bool {
-		return metricstest.Count(t, f.f.metrics.left.WithLabelValues(leftRefused)) > 0
+		return metricstest.Count(t, f.f.metrics.peersLeft.WithLabelValues(reasonRefused)) > 0
 	})
 	if f.replica.Size() != 0 {
 		t.Fatal("it learned something")

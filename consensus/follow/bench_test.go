@@ -112,7 +112,7 @@ func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 	n := newMesh(ctx)
 	n.add("v1", serves(o.server()))
 	cfg := mirrorsConfig(namedHost{id: "follower"})
-	cfg.Regions, cfg.Peers, cfg.open = []string{"a"}, func(string) []peer.ID { return n.list() }, n.open
+	cfg.Regions, cfg.Peers, cfg.openStream = []string{"a"}, func(string) []peer.ID { return n.list() }, n.open
 	cfg.Open = func(region string) (MirrorReplica, error) {
 		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
 		if err != nil {

@@ -77,55 +77,55 @@ func framed(body ...byte) []byte {
 
 func lies() []lie {
 	return []lie{
-		{"another outcome than that of the gates", leftEntry, forge(40, `"code":0`, `"code":6`)},
-		{"another head", leftEntry, forge(40, `"head":"`, `"head":"0`)},
-		{"another envelope", leftEntry, forge(40, `"session":"s40"`, `"session":"x40"`)},
-		{"another log time", leftEntry, forge(40, `"time":1772452800010`, `"time":1772452799999`)},
-		{"another index", leftEntry, forge(40, `"index":40`, `"index":41`)},
-		{"another region in the entry", leftEntry, forge(40, `"region":"a","time"`, `"region":"b","time"`)},
-		{"another bootstrap document", leftEntry, forge(0, `"document_digest":"`, `"document_digest":"0`)},
-		{"an unknown state version", leftEntry, forge(0, `"state_version":`, `"state_version":9`)},
-		{"an entry of a later program", leftEntry, forge(40, `"v":1}`, `"v":2}`)},
-		{"white space in an entry", leftEntry, forge(40, `"v":1}`, `"v":1 }`)},
-		{"no JSON", leftEntry, onEntries(func(f *frame) { f.Entries[len(f.Entries)-1] = []byte("\x00\xff") })},
-		{"a gap in a frame", leftEntry, onEntries(func(f *frame) { f.Entries = slices.Delete(f.Entries, 5, 6) })},
-		{"a gap between frames", leftOrder, onEntries(func(f *frame) {
+		{"another outcome than that of the gates", reasonEntry, forge(40, `"code":0`, `"code":6`)},
+		{"another head", reasonEntry, forge(40, `"head":"`, `"head":"0`)},
+		{"another envelope", reasonEntry, forge(40, `"session":"s40"`, `"session":"x40"`)},
+		{"another log time", reasonEntry, forge(40, `"time":1772452800010`, `"time":1772452799999`)},
+		{"another index", reasonEntry, forge(40, `"index":40`, `"index":41`)},
+		{"another region in the entry", reasonEntry, forge(40, `"region":"a","time"`, `"region":"b","time"`)},
+		{"another bootstrap document", reasonEntry, forge(0, `"document_digest":"`, `"document_digest":"0`)},
+		{"an unknown state version", reasonEntry, forge(0, `"state_version":`, `"state_version":9`)},
+		{"an entry of a later program", reasonEntry, forge(40, `"v":1}`, `"v":2}`)},
+		{"white space in an entry", reasonEntry, forge(40, `"v":1}`, `"v":1 }`)},
+		{"no JSON", reasonEntry, onEntries(func(f *frame) { f.Entries[len(f.Entries)-1] = []byte("\x00\xff") })},
+		{"a gap in a frame", reasonEntry, onEntries(func(f *frame) { f.Entries = slices.Delete(f.Entries, 5, 6) })},
+		{"a gap between frames", reasonOrder, onEntries(func(f *frame) {
 			f.First++
 			f.Entries = f.Entries[1:]
 		})},
 		{
-			"two entries in the wrong order", leftEntry,
+			"two entries in the wrong order", reasonEntry,
 			onEntries(func(f *frame) { f.Entries[7], f.Entries[8] = f.Entries[8], f.Entries[7] }),
 		},
-		{"an entry twice", leftEntry, onEntries(func(f *frame) { f.Entries[8] = f.Entries[7] })},
-		{"an empty entry", leftMalformed, onEntries(func(f *frame) { f.Entries[3] = nil })},
-		{"an entry of too many bytes", leftMalformed, onEntries(func(f *frame) { f.Entries[3] = make([]byte, 65536) })},
-		{"a frame without entries", leftMalformed, onEntries(func(f *frame) { f.Entries = nil })},
-		{"a frame of too many entries", leftMalformed, onEntries(func(f *frame) {
+		{"an entry twice", reasonEntry, onEntries(func(f *frame) { f.Entries[8] = f.Entries[7] })},
+		{"an empty entry", reasonMalformed, onEntries(func(f *frame) { f.Entries[3] = nil })},
+		{"an entry of too many bytes", reasonMalformed, onEntries(func(f *frame) { f.Entries[3] = make([]byte, 65536) })},
+		{"a frame without entries", reasonMalformed, onEntries(func(f *frame) { f.Entries = nil })},
+		{"a frame of too many entries", reasonMalformed, onEntries(func(f *frame) {
 			f.Size, f.Entries = 1<<20, slices.Repeat([][]byte{{'x'}}, FrameEntriesMax+1)
 		})},
-		{"more entries than it says it has", leftMalformed, onEntries(func(f *frame) { f.Size = f.First })},
-		{"an unknown kind of frame", leftMalformed, onEntries(func(f *frame) { f.Kind = 9 })},
-		{"entries in a heartbeat", leftMalformed, onEntries(func(f *frame) { f.Kind = frameHeartbeat })},
-		{"no entries, although it claims to have some", leftOrder, onEntries(func(f *frame) {
+		{"more entries than it says it has", reasonMalformed, onEntries(func(f *frame) { f.Size = f.First })},
+		{"an unknown kind of frame", reasonMalformed, onEntries(func(f *frame) { f.Kind = 9 })},
+		{"entries in a heartbeat", reasonMalformed, onEntries(func(f *frame) { f.Kind = frameHeartbeat })},
+		{"no entries, although it claims to have some", reasonOrder, onEntries(func(f *frame) {
 			f.Kind = frameHeartbeat
 			f.First = 0
 			f.Entries = nil
 		})},
-		{"a frame that is too long", leftMalformed, raw([]byte{0, 0x10, 0, 1, 1})},
-		{"the largest possible length", leftMalformed, raw([]byte{0xff, 0xff, 0xff, 0xff, 1})},
-		{"an empty frame", leftMalformed, raw([]byte{0, 0, 0, 0})},
-		{"another frame version", leftMalformed, raw(framed(2, 0xa0))},
-		{"garbage", leftMalformed, raw(framed(1, 0xff, 0x13, 0x37))},
-		{"a map without end", leftMalformed, raw(framed(1, 0xbf, 0x01, 0x01, 0xff))},
-		{"an array of a billion", leftMalformed, raw(framed(1, 0xa1, 0x07, 0x9a, 0x3b, 0x9a, 0xca, 0x00))},
-		{"a seal of another state", leftEntry, onSeal(func(f *frame) { f.Seal.State[5] ^= 1 })},
-		{"a seal of another root", leftEntry, onSeal(func(f *frame) { f.Seal.Root[5] ^= 1 })},
-		{"a seal of another origin", leftEntry, onSeal(func(f *frame) { f.Seal.Origin = "test/b" })},
-		{"a seal of another time", leftEntry, onSeal(func(f *frame) { f.Seal.TimeMillis++ })},
-		{"a seal with a short hash", leftMalformed, onSeal(func(f *frame) { f.Seal.State = f.Seal.State[:31] })},
-		{"a seal of another size", leftOrder, onSeal(func(f *frame) { f.Seal.Size-- })},
-		{"entries of another region", leftEntry, func(t *testing.T, o *origin, f *frame, _ io.Writer) (bool, bool) {
+		{"a frame that is too long", reasonMalformed, raw([]byte{0, 0x10, 0, 1, 1})},
+		{"the largest possible length", reasonMalformed, raw([]byte{0xff, 0xff, 0xff, 0xff, 1})},
+		{"an empty frame", reasonMalformed, raw([]byte{0, 0, 0, 0})},
+		{"another frame version", reasonMalformed, raw(framed(2, 0xa0))},
+		{"garbage", reasonMalformed, raw(framed(1, 0xff, 0x13, 0x37))},
+		{"a map without end", reasonMalformed, raw(framed(1, 0xbf, 0x01, 0x01, 0xff))},
+		{"an array of a billion", reasonMalformed, raw(framed(1, 0xa1, 0x07, 0x9a, 0x3b, 0x9a, 0xca, 0x00))},
+		{"a seal of another state", reasonEntry, onSeal(func(f *frame) { f.Seal.State[5] ^= 1 })},
+		{"a seal of another root", reasonEntry, onSeal(func(f *frame) { f.Seal.Root[5] ^= 1 })},
+		{"a seal of another origin", reasonEntry, onSeal(func(f *frame) { f.Seal.Origin = "test/b" })},
+		{"a seal of another time", reasonEntry, onSeal(func(f *frame) { f.Seal.TimeMillis++ })},
+		{"a seal with a short hash", reasonMalformed, onSeal(func(f *frame) { f.Seal.State = f.Seal.State[:31] })},
+		{"a seal of another size", reasonOrder, onSeal(func(f *frame) { f.Seal.Size-- })},
+		{"entries of another region", reasonEntry, func(t *testing.T, o *origin, f *frame, _ io.Writer) (bool, bool) {
 			if f.Kind != frameEntries {
 				return true, false
 			}
@@ -133,7 +133,7 @@ func lies() []lie {
 			return true, true
 		}},
 		{
-			"a seal twice under two numbers", leftOrder,
+			"a seal twice under two numbers", reasonOrder,
 			func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
 				if f.Kind != frameSeal {
 					return true, false
@@ -144,7 +144,7 @@ func lies() []lie {
 				return true, true
 			},
 		},
-		{"a seal before its place", leftOrder, func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
+		{"a seal before its place", reasonOrder, func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
 			if f.Kind != frameEntries {
 				return true, false
 			}
@@ -193,10 +193,10 @@ func TestByzantinePeersAreLeftAndNothingFalseIsTaken(t *testing.T) {
 				}
 
 				prefixOf(t, o, r.replica)
-				if r.replica.Size() == o.m.Size() && c.reason != leftOrder {
+				if r.replica.Size() == o.m.Size() && c.reason != reasonOrder {
 					t.Fatal("all was taken from the liar: the lie changed nothing")
 				}
-				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 {
 					t.Fatalf("the liar was left %v times for %q; refused: %s", got, c.reason, r.f.Status().Refused)
 				}
 				if r.f.Status().Refused == "" || strings.Contains(r.f.Status().Refused, "no route") {
@@ -270,7 +270,7 @@ func TestALongFrameIsRefusedBeforeItIsRead(t *testing.T) {
 		n.add("gone", nil)
 		r := start(t, fed, n)
 		pass(time.Second)
-		if metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftMalformed)) != 1 || sent == 0 || sent > 1<<17 {
+		if metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonMalformed)) != 1 || sent == 0 || sent > 1<<17 {
 			t.Fatalf("left after %d bytes: %+v", sent, r.f.Status())
 		}
 		_ = r.stop()

@@ -88,7 +88,7 @@ func TestAnHourWithoutVoters(t *testing.T) {
 
 				back(n, honest.grow(5))
 				if !c.misled {
-					pass(seekMax)
+					pass(voterProbeMax)
 					sameAs(t, honest, r.replica)
 					if s := r.f.Status(); s.Peer != "v1" || !s.Votes || len(r.f.Suspects()) != 0 {
 						t.Errorf("it follows %+v, suspects %v", s, r.f.Suspects())
@@ -139,7 +139,7 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 			}
 
 			sameAs(t, honest, r.replica)
-			if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftStale)); got != 1 {
+			if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonStale)); got != 1 {
 				t.Errorf("peers were left %v times for being stale", got)
 			}
 			_ = r.stop()

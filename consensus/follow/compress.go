@@ -61,8 +61,8 @@ func (f *frame) compress() error {
 	return nil
 }
 
-// onWire returns the frame as it is sent: without the plain entries if it has compressed ones.
-func (f *frame) onWire() *frame {
+// wireForm returns the frame as it is sent: without the plain entries if it has compressed ones.
+func (f *frame) wireForm() *frame {
 	if len(f.Compressed) == 0 {
 		return f
 	}
@@ -86,7 +86,7 @@ func (f *frame) encode() error {
 // writeTo writes a frame as one message.
 func (f *frame) writeTo(out io.Writer) error {
 	if f.encoded == nil {
-		return p2p.WriteMessage(out, FrameBytesMax, f.onWire())
+		return p2p.WriteMessage(out, FrameBytesMax, f.wireForm())
 	}
 
 	if _, err := out.Write(f.encoded); err != nil {
@@ -95,8 +95,8 @@ func (f *frame) writeTo(out io.Writer) error {
 	return nil
 }
 
-// unpack restores the entries of a frame that has arrived, and checks the frame.
-func (f *frame) unpack() error {
+// decompressAndCheck restores the entries of a frame that has arrived, and checks the frame.
+func (f *frame) decompressAndCheck() error {
 	if len(f.Compressed) == 0 {
 		return f.check()
 	}

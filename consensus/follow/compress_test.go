@@ -19,7 +19,7 @@ func compressedFrame(t testing.TB, entries [][]byte) *frame {
 	if err := fr.compress(); err != nil {
 		t.Fatal(err)
 	}
-	return fr.onWire()
+	return fr.wireForm()
 }
 
 func TestEntriesTravelCompressed(t *testing.T) {
@@ -91,7 +91,7 @@ func TestCompressionBombTakesLittleMemory(t *testing.T) {
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		err := (&frame{Kind: frameEntries, Compressed: bomb}).unpack()
+		err := (&frame{Kind: frameEntries, Compressed: bomb}).decompressAndCheck()
 		runtime.ReadMemStats(&after)
 
 		if !errors.Is(err, ErrMalformed) || !errors.Is(err, zstd.ErrDecoderSizeExceeded) {

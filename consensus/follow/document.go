@@ -22,67 +22,67 @@ func (f *frame) checkDocument() error {
 	return nil
 }
 
-// documentDue puts the next part of a document into f if the entry at pos needs one that the follower doesn't have. If
-// a later entry needs a document, it sets to, the end of the next entries, before that entry.
-func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err error) {
-	index, digest, found, err := v.Documents().Next(pos.next)
-	if err == nil && found && index == pos.next {
+// nextDocumentPart puts the next part of a document into f if the entry at pos needs one that the follower doesn't
+// have. If a later entry needs a document, it sets to, the end of the next entries, before that entry.
+func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *int64) (filled bool, err error) {
+	index, digest, found, err := v.Documents().Next(pos.nextEntry)
+	if err == nil && found && index == pos.nextEntry {
 		var data []byte
-		if !bytes.Equal(digest[:], pos.holds) {
+		if !bytes.Equal(digest[:], pos.heldDigest) {
 			if data, err = v.Documents().Text(digest); err != nil {
 				return false, err
 			}
 		}
 
-		if pos.document < int64(len(data)) {
+		if pos.documentOffset < int64(len(data)) {
 			f.Kind = frameDocument
-			f.DocumentFrom = pos.document
+			f.DocumentFrom = pos.documentOffset
 			f.DocumentSize = int64(len(data))
-			f.Document = data[pos.document:min(int64(len(data)), pos.document+documentPartBytes)]
-			pos.document += int64(len(f.Document))
+			f.Document = data[pos.documentOffset:min(int64(len(data)), pos.documentOffset+documentPartBytes)]
+			pos.documentOffset += int64(len(f.Document))
 			return true, nil
 		}
 
-		index, _, found, err = v.Documents().Next(pos.next + 1)
+		index, _, found, err = v.Documents().Next(pos.nextEntry + 1)
 	}
 
 	if err == nil && found {
-		*to = min(*to, index)
+		*entriesEnd = min(*entriesEnd, index)
 	}
 	return false, err
 }
 
-type incoming struct {
-	text  []byte // received so far
-	whole bool   // it is complete and was passed to the replica
+type incomingDocument struct {
+	data     []byte // received so far
+	complete bool   // it is complete and was passed to the replica
 }
 
-func (f *Follower) takeDocument(fr *frame) error {
-	in := &f.document
-	if in.whole || fr.DocumentFrom != int64(len(in.text)) {
+func (f *Follower) receiveDocumentPart(fr *frame) error {
+	doc := &f.document
+	if doc.complete || fr.DocumentFrom != int64(len(doc.data)) {
 		return outOfOrder("federation document chunk at offset %d after receiving %d bytes (complete: %v)",
-			fr.DocumentFrom, len(in.text), in.whole)
+			fr.DocumentFrom, len(doc.data), doc.complete)
 	}
 
-	in.text = append(in.text, fr.Document...)
-	if int64(len(in.text)) < fr.DocumentSize {
+	doc.data = append(doc.data, fr.Document...)
+	if int64(len(doc.data)) < fr.DocumentSize {
 		return nil
 	}
-	if err := f.cfg.Replica.OfferDocument(in.text); err != nil {
+	if err := f.cfg.Replica.OfferDocument(doc.data); err != nil {
 		return fmt.Errorf("%w: store federation document: %w", ErrReplica, err)
 	}
 
-	*in = incoming{whole: true}
+	*doc = incomingDocument{complete: true}
 	return nil
 }
 
-func (f *Follower) expectDocument(fr *frame) error {
+func (f *Follower) checkDocumentSequence(fr *frame) error {
 	if fr.Kind == frameDocument {
 		return nil
 	}
-	if len(f.document.text) > 0 {
+	if len(f.document.data) > 0 {
 		return outOfOrder("got a frame of kind %d, expected the rest of the federation document", fr.Kind)
 	}
-	f.document = incoming{}
+	f.document = incomingDocument{}
 	return nil
 }

@@ -91,7 +91,7 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 				}
 
 				_ = r.stop()
-				if held := versions[own].Digest(); !bytes.Equal(r.f.request().Holds, held[:]) {
+				if held := versions[own].Digest(); !bytes.Equal(r.f.newRequest().DocumentDigest, held[:]) {
 					t.Fatal("the follower does not say which document it has")
 				}
 			})
@@ -125,23 +125,23 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 		name, reason string
 		tell         func(f *frame, parts int, out io.Writer) (forward, told bool)
 	}{
-		{"none is sent", leftEntry, func(*frame, int, io.Writer) (bool, bool) { return false, true }},
+		{"none is sent", reasonEntry, func(*frame, int, io.Writer) (bool, bool) { return false, true }},
 		{
-			"another is sent", leftEntry,
+			"another is sent", reasonEntry,
 			func(f *frame, _ int, _ io.Writer) (bool, bool) { f.Document[0] ^= 1; return true, true },
 		},
-		{"its first part is not sent", leftOrder, func(f *frame, _ int, _ io.Writer) (bool, bool) {
+		{"its first part is not sent", reasonOrder, func(f *frame, _ int, _ io.Writer) (bool, bool) {
 			return f.DocumentFrom > 0, f.DocumentFrom == 0
 		}},
-		{"its last part is not sent", leftOrder, func(f *frame, _ int, _ io.Writer) (bool, bool) {
+		{"its last part is not sent", reasonOrder, func(f *frame, _ int, _ io.Writer) (bool, bool) {
 			last := f.DocumentFrom+int64(len(f.Document)) == f.DocumentSize
 			return !last, last
 		}},
-		{"a part twice", leftOrder, func(f *frame, parts int, out io.Writer) (bool, bool) {
+		{"a part twice", reasonOrder, func(f *frame, parts int, out io.Writer) (bool, bool) {
 			_ = p2p.WriteMessage(out, FrameBytesMax, f)
 			return true, parts == 1
 		}},
-		{"it is sent twice", leftOrder, func(f *frame, _ int, out io.Writer) (bool, bool) {
+		{"it is sent twice", reasonOrder, func(f *frame, _ int, out io.Writer) (bool, bool) {
 			last := f.DocumentFrom+int64(len(f.Document)) == f.DocumentSize
 			if last {
 				_ = p2p.WriteMessage(out, FrameBytesMax, f)
@@ -149,7 +149,7 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 			}
 			return true, last
 		}},
-		{"longer than any", leftMalformed, func(f *frame, _ int, _ io.Writer) (bool, bool) {
+		{"longer than any", reasonMalformed, func(f *frame, _ int, _ io.Writer) (bool, bool) {
 			f.DocumentSize = federation.DocumentBytesMax + 1
 			return true, true
 		}},
@@ -179,7 +179,7 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 				if told == 0 {
 					t.Fatal("no lie was told")
 				}
-				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
+				if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
 					t.Fatalf("the liar was left %v times for %q, with %d of %d entries: %+v",
 						got, c.reason, r.replica.Size(), at, r.f.Status())
 				}

@@ -80,21 +80,21 @@ type Config struct {
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger
 
-	signed   *expectation                                         // of a mirror that follows its region
-	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
-	avoidFor time.Duration                                        // changed by tests
+	checkpoints *checkpointTracker                                   // of a mirror that follows its region
+	openStream  func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
+	avoidFor    time.Duration                                        // changed by tests
 	// lock returns the lock of this node's region on the ledger. It is nil unless the replica is a mirror.
 	lock func() (checkpoint.TreeHead, error)
-	// bound returns the part of the replica that a snapshot must not contradict.
-	bound func(*fsm.View) (checkpoint.TreeHead, error)
-	// inform tells the light client of state sync what else the node knows. It may be nil.
-	inform func(context.Context, *certificate.Client) error
-	// awaitOwn is [MirrorsConfig.AwaitOwn]. It may be nil.
-	awaitOwn func(context.Context) error
+	// retainedHead returns the part of the replica that a snapshot must not contradict.
+	retainedHead func(*fsm.View) (checkpoint.TreeHead, error)
+	// prepareLightClient tells the light client of state sync what else the node knows. It may be nil.
+	prepareLightClient func(context.Context, *certificate.Client) error
+	// awaitOwnRegion is [MirrorsConfig.AwaitOwn]. It may be nil.
+	awaitOwnRegion func(context.Context) error
 	// afterFrame may change the replica between two frames. It may be nil.
 	afterFrame func(sealedSize int64) error
-	// once makes Run return nil when a peer has no more entries, and blame nobody.
-	once bool
+	// singlePass makes Run return nil when a peer has no more entries, and blame nobody.
+	singlePass bool
 }
 
 const (
@@ -108,13 +108,13 @@ const (
 
 func (c Config) withDefaults() Config {
 	c.avoidFor = cmp.Or(c.avoidFor, avoidFor)
-	c.signed = cmp.Or(c.signed, &expectation{})
+	c.checkpoints = cmp.Or(c.checkpoints, &checkpointTracker{})
 	c.Logger = c.Logger.With("region", c.Region)
-	if c.bound == nil {
-		c.bound = ownCertificate
+	if c.retainedHead == nil {
+		c.retainedHead = latestCertifiedHead
 	}
-	if c.open == nil {
-		c.open = func(ctx context.Context, p peer.ID) (Stream, error) {
+	if c.openStream == nil {
+		c.openStream = func(ctx context.Context, p peer.ID) (Stream, error) {
 			// Ignore libp2p's own backoff, which can last minutes after a peer has returned.
 			return c.Host.NewStream(network.WithForceDirectDial(ctx, "follow"), p, p2p.ProtocolEntries)
 		}
@@ -128,32 +128,32 @@ type Follower struct {
 	cfg     Config
 	metrics *followerMetrics
 	history *peerHistory
-	at      replicaPosition
+	pos     replicaPosition
 
-	document      incoming  // from the current stream
-	began         time.Time // when the first stream was opened
-	lacking       lack      // of the current peer
-	awaitingSince time.Time // since when the current peer owes a signed checkpoint; zero if it owes none
-	certifiedSize int64     // of the last certificate from the current stream
+	document            incomingDocument // from the current stream
+	firstStreamAt       time.Time        // when the first stream was opened
+	lagging             progressMark     // of the current peer
+	checkpointOwedSince time.Time        // since when the current peer owes a signed checkpoint; zero if it owes none
+	certifiedSize       int64            // of the last certificate from the current stream
 
-	survey         survey
-	offering       []peer.ID       // said in the last survey that they have pruned
-	unconfirmed    lack            // since when only one peer has said so
-	snapshotFrom   peer.ID         // sent the snapshot that state sync imports, if known
-	edgesTried     map[peer.ID]int // see [syncAttempt.fetchEdge]
-	snapshotFailed bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
-	untrusted      error           // why the light client last refused a snapshot
-	retiredSince   time.Time       // when the first snapshot with a retired certificate was refused
+	survey             pruneSurvey
+	snapshotPeers      []peer.ID       // said in the last survey that they have pruned
+	unconfirmedPruning progressMark    // since when only one peer has said so
+	snapshotFrom       peer.ID         // sent the snapshot that state sync imports, if known
+	edgeAttempts       map[peer.ID]int // see [syncAttempt.fetchEdge]
+	snapshotFailed     bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
+	snapshotTrustErr   error           // why the light client last refused a snapshot
+	retiredSince       time.Time       // when the first snapshot with a retired certificate was refused
 
-	expected atomic.Int64                // size of the region's ledger according to others than the current peer
-	reader   atomic.Pointer[frameReader] // of the current or the last stream; nil before the first
+	expectedSize atomic.Int64                // size of the region's ledger according to others than the current peer
+	reader       atomic.Pointer[frameReader] // of the current or the last stream; nil before the first
 
 	mu     sync.Mutex // guards the fields below
 	status FollowerStatus
-	// currentAt is when the replica last had everything that its region had committed, at the earliest. It is zero if
+	// caughtUpAt is when the replica last had everything that its region had committed, at the earliest. It is zero if
 	// it never had.
-	currentAt time.Time
-	sources   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
+	caughtUpAt time.Time
+	suspects   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
 }
 
 type replicaPosition struct {
@@ -166,24 +166,29 @@ type replicaPosition struct {
 // New returns a follower. Call Run to start it.
 func New(cfg Config) (*Follower, error) {
 	cfg = cfg.withDefaults()
-	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.avoidFor), sources: map[peer.ID]struct{}{}, survey: survey{}}
-	f.edgesTried = map[peer.ID]int{}
-	f.history.suspect(cfg.Suspects, time.Now())
+	f := &Follower{
+		cfg:      cfg,
+		history:  newPeerHistory(cfg.avoidFor),
+		suspects: map[peer.ID]struct{}{},
+		survey:   pruneSurvey{},
+	}
+	f.edgeAttempts = map[peer.ID]int{}
+	f.history.markSuspects(cfg.Suspects, time.Now())
 	if err := f.readPosition(); err != nil {
 		return nil, err
 	}
 	f.metrics = newFollowerMetrics(&f.cfg, f.Status)
-	f.status.Size = f.at.size
-	f.status.Seals = f.at.seals
+	f.status.Size = f.pos.size
+	f.status.Seals = f.pos.seals
 	return f, nil
 }
 
 func (f *Follower) readPosition() error {
 	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
-		f.at = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
+		f.pos = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
 		last, err := v.LastSeal()
 		if last != nil {
-			f.at.sealedSize = last.Size
+			f.pos.sealedSize = last.Size
 		}
 		return err
 	})
@@ -198,20 +203,20 @@ func (f *Follower) readPosition() error {
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.metrics.Unregister()
 
-	if f.cfg.once {
-		return f.runOnce(ctx)
+	if f.cfg.singlePass {
+		return f.runSinglePass(ctx)
 	}
 
 	if err := f.cfg.Sync.finishSwap(); err != nil {
 		f.cfg.Logger.Warn("failed to remove the store replaced by state sync; check the disk", "error", err)
 	}
 
-	var next peer.ID // a voter that answered while another peer was followed
+	var voter peer.ID // a voter that answered while another peer was followed
 	for {
-		current := next
+		current := voter
 		wait := time.Duration(0)
 		if current == "" {
-			current, wait = f.choose()
+			current, wait = f.choosePeer()
 		}
 		if wait > 0 {
 			if err := periodic.Sleep(ctx, wait); err != nil {
@@ -221,8 +226,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		}
 
 		var err error
-		next, err = f.followOrReturn(ctx, current)
-		f.set(func(s *FollowerStatus) {
+		voter, err = f.followPreferringVoter(ctx, current)
+		f.setStatus(func(s *FollowerStatus) {
 			s.Peer = ""
 			s.Following = false
 			s.Votes = false
@@ -236,56 +241,56 @@ func (f *Follower) Run(ctx context.Context) error {
 		case errors.Is(err, ErrReplica):
 			f.cfg.Logger.Error("stopped following because the replica failed", "error", err)
 			return err
-		case next != "":
-			f.cfg.Logger.Info("switched from following a read replica to a voter", "peer", next, "replica", current)
+		case voter != "":
+			f.cfg.Logger.Info("switched from following a read replica to a voter", "peer", voter, "replica", current)
 			continue
 		}
 
-		if err := f.leaveOrSync(ctx, current, err); err != nil {
+		if err := f.leavePeerAndMaybeSync(ctx, current, err); err != nil {
 			return err
 		}
 	}
 }
 
-// choose returns the peer to follow next, or else how long to wait.
-func (f *Follower) choose() (p peer.ID, wait time.Duration) {
-	f.history.keep(f.peers(), time.Now())
+// choosePeer returns the peer to follow next, or else how long to wait.
+func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
+	f.history.forgetUnlisted(f.peers(), time.Now())
 
 	candidates := f.candidates()
 	if len(candidates) == 0 {
 		clear(f.survey) // the peers that it waited for are no longer listed
 	}
-	return f.history.choose(candidates, time.Now())
+	return f.history.firstAvailable(candidates, time.Now())
 }
 
-// leaveOrSync leaves a peer, and tries state sync if the peers have pruned. An error ends Run.
-func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error {
-	if err := f.leave(p, why); err != nil || !f.needsSync(p, why) {
+// leavePeerAndMaybeSync leaves a peer, and tries state sync if the peers have pruned. An error ends Run.
+func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause error) error {
+	if err := f.leavePeer(p, cause); err != nil || !f.needsSync(p, cause) {
 		return err
 	}
 
 	// A peer that was asked for a snapshot may still have the entries.
-	hasNoChoice := !f.prefersSnapshot()
+	requiresSnapshot := !f.prefersSnapshot()
 
 	// A read replica with a contradicted ledger keeps running, so that others can copy what its region has lost.
-	err := f.sync(ctx)
-	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
-	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten || isPanic(err) {
+	err := f.attemptSync(ctx)
+	isRewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
+	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || isRewritten || isPanic(err) {
 		return err
 	}
-	if f.cfg.Foreign && hasNoChoice {
+	if f.cfg.Foreign && requiresSnapshot {
 		return f.blameSnapshots()
 	}
 	return nil
 }
 
-func (f *Follower) peers() []peer.ID { return f.others(f.cfg.Peers()) }
+func (f *Follower) peers() []peer.ID { return f.otherPeers(f.cfg.Peers()) }
 
-func (f *Follower) others(all []peer.ID) []peer.ID {
+func (f *Follower) otherPeers(all []peer.ID) []peer.ID {
 	seen := map[peer.ID]struct{}{f.cfg.Host.ID(): {}}
 	var peers []peer.ID
 	for _, p := range all {
-		if _, twice := seen[p]; !twice && len(peers) < peersMax {
+		if _, isDuplicate := seen[p]; !isDuplicate && len(peers) < peersMax {
 			seen[p] = struct{}{}
 			peers = append(peers, p)
 		}
@@ -293,77 +298,77 @@ func (f *Follower) others(all []peer.ID) []peer.ID {
 	return peers
 }
 
-// leave records why a peer was left. It returns an error if this replica is wrong.
-func (f *Follower) leave(id peer.ID, err error) error {
-	why, ok := errors.AsType[*fault](err)
+// leavePeer records why a peer was left. It returns an error if this replica is wrong.
+func (f *Follower) leavePeer(id peer.ID, err error) error {
+	fault, ok := errors.AsType[*peerFault](err)
 	if !ok {
-		why = &fault{reason: leftNetwork, err: err}
+		fault = &peerFault{reason: reasonNetwork, err: err}
 	}
 
-	f.metrics.left.WithLabelValues(why.reason).Inc()
-	f.set(func(s *FollowerStatus) {
-		s.LastError = fmt.Sprintf("%v: %s", id, cut(why.Error()))
-		s.Denied = errors.Is(why, p2p.ErrCallRefused)
-		if why.lie() {
+	f.metrics.peersLeft.WithLabelValues(fault.reason).Inc()
+	f.setStatus(func(s *FollowerStatus) {
+		s.LastError = fmt.Sprintf("%v: %s", id, truncateError(fault.Error()))
+		s.Denied = errors.Is(fault, p2p.ErrCallRefused)
+		if fault.isMisbehavior() {
 			s.Refused = s.LastError
 		}
 	})
 
-	repeated := f.history.left(id, why, time.Now())
+	repeated := f.history.recordFault(id, fault, time.Now())
 
 	// A peer must not get another turn by ending the stream just before its time is up.
-	owesCheckpoint := why.reason != leftPruned && f.cfg.signed.next() != nil
-	if why.reason == leftCheckpoint || owesCheckpoint {
-		f.cfg.signed.demote(id)
+	owesCheckpoint := fault.reason != reasonPruned && f.cfg.checkpoints.oldestPending() != nil
+	if fault.reason == reasonCheckpoint || owesCheckpoint {
+		f.cfg.checkpoints.demotePeer(id)
 	}
 
-	f.logLeft(id, why, repeated)
+	f.logPeerFault(id, fault, repeated)
 
 	switch {
-	case why.claim == nil:
+	case fault.claim == nil:
 		return nil
 	case f.cfg.Foreign:
-		return f.foreignClaim(why)
+		return f.handleForeignClaim(fault)
 	default:
-		return f.ownClaim(why)
+		return f.handleOwnClaim(fault)
 	}
 }
 
-func (f *Follower) logLeft(p peer.ID, why *fault, repeated bool) {
+func (f *Follower) logPeerFault(p peer.ID, fault *peerFault, repeated bool) {
 	switch {
-	case why.code == unknownVersion:
+	case fault.code == codeUnknownVersion:
 		f.cfg.Logger.Warn("this binary is too old to replay the rest of the ledger",
-			"peer", p, "error", why.err, "size", f.at.size)
-	case why.lie():
+			"peer", p, "error", fault.err, "size", f.pos.size)
+	case fault.isMisbehavior():
 		f.cfg.Logger.Warn("peer sent invalid data; avoiding it for a few minutes",
-			"peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
+			"peer", p, "reason", fault.reason, "error", fault.err, "size", f.pos.size)
 	case repeated:
-		f.cfg.Logger.Debug("peer left", "peer", p, "reason", why.reason, "error", why.err)
-	case why.reason == leftRefused && !f.cfg.Foreign:
+		f.cfg.Logger.Debug("peer left", "peer", p, "reason", fault.reason, "error", fault.err)
+	case fault.reason == reasonRefused && !f.cfg.Foreign:
 		f.cfg.Logger.Warn("peer rejected this node; run `bizra status` for details",
-			"peer", p, "error", why.err, "size", f.at.size)
+			"peer", p, "error", fault.err, "size", f.pos.size)
 	default:
-		f.cfg.Logger.Info("peer left", "peer", p, "reason", why.reason, "error", why.err, "size", f.at.size)
+		f.cfg.Logger.Info("peer left", "peer", p, "reason", fault.reason, "error", fault.err, "size", f.pos.size)
 	}
 }
 
-// ownClaim judges a claim about this region's ledger. If more than half of the voters make it, the replica is wrong,
-// and the error is [ErrForked] or [ErrDiverged].
-func (f *Follower) ownClaim(why *fault) error {
-	voters := f.others(f.cfg.Voters())
-	agree := f.history.claimants(*why.claim, voters)
-	if agree < len(voters)/2+1 {
+// handleOwnClaim judges a claim about this region's ledger. If more than half of the voters make it, the replica is
+// wrong, and the error is [ErrForked] or [ErrDiverged].
+func (f *Follower) handleOwnClaim(fault *peerFault) error {
+	voters := f.otherPeers(f.cfg.Voters())
+	agreeing := f.history.countClaimants(*fault.claim, voters)
+	if agreeing < len(voters)/2+1 {
 		return nil
 	}
 
 	// A suspect may have forged entries, so a difference counts as a fork while there is one.
-	if why.reason == leftFork || len(f.Suspects()) > 0 {
-		return &forked{agreeing: agree, peers: len(voters), at: f.at.size, err: why.err}
+	if fault.reason == reasonFork || len(f.Suspects()) > 0 {
+		return &forkError{agreeing: agreeing, peers: len(voters), size: f.pos.size, err: fault.err}
 	}
 
 	err := fmt.Errorf("%w: %d of %d voters agree on the data it rejected at entry %d, checkpoint %d: %w",
-		ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
-	f.set(func(s *FollowerStatus) { s.Diverged = err.Error() })
+		ErrDiverged, agreeing, len(voters), f.pos.size, f.pos.seals, fault.err)
+	f.setStatus(func(s *FollowerStatus) { s.Diverged = err.Error() })
 	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. If this node "+
 		"runs an older release than the other nodes, upgrade it. Otherwise, restart it with an empty data directory",
 		"error", err)

@@ -130,19 +130,19 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 		reason string
 		after  time.Duration
 	}{
-		{"it cannot be reached", func(*origin) handler { return nil }, leftNetwork, 0},
+		{"it cannot be reached", func(*origin) handler { return nil }, reasonNetwork, 0},
 		{
 			"it hangs up", func(*origin) handler { return func(context.Context, Stream) error { return nil } },
-			leftNetwork, 0,
+			reasonNetwork, 0,
 		},
-		{"it says nothing", func(*origin) handler { return hang }, leftSilent, 15 * time.Second},
+		{"it says nothing", func(*origin) handler { return hang }, reasonSilent, 15 * time.Second},
 		{"it falls silent", func(o *origin) handler {
 			frames := 0
 			return relay(serves(o.server()), func(*frame, io.Writer) bool {
 				frames++
 				return frames == 1
 			})
-		}, leftSilent, 15 * time.Second},
+		}, reasonSilent, 15 * time.Second},
 		{"it trickles", func(*origin) handler {
 			return func(_ context.Context, s Stream) error {
 				_, _ = readRequest(s)
@@ -151,17 +151,17 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 				}
 				return nil
 			}
-		}, leftSilent, 15 * time.Second},
+		}, reasonSilent, 15 * time.Second},
 		{"it is behind", func(*origin) handler {
 			return func(_ context.Context, s Stream) error {
 				_, _ = readRequest(s)
 				f := frame{Kind: frameRefusal, Code: refusedBeyond, Detail: "behind"}
-				return newServer(ServerConfig{}).write(s, &f)
+				return newServer(ServerConfig{}).writeFrame(s, &f)
 			}
-		}, leftBehind, 0},
+		}, reasonBehind, 0},
 		{"it serves another region", func(o *origin) handler {
 			return serves(newOrigin(o.t, o.fed, "b").server())
-		}, leftRefused, 0},
+		}, reasonRefused, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
@@ -183,7 +183,7 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 				if n.opened("bad") != 1 || n.opened("good") != 1 {
 					t.Fatalf("%d and %d streams were opened", n.opened("bad"), n.opened("good"))
 				}
-				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 {
 					t.Fatalf("left for %q: %v times; %s", c.reason, got, r.f.Status().LastError)
 				}
 				_ = r.stop()
@@ -211,7 +211,7 @@ func TestAMemberWithoutALedgerIsLeft(t *testing.T) {
 		}
 
 		n.add("voter", serves(o.server()))
-		pass(emptyAfter + emptyAfter/2) // and half as long again, for a heartbeat
+		pass(emptyPeerAgeMax + emptyPeerAgeMax/2) // and half as long again, for a heartbeat
 		sameAs(t, o, r.replica)
 	})
 }
@@ -267,7 +267,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 		if meshes[0].opened("member1") < 2 || meshes[1].opened("member0") < 2 {
 			t.Fatal("the members did not try each other: nothing was shown")
 		}
-		if metricstest.Count(t, members[0].f.metrics.left.WithLabelValues(leftStale)) == 0 {
+		if metricstest.Count(t, members[0].f.metrics.peersLeft.WithLabelValues(reasonStale)) == 0 {
 			t.Fatal("nobody was left for being stale")
 		}
 
@@ -388,7 +388,7 @@ func TestReplicaThatFailsIsNotTakenForALie(t *testing.T) {
 		if r.f.Status().Diverged != "" {
 			t.Fatal("a full disk was called a divergence")
 		}
-		if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftEntry)); got != 0 {
+		if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonEntry)); got != 0 {
 			t.Fatal("the peer was blamed")
 		}
 	})

@@ -20,12 +20,12 @@ import (
 const ClockSkewMax = 10 * time.Second
 
 const (
-	// earlyHereMax is how long the follower waits for an early entry with the stream open. It is shorter than the
+	// earlyStreamWaitMax is how long the follower waits for an early entry with the stream open. It is shorter than the
 	// server's write timeout.
-	earlyHereMax = 4 * time.Second
-	// earlyMax is the time until an early entry is requested again. Meanwhile the peer may have another one, or this
-	// node's clock may have been corrected.
-	earlyMax = 30 * time.Second
+	earlyStreamWaitMax = 4 * time.Second
+	// earlyRetryMax is the time until an early entry is requested again. Meanwhile the peer may have another one, or
+	// this node's clock may have been corrected.
+	earlyRetryMax = 30 * time.Second
 )
 
 // Codes of [Refusal].
@@ -42,9 +42,9 @@ const (
 	RefusedSnapshot  = "snapshot"  // the region has pruned, and no present quorum has certified its snapshot
 )
 
-// unknownVersion is the code of an entry whose state version this program does not know. That is not the region's
+// codeUnknownVersion is the code of an entry whose state version this program does not know. That is not the region's
 // fault, so the mirror reports no [Refusal]. It waits until this program is updated.
-const unknownVersion = "version"
+const codeUnknownVersion = "version"
 
 // Refusal is an entry or a seal of another region that a mirror refuses.
 type Refusal struct {
@@ -66,61 +66,61 @@ func (r *Refusal) HasMajority() bool { return r.Agreeing > r.Peers/2 }
 // replica must be built again to follow them.
 var ErrForked = errors.New("the region's ledger differs from this mirror")
 
-// forked is an [ErrForked] with the number of peers that agree.
-type forked struct {
+// forkError is an [ErrForked] with the number of peers that agree.
+type forkError struct {
 	agreeing, peers int
-	at              int64
+	size            int64
 	err             error
 }
 
-func (e *forked) Error() string {
-	return fmt.Sprintf("%v: %d of %d peers, at entry %d: %v", ErrForked, e.agreeing, e.peers, e.at, e.err)
+func (e *forkError) Error() string {
+	return fmt.Sprintf("%v: %d of %d peers, at entry %d: %v", ErrForked, e.agreeing, e.peers, e.size, e.err)
 }
 
-func (e *forked) Unwrap() []error { return []error{ErrForked, e.err} }
+func (e *forkError) Unwrap() []error { return []error{ErrForked, e.err} }
 
-// early is an entry whose leader's clock was too far ahead.
-type early struct {
+// earlyEntryError is an entry whose leader's clock was too far ahead.
+type earlyEntryError struct {
 	index int64
 	until time.Time // when it can be accepted
 }
 
-func (e *early) Error() string {
+func (e *earlyEntryError) Error() string {
 	return fmt.Sprintf("the clock of the leader that created entry %d is more than %v ahead of this node's clock "+
 		"(waiting until %s); fix whichever clock is wrong",
 		e.index, ClockSkewMax, e.until.UTC().Format(time.RFC3339Nano))
 }
 
-var errTimeBack = errors.New("log time went backward")
+var errTimeWentBack = errors.New("log time went backward")
 
-// times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
-func (f *Follower) times(parsed []*entry.Entry, fr *frame) (int, error) {
-	last := f.at.timeMillis
-	latest := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
+// checkLogTimes returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
+func (f *Follower) checkLogTimes(parsed []*entry.Entry, fr *frame) (int, error) {
+	previousMillis := f.pos.timeMillis
+	limitMillis := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
 	// The region's clocks may have been ahead and be correct again. The peer's latest entry, which has the latest log
 	// time, shows it.
-	rightAgain := func(e *entry.Entry) bool {
-		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= latest
+	clocksRecovered := func(e *entry.Entry) bool {
+		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= limitMillis
 	}
 	for i, e := range parsed {
 		switch {
-		case e.TimeMillis < last:
-			return i, fmt.Errorf("%w from %d to %d", errTimeBack, last, e.TimeMillis)
-		case e.ClockMillis() > latest && !rightAgain(e):
-			return i, &early{f.at.size + int64(i), time.UnixMilli(e.ClockMillis()).Add(-ClockSkewMax)}
+		case e.TimeMillis < previousMillis:
+			return i, fmt.Errorf("%w from %d to %d", errTimeWentBack, previousMillis, e.TimeMillis)
+		case e.ClockMillis() > limitMillis && !clocksRecovered(e):
+			return i, &earlyEntryError{f.pos.size + int64(i), time.UnixMilli(e.ClockMillis()).Add(-ClockSkewMax)}
 		}
-		last = e.TimeMillis
+		previousMillis = e.TimeMillis
 	}
 
 	return len(parsed), nil
 }
 
-// waitEarly records that the next entry is early, and returns the time to wait.
-func (f *Follower) waitEarly(e *early) time.Duration {
+// recordEarlyEntry records that the next entry is early, and returns the time to wait.
+func (f *Follower) recordEarlyEntry(e *earlyEntryError) time.Duration {
 	f.metrics.early.Inc()
-	f.set(func(s *FollowerStatus) { s.EarlyUntil = e.until })
-	return min(max(e.until.Sub(f.cfg.Wall()), 0), earlyMax)
+	f.setStatus(func(s *FollowerStatus) { s.EarlyUntil = e.until })
+	return min(max(e.until.Sub(f.cfg.Wall()), 0), earlyRetryMax)
 }
 
 // checkRoot compares the peer's root at the replica's size with the replica's, so that the replica never mixes two
@@ -130,15 +130,15 @@ func (f *Follower) checkRoot(fr *frame) error {
 		return nil
 	}
 
-	root, err := fsm.Query(f.cfg.Replica, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(f.at.size) })
+	root, err := fsm.Query(f.cfg.Replica, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(f.pos.size) })
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrReplica, err)
 	}
 	if !bytes.Equal(root[:], fr.Root) {
-		return &fault{
-			reason: leftFork,
+		return &peerFault{
+			reason: reasonFork,
 			err: fmt.Errorf("its first %d entries have root %x, but the local root is %x",
-				f.at.size, fr.Root, root[:]),
+				f.pos.size, fr.Root, root[:]),
 			claim: forkClaim(),
 		}
 	}
@@ -146,22 +146,22 @@ func (f *Follower) checkRoot(fr *frame) error {
 	return nil
 }
 
-// foreignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an error,
-// Run must end with it.
-func (f *Follower) foreignClaim(why *fault) error {
-	if why.code == unknownVersion {
+// handleForeignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an
+// error, Run must end with it.
+func (f *Follower) handleForeignClaim(fault *peerFault) error {
+	if fault.code == codeUnknownVersion {
 		return nil
 	}
 
 	peers := f.peers()
-	agree := f.history.claimants(*why.claim, peers)
-	if why.reason != leftFork {
+	agreeing := f.history.countClaimants(*fault.claim, peers)
+	if fault.reason != reasonFork {
 		r := &Refusal{
 			Origin:   f.cfg.Region,
-			Index:    f.at.size,
-			Code:     why.code,
-			Detail:   cut(why.Error()),
-			Agreeing: agree,
+			Index:    f.pos.size,
+			Code:     fault.code,
+			Detail:   truncateError(fault.Error()),
+			Agreeing: agreeing,
 			Peers:    len(peers),
 		}
 
@@ -169,51 +169,51 @@ func (f *Follower) foreignClaim(why *fault) error {
 		if r.HasMajority() {
 			f.cfg.Logger.Error("most of a region's nodes are sending entries or checkpoints that fail replay; not "+
 				"voting for them, will retry later",
-				"code", r.Code, "index", r.Index, "agreeing", agree, "peers", len(peers), "error", why.err)
+				"code", r.Code, "index", r.Index, "agreeing", agreeing, "peers", len(peers), "error", fault.err)
 		}
 		return f.cfg.OnRefused(r)
 	}
 
-	if agree <= len(peers)/2 {
+	if agreeing <= len(peers)/2 {
 		return nil
 	}
-	return &forked{agreeing: agree, peers: len(peers), at: f.at.size, err: why.err}
+	return &forkError{agreeing: agreeing, peers: len(peers), size: f.pos.size, err: fault.err}
 }
 
-// mostHave reports whether most voters have a ledger that starts with this many entries and this root.
-func (f *Follower) mostHave(ctx context.Context, size int64, root tlog.Hash) bool {
+// majorityHasPrefix reports whether most voters have a ledger that starts with this many entries and this root.
+func (f *Follower) majorityHasPrefix(ctx context.Context, size int64, root tlog.Hash) bool {
 	peers := f.regionVoters()
-	have := 0
+	matching := 0
 	for _, p := range peers {
-		if fr, err := f.ask(ctx, p, size); err == nil && bytes.Equal(fr.Root, root[:]) {
-			have++
+		if fr, err := f.probePeer(ctx, p, size); err == nil && bytes.Equal(fr.Root, root[:]) {
+			matching++
 		}
 	}
-	return have > len(peers)/2
+	return matching > len(peers)/2
 }
 
-// ask returns the first frame that a peer sends for a size.
-func (f *Follower) ask(ctx context.Context, p peer.ID, size int64) (*frame, error) {
+// probePeer returns the first frame that a peer sends for a size.
+func (f *Follower) probePeer(ctx context.Context, p peer.ID, size int64) (*frame, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	s, err := f.send(ctx, p, &requestBody{Region: f.cfg.Region, From: size, SealsFrom: size, EntriesMax: 1})
+	s, err := f.sendRequest(ctx, p, &requestBody{Region: f.cfg.Region, From: size, SealsFrom: size, EntriesMax: 1})
 	if err != nil {
 		return nil, err
 	}
 	return readFrame(s)
 }
 
-func cut(text string) string { return text[:min(len(text), statusErrorMax)] }
+func truncateError(message string) string { return message[:min(len(message), statusErrorMax)] }
 
-func codeOf(err error, parsed *entry.Entry) string {
+func refusalCodeOf(err error, parsed *entry.Entry) string {
 	switch {
 	case parsed == nil:
 		return RefusedForm
 	case fsm.IsVersionUnknown(err):
-		return unknownVersion
+		return codeUnknownVersion
 	case errors.Is(err, errSignature):
 		return RefusedSignature
-	case errors.Is(err, errTimeBack):
+	case errors.Is(err, errTimeWentBack):
 		return RefusedTime
 	case parsed.Kind == entry.KindGenesis && !errors.Is(err, fsm.ErrDiverged):
 		return RefusedGenesis

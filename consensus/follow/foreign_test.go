@@ -60,13 +60,13 @@ func TestARegionBootstrappedJustNow(t *testing.T) {
 		n.add("first", serves(srv))
 		n.add("second", serves(srv))
 		r := start(t, fed, n, new(abroad).config)
-		pass(emptyAfter / 2)
+		pass(emptyPeerAgeMax / 2)
 		if s := r.f.Status(); s.Peer != "first" || !s.Following || n.opened("second") > 0 {
 			t.Fatalf("it did not stay: %+v", s)
 		}
 
 		n.add("third", serves(o.grow(3).server())) // the first two never get a ledger
-		pass(2 * emptyAfter)
+		pass(2 * emptyPeerAgeMax)
 		sameAs(t, o, r.replica)
 	})
 }
@@ -82,7 +82,7 @@ func TestARegionBeforeItsFirstElection(t *testing.T) {
 		n.add("first", serves(srv))
 		n.add("second", serves(srv))
 		r := start(t, fed, n, new(abroad).config)
-		pass(emptyAfter)
+		pass(emptyPeerAgeMax)
 		if s := r.f.Status(); s.Peer != "first" || !s.Following || n.opened("second") > 0 {
 			t.Fatalf("it did not stay: %+v", s)
 		}
@@ -342,7 +342,7 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 		{ClockSkewMax - time.Second, 0, 1},
 		{ClockSkewMax, 0, 1},
 		{ClockSkewMax + time.Millisecond, time.Millisecond, 1},
-		{ClockSkewMax + earlyHereMax, earlyHereMax, 1}, // waits with the stream open
+		{ClockSkewMax + earlyStreamWaitMax, earlyStreamWaitMax, 1}, // waits with the stream open
 		{ClockSkewMax + time.Minute, time.Minute, 4},
 		{ClockSkewMax + 10*time.Minute, 10 * time.Minute, 22},
 	} {
@@ -397,7 +397,7 @@ func TestARegionWhoseClocksWereAheadIsFollowedAgain(t *testing.T) {
 
 		o.now = time.Now().UnixMilli()
 		o.grow(1).seal()
-		pass(earlyMax + time.Second)
+		pass(earlyRetryMax + time.Second)
 		sameAs(t, o, r.replica)
 		if s := r.f.Status(); !s.EarlyUntil.IsZero() || len(told.told()) != 0 {
 			t.Errorf("%+v, refusals %v", s, told.told())
@@ -491,7 +491,7 @@ func TestAMirrorSticksToWhatItHasExecuted(t *testing.T) {
 		r2 := startWith(t, r.replica, n, told.config)
 		_ = r.stop()
 		pass(time.Minute)
-		if got := metricstest.Count(t, r2.f.metrics.left.WithLabelValues(leftFork)); got < 1 {
+		if got := metricstest.Count(t, r2.f.metrics.peersLeft.WithLabelValues(reasonFork)); got < 1 {
 			t.Fatal("the fork was not seen")
 		}
 
@@ -599,13 +599,13 @@ func TestRootsThatAreNotDueOrWrong(t *testing.T) {
 		name, reason string
 		change       func(first bool, f *frame)
 	}{
-		{"missing", leftFork, func(_ bool, f *frame) { f.Root = nil }},
-		{"short", leftMalformed, func(first bool, f *frame) {
+		{"missing", reasonFork, func(_ bool, f *frame) { f.Root = nil }},
+		{"short", reasonMalformed, func(first bool, f *frame) {
 			if first {
 				f.Root = f.Root[:31]
 			}
 		}},
-		{"again", leftOrder, func(first bool, f *frame) { f.Root = make([]byte, 32) }},
+		{"again", reasonOrder, func(first bool, f *frame) { f.Root = make([]byte, 32) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
@@ -623,7 +623,7 @@ func TestRootsThatAreNotDueOrWrong(t *testing.T) {
 				n.add("v2", nil)
 				r := start(t, fed, n, told.config)
 				pass(time.Second)
-				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 {
 					t.Errorf("left %v times for %q: %s", got, c.reason, r.f.Status().LastError)
 				}
 				_ = r.stop()

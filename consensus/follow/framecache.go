@@ -24,7 +24,7 @@ type sharedFrame struct {
 	encoded []byte // set if the frame is in a cache
 
 	// A follower of a voter does not verify signatures, so its result must not serve a follower that does.
-	parsed, verified atomic.Pointer[openedEntries]
+	parsed, verified atomic.Pointer[parseResult]
 }
 
 // read is like [readFrame]. A nil cache shares nothing.
@@ -58,7 +58,7 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	if err := p2p.Unmarshal(encoded, fr); err != nil {
 		return err
 	}
-	if err := fr.unpack(); err != nil {
+	if err := fr.decompressAndCheck(); err != nil {
 		return err
 	}
 
@@ -70,18 +70,18 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	return nil
 }
 
-// entries returns the result of open for the frame's entries, or the result that another follower got.
-func (s *sharedFrame) entries(open OpenEntries, verify bool) openedEntries {
-	result := &s.parsed
+// parseOnce returns the result of open for the frame's entries, or the result that another follower got.
+func (s *sharedFrame) parseOnce(parse OpenEntries, verify bool) parseResult {
+	slot := &s.parsed
 	if verify {
-		result = &s.verified
+		slot = &s.verified
 	}
-	if known := result.Load(); known != nil {
-		return *known
+	if cached := slot.Load(); cached != nil {
+		return *cached
 	}
 
-	var opened openedEntries
-	opened.parsed, opened.good, opened.flaw = open(s.frame.Entries, verify)
-	result.Store(&opened)
-	return opened
+	var fresh parseResult
+	fresh.parsed, fresh.valid, fresh.invalidErr = parse(s.frame.Entries, verify)
+	slot.Store(&fresh)
+	return fresh
 }

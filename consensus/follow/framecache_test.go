@@ -58,7 +58,7 @@ func TestACachedFrameIsStillVerified(t *testing.T) {
 		if err != nil {
 			t.Fatalf("read the frame: %v", err)
 		}
-		if refused := shared.entries(open, verify).flaw != nil; refused != verify {
+		if refused := shared.parseOnce(open, verify).invalidErr != nil; refused != verify {
 			t.Errorf("with verify = %v, refused = %v, want the same", verify, refused)
 		}
 	}

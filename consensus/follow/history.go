@@ -13,52 +13,52 @@ import (
 )
 
 const (
-	peersMax   = 1024        // peers to choose from
-	nobodyWait = time.Second // until peers are listed again if there are none
+	peersMax    = 1024        // peers to choose from
+	noPeersWait = time.Second // until peers are listed again if there are none
 )
 
 // Reasons for leaving a peer.
 const (
-	leftNetwork    = "network"    // it can't be reached, or the stream failed
-	leftSilent     = "silent"     // no frame for too long
-	leftBehind     = "behind"     // it has fewer entries than the replica
-	leftPruned     = "pruned"     // it no longer has the entries that the replica needs
-	leftStale      = "stale"      // it has not heard from its region for too long
-	leftRefused    = "refused"    // it does not serve this node, or not this region
-	leftMalformed  = "malformed"  // it violated the format
-	leftOrder      = "order"      // it sent something out of order
-	leftEntry      = "entry"      // the replica refuses an entry or a seal that it sent
-	leftFork       = "fork"       // its ledger doesn't continue the replica's
-	leftCheckpoint = "checkpoint" // its entries do not reproduce a checkpoint that its region signed, or not in time
-	leftEarly      = "early"      // its next entry is too far ahead of this node's clock
+	reasonNetwork    = "network"    // it can't be reached, or the stream failed
+	reasonSilent     = "silent"     // no frame for too long
+	reasonBehind     = "behind"     // it has fewer entries than the replica
+	reasonPruned     = "pruned"     // it no longer has the entries that the replica needs
+	reasonStale      = "stale"      // it has not heard from its region for too long
+	reasonRefused    = "refused"    // it does not serve this node, or not this region
+	reasonMalformed  = "malformed"  // it violated the format
+	reasonOrder      = "order"      // it sent something out of order
+	reasonEntry      = "entry"      // the replica refuses an entry or a seal that it sent
+	reasonFork       = "fork"       // its ledger doesn't continue the replica's
+	reasonCheckpoint = "checkpoint" // its entries do not reproduce a checkpoint that its region signed, or not in time
+	reasonEarly      = "early"      // its next entry is too far ahead of this node's clock
 )
 
-type fault struct {
+type peerFault struct {
 	reason string
 	err    error
 	claim  *claim // what the peer sent and the replica refuses
 	code   string // of [Refusal]
 }
 
-func (f *fault) Error() string { return f.err.Error() }
-func (f *fault) Unwrap() error { return f.err }
+func (f *peerFault) Error() string { return f.err.Error() }
+func (f *peerFault) Unwrap() error { return f.err }
 
-// lie reports whether no honest peer does this.
-func (f *fault) lie() bool {
-	return f.reason == leftMalformed || f.reason == leftOrder || f.reason == leftEntry || f.reason == leftFork
+// isMisbehavior reports whether no honest peer does this.
+func (f *peerFault) isMisbehavior() bool {
+	return f.reason == reasonMalformed || f.reason == reasonOrder || f.reason == reasonEntry || f.reason == reasonFork
 }
 
 // claim is the digest of something that the replica refuses at its current position.
 type claim [sha256.Size]byte
 
 // forkClaim is the claim that the replica has another past than the peer. It stays valid when the replica advances.
-func forkClaim() *claim { return newClaim(leftFork, nil) }
+func forkClaim() *claim { return newClaim(reasonFork, nil) }
 
 func newClaim(kind string, data []byte) *claim {
 	return new(claim(sha256.Sum256(slices.Concat([]byte(kind), []byte{0}, data))))
 }
 
-type candidate struct {
+type peerRecord struct {
 	failures  int // in a row
 	notBefore time.Time
 	claim     *claim // about the replica's current position
@@ -67,22 +67,22 @@ type candidate struct {
 // peerHistory remembers which peers failed or lied.
 type peerHistory struct {
 	avoidFor time.Duration
-	known    map[peer.ID]*candidate
+	records  map[peer.ID]*peerRecord
 }
 
 func newPeerHistory(avoidFor time.Duration) *peerHistory {
-	return &peerHistory{avoidFor: avoidFor, known: make(map[peer.ID]*candidate)}
+	return &peerHistory{avoidFor: avoidFor, records: make(map[peer.ID]*peerRecord)}
 }
 
-// choose returns the first peer that may be asked now, or else how long to wait.
-func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
-	wait = nobodyWait // the list of peers may change
+// firstAvailable returns the first peer that may be asked now, or else how long to wait.
+func (h *peerHistory) firstAvailable(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
+	wait = noPeersWait // the list of peers may change
 	for _, p := range peers {
-		c := h.known[p]
-		if c == nil || !now.Before(c.notBefore) {
+		record := h.records[p]
+		if record == nil || !now.Before(record.notBefore) {
 			return p, 0
 		}
-		wait = min(wait, c.notBefore.Sub(now))
+		wait = min(wait, record.notBefore.Sub(now))
 	}
 	return "", wait
 }
@@ -91,85 +91,87 @@ func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait ti
 // fetched again.
 const suspectFor = time.Hour
 
-func (h *peerHistory) suspect(peers []peer.ID, now time.Time) {
+func (h *peerHistory) markSuspects(peers []peer.ID, now time.Time) {
 	for _, p := range peers {
-		h.known[p] = &candidate{notBefore: now.Add(suspectFor)}
+		h.records[p] = &peerRecord{notBefore: now.Add(suspectFor)}
 	}
 }
 
-// keep forgets peers that are no longer listed, except suspects.
-func (h *peerHistory) keep(peers []peer.ID, now time.Time) {
-	maps.DeleteFunc(h.known, func(p peer.ID, c *candidate) bool {
-		return c.notBefore.Sub(now) <= h.avoidFor && !slices.Contains(peers, p)
+// forgetUnlisted forgets peers that are no longer listed, except suspects.
+func (h *peerHistory) forgetUnlisted(peers []peer.ID, now time.Time) {
+	maps.DeleteFunc(h.records, func(p peer.ID, record *peerRecord) bool {
+		return record.notBefore.Sub(now) <= h.avoidFor && !slices.Contains(peers, p)
 	})
 }
 
-// left records why a peer was left, and reports whether it has failed several times in a row.
-func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool) {
-	c := h.known[p]
-	if c == nil {
-		c = &candidate{}
-		h.known[p] = c
+// recordFault records why a peer was left, and reports whether it has failed several times in a row.
+func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (repeated bool) {
+	record := h.records[p]
+	if record == nil {
+		record = &peerRecord{}
+		h.records[p] = record
 	}
 	// An early entry is not the peer's fault, so it does not count as a failure.
-	if e, ok := errors.AsType[*early](why.err); ok {
-		c.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyMax))
+	if e, ok := errors.AsType[*earlyEntryError](fault.err); ok {
+		record.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyRetryMax))
 		return false
 	}
 
-	c.failures++
-	if why.claim != nil {
-		c.claim = why.claim
+	record.failures++
+	if fault.claim != nil {
+		record.claim = fault.claim
 	}
 
 	wait := h.avoidFor
-	if !why.lie() {
-		wait = periodic.Backoff(retryMin, retryMax, c.failures)
+	if !fault.isMisbehavior() {
+		wait = periodic.Backoff(retryMin, retryMax, record.failures)
 	}
 
 	// Half of the wait is random, so that followers that lost the same peer don't return together.
 	wait = wait/2 + periodic.Jitter(wait/2)
-	c.notBefore = now.Add(wait)
-	return c.failures > 1
+	record.notBefore = now.Add(wait)
+	return record.failures > 1
 }
 
-// avoided reports whether a peer must wait longer than after an ordinary failure.
-func (h *peerHistory) avoided(p peer.ID) bool {
-	return h.known[p] != nil && time.Until(h.known[p].notBefore) > retryMax
+// isAvoided reports whether a peer must wait longer than after an ordinary failure.
+func (h *peerHistory) isAvoided(p peer.ID) bool {
+	return h.records[p] != nil && time.Until(h.records[p].notBefore) > retryMax
 }
 
-func (h *peerHistory) failing(p peer.ID) bool { return h.known[p] != nil && h.known[p].failures > 0 }
+func (h *peerHistory) isFailing(p peer.ID) bool {
+	return h.records[p] != nil && h.records[p].failures > 0
+}
 
-// served records that a peer works. If the replica has advanced, earlier claims are obsolete, except those about its
-// past.
-func (h *peerHistory) served(p peer.ID, advanced bool) {
-	if c := h.known[p]; c != nil {
-		c.failures = 0
-		c.claim = nil
+// recordSuccess records that a peer works. If the replica has advanced, earlier claims are obsolete, except those about
+// its past.
+func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
+	if record := h.records[p]; record != nil {
+		record.failures = 0
+		record.claim = nil
 	}
 	if !advanced {
 		return
 	}
 
 	fork := forkClaim()
-	for _, c := range h.known {
-		if c.claim != nil && *c.claim != *fork {
-			c.claim = nil
+	for _, record := range h.records {
+		if record.claim != nil && *record.claim != *fork {
+			record.claim = nil
 		}
 	}
 }
 
-// retract forgets a claim that a peer no longer makes.
-func (h *peerHistory) retract(p peer.ID, what *claim) {
-	if c := h.known[p]; c != nil && c.claim != nil && *c.claim == *what {
-		c.claim = nil
+// retractClaim forgets a claim that a peer no longer makes.
+func (h *peerHistory) retractClaim(p peer.ID, target *claim) {
+	if record := h.records[p]; record != nil && record.claim != nil && *record.claim == *target {
+		record.claim = nil
 	}
 }
 
-func (h *peerHistory) claimants(what claim, peers []peer.ID) int {
+func (h *peerHistory) countClaimants(target claim, peers []peer.ID) int {
 	n := 0
 	for _, p := range peers {
-		if c := h.known[p]; c != nil && c.claim != nil && *c.claim == what {
+		if record := h.records[p]; record != nil && record.claim != nil && *record.claim == target {
 			n++
 		}
 	}

@@ -11,39 +11,39 @@ import (
 func TestBookWaitsLongerEachTimeAndNotForEver(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	b := newPeerHistory(5 * time.Minute)
-	down := &fault{reason: leftNetwork, err: errors.New("down")}
+	down := &peerFault{reason: reasonNetwork, err: errors.New("down")}
 	peers := []peer.ID{"p"}
 	for i, millis := range []int{200, 400, 800, 1600, 3200, 6400, 10_000, 10_000, 10_000} {
 		most := time.Duration(millis) * time.Millisecond
-		if repeated := b.left("p", down, now); repeated != (i > 0) {
+		if repeated := b.recordFault("p", down, now); repeated != (i > 0) {
 			t.Fatalf("failure %d: repeated is %v", i, repeated)
 		}
 
-		wait := b.known["p"].notBefore.Sub(now)
+		wait := b.records["p"].notBefore.Sub(now)
 		if wait < most/2 || wait > most {
 			t.Fatalf("failure %d: wait %v, want %v to %v", i, wait, most/2, most)
 		}
-		if _, w := b.choose(peers, now); w <= 0 || w > min(wait, nobodyWait) {
+		if _, w := b.firstAvailable(peers, now); w <= 0 || w > min(wait, noPeersWait) {
 			t.Fatalf("failure %d: choose waits %v", i, w)
 		}
 
 		now = now.Add(wait)
-		if p, w := b.choose(peers, now); p != "p" || w != 0 {
+		if p, w := b.firstAvailable(peers, now); p != "p" || w != 0 {
 			t.Fatalf("failure %d: after the wait choose gives %q and %v", i, p, w)
 		}
 	}
 
 	for range 100 {
-		b.left("p", down, now) // must not overflow
+		b.recordFault("p", down, now) // must not overflow
 	}
 
-	if wait := b.known["p"].notBefore.Sub(now); wait < 5*time.Second || wait > 10*time.Second {
+	if wait := b.records["p"].notBefore.Sub(now); wait < 5*time.Second || wait > 10*time.Second {
 		t.Fatalf("after 100 failures the wait is %v", wait)
 	}
 
-	b.served("p", false)
-	b.left("p", down, now)
-	if wait := b.known["p"].notBefore.Sub(now); wait > 200*time.Millisecond {
+	b.recordSuccess("p", false)
+	b.recordFault("p", down, now)
+	if wait := b.records["p"].notBefore.Sub(now); wait > 200*time.Millisecond {
 		t.Fatalf("after it served, the wait is %v", wait)
 	}
 }
@@ -52,21 +52,21 @@ func TestBookTakesTheNearestThatMayBeAsked(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	b := newPeerHistory(time.Minute)
 	peers := []peer.ID{"near", "far", "farther"}
-	down := &fault{reason: leftNetwork, err: errors.New("down")}
-	b.left("near", &fault{reason: leftOrder, err: errors.New("lie")}, now)
-	b.left("far", down, now)
-	if p, _ := b.choose(peers, now); p != "farther" {
+	down := &peerFault{reason: reasonNetwork, err: errors.New("down")}
+	b.recordFault("near", &peerFault{reason: reasonOrder, err: errors.New("lie")}, now)
+	b.recordFault("far", down, now)
+	if p, _ := b.firstAvailable(peers, now); p != "farther" {
 		t.Fatalf("chose %q", p)
 	}
-	if p, _ := b.choose(peers, now.Add(time.Second)); p != "far" {
+	if p, _ := b.firstAvailable(peers, now.Add(time.Second)); p != "far" {
 		t.Fatalf("chose %q", p)
 	}
-	if p, _ := b.choose(peers, now.Add(time.Minute)); p != "near" {
+	if p, _ := b.firstAvailable(peers, now.Add(time.Minute)); p != "near" {
 		t.Fatalf("chose %q", p)
 	}
-	b.keep(nil, now)
-	if p, wait := b.choose(nil, now); p != "" || wait != nobodyWait || len(b.known) != 0 {
-		t.Fatalf("with nobody to ask: %q, %v, %d remembered", p, wait, len(b.known))
+	b.forgetUnlisted(nil, now)
+	if p, wait := b.firstAvailable(nil, now); p != "" || wait != noPeersWait || len(b.records) != 0 {
+		t.Fatalf("with nobody to ask: %q, %v, %d remembered", p, wait, len(b.records))
 	}
 }
 
@@ -75,30 +75,32 @@ func TestClaimsCountByPeerAndOnlyWhereTheReplicaStands(t *testing.T) {
 	b := newPeerHistory(time.Minute)
 	peers := []peer.ID{"a", "b", "c"}
 	x, y := newClaim("entry 5", []byte("x")), newClaim("entry 5", []byte("y"))
-	says := func(p peer.ID, c *claim) { b.left(p, &fault{reason: leftEntry, err: errors.New("no"), claim: c}, now) }
+	says := func(p peer.ID, c *claim) {
+		b.recordFault(p, &peerFault{reason: reasonEntry, err: errors.New("no"), claim: c}, now)
+	}
 	says("a", x)
 	says("a", x)
 	says("b", y)
-	if n := b.claimants(*x, peers); n != 1 {
+	if n := b.countClaimants(*x, peers); n != 1 {
 		t.Fatalf("one peer, twice, counts %d", n)
 	}
 
 	says("b", x)
-	b.left("b", &fault{reason: leftNetwork, err: errors.New("down")}, now)
-	if n := b.claimants(*x, peers); n != 2 {
+	b.recordFault("b", &peerFault{reason: reasonNetwork, err: errors.New("down")}, now)
+	if n := b.countClaimants(*x, peers); n != 2 {
 		t.Fatalf("two peers, one of them down by now, count %d", n)
 	}
-	if n := b.claimants(*x, peers[1:]); n != 1 {
+	if n := b.countClaimants(*x, peers[1:]); n != 1 {
 		t.Fatalf("a peer that is none of the candidates counts: %d", n)
 	}
 
-	b.served("b", false)
-	if n := b.claimants(*x, peers); n != 1 {
+	b.recordSuccess("b", false)
+	if n := b.countClaimants(*x, peers); n != 1 {
 		t.Fatalf("a peer that serves us well now still counts: %d", n)
 	}
 
-	b.served("c", true)
-	if n := b.claimants(*x, peers); n != 0 {
+	b.recordSuccess("c", true)
+	if n := b.countClaimants(*x, peers); n != 0 {
 		t.Fatalf("after the replica moved, %d claims are left", n)
 	}
 	if *newClaim("entry 5", []byte("x")) != *x || *newClaim("entry 6", []byte("x")) == *x || *newClaim("seal 5", []byte("x")) == *x {

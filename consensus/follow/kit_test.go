@@ -320,7 +320,7 @@ func (n *mesh) open(_ context.Context, p peer.ID) (Stream, error) {
 
 // serves returns a handler that uses a server.
 func serves(srv *Server) handler {
-	return func(ctx context.Context, s Stream) error { return srv.handle(ctx, "follower", s) }
+	return func(ctx context.Context, s Stream) error { return srv.handleStream(ctx, "follower", s) }
 }
 
 // namedHost is a host that only has an ID.
@@ -362,7 +362,7 @@ func startWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...func(*Conf
 		OpenEntries: ParseEntries,
 		OnAdvance:   func(int64, bool) { r.advances.Add(1) },
 		OnExecuted:  func(*entry.Seal) {},
-		open:        n.open,
+		openStream:  n.open,
 	}
 
 	for _, c := range change {

@@ -131,7 +131,7 @@ func noGoroutines(t testing.TB) {
 		stacks := string(buf[:runtime.Stack(buf, true)])
 		for _, g := range strings.Split(stacks, "\n\n") {
 			if strings.Contains(g, "/consensus/follow.(*Follower)") || strings.Contains(g, "/consensus/follow.(*Server)") ||
-				strings.Contains(g, "/consensus/follow.(*Mirror)") || strings.Contains(g, "/consensus/follow.(*sender)") || strings.Contains(g, "/consensus/follow.awaitLeave") {
+				strings.Contains(g, "/consensus/follow.(*Mirror)") || strings.Contains(g, "/consensus/follow.(*sender)") || strings.Contains(g, "/consensus/follow.awaitDisconnect") {
 				return false
 			}
 		}
@@ -162,9 +162,9 @@ func TestOverLibp2p(t *testing.T) {
 	srv := serveOn(t, o, first)
 	r := followOn(t, fed, member, down.ID(), first.ID())
 	r.reaches(t, o)
-	if o.m.Size() != 5001 || metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)) == 0 {
+	if o.m.Size() != 5001 || metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonNetwork)) == 0 {
 		t.Fatalf("%d entries; the peer that is down was left %v times",
-			o.m.Size(), metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)))
+			o.m.Size(), metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonNetwork)))
 	}
 
 	for range 20 { // much more often than heartbeats
@@ -239,7 +239,7 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 		before := srv.streams.Stats().Refused
 		r := followOn(t, fed, h, voter.ID())
 		check.Eventually(t, patience, name+" is refused", func() bool {
-			return metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftRefused)) > 0
+			return metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(reasonRefused)) > 0
 		})
 		r.stop(t)
 		if srv.streams.Stats().Refused == before || srv.streams.Stats().Served != 0 {

@@ -41,9 +41,9 @@ func TestPausedMirror(t *testing.T) {
 			}
 
 			full.Store(true)
-			after(2 * pauseCheck)
+			after(2 * pauseCheckInterval)
 			o.grow(30).seal()
-			if st := after(3 * pauseCheck); st.Size != before.Size || st.Paused != "the disk is full" || !st.Open {
+			if st := after(3 * pauseCheckInterval); st.Size != before.Size || st.Paused != "the disk is full" || !st.Open {
 				t.Errorf("standby %v: while paused: %+v", standby, st)
 			}
 			if err := s.Of("a").Read(func(*fsm.View) error { return nil }); err != nil {
@@ -51,14 +51,14 @@ func TestPausedMirror(t *testing.T) {
 			}
 
 			s.SetStandby(!standby) // leadership changes; a paused mirror must not delay the others, or the shutdown
-			if st := after(3 * pauseCheck); st.Size != before.Size || st.Paused != "the disk is full" {
+			if st := after(3 * pauseCheckInterval); st.Size != before.Size || st.Paused != "the disk is full" {
 				t.Errorf("standby %v: while paused in the other mode: %+v", standby, st)
 			}
 
 			s.SetStandby(standby)
-			after(pauseCheck)
+			after(pauseCheckInterval)
 			full.Store(false)
-			if st := after(3 * pauseCheck); st.Size != size() || st.Paused != "" || st.Rebuilt != 0 {
+			if st := after(3 * pauseCheckInterval); st.Size != size() || st.Paused != "" || st.Rebuilt != 0 {
 				t.Errorf("standby %v: afterward: %+v, want %d entries", standby, st, size())
 			}
 			closeMirrors(t, s)
@@ -80,7 +80,7 @@ func TestDamagedMirrorMakesRoom(t *testing.T) {
 			}
 		})
 
-		<-time.After(3 * pauseCheck)
+		<-time.After(3 * pauseCheckInterval)
 		synctest.Wait()
 		if _, discarded := d.count("a"); discarded == 0 {
 			t.Errorf("the mirror is still there: %+v", s.Of("a").Status())

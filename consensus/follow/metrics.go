@@ -6,31 +6,31 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 )
 
-// of returns the label that says whose ledger a metric is about. The label region is left to Prometheus, for the region
-// of the node.
-func of(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
+// ledgerLabel returns the label that says whose ledger a metric is about. The label region is left to Prometheus, for
+// the region of the node.
+func ledgerLabel(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
 
 type serverMetrics struct {
-	open  prometheus.Gauge
-	count prometheus.Counter
-	bytes prometheus.Counter
-	seals prometheus.Counter
-	ended *prometheus.CounterVec // by reason, of a closed set
+	streams prometheus.Gauge
+	entries prometheus.Counter
+	bytes   prometheus.Counter
+	seals   prometheus.Counter
+	ended   *prometheus.CounterVec // by reason, of a closed set
 }
 
 func newServerMetrics(cfg *ServerConfig) *serverMetrics {
-	s := instrument.New(cfg.Metrics, "bizra_entries_server", of(cfg.Region))
+	s := instrument.New(cfg.Metrics, "bizra_entries_server", ledgerLabel(cfg.Region))
 	return &serverMetrics{
-		open:  s.Gauge("streams", "Number of followers currently being served."),
-		count: s.Counter("entries_total", "Entries sent to followers."),
-		bytes: s.Counter("bytes_total", "Bytes of entries sent to followers."),
-		seals: s.Counter("seals_total", "Checkpoints sent to followers."),
-		ended: s.Counters("ended_total", "Streams closed, by reason.", "reason"),
+		streams: s.Gauge("streams", "Number of followers currently being served."),
+		entries: s.Counter("entries_total", "Entries sent to followers."),
+		bytes:   s.Counter("bytes_total", "Bytes of entries sent to followers."),
+		seals:   s.Counter("seals_total", "Checkpoints sent to followers."),
+		ended:   s.Counters("ended_total", "Streams closed, by reason.", "reason"),
 	}
 }
 
-func (m *serverMetrics) sent(f *frame) {
-	m.count.Add(float64(len(f.Entries)))
+func (m *serverMetrics) recordSent(f *frame) {
+	m.entries.Add(float64(len(f.Entries)))
 	m.bytes.Add(float64(entryBytes(f.Entries)))
 	if f.Seal != nil {
 		m.seals.Inc()
@@ -39,16 +39,16 @@ func (m *serverMetrics) sent(f *frame) {
 
 type followerMetrics struct {
 	*instrument.Set
-	count   prometheus.Counter
-	bytes   prometheus.Counter
-	seals   prometheus.Counter
-	left    *prometheus.CounterVec // by reason, of a closed set
-	early   prometheus.Counter
-	refused *prometheus.CounterVec // by code, of a closed set
+	entries   prometheus.Counter
+	bytes     prometheus.Counter
+	seals     prometheus.Counter
+	peersLeft *prometheus.CounterVec // by reason, of a closed set
+	early     prometheus.Counter
+	refused   *prometheus.CounterVec // by code, of a closed set
 }
 
 func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetrics {
-	set := instrument.New(cfg.Metrics, "bizra_follow", of(cfg.Region))
+	set := instrument.New(cfg.Metrics, "bizra_follow", ledgerLabel(cfg.Region))
 	gauge := func(name, help string, value func(FollowerStatus) float64) {
 		set.GaugeFunc(name, help, func() float64 { return value(status()) })
 	}
@@ -70,11 +70,11 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 		return instrument.Bool(s.Diverged != "")
 	})
 	return &followerMetrics{
-		Set:   set,
-		count: set.Counter("entries_total", "Entries received from peers and replayed."),
-		bytes: set.Counter("bytes_total", "Bytes of entries received from peers."),
-		seals: set.Counter("seals_total", "Checkpoints received from peers that matched the replica's checkpoints."),
-		left: set.Counters("peers_left_total", "Number of times the follower disconnected a peer, by reason.",
+		Set:     set,
+		entries: set.Counter("entries_total", "Entries received from peers and replayed."),
+		bytes:   set.Counter("bytes_total", "Bytes of entries received from peers."),
+		seals:   set.Counter("seals_total", "Checkpoints received from peers that matched the replica's checkpoints."),
+		peersLeft: set.Counters("peers_left_total", "Number of times the follower disconnected a peer, by reason.",
 			"reason"),
 		early: set.Counter("early_total", "Number of times an entry from another region was delayed because its "+
 			"log time was more than 10 s ahead of the local clock."),

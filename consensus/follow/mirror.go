@@ -26,20 +26,20 @@ var (
 	// ErrNoMirror means that the mirror is not open.
 	ErrNoMirror = errors.New("the mirror of that region's ledger is not open")
 
-	errPaused = errors.New("the mirror is paused")
-	errKept   = errors.New("keeping this mirror because this region voted for its entries")
+	errPaused     = errors.New("the mirror is paused")
+	errMirrorKept = errors.New("keeping this mirror because this region voted for its entries")
 )
 
 // Mirror is a replica of another region's ledger and state, computed by replaying all entries. Its methods are
 // safe for concurrent use.
 type Mirror struct {
-	region  string
-	set     *Mirrors
-	feed    *Feed
-	metrics *instrument.Set
-	rebuilt prometheus.Counter
-	signed  expectation
-	sync    *StateSync // may be nil
+	region      string
+	parent      *Mirrors
+	feed        *Feed
+	metrics     *instrument.Set
+	rebuilt     prometheus.Counter
+	checkpoints checkpointTracker
+	sync        *StateSync // may be nil
 
 	silenceCheck periodic.Task
 
@@ -47,27 +47,27 @@ type Mirror struct {
 	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
 	replica   MirrorReplica // nil while closed
 
-	mu           sync.Mutex   // guards the fields below
-	status       MirrorStatus // without the follower's part
-	follower     *Follower
-	stop         context.CancelCauseFunc // ends following; nil while the mirror does not follow
-	unreadable   bool                    // a reader reported an error while the mirror was a standby
-	closeErr     error
-	lastSigned   int64         // size of the last checkpoint from ExpectCheckpoint
-	lacksSince   time.Time     // see [Mirror.lacksSigned]
-	silenceLimit time.Duration // see [checkpointSilenceMax]
+	mu               sync.Mutex   // guards the fields below
+	status           MirrorStatus // without the follower's part
+	follower         *Follower
+	stopFollowing    context.CancelCauseFunc // ends following; nil while the mirror does not follow
+	unreadable       bool                    // a reader reported an error while the mirror was a standby
+	closeErr         error
+	lastSignedSize   int64         // size of the last checkpoint from ExpectCheckpoint
+	lacksSignedSince time.Time     // see [Mirror.lacksSignedCheckpoint]
+	silenceLimit     time.Duration // see [checkpointSilenceMax]
 
 	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
-	updatedAt  time.Time // last update as a standby; before the first, when it became one
-	retryAt    time.Time // no update as a standby before this time
-	voters     []registry.Voter
-	failures   int           // in a row
-	suspect    bool          // the replica failed and must be checked before it is used again
-	soundAt    int64         // size at the last successful check; -1: none
-	notBefore  time.Time     // earliest time to discard the mirror
-	rebuildIn  time.Duration // time until it may be discarded again
-	discarding error         // why the mirror must be discarded before it is opened
-	halted     error         // the panic after which the mirror stays closed
+	updatedAt        time.Time // last update as a standby; before the first, when it became one
+	retryAt          time.Time // no update as a standby before this time
+	voters           []registry.Voter
+	failures         int           // in a row
+	needsCheck       bool          // the replica failed and must be checked before it is used again
+	checkedSize      int64         // size at the last successful check; -1: none
+	discardNotBefore time.Time     // earliest time to discard the mirror
+	rebuildBackoff   time.Duration // time until it may be discarded again
+	discardReason    error         // why the mirror must be discarded before it is opened
+	haltErr          error         // the panic after which the mirror stays closed
 }
 
 // MirrorStatus describes a mirror.
@@ -85,44 +85,44 @@ type MirrorStatus struct {
 	Unverified checkpoint.StateID
 }
 
-func newMirror(s *Mirrors, region string) *Mirror {
-	c := &Mirror{region: region, set: s, feed: NewFeed(0), soundAt: -1}
-	c.status.Region = region
-	if s.cfg.Sync != nil {
-		c.sync = s.cfg.Sync(region)
+func newMirror(parent *Mirrors, region string) *Mirror {
+	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
+	m.status.Region = region
+	if parent.cfg.Sync != nil {
+		m.sync = parent.cfg.Sync(region)
 	}
 
-	c.metrics = instrument.New(s.cfg.Metrics, "bizra_mirror", of(region))
-	c.rebuilt = c.metrics.Counter("rebuilt_total",
+	m.metrics = instrument.New(parent.cfg.Metrics, "bizra_mirror", ledgerLabel(region))
+	m.rebuilt = m.metrics.Counter("rebuilt_total",
 		"Number of times the mirror of another region's ledger was discarded and rebuilt.")
-	c.metrics.Flag("open", "1 while the mirror of another region's ledger is open.", func() bool {
-		return c.Status().Open
+	m.metrics.Flag("open", "1 while the mirror of another region's ledger is open.", func() bool {
+		return m.Status().Open
 	})
-	c.metrics.Flag("paused", "1 while mirroring of another region's ledger is paused because disk space is low or "+
+	m.metrics.Flag("paused", "1 while mirroring of another region's ledger is paused because disk space is low or "+
 		"there is evidence against that region.", func() bool {
-		return c.Status().Paused != ""
+		return m.Status().Paused != ""
 	})
-	c.metrics.Flag("blamed", "1 while most of a region's nodes are sending entries or checkpoints that fail "+
+	m.metrics.Flag("blamed", "1 while most of a region's nodes are sending entries or checkpoints that fail "+
 		"replay, or after a panic has stopped its mirror.",
 		func() bool {
-			return c.Status().Blame != nil
+			return m.Status().Blame != nil
 		})
-	c.silenceCheck.Start(silenceCheckIdle, c.checkSilence)
-	return c
+	m.silenceCheck.Start(silenceCheckIdle, m.checkSilence)
+	return m
 }
 
 // Status returns the mirror's status.
-func (c *Mirror) Status() MirrorStatus {
-	c.mu.Lock()
-	st := c.status
-	f := c.follower
-	c.mu.Unlock()
+func (m *Mirror) Status() MirrorStatus {
+	m.mu.Lock()
+	st := m.status
+	f := m.follower
+	m.mu.Unlock()
 
 	if st.Blame != nil {
 		st.Unverified = cmp.Or(st.Blame.Unverified, st.Unverified)
 	}
 
-	st.Standby = c.set.standby.Load()
+	st.Standby = m.parent.standby.Load()
 	if f != nil {
 		st.FollowerStatus = f.Status()
 	}
@@ -130,36 +130,36 @@ func (c *Mirror) Status() MirrorStatus {
 }
 
 // Read calls fn with the current state.
-func (c *Mirror) Read(fn func(*fsm.View) error) error {
-	c.replicaMu.RLock()
-	defer c.replicaMu.RUnlock()
-	if c.replica == nil {
-		return fmt.Errorf("region %q: %w", c.region, ErrNoMirror)
+func (m *Mirror) Read(fn func(*fsm.View) error) error {
+	m.replicaMu.RLock()
+	defer m.replicaMu.RUnlock()
+	if m.replica == nil {
+		return fmt.Errorf("region %q: %w", m.region, ErrNoMirror)
 	}
-	return fsm.WithView(c.replica, fn)
+	return fsm.WithView(m.replica, fn)
 }
 
 // Suspect reports that reading the mirror failed. The mirror is closed and checked before it is used again. If it is
 // damaged, it is built again.
-func (c *Mirror) Suspect(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.stop != nil {
-		c.stop(fmt.Errorf("%w: it cannot be read: %w", ErrReplica, err))
+func (m *Mirror) Suspect(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stopFollowing != nil {
+		m.stopFollowing(fmt.Errorf("%w: it cannot be read: %w", ErrReplica, err))
 		return
 	}
-	c.unreadable = c.status.Open
+	m.unreadable = m.status.Open
 }
 
 // run follows the region until ctx ends. After a failure it waits, and then opens or rebuilds the mirror.
-func (c *Mirror) run(ctx context.Context) {
-	log := c.set.cfg.Logger.With("mirror_of", c.region)
+func (m *Mirror) run(ctx context.Context) {
+	log := m.parent.cfg.Logger.With("mirror_of", m.region)
 	for ctx.Err() == nil {
-		if waited := c.paused(ctx); waited {
+		if waited := m.waitWhilePaused(ctx); waited {
 			continue
 		}
 
-		moved, err := c.follow(ctx)
+		advanced, err := m.openAndFollow(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -167,18 +167,18 @@ func (c *Mirror) run(ctx context.Context) {
 			continue
 		}
 
-		c.failed(err)
-		if c.halted != nil {
+		m.recordFailure(err)
+		if m.haltErr != nil {
 			return
 		}
-		if moved {
-			c.failures = 0
+		if advanced {
+			m.failures = 0
 		}
 
-		c.failures++
-		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
-		if c.discarding != nil {
-			wait = max(0, time.Until(c.notBefore))
+		m.failures++
+		wait := periodic.Backoff(reopenMin, reopenMax, m.failures)
+		if m.discardReason != nil {
+			wait = max(0, time.Until(m.discardNotBefore))
 			log.Error("discarding and rebuilding the mirror of another region's ledger",
 				"wait", wait, "error", err)
 		} else {
@@ -186,168 +186,168 @@ func (c *Mirror) run(ctx context.Context) {
 				"wait", wait, "error", err)
 		}
 
-		if errors.Is(err, errKept) {
-			c.waitReadable(ctx, wait)
+		if errors.Is(err, errMirrorKept) {
+			m.sleepWhileReadable(ctx, wait)
 		} else {
 			_ = periodic.Sleep(ctx, wait) // if ctx has ended, so does the loop
 		}
 	}
 }
 
-// waitReadable waits with an open mirror. If its region returns with new keys, this mirror shows whether it has changed
-// what it recorded.
-func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
-	blame := c.Status().Blame
-	if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
-		c.failed(err)
+// sleepWhileReadable waits with an open mirror. If its region returns with new keys, this mirror shows whether it has
+// changed what it recorded.
+func (m *Mirror) sleepWhileReadable(ctx context.Context, wait time.Duration) {
+	blame := m.Status().Blame
+	if err := m.openStandby(ctx); err != nil && ctx.Err() == nil {
+		m.recordFailure(err)
 	}
 	// Opening a mirror clears its blame, so restore that.
 	if blame != nil {
-		c.note(func(st *MirrorStatus) { st.Blame = blame })
-		c.set.cfg.OnRefused(blame)
+		m.setStatus(func(st *MirrorStatus) { st.Blame = blame })
+		m.parent.cfg.OnRefused(blame)
 	}
 	_ = periodic.Sleep(ctx, wait) // if ctx has ended, so does the loop
-	c.closeStandby()
+	m.closeStandby()
 }
 
-// follow opens the mirror and follows until that fails, or state sync has replaced the store. It reports whether the
-// mirror has advanced.
-func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
-	replica, err := c.open(ctx)
+// openAndFollow opens the mirror and follows until that fails, or state sync has replaced the store. It reports whether
+// the mirror has advanced.
+func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
+	replica, err := m.openReplica(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	from := replica.Size()
-	cfg := c.followerConfig(replica)
-	cfg.signed = &c.signed
-	cfg.OnRefused = func(r *Refusal) error { return c.refused(ctx, replica, r) }
+	initialSize := replica.Size()
+	cfg := m.followerConfig(replica)
+	cfg.checkpoints = &m.checkpoints
+	cfg.OnRefused = func(r *Refusal) error { return m.handleRefusal(ctx, replica, r) }
 	f, err := New(cfg)
 	if err != nil {
 		return false, errors.Join(err, replica.Close())
 	}
 
-	following, stop := context.WithCancelCause(ctx)
-	c.attach(replica, f, stop)
-	var watch periodic.Task
-	watch.Start(pauseCheck, func() time.Duration { return c.checkPause(stop) })
-	defer watch.Stop()
+	followCtx, stop := context.WithCancelCause(ctx)
+	m.attachReplica(replica, f, stop)
+	var pauseWatch periodic.Task
+	pauseWatch.Start(pauseCheckInterval, func() time.Duration { return m.checkPause(stop) })
+	defer pauseWatch.Stop()
 	defer stop(nil)
 
-	stopVerifier := c.startVerifier(following, replica)
-	err = f.Run(following)
+	stopVerifier := m.startVerifier(followCtx, replica)
+	err = f.Run(followCtx)
 	stopVerifier()
 
-	if ctx.Err() == nil && following.Err() != nil && !isPanic(err) {
-		err = context.Cause(following)
+	if ctx.Err() == nil && followCtx.Err() != nil && !isPanic(err) {
+		err = context.Cause(followCtx)
 	}
-	if fork, ok := errors.AsType[*forked](err); ok {
+	if fork, ok := errors.AsType[*forkError](err); ok {
 		f.demoteForgers()
-		err = c.rewritten(ctx, f, fork)
+		err = m.handleFork(ctx, f, fork)
 	}
 	if errors.Is(err, ErrContradicted) {
 		// The snapshot's certificate speaks for the whole region.
-		err = c.blameFork(&forked{agreeing: 1, peers: 1, at: replica.Size(), err: err})
+		err = m.blameFork(&forkError{agreeing: 1, peers: 1, size: replica.Size(), err: err})
 	}
 	if errors.Is(err, errLockUnproven) {
-		err = c.keepAndBlame(&Refusal{
-			Origin:   c.region,
+		err = m.keepAndBlame(&Refusal{
+			Origin:   m.region,
 			Index:    replica.Size(),
 			Code:     RefusedUnproven,
-			Detail:   cut(err.Error()),
+			Detail:   truncateError(err.Error()),
 			Agreeing: 1,
 			Peers:    1,
 		}, err)
 	}
 	if errors.Is(err, ErrSynced) {
-		return true, c.swap()
+		return true, m.swapStore()
 	}
 
-	moved = replica.Size() > from
-	return moved, errors.Join(err, c.detach(replica))
+	advanced = replica.Size() > initialSize
+	return advanced, errors.Join(err, m.detachReplica(replica))
 }
 
-// swap closes the replica, and replaces its store by the one from state sync.
-func (c *Mirror) swap() error {
-	if err := c.detach(c.replica); err != nil {
+// swapStore closes the replica, and replaces its store by the one from state sync.
+func (m *Mirror) swapStore() error {
+	if err := m.detachReplica(m.replica); err != nil {
 		return err
 	}
-	return c.sync.Swap()
+	return m.sync.Swap()
 }
 
-func (c *Mirror) followerConfig(replica MirrorReplica) Config {
-	cfg := &c.set.cfg
+func (m *Mirror) followerConfig(replica MirrorReplica) Config {
+	cfg := &m.parent.cfg
 	return Config{
-		Host:        cfg.Host,
-		Region:      c.region,
-		Replica:     replicaInTurn{replica, c.region, c.set.turns},
-		Foreign:     true,
-		Sync:        c.sync,
-		lock:        c.lock,
-		bound:       c.bound,
-		inform:      c.inform,
-		awaitOwn:    c.awaitOwn,
-		afterFrame:  c.certifier(replica),
-		Peers:       c.peers,
-		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
-		OnExecuted:  c.executed,
-		avoidFor:    cfg.avoidFor,
-		Wall:        cfg.Wall,
-		OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries),
-		Frames:      cfg.Frames,
-		Metrics:     cfg.Metrics,
-		Logger:      cfg.Logger,
-		open:        cfg.open,
+		Host:               cfg.Host,
+		Region:             m.region,
+		Replica:            limitedReplica{replica, m.region, m.parent.limiter},
+		Foreign:            true,
+		Sync:               m.sync,
+		lock:               m.attestationLock,
+		retainedHead:       m.retainedHead,
+		prepareLightClient: m.prepareLightClient,
+		awaitOwnRegion:     m.awaitOwnRegion,
+		afterFrame:         m.certificateRecorder(replica),
+		Peers:              m.peers,
+		OnAdvance:          func(size int64, sealed bool) { m.handleAdvance(replica, size, sealed) },
+		OnExecuted:         m.handleSeal,
+		avoidFor:           cfg.avoidFor,
+		Wall:               cfg.Wall,
+		OpenEntries:        m.parent.limiter.wrapParser(m.region, cfg.OpenEntries),
+		Frames:             cfg.Frames,
+		Metrics:            cfg.Metrics,
+		Logger:             cfg.Logger,
+		openStream:         cfg.openStream,
 	}
 }
 
-// certifier returns a function that records the region's certificates in a replica. A mirror needs them to write
-// snapshots and to prune.
-func (c *Mirror) certifier(replica MirrorReplica) func(sealedSize int64) error {
+// certificateRecorder returns a function that records the region's certificates in a replica. A mirror needs them to
+// write snapshots and to prune.
+func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int64) error {
 	stored, hasStore := replica.(*storedMirror)
-	if !hasStore || c.set.cfg.Certificate == nil {
+	if !hasStore || m.parent.cfg.Certificate == nil {
 		return nil
 	}
 
-	var size, recorded int64
+	var pendingSize, recordedSize int64
 	var note []byte
 	return func(sealedSize int64) error {
 		// Hold on to a certificate until its seal comes, because a mirror that lags would never reach the latest.
-		if size <= recorded {
-			size, note = c.set.cfg.Certificate(c.region)
+		if pendingSize <= recordedSize {
+			pendingSize, note = m.parent.cfg.Certificate(m.region)
 		}
-		if size <= recorded || size > sealedSize {
+		if pendingSize <= recordedSize || pendingSize > sealedSize {
 			return nil
 		}
 
-		recorded = size
+		recordedSize = pendingSize
 		_, err := stored.ApplyCertificate(note)
 		return err
 	}
 }
 
-// failed records an error and decides what must happen before the mirror is used again.
-func (c *Mirror) failed(err error) {
-	c.note(func(st *MirrorStatus) { st.Error = cut(err.Error()) })
+// recordFailure records an error and decides what must happen before the mirror is used again.
+func (m *Mirror) recordFailure(err error) {
+	m.setStatus(func(st *MirrorStatus) { st.Error = truncateError(err.Error()) })
 	if cause, panicked := errors.AsType[*panicError](err); panicked {
-		c.halt(cause)
+		m.haltAfterPanic(cause)
 		return
 	}
 
 	if errors.Is(err, ErrMirrorUnusable) || errors.Is(err, ErrForked) {
-		c.discarding = err
+		m.discardReason = err
 	} else {
-		c.suspect = c.suspect || errors.Is(err, ErrReplica)
+		m.needsCheck = m.needsCheck || errors.Is(err, ErrReplica)
 	}
 }
 
-// rewritten decides about a mirror if its region has another ledger now. If the mirror must be kept, the region is
+// handleFork decides about a mirror if its region has another ledger now. If the mirror must be kept, the region is
 // blamed.
-func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error {
+func (m *Mirror) handleFork(ctx context.Context, f *Follower, fork *forkError) error {
 	var keep int64
 	var root tlog.Hash
-	err := c.Read(func(v *fsm.View) (err error) {
-		keep, err = c.set.cfg.Keep(c.region, v)
+	err := m.Read(func(v *fsm.View) (err error) {
+		keep, err = m.parent.cfg.Keep(m.region, v)
 		if err == nil && keep > 0 {
 			root, err = v.Ledger().Root(keep)
 		}
@@ -358,60 +358,60 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	}
 
 	// Later entries may be one peer's lie. Discarding them loses nothing.
-	if keep == 0 || f.mostHave(ctx, keep, root) {
+	if keep == 0 || f.majorityHasPrefix(ctx, keep, root) {
 		return fork
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return c.blameFork(fork)
+	return m.blameFork(fork)
 }
 
-// blameFork reports that the region has dropped entries that were voted for, and returns [errKept].
-func (c *Mirror) blameFork(fork *forked) error {
-	return c.keepAndBlame(&Refusal{
-		Origin:   c.region,
-		Index:    fork.at,
+// blameFork reports that the region has dropped entries that were voted for, and returns [errMirrorKept].
+func (m *Mirror) blameFork(fork *forkError) error {
+	return m.keepAndBlame(&Refusal{
+		Origin:   m.region,
+		Index:    fork.size,
 		Code:     RefusedRewritten,
-		Detail:   cut(fork.Error()),
+		Detail:   truncateError(fork.Error()),
 		Agreeing: fork.agreeing,
 		Peers:    fork.peers,
 	}, fork.err)
 }
 
-// keepAndBlame raises an alarm about the region, and returns [errKept] with its cause.
-func (c *Mirror) keepAndBlame(r *Refusal, cause error) error {
-	c.note(func(st *MirrorStatus) { st.Blame = r })
-	c.set.cfg.OnRefused(r)
-	return fmt.Errorf("%w: %w", errKept, cause)
+// keepAndBlame raises an alarm about the region, and returns [errMirrorKept] with its cause.
+func (m *Mirror) keepAndBlame(r *Refusal, cause error) error {
+	m.setStatus(func(st *MirrorStatus) { st.Blame = r })
+	m.parent.cfg.OnRefused(r)
+	return fmt.Errorf("%w: %w", errMirrorKept, cause)
 }
 
-// open opens the replica. If necessary, it discards or checks the replica first.
-func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
-	if c.halted != nil {
-		return nil, c.halted
+// openReplica opens the replica. If necessary, it discards or checks the replica first.
+func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
+	if m.haltErr != nil {
+		return nil, m.haltErr
 	}
 
 	select {
-	case c.set.opens <- struct{}{}:
-		defer func() { <-c.set.opens }()
+	case m.parent.openSlots <- struct{}{}:
+		defer func() { <-m.parent.openSlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 
-	if c.discarding != nil {
-		if err := c.set.cfg.Discard(c.region); err != nil {
-			return nil, fmt.Errorf("discard the mirror of region %q: %w", c.region, err)
+	if m.discardReason != nil {
+		if err := m.parent.cfg.Discard(m.region); err != nil {
+			return nil, fmt.Errorf("discard the mirror of region %q: %w", m.region, err)
 		}
 
-		c.discarding = nil
-		c.suspect = false
-		c.soundAt = -1
-		c.size.Store(0)
-		c.rebuildIn = min(max(2*c.rebuildIn, rebuildMin), rebuildMax)
-		c.notBefore = time.Now().Add(c.rebuildIn)
-		c.rebuilt.Inc()
-		c.note(func(st *MirrorStatus) {
+		m.discardReason = nil
+		m.needsCheck = false
+		m.checkedSize = -1
+		m.size.Store(0)
+		m.rebuildBackoff = min(max(2*m.rebuildBackoff, rebuildMin), rebuildMax)
+		m.discardNotBefore = time.Now().Add(m.rebuildBackoff)
+		m.rebuilt.Inc()
+		m.setStatus(func(st *MirrorStatus) {
 			st.Rebuilt++
 			st.Seal = nil
 			st.Blame = nil
@@ -419,128 +419,128 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 	}
 
 	var replica MirrorReplica
-	err := recovering(func() (err error) {
-		replica, err = c.set.cfg.Open(c.region)
+	err := catchPanic(func() (err error) {
+		replica, err = m.parent.cfg.Open(m.region)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open the mirror of region %q: %w", c.region, err)
+		return nil, fmt.Errorf("open the mirror of region %q: %w", m.region, err)
 	}
-	if c.suspect {
-		if err := c.check(ctx, replica); err != nil {
+	if m.needsCheck {
+		if err := m.checkReplica(ctx, replica); err != nil {
 			return nil, errors.Join(err, replica.Close())
 		}
-		c.suspect = false
+		m.needsCheck = false
 	}
 
 	return replica, nil
 }
 
-func (c *Mirror) check(ctx context.Context, replica MirrorReplica) error {
-	err := recovering(func() error { return replica.Check(ctx) })
+func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error {
+	err := catchPanic(func() error { return replica.Check(ctx) })
 	switch {
 	case isPanic(err):
 		return err
 	case err == nil:
-		c.soundAt = replica.Size()
+		m.checkedSize = replica.Size()
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
 	default:
-		return unusable(err)
+		return markUnusable(err)
 	}
 }
 
-// attach makes an open replica readable and announces its state. f and stop are nil for a standby.
-func (c *Mirror) attach(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
-	c.replicaMu.Lock()
-	c.replica = replica
-	c.replicaMu.Unlock()
+// attachReplica makes an open replica readable and announces its state. f and stop are nil for a standby.
+func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
+	m.replicaMu.Lock()
+	m.replica = replica
+	m.replicaMu.Unlock()
 
 	// After an error, last is nil, and the follower will report the error.
 	last, _ := fsm.Query(replica, (*fsm.View).LastSeal)
-	c.mu.Lock()
-	c.follower = f
-	c.stop = stop
-	c.status.Open = true
-	c.status.Seal = last
-	c.unreadable = false
-	c.status.Size = replica.Size()
-	c.mu.Unlock()
+	m.mu.Lock()
+	m.follower = f
+	m.stopFollowing = stop
+	m.status.Open = true
+	m.status.Seal = last
+	m.unreadable = false
+	m.status.Size = replica.Size()
+	m.mu.Unlock()
 
-	c.advanced(replica, replica.Size(), true)
+	m.handleAdvance(replica, replica.Size(), true)
 	if last != nil {
-		c.set.cfg.OnOpened(c.region)
+		m.parent.cfg.OnOpened(m.region)
 	}
 }
 
-func (c *Mirror) detach(replica MirrorReplica) error {
-	c.replicaMu.Lock()
-	c.replica = nil
-	c.replicaMu.Unlock()
+func (m *Mirror) detachReplica(replica MirrorReplica) error {
+	m.replicaMu.Lock()
+	m.replica = nil
+	m.replicaMu.Unlock()
 
 	err := replica.Close()
-	c.setFollower(nil)
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	m.setFollower(nil)
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	c.stop = nil
-	c.status.Open = false
-	c.status.Unverified = checkpoint.StateID{}
-	c.closeErr = err
+	m.stopFollowing = nil
+	m.status.Open = false
+	m.status.Unverified = checkpoint.StateID{}
+	m.closeErr = err
 	return err
 }
 
-// advanced is called after each commit and each seal.
-func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
-	c.size.Store(size)
+// handleAdvance is called after each commit and each seal.
+func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
+	m.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
 	same := func(a, b registry.Voter) bool {
 		return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses)
 	}
 	// If reading failed, the follower will report the error.
-	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) {
-		c.voters = voters
-		c.set.setVoters(c.region, voters)
-		if onVoters := c.set.cfg.OnVoters; onVoters != nil {
-			onVoters(c.region, voters)
+	if err == nil && size > 0 && !slices.EqualFunc(voters, m.voters, same) {
+		m.voters = voters
+		m.parent.setVoters(m.region, voters)
+		if onVoters := m.parent.cfg.OnVoters; onVoters != nil {
+			onVoters(m.region, voters)
 		}
 	}
-	c.note(func(st *MirrorStatus) { st.Blame = nil })
-	c.feed.Advance(size, sealed)
+	m.setStatus(func(st *MirrorStatus) { st.Blame = nil })
+	m.feed.Advance(size, sealed)
 }
 
-func (c *Mirror) executed(s *entry.Seal) {
-	c.note(func(st *MirrorStatus) { st.Seal = s })
-	c.resetSilenceLimit()
-	c.set.cfg.OnExecuted(c.region, s)
+func (m *Mirror) handleSeal(s *entry.Seal) {
+	m.setStatus(func(st *MirrorStatus) { st.Seal = s })
+	m.resetSilenceLimit()
+	m.parent.cfg.OnExecuted(m.region, s)
 }
 
-// refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the
-// mirror.
-func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refusal) error {
+// handleRefusal reports what the region sends and re-execution refuses. Before it blames the whole region, it checks
+// the mirror.
+func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Refusal) error {
 	// If an unverified state gives other results than its region, it may be the one that is false.
 	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
-		if _, verified, err := c.isVerified(replica); err == nil && !verified {
+		if _, verified, err := m.isVerified(replica); err == nil && !verified {
 			return fmt.Errorf("%w: its imported state is unverified and differs from its region: %s",
 				ErrMirrorUnusable, r.Detail)
 		}
 	}
 
-	if r.HasMajority() && c.soundAt != replica.Size() {
-		if err := c.check(ctx, replica); err != nil {
+	if r.HasMajority() && m.checkedSize != replica.Size() {
+		if err := m.checkReplica(ctx, replica); err != nil {
 			return err
 		}
 	}
 	if r.HasMajority() {
-		c.note(func(st *MirrorStatus) { st.Blame = r })
+		m.setStatus(func(st *MirrorStatus) { st.Blame = r })
 	}
-	c.set.cfg.OnRefused(r)
+	m.parent.cfg.OnRefused(r)
 	return nil
 }
 
-func (c *Mirror) note(change func(*MirrorStatus)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	change(&c.status)
+func (m *Mirror) setStatus(change func(*MirrorStatus)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.status)
 }

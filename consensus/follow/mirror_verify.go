@@ -26,17 +26,17 @@ const (
 	voucherGrace = 30 * time.Second
 )
 
-// verifier verifies the state of one open mirror.
-type verifier struct {
+// stateVerifier verifies the state of one open mirror.
+type stateVerifier struct {
 	mirror  *Mirror
 	replica *storedMirror
 
-	failures int  // in a row
-	waiting  lack // since when the mirror has been unverified at its present certificate
+	failures   int          // in a row
+	unverified progressMark // since when the mirror has been unverified at its present certificate
 }
 
 // newVerifier returns nil if the replica was replayed from entry 0.
-func (c *Mirror) newVerifier(replica MirrorReplica) *verifier {
+func (m *Mirror) newVerifier(replica MirrorReplica) *stateVerifier {
 	stored, hasStore := replica.(*storedMirror)
 	if !hasStore {
 		return nil
@@ -46,12 +46,12 @@ func (c *Mirror) newVerifier(replica MirrorReplica) *verifier {
 	if err == nil && list.VersionAt(0) == fsm.AnyVersion {
 		return nil
 	}
-	return &verifier{mirror: c, replica: stored}
+	return &stateVerifier{mirror: m, replica: stored}
 }
 
 // startVerifier keeps a replica verified. Call stop before the replica is closed.
-func (c *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop func()) {
-	verifier := c.newVerifier(replica)
+func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop func()) {
+	verifier := m.newVerifier(replica)
 	if verifier == nil {
 		return func() {}
 	}
@@ -67,18 +67,18 @@ func (c *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop
 }
 
 // poll verifies the state if necessary, and returns the delay until the next call.
-func (v *verifier) poll(ctx context.Context) time.Duration {
-	err := recovering(func() error { return v.verify(ctx) })
+func (v *stateVerifier) poll(ctx context.Context) time.Duration {
+	err := catchPanic(func() error { return v.verify(ctx) })
 	if err == nil {
 		v.failures = 0
-		v.waiting = lack{}
+		v.unverified = progressMark{}
 		return verifyInterval
 	}
 
-	v.mirror.set.cfg.Logger.Debug("mirror state not verified yet",
+	v.mirror.parent.cfg.Logger.Debug("mirror state not verified yet",
 		"mirror_of", v.mirror.region, "error", err)
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok && ctx.Err() == nil {
-		v.report(unvouched)
+		v.reportUnvouched(unvouched)
 	}
 
 	v.failures++
@@ -86,8 +86,8 @@ func (v *verifier) poll(ctx context.Context) time.Duration {
 }
 
 // verify returns nil if the mirror has a verification under the active keys of this node's region, or has just got one.
-func (v *verifier) verify(ctx context.Context) error {
-	cfg := &v.mirror.set.cfg
+func (v *stateVerifier) verify(ctx context.Context) error {
+	cfg := &v.mirror.parent.cfg
 	doc, verified, err := v.mirror.isVerified(v.replica)
 	if err != nil || verified {
 		return err
@@ -100,7 +100,7 @@ func (v *verifier) verify(ctx context.Context) error {
 
 	// The argument counts regions that were late, not voters. So the region itself must still have had these keys
 	// after the signatures arrived.
-	if err := v.mirror.awaitOwn(ctx); err != nil {
+	if err := v.mirror.awaitOwnRegion(ctx); err != nil {
 		return err
 	}
 	latest, err := fsm.Query(cfg.Own, (*fsm.View).Document)
@@ -117,13 +117,13 @@ func (v *verifier) verify(ctx context.Context) error {
 
 	cfg.Logger.Info("verified the mirror's imported state under the active keys",
 		"mirror_of", v.mirror.region, "size", size, "version", doc.Version)
-	v.mirror.note(func(st *MirrorStatus) { st.Unverified = checkpoint.StateID{} })
+	v.mirror.setStatus(func(st *MirrorStatus) { st.Unverified = checkpoint.StateID{} })
 	cfg.OnOpened(v.mirror.region)
 	return nil
 }
 
 // verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc.
-func (v *verifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
+func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
 	var certified, last *entry.Seal
 	var note []byte
 	err = fsm.WithView(v.replica, func(mirror *fsm.View) error {
@@ -154,30 +154,30 @@ func (v *verifier) verifySeal(ctx context.Context, doc *federation.Document) (si
 	return 0, err
 }
 
-// report raises the alarm once the vouchers for one state have been missing for voucherGrace.
-func (v *verifier) report(unvouched *certificate.UnvouchedError) {
+// reportUnvouched raises the alarm once the vouchers for one state have been missing for voucherGrace.
+func (v *stateVerifier) reportUnvouched(unvouched *certificate.UnvouchedError) {
 	size := unvouched.State.Head.Size
-	if v.waiting.size != size {
-		v.waiting = lack{since: time.Now(), size: size}
+	if v.unverified.size != size {
+		v.unverified = progressMark{since: time.Now(), size: size}
 	}
-	if time.Since(v.waiting.since) < voucherGrace {
+	if time.Since(v.unverified.since) < voucherGrace {
 		return
 	}
 
-	v.mirror.note(func(st *MirrorStatus) { st.Unverified = unvouched.State })
-	v.mirror.set.cfg.OnRefused(&Refusal{
+	v.mirror.setStatus(func(st *MirrorStatus) { st.Unverified = unvouched.State })
+	v.mirror.parent.cfg.OnRefused(&Refusal{
 		Origin:   v.mirror.region,
 		Index:    size,
 		Code:     RefusedUnproven,
-		Detail:   cut(unvouched.Error()),
+		Detail:   truncateError(unvouched.Error()),
 		Agreeing: 1,
 		Peers:    1,
 	})
 }
 
 // isVerified returns the active document of this node's region, and whether a replica is verified under its keys.
-func (c *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, verified bool, err error) {
-	if doc, err = fsm.Query(c.set.cfg.Own, (*fsm.View).Document); err != nil {
+func (m *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, verified bool, err error) {
+	if doc, err = fsm.Query(m.parent.cfg.Own, (*fsm.View).Document); err != nil {
 		return nil, false, err
 	}
 
@@ -188,9 +188,9 @@ func (c *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, ve
 	return doc, verified, err
 }
 
-// awaitOwn waits until this voter has the latest document of its region.
-func (c *Mirror) awaitOwn(ctx context.Context) error {
-	if err := c.set.cfg.AwaitOwn(ctx); err != nil {
+// awaitOwnRegion waits until this voter has the latest document of its region.
+func (m *Mirror) awaitOwnRegion(ctx context.Context) error {
+	if err := m.parent.cfg.AwaitOwn(ctx); err != nil {
 		return fmt.Errorf("request this region's latest federation document: %w", err)
 	}
 	return nil

@@ -28,7 +28,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-const opensMax = 4 // mirrors that are opened or checked at the same time
+const concurrentOpensMax = 4 // mirrors that are opened or checked at the same time
 
 // ErrMirrorUnusable is wrapped by errors of [MirrorsConfig.Open] if the data can't be used, because it is damaged or
 // from another program. The mirror is then discarded and built again. After other errors, it is opened again later.
@@ -48,7 +48,7 @@ type MirrorReplica interface {
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
-		return nil, errors.Join(unusable(err), st.Close())
+		return nil, errors.Join(markUnusable(err), st.Close())
 	}
 	return &storedMirror{fsm.Stored{Machine: m, Store: st}, cfg}, nil
 }
@@ -56,7 +56,7 @@ func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 // ReadStore calls read with the ledger in a store that nobody follows, and then closes the store. A panic becomes an
 // error, because the store may be one whose mirror has panicked.
 func ReadStore(st store.Store, cfg fsm.Config, read func(*fsm.View) error) error {
-	err := recovering(func() error {
+	err := catchPanic(func() error {
 		machine, err := fsm.Open(st, cfg)
 		if err != nil {
 			return err
@@ -68,10 +68,10 @@ func ReadStore(st store.Store, cfg fsm.Config, read func(*fsm.View) error) error
 	return errors.Join(err, st.Close())
 }
 
-// unusable wraps an error with [ErrMirrorUnusable], unless this machine has run out of resources.
-func unusable(err error) error {
-	for _, passing := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT} {
-		if errors.Is(err, passing) {
+// markUnusable wraps an error with [ErrMirrorUnusable], unless this machine has run out of resources.
+func markUnusable(err error) error {
+	for _, transient := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT} {
+		if errors.Is(err, transient) {
 			return err
 		}
 	}
@@ -82,8 +82,8 @@ func unusable(err error) error {
 // such as a full disk.
 func StoreError(err error) error {
 	var errno syscall.Errno
-	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
-	if passing || errors.Is(err, pebblestore.ErrLocked) {
+	isTransient := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
+	if isTransient || errors.Is(err, pebblestore.ErrLocked) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
@@ -94,8 +94,8 @@ type storedMirror struct {
 	cfg fsm.Config
 }
 
-func (c *storedMirror) Check(ctx context.Context) error {
-	return fsm.Check(ctx, c.Store, c.cfg, func(string, int64, int64) {})
+func (m *storedMirror) Check(ctx context.Context) error {
+	return fsm.Check(ctx, m.Store, m.cfg, func(string, int64, int64) {})
 }
 
 // MirrorsConfig configures [Mirrors].
@@ -149,8 +149,8 @@ type MirrorsConfig struct {
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger
 
-	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
-	avoidFor time.Duration                                        // changed by tests
+	openStream func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
+	avoidFor   time.Duration                                        // changed by tests
 }
 
 const (
@@ -159,124 +159,124 @@ const (
 	rebuildMin = time.Minute // between two times that a mirror is discarded; doubled each time
 	rebuildMax = time.Hour
 
-	standbyPace     = 500 * time.Millisecond // between updates of two standbys
+	standbyTick     = 500 * time.Millisecond // between updates of two standbys
 	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
 // Mirrors keeps a mirror of the ledger and the state of each other region, by replaying every entry. A failure in
 // one region affects neither the others nor this node. A mirror that is damaged or forked is discarded and built again.
 type Mirrors struct {
-	cfg         MirrorsConfig
-	mirrors     map[string]*Mirror
-	turns       *turns
-	voters      atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of byMirror
-	opens       chan struct{}                                // semaphore
-	cancel      context.CancelFunc
-	wg          sync.WaitGroup
-	standby     atomic.Bool
-	modeChanged chan struct{} // signals a change of standby; capacity 1
+	cfg          MirrorsConfig
+	mirrors      map[string]*Mirror
+	limiter      *replayLimiter
+	mergedVoters atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of votersByRegion
+	openSlots    chan struct{}                                // semaphore
+	cancel       context.CancelFunc
+	wg           sync.WaitGroup
+	standby      atomic.Bool
+	modeChanged  chan struct{} // signals a change of standby; capacity 1
 
-	mu       sync.Mutex
-	byMirror map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
+	mu             sync.Mutex
+	votersByRegion map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
 }
 
 // NewMirrors starts to follow. It doesn't wait until the mirrors are open.
 func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Mirrors{
-		cfg:         cfg,
-		mirrors:     make(map[string]*Mirror),
-		turns:       newTurns(runtime.GOMAXPROCS(0)),
-		opens:       make(chan struct{}, opensMax),
-		cancel:      cancel,
-		modeChanged: make(chan struct{}, 1),
-		byMirror:    make(map[string]map[peer.ID]p2p.ForeignVoter),
+	ms := &Mirrors{
+		cfg:            cfg,
+		mirrors:        make(map[string]*Mirror),
+		limiter:        newReplayLimiter(runtime.GOMAXPROCS(0)),
+		openSlots:      make(chan struct{}, concurrentOpensMax),
+		cancel:         cancel,
+		modeChanged:    make(chan struct{}, 1),
+		votersByRegion: make(map[string]map[peer.ID]p2p.ForeignVoter),
 	}
 
-	s.standby.Store(cfg.Standby)
+	ms.standby.Store(cfg.Standby)
 	for _, r := range cfg.Regions {
-		s.mirrors[r] = newMirror(s, r)
+		ms.mirrors[r] = newMirror(ms, r)
 	}
 
-	s.wg.Go(func() { s.run(ctx) })
-	return s
+	ms.wg.Go(func() { ms.run(ctx) })
+	return ms
 }
 
 // Of returns the mirror of a region, or nil.
-func (s *Mirrors) Of(region string) *Mirror { return s.mirrors[region] }
+func (ms *Mirrors) Of(region string) *Mirror { return ms.mirrors[region] }
 
 // Status returns the status of all mirrors, in the order of Regions.
-func (s *Mirrors) Status() []MirrorStatus {
-	list := make([]MirrorStatus, 0, len(s.mirrors))
-	for _, r := range s.cfg.Regions {
-		list = append(list, s.mirrors[r].Status())
+func (ms *Mirrors) Status() []MirrorStatus {
+	list := make([]MirrorStatus, 0, len(ms.mirrors))
+	for _, r := range ms.cfg.Regions {
+		list = append(list, ms.mirrors[r].Status())
 	}
 	return list
 }
 
 // Voters returns the voters in the mirrored ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the
 // order in which mirrors were opened. The caller must not change it.
-func (s *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
-	if all := s.voters.Load(); all != nil {
+func (ms *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
+	if all := ms.mergedVoters.Load(); all != nil {
 		return *all
 	}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
 
 	all := make(map[peer.ID]p2p.ForeignVoter)
-	for _, region := range s.cfg.Regions {
-		for id, v := range s.byMirror[region] {
-			if others, named := all[id]; named {
+	for _, region := range ms.cfg.Regions {
+		for id, v := range ms.votersByRegion[region] {
+			if earlier, isListed := all[id]; isListed {
 				v = p2p.ForeignVoter{
-					Regions:   slices.Concat(others.Regions, v.Regions),
-					Addresses: slices.Concat(others.Addresses, v.Addresses),
+					Regions:   slices.Concat(earlier.Regions, v.Regions),
+					Addresses: slices.Concat(earlier.Addresses, v.Addresses),
 				}
 			}
 			all[id] = v
 		}
 	}
 
-	s.voters.Store(&all)
+	ms.mergedVoters.Store(&all)
 	return all
 }
 
 // Close stops following and closes all mirrors.
-func (s *Mirrors) Close() error {
-	s.cancel()
-	s.wg.Wait()
+func (ms *Mirrors) Close() error {
+	ms.cancel()
+	ms.wg.Wait()
 	var errs []error
-	for _, c := range s.mirrors {
-		c.silenceCheck.Stop()
-		c.metrics.Unregister()
-		errs = append(errs, c.closeErr)
+	for _, m := range ms.mirrors {
+		m.silenceCheck.Stop()
+		m.metrics.Unregister()
+		errs = append(errs, m.closeErr)
 	}
 	return errors.Join(errs...)
 }
 
-func (s *Mirrors) setVoters(region string, voters []registry.Voter) {
-	named := make(map[peer.ID]p2p.ForeignVoter, len(voters))
+func (ms *Mirrors) setVoters(region string, voters []registry.Voter) {
+	listed := make(map[peer.ID]p2p.ForeignVoter, len(voters))
 	regions := []string{region}
 	for _, v := range voters {
 		id := p2p.PeerID(v.NodeKey)
-		named[id] = p2p.ForeignVoter{Regions: regions, Addresses: v.Addresses}
+		listed[id] = p2p.ForeignVoter{Regions: regions, Addresses: v.Addresses}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.byMirror[region] = named
-	s.voters.Store(nil) // computed when needed, because many regions change while a node starts
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	ms.votersByRegion[region] = listed
+	ms.mergedVoters.Store(nil) // computed when needed, because many regions change while a node starts
 }
 
 // Source returns the mirror of a region for a [Server]. Other voters of this region update their mirrors from it.
-func (s *Mirrors) Source(region string) (Source, bool) {
-	c := s.mirrors[region]
-	if c == nil {
+func (ms *Mirrors) Source(region string) (Source, bool) {
+	m := ms.mirrors[region]
+	if m == nil {
 		return Source{}, false
 	}
 
-	src := Source{Read: c.Read, Feed: c.feed, Age: func() time.Duration { return c.Status().Age }}
-	if c.sync != nil {
-		src.Snapshots = func() *snapshot.Dir { return snapshot.NewDir(snapshot.PathOf(c.sync.Dir)) }
+	src := Source{Read: m.Read, Feed: m.feed, Age: func() time.Duration { return m.Status().Age }}
+	if m.sync != nil {
+		src.Snapshots = func() *snapshot.Dir { return snapshot.NewDir(snapshot.PathOf(m.sync.Dir)) }
 	}
 	return src, true
 }

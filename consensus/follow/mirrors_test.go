@@ -214,7 +214,7 @@ func TestAMirrorWhoseDiskFails(t *testing.T) {
 		if _, discarded := d.count("a"); discarded != 0 || len(told.told()) != 0 {
 			t.Errorf("discarded %d times, refusals %v", discarded, told.told())
 		}
-		if s.Of("a").soundAt != 21 {
+		if s.Of("a").checkedSize != 21 {
 			t.Error("what a failed disk holds was not checked")
 		}
 

@@ -125,7 +125,7 @@ func startMirrors(
 	cfg.Regions = regions
 	cfg.Open = d.open
 	cfg.Discard = d.discard
-	cfg.open = n.open
+	cfg.openStream = n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
 	cfg.OnExecuted = func(_ string, s *entry.Seal) { follow.OnExecuted(s) }
 	cfg.OnRefused = func(r *Refusal) { _ = follow.OnRefused(r) }

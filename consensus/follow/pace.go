@@ -18,59 +18,59 @@ const (
 //
 // Only work that this node has done counts. The lag of a mirror would be a worse signal: a peer can claim any lag, and
 // the region that writes most sees the least.
-func (s *Mirrors) Pace() float64 {
-	t := s.turns
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (ms *Mirrors) Pace() float64 {
+	limiter := ms.limiter
+	limiter.mu.Lock()
+	defer limiter.mu.Unlock()
 
-	t.endPeriodIfDue()
-	return t.pace
+	limiter.endPeriodIfDue()
+	return limiter.pace
 }
 
 // usage is what the mirrors did in one period.
 type usage struct {
-	since   time.Time
-	busy    time.Duration   // sum of all turns
-	work    float64         // executed entries; see workBytes
-	writers map[string]bool // the regions of those entries
+	since          time.Time
+	busy           time.Duration   // sum of all turns
+	work           float64         // executed entries; see workBytes
+	writingRegions map[string]bool // the regions of those entries
 }
 
 func newUsage() usage {
-	return usage{since: time.Now(), writers: map[string]bool{}}
+	return usage{since: time.Now(), writingRegions: map[string]bool{}}
 }
 
 // pace computes the result of [Mirrors.Pace] for a node on which this number of turns can run at once.
-func (u *usage) pace(places int) float64 {
+func (u *usage) pace(slots int) float64 {
 	seconds := time.Since(u.since).Seconds()
-	busySeconds := u.busy.Seconds() / float64(places)
+	busySeconds := u.busy.Seconds() / float64(slots)
 
-	hasRoom := busySeconds < busyShare*seconds
+	hasSpareCapacity := busySeconds < busyShare*seconds
 	tooFewToMeasure := u.work < paceMin*seconds // one stall of the disk would decide
-	if hasRoom || tooFewToMeasure {
+	if hasSpareCapacity || tooFewToMeasure {
 		return 0
 	}
 
 	speed := u.work / busySeconds
-	return max(paceMin, speed/float64(len(u.writers)+1))
+	return max(paceMin, speed/float64(len(u.writingRegions)+1))
 }
 
-// record adds a turn to the current period.
-func (t *turns) record(region string, executed [][]byte, took time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// recordUsage adds a turn to the current period.
+func (l *replayLimiter) recordUsage(region string, executed [][]byte, took time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	t.usage.busy += took
+	l.usage.busy += took
 	if len(executed) > 0 {
-		t.usage.work += float64(len(executed)) + float64(entryBytes(executed))/workBytes
-		t.usage.writers[region] = true
+		l.usage.work += float64(len(executed)) + float64(entryBytes(executed))/workBytes
+		l.usage.writingRegions[region] = true
 	}
-	t.endPeriodIfDue()
+	l.endPeriodIfDue()
 }
 
 // endPeriodIfDue renews the pace once in each period. The caller must hold mu.
-func (t *turns) endPeriodIfDue() {
-	if time.Since(t.usage.since) >= pacePeriod {
-		t.pace = t.usage.pace(cap(t.places))
-		t.usage = newUsage()
+func (l *replayLimiter) endPeriodIfDue() {
+	if time.Since(l.usage.since) >= pacePeriod {
+		l.pace = l.usage.pace(cap(l.slots))
+		l.usage = newUsage()
 	}
 }

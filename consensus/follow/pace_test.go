@@ -40,8 +40,8 @@ func TestNoRegionStopsAnother(t *testing.T) {
 		"a flood of costly entries":    {entries: 10, each: 8 * time.Millisecond, want: paceMin},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			copies := &Mirrors{turns: newTurns(2)}
-			replica := replicaInTurn{timedReplica{each: c.each}, "b", copies.turns}
+			copies := &Mirrors{limiter: newReplayLimiter(2)}
+			replica := limitedReplica{timedReplica{each: c.each}, "b", copies.limiter}
 			entries := slices.Repeat([][]byte{make([]byte, c.bytes)}, c.entries)
 			for range 100 {
 				_ = replica.ApplyParsed(nil, entries)
@@ -75,7 +75,7 @@ func TestMirrorsKeepUpUnderOverload(t *testing.T) {
 			var running sync.WaitGroup
 
 			for own, rate := range offered {
-				copies := &Mirrors{turns: newTurns(2)}
+				copies := &Mirrors{limiter: newReplayLimiter(2)}
 				running.Go(func() {
 					for periodic.Sleep(ctx, time.Second/4) == nil {
 						allowed := min(rate, cmp.Or(copies.Pace(), rate))
@@ -87,7 +87,7 @@ func TestMirrorsKeepUpUnderOverload(t *testing.T) {
 					if other == own {
 						continue
 					}
-					replica := replicaInTurn{timedReplica{each: time.Second / speed}, fmt.Sprint(other), copies.turns}
+					replica := limitedReplica{timedReplica{each: time.Second / speed}, fmt.Sprint(other), copies.limiter}
 					running.Go(func() {
 						lag := executeUntilDone(ctx, replica, &sizes[other])
 						if lag > 3*speed {

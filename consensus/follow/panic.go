@@ -30,8 +30,8 @@ func isPanic(err error) bool {
 	return panicked
 }
 
-// recovering calls work, and returns its error or a [*panicError].
-func recovering(work func() error) (err error) {
+// catchPanic calls work, and returns its error or a [*panicError].
+func catchPanic(work func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
 			err = &panicError{value: value, stack: debug.Stack()}
@@ -40,31 +40,31 @@ func recovering(work func() error) (err error) {
 	return work()
 }
 
-// guarded is [recovering] for another region's ledger. A node cannot continue without its own.
-func (f *Follower) guarded(work func() error) error {
+// catchForeignPanic is [catchPanic] for another region's ledger. A node cannot continue without its own.
+func (f *Follower) catchForeignPanic(work func() error) error {
 	if f.cfg.Foreign {
-		return recovering(work)
+		return catchPanic(work)
 	}
 	return work()
 }
 
-// halt stops the mirror after a panic, and raises the alarm.
-func (c *Mirror) halt(cause *panicError) {
-	if c.halted != nil {
+// haltAfterPanic stops the mirror after a panic, and raises the alarm.
+func (m *Mirror) haltAfterPanic(cause *panicError) {
+	if m.haltErr != nil {
 		return
 	}
 
-	c.halted = cause
-	c.set.cfg.Logger.Error("the mirror of another region's ledger has stopped after a panic",
-		"mirror_of", c.region, "error", cause, "stack", string(cause.stack))
+	m.haltErr = cause
+	m.parent.cfg.Logger.Error("the mirror of another region's ledger has stopped after a panic",
+		"mirror_of", m.region, "error", cause, "stack", string(cause.stack))
 
 	blame := &Refusal{
-		Origin:   c.region,
-		Index:    c.size.Load(),
+		Origin:   m.region,
+		Index:    m.size.Load(),
 		Code:     RefusedPanic,
-		Detail:   cut(cause.Error()),
+		Detail:   truncateError(cause.Error()),
 		Agreeing: 1,
 		Peers:    1,
 	}
-	c.note(func(st *MirrorStatus) { st.Blame = blame })
+	m.setStatus(func(st *MirrorStatus) { st.Blame = blame })
 }

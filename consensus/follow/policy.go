@@ -17,29 +17,29 @@ import (
 // peers returns the peers from which the mirror gets entries: the known voters of its region. Only that region's ledger
 // names later voters. If the mirror lacks voted or certified entries and none of the known voters is connected, it also
 // asks the other voters of this node's region, which have mirrors too.
-func (c *Mirror) peers() []peer.ID {
-	cfg := &c.set.cfg
-	ids := cfg.Peers(c.region)
+func (m *Mirror) peers() []peer.ID {
+	cfg := &m.parent.cfg
+	ids := cfg.Peers(m.region)
 	if slices.ContainsFunc(ids, cfg.Connected) {
 		return ids
 	}
 
-	wanted := cfg.Certified(c.region)
-	has := c.Status().Size
+	wantedSize := cfg.Certified(m.region)
+	size := m.Status().Size
 	// If the lock cannot be read, the certified size decides.
-	if lock, err := c.lock(); err == nil {
-		wanted = max(wanted, lock.Size)
+	if lock, err := m.attestationLock(); err == nil {
+		wantedSize = max(wantedSize, lock.Size)
 	}
-	if has >= wanted {
+	if size >= wantedSize {
 		return ids
 	}
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// lock returns the lock of this node's region on the mirrored one.
-func (c *Mirror) lock() (checkpoint.TreeHead, error) {
-	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
-		return own.Attestation().Lock(c.region)
+// attestationLock returns the lock of this node's region on the mirrored one.
+func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
+	lock, err := fsm.Query(m.parent.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
+		return own.Attestation().Lock(m.region)
 	})
 	if err != nil {
 		return checkpoint.TreeHead{}, err
@@ -106,9 +106,9 @@ func EntriesToKeep(
 	return max(keep, pruned), err
 }
 
-// bound returns the part of the mirror v that must be kept.
-func (c *Mirror) bound(v *fsm.View) (checkpoint.TreeHead, error) {
-	keep, err := c.set.cfg.Keep(c.region, v)
+// retainedHead returns the part of the mirror v that must be kept.
+func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
+	keep, err := m.parent.cfg.Keep(m.region, v)
 	if err != nil || keep == 0 {
 		return checkpoint.TreeHead{}, err
 	}
@@ -122,8 +122,8 @@ func (c *Mirror) bound(v *fsm.View) (checkpoint.TreeHead, error) {
 // may take as much as is still free. So a region that records or starts over without end cannot stop this region or the
 // other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
-	convicted, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return isConvicted(v, region) })
-	if err == nil && convicted {
+	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return hasCredibleEvidence(v, region) })
+	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two conflicting statements"
 	}
 
@@ -132,7 +132,7 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 		return "" // the disk monitor reports this
 	}
 
-	used := folderBytes(dir) + folderBytes(syncDirOf(dir))
+	used := dirBytes(dir) + dirBytes(syncDirOf(dir))
 	switch {
 	case used+asideBytes <= free:
 		return ""
@@ -144,11 +144,11 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 	}
 }
 
-// isConvicted reports whether this node's region has credible evidence against another one.
+// hasCredibleEvidence reports whether this node's region has credible evidence against another one.
 //
 // Evidence against more regions than may be Byzantine suggests that retired keys have forged it. Only the mirrors can
 // bring the document that retired them, so they must keep running. The accused regions still get no votes.
-func isConvicted(own *fsm.View, region string) (bool, error) {
+func hasCredibleEvidence(own *fsm.View, region string) (bool, error) {
 	if hasEvidence, err := own.Attestation().HasEvidence(region); err != nil || !hasEvidence {
 		return false, err
 	}
@@ -171,8 +171,8 @@ func isConvicted(own *fsm.View, region string) (bool, error) {
 	return accused <= max(1, federation.FaultsTolerated(len(doc.Regions))), nil
 }
 
-// folderBytes returns the size of the files in a directory. It ignores files that are removed meanwhile.
-func folderBytes(dir string) (total int64) {
+// dirBytes returns the size of the files in a directory. It ignores files that are removed meanwhile.
+func dirBytes(dir string) (total int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil //nolint:nilerr // it was removed

@@ -29,11 +29,11 @@ func (e *prunedError) Error() string {
 
 func (e *prunedError) Unwrap() error { return merkle.ErrPruned }
 
-// survey has the peers that were left since one said that it has pruned, each with its first entry or 0.
-type survey map[peer.ID]int64
+// pruneSurvey has the peers that were left since one said that it has pruned, each with its first entry or 0.
+type pruneSurvey map[peer.ID]int64
 
-// pruned returns the peers that cannot continue a replica of this size, by their own word.
-func (s survey) pruned(size int64) (peers []peer.ID) {
+// prunedPeers returns the peers that cannot continue a replica of this size, by their own word.
+func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 	for p, first := range s {
 		if first > size {
 			peers = append(peers, p)
@@ -44,23 +44,23 @@ func (s survey) pruned(size int64) (peers []peer.ID) {
 
 // candidates returns the peers that may be followed next, the best first. A survey asks each peer once.
 func (f *Follower) candidates() []peer.ID {
-	return slices.DeleteFunc(f.cfg.signed.order(f.peers()), func(p peer.ID) bool {
+	return slices.DeleteFunc(f.cfg.checkpoints.sortPeers(f.peers()), func(p peer.ID) bool {
 		_, asked := f.survey[p]
-		return asked || f.history.avoided(p)
+		return asked || f.history.isAvoided(p)
 	})
 }
 
 // needsSync records why a peer was left, and reports whether it is time for state sync.
-func (f *Follower) needsSync(left peer.ID, why error) bool {
-	f.survey[left] = 0
-	if gone, ok := errors.AsType[*prunedError](why); ok {
-		f.survey[left] = gone.first
+func (f *Follower) needsSync(p peer.ID, cause error) bool {
+	f.survey[p] = 0
+	if prunedErr, ok := errors.AsType[*prunedError](cause); ok {
+		f.survey[p] = prunedErr.first
 	}
 
-	pruned := f.survey.pruned(f.at.size)
+	pruned := f.survey.prunedPeers(f.pos.size)
 	if len(pruned) == 0 {
 		// A single pass never returns to a peer, so it must not wait for those that have failed already.
-		if !f.cfg.once {
+		if !f.cfg.singlePass {
 			clear(f.survey)
 		}
 		return false
@@ -72,29 +72,29 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 	}
 
 	clear(f.survey)
-	f.offering = pruned
+	f.snapshotPeers = pruned
 	if f.cfg.Sync == nil {
 		return false
 	}
 
-	nothingToLose := f.at.size == 0
-	return nothingToLose || f.credible(pruned) || f.waitedForSecondPeer(pruned[0])
+	nothingToLose := f.pos.size == 0
+	return nothingToLose || f.isPruningCredible(pruned) || f.hasWaitedForSecondPeer(pruned[0])
 }
 
-// waitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens to
-// a read replica whose region was recovered while it was away. If the peer lies, the old store is still set aside.
-func (f *Follower) waitedForSecondPeer(first peer.ID) bool {
-	if f.unconfirmed.size != f.at.size {
-		f.unconfirmed = lack{since: time.Now(), size: f.at.size}
+// hasWaitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens
+// to a read replica whose region was recovered while it was away. If the peer lies, the old store is still set aside.
+func (f *Follower) hasWaitedForSecondPeer(claimant peer.ID) bool {
+	if f.unconfirmedPruning.size != f.pos.size {
+		f.unconfirmedPruning = progressMark{since: time.Now(), size: f.pos.size}
 		f.cfg.Logger.Warn("state sync is waiting for a second peer to confirm that the entries are pruned",
-			"peer", first, "size", f.at.size, "at_most", secondPeerWait)
+			"peer", claimant, "size", f.pos.size, "at_most", secondPeerWait)
 	}
-	return time.Since(f.unconfirmed.since) >= secondPeerWait
+	return time.Since(f.unconfirmedPruning.since) >= secondPeerWait
 }
 
-// credible reports whether the word of these peers is enough to give up data. That takes two peers, or a region's only
-// voter.
-func (f *Follower) credible(peers []peer.ID) bool {
+// isPruningCredible reports whether the word of these peers is enough to give up data. That takes two peers, or a
+// region's only voter.
+func (f *Follower) isPruningCredible(peers []peer.ID) bool {
 	onlyVoter := len(peers) == 1 && slices.Equal(peers, f.regionVoters())
 	return len(peers) > 1 || onlyVoter
 }
@@ -104,17 +104,17 @@ func (f *Follower) regionVoters() []peer.ID {
 	if f.cfg.Foreign {
 		return f.peers()
 	}
-	return f.others(f.cfg.Voters())
+	return f.otherPeers(f.cfg.Voters())
 }
 
 // prefersSnapshot reports whether the replica is new, and would execute old entries only to prune them.
 func (f *Follower) prefersSnapshot() bool {
-	return f.at.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
+	return f.pos.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
 }
 
-// abandonSync removes an unfinished state sync once the replica has passed what peers have pruned.
-func (f *Follower) abandonSync() {
-	if len(f.survey.pruned(f.at.size)) > 0 {
+// abandonObsoleteSync removes an unfinished state sync once the replica has passed what peers have pruned.
+func (f *Follower) abandonObsoleteSync() {
+	if len(f.survey.prunedPeers(f.pos.size)) > 0 {
 		return
 	}
 	if err := f.cfg.Sync.Abandon(); err != nil {

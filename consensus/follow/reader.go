@@ -13,44 +13,44 @@ import (
 
 var errSignature = errors.New("invalid envelope signature")
 
-// arrival is a received frame. It is parsed and verified while earlier frames are applied.
-type arrival struct {
-	frame    *frame
-	received time.Time
-	err      error // set if there is no frame; no other one follows
+// receivedFrame is a received frame. It is parsed and verified while earlier frames are applied.
+type receivedFrame struct {
+	frame     *frame
+	arrivedAt time.Time
+	err       error // set if there is no frame; no other one follows
 
-	openedEntries
+	parseResult
 }
 
-// openedEntries is the result of [OpenEntries].
-type openedEntries struct {
-	parsed []*entry.Entry // entries up to the first invalid one
-	good   int            // how many of them passed all checks
-	flaw   error          // what is wrong with the next one; may be nil
+// parseResult is the result of [OpenEntries].
+type parseResult struct {
+	parsed     []*entry.Entry // entries up to the first invalid one
+	valid      int            // how many of them passed all checks
+	invalidErr error          // what is wrong with the next one; may be nil
 }
 
-// rest returns the entries of a frame that the replica doesn't have yet.
-func (a *arrival) rest(size int64) *arrival {
-	applied := size - a.frame.First
+// remainder returns the entries of a frame that the replica doesn't have yet.
+func (r *receivedFrame) remainder(size int64) *receivedFrame {
+	applied := size - r.frame.First
 
 	// Other followers may share the frame, so change a duplicate.
-	fr := *a.frame
-	fr.Entries = a.frame.Entries[applied:]
+	fr := *r.frame
+	fr.Entries = r.frame.Entries[applied:]
 	fr.First = size
 	fr.Root = nil
 
-	left := *a
-	left.frame = &fr
-	left.parsed = a.parsed[applied:]
-	left.good = a.good - int(applied)
-	return &left
+	rest := *r
+	rest.frame = &fr
+	rest.parsed = r.parsed[applied:]
+	rest.valid = r.valid - int(applied)
+	return &rest
 }
 
 type frameReader struct {
 	stream   Stream
 	watchdog *watchdog // of stream
 	verify   bool
-	open     OpenEntries
+	parse    OpenEntries
 	frames   *FrameCache // may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
@@ -59,57 +59,57 @@ type frameReader struct {
 }
 
 // Read implements [io.Reader].
-func (in *frameReader) Read(b []byte) (int, error) {
-	in.waitingSince.Store(time.Now().UnixNano())
-	defer in.waitingSince.Store(0)
-	return in.stream.Read(b)
+func (r *frameReader) Read(b []byte) (int, error) {
+	r.waitingSince.Store(time.Now().UnixNano())
+	defer r.waitingSince.Store(0)
+	return r.stream.Read(b)
 }
 
-// silence returns how long the reader has been waiting for the next byte. It is 0 while the last frame is being
+// silentFor returns how long the reader has been waiting for the next byte. It is 0 while the last frame is being
 // applied, because that may be the awaited one. Any goroutine may call it.
-func (in *frameReader) silence() time.Duration {
-	since := in.waitingSince.Load()
-	if since == 0 || in.applying.Load() {
+func (r *frameReader) silentFor() time.Duration {
+	since := r.waitingSince.Load()
+	if since == 0 || r.applying.Load() {
 		return 0
 	}
 	return time.Since(time.Unix(0, since))
 }
 
 // interrupt ends the stream because of its silence. Any goroutine may call it.
-func (in *frameReader) interrupt() {
-	in.interrupted.Store(true)
-	_ = in.stream.Reset()
+func (r *frameReader) interrupt() {
+	r.interrupted.Store(true)
+	_ = r.stream.Reset()
 }
 
-// read reads a frame. The error is a *fault.
-func (in *frameReader) read() (*sharedFrame, error) {
-	in.watchdog.arm(silenceMax)
-	earn := func(earned time.Duration) { in.watchdog.postpone(earned, silenceMax) }
+// readFrame reads a frame. The error is a *fault.
+func (r *frameReader) readFrame() (*sharedFrame, error) {
+	r.watchdog.arm(silenceMax)
+	extendDeadline := func(earned time.Duration) { r.watchdog.postpone(earned, silenceMax) }
 
-	shared, err := in.frames.read(progress.Reader(in, earn))
-	if inTime := in.watchdog.disarm(); !inTime {
-		return nil, &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
+	shared, err := r.frames.read(progress.Reader(r, extendDeadline))
+	if inTime := r.watchdog.disarm(); !inTime {
+		return nil, &peerFault{reason: reasonSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
 	}
-	if err != nil && in.interrupted.Load() {
-		return nil, &fault{reason: leftSilent, err: errors.New("no frame arrived for a signed checkpoint")}
+	if err != nil && r.interrupted.Load() {
+		return nil, &peerFault{reason: reasonSilent, err: errors.New("no frame arrived for a signed checkpoint")}
 	}
 	if err != nil {
-		return nil, leaveReason(err)
+		return nil, classifyStreamError(err)
 	}
 	return shared, nil
 }
 
-func (in *frameReader) next() *arrival {
-	shared, err := in.read()
+func (r *frameReader) readAndParse() *receivedFrame {
+	shared, err := r.readFrame()
 	if err != nil {
-		return &arrival{err: err}
+		return &receivedFrame{err: err}
 	}
 
-	a := &arrival{frame: shared.frame, received: time.Now()}
-	if a.frame.Kind == frameEntries {
-		a.openedEntries = shared.entries(in.open, in.verify)
+	received := &receivedFrame{frame: shared.frame, arrivedAt: time.Now()}
+	if received.frame.Kind == frameEntries {
+		received.parseResult = shared.parseOnce(r.parse, r.verify)
 	}
-	return a
+	return received
 }
 
 // OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies
@@ -127,16 +127,18 @@ func NewEntryParser() OpenEntries {
 }
 
 // ParseEntries is an [OpenEntries] that keeps nothing between calls.
-func ParseEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error) {
+func ParseEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error) {
 	return parseEntries(pci.NewVerifier(), entries, verify)
 }
 
-func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error) {
+func parseEntries(
+	verifier *pci.Verifier, entries [][]byte, verify bool,
+) (parsed []*entry.Entry, valid int, invalidErr error) {
 	parsed = make([]*entry.Entry, 0, len(entries))
 	for _, b := range entries {
 		e, err := entry.ParseForReplay(b)
 		if err != nil {
-			flaw = err
+			invalidErr = err
 			break
 		}
 		parsed = append(parsed, e)
@@ -148,22 +150,22 @@ func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed
 		}
 	}
 
-	return parsed, len(parsed), flaw
+	return parsed, len(parsed), invalidErr
 }
 
-func checkSignatures(verifier *pci.Verifier, parsed []*entry.Entry) (at int, err error) {
+func checkSignatures(verifier *pci.Verifier, parsed []*entry.Entry) (firstInvalid int, err error) {
 	envelopes := make([]*pci.Envelope, 0, len(parsed))
-	index := make([]int, 0, len(parsed))
+	entryIndexes := make([]int, 0, len(parsed))
 	for i, e := range parsed {
 		if e.Envelope != nil {
 			envelopes = append(envelopes, e.Envelope)
-			index = append(index, i)
+			entryIndexes = append(entryIndexes, i)
 		}
 	}
 
 	for i, err := range verifier.VerifyBatch(envelopes) {
 		if err != nil {
-			return index[i], fmt.Errorf("%w: %w", errSignature, err)
+			return entryIndexes[i], fmt.Errorf("%w: %w", errSignature, err)
 		}
 	}
 

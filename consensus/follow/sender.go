@@ -22,42 +22,47 @@ type sender struct {
 	watchdog           *watchdog // of stream; set before the task starts
 	src                Source
 	foreign            bool // the follower is in another region
-	once               bool // end the stream when there is no more to send
+	singlePass         bool // end the stream when there is no more to send
 	task               periodic.Task
-	last               atomic.Int64  // when the last run with news began, in Unix nanoseconds
-	sent               atomic.Int64  // entries that the follower has
+	lastSendNanos      atomic.Int64  // when the last run with news began, in Unix nanoseconds
+	sentSize           atomic.Int64  // entries that the follower has
 	certificatePending atomic.Bool   // see [sparsePosition]
-	immediateRuns      *rate.Limiter // limits those for seals and certificates; may be nil
+	immediateLimiter   *rate.Limiter // limits those for seals and certificates; may be nil
 
 	// Owned by the task's function.
-	pos  position
-	beat time.Time // when the next heartbeat is due; at first at once, so that the follower knows its position
+	pos         streamPosition
+	heartbeatAt time.Time // when the next heartbeat is due; at first at once, so that the follower knows its position
 
 	ended chan struct{} // closed after the last run
 	err   error         // why it was the last run; nil if everything was sent
 }
 
-func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBody) *sender {
-	p := &sender{
-		srv:     srv,
-		stream:  s,
-		src:     src,
-		foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region,
-		once:    want.EntriesMax > 0,
-		ended:   make(chan struct{}),
-		beat:    time.Now(),
-		pos:     position{next: want.From, left: merkle.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
+func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *requestBody) *sender {
+	s := &sender{
+		srv:         srv,
+		stream:      stream,
+		src:         src,
+		foreign:     srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region,
+		singlePass:  req.EntriesMax > 0,
+		ended:       make(chan struct{}),
+		heartbeatAt: time.Now(),
+		pos: streamPosition{
+			nextEntry:  req.From,
+			remaining:  merkle.SizeMax,
+			sealsFrom:  req.SealsFrom,
+			heldDigest: req.DocumentDigest,
+		},
 	}
 
-	p.sent.Store(want.From)
-	if p.once {
-		p.pos.left = want.EntriesMax
+	s.sentSize.Store(req.From)
+	if s.singlePass {
+		s.pos.remaining = req.EntriesMax
 	}
-	if want.Sparse {
-		p.pos.sparse.enabled = true
-		p.immediateRuns = rate.NewLimiter(immediatePerSecond, immediateBurst)
+	if req.Sparse {
+		s.pos.sparse.enabled = true
+		s.immediateLimiter = rate.NewLimiter(immediatePerSecond, immediateBurst)
 	}
-	return p
+	return s
 }
 
 // A busy region commits many times a second. Without a minimum interval, hundreds of followers would receive as many
@@ -75,78 +80,78 @@ const (
 	immediateBurst     = 4
 )
 
-func (p *sender) notify(size int64, sealed bool) {
+func (s *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
-	case sealed && (p.immediateRuns == nil || p.immediateRuns.Allow()):
+	case sealed && (s.immediateLimiter == nil || s.immediateLimiter.Allow()):
 		wait = 0
-	case p.foreign && size-p.sent.Load() < foreignBacklogMax:
+	case s.foreign && size-s.sentSize.Load() < foreignBacklogMax:
 		wait = foreignFrameInterval
 	}
 
-	sinceLast := time.Since(time.Unix(0, p.last.Load()))
-	p.task.RunWithin(min(wait, max(0, wait-sinceLast)))
+	sinceLast := time.Since(time.Unix(0, s.lastSendNanos.Load()))
+	s.task.RunWithin(min(wait, max(0, wait-sinceLast)))
 }
 
-// sendNew sends everything that is new, and returns the time until the next heartbeat.
-func (p *sender) sendNew() time.Duration {
+// sendPending sends everything that is new, and returns the time until the next heartbeat.
+func (s *sender) sendPending() time.Duration {
 	began := time.Now()
 	for {
 		// Set before the ledger is read, so that no certificate after the read is missed.
-		p.certificatePending.Store(p.pos.sparse.pending)
-		f, err := p.next()
+		s.certificatePending.Store(s.pos.sparse.pending)
+		f, err := s.nextFrame()
 		if err != nil {
-			err = p.srv.refuse(p.stream, f, err)
-			return p.end(err)
+			err = s.srv.sendIfRefusal(s.stream, f, err)
+			return s.finish(err)
 		}
 
 		idle := f.Kind == frameHeartbeat
-		if !idle || !time.Now().Before(p.beat) {
-			if err := p.srv.writeWatched(p.watchdog, f); err != nil {
-				return p.end(err)
+		if !idle || !time.Now().Before(s.heartbeatAt) {
+			if err := s.srv.writeWatched(s.watchdog, f); err != nil {
+				return s.finish(err)
 			}
-			p.beat = time.Now().Add(p.srv.beatInterval(f.Size))
+			s.heartbeatAt = time.Now().Add(s.srv.heartbeatIntervalFor(f.Size))
 		}
 
 		if !idle {
-			p.last.Store(began.UnixNano())
-			p.sent.Store(p.pos.next)
-			if p.once || !p.pos.ends(f) {
+			s.lastSendNanos.Store(began.UnixNano())
+			s.sentSize.Store(s.pos.nextEntry)
+			if s.singlePass || !s.pos.isAtEnd(f) {
 				continue
 			}
 		}
 
-		if p.once {
-			return p.end(nil)
+		if s.singlePass {
+			return s.finish(nil)
 		}
-		return max(0, time.Until(p.beat))
+		return max(0, time.Until(s.heartbeatAt))
 	}
 }
 
-// beatInterval returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for the wrong
-// peer.
-func (srv *Server) beatInterval(size int64) time.Duration {
+// heartbeatIntervalFor returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for
+// the wrong peer.
+func (srv *Server) heartbeatIntervalFor(size int64) time.Duration {
 	if size == 0 {
-		return min(heartbeatInterval, emptyAfter/2)
+		return min(heartbeatInterval, emptyPeerAgeMax/2)
 	}
 	return heartbeatInterval
 }
 
-// end stores the result of the last run and wakes the stream's goroutine.
-func (p *sender) end(err error) time.Duration {
-	p.err = err
-	close(p.ended)
-	_ = p.stream.CloseRead()
+// finish stores the result of the last run and wakes the stream's goroutine.
+func (s *sender) finish(err error) time.Duration {
+	s.err = err
+	close(s.ended)
+	_ = s.stream.CloseRead()
 	return periodic.Done
 }
 
-// next returns the next frame and advances the position. Senders at the same position share the frame.
-func (p *sender) next() (*frame, error) {
+// nextFrame returns the next frame and advances the position. Senders at the same position share the frame.
+func (s *sender) nextFrame() (*frame, error) {
 	// Get the channel before the ledger is read, so that no change is missed.
-	changed := p.src.Feed.Changed()
-	cached, mine := p.srv.cache.after(changed, &p.pos)
-	if mine {
-		f, err := frameOf(&p.src, &cached.to)
+	changed := s.src.Feed.Changed()
+	cached, mustBuild := s.srv.cache.lookupOrReserve(changed, &s.pos)
+	if mustBuild {
+		f, err := prepareFrame(&s.src, &cached.to)
 		if err == nil {
 			cached.frame = f
 		}
@@ -155,66 +160,70 @@ func (p *sender) next() (*frame, error) {
 
 	<-cached.done
 	if cached.frame == nil {
-		return frameOf(&p.src, &p.pos) // each sender makes its own refusal
+		return prepareFrame(&s.src, &s.pos) // each sender makes its own refusal
 	}
 
 	// Take over the shared position, but keep this stream's own count of entries that may still be sent.
-	left := p.pos.left - (cached.to.next - p.pos.next)
-	p.pos = cached.to
-	p.pos.left = left
+	remaining := s.pos.remaining - (cached.to.nextEntry - s.pos.nextEntry)
+	s.pos = cached.to
+	s.pos.remaining = remaining
 	return cached.frame, nil
 }
 
 // cachedFrame is the next frame at a position, until the feed changes. The first sender that needs it makes it, and
 // others wait.
 type cachedFrame struct {
-	changed <-chan struct{} // the feed's
-	at      time.Time
-	from    position
+	changed   <-chan struct{} // the feed's
+	createdAt time.Time
+	from      streamPosition
 
 	done  chan struct{} // closed when the fields below are set
-	to    position
+	to    streamPosition
 	frame *frame // read-only; nil after an error
 }
 
-// frameCache contains the last frames. All followers that are up to date need the same ones, so the ledger is read once
+// sendCache contains the last frames. All followers that are up to date need the same ones, so the ledger is read once
 // for all of them.
-type frameCache struct {
-	mu    sync.Mutex
-	made  [4]*cachedFrame
-	count int
+type sendCache struct {
+	mu     sync.Mutex
+	recent [4]*cachedFrame
+	count  int
 }
 
-// after returns the next frame at pos. If mine is true, the caller must make it.
-func (l *frameCache) after(changed <-chan struct{}, pos *position) (m *cachedFrame, mine bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// lookupOrReserve returns the next frame at pos. If mine is true, the caller must make it.
+func (c *sendCache) lookupOrReserve(
+	changed <-chan struct{}, pos *streamPosition,
+) (cached *cachedFrame, mustBuild bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	for _, m := range l.made {
+	for _, cached := range c.recent {
 		// A frame expires even without a change, because it contains the age of the ledger.
-		if m != nil && m.changed == changed && time.Since(m.at) < frameInterval && m.from.same(pos) {
-			return m, false
+		if cached != nil && cached.changed == changed && time.Since(cached.createdAt) < frameInterval &&
+			cached.from.hasSameNextFrame(pos) {
+			return cached, false
 		}
 	}
 
-	m = &cachedFrame{changed: changed, at: time.Now(), from: *pos, done: make(chan struct{}), to: *pos}
-	l.made[l.count%len(l.made)] = m
-	l.count++
-	return m, true
+	cached = &cachedFrame{changed: changed, createdAt: time.Now(), from: *pos, done: make(chan struct{}), to: *pos}
+	c.recent[c.count%len(c.recent)] = cached
+	c.count++
+	return cached, true
 }
 
-// frameOf makes a frame. It opens a view for one frame only, because a slow follower must not keep old state alive.
-func frameOf(src *Source, pos *position) (f *frame, err error) {
-	var no error // a refusal for the follower is not an error of the view
+// prepareFrame makes a frame. It opens a view for one frame only, because a slow follower must not keep old state
+// alive.
+func prepareFrame(src *Source, pos *streamPosition) (f *frame, err error) {
+	var buildErr error // a refusal for the follower is not an error of the view
 	err = src.Read(func(v *fsm.View) error {
-		f, no = nextFrame(v, src.Age(), pos)
+		f, buildErr = buildNextFrame(v, src.Age(), pos)
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("serve entries: %w", err)
 	}
-	if no != nil {
-		return f, no
+	if buildErr != nil {
+		return f, buildErr
 	}
 	if err := f.compress(); err != nil {
 		return f, err

@@ -21,10 +21,10 @@ import (
 )
 
 var (
-	errSlowReader  = errors.New("the follower is reading too slowly")
-	errExtraData   = errors.New("the follower sent unexpected data after its request")
-	errGone        = errors.New("the follower disconnected")
-	errSlowRequest = errors.New("timed out waiting for the request")
+	errSlowReader   = errors.New("the follower is reading too slowly")
+	errExtraData    = errors.New("the follower sent unexpected data after its request")
+	errDisconnected = errors.New("the follower disconnected")
+	errSlowRequest  = errors.New("timed out waiting for the request")
 )
 
 // ServerConfig configures a [Server].
@@ -60,22 +60,22 @@ type Source struct {
 	Snapshots func() *snapshot.Dir
 }
 
-// source returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
+// sourceFor returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
 // region that has lost its own ledger needs an operator's approval: see package mirrorfetch.
-func (srv *Server) source(from peer.ID, region string) (Source, error) {
+func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
 	}
-	if srv.mayHaveMirror(from) {
+	if srv.mayReadMirrors(from) {
 		if src, ok := srv.cfg.Mirror(region); ok {
 			return src, nil
 		}
 	}
 	detail := fmt.Sprintf("this node serves the ledger of region %q, not of %q", srv.cfg.Region, region)
-	return Source{}, &refusal{refusedRegion, detail}
+	return Source{}, &refusalError{refusedRegion, detail}
 }
 
-func (srv *Server) mayHaveMirror(from peer.ID) bool {
+func (srv *Server) mayReadMirrors(from peer.ID) bool {
 	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).Of(srv.cfg.Region)
 }
 
@@ -93,7 +93,7 @@ type Server struct {
 	cfg     ServerConfig
 	metrics *serverMetrics
 	streams *p2p.Server // nil in some tests
-	cache   frameCache
+	cache   sendCache
 }
 
 // Serve serves a region's ledger to peers with access to the protocol.
@@ -104,7 +104,7 @@ func Serve(cfg ServerConfig) *Server {
 	// So a voter must have a stream for each one that it has a connection for.
 	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, ReadReplicaReserved: 1}
 	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
-		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handle(ctx, from, s) })
+		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handleStream(ctx, from, s) })
 	return srv
 }
 
@@ -116,12 +116,12 @@ func newServer(cfg ServerConfig) *Server {
 // Close ends all streams and waits for them.
 func (srv *Server) Close() error { return srv.streams.Close() }
 
-// handle serves a stream, and counts and logs its end. It returns nil if the stream ended normally.
-func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
-	srv.metrics.open.Inc()
-	defer srv.metrics.open.Dec()
+// handleStream serves a stream, and counts and logs its end. It returns nil if the stream ended normally.
+func (srv *Server) handleStream(ctx context.Context, from peer.ID, s Stream) error {
+	srv.metrics.streams.Inc()
+	defer srv.metrics.streams.Dec()
 
-	err := srv.stream(ctx, from, s)
+	err := srv.serveStream(ctx, from, s)
 	srv.metrics.ended.WithLabelValues(endReason(err)).Inc()
 	switch {
 	case errors.Is(err, errSlowReader) || errors.Is(err, errExtraData):
@@ -130,19 +130,19 @@ func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 		srv.cfg.Logger.Debug("entry stream closed", "peer", from, "error", err)
 	}
 
-	if _, refused := errors.AsType[*refusal](err); refused {
+	if _, refused := errors.AsType[*refusalError](err); refused {
 		return nil // closes the stream normally, so that the refusal arrives
 	}
 	return err
 }
 
 func endReason(err error) string {
-	var no *refusal
+	var refusal *refusalError
 	switch {
 	case err == nil:
 		return "complete"
-	case errors.As(err, &no):
-		return no.code
+	case errors.As(err, &refusal):
+		return refusal.code
 	case errors.Is(err, errSlowReader):
 		return "slow"
 	case errors.Is(err, errExtraData), errors.Is(err, errSlowRequest), errors.Is(err, p2p.ErrFrameMalformed),
@@ -153,42 +153,44 @@ func endReason(err error) string {
 	}
 }
 
-// stream reads a request and runs its sender until that ends, the follower leaves or ctx ends. It returns the reason.
-func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) error {
+// serveStream reads a request and runs its sender until that ends, the follower leaves or ctx ends. It returns the
+// reason.
+func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream) error {
 	// Streams ignore the context.
-	stop := context.AfterFunc(ctx, func() { _ = stream.Reset() })
-	defer stop()
+	cancelReset := context.AfterFunc(ctx, func() { _ = stream.Reset() })
+	defer cancelReset()
 
-	want, err := srv.request(stream)
+	req, err := srv.receiveRequest(stream)
 	if err != nil {
-		return srv.refuse(stream, &frame{}, err)
+		return srv.sendIfRefusal(stream, &frame{}, err)
 	}
 
-	src, err := srv.source(from, want.Region)
+	src, err := srv.sourceFor(from, req.Region)
 	if err != nil {
-		return srv.refuse(stream, &frame{}, err)
+		return srv.sendIfRefusal(stream, &frame{}, err)
 	}
 
 	switch {
-	case want.Snapshot != nil:
-		return srv.refuse(stream, &frame{}, srv.sendSnapshot(stream, &src, *want.Snapshot))
-	case want.Batches != nil:
-		return srv.refuse(stream, &frame{}, srv.sendBatches(stream, &src, *want.Batches))
-	case want.PrefersSnapshot:
-		if first := src.snapshotFirst(); first > want.From {
-			return srv.refuse(stream, &frame{First: first}, &refusal{refusedPruned, "start from a snapshot"})
+	case req.Snapshot != nil:
+		return srv.sendIfRefusal(stream, &frame{}, srv.sendSnapshot(stream, &src, *req.Snapshot))
+	case req.Batches != nil:
+		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, *req.Batches))
+	case req.PrefersSnapshot:
+		if first := src.firstEntryWithSnapshot(); first > req.From {
+			return srv.sendIfRefusal(stream, &frame{First: first},
+				&refusalError{refusedPruned, "start from a snapshot"})
 		}
 	}
 
-	sending := srv.newSender(from, stream, src, want)
+	sending := srv.newSender(from, stream, src, req)
 	sending.watchdog = startWatchdog(stream)
 	defer sending.watchdog.stop()
 
 	unsubscribe := src.Feed.subscribe(sending)
-	sending.task.Start(0, sending.sendNew)
+	sending.task.Start(0, sending.sendPending)
 
-	left := awaitLeave(stream)
-	if left == nil {
+	disconnectErr := awaitDisconnect(stream)
+	if disconnectErr == nil {
 		select {
 		case <-sending.ended:
 		case <-ctx.Done():
@@ -199,7 +201,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) erro
 	select {
 	case <-sending.ended:
 		// The sender ended by itself. Do not reset the stream, so that written frames still arrive.
-		stop()
+		cancelReset()
 		sending.task.Stop()
 		return sending.err
 	default:
@@ -214,50 +216,50 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) erro
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	default:
-		return left
+		return disconnectErr
 	}
 }
 
-// awaitLeave waits until the follower ends the stream. The follower may close its own direction earlier, because it
-// sends nothing after the request.
-func awaitLeave(s Stream) error {
+// awaitDisconnect waits until the follower ends the stream. The follower may close its own direction earlier, because
+// it sends nothing after the request.
+func awaitDisconnect(s Stream) error {
 	var b [1]byte
 	switch n, err := s.Read(b[:]); {
 	case n > 0:
 		return errExtraData
 	case err != nil && !errors.Is(err, io.EOF):
-		return errGone
+		return errDisconnected
 	default:
 		return nil
 	}
 }
 
-func (srv *Server) request(s Stream) (*requestBody, error) {
-	slow := time.AfterFunc(requestTimeout, func() { _ = s.Reset() })
-	want, err := readRequest(s)
-	if inTime := slow.Stop(); !inTime {
+func (srv *Server) receiveRequest(s Stream) (*requestBody, error) {
+	timeout := time.AfterFunc(requestTimeout, func() { _ = s.Reset() })
+	req, err := readRequest(s)
+	if inTime := timeout.Stop(); !inTime {
 		return nil, errSlowRequest
 	}
-	return want, err
+	return req, err
 }
 
-// refuse sends err to the follower if it is a refusal, and returns err.
-func (srv *Server) refuse(s Stream, f *frame, err error) error {
-	var no *refusal
-	if !errors.As(err, &no) {
+// sendIfRefusal sends err to the follower if it is a refusal, and returns err.
+func (srv *Server) sendIfRefusal(s Stream, f *frame, err error) error {
+	var refusal *refusalError
+	if !errors.As(err, &refusal) {
 		return err
 	}
 
 	f.Kind = frameRefusal
-	f.Code = no.code
-	f.Detail = no.detail
-	if writeErr := srv.write(s, f); writeErr != nil {
-		return errors.Join(errGone, writeErr)
+	f.Code = refusal.code
+	f.Detail = refusal.detail
+	if writeErr := srv.writeFrame(s, f); writeErr != nil {
+		return errors.Join(errDisconnected, writeErr)
 	}
 	return err
 }
 
-func (srv *Server) write(s Stream, f *frame) error {
+func (srv *Server) writeFrame(s Stream, f *frame) error {
 	watchdog := startWatchdog(s)
 	defer watchdog.stop()
 	return srv.writeWatched(watchdog, f)
@@ -276,7 +278,7 @@ func (srv *Server) writeWatched(watchdog *watchdog, f *frame) error {
 		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, limit)
 	}
 	if err == nil {
-		srv.metrics.sent(f)
+		srv.metrics.recordSent(f)
 	}
 	return err
 }

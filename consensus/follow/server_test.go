@@ -29,12 +29,12 @@ func TestFramesComeInOrder(t *testing.T) {
 	defer func() { _ = v.Close() }()
 
 	all := o.entries()
-	pos := position{left: 1 << 30}
+	pos := streamPosition{remaining: 1 << 30}
 	var seals []int64
 	frames := 0
 	for {
-		before := pos.next
-		f, err := nextFrame(v, 3*time.Second, &pos)
+		before := pos.nextEntry
+		f, err := buildNextFrame(v, 3*time.Second, &pos)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,13 +59,13 @@ func TestFramesComeInOrder(t *testing.T) {
 		if entryBytes(f.Entries) > frameEntriesBytes {
 			t.Fatalf("a frame of %d bytes", entryBytes(f.Entries))
 		}
-		if f.First != before || !slices.EqualFunc(f.Entries, all[before:pos.next], bytes.Equal) {
+		if f.First != before || !slices.EqualFunc(f.Entries, all[before:pos.nextEntry], bytes.Equal) {
 			t.Fatalf("frame from %d, want %d", f.First, before)
 		}
 	}
 
-	if pos.next != 615 || !slices.Equal(seals, []int64{10, 610}) || frames < 6 {
-		t.Fatalf("ended at %d after %d frames, seals at %v", pos.next, frames, seals)
+	if pos.nextEntry != 615 || !slices.Equal(seals, []int64{10, 610}) || frames < 6 {
+		t.Fatalf("ended at %d after %d frames, seals at %v", pos.nextEntry, frames, seals)
 	}
 }
 
@@ -74,27 +74,27 @@ func TestAStreamContinuesWhereItIsAsked(t *testing.T) {
 	held, other := o.fed.Document.Digest(), [32]byte{1}
 	for _, c := range []struct {
 		name  string
-		pos   position
+		pos   streamPosition
 		kind  uint8
 		first int64
 		count int
 		code  string
 	}{
-		{"from the start up to the seal", position{left: 100, document: 1 << 20}, frameEntries, 0, 10, ""},
-		{"the document of the first entry", position{left: 100}, frameDocument, 0, 0, ""},
-		{"a document that the follower has", position{left: 100, holds: held[:]}, frameEntries, 0, 10, ""},
-		{"another document than the follower has", position{left: 100, holds: other[:]}, frameDocument, 0, 0, ""},
-		{"no more than asked", position{left: 4, document: 1 << 20}, frameEntries, 0, 4, ""},
-		{"nothing left", position{document: 1 << 20}, frameHeartbeat, 0, 0, ""},
-		{"the seal that is due", position{next: 10, left: 100}, frameSeal, 0, 0, ""},
-		{"the seal that is due after the last entry wanted", position{next: 10}, frameSeal, 0, 0, ""},
-		{"after the seal", position{next: 10, left: 100, sealsFrom: 11}, frameEntries, 10, 5, ""},
-		{"a seal that was passed", position{next: 11, left: 100, sealsFrom: 11}, frameEntries, 11, 4, ""},
-		{"at the end", position{next: 15, left: 100, sealsFrom: 15}, frameHeartbeat, 0, 0, ""},
-		{"beyond the end", position{next: 16, left: 100, sealsFrom: 16}, frameHeartbeat, 0, 0, refusedBeyond},
+		{"from the start up to the seal", streamPosition{remaining: 100, documentOffset: 1 << 20}, frameEntries, 0, 10, ""},
+		{"the document of the first entry", streamPosition{remaining: 100}, frameDocument, 0, 0, ""},
+		{"a document that the follower has", streamPosition{remaining: 100, heldDigest: held[:]}, frameEntries, 0, 10, ""},
+		{"another document than the follower has", streamPosition{remaining: 100, heldDigest: other[:]}, frameDocument, 0, 0, ""},
+		{"no more than asked", streamPosition{remaining: 4, documentOffset: 1 << 20}, frameEntries, 0, 4, ""},
+		{"nothing left", streamPosition{documentOffset: 1 << 20}, frameHeartbeat, 0, 0, ""},
+		{"the seal that is due", streamPosition{nextEntry: 10, remaining: 100}, frameSeal, 0, 0, ""},
+		{"the seal that is due after the last entry wanted", streamPosition{nextEntry: 10}, frameSeal, 0, 0, ""},
+		{"after the seal", streamPosition{nextEntry: 10, remaining: 100, sealsFrom: 11}, frameEntries, 10, 5, ""},
+		{"a seal that was passed", streamPosition{nextEntry: 11, remaining: 100, sealsFrom: 11}, frameEntries, 11, 4, ""},
+		{"at the end", streamPosition{nextEntry: 15, remaining: 100, sealsFrom: 15}, frameHeartbeat, 0, 0, ""},
+		{"beyond the end", streamPosition{nextEntry: 16, remaining: 100, sealsFrom: 16}, frameHeartbeat, 0, 0, refusedBeyond},
 		{
 			"a seal beyond the end",
-			position{next: 15, seal: 2, left: 100, begun: true},
+			streamPosition{nextEntry: 15, nextSeal: 2, remaining: 100, started: true},
 			frameHeartbeat, 0, 0,
 			refusedBeyond,
 		},
@@ -106,8 +106,8 @@ func TestAStreamContinuesWhereItIsAsked(t *testing.T) {
 			}
 			defer func() { _ = v.Close() }()
 
-			f, err := nextFrame(v, 0, &c.pos)
-			var no *refusal
+			f, err := buildNextFrame(v, 0, &c.pos)
+			var no *refusalError
 			errors.As(err, &no)
 			if (no != nil) != (c.code != "") || no != nil && no.code != c.code || no == nil && err != nil {
 				t.Fatalf("got %v, want code %q", err, c.code)
@@ -119,7 +119,7 @@ func TestAStreamContinuesWhereItIsAsked(t *testing.T) {
 			if c.code == "" && len(f.Root) != 32 {
 				t.Fatal("the first frame has no root")
 			}
-			if f, err := nextFrame(v, 0, &c.pos); c.code == "" && (err != nil || f.Root != nil) {
+			if f, err := buildNextFrame(v, 0, &c.pos); c.code == "" && (err != nil || f.Root != nil) {
 				t.Fatalf("the second frame has the root %x: %v", f.Root, err)
 			}
 		})
@@ -131,7 +131,7 @@ func asked(srv *Server, from, entriesMax int64) (*pipe, chan error) {
 	near, far := newPipe()
 	done := make(chan error, 1)
 	go func() {
-		err := srv.handle(context.Background(), "follower", far)
+		err := srv.handleStream(context.Background(), "follower", far)
 		_ = far.Close()
 		done <- err
 	}()
@@ -190,7 +190,7 @@ func TestServerPushesAtOnceAndBeatsWhenIdle(t *testing.T) {
 		}
 
 		_ = s.Reset()
-		if err := <-done; !errors.Is(err, errGone) {
+		if err := <-done; !errors.Is(err, errDisconnected) {
 			t.Fatalf("the stream of a follower that left ended with %v", err)
 		}
 		if d := time.Since(began); d != 5*time.Second {
@@ -269,7 +269,7 @@ func TestServerRefusesRequests(t *testing.T) {
 		},
 		{
 			"an invalid digest",
-			request{1, body(requestBody{Region: "a", Holds: make([]byte, 31)})},
+			request{1, body(requestBody{Region: "a", DocumentDigest: make([]byte, 31)})},
 			refusedMalformed,
 			"digest length 31",
 		},

@@ -54,8 +54,8 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	return s, nil
 }
 
-// noteSealSent records whether the follower will need the certificate of a seal.
-func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
+// recordSealSent records whether the follower will need the certificate of a seal.
+func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	if !pos.sparse.enabled {
 		return nil
 	}
@@ -82,9 +82,9 @@ func (pos *position) noteSealSent(v *fsm.View, s *entry.Seal) error {
 }
 
 // takePendingCertificate returns the certificate that the follower lacks, or nil if there is none yet.
-func (pos *position) takePendingCertificate(v *fsm.View) ([]byte, error) {
+func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	// Nothing may come between a document and its entry.
-	if !pos.sparse.pending || pos.document > 0 {
+	if !pos.sparse.pending || pos.documentOffset > 0 {
 		return nil, nil
 	}
 
@@ -95,7 +95,7 @@ func (pos *position) takePendingCertificate(v *fsm.View) ([]byte, error) {
 
 	// The seal has no certificate of its own, and the one that covers it must follow its entries.
 	certified := &list[0].Seal
-	if certified.Size > pos.next || certified.Number >= pos.seal {
+	if certified.Size > pos.nextEntry || certified.Number >= pos.nextSeal {
 		return nil, nil
 	}
 
@@ -105,25 +105,25 @@ func (pos *position) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	return list[0].Note, nil
 }
 
-// takeCertificate passes on the certificate of a frame. Each must cover more entries than the last one, so that a peer
-// cannot make this node verify signatures without end.
-func (f *Follower) takeCertificate(note []byte) error {
+// receiveCertificate passes on the certificate of a frame. Each must cover more entries than the last one, so that a
+// peer cannot make this node verify signatures without end.
+func (f *Follower) receiveCertificate(note []byte) error {
 	if f.cfg.OnCertificate == nil {
 		return outOfOrder("unsolicited certificate")
 	}
 
 	point, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		return &fault{reason: leftMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
+		return &peerFault{reason: reasonMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
 	}
-	if point.Size <= f.certifiedSize || point.Size > f.at.size {
+	if point.Size <= f.certifiedSize || point.Size > f.pos.size {
 		return outOfOrder("certificate of size %d received at %d entries, with the last certificate at %d",
-			point.Size, f.at.size, f.certifiedSize)
+			point.Size, f.pos.size, f.certifiedSize)
 	}
 
 	f.certifiedSize = point.Size
 	if err := f.cfg.OnCertificate(note); err != nil {
-		return &fault{reason: leftMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
+		return &peerFault{reason: reasonMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
 	}
 	return nil
 }

@@ -128,14 +128,14 @@ func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
 	}
 	growBy(1000)
 
-	pos := position{left: merkle.SizeMax, sealsFrom: 1, sparse: sparsePosition{enabled: true}}
+	pos := streamPosition{remaining: merkle.SizeMax, sealsFrom: 1, sparse: sparsePosition{enabled: true}}
 	for range 15 {
-		f, err := fsm.Query(o.m, func(v *fsm.View) (*frame, error) { return nextFrame(v, 0, &pos) })
+		f, err := fsm.Query(o.m, func(v *fsm.View) (*frame, error) { return buildNextFrame(v, 0, &pos) })
 		check.NoError(t, err)
 		if f.Kind == frameSeal {
 			return
 		}
 		growBy(len(f.Entries))
 	}
-	t.Errorf("%d of %d entries were sent, and no seal", pos.next, o.m.Size())
+	t.Errorf("%d of %d entries were sent, and no seal", pos.nextEntry, o.m.Size())
 }

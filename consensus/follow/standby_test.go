@@ -52,7 +52,7 @@ func newStandingBy(t *testing.T, n *mesh) *standingBy {
 	cfg.Access, cfg.Mirror = access, s.leading.Source
 	s.server = newServer(cfg)
 	self := peerOf(t, fed, "b", 1)
-	honest := func(ctx context.Context, stream Stream) error { return s.server.handle(ctx, self, stream) }
+	honest := func(ctx context.Context, stream Stream) error { return s.server.handleStream(ctx, self, stream) }
 	liar := relay(honest, func(f *frame, _ io.Writer) bool {
 		if len(f.Entries) > 0 && shift(t, f, s.o.m.Size()-1, 1) {
 			s.lies++
@@ -217,8 +217,8 @@ func TestMirrorsAreServed(t *testing.T) {
 			{peerOf(t, fed, "a", 0), "b", true},
 			{"stranger", "a", false},
 		} {
-			_, err := s.server.source(c.from, c.region)
-			var no *refusal
+			_, err := s.server.sourceFor(c.from, c.region)
+			var no *refusalError
 			if (err == nil) != c.ok || !c.ok && (!errors.As(err, &no) || no.code != refusedRegion) {
 				t.Errorf("the ledger of %s for %v: %v", c.region, c.from, err)
 			}

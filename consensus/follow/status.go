@@ -34,11 +34,11 @@ func (f *Follower) Status() FollowerStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.status
-	s.Age = clampAge(time.Since(f.currentAt))
+	s.Age = clampAge(time.Since(f.caughtUpAt))
 	return s
 }
 
-func (f *Follower) set(change func(*FollowerStatus)) {
+func (f *Follower) setStatus(change func(*FollowerStatus)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.status)
@@ -50,19 +50,19 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	defer f.mu.Unlock()
 
 	f.status.Following = true
-	f.status.Size = f.at.size
-	f.status.Seals = f.at.seals
+	f.status.Size = f.pos.size
+	f.status.Seals = f.pos.seals
 	switch {
 	case f.status.Votes:
-		clear(f.sources) // a voter has confirmed the root
-	case advanced && len(f.sources) < peersMax:
-		f.sources[f.status.Peer] = struct{}{}
+		clear(f.suspects) // a voter has confirmed the root
+	case advanced && len(f.suspects) < peersMax:
+		f.suspects[f.status.Peer] = struct{}{}
 	}
 
-	f.status.LagEntries = max(0, fr.Size-f.at.size)
+	f.status.LagEntries = max(0, fr.Size-f.pos.size)
 	f.status.LagMillis = 0
 	if f.status.LagEntries > 0 {
-		f.status.LagMillis = max(0, fr.TimeMillis-f.at.timeMillis)
+		f.status.LagMillis = max(0, fr.TimeMillis-f.pos.timeMillis)
 	}
 
 	f.status.EarlyUntil = time.Time{}
@@ -75,8 +75,8 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	}
 
 	// An older peer doesn't make the replica older.
-	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.currentAt) {
-		f.currentAt = at
+	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.caughtUpAt) {
+		f.caughtUpAt = at
 		f.status.CaughtUp = true
 	}
 }

@@ -22,9 +22,9 @@ import (
 
 const (
 	syncPeersMax = 5
-	// syncTurn is how long one peer sends before the next one does, so that a slow peer costs only its share.
-	syncTurn        = time.Minute
-	syncLogInterval = 10 * time.Second
+	// syncTurnDuration is how long one peer sends before the next one does, so that a slow peer costs only its share.
+	syncTurnDuration = time.Minute
+	syncLogInterval  = 10 * time.Second
 )
 
 var (
@@ -53,20 +53,21 @@ func (p SyncProgress) String() string {
 // syncAttempt is one attempt at state sync. It ends when no peer helps any more.
 type syncAttempt struct {
 	*StateSync
-	follower *Follower
-	peers    []peer.ID
-	pruned   []peer.ID // those that no longer have what the snapshot needs
-	bound    bounds
-	store    store.Store // in folderImporting; may be nil
-	importer *fsm.Import // nil until a snapshot is verified
-	loggedAt time.Time
+	follower    *Follower
+	peers       []peer.ID
+	prunedPeers []peer.ID // those that no longer have what the snapshot needs
+	bounds      syncBounds
+	store       store.Store // in dirImporting; may be nil
+	importer    *fsm.Import // nil until a snapshot is verified
+	loggedAt    time.Time
 }
 
-// sync makes one attempt. It returns [ErrSynced], an error of [bounds.check], or why another attempt is needed.
-func (f *Follower) sync(ctx context.Context) error {
+// attemptSync makes one attempt. It returns [ErrSynced], an error of [syncBounds.check], or why another attempt is
+// needed.
+func (f *Follower) attemptSync(ctx context.Context) error {
 	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
-	err := f.guarded(func() error { return attempt.run(ctx) })
-	f.set(func(s *FollowerStatus) { s.Sync = SyncProgress{} })
+	err := f.catchForeignPanic(func() error { return attempt.run(ctx) })
+	f.setStatus(func(s *FollowerStatus) { s.Sync = SyncProgress{} })
 
 	switch {
 	case isPanic(err):
@@ -79,16 +80,16 @@ func (f *Follower) sync(ctx context.Context) error {
 		return ctx.Err()
 	case errors.Is(err, errOutdated), errors.Is(err, snapshot.ErrInvalid), errors.Is(err, ErrMirrorUnusable):
 		// Start again, and prefer the snapshot of another peer.
-		f.cfg.signed.demote(f.snapshotFrom)
+		f.cfg.checkpoints.demotePeer(f.snapshotFrom)
 		f.snapshotFailed = !errors.Is(err, errOutdated)
 
 		// The error must not wrap ErrMirrorUnusable, because it says nothing about the replica's own store.
 		err = errors.Join(errors.New(err.Error()), f.cfg.Sync.Abandon())
 	}
 
-	if text := cut(err.Error()); text != f.Status().SyncError {
+	if message := truncateError(err.Error()); message != f.Status().SyncError {
 		f.cfg.Logger.Warn("state sync did not finish; keeping the current ledger and retrying", "error", err)
-		f.set(func(s *FollowerStatus) { s.SyncError = text })
+		f.setStatus(func(s *FollowerStatus) { s.SyncError = message })
 	}
 	return err
 }
@@ -96,27 +97,29 @@ func (f *Follower) sync(ctx context.Context) error {
 // syncPeers returns the peers to fetch from. Those that have just offered a snapshot come first.
 func (f *Follower) syncPeers() []peer.ID {
 	all := f.candidates()
-	offering := slices.DeleteFunc(slices.Clone(all), func(p peer.ID) bool { return !slices.Contains(f.offering, p) })
-	peers := f.others(slices.Concat(offering, all))
-	return f.cfg.signed.order(peers[:min(len(peers), syncPeersMax)])
+	offering := slices.DeleteFunc(slices.Clone(all), func(p peer.ID) bool {
+		return !slices.Contains(f.snapshotPeers, p)
+	})
+	peers := f.otherPeers(slices.Concat(offering, all))
+	return f.cfg.checkpoints.sortPeers(peers[:min(len(peers), syncPeersMax)])
 }
 
 func (a *syncAttempt) run(ctx context.Context) (err error) {
-	a.tidy = false
-	if a.bound, err = a.follower.bounds(); err != nil {
+	a.isClean = false
+	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}
 
-	err = a.build(ctx)
+	err = a.buildStore(ctx)
 	if err := errors.Join(err, a.closeStore()); err != nil {
 		return err
 	}
 
 	// The lock may have moved during the import.
-	if a.bound, err = a.follower.bounds(); err != nil {
+	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}
-	err = a.approve(a.follower.at.size, a.bound)
+	err = a.checkReplacement(a.follower.pos.size, a.bounds)
 
 	// The import began under another lock, and has too few hashes for this one.
 	if errors.Is(err, errLockUnproven) {
@@ -125,43 +128,43 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 	return err
 }
 
-// build completes the store in folderImporting.
-func (a *syncAttempt) build(ctx context.Context) error {
-	if err := a.resume(); err != nil {
+// buildStore completes the store in dirImporting.
+func (a *syncAttempt) buildStore(ctx context.Context) error {
+	if err := a.resumeImport(); err != nil {
 		return err
 	}
 	if a.importer == nil {
-		if err := a.inTurns(ctx, a.fetchSnapshot); err != nil {
+		if err := a.fetchRoundRobin(ctx, a.fetchSnapshot); err != nil {
 			return err
 		}
 	}
-	if err := os.RemoveAll(a.path(folderParts)); err != nil {
+	if err := os.RemoveAll(a.path(dirParts)); err != nil {
 		return err
 	}
 
 	err := a.fetchEdge(ctx)
 	if err == nil {
-		err = a.inTurns(ctx, a.fetchBatches)
+		err = a.fetchRoundRobin(ctx, a.fetchBatches)
 	}
 
-	allPruned := len(a.pruned) > 0 && len(a.pruned) == len(a.follower.peers())
-	if err != nil && (allPruned || a.follower.credible(a.pruned)) {
+	allPruned := len(a.prunedPeers) > 0 && len(a.prunedPeers) == len(a.follower.peers())
+	if err != nil && (allPruned || a.follower.isPruningCredible(a.prunedPeers)) {
 		return fmt.Errorf("%w: %w", errOutdated, err)
 	}
 	if err != nil {
 		return err
 	}
 
-	err = a.importer.Finish(ctx, func(_ string, done, total int64) { a.report(stepVerify, done, total) })
+	err = a.importer.Finish(ctx, func(_ string, done, total int64) { a.reportProgress(stepVerify, done, total) })
 	if err != nil {
-		return unusable(err)
+		return markUnusable(err)
 	}
-	return a.verifyAgain(ctx)
+	return a.reverifyCertificate(ctx)
 }
 
-// resume opens the import of an earlier attempt, if there is one.
-func (a *syncAttempt) resume() error {
-	if !a.has(folderImporting) {
+// resumeImport opens the import of an earlier attempt, if there is one.
+func (a *syncAttempt) resumeImport() error {
+	if !a.hasDir(dirImporting) {
 		return nil
 	}
 	if err := a.openStore(); err != nil {
@@ -173,7 +176,7 @@ func (a *syncAttempt) resume() error {
 	case errors.Is(err, fsm.ErrNoImport):
 		return nil
 	case err != nil:
-		return unusable(err)
+		return markUnusable(err)
 	}
 
 	a.importer = importer
@@ -181,7 +184,7 @@ func (a *syncAttempt) resume() error {
 }
 
 func (a *syncAttempt) openStore() error {
-	st, err := a.OpenStore(a.path(folderImporting))
+	st, err := a.OpenStore(a.path(dirImporting))
 	if err != nil {
 		return StoreError(err)
 	}
@@ -200,12 +203,12 @@ func (a *syncAttempt) closeStore() error {
 	return errors.Join(err, st.Close())
 }
 
-// inTurns calls fetch with one peer after the other until it succeeds, or each peer has failed in the same round. A
-// peer that has failed gets another turn, or else one that sends without end would be the only one left.
-func (a *syncAttempt) inTurns(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
+// fetchRoundRobin calls fetch with one peer after the other until it succeeds, or each peer has failed in the same
+// round. A peer that has failed gets another turn, or else one that sends without end would be the only one left.
+func (a *syncAttempt) fetchRoundRobin(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
 	for {
-		unfinished, err := a.round(ctx, fetch)
-		mostHavePruned := len(a.pruned) > len(a.peers)/2
+		unfinished, err := a.runRound(ctx, fetch)
+		mostHavePruned := len(a.prunedPeers) > len(a.peers)/2
 		if !unfinished || mostHavePruned {
 			return err
 		}
@@ -213,13 +216,13 @@ func (a *syncAttempt) inTurns(ctx context.Context, fetch func(context.Context, p
 	}
 }
 
-// round gives each peer one turn. unfinished is true if another round may succeed.
-func (a *syncAttempt) round(
+// runRound gives each peer one turn. unfinished is true if another round may succeed.
+func (a *syncAttempt) runRound(
 	ctx context.Context, fetch func(context.Context, peer.ID) error,
 ) (unfinished bool, err error) {
 	err = errNoPeer
 	for _, p := range a.peers {
-		if a.follower.history.avoided(p) {
+		if a.follower.history.isAvoided(p) {
 			continue
 		}
 
@@ -227,27 +230,27 @@ func (a *syncAttempt) round(
 		switch {
 		case errors.Is(err, errTurnOver):
 			unfinished = true
-		case ctx.Err() != nil || !a.blame(p, err):
+		case ctx.Err() != nil || !a.recordPeerFault(p, err):
 			return false, err
 		}
 	}
 	return unfinished, err
 }
 
-// blame records an error and returns true if it is the peer's fault.
-func (a *syncAttempt) blame(p peer.ID, err error) bool {
-	why, ok := errors.AsType[*fault](err)
+// recordPeerFault records an error and returns true if it is the peer's fault.
+func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
+	fault, ok := errors.AsType[*peerFault](err)
 	if !ok {
 		return false
 	}
 
-	if why.reason == leftPruned && !slices.Contains(a.pruned, p) {
-		a.pruned = append(a.pruned, p)
+	if fault.reason == reasonPruned && !slices.Contains(a.prunedPeers, p) {
+		a.prunedPeers = append(a.prunedPeers, p)
 	}
 
 	f := a.follower
-	f.metrics.left.WithLabelValues(why.reason).Inc()
-	f.logLeft(p, why, f.history.left(p, why, time.Now()))
+	f.metrics.peersLeft.WithLabelValues(fault.reason).Inc()
+	f.logPeerFault(p, fault, f.history.recordFault(p, fault, time.Now()))
 	return true
 }
 
@@ -258,7 +261,7 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	if !more || !want.Edge {
 		return nil
 	}
-	want.From = a.bound.firstHash(want.From)
+	want.From = a.bounds.firstHash(want.From)
 
 	type offer struct {
 		peer  peer.ID
@@ -267,29 +270,29 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	var offers []offer
 	err := errNoPeer
 	for _, p := range a.peers {
-		err = a.receive(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
-			offers = append(offers, offer{p, fr.batch()})
+		err = a.requestFrames(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
+			offers = append(offers, offer{p, fr.toBatch()})
 			return true, nil
 		})
-		a.blame(p, err)
+		a.recordPeerFault(p, err)
 	}
 
 	// Fail before the entries are fetched. The snapshot stays, so the next attempt only asks for this batch again.
-	answered := len(offers) > 0
-	offers = slices.DeleteFunc(offers, func(o offer) bool { return !a.bound.reachesLock(o.batch.From) })
-	if answered && len(offers) == 0 {
-		return a.bound.unproven()
+	anyResponded := len(offers) > 0
+	offers = slices.DeleteFunc(offers, func(o offer) bool { return !a.bounds.reachesLock(o.batch.From) })
+	if anyResponded && len(offers) == 0 {
+		return a.bounds.lockUnprovenError()
 	}
 
 	// A liar may begin with hashes that nobody else has, and never send the rest. So after each import that did not get
 	// past the hashes, another peer has its turn.
-	tried := a.follower.edgesTried
+	attempts := a.follower.edgeAttempts
 	slices.SortStableFunc(offers, func(x, y offer) int {
-		return cmp.Or(cmp.Compare(tried[x.peer], tried[y.peer]), cmp.Compare(x.batch.From, y.batch.From))
+		return cmp.Or(cmp.Compare(attempts[x.peer], attempts[y.peer]), cmp.Compare(x.batch.From, y.batch.From))
 	})
 	for _, o := range offers {
-		if err = a.add(o.batch); !a.blame(o.peer, err) {
-			tried[o.peer]++
+		if err = a.importBatch(o.batch); !a.recordPeerFault(o.peer, err) {
+			attempts[o.peer]++
 			break
 		}
 	}
@@ -303,72 +306,72 @@ func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
 		return nil
 	}
 
-	return a.receive(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
-		err := a.add(fr.batch())
+	return a.requestFrames(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
+		err := a.importBatch(fr.toBatch())
 		_, more := a.importer.Next()
 		return !more, err
 	})
 }
 
-func (a *syncAttempt) add(batch *fsm.Batch) error {
+func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
 	err := a.importer.Add(batch)
 	if errors.Is(err, fsm.ErrBatch) {
-		return &fault{reason: leftEntry, err: err}
+		return &peerFault{reason: reasonEntry, err: err}
 	}
 	if err != nil {
-		return unusable(err)
+		return markUnusable(err)
 	}
 
 	done, total := a.importer.Progress()
 	if done > 0 {
-		clear(a.follower.edgesTried)
+		clear(a.follower.edgeAttempts)
 	}
-	a.report(stepEntries, done, total)
+	a.reportProgress(stepEntries, done, total)
 	return nil
 }
 
-// receive sends a request, and passes frames of one kind to take until that is done or the peer's turn is over.
-func (a *syncAttempt) receive(
-	ctx context.Context, p peer.ID, request *requestBody, kind uint8, take func(*frame) (done bool, err error),
+// requestFrames sends a request, and passes frames of one kind to take until that is done or the peer's turn is over.
+func (a *syncAttempt) requestFrames(
+	ctx context.Context, p peer.ID, request *requestBody, kind uint8, handle func(*frame) (done bool, err error),
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	request.Region = a.follower.cfg.Region
-	stream, err := a.follower.send(ctx, p, request)
+	stream, err := a.follower.sendRequest(ctx, p, request)
 	if err != nil {
-		return leaveReason(err)
+		return classifyStreamError(err)
 	}
 
-	in := &frameReader{stream: stream, watchdog: startWatchdog(stream)}
-	defer in.watchdog.stop()
+	reader := &frameReader{stream: stream, watchdog: startWatchdog(stream)}
+	defer reader.watchdog.stop()
 
-	for began := time.Now(); time.Since(began) < syncTurn; {
-		shared, err := in.read()
+	for began := time.Now(); time.Since(began) < syncTurnDuration; {
+		shared, err := reader.readFrame()
 		if err != nil {
 			return err
 		}
 
 		switch fr := shared.frame; {
 		case fr.Code == refusedPruned:
-			return &fault{reason: leftPruned, err: &refusal{fr.Code, fr.Detail}}
+			return &peerFault{reason: reasonPruned, err: &refusalError{fr.Code, fr.Detail}}
 		case fr.Kind == frameRefusal:
-			return &fault{reason: leftBehind, err: &refusal{fr.Code, fr.Detail}}
+			return &peerFault{reason: reasonBehind, err: &refusalError{fr.Code, fr.Detail}}
 		case fr.Kind != kind:
 			return outOfOrder("got a frame of kind %d, expected %d", fr.Kind, kind)
 		}
 
-		if done, err := take(shared.frame); done || err != nil {
+		if done, err := handle(shared.frame); done || err != nil {
 			return err
 		}
 	}
 	return errTurnOver
 }
 
-// report shows the progress in the status, and now and then in the log.
-func (a *syncAttempt) report(step string, done, total int64) {
+// reportProgress shows the progress in the status, and now and then in the log.
+func (a *syncAttempt) reportProgress(step string, done, total int64) {
 	newStep := a.follower.Status().Sync.Step != step
-	a.follower.set(func(s *FollowerStatus) { s.Sync = SyncProgress{step, done, total} })
+	a.follower.setStatus(func(s *FollowerStatus) { s.Sync = SyncProgress{step, done, total} })
 
 	if newStep || time.Since(a.loggedAt) >= syncLogInterval {
 		a.loggedAt = time.Now()

@@ -311,7 +311,7 @@ func TestASnapshotsFileResumes(t *testing.T) {
 			o.days(1).prune()
 			v := newSyncingVoter(t, first.mesh, o)
 			t.Cleanup(v.stop)
-			parts := v.stateSync("a").path(folderParts)
+			parts := v.stateSync("a").path(dirParts)
 			check.NoError(t, os.MkdirAll(parts, 0o700))
 			check.NoError(t, os.WriteFile(filepath.Join(parts, peer.ID("a1").String()), whole[:fetched], 0o600))
 
@@ -327,7 +327,7 @@ func TestASnapshotsFileResumes(t *testing.T) {
 func TestAReplacedStoreGoesWhileTheRegionIsIdle(t *testing.T) {
 	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
 		v.voteAndLeave()
-		check.NoError(t, os.MkdirAll(v.stateSync("a").path(folderReplaced), 0o700))
+		check.NoError(t, os.MkdirAll(v.stateSync("a").path(dirReplaced), 0o700))
 
 		v.start(time.Second)
 		v.wantMirror(0, 0)
@@ -345,7 +345,7 @@ func TestAKillDuringTheSwapLosesNothing(t *testing.T) {
 				t.Fatalf("the follower ended with %v, want ErrSynced", err)
 			}
 
-			renames := [][2]string{{s.Dir, s.Dir + ".until-kill"}, {s.path(folderImporting), s.Dir}}
+			renames := [][2]string{{s.Dir, s.Dir + ".until-kill"}, {s.path(dirImporting), s.Dir}}
 			for _, names := range renames[:steps] {
 				check.NoError(t, os.Rename(names[0], names[1]))
 			}

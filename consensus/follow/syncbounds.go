@@ -16,14 +16,14 @@ var ErrContradicted = errors.New("the region's snapshot conflicts with this node
 // for longer than hashes are kept, or the other one hides that it has rewritten its ledger.
 var errLockUnproven = errors.New("the peer's snapshot cannot be compared with this region's lock")
 
-// bounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
-type bounds struct {
-	region string
-	lock   checkpoint.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
-	held   checkpoint.TreeHead // the certified or cosigned part of the present replica
+// syncBounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
+type syncBounds struct {
+	region   string
+	lock     checkpoint.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
+	retained checkpoint.TreeHead // the certified or cosigned part of the present replica
 }
 
-func (f *Follower) bounds() (b bounds, err error) {
+func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	b.region = f.cfg.Region
 	if f.cfg.lock != nil {
 		if b.lock, err = f.cfg.lock(); err != nil {
@@ -31,12 +31,12 @@ func (f *Follower) bounds() (b bounds, err error) {
 		}
 	}
 
-	b.held, err = fsm.Query(f.cfg.Replica, f.cfg.bound)
+	b.retained, err = fsm.Query(f.cfg.Replica, f.cfg.retainedHead)
 	return b, err
 }
 
-// ownCertificate returns what a replica of this node's region is bound to: its latest certified checkpoint.
-func ownCertificate(v *fsm.View) (checkpoint.TreeHead, error) {
+// latestCertifiedHead returns what a replica of this node's region is bound to: its latest certified checkpoint.
+func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil {
 		return checkpoint.TreeHead{}, err
@@ -45,8 +45,8 @@ func ownCertificate(v *fsm.View) (checkpoint.TreeHead, error) {
 }
 
 // firstHash returns the index from which an import needs hashes to be compared with the bounds, at most wanted.
-func (b bounds) firstHash(wanted int64) int64 {
-	for _, head := range []checkpoint.TreeHead{b.lock, b.held} {
+func (b syncBounds) firstHash(wanted int64) int64 {
+	for _, head := range []checkpoint.TreeHead{b.lock, b.retained} {
 		if head.Size > 0 {
 			wanted = min(wanted, head.Size-1)
 		}
@@ -55,11 +55,11 @@ func (b bounds) firstHash(wanted int64) int64 {
 }
 
 // reachesLock reports whether a ledger whose hashes begin at an index can be compared with the lock.
-func (b bounds) reachesLock(firstHash int64) bool {
+func (b syncBounds) reachesLock(firstHash int64) bool {
 	return b.lock.Size == 0 || firstHash <= b.lock.Size
 }
 
-func (b bounds) unproven() error {
+func (b syncBounds) lockUnprovenError() error {
 	return fmt.Errorf("%w, because no peer offers the hashes of entry %d; if this region was offline for months, "+
 		"see `bizra region lock %s`", errLockUnproven, b.lock.Size, b.region)
 }
@@ -69,15 +69,15 @@ func (b bounds) unproven() error {
 //
 // A snapshot is usually older than the lock. It may enter the mirror then, because each vote and each handover needs a
 // proof from the lock, and so waits until the mirror has reached it.
-func (b bounds) check(imported *fsm.View) error {
+func (b syncBounds) check(imported *fsm.View) error {
 	lockErr := imported.Contains(b.lock)
 	if errors.Is(lockErr, merkle.ErrPruned) {
-		return b.unproven()
+		return b.lockUnprovenError()
 	}
 
 	// The old store is set aside, and nothing is signed because of it. So it need not be comparable.
-	heldErr := imported.Contains(b.held)
-	for _, err := range []error{lockErr, heldErr} {
+	retainedErr := imported.Contains(b.retained)
+	for _, err := range []error{lockErr, retainedErr} {
 		switch {
 		case errors.Is(err, fsm.ErrOtherRoot):
 			return fmt.Errorf("%w: %w, which was attested or voted for", ErrContradicted, err)

@@ -103,7 +103,7 @@ func TestAnImportEndsIfItsKeysAreRetiredMeanwhile(t *testing.T) {
 		v.mesh.add("a2", nil)
 		v.start(time.Second)
 		v.stop()
-		if !v.stateSync("a").has(folderImporting) {
+		if !v.stateSync("a").hasDir(dirImporting) {
 			t.Fatal("no import has begun")
 		}
 
@@ -150,10 +150,10 @@ func TestAnEndlessSnapshotDoesNotShutOutAPeerThatWasDown(t *testing.T) {
 		o.age().prune()
 		v.mesh.add("a1", endlessSnapshot)
 		v.mesh.add("a2", nil)
-		v.start(2 * syncTurn)
+		v.start(2 * syncTurnDuration)
 
 		v.mesh.add("a2", o.handler())
-		pass(3 * syncTurn)
+		pass(3 * syncTurnDuration)
 		v.wantMirror(256, 0)
 	})
 }
@@ -165,8 +165,8 @@ func TestUnverifiedDataDoNotFillTheDisk(t *testing.T) {
 			status := v.start(time.Second).Status()
 			v.stop()
 			pass(silenceMax)
-			if !strings.Contains(status.SyncError, errNoRoom.Error()) {
-				t.Errorf("after %s, the status is %+v, want %v", what, status, errNoRoom)
+			if !strings.Contains(status.SyncError, errNoSpace.Error()) {
+				t.Errorf("after %s, the status is %+v, want %v", what, status, errNoSpace)
 			}
 		}
 

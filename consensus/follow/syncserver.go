@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// snapshots lists the snapshots of a ledger, oldest first. A directory that cannot be read has none to offer.
-func (src *Source) snapshots() []snapshot.Info {
+// listSnapshots lists the snapshots of a ledger, oldest first. A directory that cannot be read has none to offer.
+func (src *Source) listSnapshots() []snapshot.Info {
 	if src.Snapshots == nil {
 		return nil
 	}
@@ -28,9 +28,10 @@ func (src *Source) snapshots() []snapshot.Info {
 	return list
 }
 
-// snapshotFirst returns the first entry that a replica needs with the latest snapshot, or 0 if there is no snapshot.
-func (src *Source) snapshotFirst() int64 {
-	list := src.snapshots()
+// firstEntryWithSnapshot returns the first entry that a replica needs with the latest snapshot, or 0 if there is no
+// snapshot.
+func (src *Source) firstEntryWithSnapshot() int64 {
+	list := src.listSnapshots()
 	if len(list) == 0 {
 		return 0
 	}
@@ -40,9 +41,9 @@ func (src *Source) snapshotFirst() int64 {
 // sendSnapshot sends the rest of a snapshot's file, or all of the latest one if that file is gone. The file stays open,
 // so the transfer finishes even if the node removes it meanwhile.
 func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) error {
-	list := src.snapshots()
+	list := src.listSnapshots()
 	if len(list) == 0 {
-		return &refusal{refusedSnapshot, "this node has no snapshot yet; try another node"}
+		return &refusalError{refusedSnapshot, "this node has no snapshot yet; try another node"}
 	}
 
 	chosen := slices.IndexFunc(list, func(s snapshot.Info) bool { return s.Size == at.Size && s.Bytes >= at.Offset })
@@ -65,7 +66,7 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 		if _, err := io.ReadFull(rest, part.Data); err != nil {
 			return fmt.Errorf("read the snapshot of %d entries: %w", at.Size, err)
 		}
-		if err := srv.write(stream, &frame{Kind: frameSnapshot, Part: part}); err != nil || part.end() == total {
+		if err := srv.writeFrame(stream, &frame{Kind: frameSnapshot, Part: part}); err != nil || part.end() == total {
 			return err
 		}
 		at.Offset = part.end()
@@ -82,7 +83,7 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error 
 			return err
 		})
 		if errors.Is(err, merkle.ErrPruned) {
-			return &refusal{refusedPruned, "this node has pruned entries that this " +
+			return &refusalError{refusedPruned, "this node has pruned entries that this " +
 				"snapshot requires; use a newer snapshot"}
 		}
 		if err != nil {
@@ -93,7 +94,7 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error 
 		if err := fr.compress(); err != nil {
 			return err
 		}
-		if err := srv.write(stream, fr); err != nil {
+		if err := srv.writeFrame(stream, fr); err != nil {
 			return err
 		}
 

@@ -19,9 +19,9 @@ var ErrSynced = errors.New("state sync has a newer state for this replica")
 
 // Folders in [StateSync.workDir].
 const (
-	folderParts     = "parts"     // the snapshot's file, as far as each peer has sent it
-	folderImporting = "importing" // the new store
-	folderReplaced  = "replaced"  // an abandoned new store, until it is removed
+	dirParts     = "parts"     // the snapshot's file, as far as each peer has sent it
+	dirImporting = "importing" // the new store
+	dirReplaced  = "replaced"  // an abandoned new store, until it is removed
 )
 
 // StateSync says where and how a replica starts from a snapshot. One goroutine at a time may use it.
@@ -37,13 +37,13 @@ type StateSync struct {
 	KeepAll bool
 	Logger  *slog.Logger
 
-	tidy bool // workDir does not exist
+	isClean bool // workDir does not exist
 }
 
 func syncDirOf(storeDir string) string { return storeDir + ".sync" }
 
 func (s *StateSync) workDir() string           { return syncDirOf(s.Dir) }
-func (s *StateSync) path(folder string) string { return filepath.Join(s.workDir(), folder) }
+func (s *StateSync) path(subdir string) string { return filepath.Join(s.workDir(), subdir) }
 
 // Swap puts the new store in the place of the closed replica's, after [ErrSynced]. If the node stops between the two
 // renames, it starts with an empty replica, whose state sync finds the new store complete.
@@ -51,7 +51,7 @@ func (s *StateSync) Swap() error {
 	if err := s.SetAside(s.Dir); err != nil {
 		return err
 	}
-	if err := renameDir(s.path(folderImporting), s.Dir); err != nil {
+	if err := renameDir(s.path(dirImporting), s.Dir); err != nil {
 		return err
 	}
 	return s.Abandon()
@@ -60,7 +60,7 @@ func (s *StateSync) Swap() error {
 // finishSwap removes what is left if the node was stopped at the end of [StateSync.Swap] or [StateSync.Abandon]. That
 // may be large, so this must not wait for the next entry. It does nothing if s is nil, or if state sync can resume.
 func (s *StateSync) finishSwap() error {
-	if s == nil || s.has(folderImporting) || s.has(folderParts) {
+	if s == nil || s.hasDir(dirImporting) || s.hasDir(dirParts) {
 		return nil
 	}
 	return s.Abandon()
@@ -68,40 +68,40 @@ func (s *StateSync) finishSwap() error {
 
 // Abandon removes what an unfinished state sync has fetched. It does nothing if s is nil.
 func (s *StateSync) Abandon() error {
-	if s == nil || s.tidy {
+	if s == nil || s.isClean {
 		return nil
 	}
 
-	for _, folder := range []string{folderImporting, folderReplaced} {
-		if err := s.remove(folder); err != nil {
+	for _, subdir := range []string{dirImporting, dirReplaced} {
+		if err := s.removeDir(subdir); err != nil {
 			return err
 		}
 	}
 
 	err := os.RemoveAll(s.workDir())
-	s.tidy = err == nil
+	s.isClean = err == nil
 	return err
 }
 
-// remove removes a store. It renames the store first, so that a crash leaves no half of it under a name that counts.
-func (s *StateSync) remove(folder string) error {
-	if !s.has(folder) {
+// removeDir removes a store. It renames the store first, so that a crash leaves no half of it under a name that counts.
+func (s *StateSync) removeDir(subdir string) error {
+	if !s.hasDir(subdir) {
 		return nil
 	}
 
-	if folder != folderReplaced {
-		if err := s.remove(folderReplaced); err != nil {
+	if subdir != dirReplaced {
+		if err := s.removeDir(dirReplaced); err != nil {
 			return err
 		}
-		if err := renameDir(s.path(folder), s.path(folderReplaced)); err != nil {
+		if err := renameDir(s.path(subdir), s.path(dirReplaced)); err != nil {
 			return err
 		}
 	}
-	return s.RemoveStore(s.path(folderReplaced))
+	return s.RemoveStore(s.path(dirReplaced))
 }
 
-func (s *StateSync) has(folder string) bool {
-	_, err := os.Stat(s.path(folder))
+func (s *StateSync) hasDir(subdir string) bool {
+	_, err := os.Stat(s.path(subdir))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -112,10 +112,10 @@ func renameDir(from, to string) error {
 	return durable.SyncDirs(filepath.Dir(to), filepath.Dir(from))
 }
 
-// approve returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound to these
-// checkpoints.
-func (s *StateSync) approve(size int64, bound bounds) error {
-	st, err := s.OpenStore(s.path(folderImporting))
+// checkReplacement returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound
+// to these checkpoints.
+func (s *StateSync) checkReplacement(size int64, bounds syncBounds) error {
+	st, err := s.OpenStore(s.path(dirImporting))
 	if err != nil {
 		return StoreError(err)
 	}
@@ -124,12 +124,12 @@ func (s *StateSync) approve(size int64, bound bounds) error {
 		return err
 	}
 
-	newer := imported.Size() > size
-	err = fsm.WithView(imported, bound.check)
+	isLonger := imported.Size() > size
+	err = fsm.WithView(imported, bounds.check)
 	if err := errors.Join(err, imported.Close()); err != nil {
 		return err
 	}
-	if !newer {
+	if !isLonger {
 		return errOutdated
 	}
 	return ErrSynced

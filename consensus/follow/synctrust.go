@@ -13,43 +13,44 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// lightClient returns the client that verifies snapshots. It begins with the latest document that this node knows,
+// newLightClient returns the client that verifies snapshots. It begins with the latest document that this node knows,
 // which a replica may have reached before the node itself.
-func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, error) {
+func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, error) {
 	cfg := &a.follower.cfg
 	client := certificate.NewClient(a.Machine().Own)
 
 	// A document that the client refuses proves nothing, so it does not count as known.
-	err := fsm.WithView(cfg.Replica, followWith(client))
+	err := fsm.WithView(cfg.Replica, followDocumentsWith(client))
 	if err != nil && !errors.Is(err, certificate.ErrAdoption) {
 		return nil, err
 	}
-	if cfg.inform == nil {
+	if cfg.prepareLightClient == nil {
 		return client, nil
 	}
-	return client, cfg.inform(ctx, client)
+	return client, cfg.prepareLightClient(ctx, client)
 }
 
-// inform tells the light client of a mirror about the documents in all ledgers, and lets it ask for vouchers.
-func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
-	cfg := &c.set.cfg
-	if err := fsm.WithView(cfg.Own, followWith(client)); err != nil {
+// prepareLightClient tells the light client of a mirror about the documents in all ledgers, and lets it ask for
+// vouchers.
+func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Client) error {
+	cfg := &m.parent.cfg
+	if err := fsm.WithView(cfg.Own, followDocumentsWith(client)); err != nil {
 		return err
 	}
 
 	for _, region := range cfg.Regions {
 		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
-		_ = c.set.Of(region).Read(followWith(client))
+		_ = m.parent.Of(region).Read(followDocumentsWith(client))
 	}
 
-	return c.allowVouchers(ctx, client)
+	return m.allowVouchers(ctx, client)
 }
 
 // allowVouchers calls [certificate.Client.ForVote] for this mirror.
-func (c *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
-	cfg := &c.set.cfg
+func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
+	cfg := &m.parent.cfg
 	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
-		return own.Attestation().Lock(c.region)
+		return own.Attestation().Lock(m.region)
 	})
 	if err != nil {
 		return err
@@ -59,31 +60,31 @@ func (c *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) 
 		return err
 	}
 
-	ask := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+	fetchVouchers := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		cfg.Vouchers(ctx, version, point, take)
 	}
-	client.ForVote(cfg.OwnRegion, vote.Document, ask)
+	client.ForVote(cfg.OwnRegion, vote.Document, fetchVouchers)
 	return nil
 }
 
-// verifyAgain verifies the certificate of a finished import. An import can take days and survives restarts, so the node
-// may have learned since its beginning that the keys were retired.
-func (a *syncAttempt) verifyAgain(ctx context.Context) error {
+// reverifyCertificate verifies the certificate of a finished import. An import can take days and survives restarts, so
+// the node may have learned since its beginning that the keys were retired.
+func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 	// A voter that was offline trusts keys that its region may have retired long ago.
-	if await := a.follower.cfg.awaitOwn; await != nil {
+	if await := a.follower.cfg.awaitOwnRegion; await != nil {
 		if err := await(ctx); err != nil {
 			return err
 		}
 	}
 
-	client, err := a.lightClient(ctx)
+	client, err := a.newLightClient(ctx)
 	if err != nil {
 		return err
 	}
 
 	imported, err := fsm.Open(a.store, a.Machine())
 	if err != nil {
-		return unusable(err)
+		return markUnusable(err)
 	}
 
 	err = fsm.WithView(imported, func(v *fsm.View) error {
@@ -100,9 +101,9 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 	return errors.Join(err, imported.Close())
 }
 
-// awaitsVouchers reports whether a refused snapshot is still within [voucherGrace].
-func (f *Follower) awaitsVouchers(refusal error) bool {
-	if !errors.Is(refusal, certificate.ErrRetired) {
+// isInVoucherGrace reports whether a refused snapshot is still within [voucherGrace].
+func (f *Follower) isInVoucherGrace(rejection error) bool {
+	if !errors.Is(rejection, certificate.ErrRetired) {
 		return false
 	}
 
@@ -121,9 +122,9 @@ func (f *Follower) blameSnapshots() error {
 	peers := f.peers()
 	refused := &Refusal{
 		Origin:   f.cfg.Region,
-		Index:    f.at.size,
+		Index:    f.pos.size,
 		Code:     RefusedSnapshot,
-		Agreeing: f.history.claimants(*snapshotClaim(), peers),
+		Agreeing: f.history.countClaimants(*snapshotClaim(), peers),
 		Peers:    len(peers),
 	}
 	if !refused.HasMajority() {
@@ -131,17 +132,17 @@ func (f *Follower) blameSnapshots() error {
 	}
 
 	// Missing vouchers prove nothing against the region.
-	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](f.untrusted); ok {
+	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](f.snapshotTrustErr); ok {
 		refused.Code = RefusedUnproven
 		refused.Unverified = unvouched.State
 	}
 
-	refused.Detail = cut(f.untrusted.Error())
+	refused.Detail = truncateError(f.snapshotTrustErr.Error())
 	f.metrics.refused.WithLabelValues(refused.Code).Inc()
 	return f.cfg.OnRefused(refused)
 }
 
-// followWith returns a function that lets a light client follow the documents in a view.
-func followWith(client *certificate.Client) func(*fsm.View) error {
+// followDocumentsWith returns a function that lets a light client follow the documents in a view.
+func followDocumentsWith(client *certificate.Client) func(*fsm.View) error {
 	return func(v *fsm.View) error { return client.FollowLedger(v.Documents()) }
 }

@@ -22,7 +22,7 @@ import (
 
 func TestAnImportAsksForTheHashesOfItsBounds(t *testing.T) {
 	for _, c := range []struct{ lock, held, want int64 }{{0, 0, 512}, {10, 0, 9}, {0, 20, 19}, {30, 20, 19}, {900, 900, 512}} {
-		b := bounds{lock: checkpoint.TreeHead{Size: c.lock}, held: checkpoint.TreeHead{Size: c.held}}
+		b := syncBounds{lock: checkpoint.TreeHead{Size: c.lock}, retained: checkpoint.TreeHead{Size: c.held}}
 		if got := b.firstHash(512); got != c.want {
 			t.Errorf("%+v: firstHash(512) returns %d", c, got)
 		}
@@ -63,16 +63,16 @@ func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
 	check.NoError(t, err)
 
 	for name, c := range map[string]struct {
-		bounds      bounds
+		bounds      syncBounds
 		fault, want error
 	}{
-		"the same ledger":             {bounds{lock: latest, held: latest}, nil, nil},
-		"a later lock":                {bounds{lock: checkpoint.TreeHead{Size: latest.Size + 1}}, nil, nil},
-		"a lock before its hashes":    {bounds{lock: pruned}, nil, errLockUnproven},
-		"a replica before its hashes": {bounds{held: pruned}, nil, nil},
-		"a lock on a fork":            {bounds{lock: fork}, nil, ErrContradicted},
-		"a replica of a fork":         {bounds{held: fork}, nil, ErrContradicted},
-		"a lock, on a failing disk":   {bounds{lock: fork}, os.ErrPermission, os.ErrPermission},
+		"the same ledger":             {syncBounds{lock: latest, retained: latest}, nil, nil},
+		"a later lock":                {syncBounds{lock: checkpoint.TreeHead{Size: latest.Size + 1}}, nil, nil},
+		"a lock before its hashes":    {syncBounds{lock: pruned}, nil, errLockUnproven},
+		"a replica before its hashes": {syncBounds{retained: pruned}, nil, nil},
+		"a lock on a fork":            {syncBounds{lock: fork}, nil, ErrContradicted},
+		"a replica of a fork":         {syncBounds{retained: fork}, nil, ErrContradicted},
+		"a lock, on a failing disk":   {syncBounds{lock: fork}, os.ErrPermission, os.ErrPermission},
 	} {
 		err := fsm.WithView(imported, func(v *fsm.View) error {
 			st.fault = c.fault
@@ -113,7 +113,7 @@ func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 			follower:  &Follower{cfg: Config{Replica: c.replica}},
 			store:     c.store,
 		}
-		if err := attempt.verifyAgain(t.Context()); !errors.Is(err, c.want) {
+		if err := attempt.reverifyCertificate(t.Context()); !errors.Is(err, c.want) {
 			t.Errorf("verify when %s: got %v, want %v", name, err, c.want)
 		}
 	}
@@ -122,7 +122,7 @@ func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 func TestOnlyRetiredKeysGetAGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for refusal, want := range map[error]bool{certificate.ErrRetired: true, certificate.ErrCertificate: false} {
-			if got := new(Follower).awaitsVouchers(refusal); got != want {
+			if got := new(Follower).isInVoucherGrace(refusal); got != want {
 				t.Errorf("after %q, awaitsVouchers returns %v, want %v", refusal, got, want)
 			}
 		}
@@ -161,8 +161,8 @@ func TestAVerifierAsksOnceForEachSealAndNeedsVouchers(t *testing.T) {
 		asked = append(asked, point.Size)
 		vouch(version, point, take)
 	}
-	v := &verifier{
-		mirror:  &Mirror{region: "a", set: &Mirrors{cfg: cfg}},
+	v := &stateVerifier{
+		mirror:  &Mirror{region: "a", parent: &Mirrors{cfg: cfg}},
 		replica: &storedMirror{Stored: fsm.Stored{Machine: r.Machine}},
 	}
 	wantAsked := func(want ...int64) {
@@ -204,7 +204,7 @@ func TestStoppingAVerifierRaisesNoAlarm(t *testing.T) {
 		mirror := v.start(time.Second)
 		v.stop()
 
-		replica, err := mirror.set.cfg.Open("a")
+		replica, err := mirror.parent.cfg.Open("a")
 		check.NoError(t, err)
 		defer replica.Close()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -19,7 +19,7 @@ type filePosition struct {
 }
 
 func (p *filePosition) check() error {
-	if !between(p.Size, 0, merkle.SizeMax) || !between(p.Offset, 0, snapshot.BytesMax) {
+	if !inRange(p.Size, 0, merkle.SizeMax) || !inRange(p.Offset, 0, snapshot.BytesMax) {
 		return fmt.Errorf("%w: byte %d of a snapshot of %d entries", ErrMalformed, p.Offset, p.Size)
 	}
 	return nil
@@ -63,8 +63,8 @@ func batchFrame(b *fsm.Batch) *frame {
 	}
 }
 
-// batch may be called after check.
-func (f *frame) batch() *fsm.Batch {
+// toBatch may be called after check.
+func (f *frame) toBatch() *fsm.Batch {
 	return &fsm.Batch{
 		From:    f.Batch.From,
 		Edge:    splitHashes(f.Batch.Edge),

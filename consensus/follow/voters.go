@@ -18,39 +18,40 @@ import (
 // until a voter has confirmed the ledger.
 
 const (
-	// seekFirst is the time until the follower tries the nearest voter while it follows another node. The time doubles
-	// after each attempt, because a region may have many more read replicas than its voters can serve.
-	seekFirst = 5 * time.Second
-	seekMax   = 2 * time.Minute
+	// voterProbeMin is the time until the follower tries the nearest voter while it follows another node. The time
+	// doubles after each attempt, because a region may have many more read replicas than its voters can serve.
+	voterProbeMin = 5 * time.Second
+	voterProbeMax = 2 * time.Minute
 )
 
-func (f *Follower) votes(p peer.ID) bool {
+func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
 }
 
-// followOrReturn follows a peer. If that is not a voter, it stops as soon as a voter answers, and returns the voter.
-func (f *Follower) followOrReturn(ctx context.Context, p peer.ID) (voter peer.ID, err error) {
-	if f.cfg.Foreign || f.votes(p) {
-		return "", f.follow(ctx, p)
+// followPreferringVoter follows a peer. If that is not a voter, it stops as soon as a voter answers, and returns the
+// voter.
+func (f *Follower) followPreferringVoter(ctx context.Context, p peer.ID) (voter peer.ID, err error) {
+	if f.cfg.Foreign || f.isTrustedVoter(p) {
+		return "", f.followPeer(ctx, p)
 	}
 
-	ctx, leave := context.WithCancel(ctx)
-	var seek periodic.Task
+	ctx, cancel := context.WithCancel(ctx)
+	var probe periodic.Task
 	failures := 0
-	seek.Start(seekFirst, func() time.Duration {
-		if v := f.nearestVoter(); v != "" && (v == p || f.answers(ctx, v)) {
+	probe.Start(voterProbeMin, func() time.Duration {
+		if v := f.nearestVoter(); v != "" && (v == p || f.isServing(ctx, v)) {
 			voter = v
-			leave()
+			cancel()
 			return periodic.Done
 		}
 		failures++
-		pause := periodic.Backoff(seekFirst, seekMax, failures+1)
+		pause := periodic.Backoff(voterProbeMin, voterProbeMax, failures+1)
 		return pause/2 + periodic.Jitter(pause/2)
 	})
 
-	err = f.follow(ctx, p)
-	leave()
-	seek.Stop()
+	err = f.followPeer(ctx, p)
+	cancel()
+	probe.Stop()
 	return voter, err
 }
 
@@ -58,15 +59,15 @@ func (f *Follower) followOrReturn(ctx context.Context, p peer.ID) (voter peer.ID
 // connection each time.
 func (f *Follower) nearestVoter() peer.ID {
 	for _, p := range f.peers() {
-		if f.votes(p) {
+		if f.isTrustedVoter(p) {
 			return p
 		}
 	}
 	return ""
 }
 
-func (f *Follower) answers(ctx context.Context, p peer.ID) bool {
-	fr, err := f.ask(ctx, p, f.Status().Size)
+func (f *Follower) isServing(ctx context.Context, p peer.ID) bool {
+	fr, err := f.probePeer(ctx, p, f.Status().Size)
 	return err == nil && fr.Kind != frameRefusal
 }
 
@@ -75,49 +76,50 @@ func (f *Follower) answers(ctx context.Context, p peer.ID) bool {
 func (f *Follower) Suspects() []peer.ID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Sorted(maps.Keys(f.sources))
+	return slices.Sorted(maps.Keys(f.suspects))
 }
 
 // Expect tells the follower that the region has at least this many entries, according to a certificate or the leader. A
 // peer that doesn't send them is left. It is safe for concurrent use.
 func (f *Follower) Expect(size int64) {
 	for {
-		was := f.expected.Load()
-		if size <= was || f.expected.CompareAndSwap(was, size) {
+		current := f.expectedSize.Load()
+		if size <= current || f.expectedSize.CompareAndSwap(current, size) {
 			return
 		}
 	}
 }
 
-// lack describes since when the replica has fewer entries than the region, and how many it had at the last check.
-type lack struct {
+// progressMark describes since when the replica has fewer entries than the region, and how many it had at the last
+// check.
+type progressMark struct {
 	since time.Time // zero: it has all
 	size  int64
 }
 
-// leastGain is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250 kbit/s
-// is ten times faster.
-const leastGain = 64
+// progressEntriesMin is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250
+// kbit/s is ten times faster.
+const progressEntriesMin = 64
 
-// checkExpected returns an error if the replica lacks entries that the region is known to have, and the current peer
+// checkProgress returns an error if the replica lacks entries that the region is known to have, and the current peer
 // sends them too slowly.
-func (f *Follower) checkExpected() error {
-	expected := f.expected.Load()
+func (f *Follower) checkProgress() error {
+	expected := f.expectedSize.Load()
 	switch {
-	case f.at.size >= expected:
-		f.lacking = lack{}
-	case f.lacking.since.IsZero():
-		f.lacking = lack{time.Now(), f.at.size}
-	case time.Since(f.lacking.since) < staleAfter || len(f.peers()) == 1:
+	case f.pos.size >= expected:
+		f.lagging = progressMark{}
+	case f.lagging.since.IsZero():
+		f.lagging = progressMark{time.Now(), f.pos.size}
+	case time.Since(f.lagging.since) < staleAfter || len(f.peers()) == 1:
 		// It is too early to judge, or there is no other peer.
-	case f.at.size-f.lacking.size < leastGain:
-		return &fault{
-			reason: leftStale,
+	case f.pos.size-f.lagging.size < progressEntriesMin:
+		return &peerFault{
+			reason: reasonStale,
 			err: fmt.Errorf("the peer is withholding its region's entries: it has %d entries but sent only %d in %v",
-				expected, f.at.size-f.lacking.size, staleAfter),
+				expected, f.pos.size-f.lagging.size, staleAfter),
 		}
 	default:
-		f.lacking = lack{time.Now(), f.at.size}
+		f.lagging = progressMark{time.Now(), f.pos.size}
 	}
 
 	return nil

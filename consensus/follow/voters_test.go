@@ -17,7 +17,7 @@ import (
 // TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell
 // which one is right.
 func TestAVoterThatTwoRegionsName(t *testing.T) {
-	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, byMirror: map[string]map[peer.ID]p2p.ForeignVoter{}}
+	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, votersByRegion: map[string]map[peer.ID]p2p.ForeignVoter{}}
 	voter := func(name string) registry.Voter {
 		return registry.Voter{NodeKey: fsmtest.Key(name).Public(), Addresses: []string{name}}
 	}

@@ -53,8 +53,8 @@ type requestBody struct {
 	// SealsFrom is the least size of the first seal. Followers count seals by themselves: a restored one has only some
 	// of them.
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
-	// Holds is the digest of the federation document that the follower has.
-	Holds []byte `cbor:"6,keyasint,omitempty"`
+	// DocumentDigest is the digest of the federation document that the follower has.
+	DocumentDigest []byte `cbor:"6,keyasint,omitempty"`
 	// PrefersSnapshot asks the server to answer as if it had pruned all that its latest snapshot replaces.
 	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
 
@@ -78,8 +78,8 @@ func (r *requestBody) check() error {
 		}
 	}
 
-	if len(r.Holds) != 0 && len(r.Holds) != 32 {
-		return fmt.Errorf("%w: invalid digest length %d", ErrMalformed, len(r.Holds))
+	if len(r.DocumentDigest) != 0 && len(r.DocumentDigest) != 32 {
+		return fmt.Errorf("%w: invalid digest length %d", ErrMalformed, len(r.DocumentDigest))
 	}
 
 	if r.SealsFrom < r.From {
@@ -181,8 +181,8 @@ func newWireSeal(s *entry.Seal) *wireSeal {
 	}
 }
 
-// seal may be called after check.
-func (w *wireSeal) seal() *entry.Seal {
+// toSeal may be called after check.
+func (w *wireSeal) toSeal() *entry.Seal {
 	return &entry.Seal{
 		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
 		TimeMillis: w.TimeMillis, Document: w.Document, DocumentDigest: [32]byte(w.DocumentDigest),
@@ -191,10 +191,10 @@ func (w *wireSeal) seal() *entry.Seal {
 
 func (w *wireSeal) check() error {
 	switch {
-	case !between(w.Number, 0, merkle.SizeMax-1),
-		!between(w.Size, 1, merkle.SizeMax),
-		!between(w.TimeMillis, 0, logTimeMillisMax),
-		!between(w.Document, 0, documentVersionMax):
+	case !inRange(w.Number, 0, merkle.SizeMax-1),
+		!inRange(w.Size, 1, merkle.SizeMax),
+		!inRange(w.TimeMillis, 0, logTimeMillisMax),
+		!inRange(w.Document, 0, documentVersionMax):
 		return fmt.Errorf("%w: invalid checkpoint %d (size %d, time %d, federation document %d)",
 			ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
@@ -205,17 +205,17 @@ func (w *wireSeal) check() error {
 	return nil
 }
 
-func between(n, least, most int64) bool { return least <= n && n <= most }
+func inRange(n, low, high int64) bool { return low <= n && n <= high }
 
 // check validates a frame by itself. The follower checks whether it is in order.
 func (f *frame) check() error {
 	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
-	case !between(f.Size, 0, merkle.SizeMax),
-		!between(f.Seals, 0, f.Size),
-		!between(f.TimeMillis, 0, logTimeMillisMax),
-		!between(f.AheadMillis, 0, f.TimeMillis),
-		!between(f.AgeMillis, 0, ageMillisMax):
+	case !inRange(f.Size, 0, merkle.SizeMax),
+		!inRange(f.Seals, 0, f.Size),
+		!inRange(f.TimeMillis, 0, logTimeMillisMax),
+		!inRange(f.AheadMillis, 0, f.TimeMillis),
+		!inRange(f.AgeMillis, 0, ageMillisMax):
 		return fmt.Errorf("%w: invalid peer status (%d entries, %d checkpoints, log time %d, "+
 			"ahead by %d ms, age %d ms)",
 			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
@@ -307,7 +307,7 @@ func readFrame(r io.Reader) (*frame, error) {
 	if err := p2p.ReadMessage(r, FrameBytesMax, &f); err != nil {
 		return nil, err
 	}
-	return &f, f.unpack()
+	return &f, f.decompressAndCheck()
 }
 
 func writeRequest(w io.Writer, b *requestBody) error {
@@ -325,22 +325,24 @@ func readRequest(r io.Reader) (*requestBody, error) {
 		return nil, err
 	}
 	if req.Version != requestVersion {
-		return nil, &refusal{refusedVersion, fmt.Sprintf("this node supports request version %d, not %d; "+
+		return nil, &refusalError{refusedVersion, fmt.Sprintf("this node supports request version %d, not %d; "+
 			"upgrade the older node",
 			requestVersion, req.Version)}
 	}
 
 	var b requestBody
 	if err := p2p.Unmarshal(req.Body, &b); err != nil {
-		return nil, &refusal{refusedMalformed, "malformed request body"}
+		return nil, &refusalError{refusedMalformed, "malformed request body"}
 	}
 	if err := b.check(); err != nil {
-		return nil, &refusal{refusedMalformed, err.Error()}
+		return nil, &refusalError{refusedMalformed, err.Error()}
 	}
 	return &b, nil
 }
 
-// refusal is an error that the server sends to the follower.
-type refusal struct{ code, detail string }
+// refusalError is an error that the server sends to the follower.
+type refusalError struct{ code, detail string }
 
-func (r *refusal) Error() string { return fmt.Sprintf("refused (%.32q): %.512q", r.code, r.detail) }
+func (r *refusalError) Error() string {
+	return fmt.Sprintf("refused (%.32q): %.512q", r.code, r.detail)
+}

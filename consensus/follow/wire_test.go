@@ -73,7 +73,7 @@ func TestFramesArriveAsTheyWereSent(t *testing.T) {
 		}
 	}
 
-	s := someSeal().seal()
+	s := someSeal().toSeal()
 	if got := newWireSeal(s); !reflect.DeepEqual(got, someSeal()) {
 		t.Errorf("a seal became %+v", got)
 	}
@@ -240,10 +240,10 @@ func FuzzReadFrame(f *testing.F) {
 				t.Fatalf("taken: %d entries from %d of %d", len(got.Entries), got.First, got.Size)
 			}
 			if got.Kind == frameBatch {
-				_ = got.batch()
+				_ = got.toBatch()
 			}
 			if got.Kind == frameSeal {
-				_ = got.Seal.seal().Body()
+				_ = got.Seal.toSeal().Body()
 			}
 
 			again, err := readFrame(bytes.NewReader(encoded(t, got)))

@@ -1,0 +1,436 @@
+package follow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strconv"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	stream, err := f.sendRequest(ctx, p, f.newRequest())
+	if err != nil {
+		return classifyStreamError(err)
+	}
+
+	isVoter := f.isTrustedVoter(p)
+	f.setStatus(func(st *FollowerStatus) {
+		st.Peer = p
+		st.Votes = isVoter
+	})
+	f.lagging = progressMark{}
+	f.document = incomingDocument{}
+	f.checkpointOwedSince = time.Time{}
+	f.certifiedSize = 0
+	if f.firstStreamAt.IsZero() {
+		f.firstStreamAt = time.Now()
+	}
+	return f.consumeStream(ctx, p, stream, isVoter)
+}
+
+// sendRequest opens a stream and sends a request. The stream is reset when ctx ends.
+func (f *Follower) sendRequest(ctx context.Context, p peer.ID, request *requestBody) (Stream, error) {
+	openCtx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	stream, err := f.cfg.openStream(openCtx, p)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = stream.Reset() })
+	return stream, writeRequest(stream, request)
+}
+
+// classifyStreamError says why a peer is left after an error of its stream.
+func classifyStreamError(err error) *peerFault {
+	switch err := p2p.StreamError(context.Background(), err); {
+	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong),
+		errors.Is(err, p2p.ErrFrameVersion):
+		return &peerFault{reason: reasonMalformed, err: err}
+	case errors.Is(err, p2p.ErrCallRefused), errors.Is(err, p2p.ErrBusy):
+		return &peerFault{reason: reasonRefused, err: err}
+	default:
+		return &peerFault{reason: reasonNetwork, err: err}
+	}
+}
+
+func (f *Follower) newRequest() *requestBody {
+	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, SealsFrom: max(f.pos.size, f.pos.sealedSize+1)}
+	req.PrefersSnapshot = f.prefersSnapshot()
+	req.Sparse = f.cfg.OnCertificate != nil
+	if digest, ok := f.cfg.Replica.OwnDocumentDigest(); ok {
+		req.DocumentDigest = digest[:]
+	}
+	if f.cfg.singlePass {
+		req.EntriesMax = merkle.SizeMax // the stream ends when there is no more
+	}
+	return req
+}
+
+// consumeStream applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its
+// signatures. No goroutine waits between frames.
+func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Stream, isVoter bool) error {
+	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.OpenEntries, frames: f.cfg.Frames}
+	reader.watchdog = startWatchdog(stream)
+	defer reader.watchdog.stop()
+	f.reader.Store(reader)
+
+	applyResult := make(chan error, 1) // result of the previous frame
+	applyResult <- nil
+	var peerSize int64 // size of the peer's ledger according to its last frame
+	for first := true; ; first = false {
+		var next *receivedFrame
+		panicErr := f.catchForeignPanic(func() error {
+			next = reader.readAndParse()
+			return nil
+		})
+		if err := cmp.Or(panicErr, <-applyResult); err != nil {
+			return err
+		}
+		if next.err != nil {
+			if f.cfg.singlePass && !first && errors.Is(next.err, io.EOF) && f.pos.size == peerSize {
+				return errCaughtUp
+			}
+			return next.err
+		}
+
+		if isVoter && !f.isTrustedVoter(from) {
+			return &peerFault{reason: reasonRefused, err: errors.New("the peer is no longer a voter")}
+		}
+
+		peerSize = next.frame.Size
+		reader.applying.Store(true)
+		apply := func() {
+			err := f.catchForeignPanic(func() error { return f.handleFrame(ctx, from, next, first) })
+			reader.applying.Store(false)
+			if err != nil {
+				_ = stream.Reset() // no other frame is wanted
+			}
+			applyResult <- err
+		}
+
+		// A read replica that keeps up with a voter has no signatures to verify and no frame to parse meanwhile, so a
+		// goroutine would gain nothing.
+		isUpToDate := f.pos.size+int64(len(next.frame.Entries)) >= peerSize
+		if isVoter && isUpToDate {
+			apply()
+			continue
+		}
+
+		go func() {
+			periodic.GrowStack()
+			apply()
+		}()
+	}
+}
+
+func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receivedFrame, first bool) error {
+	if first {
+		f.logFollowing(p, received.frame)
+		if err := f.checkRoot(received.frame); err != nil {
+			return err
+		}
+	} else if len(received.frame.Root) > 0 {
+		return outOfOrder("unsolicited root")
+	}
+
+	if err := f.applyWhenDue(ctx, p, received); err != nil {
+		return err
+	}
+	if received.frame.Kind == frameSeal && received.frame.Size == f.pos.size {
+		f.abandonObsoleteSync()
+	}
+	if f.cfg.afterFrame != nil {
+		if err := f.cfg.afterFrame(f.pos.sealedSize); err != nil {
+			return fmt.Errorf("%w: %w", ErrReplica, err)
+		}
+	}
+
+	if f.cfg.singlePass && received.frame.Kind == frameHeartbeat {
+		return errCaughtUp
+	}
+	return nil
+}
+
+// applyWhenDue applies a frame. It waits if entries are a little early.
+func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receivedFrame) error {
+	for {
+		advanced, err := f.applyFrame(received)
+		if advanced {
+			f.cfg.OnAdvance(f.pos.size, received.frame.Kind == frameSeal)
+		}
+		if advanced || err == nil {
+			f.history.recordSuccess(p, advanced)
+			f.updateStatus(received.frame, received.arrivedAt, advanced)
+		}
+
+		earlyErr, isEarly := errors.AsType[*earlyEntryError](err)
+		if err != nil && !isEarly {
+			return err
+		}
+		if err := f.checkSignedCheckpoints(received.frame.Kind == frameDocument); err != nil {
+			return err
+		}
+		if !isEarly {
+			return f.checkProgress()
+		}
+
+		wait := f.recordEarlyEntry(earlyErr)
+		if wait > earlyStreamWaitMax {
+			return err
+		}
+		if err := periodic.Sleep(ctx, wait); err != nil {
+			return err
+		}
+		received = received.remainder(f.pos.size)
+	}
+}
+
+func (f *Follower) logFollowing(p peer.ID, fr *frame) {
+	level := slog.LevelInfo
+	if f.history.isFailing(p) || fr.Code == refusedPruned {
+		level = slog.LevelDebug
+	}
+	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.pos.size, "peer_size", fr.Size)
+}
+
+// applyFrame applies a frame. It reports whether the replica advanced, even if it also returns an error.
+func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error) {
+	fr := received.frame
+	if err := f.checkDocumentSequence(fr); err != nil {
+		return false, err
+	}
+
+	switch fr.Kind {
+	case frameDocument:
+		return false, f.receiveDocumentPart(fr)
+	case frameEntries:
+		return f.applyEntries(received)
+	case frameSeal:
+		return f.applySeal(fr.Seal)
+	case frameCertificate:
+		return false, f.receiveCertificate(fr.Certificate)
+	case frameHeartbeat:
+		return false, f.checkHeartbeat(fr)
+	case frameRefusal:
+		return false, f.faultForRefusal(fr)
+	default:
+		return false, outOfOrder("unsolicited frame of kind %d", fr.Kind)
+	}
+}
+
+func outOfOrder(format string, args ...any) error {
+	return &peerFault{reason: reasonOrder, err: fmt.Errorf(format, args...)}
+}
+
+const emptyPeerAgeMax = 2 * time.Second // maximum age of a peer without a ledger
+
+// checkHeartbeat returns an error if the peer's knowledge of its region is too old, and there is another peer to try.
+func (f *Follower) checkHeartbeat(fr *frame) error {
+	// A server sends heartbeats only after everything else.
+	if fr.Size != f.pos.size {
+		return outOfOrder("heartbeat with %d entries, of which %d were sent", fr.Size, f.pos.size)
+	}
+
+	age := time.Duration(fr.AgeMillis) * time.Millisecond
+	knowsNothing := f.pos.size == 0 || age == ageUnknown
+	if knowsNothing && f.cfg.Foreign && time.Since(f.firstStreamAt) < emptyPeerAgeMax {
+		// The region may be starting, and then its other voters know no more.
+		return nil
+	}
+
+	ageMax := staleAfter
+	if f.pos.size == 0 {
+		// If read replicas start together while their voters are busy, they may follow each other in a circle.
+		ageMax = min(ageMax, emptyPeerAgeMax)
+	}
+
+	switch {
+	case f.cfg.singlePass || age <= ageMax || len(f.peers()) < 2:
+		return nil
+	case age == ageUnknown:
+		return &peerFault{reason: reasonStale, err: errors.New("the peer has lost contact with its region's leader")}
+	}
+
+	return &peerFault{reason: reasonStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
+}
+
+// faultForRefusal returns the reason to leave a peer that has sent a refusal.
+func (f *Follower) faultForRefusal(fr *frame) error {
+	if fr.Code == refusedPruned {
+		return &peerFault{reason: reasonPruned, err: &prunedError{fr.First}}
+	}
+
+	refusal := &refusalError{fr.Code, fr.Detail}
+	if fr.Code == refusedBeyond {
+		// A forged ledger can be longer than the true one, so a peer with fewer entries may be right.
+		if signed := f.contradictedCheckpoint(); signed != nil && fr.Size >= signed.Size {
+			return &peerFault{
+				reason: reasonFork,
+				err: fmt.Errorf("this mirror contradicts the signed checkpoint of size %d, "+
+					"and the peer has a shorter ledger: %w", signed.Size, refusal),
+				claim: forkClaim(),
+			}
+		}
+		return &peerFault{
+			reason: reasonBehind,
+			err: fmt.Errorf("the peer has %d entries and %d checkpoints, but this node has %d and %d: %w",
+				fr.Size, fr.Seals, f.pos.size, f.pos.seals, refusal),
+		}
+	}
+
+	return &peerFault{reason: reasonRefused, err: refusal}
+}
+
+func (f *Follower) applyEntries(received *receivedFrame) (advanced bool, err error) {
+	fr := received.frame
+	if fr.First != f.pos.size {
+		return false, outOfOrder("got entries starting at %d, expected entry %d", fr.First, f.pos.size)
+	}
+
+	valid, verifyErr := f.verifyEntries(received)
+	if valid > 0 {
+		if advanced, err := f.applyBatch(received.parsed[:valid], fr.Entries[:valid]); err != nil {
+			return advanced, err
+		}
+	}
+
+	return valid > 0, verifyErr
+}
+
+// verifyEntries returns how many entries can be applied according to their format, signatures and, in a foreign ledger,
+// times. The error describes the next one.
+func (f *Follower) verifyEntries(received *receivedFrame) (valid int, invalidErr error) {
+	valid = received.valid
+	invalidErr = received.invalidErr
+	if f.cfg.Foreign {
+		if n, err := f.checkLogTimes(received.parsed[:valid], received.frame); err != nil {
+			valid = n
+			invalidErr = err
+		}
+	}
+
+	var earlyErr *earlyEntryError
+	switch {
+	case invalidErr == nil:
+		return valid, nil
+	case errors.As(invalidErr, &earlyErr):
+		return valid, &peerFault{reason: reasonEarly, err: invalidErr}
+	default:
+		return valid, f.rejectEntry(f.pos.size+int64(valid), received.frame.Entries[valid], invalidErr)
+	}
+}
+
+// applyBatch applies entries together. If one is refused, it applies those before it.
+func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced bool, err error) {
+	err = f.cfg.Replica.ApplyParsed(parsed, entries)
+	if err == nil {
+		return true, f.advancePosition(parsed, entries)
+	}
+	if err := f.checkReplicaHealth(); err != nil {
+		return false, err
+	}
+
+	for i, e := range entries {
+		if err := f.cfg.Replica.ApplyParsed(parsed[i:i+1], entries[i:i+1]); err != nil {
+			index := f.pos.size
+			if err := f.checkReplicaHealth(); err != nil {
+				return i > 0, err
+			}
+			return i > 0, f.rejectEntry(index, e, err)
+		}
+		if err := f.advancePosition(parsed[i:i+1], entries[i:i+1]); err != nil {
+			return true, err
+		}
+	}
+
+	// They were refused together but not one by one, so the store is unreliable.
+	return true, fmt.Errorf("%w: entries from %d onward: %w", ErrReplica, f.pos.size-int64(len(entries)), err)
+}
+
+// rejectEntry returns the error for a refused entry: the peer's fault, or [ErrReplica] if the replica's store failed.
+func (f *Follower) rejectEntry(index int64, data []byte, err error) error {
+	e, parseErr := entry.Parse(data)
+	if parseErr == nil && e.Kind != entry.KindGenesis && !isCausedByEntry(err) {
+		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
+	}
+	return &peerFault{
+		reason: reasonEntry, err: fmt.Errorf("entry %d rejected: %w", index, err), code: refusalCodeOf(err, e),
+		claim: newClaim("entry "+strconv.FormatInt(index, 10), data),
+	}
+}
+
+// isCausedByEntry reports whether an error comes from the content of an entry, and not from the replica's store.
+func isCausedByEntry(err error) bool {
+	invalid := errors.Is(err, errSignature) || errors.Is(err, errTimeWentBack) || errors.Is(err, documents.ErrUntrusted)
+	return invalid || errors.Is(err, fsm.ErrDiverged) || fsm.IsVersionUnknown(err)
+}
+
+// checkReplicaHealth checks whether the replica can still commit. Its errors don't always distinguish a wrong entry
+// from a broken disk.
+func (f *Follower) checkReplicaHealth() error {
+	if err := f.cfg.Replica.ApplyParsed(nil, nil); err != nil {
+		return fmt.Errorf("%w: %w", ErrReplica, err)
+	}
+	return nil
+}
+
+// advancePosition records that the replica has applied at least one entry. Entries change no seal, so it needs no view.
+func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) error {
+	f.metrics.entries.Add(float64(len(entries)))
+	f.metrics.bytes.Add(float64(entryBytes(entries)))
+
+	size := f.pos.size + int64(len(entries))
+	f.pos.size = f.cfg.Replica.Size()
+	f.pos.timeMillis = parsed[len(parsed)-1].TimeMillis
+	if f.pos.size != size {
+		return fmt.Errorf("%w: got %d entries, want %d: another process is writing to it",
+			ErrReplica, f.pos.size, size)
+	}
+	return nil
+}
+
+func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
+	if w.Size != f.pos.size || w.Size <= f.pos.sealedSize {
+		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
+			w.Number, w.Size, f.pos.size, f.pos.sealedSize)
+	}
+
+	seal := w.toSeal()
+	seal.Number = f.pos.seals
+	if err := f.cfg.Replica.ApplySeal(seal); err != nil {
+		if err := f.checkReplicaHealth(); err != nil {
+			return false, err
+		}
+		if !errors.Is(err, fsm.ErrDiverged) {
+			return false, fmt.Errorf("%w: checkpoint %d: %w", ErrReplica, seal.Number, err)
+		}
+		return false, &peerFault{
+			reason: reasonEntry, err: fmt.Errorf("checkpoint %d rejected: %w", seal.Number, err), code: RefusedSeal,
+			claim: newClaim("seal "+strconv.FormatInt(seal.Number, 10), seal.Body()),
+		}
+	}
+
+	f.metrics.seals.Inc()
+	if err := f.readPosition(); err != nil {
+		return true, err
+	}
+
+	f.cfg.OnExecuted(seal) // the replica has computed the same seal
+	return true, nil
+}
