@@ -20,6 +20,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
+// followPeer opens a stream to p and applies its frames until the stream fails or ctx ends. The error says why it ended
+// and is never nil. It is a [*peerFault] if the peer or the connection is to blame.
 func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -34,6 +36,8 @@ func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
 		st.Peer = p
 		st.Votes = isVoter
 	})
+
+	// Reset the per-stream state, so that this peer is not blamed for what the previous one sent or withheld.
 	f.lagging = progressMark{}
 	f.document = incomingDocument{}
 	f.checkpointOwedSince = time.Time{}
@@ -44,7 +48,8 @@ func (f *Follower) followPeer(ctx context.Context, p peer.ID) error {
 	return f.consumeStream(ctx, p, stream, isVoter)
 }
 
-// sendRequest opens a stream and sends a request. The stream is reset when ctx ends.
+// sendRequest opens a stream to p and writes request to it. The stream is reset when ctx ends, so the caller must
+// cancel ctx when it is done.
 func (f *Follower) sendRequest(ctx context.Context, p peer.ID, request *requestBody) (Stream, error) {
 	openCtx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -52,11 +57,13 @@ func (f *Follower) sendRequest(ctx context.Context, p peer.ID, request *requestB
 	if err != nil {
 		return nil, err
 	}
+
+	// Reads and writes ignore the context, so only a reset unblocks them.
 	context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	return stream, writeRequest(stream, request)
 }
 
-// classifyStreamError says why a peer is left after an error of its stream.
+// classifyStreamError converts an error from opening or reading a stream into a fault of the peer.
 func classifyStreamError(err error) *peerFault {
 	switch err := p2p.StreamError(context.Background(), err); {
 	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong),
@@ -69,6 +76,7 @@ func classifyStreamError(err error) *peerFault {
 	}
 }
 
+// newRequest returns the request for all entries and seals after the replica's position.
 func (f *Follower) newRequest() *requestBody {
 	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, SealsFrom: max(f.pos.size, f.pos.sealedSize+1)}
 	req.PrefersSnapshot = f.prefersSnapshot()
@@ -82,8 +90,11 @@ func (f *Follower) newRequest() *requestBody {
 	return req
 }
 
-// consumeStream applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its
-// signatures. No goroutine waits between frames.
+// consumeStream reads and applies the frames of a stream until one of them fails, and returns that error. isVoter says
+// that the peer is a trusted voter, whose entries need no signature checks.
+//
+// It is a two-stage pipeline: while a short-lived goroutine applies one frame, the calling goroutine reads the next one
+// and verifies its signatures. An idle stream therefore needs only one goroutine.
 func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Stream, isVoter bool) error {
 	reader := &frameReader{stream: stream, verify: !isVoter, parse: f.cfg.OpenEntries, frames: f.cfg.Frames}
 	reader.watchdog = startWatchdog(stream)
@@ -92,6 +103,7 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 
 	applyResult := make(chan error, 1) // result of the previous frame
 	applyResult <- nil
+
 	var peerSize int64 // size of the peer's ledger according to its last frame
 	for first := true; ; first = false {
 		var next *receivedFrame
@@ -99,16 +111,21 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 			next = reader.readAndParse()
 			return nil
 		})
+
+		// Wait until the previous frame is applied. Its error takes precedence over a read error, because a failed
+		// apply resets the stream. From here on, no other goroutine changes f.pos.
 		if err := cmp.Or(panicErr, <-applyResult); err != nil {
 			return err
 		}
 		if next.err != nil {
+			// In a single pass, the server closes the stream once it has sent everything.
 			if f.cfg.singlePass && !first && errors.Is(next.err, io.EOF) && f.pos.size == peerSize {
 				return errCaughtUp
 			}
 			return next.err
 		}
 
+		// A voter that was removed while it is being followed must not keep its exemption from signature checks.
 		if isVoter && !f.isTrustedVoter(from) {
 			return &peerFault{reason: reasonRefused, err: errors.New("the peer is no longer a voter")}
 		}
@@ -119,7 +136,7 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 			err := f.catchForeignPanic(func() error { return f.handleFrame(ctx, from, next, first) })
 			reader.applying.Store(false)
 			if err != nil {
-				_ = stream.Reset() // no other frame is wanted
+				_ = stream.Reset() // unblocks the read of the next frame
 			}
 			applyResult <- err
 		}
@@ -139,6 +156,9 @@ func (f *Follower) consumeStream(ctx context.Context, from peer.ID, stream Strea
 	}
 }
 
+// handleFrame applies one frame from p, and does the work that follows each frame. first is true for the first frame of
+// a stream, which must prove by its root that the peer's ledger extends the replica's. In a single pass, handleFrame
+// returns errCaughtUp once the peer has nothing more to send.
 func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receivedFrame, first bool) error {
 	if first {
 		f.logFollowing(p, received.frame)
@@ -152,6 +172,8 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 	if err := f.applyWhenDue(ctx, p, received); err != nil {
 		return err
 	}
+
+	// The replica has caught up by replaying entries, so an unfinished state sync may no longer be needed.
 	if received.frame.Kind == frameSeal && received.frame.Size == f.pos.size {
 		f.abandonObsoleteSync()
 	}
@@ -161,13 +183,15 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 		}
 	}
 
+	// A server sends a heartbeat only after everything else.
 	if f.cfg.singlePass && received.frame.Kind == frameHeartbeat {
 		return errCaughtUp
 	}
 	return nil
 }
 
-// applyWhenDue applies a frame. It waits if entries are a little early.
+// applyWhenDue applies a frame from p, updates the status, and checks that the peer is making progress. If an entry's
+// timestamp is slightly too far in the future, it waits and then applies the rest of the frame.
 func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receivedFrame) error {
 	for {
 		advanced, err := f.applyFrame(received)
@@ -191,6 +215,9 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receiv
 		}
 
 		wait := f.recordEarlyEntry(earlyErr)
+
+		// Do not keep the stream open for a long wait, because the server's write would time out. The peer is asked
+		// again later.
 		if wait > earlyStreamWaitMax {
 			return err
 		}
@@ -201,6 +228,8 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receiv
 	}
 }
 
+// logFollowing logs the first frame of a stream. It uses the debug level if the peer failed last time or has pruned,
+// because such streams are opened repeatedly.
 func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 	level := slog.LevelInfo
 	if f.history.isFailing(p) || fr.Code == refusedPruned {
@@ -209,7 +238,8 @@ func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.pos.size, "peer_size", fr.Size)
 }
 
-// applyFrame applies a frame. It reports whether the replica advanced, even if it also returns an error.
+// applyFrame dispatches a frame by its kind. It reports whether the replica gained an entry or a seal, which is
+// possible even if it also returns an error.
 func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error) {
 	fr := received.frame
 	if err := f.checkDocumentSequence(fr); err != nil {
@@ -234,13 +264,15 @@ func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error
 	}
 }
 
+// outOfOrder returns the fault for a well-formed frame that the protocol does not allow at this point of the stream.
 func outOfOrder(format string, args ...any) error {
 	return &peerFault{reason: reasonOrder, err: fmt.Errorf(format, args...)}
 }
 
 const emptyPeerAgeMax = 2 * time.Second // maximum age of a peer without a ledger
 
-// checkHeartbeat returns an error if the peer's knowledge of its region is too old, and there is another peer to try.
+// checkHeartbeat returns a fault if the peer's copy of the ledger is stale and there is another peer to try, or if the
+// heartbeat arrived before all entries that it announces.
 func (f *Follower) checkHeartbeat(fr *frame) error {
 	// A server sends heartbeats only after everything else.
 	if fr.Size != f.pos.size {
@@ -249,14 +281,17 @@ func (f *Follower) checkHeartbeat(fr *frame) error {
 
 	age := time.Duration(fr.AgeMillis) * time.Millisecond
 	knowsNothing := f.pos.size == 0 || age == ageUnknown
+
+	// A region that is just starting has no ledger or no leader yet. Its other voters know no more, so leaving them all
+	// would only add a backoff.
 	if knowsNothing && f.cfg.Foreign && time.Since(f.firstStreamAt) < emptyPeerAgeMax {
-		// The region may be starting, and then its other voters know no more.
 		return nil
 	}
 
 	ageMax := staleAfter
 	if f.pos.size == 0 {
-		// If read replicas start together while their voters are busy, they may follow each other in a circle.
+		// Read replicas that start together while their voters are busy may follow each other in a cycle. A short
+		// limit breaks it.
 		ageMax = min(ageMax, emptyPeerAgeMax)
 	}
 
@@ -270,7 +305,7 @@ func (f *Follower) checkHeartbeat(fr *frame) error {
 	return &peerFault{reason: reasonStale, err: fmt.Errorf("the peer has received nothing from its region for %v", age)}
 }
 
-// faultForRefusal returns the reason to leave a peer that has sent a refusal.
+// faultForRefusal converts a refusal frame into the fault for which the peer is left.
 func (f *Follower) faultForRefusal(fr *frame) error {
 	if fr.Code == refusedPruned {
 		return &peerFault{reason: reasonPruned, err: &prunedError{fr.First}}
@@ -278,7 +313,8 @@ func (f *Follower) faultForRefusal(fr *frame) error {
 
 	refusal := &refusalError{fr.Code, fr.Detail}
 	if fr.Code == refusedBeyond {
-		// A forged ledger can be longer than the true one, so a peer with fewer entries may be right.
+		// A forged ledger can be longer than the real one. If the mirror contradicts a signed checkpoint, a peer with
+		// fewer entries may be right, so its refusal counts as a claim of a fork.
 		if signed := f.contradictedCheckpoint(); signed != nil && fr.Size >= signed.Size {
 			return &peerFault{
 				reason: reasonFork,
@@ -297,6 +333,8 @@ func (f *Follower) faultForRefusal(fr *frame) error {
 	return &peerFault{reason: reasonRefused, err: refusal}
 }
 
+// applyEntries applies the entries of a frame up to the first invalid one, and returns the error for that one. It
+// reports whether it applied any.
 func (f *Follower) applyEntries(received *receivedFrame) (advanced bool, err error) {
 	fr := received.frame
 	if fr.First != f.pos.size {
@@ -313,8 +351,9 @@ func (f *Follower) applyEntries(received *receivedFrame) (advanced bool, err err
 	return valid > 0, verifyErr
 }
 
-// verifyEntries returns how many entries can be applied according to their format, signatures and, in a foreign ledger,
-// times. The error describes the next one.
+// verifyEntries returns how many leading entries of a frame have a valid format, valid signatures and, in a foreign
+// ledger, valid log times. The frame reader has already checked the first two. If an entry is invalid or too early,
+// invalidErr says why.
 func (f *Follower) verifyEntries(received *receivedFrame) (valid int, invalidErr error) {
 	valid = received.valid
 	invalidErr = received.invalidErr
@@ -336,7 +375,8 @@ func (f *Follower) verifyEntries(received *receivedFrame) (valid int, invalidErr
 	}
 }
 
-// applyBatch applies entries together. If one is refused, it applies those before it.
+// applyBatch applies entries in one commit. If the replica rejects the batch, it applies them one by one, to keep the
+// valid ones and to identify the invalid one. It reports whether it applied any.
 func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced bool, err error) {
 	err = f.cfg.Replica.ApplyParsed(parsed, entries)
 	if err == nil {
@@ -346,6 +386,7 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 		return false, err
 	}
 
+	// The store works, so look for the entry that was rejected.
 	for i, e := range entries {
 		if err := f.cfg.Replica.ApplyParsed(parsed[i:i+1], entries[i:i+1]); err != nil {
 			index := f.pos.size
@@ -359,13 +400,17 @@ func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced
 		}
 	}
 
-	// They were refused together but not one by one, so the store is unreliable.
+	// The same entries failed as a batch but succeeded one by one, so the store is unreliable.
 	return true, fmt.Errorf("%w: entries from %d onward: %w", ErrReplica, f.pos.size-int64(len(entries)), err)
 }
 
-// rejectEntry returns the error for a refused entry: the peer's fault, or [ErrReplica] if the replica's store failed.
+// rejectEntry classifies err, the error for the entry at index whose encoding is data. It returns [ErrReplica] if the
+// replica's store failed, and otherwise a fault with a claim that identifies the entry.
 func (f *Follower) rejectEntry(index int64, data []byte, err error) error {
 	e, parseErr := entry.Parse(data)
+
+	// A storage error must not count against the peer, or a full disk would look like a divergence. An unparsable entry
+	// and a rejected genesis entry always count against it.
 	if parseErr == nil && e.Kind != entry.KindGenesis && !isCausedByEntry(err) {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
@@ -381,8 +426,8 @@ func isCausedByEntry(err error) bool {
 	return invalid || errors.Is(err, fsm.ErrDiverged) || fsm.IsVersionUnknown(err)
 }
 
-// checkReplicaHealth checks whether the replica can still commit. Its errors don't always distinguish a wrong entry
-// from a broken disk.
+// checkReplicaHealth returns [ErrReplica] if the replica cannot even apply an empty batch. It is called after a failed
+// apply, because the replica's errors don't always distinguish an invalid entry from a broken disk.
 func (f *Follower) checkReplicaHealth() error {
 	if err := f.cfg.Replica.ApplyParsed(nil, nil); err != nil {
 		return fmt.Errorf("%w: %w", ErrReplica, err)
@@ -390,7 +435,8 @@ func (f *Follower) checkReplicaHealth() error {
 	return nil
 }
 
-// advancePosition records that the replica has applied at least one entry. Entries change no seal, so it needs no view.
+// advancePosition updates the position and the metrics after the replica has applied a non-empty batch of entries.
+// Unlike [Follower.readPosition], it opens no view, because entries don't change the seals.
 func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) error {
 	f.metrics.entries.Add(float64(len(entries)))
 	f.metrics.bytes.Add(float64(entryBytes(entries)))
@@ -405,12 +451,15 @@ func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) erro
 	return nil
 }
 
+// applySeal has the replica compute a seal at its current size and compare it with the peer's. If they differ, it
+// returns a fault with a claim that identifies the peer's seal.
 func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	if w.Size != f.pos.size || w.Size <= f.pos.sealedSize {
 		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
 			w.Number, w.Size, f.pos.size, f.pos.sealedSize)
 	}
 
+	// Each replica numbers its own seals, because it may have only some of the peer's.
 	seal := w.toSeal()
 	seal.Number = f.pos.seals
 	if err := f.cfg.Replica.ApplySeal(seal); err != nil {

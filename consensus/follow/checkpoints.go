@@ -15,15 +15,16 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send
-// old entries, send them slowly, leave out seals, or forge a ledger from the region's proofs. Re-execution finds none
-// of that, but the checkpoints that the region signs do. So a mirror leaves a peer that does not reproduce a signed
-// checkpoint in time.
+// A peer that serves another region's ledger is authenticated only by its node key, which may be that of a removed
+// voter. It can send old entries, send them slowly, omit seals, or forge a ledger from the region's proofs. Replay
+// detects none of that, but the checkpoints that the region signs do. So a mirror leaves a peer that does not reproduce
+// a signed checkpoint in time.
 //
-// An honest peer misses that time too if the mirror is far behind. So the peer is not avoided, but only goes to the end
-// of the line. The peers then take turns, and the next one continues where the last one stopped.
+// An honest peer misses that deadline too if the mirror is far behind. So the peer is not avoided, but only demoted to
+// the end of the list. The peers then rotate, and each continues where the previous one stopped.
 
 const (
+	// reproduceTimeout is how long a peer may take to deliver the entries and the seal of a signed checkpoint.
 	reproduceTimeout = 30 * time.Second
 	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it
 	// from its start.
@@ -33,17 +34,18 @@ const (
 	checkpointSilenceMax = 300 * time.Millisecond
 )
 
-// checkpointTracker has the signed checkpoints that a mirror has not reproduced yet, and the peers that failed to. It
-// outlives the mirror's followers, so a mirror that is built again does not return to the peer that forged it. It is
-// safe for concurrent use.
+// checkpointTracker holds the signed checkpoints that a mirror has not reproduced yet, and the peers that were demoted
+// for failing to. It outlives the mirror's followers, so a rebuilt mirror does not return to the peer that forged its
+// ledger. It is safe for concurrent use.
 type checkpointTracker struct {
 	mu sync.Mutex
-	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The latest one is next. Both may be
-	// nil.
+	// The deadline runs for the oldest checkpoint, so that later ones do not extend it. Once that is reproduced, the
+	// latest one takes its place. Both may be nil.
 	oldest, latest *checkpoint.Checkpoint
-	demotions      []demotion // the latest last; kept for suspectFor
+	demotions      []demotion // in chronological order; each is kept for suspectFor
 }
 
+// demotion records when a peer was moved to the end of the list.
 type demotion struct {
 	peer peer.ID
 	at   time.Time
@@ -55,6 +57,9 @@ func (m *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	m.checkpoints.expect(&signed)
 
 	m.mu.Lock()
+
+	// Restart the silence timer only if the mirror had caught up. Otherwise, a steady flow of checkpoints would
+	// postpone the check forever.
 	if !m.lacksSignedCheckpoint() {
 		m.lacksSignedSince = time.Now()
 		m.silenceLimit = checkpointSilenceMax
@@ -65,7 +70,8 @@ func (m *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) {
 	m.silenceCheck.RunWithin(checkpointSilenceMax)
 }
 
-// resetSilenceLimit is called when a peer has delivered a seal. Under load, a mirror may never catch up completely.
+// resetSilenceLimit undoes the doubling in [Mirror.checkSilence]. It is called whenever a peer delivers a seal, and not
+// only when the mirror has caught up, because under load that may never happen.
 func (m *Mirror) resetSilenceLimit() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,7 +79,8 @@ func (m *Mirror) resetSilenceLimit() {
 	m.silenceLimit = checkpointSilenceMax
 }
 
-// lacksSignedCheckpoint reports whether the mirror lacks the last signed checkpoint. The caller holds mu.
+// lacksSignedCheckpoint reports whether the mirror's latest seal is behind the last checkpoint that its region signed.
+// The caller must hold mu.
 func (m *Mirror) lacksSignedCheckpoint() bool {
 	var sealed int64
 	if m.status.Seal != nil {
@@ -82,8 +89,9 @@ func (m *Mirror) lacksSignedCheckpoint() bool {
 	return sealed < m.lastSignedSize
 }
 
-// checkSilence leaves a silent peer if the mirror lacks the last signed checkpoint, and another peer may have it. It
-// returns the time until the next check.
+// checkSilence interrupts the stream if the peer has been silent for too long while the mirror lacks the last signed
+// checkpoint, and there is another peer to try. This fails over much faster than the heartbeat timeout. It runs as a
+// [periodic.Task], and returns the delay until its next run.
 func (m *Mirror) checkSilence() time.Duration {
 	m.mu.Lock()
 	f := m.follower
@@ -104,25 +112,28 @@ func (m *Mirror) checkSilence() time.Duration {
 		return limit - silence
 	}
 
-	// The next peer gets longer, because a round trip alone may exceed the limit.
+	// Give the next peer more time, because the round trip to a distant region may alone exceed the limit.
 	m.mu.Lock()
 	m.silenceLimit = min(2*limit, silenceMax)
 	m.mu.Unlock()
 
-	// Only one peer is left for each checkpoint, because a Byzantine region can sign one that nobody has.
+	// Leave only one peer for each checkpoint, because a Byzantine region can sign one that no peer has.
 	reader.interrupt()
 	return silenceCheckIdle
 }
 
 const silenceCheckIdle = time.Hour // or until the next checkpoint
 
+// expect records a signed checkpoint that the mirror must reproduce. Of all pending checkpoints, the tracker keeps only
+// the smallest and the largest.
 func (t *checkpointTracker) expect(c *checkpoint.Checkpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	switch {
 	case t.oldest == nil || c.Document > t.oldest.Document:
-		// Forget checkpoints under an earlier document. A thief may have signed them with keys that are replaced now.
+		// Forget checkpoints under an earlier document. They may have been signed with stolen keys that are now
+		// retired.
 		t.oldest = c
 		t.latest = nil
 	case c.Size < t.oldest.Size:
@@ -142,7 +153,7 @@ func (t *checkpointTracker) oldestPending() *checkpoint.Checkpoint {
 	return t.oldest
 }
 
-// resolve forgets a result of next.
+// resolve stops waiting for c, a result of oldestPending. It does nothing if expect has displaced c since.
 func (t *checkpointTracker) resolve(c *checkpoint.Checkpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -152,7 +163,7 @@ func (t *checkpointTracker) resolve(c *checkpoint.Checkpoint) {
 	}
 }
 
-// demotePeer puts a peer at the end of the line.
+// demotePeer moves p to the end of the order that sortPeers produces.
 func (t *checkpointTracker) demotePeer(p peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,11 +171,14 @@ func (t *checkpointTracker) demotePeer(p peer.ID) {
 	t.demotions = append(t.demotions, demotion{peer: p, at: time.Now()})
 }
 
-// sortPeers sorts peers: first those that missed no checkpoint, in their order, then the others, the latest last.
+// sortPeers sorts peers in place by preference, and returns them. Peers without a recent demotion come first, in their
+// original order. The most recently demoted peer comes last.
 func (t *checkpointTracker) sortPeers(peers []peer.ID) []peer.ID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.demotions = slices.DeleteFunc(t.demotions, func(d demotion) bool { return time.Since(d.at) > suspectFor })
+
+	// A peer that was not demoted has rank -1.
 	rank := func(p peer.ID) int {
 		return slices.IndexFunc(t.demotions, func(d demotion) bool { return d.peer == p })
 	}
@@ -172,8 +186,9 @@ func (t *checkpointTracker) sortPeers(peers []peer.ID) []peer.ID {
 	return peers
 }
 
-// checkSignedCheckpoints returns an error if the current peer has failed to reproduce a signed checkpoint. document is
-// true if its last frame was a part of a document.
+// checkSignedCheckpoints compares the replica with the pending signed checkpoints, and resolves those that it has
+// passed. It returns a fault if the current peer has missed the deadline for one, or has omitted its seal. inDocument
+// is true if the last frame was a part of a federation document.
 func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 	for signed := f.cfg.checkpoints.oldestPending(); signed != nil; signed = f.cfg.checkpoints.oldestPending() {
 		mayStillCome := f.pos.size <= signed.Size && f.pos.sealedSize < signed.Size
@@ -215,8 +230,9 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 	return nil
 }
 
-// checkReproduceDeadline returns an error if the current peer has owed a checkpoint for too long, and there is another
-// peer.
+// checkReproduceDeadline returns a fault if the current peer has owed the signed checkpoint for too long, and there is
+// another peer to try. The first call starts the timer. inDocument selects the longer timeout that applies while a
+// federation document arrives.
 func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocument bool) error {
 	limit := reproduceTimeout
 	if inDocument {
@@ -236,7 +252,8 @@ func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocum
 	}
 }
 
-// compareCheckpoint compares a checkpoint with a ledger that has at least its size.
+// compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it also has a seal
+// equal to c. The ledger must have at least c.Size entries.
 func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSeal bool, err error) {
 	root, err := v.Ledger().Root(c.Size)
 	if err != nil || root != c.Root {
@@ -250,21 +267,22 @@ func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSea
 	return true, err == nil && *seal.Checkpoint() == *c, err
 }
 
-// contradictedCheckpoint returns the signed checkpoint that the mirror's entries contradict, or nil.
+// contradictedCheckpoint returns the oldest pending signed checkpoint if the mirror has a different root at that size,
+// and otherwise nil.
 func (f *Follower) contradictedCheckpoint() *checkpoint.Checkpoint {
 	c := f.cfg.checkpoints.oldestPending()
 	if c == nil || c.Size > f.pos.size {
 		return nil
 	}
 	root, err := fsm.Query(f.cfg.Replica, func(v *fsm.View) ([32]byte, error) { return v.Ledger().Root(c.Size) })
-	if err != nil || root == c.Root { // the next frame of any peer reports the error
+	if err != nil || root == c.Root { // a read error surfaces with the next frame of any peer
 		return nil
 	}
 	return c
 }
 
-// demoteForgers is called when most peers have another ledger than the mirror. The new mirror must begin with one of
-// them.
+// demoteForgers demotes every peer that has not claimed a fork. It is called when most peers have a different ledger
+// than the mirror, so that the rebuilt mirror starts with one of them, and not with the peer that forged the old one.
 func (f *Follower) demoteForgers() {
 	for _, p := range f.peers() {
 		if f.history.countClaimants(*forkClaim(), []peer.ID{p}) == 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Each frame is compressed by itself, so that all followers at one position share the work, and an idle stream needs
-// no memory.
+// Each frame is compressed independently, so that all followers at one position share the work, and an idle stream
+// holds no compressor state.
 
 const compressedEntriesMin = 4 // fewer entries have too little in common
 
@@ -30,7 +30,8 @@ func newCompressor() (*zstd.Encoder, error) {
 	)
 }
 
-// compress prepares the form in which a frame's entries are sent. Call it before the frame is shared.
+// compress sets f.Compressed to the zstd encoding of f.Entries, unless there are too few of them. Call it before the
+// frame is shared between streams.
 func (f *frame) compress() error {
 	if len(f.Entries) < compressedEntriesMin {
 		return nil
@@ -61,7 +62,7 @@ func (f *frame) compress() error {
 	return nil
 }
 
-// wireForm returns the frame as it is sent: without the plain entries if it has compressed ones.
+// wireForm returns the frame as it is sent: f itself, or a copy without the plain entries if f has compressed ones.
 func (f *frame) wireForm() *frame {
 	if len(f.Compressed) == 0 {
 		return f
@@ -72,7 +73,8 @@ func (f *frame) wireForm() *frame {
 	return &sent
 }
 
-// encode prepares the bytes of a frame once for all streams that send it. The frame must not change afterward.
+// encode caches the wire encoding of a frame, so that all streams that send it encode it only once. The frame must not
+// change afterward.
 func (f *frame) encode() error {
 	var out bytes.Buffer
 	if err := f.writeTo(&out); err != nil {
@@ -83,7 +85,7 @@ func (f *frame) encode() error {
 	return nil
 }
 
-// writeTo writes a frame as one message.
+// writeTo writes the frame to out as one message. It uses the cached encoding if there is one.
 func (f *frame) writeTo(out io.Writer) error {
 	if f.encoded == nil {
 		return p2p.WriteMessage(out, FrameBytesMax, f.wireForm())
@@ -95,7 +97,7 @@ func (f *frame) writeTo(out io.Writer) error {
 	return nil
 }
 
-// decompressAndCheck restores the entries of a frame that has arrived, and checks the frame.
+// decompressAndCheck restores the entries of a received frame if they are compressed, and then validates the frame.
 func (f *frame) decompressAndCheck() error {
 	if len(f.Compressed) == 0 {
 		return f.check()
@@ -104,7 +106,7 @@ func (f *frame) decompressAndCheck() error {
 		return fmt.Errorf("%w: frame contains both plain and compressed entries", ErrMalformed)
 	}
 
-	// The peer may be Byzantine, so it must not choose how much memory its frame takes.
+	// Limit the decompressed size, because a Byzantine peer could send a compression bomb.
 	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(FrameBytesMax))
 	if err != nil {
 		return err

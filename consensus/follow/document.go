@@ -13,6 +13,7 @@ import (
 
 const documentPartBytes = 64 << 10
 
+// checkDocument checks that the part in a document frame lies within a document of permitted size.
 func (f *frame) checkDocument() error {
 	end := f.DocumentFrom + int64(len(f.Document))
 	if f.DocumentSize > federation.DocumentBytesMax || f.DocumentFrom < 0 || end > f.DocumentSize {
@@ -22,11 +23,15 @@ func (f *frame) checkDocument() error {
 	return nil
 }
 
-// nextDocumentPart puts the next part of a document into f if the entry at pos needs one that the follower doesn't
-// have. If a later entry needs a document, it sets to, the end of the next entries, before that entry.
+// nextDocumentPart makes sure that the follower gets each federation document before the entry that needs it.
+//
+// If the next entry at pos needs a document that the follower doesn't have completely, it puts the next part into f,
+// advances pos, and returns true. Otherwise, it lowers *entriesEnd, the exclusive end of the entries to send next, so
+// that they stop before any later entry that needs a document.
 func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *int64) (filled bool, err error) {
 	index, digest, found, err := v.Documents().Next(pos.nextEntry)
 	if err == nil && found && index == pos.nextEntry {
+		// data stays empty if the follower has this document already.
 		var data []byte
 		if !bytes.Equal(digest[:], pos.heldDigest) {
 			if data, err = v.Documents().Text(digest); err != nil {
@@ -43,6 +48,7 @@ func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *in
 			return true, nil
 		}
 
+		// The follower has the whole document, so look for the next entry that needs one.
 		index, _, found, err = v.Documents().Next(pos.nextEntry + 1)
 	}
 
@@ -52,13 +58,18 @@ func nextDocumentPart(v *fsm.View, f *frame, pos *streamPosition, entriesEnd *in
 	return false, err
 }
 
+// incomingDocument is a federation document that the current stream is delivering in parts.
 type incomingDocument struct {
 	data     []byte // received so far
-	complete bool   // it is complete and was passed to the replica
+	complete bool   // all parts have arrived, and the document was passed to the replica
 }
 
+// receiveDocumentPart appends the part in a document frame to the incoming document, and passes the document to the
+// replica once it is complete.
 func (f *Follower) receiveDocumentPart(fr *frame) error {
 	doc := &f.document
+
+	// Parts must be consecutive, and a complete document must be followed by its entry, not by another document.
 	if doc.complete || fr.DocumentFrom != int64(len(doc.data)) {
 		return outOfOrder("federation document chunk at offset %d after receiving %d bytes (complete: %v)",
 			fr.DocumentFrom, len(doc.data), doc.complete)
@@ -76,6 +87,8 @@ func (f *Follower) receiveDocumentPart(fr *frame) error {
 	return nil
 }
 
+// checkDocumentSequence is called for every frame. It returns a fault if a frame of another kind interrupts the parts
+// of a document. After a complete document, such a frame resets the state, so that the next document may begin.
 func (f *Follower) checkDocumentSequence(fr *frame) error {
 	if fr.Kind == frameDocument {
 		return nil

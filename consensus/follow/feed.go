@@ -6,11 +6,11 @@ import "sync"
 type Feed struct {
 	mu      sync.Mutex
 	size    int64
-	changed chan struct{} // closed by Advance; nil until somebody asks for it
+	changed chan struct{} // closed by the next change; nil until Changed is called
 	senders map[*sender]bool
 }
 
-// NewFeed returns a feed of a ledger with this many entries.
+// NewFeed returns a feed for a ledger that has size entries.
 func NewFeed(size int64) *Feed {
 	return &Feed{size: size, senders: map[*sender]bool{}}
 }
@@ -29,7 +29,8 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.notifyLocked()
 }
 
-// Certified announces that the ledger may have another certificate. It doesn't block.
+// Certified announces that the ledger may have a new certificate, and wakes the senders that are waiting for one. It
+// doesn't block.
 func (f *Feed) Certified() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -42,6 +43,7 @@ func (f *Feed) Certified() {
 	}
 }
 
+// notifyLocked closes the channel that [Feed.Changed] has handed out, if any. The caller must hold mu.
 func (f *Feed) notifyLocked() {
 	if f.changed != nil {
 		close(f.changed)
@@ -68,7 +70,8 @@ func (f *Feed) Size() int64 {
 	return f.size
 }
 
-// Changed returns a channel that the next Advance closes. Get it before you read the ledger, to miss nothing.
+// Changed returns a channel that the next call of Advance or Certified closes. Call it before you read the ledger, so
+// that you miss no change.
 func (f *Feed) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -25,15 +25,15 @@ import (
 
 // Errors of [Follower.Run].
 var (
-	// ErrDiverged means that most of the region's voters send something that this replica refuses. The replica is
-	// wrong, or too old for what the region does now.
+	// ErrDiverged means that most of the region's voters send data that this replica rejects. Either the replica's
+	// state is wrong, or this binary is too old to replay the ledger.
 	ErrDiverged = errors.New("this replica has diverged from its region")
 	// ErrReplica means that the replica itself failed, for example because of its disk.
 	ErrReplica = errors.New("this replica failed")
 )
 
-// Replica receives the entries. *fsm.Machine implements it. While the follower runs, nobody else may call ApplyParsed,
-// ApplySeal, OfferDocument or Size.
+// Replica is the state machine that a [Follower] applies entries to. *fsm.Machine implements it. While the follower
+// runs, nobody else may call ApplyParsed, ApplySeal, OfferDocument or Size.
 type Replica interface {
 	ApplyParsed(parsed []*entry.Entry, entries [][]byte) error
 	ApplySeal(s *entry.Seal) error
@@ -52,25 +52,26 @@ type Config struct {
 	// Peers returns the nodes to follow, nearest first. It may contain this node. It is called often and concurrently,
 	// and must not block.
 	Peers func() []peer.ID
-	// Voters returns the region's voters. Only if more than half of them agree is the replica considered wrong.
-	// Signatures of their entries are not verified, because their leader has done so, unless Foreign is set. Other
-	// nodes are left as soon as a voter answers. It is called like Peers.
+	// Voters returns the region's voters. The replica is considered wrong only if a majority of them agrees. Unless
+	// Foreign is set, the signatures in entries from a voter are not verified, because the leader has done so, and the
+	// follower leaves any other peer as soon as a voter responds. It is called like Peers.
 	Voters func() []peer.ID
-	// Suspects are not asked for the first [suspectFor]; see [Follower.Suspects].
+	// Suspects are avoided for the first [suspectFor]; see [Follower.Suspects].
 	Suspects []peer.ID
 	// Sync enables state sync. If it is nil, the follower waits for a peer that has not pruned.
 	Sync *StateSync
-	// Foreign is set for another region's ledger. The whole region may lie, so the follower verifies signatures and log
-	// times. If the replica refuses what most peers send, the follower calls OnRefused instead of stopping.
+	// Foreign is set for another region's ledger. That whole region may be Byzantine, so the follower verifies
+	// signatures and log times. If the replica rejects what most peers send, the follower calls OnRefused instead of
+	// stopping.
 	Foreign bool
-	// OnRefused is called for every entry and seal of a foreign ledger that the replica refuses. Run calls it for each
-	// peer, again whenever the peer sends it again, a few times an hour. An error ends Run.
+	// OnRefused is called for every entry and seal of a foreign ledger that the replica rejects. Run calls it once for
+	// each peer, and again whenever that peer resends the data, which is a few times an hour. An error ends Run.
 	OnRefused func(*Refusal) error
 	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
 	// replica's own seals.
 	OnExecuted func(*entry.Seal)
-	// OnCertificate makes the stream sparse; see sparse.go. Run calls it with the certificates that gossip may not
-	// bring. It must verify them, and an error blames the peer. It may be nil.
+	// OnCertificate, if set, makes the stream sparse; see sparse.go. Run calls it with the certificates that gossip may
+	// not deliver. It must verify them, and an error counts against the peer.
 	OnCertificate func(note []byte) error
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
 	OnAdvance   func(size int64, sealed bool)
@@ -80,32 +81,37 @@ type Config struct {
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger
 
-	checkpoints *checkpointTracker                                   // of a mirror that follows its region
+	checkpoints *checkpointTracker                                   // set by a mirror that follows its region
 	openStream  func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor    time.Duration                                        // changed by tests
-	// lock returns the lock of this node's region on the ledger. It is nil unless the replica is a mirror.
+	// lock returns the tree head that this node's region is locked on for this ledger. It is nil unless the replica is
+	// a mirror.
 	lock func() (checkpoint.TreeHead, error)
-	// retainedHead returns the part of the replica that a snapshot must not contradict.
+	// retainedHead returns the prefix of the replica's ledger that a snapshot must not contradict.
 	retainedHead func(*fsm.View) (checkpoint.TreeHead, error)
-	// prepareLightClient tells the light client of state sync what else the node knows. It may be nil.
+	// prepareLightClient gives the light client of state sync the documents and vouchers that the node knows from
+	// elsewhere. It may be nil.
 	prepareLightClient func(context.Context, *certificate.Client) error
 	// awaitOwnRegion is [MirrorsConfig.AwaitOwn]. It may be nil.
 	awaitOwnRegion func(context.Context) error
-	// afterFrame may change the replica between two frames. It may be nil.
+	// afterFrame is called after each frame with the size of the last seal, and may change the replica. It may be nil.
 	afterFrame func(sealedSize int64) error
-	// singlePass makes Run return nil when a peer has no more entries, and blame nobody.
+	// singlePass makes Run return nil as soon as it has all entries of one peer, and blame no peer. Standby mirrors use
+	// it.
 	singlePass bool
 }
 
 const (
 	openTimeout = 5 * time.Second        // to connect and open a stream
-	silenceMax  = 3 * heartbeatInterval  // without a frame
-	staleAfter  = 30 * time.Second       // maximum age of a peer if there are others
-	retryMin    = 200 * time.Millisecond // before a failed peer is asked again; doubled after each failure
+	silenceMax  = 3 * heartbeatInterval  // longest wait for a frame
+	staleAfter  = 30 * time.Second       // a peer whose copy is older is left, if there are others
+	retryMin    = 200 * time.Millisecond // before a failed peer is retried; doubled after each failure
 	retryMax    = 10 * time.Second
-	avoidFor    = 5 * time.Minute // how long a peer is avoided that sent something wrong
+	avoidFor    = 5 * time.Minute // how long a peer is avoided after it sent invalid data
 )
 
+// withDefaults returns c with defaults for the unexported fields that are not set, and with the region added to the
+// logger.
 func (c Config) withDefaults() Config {
 	c.avoidFor = cmp.Or(c.avoidFor, avoidFor)
 	c.checkpoints = cmp.Or(c.checkpoints, &checkpointTracker{})
@@ -122,8 +128,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Follower keeps a replica up to date with a region's ledger. The goroutine of Run owns all fields except those guarded
-// by mu, and passes them on while a frame is processed.
+// Follower keeps a replica up to date with a region's ledger. The goroutine of Run owns all fields except the atomic
+// ones and those guarded by mu. It lends them to the goroutine that applies a frame; see [Follower.consumeStream].
 type Follower struct {
 	cfg     Config
 	metrics *followerMetrics
@@ -132,35 +138,37 @@ type Follower struct {
 
 	document            incomingDocument // from the current stream
 	firstStreamAt       time.Time        // when the first stream was opened
-	lagging             progressMark     // of the current peer
-	checkpointOwedSince time.Time        // since when the current peer owes a signed checkpoint; zero if it owes none
+	lagging             progressMark     // since when the replica is behind expectedSize with the current peer
+	checkpointOwedSince time.Time        // zero unless the current peer owes a signed checkpoint
 	certifiedSize       int64            // of the last certificate from the current stream
 
+	// State sync.
 	survey             pruneSurvey
-	snapshotPeers      []peer.ID       // said in the last survey that they have pruned
-	unconfirmedPruning progressMark    // since when only one peer has said so
+	snapshotPeers      []peer.ID       // the peers that claimed in the last survey to have pruned
+	unconfirmedPruning progressMark    // since when only one peer has claimed that
 	snapshotFrom       peer.ID         // sent the snapshot that state sync imports, if known
 	edgeAttempts       map[peer.ID]int // see [syncAttempt.fetchEdge]
-	snapshotFailed     bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
-	snapshotTrustErr   error           // why the light client last refused a snapshot
-	retiredSince       time.Time       // when the first snapshot with a retired certificate was refused
+	snapshotFailed     bool            // a snapshot was invalid, so prefer entries even if they will be pruned
+	snapshotTrustErr   error           // why the light client last rejected a snapshot
+	retiredSince       time.Time       // when the first snapshot with a retired certificate was rejected
 
-	expectedSize atomic.Int64                // size of the region's ledger according to others than the current peer
+	expectedSize atomic.Int64                // see [Follower.Expect]
 	reader       atomic.Pointer[frameReader] // of the current or the last stream; nil before the first
 
 	mu     sync.Mutex // guards the fields below
 	status FollowerStatus
-	// caughtUpAt is when the replica last had everything that its region had committed, at the earliest. It is zero if
-	// it never had.
+	// caughtUpAt is a lower bound for the last time at which the replica had everything that its region had committed.
+	// It is zero if that never happened.
 	caughtUpAt time.Time
-	suspects   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
+	suspects   map[peer.ID]struct{} // non-voters that sent entries that no voter has confirmed yet
 }
 
+// replicaPosition is how far the replica has got.
 type replicaPosition struct {
 	size       int64
 	seals      int64 // number of the next seal
 	sealedSize int64 // size of the last seal; 0 before the first
-	timeMillis int64 // log time
+	timeMillis int64 // log time of the last entry
 }
 
 // New returns a follower. Call Run to start it.
@@ -183,6 +191,7 @@ func New(cfg Config) (*Follower, error) {
 	return f, nil
 }
 
+// readPosition reloads f.pos from the replica. Its error wraps [ErrReplica].
 func (f *Follower) readPosition() error {
 	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
 		f.pos = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
@@ -198,8 +207,9 @@ func (f *Follower) readPosition() error {
 	return nil
 }
 
-// Run follows until ctx ends and returns its error, or until the replica fails ([ErrReplica]) or is wrong
-// ([ErrDiverged], [ErrForked]), or must be replaced ([ErrSynced]). It can be called once.
+// Run follows one peer at a time, and fails over to the next when that peer fails. It returns the error of ctx when
+// that ends. It also returns if the replica fails ([ErrReplica]), differs from its region ([ErrDiverged], [ErrForked]),
+// or must be replaced after state sync ([ErrSynced]). It must be called only once.
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.metrics.Unregister()
 
@@ -211,7 +221,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		f.cfg.Logger.Warn("failed to remove the store replaced by state sync; check the disk", "error", err)
 	}
 
-	var voter peer.ID // a voter that answered while another peer was followed
+	var voter peer.ID // a voter that responded while a read replica was being followed
 	for {
 		current := voter
 		wait := time.Duration(0)
@@ -234,6 +244,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		})
 
 		switch {
+		// A panic must halt the mirror even if ctx has ended meanwhile.
 		case isPanic(err):
 			return err
 		case ctx.Err() != nil:
@@ -252,28 +263,32 @@ func (f *Follower) Run(ctx context.Context) error {
 	}
 }
 
-// choosePeer returns the peer to follow next, or else how long to wait.
+// choosePeer returns the peer to follow next. If none is available now, it returns how long to wait instead.
 func (f *Follower) choosePeer() (p peer.ID, wait time.Duration) {
 	f.history.forgetUnlisted(f.peers(), time.Now())
 
 	candidates := f.candidates()
 	if len(candidates) == 0 {
-		clear(f.survey) // the peers that it waited for are no longer listed
+		clear(f.survey) // the peers that it has yet to query are no longer listed
 	}
 	return f.history.firstAvailable(candidates, time.Now())
 }
 
-// leavePeerAndMaybeSync leaves a peer, and tries state sync if the peers have pruned. An error ends Run.
+// leavePeerAndMaybeSync records why the stream from p ended, and attempts state sync if the peers have pruned the
+// entries that the replica needs. It returns nil if Run should try the next peer, and otherwise the error that ends
+// Run.
 func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause error) error {
 	if err := f.leavePeer(p, cause); err != nil || !f.needsSync(p, cause) {
 		return err
 	}
 
-	// A peer that was asked for a snapshot may still have the entries.
+	// If the replica only prefers a snapshot, the peers may still have the entries, so an unusable snapshot is no
+	// reason to blame their region. The attempt can change that preference, so read it first.
 	requiresSnapshot := !f.prefersSnapshot()
-
-	// A read replica with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.attemptSync(ctx)
+
+	// Only a mirror stops if the snapshot contradicts it. A read replica keeps running, so that others can copy the
+	// entries that its region has lost.
 	isRewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
 	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || isRewritten || isPanic(err) {
 		return err
@@ -284,8 +299,10 @@ func (f *Follower) leavePeerAndMaybeSync(ctx context.Context, p peer.ID, cause e
 	return nil
 }
 
+// peers returns the nodes that may be followed, nearest first.
 func (f *Follower) peers() []peer.ID { return f.otherPeers(f.cfg.Peers()) }
 
+// otherPeers returns the first peersMax distinct peers in all, without this node.
 func (f *Follower) otherPeers(all []peer.ID) []peer.ID {
 	seen := map[peer.ID]struct{}{f.cfg.Host.ID(): {}}
 	var peers []peer.ID
@@ -298,7 +315,9 @@ func (f *Follower) otherPeers(all []peer.ID) []peer.ID {
 	return peers
 }
 
-// leavePeer records why a peer was left. It returns an error if this replica is wrong.
+// leavePeer records that the stream from a peer ended with err: it updates the status, backs off from the peer and logs
+// the fault. If the replica rejected data from the peer, it also checks whether a majority sent the same. It returns an
+// error only if Run must end.
 func (f *Follower) leavePeer(id peer.ID, err error) error {
 	fault, ok := errors.AsType[*peerFault](err)
 	if !ok {
@@ -316,7 +335,8 @@ func (f *Follower) leavePeer(id peer.ID, err error) error {
 
 	repeated := f.history.recordFault(id, fault, time.Now())
 
-	// A peer must not get another turn by ending the stream just before its time is up.
+	// Demote a peer that owes a checkpoint, whatever ended its stream. Otherwise, it could hang up just before its
+	// deadline and be chosen again with a new one.
 	owesCheckpoint := fault.reason != reasonPruned && f.cfg.checkpoints.oldestPending() != nil
 	if fault.reason == reasonCheckpoint || owesCheckpoint {
 		f.cfg.checkpoints.demotePeer(id)
@@ -334,6 +354,8 @@ func (f *Follower) leavePeer(id peer.ID, err error) error {
 	}
 }
 
+// logPeerFault logs why a peer was left. repeated says that the peer also failed the last time, which lowers ordinary
+// failures to the debug level.
 func (f *Follower) logPeerFault(p peer.ID, fault *peerFault, repeated bool) {
 	switch {
 	case fault.code == codeUnknownVersion:
@@ -352,8 +374,9 @@ func (f *Follower) logPeerFault(p peer.ID, fault *peerFault, repeated bool) {
 	}
 }
 
-// handleOwnClaim judges a claim about this region's ledger. If more than half of the voters make it, the replica is
-// wrong, and the error is [ErrForked] or [ErrDiverged].
+// handleOwnClaim decides who is wrong after the replica rejected data from a peer of its own region. It returns nil
+// until a majority of the voters has sent the same data. Then the replica is wrong, and the error is [ErrForked] if its
+// ledger may be forged, or else [ErrDiverged].
 func (f *Follower) handleOwnClaim(fault *peerFault) error {
 	voters := f.otherPeers(f.cfg.Voters())
 	agreeing := f.history.countClaimants(*fault.claim, voters)
@@ -361,7 +384,8 @@ func (f *Follower) handleOwnClaim(fault *peerFault) error {
 		return nil
 	}
 
-	// A suspect may have forged entries, so a difference counts as a fork while there is one.
+	// A non-voter may have forged earlier entries. While there is such a suspect, treat any difference as a fork, which
+	// a rebuild repairs.
 	if fault.reason == reasonFork || len(f.Suspects()) > 0 {
 		return &forkError{agreeing: agreeing, peers: len(voters), size: f.pos.size, err: fault.err}
 	}

@@ -15,45 +15,45 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// ClockSkewMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of
-// other regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
+// ClockSkewMax is how far the clock of the leader that created an entry may be ahead of this node's clock. An entry
+// with a later timestamp is early, and a mirror waits before it applies it; see docs/reference/protocol.md.
 const ClockSkewMax = 10 * time.Second
 
 const (
 	// earlyStreamWaitMax is how long the follower waits for an early entry with the stream open. It is shorter than the
 	// server's write timeout.
 	earlyStreamWaitMax = 4 * time.Second
-	// earlyRetryMax is the time until an early entry is requested again. Meanwhile the peer may have another one, or
-	// this node's clock may have been corrected.
+	// earlyRetryMax is the longest time until an early entry is requested again. By then the peer may have a different
+	// entry, or this node's clock may have been corrected.
 	earlyRetryMax = 30 * time.Second
 )
 
 // Codes of [Refusal].
 const (
 	RefusedSignature = "signature" // an envelope's signature is wrong
-	RefusedTime      = "time"      // log time goes back
-	RefusedOutcome   = "outcome"   // re-execution has another result
-	RefusedGenesis   = "genesis"   // the region was bootstrapped with another document
+	RefusedTime      = "time"      // log time goes backward
+	RefusedOutcome   = "outcome"   // replay gives a different result
+	RefusedGenesis   = "genesis"   // the region was bootstrapped with a different document
 	RefusedForm      = "form"      // this program can't parse the entry
 	RefusedUnproven  = "unproven"  // hashes for this region's lock, or vouchers for an imported state, are missing
-	RefusedSeal      = "seal"      // re-execution gives another ledger or state
-	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
+	RefusedSeal      = "seal"      // replay gives a different root or state
+	RefusedRewritten = "rewritten" // the region's ledger now differs from entries that this region voted for
 	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
-	RefusedSnapshot  = "snapshot"  // the region has pruned, and no present quorum has certified its snapshot
+	RefusedSnapshot  = "snapshot"  // the region has pruned, and no current quorum has certified its snapshot
 )
 
 // codeUnknownVersion is the code of an entry whose state version this program does not know. That is not the region's
 // fault, so the mirror reports no [Refusal]. It waits until this program is updated.
 const codeUnknownVersion = "version"
 
-// Refusal is an entry or a seal of another region that a mirror refuses.
+// Refusal describes an entry or a seal of another region that a mirror has rejected.
 type Refusal struct {
 	Origin string // the region
 	Index  int64  // of the entry; for a seal, its size
 	Code   string // one of the constants above
 	Detail string // at most 512 bytes
-	// Agreeing of Peers nodes have sent the same since the mirror last advanced. A single node may lie or have a
-	// damaged disk. If most nodes agree, the region itself is responsible.
+	// Agreeing is how many of the region's Peers nodes have sent the same data since the mirror last advanced. A single
+	// node may be Byzantine or have a damaged disk. If most nodes agree, the region itself is responsible.
 	Agreeing, Peers int
 	// Unverified is the state of a snapshot for which too few regions vouch, or the zero value.
 	Unverified checkpoint.StateID
@@ -62,8 +62,8 @@ type Refusal struct {
 // HasMajority reports whether most nodes of the region agree.
 func (r *Refusal) HasMajority() bool { return r.Agreeing > r.Peers/2 }
 
-// ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The
-// replica must be built again to follow them.
+// ErrForked is returned by [Follower.Run] if most of the region's voters have a different ledger than this replica. The
+// replica must be rebuilt to follow them.
 var ErrForked = errors.New("the region's ledger differs from this mirror")
 
 // forkError is an [ErrForked] with the number of peers that agree.
@@ -79,7 +79,7 @@ func (e *forkError) Error() string {
 
 func (e *forkError) Unwrap() []error { return []error{ErrForked, e.err} }
 
-// earlyEntryError is an entry whose leader's clock was too far ahead.
+// earlyEntryError reports an entry whose timestamp is more than [ClockSkewMax] ahead of this node's clock.
 type earlyEntryError struct {
 	index int64
 	until time.Time // when it can be accepted
@@ -93,13 +93,15 @@ func (e *earlyEntryError) Error() string {
 
 var errTimeWentBack = errors.New("log time went backward")
 
-// checkLogTimes returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
+// checkLogTimes checks the timestamps of parsed, the entries of fr. Log time must not go backward, and the leader's
+// clock must not be more than [ClockSkewMax] ahead of this node's. It returns how many leading entries pass, and the
+// error for the next one, if any.
 func (f *Follower) checkLogTimes(parsed []*entry.Entry, fr *frame) (int, error) {
 	previousMillis := f.pos.timeMillis
 	limitMillis := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
-	// The region's clocks may have been ahead and be correct again. The peer's latest entry, which has the latest log
-	// time, shows it.
+	// The region's clocks may have been far ahead and have since been corrected. Waiting for the entries from that
+	// period could take years, so accept them if the leader's clock in the peer's latest entry is no longer ahead.
 	clocksRecovered := func(e *entry.Entry) bool {
 		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= limitMillis
 	}
@@ -116,16 +118,18 @@ func (f *Follower) checkLogTimes(parsed []*entry.Entry, fr *frame) (int, error) 
 	return len(parsed), nil
 }
 
-// recordEarlyEntry records that the next entry is early, and returns the time to wait.
+// recordEarlyEntry shows in the status and the metrics that the next entry is early. It returns how long to wait for
+// that entry, at most earlyRetryMax.
 func (f *Follower) recordEarlyEntry(e *earlyEntryError) time.Duration {
 	f.metrics.early.Inc()
 	f.setStatus(func(s *FollowerStatus) { s.EarlyUntil = e.until })
 	return min(max(e.until.Sub(f.cfg.Wall()), 0), earlyRetryMax)
 }
 
-// checkRoot compares the peer's root at the replica's size with the replica's, so that the replica never mixes two
-// ledgers.
+// checkRoot compares the root in the first frame of a stream with the replica's root, so that the replica never mixes
+// two ledgers. If they differ, it returns a fault with the fork claim.
 func (f *Follower) checkRoot(fr *frame) error {
+	// A refusal ends the stream without entries, and usually has no root.
 	if fr.Kind == frameRefusal {
 		return nil
 	}
@@ -146,9 +150,11 @@ func (f *Follower) checkRoot(fr *frame) error {
 	return nil
 }
 
-// handleForeignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an
-// error, Run must end with it.
+// handleForeignClaim handles data from a peer of another region that the replica has rejected. It reports an invalid
+// entry or seal to OnRefused, with the number of peers that sent the same. For a different root, it returns [ErrForked]
+// once a majority of the peers agrees. If it returns an error, Run must end with it.
 func (f *Follower) handleForeignClaim(fault *peerFault) error {
+	// This binary is too old, which is not the region's fault.
 	if fault.code == codeUnknownVersion {
 		return nil
 	}
@@ -180,7 +186,8 @@ func (f *Follower) handleForeignClaim(fault *peerFault) error {
 	return &forkError{agreeing: agreeing, peers: len(peers), size: f.pos.size, err: fault.err}
 }
 
-// majorityHasPrefix reports whether most voters have a ledger that starts with this many entries and this root.
+// majorityHasPrefix asks each voter of the followed region for its root at size, and reports whether a majority
+// responds with root. A voter that does not respond counts against it.
 func (f *Follower) majorityHasPrefix(ctx context.Context, size int64, root tlog.Hash) bool {
 	peers := f.regionVoters()
 	matching := 0
@@ -192,7 +199,8 @@ func (f *Follower) majorityHasPrefix(ctx context.Context, size int64, root tlog.
 	return matching > len(peers)/2
 }
 
-// probePeer returns the first frame that a peer sends for a size.
+// probePeer requests at most one entry from index size on, and returns only the first frame of the response. Unless
+// that is a refusal, it has the peer's root at size.
 func (f *Follower) probePeer(ctx context.Context, p peer.ID, size int64) (*frame, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -203,8 +211,11 @@ func (f *Follower) probePeer(ctx context.Context, p peer.ID, size int64) (*frame
 	return readFrame(s)
 }
 
+// truncateError limits an error message to statusErrorMax bytes.
 func truncateError(message string) string { return message[:min(len(message), statusErrorMax)] }
 
+// refusalCodeOf returns the code of [Refusal] for an entry that was rejected with err. parsed is nil if the entry could
+// not be parsed.
 func refusalCodeOf(err error, parsed *entry.Entry) string {
 	switch {
 	case parsed == nil:

@@ -12,8 +12,8 @@ import (
 // frameCacheSlots is small, because a server sends a frame to all its followers at about the same time.
 const frameCacheSlots = 256
 
-// FrameCache lets the followers of one process decode and check equal frames once. Only a simulation has several
-// followers of the same ledger. The zero value is ready for use, and it is safe for concurrent use.
+// FrameCache lets the followers in one process decode and verify identical frames only once. Only a simulation has
+// several followers of the same ledger. The zero value is ready for use, and it is safe for concurrent use.
 type FrameCache struct {
 	slots [frameCacheSlots]atomic.Pointer[sharedFrame]
 }
@@ -23,11 +23,13 @@ type sharedFrame struct {
 	frame   *frame
 	encoded []byte // set if the frame is in a cache
 
-	// A follower of a voter does not verify signatures, so its result must not serve a follower that does.
+	// The entries parsed without and with signature checks. They are cached separately, because the unchecked result of
+	// a follower that trusts its peer must not reach a follower that does not.
 	parsed, verified atomic.Pointer[parseResult]
 }
 
-// read is like [readFrame]. A nil cache shares nothing.
+// read is like [readFrame], but returns the cached frame if one has the same bytes. c may be nil, which disables
+// caching.
 func (c *FrameCache) read(r io.Reader) (*sharedFrame, error) {
 	if c == nil {
 		fr, err := readFrame(r)
@@ -39,15 +41,17 @@ func (c *FrameCache) read(r io.Reader) (*sharedFrame, error) {
 	return lookup.found, err
 }
 
-// frameLookup looks for a frame in a cache before it decodes it.
+// frameLookup is a decoding target that looks up a frame's bytes in a cache, and decodes them only on a miss.
 type frameLookup struct {
 	cache *FrameCache
 	found *sharedFrame
 }
 
-// UnmarshalCBOR implements cbor.Unmarshaler.
+// UnmarshalCBOR implements cbor.Unmarshaler. It sets l.found to the cached or newly decoded frame, and caches frames
+// that hold entries or a seal.
 func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
-	// The checksum only chooses the slot. A hit needs equal bytes.
+	// The checksum only selects the slot. A hit requires identical bytes, or a forged frame could pass for a genuine
+	// one.
 	slot := &l.cache.slots[crc32.ChecksumIEEE(encoded)%frameCacheSlots]
 	if cached := slot.Load(); cached != nil && bytes.Equal(cached.encoded, encoded) {
 		l.found = cached
@@ -70,7 +74,8 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	return nil
 }
 
-// parseOnce returns the result of open for the frame's entries, or the result that another follower got.
+// parseOnce returns the result of parse for the frame's entries. It reuses the result of any follower that has parsed
+// them with the same value of verify.
 func (s *sharedFrame) parseOnce(parse OpenEntries, verify bool) parseResult {
 	slot := &s.parsed
 	if verify {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	peersMax    = 1024        // peers to choose from
-	noPeersWait = time.Second // until peers are listed again if there are none
+	peersMax    = 1024        // the most peers to choose from
+	noPeersWait = time.Second // the longest wait before the peers are listed again
 )
 
 // Reasons for leaving a peer.
@@ -27,44 +27,49 @@ const (
 	reasonRefused    = "refused"    // it does not serve this node, or not this region
 	reasonMalformed  = "malformed"  // it violated the format
 	reasonOrder      = "order"      // it sent something out of order
-	reasonEntry      = "entry"      // the replica refuses an entry or a seal that it sent
-	reasonFork       = "fork"       // its ledger doesn't continue the replica's
+	reasonEntry      = "entry"      // the replica rejected an entry or a seal that it sent
+	reasonFork       = "fork"       // its ledger doesn't extend the replica's
 	reasonCheckpoint = "checkpoint" // its entries do not reproduce a checkpoint that its region signed, or not in time
 	reasonEarly      = "early"      // its next entry is too far ahead of this node's clock
 )
 
+// peerFault is an error that is attributed to a peer or its connection, and makes the follower leave that peer.
 type peerFault struct {
-	reason string
+	reason string // one of the constants above; also a metric label
 	err    error
-	claim  *claim // what the peer sent and the replica refuses
+	claim  *claim // identifies the data that the replica rejected; may be nil
 	code   string // of [Refusal]
 }
 
 func (f *peerFault) Error() string { return f.err.Error() }
 func (f *peerFault) Unwrap() error { return f.err }
 
-// isMisbehavior reports whether no honest peer does this.
+// isMisbehavior reports whether the peer sent invalid data, as opposed to being slow, behind or unreachable.
 func (f *peerFault) isMisbehavior() bool {
 	return f.reason == reasonMalformed || f.reason == reasonOrder || f.reason == reasonEntry || f.reason == reasonFork
 }
 
-// claim is the digest of something that the replica refuses at its current position.
+// claim is the digest of data that a peer sent and that the replica rejected at its current position. Peers with equal
+// claims sent the same data. If they are a majority, the problem is not one faulty peer.
 type claim [sha256.Size]byte
 
-// forkClaim is the claim that the replica has another past than the peer. It stays valid when the replica advances.
+// forkClaim returns the claim that the peer's ledger does not extend the replica's. Unlike other claims, it stays valid
+// when the replica advances.
 func forkClaim() *claim { return newClaim(reasonFork, nil) }
 
+// newClaim returns the claim for rejected data. kind says where the data belongs, such as "entry 5".
 func newClaim(kind string, data []byte) *claim {
 	return new(claim(sha256.Sum256(slices.Concat([]byte(kind), []byte{0}, data))))
 }
 
+// peerRecord is the backoff state and the latest claim of one peer.
 type peerRecord struct {
-	failures  int // in a row
-	notBefore time.Time
-	claim     *claim // about the replica's current position
+	failures  int       // consecutive
+	notBefore time.Time // end of the backoff
+	claim     *claim    // about the replica's current position
 }
 
-// peerHistory remembers which peers failed or lied.
+// peerHistory remembers which peers have failed or sent invalid data. It is not safe for concurrent use.
 type peerHistory struct {
 	avoidFor time.Duration
 	records  map[peer.ID]*peerRecord
@@ -74,7 +79,8 @@ func newPeerHistory(avoidFor time.Duration) *peerHistory {
 	return &peerHistory{avoidFor: avoidFor, records: make(map[peer.ID]*peerRecord)}
 }
 
-// firstAvailable returns the first peer that may be asked now, or else how long to wait.
+// firstAvailable returns the first of peers whose backoff has expired. If there is none, it returns how long to wait
+// before the next call.
 func (h *peerHistory) firstAvailable(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
 	wait = noPeersWait // the list of peers may change
 	for _, p := range peers {
@@ -87,37 +93,43 @@ func (h *peerHistory) firstAvailable(peers []peer.ID, now time.Time) (p peer.ID,
 	return "", wait
 }
 
-// suspectFor is how long a peer is avoided that may have forged entries. After a forgery, the whole ledger must be
-// fetched again.
+// suspectFor is how long a peer that may have forged entries is avoided. It is long because each forgery forces the
+// replica to fetch the whole ledger again.
 const suspectFor = time.Hour
 
+// markSuspects avoids each of peers for suspectFor.
 func (h *peerHistory) markSuspects(peers []peer.ID, now time.Time) {
 	for _, p := range peers {
 		h.records[p] = &peerRecord{notBefore: now.Add(suspectFor)}
 	}
 }
 
-// forgetUnlisted forgets peers that are no longer listed, except suspects.
+// forgetUnlisted drops the records of all peers that are not in peers. It keeps those of suspects, which it recognizes
+// by a backoff that is longer than h.avoidFor.
 func (h *peerHistory) forgetUnlisted(peers []peer.ID, now time.Time) {
 	maps.DeleteFunc(h.records, func(p peer.ID, record *peerRecord) bool {
 		return record.notBefore.Sub(now) <= h.avoidFor && !slices.Contains(peers, p)
 	})
 }
 
-// recordFault records why a peer was left, and reports whether it has failed several times in a row.
+// recordFault records the fault for which p was left, and starts its backoff: up to h.avoidFor after invalid data, and
+// an exponential backoff after other failures. It reports whether p has failed more than once in a row.
 func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (repeated bool) {
 	record := h.records[p]
 	if record == nil {
 		record = &peerRecord{}
 		h.records[p] = record
 	}
-	// An early entry is not the peer's fault, so it does not count as a failure.
+
+	// An early entry is not the peer's fault, so it does not count as a failure. Retry when the entry is due.
 	if e, ok := errors.AsType[*earlyEntryError](fault.err); ok {
 		record.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyRetryMax))
 		return false
 	}
 
 	record.failures++
+
+	// A later fault without a claim, such as a network error, does not withdraw an earlier claim.
 	if fault.claim != nil {
 		record.claim = fault.claim
 	}
@@ -127,23 +139,25 @@ func (h *peerHistory) recordFault(p peer.ID, fault *peerFault, now time.Time) (r
 		wait = periodic.Backoff(retryMin, retryMax, record.failures)
 	}
 
-	// Half of the wait is random, so that followers that lost the same peer don't return together.
+	// Add jitter, so that followers that lost the same peer don't all reconnect at once.
 	wait = wait/2 + periodic.Jitter(wait/2)
 	record.notBefore = now.Add(wait)
 	return record.failures > 1
 }
 
-// isAvoided reports whether a peer must wait longer than after an ordinary failure.
+// isAvoided reports whether the remaining backoff of p is longer than any ordinary failure causes, as for a suspect or
+// after invalid data.
 func (h *peerHistory) isAvoided(p peer.ID) bool {
 	return h.records[p] != nil && time.Until(h.records[p].notBefore) > retryMax
 }
 
+// isFailing reports whether p has failed since it last delivered a valid frame.
 func (h *peerHistory) isFailing(p peer.ID) bool {
 	return h.records[p] != nil && h.records[p].failures > 0
 }
 
-// recordSuccess records that a peer works. If the replica has advanced, earlier claims are obsolete, except those about
-// its past.
+// recordSuccess records that p has delivered a valid frame, which clears its failures and its claim. advanced says
+// whether the replica has gained an entry or a seal.
 func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	if record := h.records[p]; record != nil {
 		record.failures = 0
@@ -153,6 +167,8 @@ func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 		return
 	}
 
+	// The other peers' claims were about the replica's previous position, so they are obsolete. Only a fork claim,
+	// which is about earlier entries, still holds.
 	fork := forkClaim()
 	for _, record := range h.records {
 		if record.claim != nil && *record.claim != *fork {
@@ -161,13 +177,14 @@ func (h *peerHistory) recordSuccess(p peer.ID, advanced bool) {
 	}
 }
 
-// retractClaim forgets a claim that a peer no longer makes.
+// retractClaim clears the claim of p if it equals target.
 func (h *peerHistory) retractClaim(p peer.ID, target *claim) {
 	if record := h.records[p]; record != nil && record.claim != nil && *record.claim == *target {
 		record.claim = nil
 	}
 }
 
+// countClaimants returns how many of peers currently make the claim target.
 func (h *peerHistory) countClaimants(target claim, peers []peer.ID) int {
 	n := 0
 	for _, p := range peers {

@@ -11,9 +11,9 @@ import (
 
 const pauseCheckInterval = 10 * time.Second // between calls of [MirrorsConfig.Pause]
 
-// replayLimiter limits how much of the machine the ledgers of other regions take. Half of the processors execute them,
-// and regions take turns, so that a region with many entries delays the mirrors of others little, and this region's own
-// work even less.
+// replayLimiter is a semaphore that limits the CPU time of mirrors to half of the processors. Mirrors acquire it for
+// one batch at a time, so that a busy region hardly delays the mirrors of other regions, and this region's own work
+// even less. It also measures their load for [Mirrors.Pace].
 type replayLimiter struct {
 	slots chan struct{}
 
@@ -22,11 +22,13 @@ type replayLimiter struct {
 	pace  float64    // from the last period; see [Mirrors.Pace]
 }
 
+// newReplayLimiter returns a limiter with one slot for every two processors, and at least one.
 func newReplayLimiter(processors int) *replayLimiter {
 	return &replayLimiter{slots: make(chan struct{}, max(1, processors/2)), usage: newUsage()}
 }
 
-// acquire waits for a turn. executed has the entries that the turn executes, if any.
+// acquire blocks until a slot is free, and returns the function that releases it and records how long it was held.
+// executed is the batch of entries of region that the caller will apply, or nil if it only parses.
 func (l *replayLimiter) acquire(region string, executed [][]byte) (release func()) {
 	l.slots <- struct{}{}
 	began := time.Now()
@@ -37,6 +39,7 @@ func (l *replayLimiter) acquire(region string, executed [][]byte) (release func(
 	}
 }
 
+// wrapParser returns a parser that holds a slot while it calls parse.
 func (l *replayLimiter) wrapParser(region string, parse OpenEntries) OpenEntries {
 	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		release := l.acquire(region, nil)
@@ -45,19 +48,22 @@ func (l *replayLimiter) wrapParser(region string, parse OpenEntries) OpenEntries
 	}
 }
 
+// limitedReplica is a replica that holds a slot of a [replayLimiter] while it applies entries.
 type limitedReplica struct {
 	MirrorReplica
 	region  string
 	limiter *replayLimiter
 }
 
+// ApplyParsed waits for a free slot, and applies the entries to the underlying replica.
 func (r limitedReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	release := r.limiter.acquire(r.region, entries)
 	defer release()
 	return r.MirrorReplica.ApplyParsed(parsed, entries)
 }
 
-// waitWhilePaused waits while the mirror may not grow, and reports whether it had to. The mirror can be read meanwhile.
+// waitWhilePaused blocks while [MirrorsConfig.Pause] forbids the mirror to grow, or until ctx ends. It reports whether
+// the mirror was paused. The mirror stays open for readers while it waits, and is closed afterward.
 func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 	reason := m.parent.cfg.Pause(m.region)
 	if reason == "" {
@@ -69,7 +75,7 @@ func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 		m.setStatus(func(st *MirrorStatus) { st.Paused = reason })
 		m.closeUnreadable()
 		if err := m.openStandby(ctx); err != nil && ctx.Err() == nil {
-			m.recordFailure(err) // a damaged mirror is discarded in the next round, which makes room
+			m.recordFailure(err) // the next iteration discards a damaged mirror, which frees disk space
 		}
 		_ = periodic.Sleep(ctx, pauseCheckInterval) // if ctx has ended, so does the loop
 		reason = m.parent.cfg.Pause(m.region)
@@ -80,7 +86,8 @@ func (m *Mirror) waitWhilePaused(ctx context.Context) bool {
 	return true
 }
 
-// checkPause stops following if the mirror may no longer grow. It returns the time until the next check.
+// checkPause calls stop if the mirror may no longer grow. It runs as a [periodic.Task] while the mirror follows its
+// region, and returns the delay until its next run.
 func (m *Mirror) checkPause(stop context.CancelCauseFunc) time.Duration {
 	if m.parent.cfg.Pause(m.region) != "" {
 		stop(errPaused)

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 )
 
-// ledgerLabel returns the label that says whose ledger a metric is about. The label region is left to Prometheus, for
-// the region of the node.
+// ledgerLabel returns the label "of", which names the region whose ledger a metric describes. The label "region" is
+// left for Prometheus to set to the node's own region.
 func ledgerLabel(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
 
 type serverMetrics struct {
@@ -29,6 +29,7 @@ func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 	}
 }
 
+// recordSent counts the entries, bytes and seal of a frame that was sent.
 func (m *serverMetrics) recordSent(f *frame) {
 	m.entries.Add(float64(len(f.Entries)))
 	m.bytes.Add(float64(entryBytes(f.Entries)))
@@ -84,6 +85,7 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 	}
 }
 
+// entryBytes returns the total length of entries.
 func entryBytes(entries [][]byte) int {
 	n := 0
 	for _, e := range entries {

@@ -41,32 +41,32 @@ type Mirror struct {
 	checkpoints checkpointTracker
 	sync        *StateSync // may be nil
 
-	silenceCheck periodic.Task
+	silenceCheck periodic.Task // runs checkSilence
 
 	size      atomic.Int64  // known number of entries; 0 until the mirror was opened
 	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
 	replica   MirrorReplica // nil while closed
 
-	mu               sync.Mutex   // guards the fields below
-	status           MirrorStatus // without the follower's part
-	follower         *Follower
-	stopFollowing    context.CancelCauseFunc // ends following; nil while the mirror does not follow
+	mu               sync.Mutex              // guards the fields below
+	status           MirrorStatus            // Status overlays it with that of follower
+	follower         *Follower               // nil unless a follower is running
+	stopFollowing    context.CancelCauseFunc // nil unless the mirror follows its region
 	unreadable       bool                    // a reader reported an error while the mirror was a standby
-	closeErr         error
-	lastSignedSize   int64         // size of the last checkpoint from ExpectCheckpoint
-	lacksSignedSince time.Time     // see [Mirror.lacksSignedCheckpoint]
-	silenceLimit     time.Duration // see [checkpointSilenceMax]
+	closeErr         error                   // from the last time that the replica was closed
+	lastSignedSize   int64                   // size of the last checkpoint from ExpectCheckpoint
+	lacksSignedSince time.Time               // since when [Mirror.lacksSignedCheckpoint] has been true
+	silenceLimit     time.Duration           // see [checkpointSilenceMax]
 
 	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
 	updatedAt        time.Time // last update as a standby; before the first, when it became one
 	retryAt          time.Time // no update as a standby before this time
 	voters           []registry.Voter
-	failures         int           // in a row
+	failures         int           // consecutive
 	needsCheck       bool          // the replica failed and must be checked before it is used again
 	checkedSize      int64         // size at the last successful check; -1: none
 	discardNotBefore time.Time     // earliest time to discard the mirror
-	rebuildBackoff   time.Duration // time until it may be discarded again
-	discardReason    error         // why the mirror must be discarded before it is opened
+	rebuildBackoff   time.Duration // minimum time between the last discard and the next
+	discardReason    error         // if set, the mirror is discarded before it is opened again
 	haltErr          error         // the panic after which the mirror stays closed
 }
 
@@ -75,16 +75,18 @@ type MirrorStatus struct {
 	FollowerStatus
 	Region  string
 	Open    bool
-	Standby bool        // it is updated now and then instead of following its region; see [Mirrors.SetStandby]
+	Standby bool        // it is updated periodically instead of following its region; see [Mirrors.SetStandby]
 	Paused  string      // why it may not grow for now; see [MirrorsConfig.Pause]
 	Error   string      // why it is not open, or was last closed
-	Rebuilt int         // how often it was discarded since the start
+	Rebuilt int         // how many times it was discarded since the start
 	Seal    *entry.Seal // the latest; nil before the first
-	Blame   *Refusal    // what most nodes of the region send although re-execution refuses it; may be nil
+	Blame   *Refusal    // what most nodes of the region send although replay rejects it; may be nil
 	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
 	Unverified checkpoint.StateID
 }
 
+// newMirror returns a closed mirror of region. It registers the mirror's metrics and starts its silence check, both of
+// which [Mirrors.Close] undoes.
 func newMirror(parent *Mirrors, region string) *Mirror {
 	m := &Mirror{region: region, parent: parent, feed: NewFeed(0), checkedSize: -1}
 	m.status.Region = region
@@ -129,7 +131,7 @@ func (m *Mirror) Status() MirrorStatus {
 	return st
 }
 
-// Read calls fn with the current state.
+// Read calls fn with a view of the mirror's current state. It returns [ErrNoMirror] if the mirror is closed.
 func (m *Mirror) Read(fn func(*fsm.View) error) error {
 	m.replicaMu.RLock()
 	defer m.replicaMu.RUnlock()
@@ -139,8 +141,8 @@ func (m *Mirror) Read(fn func(*fsm.View) error) error {
 	return fsm.WithView(m.replica, fn)
 }
 
-// Suspect reports that reading the mirror failed. The mirror is closed and checked before it is used again. If it is
-// damaged, it is built again.
+// Suspect reports that reading the mirror failed with err. The mirror is closed, and its store is checked before it is
+// used again. If the store is damaged, the mirror is rebuilt.
 func (m *Mirror) Suspect(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -148,10 +150,13 @@ func (m *Mirror) Suspect(err error) {
 		m.stopFollowing(fmt.Errorf("%w: it cannot be read: %w", ErrReplica, err))
 		return
 	}
+
+	// A standby or paused mirror has no follower to stop. Its goroutine polls this flag in closeUnreadable.
 	m.unreadable = m.status.Open
 }
 
-// run follows the region until ctx ends. After a failure it waits, and then opens or rebuilds the mirror.
+// run follows the region until ctx ends or a panic halts the mirror. After a failure, it backs off and then reopens or
+// rebuilds the mirror.
 func (m *Mirror) run(ctx context.Context) {
 	log := m.parent.cfg.Logger.With("mirror_of", m.region)
 	for ctx.Err() == nil {
@@ -186,6 +191,7 @@ func (m *Mirror) run(ctx context.Context) {
 				"wait", wait, "error", err)
 		}
 
+		// A mirror that is kept may be the last copy of its entries, so it stays readable.
 		if errors.Is(err, errMirrorKept) {
 			m.sleepWhileReadable(ctx, wait)
 		} else {
@@ -194,8 +200,8 @@ func (m *Mirror) run(ctx context.Context) {
 	}
 }
 
-// sleepWhileReadable waits with an open mirror. If its region returns with new keys, this mirror shows whether it has
-// changed what it recorded.
+// sleepWhileReadable keeps the mirror open for readers, without following, until wait has passed or ctx ends. If the
+// region is readmitted with new keys, this mirror shows whether it has rewritten its ledger.
 func (m *Mirror) sleepWhileReadable(ctx context.Context, wait time.Duration) {
 	blame := m.Status().Blame
 	if err := m.openStandby(ctx); err != nil && ctx.Err() == nil {
@@ -210,8 +216,9 @@ func (m *Mirror) sleepWhileReadable(ctx context.Context, wait time.Duration) {
 	m.closeStandby()
 }
 
-// openAndFollow opens the mirror and follows until that fails, or state sync has replaced the store. It reports whether
-// the mirror has advanced.
+// openAndFollow opens the replica, runs a follower on it until that stops, and closes the replica. It returns why the
+// follower stopped, or nil if state sync has replaced the store. advanced reports whether the mirror has gained
+// entries.
 func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	replica, err := m.openReplica(ctx)
 	if err != nil {
@@ -238,6 +245,7 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	err = f.Run(followCtx)
 	stopVerifier()
 
+	// If checkPause or Suspect has stopped the follower, Run returns only context.Canceled. Use their cause instead.
 	if ctx.Err() == nil && followCtx.Err() != nil && !isPanic(err) {
 		err = context.Cause(followCtx)
 	}
@@ -246,7 +254,7 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 		err = m.handleFork(ctx, f, fork)
 	}
 	if errors.Is(err, ErrContradicted) {
-		// The snapshot's certificate speaks for the whole region.
+		// A certificate represents the whole region, so no majority of peers is needed.
 		err = m.blameFork(&forkError{agreeing: 1, peers: 1, size: replica.Size(), err: err})
 	}
 	if errors.Is(err, errLockUnproven) {
@@ -267,7 +275,7 @@ func (m *Mirror) openAndFollow(ctx context.Context) (advanced bool, err error) {
 	return advanced, errors.Join(err, m.detachReplica(replica))
 }
 
-// swapStore closes the replica, and replaces its store by the one from state sync.
+// swapStore closes the replica, and replaces its store with the one that state sync has built.
 func (m *Mirror) swapStore() error {
 	if err := m.detachReplica(m.replica); err != nil {
 		return err
@@ -275,6 +283,8 @@ func (m *Mirror) swapStore() error {
 	return m.sync.Swap()
 }
 
+// followerConfig returns the configuration of a follower that applies entries to replica. It leaves OnRefused and the
+// checkpoint tracker unset, because a standby uses neither.
 func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	cfg := &m.parent.cfg
 	return Config{
@@ -301,8 +311,9 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 	}
 }
 
-// certificateRecorder returns a function that records the region's certificates in a replica. A mirror needs them to
-// write snapshots and to prune.
+// certificateRecorder returns a [Config.afterFrame] hook that stores the region's certificates in replica, once that
+// has their seals. A mirror needs them to write snapshots and to prune. It returns nil if replica cannot store
+// certificates, or if there is no source of them.
 func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int64) error {
 	stored, hasStore := replica.(*storedMirror)
 	if !hasStore || m.parent.cfg.Certificate == nil {
@@ -312,7 +323,8 @@ func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int6
 	var pendingSize, recordedSize int64
 	var note []byte
 	return func(sealedSize int64) error {
-		// Hold on to a certificate until its seal comes, because a mirror that lags would never reach the latest.
+		// Keep a pending certificate until its seal arrives. A lagging mirror that always switched to the latest one
+		// would never reach it.
 		if pendingSize <= recordedSize {
 			pendingSize, note = m.parent.cfg.Certificate(m.region)
 		}
@@ -326,7 +338,8 @@ func (m *Mirror) certificateRecorder(replica MirrorReplica) func(sealedSize int6
 	}
 }
 
-// recordFailure records an error and decides what must happen before the mirror is used again.
+// recordFailure shows err in the status, and decides what must happen before the mirror is used again. A panic halts it
+// permanently, an unusable or forked store must be discarded, and a replica that failed must be checked.
 func (m *Mirror) recordFailure(err error) {
 	m.setStatus(func(st *MirrorStatus) { st.Error = truncateError(err.Error()) })
 	if cause, panicked := errors.AsType[*panicError](err); panicked {
@@ -341,8 +354,9 @@ func (m *Mirror) recordFailure(err error) {
 	}
 }
 
-// handleFork decides about a mirror if its region has another ledger now. If the mirror must be kept, the region is
-// blamed.
+// handleFork decides what to do with a mirror whose ledger differs from that of most of the region's peers. It returns
+// fork, which makes the caller discard the mirror, unless the region no longer has entries that were voted for or
+// certified. In that case, it blames the region and returns [errMirrorKept].
 func (m *Mirror) handleFork(ctx context.Context, f *Follower, fork *forkError) error {
 	var keep int64
 	var root tlog.Hash
@@ -357,17 +371,20 @@ func (m *Mirror) handleFork(ctx context.Context, f *Follower, fork *forkError) e
 		return fmt.Errorf("check whether the mirror must be kept: %w", err)
 	}
 
-	// Later entries may be one peer's lie. Discarding them loses nothing.
+	// If the region still has the prefix that must be kept, the fork is in later entries, which a single peer may have
+	// forged. Discarding them loses nothing.
 	if keep == 0 || f.majorityHasPrefix(ctx, keep, root) {
 		return fork
 	}
+
+	// Canceled probes look like missing entries, and must not raise an alarm.
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return m.blameFork(fork)
 }
 
-// blameFork reports that the region has dropped entries that were voted for, and returns [errMirrorKept].
+// blameFork raises the alarm that the region has dropped entries that were voted for, and returns [errMirrorKept].
 func (m *Mirror) blameFork(fork *forkError) error {
 	return m.keepAndBlame(&Refusal{
 		Origin:   m.region,
@@ -379,15 +396,18 @@ func (m *Mirror) blameFork(fork *forkError) error {
 	}, fork.err)
 }
 
-// keepAndBlame raises an alarm about the region, and returns [errMirrorKept] with its cause.
+// keepAndBlame shows r in the status and reports it to OnRefused. It returns [errMirrorKept], which keeps the mirror
+// from being discarded, together with cause.
 func (m *Mirror) keepAndBlame(r *Refusal, cause error) error {
 	m.setStatus(func(st *MirrorStatus) { st.Blame = r })
 	m.parent.cfg.OnRefused(r)
 	return fmt.Errorf("%w: %w", errMirrorKept, cause)
 }
 
-// openReplica opens the replica. If necessary, it discards or checks the replica first.
+// openReplica opens the mirror's store and returns its replica, which readers cannot see before attachReplica. If an
+// earlier failure requires it, the store is discarded before it is opened, or checked afterward.
 func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
+	// The entry that caused the panic would be replayed again.
 	if m.haltErr != nil {
 		return nil, m.haltErr
 	}
@@ -408,6 +428,8 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 		m.needsCheck = false
 		m.checkedSize = -1
 		m.size.Store(0)
+
+		// Space out rebuilds, because a region that serves a different ledger each time could force them endlessly.
 		m.rebuildBackoff = min(max(2*m.rebuildBackoff, rebuildMin), rebuildMax)
 		m.discardNotBefore = time.Now().Add(m.rebuildBackoff)
 		m.rebuilt.Inc()
@@ -436,6 +458,8 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 	return replica, nil
 }
 
+// checkReplica verifies all data of replica, and records the size at which it was intact. If it is damaged, the error
+// wraps [ErrMirrorUnusable].
 func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error {
 	err := catchPanic(func() error { return replica.Check(ctx) })
 	switch {
@@ -444,6 +468,7 @@ func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error 
 	case err == nil:
 		m.checkedSize = replica.Size()
 		return nil
+	// An interrupted check says nothing about the data.
 	case ctx.Err() != nil:
 		return ctx.Err()
 	default:
@@ -451,7 +476,8 @@ func (m *Mirror) checkReplica(ctx context.Context, replica MirrorReplica) error 
 	}
 }
 
-// attachReplica makes an open replica readable and announces its state. f and stop are nil for a standby.
+// attachReplica makes an open replica visible to readers, and announces its size and voters. f is its follower, and
+// stop cancels that. Both are nil for a mirror that is only open for reading, such as a standby.
 func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
 	m.replicaMu.Lock()
 	m.replica = replica
@@ -474,6 +500,8 @@ func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.
 	}
 }
 
+// detachReplica hides replica from readers, closes it, and marks the mirror as closed. It waits for current readers to
+// finish, and returns the error of Close.
 func (m *Mirror) detachReplica(replica MirrorReplica) error {
 	m.replicaMu.Lock()
 	m.replica = nil
@@ -491,7 +519,8 @@ func (m *Mirror) detachReplica(replica MirrorReplica) error {
 	return err
 }
 
-// handleAdvance is called after each commit and each seal.
+// handleAdvance is called after each commit and each seal of replica, and when it is attached. It publishes the new
+// size and any change of the region's voters, and clears the blame.
 func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
@@ -510,16 +539,20 @@ func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.feed.Advance(size, sealed)
 }
 
+// handleSeal is called with each seal that the mirror has reproduced. It records it as the latest one, and passes it on
+// to [MirrorsConfig.OnExecuted].
 func (m *Mirror) handleSeal(s *entry.Seal) {
 	m.setStatus(func(st *MirrorStatus) { st.Seal = s })
 	m.resetSilenceLimit()
 	m.parent.cfg.OnExecuted(m.region, s)
 }
 
-// handleRefusal reports what the region sends and re-execution refuses. Before it blames the whole region, it checks
-// the mirror.
+// handleRefusal is called when replay rejects an entry or a seal, and passes r on to [MirrorsConfig.OnRefused]. If most
+// peers sent the same data, it blames the region, but only after it has ruled out that the mirror is at fault. If the
+// mirror is, it returns an error that stops the follower.
 func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Refusal) error {
-	// If an unverified state gives other results than its region, it may be the one that is false.
+	// An imported state that is not verified may be forged. If it gives different results than the region, rebuild the
+	// mirror instead of blaming the region.
 	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
 		if _, verified, err := m.isVerified(replica); err == nil && !verified {
 			return fmt.Errorf("%w: its imported state is unverified and differs from its region: %s",
@@ -527,6 +560,7 @@ func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Re
 		}
 	}
 
+	// A damaged mirror would reject the entries of an honest region, so check it first, once for each size.
 	if r.HasMajority() && m.checkedSize != replica.Size() {
 		if err := m.checkReplica(ctx, replica); err != nil {
 			return err
@@ -539,6 +573,7 @@ func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Re
 	return nil
 }
 
+// setStatus calls change with the mirror's status while it holds mu.
 func (m *Mirror) setStatus(change func(*MirrorStatus)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// View opens a view of the mirror, which stays open until the view is closed. It returns [fsm.ErrNoState] if the mirror
-// is closed.
+// View opens a view of the mirror. The mirror cannot be closed until the view is closed. View returns [fsm.ErrNoState]
+// if the mirror is closed already.
 func (m *Mirror) View() (*fsm.View, error) {
 	m.replicaMu.RLock()
 	if m.replica == nil {
@@ -20,11 +20,14 @@ func (m *Mirror) View() (*fsm.View, error) {
 		m.replicaMu.RUnlock()
 		return nil, err
 	}
+
+	// The view takes over the read lock, which blocks detachReplica.
 	view.OnClose(m.replicaMu.RUnlock)
 	return view, nil
 }
 
-// Prune is [fsm.Machine.Prune] of the mirror's replica. Closing the mirror ends it.
+// Prune calls [fsm.Machine.Prune] on the mirror's replica, to delete the entries before first. Closing the mirror
+// interrupts it. It returns [fsm.ErrNoState] if the mirror is closed already.
 func (m *Mirror) Prune(ctx context.Context, first int64) error {
 	m.replicaMu.RLock()
 	stored, isOpen := m.replica.(*storedMirror)

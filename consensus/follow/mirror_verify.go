@@ -14,8 +14,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// This file verifies the state of an imported mirror, at first and after each change of keys; see "Imported states" in
-// docs/design/safety.md. Until then the mirror keeps following its region, because it may reach a certificate that way.
+// This file verifies the state of a mirror that started from a snapshot, after the import and after each key change;
+// see "Imported states" in docs/design/safety.md. An unverified mirror keeps following its region, because it may reach
+// a certificate under the new keys that way.
 
 const (
 	verifyInterval = time.Second // between two checks for new keys; doubled after each failed verification
@@ -31,11 +32,12 @@ type stateVerifier struct {
 	mirror  *Mirror
 	replica *storedMirror
 
-	failures   int          // in a row
-	unverified progressMark // since when the mirror has been unverified at its present certificate
+	failures   int          // consecutive
+	unverified progressMark // since when vouchers have been missing for the state at this size
 }
 
-// newVerifier returns nil if the replica was replayed from entry 0.
+// newVerifier returns a verifier for replica. It returns nil if the replica was replayed from entry 0, and so needs
+// none, or if it has no store in which to record a verification.
 func (m *Mirror) newVerifier(replica MirrorReplica) *stateVerifier {
 	stored, hasStore := replica.(*storedMirror)
 	if !hasStore {
@@ -49,7 +51,8 @@ func (m *Mirror) newVerifier(replica MirrorReplica) *stateVerifier {
 	return &stateVerifier{mirror: m, replica: stored}
 }
 
-// startVerifier keeps a replica verified. Call stop before the replica is closed.
+// startVerifier starts a background task that verifies the imported state of replica whenever that is necessary. Call
+// stop before the replica is closed.
 func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop func()) {
 	verifier := m.newVerifier(replica)
 	if verifier == nil {
@@ -66,7 +69,8 @@ func (m *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop
 	}
 }
 
-// poll verifies the state if necessary, and returns the delay until the next call.
+// poll verifies the state if it is not verified under the active keys, and raises the alarm if vouchers stay missing.
+// It returns the delay until the next call.
 func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	err := catchPanic(func() error { return v.verify(ctx) })
 	if err == nil {
@@ -77,6 +81,8 @@ func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 
 	v.mirror.parent.cfg.Logger.Debug("mirror state not verified yet",
 		"mirror_of", v.mirror.region, "error", err)
+
+	// A canceled request gets no vouchers either, which must not raise the alarm.
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok && ctx.Err() == nil {
 		v.reportUnvouched(unvouched)
 	}
@@ -85,7 +91,9 @@ func (v *stateVerifier) poll(ctx context.Context) time.Duration {
 	return periodic.Backoff(verifyInterval, verifyRetryMax, v.failures)
 }
 
-// verify returns nil if the mirror has a verification under the active keys of this node's region, or has just got one.
+// verify makes sure that the mirror's state is verified under the active keys of this node's region. If it is not,
+// verify checks a certificate or vouchers, and records the result in the mirror. It returns nil only if the state is
+// verified.
 func (v *stateVerifier) verify(ctx context.Context) error {
 	cfg := &v.mirror.parent.cfg
 	doc, verified, err := v.mirror.isVerified(v.replica)
@@ -98,8 +106,8 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 		return err
 	}
 
-	// The argument counts regions that were late, not voters. So the region itself must still have had these keys
-	// after the signatures arrived.
+	// The safety argument counts regions that adopted new keys late, not lagging voters. So catch up with this region's
+	// leader, and check that the region still had these keys after the signatures arrived.
 	if err := v.mirror.awaitOwnRegion(ctx); err != nil {
 		return err
 	}
@@ -122,7 +130,8 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 	return nil
 }
 
-// verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc.
+// verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc. It tries the
+// latest certified seal first, and then the latest seal.
 func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
 	var certified, last *entry.Seal
 	var note []byte
@@ -136,7 +145,7 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 		return 0, err
 	}
 
-	// The client gets no documents from mirrors, because retired keys can forge a chain to any version.
+	// Do not let the client follow documents from mirrors, because retired keys can forge a chain to any version.
 	client := certificate.NewClient(doc)
 	if err := v.mirror.allowVouchers(ctx, client); err != nil {
 		return 0, err
@@ -147,14 +156,16 @@ func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document
 		return certified.Size, nil
 	}
 
-	// The mirrors of other regions may begin, or be verified, only after that certificate.
+	// The mirrors in other regions may start, or be verified, only after that certificate. They can then vouch only for
+	// a later seal.
 	if last.Size > certified.Size && client.VerifyState(last.Checkpoint()) == nil {
 		return last.Size, nil
 	}
 	return 0, err
 }
 
-// reportUnvouched raises the alarm once the vouchers for one state have been missing for voucherGrace.
+// reportUnvouched raises the alarm once the vouchers for one state have been missing for voucherGrace. The grace period
+// restarts whenever the error names a different size.
 func (v *stateVerifier) reportUnvouched(unvouched *certificate.UnvouchedError) {
 	size := unvouched.State.Head.Size
 	if v.unverified.size != size {
@@ -188,7 +199,8 @@ func (m *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, ve
 	return doc, verified, err
 }
 
-// awaitOwnRegion waits until this voter has the latest document of its region.
+// awaitOwnRegion waits until this voter has caught up with its own region, and so knows the region's latest federation
+// document.
 func (m *Mirror) awaitOwnRegion(ctx context.Context) error {
 	if err := m.parent.cfg.AwaitOwn(ctx); err != nil {
 		return fmt.Errorf("request this region's latest federation document: %w", err)

@@ -31,7 +31,7 @@ import (
 const concurrentOpensMax = 4 // mirrors that are opened or checked at the same time
 
 // ErrMirrorUnusable is wrapped by errors of [MirrorsConfig.Open] if the data can't be used, because it is damaged or
-// from another program. The mirror is then discarded and built again. After other errors, it is opened again later.
+// from another program. The mirror is then discarded and rebuilt. After other errors, it is reopened later.
 var ErrMirrorUnusable = errors.New("this mirror cannot be used")
 
 // MirrorReplica is the replica of a mirror.
@@ -43,8 +43,9 @@ type MirrorReplica interface {
 	Close() error
 }
 
-// OpenMirror opens a mirror in a store. It closes the store after an error; otherwise the mirror's Close does. The
-// error wraps [ErrMirrorUnusable] if the state machine can't continue from the data.
+// OpenMirror opens the replica of a mirror in st, and takes ownership of st: it closes the store after an error, and
+// otherwise the replica's Close does. The error wraps [ErrMirrorUnusable] if the state machine can't continue from the
+// data.
 func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -68,7 +69,8 @@ func ReadStore(st store.Store, cfg fsm.Config, read func(*fsm.View) error) error
 	return errors.Join(err, st.Close())
 }
 
-// markUnusable wraps an error with [ErrMirrorUnusable], unless this machine has run out of resources.
+// markUnusable wraps err with [ErrMirrorUnusable], which makes the caller discard the store. It returns err unchanged
+// if the host has only run out of file descriptors, memory or disk space, because the data may then be intact.
 func markUnusable(err error) error {
 	for _, transient := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT} {
 		if errors.Is(err, transient) {
@@ -78,8 +80,8 @@ func markUnusable(err error) error {
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a mirror, unless the error is temporary,
-// such as a full disk.
+// StoreError wraps an error from opening the store of a mirror with [ErrMirrorUnusable], unless the error is transient.
+// A locked store and all system call errors, such as a full disk, count as transient, except for a missing file.
 func StoreError(err error) error {
 	var errno syscall.Errno
 	isTransient := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
@@ -89,11 +91,13 @@ func StoreError(err error) error {
 	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
+// storedMirror is the [MirrorReplica] that [OpenMirror] returns: a state machine with its store.
 type storedMirror struct {
 	fsm.Stored
 	cfg fsm.Config
 }
 
+// Check implements [MirrorReplica] with [fsm.Check], without progress reports.
 func (m *storedMirror) Check(ctx context.Context) error {
 	return fsm.Check(ctx, m.Store, m.cfg, func(string, int64, int64) {})
 }
@@ -108,9 +112,9 @@ type MirrorsConfig struct {
 	Discard func(region string) error
 	// Sync returns [Config.Sync] for the mirror of a region. It is called once for each, and may be nil.
 	Sync func(region string) *StateSync
-	// Keep returns how many entries of a mirror were voted for or certified. It is called if the region has another
-	// ledger now. If the region no longer has these entries, the mirror is kept, because it may be the last one. See
-	// [EntriesToKeep].
+	// Keep returns how many entries of a mirror were voted for or certified. It is called if the region now has a
+	// different ledger. If the region no longer has these entries, the mirror is kept, because it may be the last copy.
+	// See [EntriesToKeep].
 	Keep func(region string, v *fsm.View) (size int64, err error)
 	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a mirror that is behind
 	// asks LocalVoters too.
@@ -119,20 +123,21 @@ type MirrorsConfig struct {
 	// Own is the state of this node's region, OwnRegion. It has the region's votes.
 	Own       fsm.ViewOpener
 	OwnRegion string
-	// AwaitOwn waits until Own has all that the region has acknowledged. It is needed only with Sync, like Vouchers.
+	// AwaitOwn waits until Own has everything that the region has acknowledged. Like Vouchers, it is needed only with
+	// Sync.
 	AwaitOwn func(context.Context) error
 	// Vouchers is a [certificate.FetchVouchers] with a context.
 	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
-	// regions. A mirror that is built again reports its seals again.
+	// regions. A rebuilt mirror reports its seals again.
 	OnExecuted func(region string, seal *entry.Seal)
 	OnRefused  func(*Refusal)
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].
 	Pause func(region string) (why string)
-	// OnOpened is called when a mirror can be read that contains a seal, and again when its state is verified.
+	// OnOpened is called when a mirror that contains a seal becomes readable, and again when its state is verified.
 	OnOpened func(region string)
-	// OnVoters is called when a mirror lists other voters than before. It must not block, and may be nil.
+	// OnVoters is called when the voters in a mirror change. It must not block, and may be nil.
 	OnVoters func(region string, voters []registry.Voter)
 	// Standby starts the mirrors as standbys; see [Mirrors.SetStandby].
 	Standby bool
@@ -154,23 +159,23 @@ type MirrorsConfig struct {
 }
 
 const (
-	reopenMin  = time.Second // before a failed mirror is opened again; doubled after each failure
+	reopenMin  = time.Second // before a failed mirror is reopened; doubled after each failure
 	reopenMax  = time.Minute
-	rebuildMin = time.Minute // between two times that a mirror is discarded; doubled each time
+	rebuildMin = time.Minute // between two rebuilds of a mirror; doubled each time
 	rebuildMax = time.Hour
 
 	standbyTick     = 500 * time.Millisecond // between updates of two standbys
 	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
-// Mirrors keeps a mirror of the ledger and the state of each other region, by replaying every entry. A failure in
-// one region affects neither the others nor this node. A mirror that is damaged or forked is discarded and built again.
+// Mirrors keeps a mirror of the ledger and the state of each other region, by replaying every entry. A failure in one
+// region affects neither the others nor this node. A mirror that is damaged or forked is discarded and rebuilt.
 type Mirrors struct {
 	cfg          MirrorsConfig
 	mirrors      map[string]*Mirror
 	limiter      *replayLimiter
-	mergedVoters atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of votersByRegion
-	openSlots    chan struct{}                                // semaphore
+	mergedVoters atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // cached result of Voters; nil if outdated
+	openSlots    chan struct{}                                // semaphore for opening mirrors
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
 	standby      atomic.Bool
@@ -180,7 +185,7 @@ type Mirrors struct {
 	votersByRegion map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
 }
 
-// NewMirrors starts to follow. It doesn't wait until the mirrors are open.
+// NewMirrors starts to mirror the regions in the background. It doesn't wait until the mirrors are open.
 func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
 	ms := &Mirrors{
@@ -227,6 +232,8 @@ func (ms *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	all := make(map[peer.ID]p2p.ForeignVoter)
 	for _, region := range ms.cfg.Regions {
 		for id, v := range ms.votersByRegion[region] {
+			// If several regions list a node, it belongs to all of them. Otherwise, one region could take another's
+			// voter by listing its key.
 			if earlier, isListed := all[id]; isListed {
 				v = p2p.ForeignVoter{
 					Regions:   slices.Concat(earlier.Regions, v.Regions),
@@ -254,6 +261,7 @@ func (ms *Mirrors) Close() error {
 	return errors.Join(errs...)
 }
 
+// setVoters records the voters that the ledger of region lists, and invalidates the cached result of Voters.
 func (ms *Mirrors) setVoters(region string, voters []registry.Voter) {
 	listed := make(map[peer.ID]p2p.ForeignVoter, len(voters))
 	regions := []string{region}
@@ -264,7 +272,7 @@ func (ms *Mirrors) setVoters(region string, voters []registry.Voter) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.votersByRegion[region] = listed
-	ms.mergedVoters.Store(nil) // computed when needed, because many regions change while a node starts
+	ms.mergedVoters.Store(nil) // recomputed lazily, because many regions change while a node starts
 }
 
 // Source returns the mirror of a region for a [Server]. Other voters of this region update their mirrors from it.

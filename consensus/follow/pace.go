@@ -4,17 +4,17 @@ import "time"
 
 const (
 	pacePeriod = 2 * time.Second // of one measurement
-	paceMin    = 100             // entries a second that a region may commit whatever the others send
-	busyShare  = 1.0 / 3         // there is no pace while mirrors use less than this share of their time
-	workBytes  = 4 << 10         // count as one more entry, so that large entries do not make this node look slow
+	paceMin    = 100             // entries per second that a region may commit whatever the others send
+	busyShare  = 1.0 / 3         // there is no limit while mirrors use less than this share of their slots' time
+	workBytes  = 4 << 10         // count as an extra entry, so that large entries do not make this node look slow
 )
 
-// Pace returns how many entries a second this region should commit at most, or 0 if there is no limit. Each 4 KiB
-// count as one more entry.
+// Pace returns how many entries per second this region should commit at most, or 0 if there is no limit. Every 4 KiB
+// count as an extra entry.
 //
-// Every region executes the entries of all others, so together they must not commit more than one node can execute.
-// While its mirrors keep this node busy, it divides its own speed equally among the regions that write, its own
-// included. An equally fast node does not mirror its own ledger, so it has one share left to catch up with.
+// Every region replays the entries of all others, so together they must not commit more than one node can replay. While
+// its mirrors keep this node busy, it divides its own replay speed equally among the regions that write, including its
+// own. An equally fast node does not mirror its own ledger, so it has one share left to catch up with.
 //
 // Only work that this node has done counts. The lag of a mirror would be a worse signal: a peer can claim any lag, and
 // the region that writes most sees the least.
@@ -27,11 +27,11 @@ func (ms *Mirrors) Pace() float64 {
 	return limiter.pace
 }
 
-// usage is what the mirrors did in one period.
+// usage is the load of all mirrors in one measurement period.
 type usage struct {
 	since          time.Time
-	busy           time.Duration   // sum of all turns
-	work           float64         // executed entries; see workBytes
+	busy           time.Duration   // total time for which slots were held
+	work           float64         // applied entries; see workBytes
 	writingRegions map[string]bool // the regions of those entries
 }
 
@@ -39,13 +39,14 @@ func newUsage() usage {
 	return usage{since: time.Now(), writingRegions: map[string]bool{}}
 }
 
-// pace computes the result of [Mirrors.Pace] for a node on which this number of turns can run at once.
+// pace computes the result of [Mirrors.Pace] from this period's load: the measured replay speed, divided among the
+// writing regions and this one. It returns 0 if no limit is needed. slots is how many mirrors can work at once.
 func (u *usage) pace(slots int) float64 {
 	seconds := time.Since(u.since).Seconds()
 	busySeconds := u.busy.Seconds() / float64(slots)
 
 	hasSpareCapacity := busySeconds < busyShare*seconds
-	tooFewToMeasure := u.work < paceMin*seconds // one stall of the disk would decide
+	tooFewToMeasure := u.work < paceMin*seconds // a single disk stall would dominate the result
 	if hasSpareCapacity || tooFewToMeasure {
 		return 0
 	}
@@ -54,7 +55,8 @@ func (u *usage) pace(slots int) float64 {
 	return max(paceMin, speed/float64(len(u.writingRegions)+1))
 }
 
-// recordUsage adds a turn to the current period.
+// recordUsage adds to the current period that a mirror of region held a slot for took, and applied the entries in
+// executed.
 func (l *replayLimiter) recordUsage(region string, executed [][]byte, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,7 +69,7 @@ func (l *replayLimiter) recordUsage(region string, executed [][]byte, took time.
 	l.endPeriodIfDue()
 }
 
-// endPeriodIfDue renews the pace once in each period. The caller must hold mu.
+// endPeriodIfDue recomputes the pace and starts a new period if the current one is over. The caller must hold mu.
 func (l *replayLimiter) endPeriodIfDue() {
 	if time.Since(l.usage.since) >= pacePeriod {
 		l.pace = l.usage.pace(cap(l.slots))

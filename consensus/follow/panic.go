@@ -6,11 +6,13 @@ import (
 	"runtime/debug"
 )
 
-// Another region chooses the entries and snapshots that a mirror executes. If one of them makes this program panic, it
-// does so on the voters of all other regions, and again after each restart. So a panic stops only that mirror.
+// Another region chooses the entries and snapshots that a mirror replays. If one of them makes this program panic, it
+// does so on the voters of all other regions, and again after each restart. So a panic is recovered, and stops only
+// that mirror.
 //
-// The machine's memory may then have half of an entry, so the mirror is closed. Its store has only whole commits. It is
-// not opened again before the node restarts or adopts a document, because the same entry would come again.
+// The state machine may then hold a partly applied entry in memory, so the mirror is closed. Its store has only
+// complete commits. It is not reopened until the node restarts or adopts a document, because the same entry would be
+// replayed again.
 
 // panicError is a recovered panic. It is an [ErrReplica], which ends [Follower.Run].
 type panicError struct {
@@ -25,12 +27,13 @@ func (e *panicError) Error() string {
 
 func (e *panicError) Unwrap() error { return ErrReplica }
 
+// isPanic reports whether err is or wraps a panic that catchPanic has recovered.
 func isPanic(err error) bool {
 	_, panicked := errors.AsType[*panicError](err)
 	return panicked
 }
 
-// catchPanic calls work, and returns its error or a [*panicError].
+// catchPanic calls work and returns its error, or a [*panicError] if it panics.
 func catchPanic(work func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
@@ -40,7 +43,8 @@ func catchPanic(work func() error) (err error) {
 	return work()
 }
 
-// catchForeignPanic is [catchPanic] for another region's ledger. A node cannot continue without its own.
+// catchForeignPanic calls work, and recovers from a panic only if the follower is a mirror of another region's ledger.
+// A panic on the node's own ledger propagates, because the node cannot continue without that ledger.
 func (f *Follower) catchForeignPanic(work func() error) error {
 	if f.cfg.Foreign {
 		return catchPanic(work)
@@ -48,7 +52,8 @@ func (f *Follower) catchForeignPanic(work func() error) error {
 	return work()
 }
 
-// haltAfterPanic stops the mirror after a panic, and raises the alarm.
+// haltAfterPanic keeps the mirror from being reopened, logs the stack trace, and shows the panic as the mirror's blame.
+// Only the first call has an effect.
 func (m *Mirror) haltAfterPanic(cause *panicError) {
 	if m.haltErr != nil {
 		return

@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// peers returns the peers from which the mirror gets entries: the known voters of its region. Only that region's ledger
-// names later voters. If the mirror lacks voted or certified entries and none of the known voters is connected, it also
-// asks the other voters of this node's region, which have mirrors too.
+// peers returns the peers from which the mirror fetches entries: the known voters of its region. If none of them is
+// connected and the mirror lacks voted or certified entries, it appends the other voters of this node's region, which
+// have mirrors too. The known voters may all have been replaced, and only the missing entries name their successors.
 func (m *Mirror) peers() []peer.ID {
 	cfg := &m.parent.cfg
 	ids := cfg.Peers(m.region)
@@ -26,7 +26,8 @@ func (m *Mirror) peers() []peer.ID {
 
 	wantedSize := cfg.Certified(m.region)
 	size := m.Status().Size
-	// If the lock cannot be read, the certified size decides.
+
+	// If the lock cannot be read, use only the certified size.
 	if lock, err := m.attestationLock(); err == nil {
 		wantedSize = max(wantedSize, lock.Size)
 	}
@@ -36,7 +37,8 @@ func (m *Mirror) peers() []peer.ID {
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// attestationLock returns the lock of this node's region on the mirrored one.
+// attestationLock returns the size and root of the mirrored ledger that this node's region is locked on. The region
+// cosigns only checkpoints that extend it.
 func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
 	lock, err := fsm.Query(m.parent.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
 		return own.Attestation().Lock(m.region)
@@ -47,11 +49,11 @@ func (m *Mirror) attestationLock() (checkpoint.TreeHead, error) {
 	return lock.Head, nil
 }
 
-// EntriesToKeep computes the result of [MirrorsConfig.Keep] for a mirror: the largest checkpoint in it that is
-// certified, or that this node's region is bound to. certified is the latest certified checkpoint, and may be nil.
-// readOwn reads the state of this node's region.
+// EntriesToKeep implements [MirrorsConfig.Keep]. It returns the size of the largest prefix of mirror that is certified,
+// or that this node's region is locked on or has voted for. certified is the latest certified checkpoint, and may be
+// nil. readOwn reads the state of this node's region.
 //
-// The lock counts even beyond the certificate, because a readmission needs a proof that reaches it.
+// The lock counts even if it is beyond the certificate, because a readmission needs a proof that reaches it.
 func EntriesToKeep(
 	region string, mirror *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
@@ -76,6 +78,8 @@ func EntriesToKeep(
 		}
 
 		heads = append(heads, lock.Head)
+
+		// A lagging mirror may not contain the lock yet, but still contain an earlier vote.
 		for _, note := range lock.Votes {
 			vote, err := checkpoint.ParseUnverified(note)
 			if err != nil {
@@ -98,7 +102,8 @@ func EntriesToKeep(
 		}
 	}
 
-	// Only certified entries are pruned, unless retired keys have forged the mirror's snapshot.
+	// Only certified entries are ever pruned, so the pruned prefix must be kept too. That does not hold for an
+	// unverified mirror, whose snapshot may have been forged with retired keys.
 	if !verified {
 		return keep, nil
 	}
@@ -106,7 +111,8 @@ func EntriesToKeep(
 	return max(keep, pruned), err
 }
 
-// retainedHead returns the part of the mirror v that must be kept.
+// retainedHead returns the size and root of the prefix of the mirror v that must be kept, or the zero value if there is
+// none; see [MirrorsConfig.Keep].
 func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	keep, err := m.parent.cfg.Keep(m.region, v)
 	if err != nil || keep == 0 {
@@ -117,10 +123,12 @@ func (m *Mirror) retainedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	return checkpoint.TreeHead{Size: keep, Root: root}, err
 }
 
-// PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
-// evidence against it, and of a region that exceeds its disk quota: its mirror and the asideBytes of its earlier ones
-// may take as much as is still free. So a region that records or starts over without end cannot stop this region or the
-// other mirrors.
+// PauseReason implements [MirrorsConfig.Pause] for the mirror of region in dir. It returns why the mirror must not
+// grow, or "".
+//
+// A mirror is paused if there is evidence against its region, or if it exceeds its disk quota. The mirror and the
+// region's set-aside stores, which take asideBytes, may together use as much space as is still free. So a region that
+// writes or starts over endlessly cannot stop this region or the other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return hasCredibleEvidence(v, region) })
 	if err == nil && hasEvidence {
@@ -144,10 +152,8 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 	}
 }
 
-// hasCredibleEvidence reports whether this node's region has credible evidence against another one.
-//
-// Evidence against more regions than may be Byzantine suggests that retired keys have forged it. Only the mirrors can
-// bring the document that retired them, so they must keep running. The accused regions still get no votes.
+// hasCredibleEvidence reports whether this node's region, whose state is own, has evidence that region signed
+// conflicting statements, and whether that evidence is plausible.
 func hasCredibleEvidence(own *fsm.View, region string) (bool, error) {
 	if hasEvidence, err := own.Attestation().HasEvidence(region); err != nil || !hasEvidence {
 		return false, err
@@ -168,10 +174,14 @@ func hasCredibleEvidence(own *fsm.View, region string) (bool, error) {
 			accused++
 		}
 	}
+
+	// Evidence against more regions than may be Byzantine suggests that it was forged with retired keys. Only the
+	// mirrors can deliver the document that retired them, so they must keep running. The accused regions still get no
+	// votes.
 	return accused <= max(1, federation.FaultsTolerated(len(doc.Regions))), nil
 }
 
-// dirBytes returns the size of the files in a directory. It ignores files that are removed meanwhile.
+// dirBytes returns the total size of the files in and below dir. It ignores files that are removed meanwhile.
 func dirBytes(dir string) (total int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
+// streamPosition is the server's cursor in one stream: it determines which frame is sent next.
 type streamPosition struct {
 	nextEntry int64 // index of the next entry
 	nextSeal  int64 // number of the next seal
@@ -16,12 +17,13 @@ type streamPosition struct {
 
 	documentOffset int64  // bytes sent of the document that the next entry needs
 	heldDigest     []byte // digest of the document that the follower has
-	sealsFrom      int64  // least size of the first seal
-	started        bool   // the first frame was made, and seal is set
+	sealsFrom      int64  // minimum size of the first seal
+	started        bool   // the first frame was built, and nextSeal is set
 	sparse         sparsePosition
 }
 
-// start finds the first seal, and returns the root of the entries that the follower has.
+// start initializes the position for the first frame of a stream. It finds the first seal to send, and returns the root
+// of the entries that the follower has already.
 func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 	if pos.nextSeal, err = v.SealCovering(pos.sealsFrom); err != nil {
 		return nil, err
@@ -31,8 +33,9 @@ func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
 	return h[:], err
 }
 
-// checkPruned returns a refusal and completes its frame if the next entry was pruned, which can also happen to a
-// stream that is under way. It skips pruned seals, because followers count seals by themselves.
+// checkPruned returns a refusal if the next entry has been pruned, which can also happen in the middle of a stream. It
+// then adds the first retained index to fr. Otherwise, it moves the position past pruned seals, which is safe because
+// followers number their own seals.
 func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 	first, err := v.Ledger().First()
 	if err != nil {
@@ -44,7 +47,8 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 		return err
 	}
 
-	// Hashes are kept longer than entries. The root shows a mirror that the region still has what it voted for.
+	// Hashes are kept longer than entries. The root shows a mirror that the region still has the entries that the
+	// mirror's region voted for.
 	if root, err := v.Ledger().Root(pos.nextEntry); err == nil && !pos.started {
 		fr.Root = root[:]
 	}
@@ -53,22 +57,28 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 	return &refusalError{refusedPruned, fmt.Sprintf("this node has pruned the entries before %d", first)}
 }
 
-// hasSameNextFrame reports whether the next frame is the same at both positions.
+// hasSameNextFrame reports whether streams at both positions send the same frame next, and so can share it.
 func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 	sameEntry := pos.nextEntry == other.nextEntry && pos.started == other.started
 	sameSeal := pos.nextSeal == other.nextSeal && pos.sealsFrom == other.sealsFrom && pos.sparse == other.sparse
 	sameDocument := pos.documentOffset == other.documentOffset && bytes.Equal(pos.heldDigest, other.heldDigest)
+
+	// A stream that is close to its entry limit may need a shorter frame.
 	roomForFullFrame := min(pos.remaining, other.remaining) >= FrameEntriesMax
 	return sameEntry && sameSeal && sameDocument && roomForFullFrame
 }
 
-// isAtEnd reports whether nothing can follow a frame yet.
+// isAtEnd reports whether the stream has sent all entries and seals that the server had when it built f, and owes no
+// certificate.
 func (pos *streamPosition) isAtEnd(f *frame) bool {
 	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.pending
 }
 
-// buildNextFrame returns the next frame and advances pos. If there is nothing to send, it is a heartbeat. The error is
-// a *refusal if the stream can't continue with this view.
+// buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a pending
+// certificate, a seal that is due, a part of a document, entries, or else a heartbeat. age is the staleness of view.
+//
+// If the stream can't continue with this view, the error is a [*refusalError], and the frame has the server's status to
+// send with it.
 func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*frame, error) {
 	size, err := view.Ledger().Size()
 	if err != nil {
@@ -105,7 +115,7 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 		return fr, nil
 	}
 
-	// A seal goes directly after the entry that completes its size, so entries stop there.
+	// A seal must directly follow the entry that completes its size, so the entries stop there.
 	end := fr.Size
 	if pos.nextSeal < fr.Seals {
 		seal, err := pos.findSeal(view)
@@ -143,14 +153,16 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 	return fr, nil
 }
 
-// findSeal returns the next seal to send, and moves the position past those that are left out.
+// findSeal returns the next seal to send, and moves the position to it. That skips seals that this node does not have
+// and, on a sparse stream, seals that are superseded.
 func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 	s, err := v.NextSeal(pos.nextSeal)
 	if err != nil {
 		return nil, err
 	}
 
-	// The choice stands until the seal is sent. Otherwise, a follower that lags would never reach one.
+	// Choose only once until the seal is sent. Otherwise, the target would keep moving, and a lagging follower would
+	// never reach a seal.
 	if pos.sparse.enabled && !pos.sparse.chosen {
 		pos.sparse.chosen = true
 		if s, err = skipSuperseded(v, s); err != nil {
@@ -162,4 +174,5 @@ func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
 	return s, nil
 }
 
+// clampAge limits age to the range that a frame can carry.
 func clampAge(age time.Duration) time.Duration { return min(max(age, 0), ageUnknown) }

@@ -11,13 +11,14 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// Nobody can prove that it has pruned, and state sync leaves a gap in what this node has executed. So when a peer says
-// that it has pruned, the follower first asks the others, because one of them may still have the entries.
+// A peer cannot prove that it has pruned, and state sync leaves a gap in what this node has replayed. So when a peer
+// claims to have pruned, the follower first surveys the others, because one of them may still have the entries.
 
-// surveyMax is how many peers are asked for pruned entries, nearest first.
+// surveyMax is how many peers a survey queries at most, nearest first.
 const surveyMax = 16
 
-// secondPeerWait is long enough for other peers to restart.
+// secondPeerWait is how long the follower waits for a second peer to confirm that entries are pruned. It is long enough
+// for other peers to restart.
 const secondPeerWait = 10 * time.Minute
 
 // prunedError is the response of a peer whose entries begin after the replica's end.
@@ -29,10 +30,11 @@ func (e *prunedError) Error() string {
 
 func (e *prunedError) Unwrap() error { return merkle.ErrPruned }
 
-// pruneSurvey has the peers that were left since one said that it has pruned, each with its first entry or 0.
+// pruneSurvey holds the peers that were tried since one claimed to have pruned. The value is the first entry that the
+// peer claims to have, or 0 if it failed for another reason.
 type pruneSurvey map[peer.ID]int64
 
-// prunedPeers returns the peers that cannot continue a replica of this size, by their own word.
+// prunedPeers returns the peers that claim to have pruned the next entry of a replica that has size entries.
 func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 	for p, first := range s {
 		if first > size {
@@ -42,7 +44,8 @@ func (s pruneSurvey) prunedPeers(size int64) (peers []peer.ID) {
 	return peers
 }
 
-// candidates returns the peers that may be followed next, the best first. A survey asks each peer once.
+// candidates returns the peers that may be followed next, in order of preference. It omits avoided peers, and those
+// that the current survey has already tried.
 func (f *Follower) candidates() []peer.ID {
 	return slices.DeleteFunc(f.cfg.checkpoints.sortPeers(f.peers()), func(p peer.ID) bool {
 		_, asked := f.survey[p]
@@ -50,7 +53,9 @@ func (f *Follower) candidates() []peer.ID {
 	})
 }
 
-// needsSync records why a peer was left, and reports whether it is time for state sync.
+// needsSync adds p, whose stream ended with cause, to the survey, and reports whether to start state sync now. That
+// requires a peer that claims to have pruned, and a finished survey. A replica that has entries also needs confirmation
+// of the claim. Finishing the survey clears it and sets f.snapshotPeers.
 func (f *Follower) needsSync(p peer.ID, cause error) bool {
 	f.survey[p] = 0
 	if prunedErr, ok := errors.AsType[*prunedError](cause); ok {
@@ -59,13 +64,15 @@ func (f *Follower) needsSync(p peer.ID, cause error) bool {
 
 	pruned := f.survey.prunedPeers(f.pos.size)
 	if len(pruned) == 0 {
-		// A single pass never returns to a peer, so it must not wait for those that have failed already.
+		// No survey is under way. A single pass still remembers the failed peers: it never retries one, so a later
+		// survey must not wait for them.
 		if !f.cfg.singlePass {
 			clear(f.survey)
 		}
 		return false
 	}
 
+	// Another peer may still have the entries. Try it first, unless the replica wants a snapshot anyway.
 	othersToAsk := len(f.survey) < surveyMax && len(f.candidates()) > 0
 	if othersToAsk && !f.prefersSnapshot() {
 		return false
@@ -81,8 +88,11 @@ func (f *Follower) needsSync(p peer.ID, cause error) bool {
 	return nothingToLose || f.isPruningCredible(pruned) || f.hasWaitedForSecondPeer(pruned[0])
 }
 
-// hasWaitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens
-// to a read replica whose region was recovered while it was away. If the peer lies, the old store is still set aside.
+// hasWaitedForSecondPeer reports whether claimant has been the only peer to claim pruning for secondPeerWait, so that
+// no other peer may exist. That happens to a read replica whose region was recovered while it was offline. If the claim
+// is false, little is lost, because the old store is only set aside.
+//
+// The first call at each size of the replica starts the timer and logs a warning.
 func (f *Follower) hasWaitedForSecondPeer(claimant peer.ID) bool {
 	if f.unconfirmedPruning.size != f.pos.size {
 		f.unconfirmedPruning = progressMark{since: time.Now(), size: f.pos.size}
@@ -92,14 +102,15 @@ func (f *Follower) hasWaitedForSecondPeer(claimant peer.ID) bool {
 	return time.Since(f.unconfirmedPruning.since) >= secondPeerWait
 }
 
-// isPruningCredible reports whether the word of these peers is enough to give up data. That takes two peers, or a
-// region's only voter.
+// isPruningCredible reports whether the peers that claim to have pruned are enough to give up data. That takes two
+// peers, or the region's only voter.
 func (f *Follower) isPruningCredible(peers []peer.ID) bool {
 	onlyVoter := len(peers) == 1 && slices.Equal(peers, f.regionVoters())
 	return len(peers) > 1 || onlyVoter
 }
 
-// regionVoters returns the voters of the region that is followed.
+// regionVoters returns the voters of the region that is followed, without this node. For a mirror, these are all its
+// peers.
 func (f *Follower) regionVoters() []peer.ID {
 	if f.cfg.Foreign {
 		return f.peers()
@@ -107,12 +118,14 @@ func (f *Follower) regionVoters() []peer.ID {
 	return f.otherPeers(f.cfg.Voters())
 }
 
-// prefersSnapshot reports whether the replica is new, and would execute old entries only to prune them.
+// prefersSnapshot reports whether the replica should start from a snapshot even if the peers have all entries. That
+// applies to an empty replica that would replay old entries only to prune them, unless a snapshot has failed before.
 func (f *Follower) prefersSnapshot() bool {
 	return f.pos.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
 }
 
-// abandonObsoleteSync removes an unfinished state sync once the replica has passed what peers have pruned.
+// abandonObsoleteSync removes the files of an unfinished state sync, unless a peer in the current survey has pruned
+// entries that the replica still lacks.
 func (f *Follower) abandonObsoleteSync() {
 	if len(f.survey.prunedPeers(f.pos.size)) > 0 {
 		return

@@ -13,27 +13,28 @@ import (
 
 var errSignature = errors.New("invalid envelope signature")
 
-// receivedFrame is a received frame. It is parsed and verified while earlier frames are applied.
+// receivedFrame is a frame with its parsed entries, or the error that ended the stream. It is parsed and verified while
+// the previous frame is applied.
 type receivedFrame struct {
 	frame     *frame
 	arrivedAt time.Time
-	err       error // set if there is no frame; no other one follows
+	err       error // set if there is no frame; the stream has then ended
 
 	parseResult
 }
 
 // parseResult is the result of [OpenEntries].
 type parseResult struct {
-	parsed     []*entry.Entry // entries up to the first invalid one
-	valid      int            // how many of them passed all checks
-	invalidErr error          // what is wrong with the next one; may be nil
+	parsed     []*entry.Entry // entries up to the first one that cannot be parsed
+	valid      int            // how many leading entries passed all checks
+	invalidErr error          // why the next one failed; nil if all passed
 }
 
-// remainder returns the entries of a frame that the replica doesn't have yet.
+// remainder returns a copy of r without the entries before index size, which the replica has applied already.
 func (r *receivedFrame) remainder(size int64) *receivedFrame {
 	applied := size - r.frame.First
 
-	// Other followers may share the frame, so change a duplicate.
+	// Other followers may share the frame, so change a copy.
 	fr := *r.frame
 	fr.Entries = r.frame.Entries[applied:]
 	fr.First = size
@@ -46,27 +47,28 @@ func (r *receivedFrame) remainder(size int64) *receivedFrame {
 	return &rest
 }
 
+// frameReader reads the frames of one stream, and enforces the time limit for each.
 type frameReader struct {
 	stream   Stream
 	watchdog *watchdog // of stream
-	verify   bool
+	verify   bool      // whether to verify the signatures in entries
 	parse    OpenEntries
 	frames   *FrameCache // may be nil
 
 	waitingSince atomic.Int64 // when the pending call of Read began, in Unix nanoseconds; 0 if there is none
-	applying     atomic.Bool
-	interrupted  atomic.Bool
+	applying     atomic.Bool  // a frame of this stream is being applied
+	interrupted  atomic.Bool  // interrupt has reset the stream
 }
 
-// Read implements [io.Reader].
+// Read implements [io.Reader]. It reads from the stream, and records since when it has been blocked, for silentFor.
 func (r *frameReader) Read(b []byte) (int, error) {
 	r.waitingSince.Store(time.Now().UnixNano())
 	defer r.waitingSince.Store(0)
 	return r.stream.Read(b)
 }
 
-// silentFor returns how long the reader has been waiting for the next byte. It is 0 while the last frame is being
-// applied, because that may be the awaited one. Any goroutine may call it.
+// silentFor returns how long the reader has been waiting for the next byte. It returns 0 while a frame is being
+// applied, because that frame may hold what the caller is waiting for. Any goroutine may call it.
 func (r *frameReader) silentFor() time.Duration {
 	since := r.waitingSince.Load()
 	if since == 0 || r.applying.Load() {
@@ -75,15 +77,17 @@ func (r *frameReader) silentFor() time.Duration {
 	return time.Since(time.Unix(0, since))
 }
 
-// interrupt ends the stream because of its silence. Any goroutine may call it.
+// interrupt resets the stream, and makes the pending read fail with reasonSilent. Any goroutine may call it.
 func (r *frameReader) interrupt() {
 	r.interrupted.Store(true)
 	_ = r.stream.Reset()
 }
 
-// readFrame reads a frame. The error is a *fault.
+// readFrame reads and validates the next frame, which must arrive within silenceMax. The error is a [*peerFault].
 func (r *frameReader) readFrame() (*sharedFrame, error) {
 	r.watchdog.arm(silenceMax)
+
+	// Extend the deadline as bytes arrive, or a large frame could never finish on a slow link.
 	extendDeadline := func(earned time.Duration) { r.watchdog.postpone(earned, silenceMax) }
 
 	shared, err := r.frames.read(progress.Reader(r, extendDeadline))
@@ -99,6 +103,8 @@ func (r *frameReader) readFrame() (*sharedFrame, error) {
 	return shared, nil
 }
 
+// readAndParse reads the next frame and parses its entries, if it has any. It returns an error in the result's err
+// field.
 func (r *frameReader) readAndParse() *receivedFrame {
 	shared, err := r.readFrame()
 	if err != nil {
@@ -113,12 +119,12 @@ func (r *frameReader) readAndParse() *receivedFrame {
 }
 
 // OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies
-// the signatures of their envelopes. It returns how many entries are good, and what is wrong with the next one. Neither
-// arguments nor results may be changed.
-type OpenEntries func(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error)
+// the signatures of their envelopes. It returns how many leading entries are valid, and the error for the next one.
+// Neither arguments nor results may be changed.
+type OpenEntries func(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error)
 
-// NewEntryParser returns the default [OpenEntries]. It keeps the senders' prepared public keys from frame to frame,
-// because most senders occur only once or twice in each. It is safe for concurrent use.
+// NewEntryParser returns the default [OpenEntries]. It caches the senders' prepared public keys across frames, because
+// most senders occur only once or twice in each frame. It is safe for concurrent use.
 func NewEntryParser() OpenEntries {
 	verifier := pci.NewVerifier()
 	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
@@ -126,11 +132,12 @@ func NewEntryParser() OpenEntries {
 	}
 }
 
-// ParseEntries is an [OpenEntries] that keeps nothing between calls.
+// ParseEntries is an [OpenEntries] that caches nothing between calls.
 func ParseEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, valid int, invalidErr error) {
 	return parseEntries(pci.NewVerifier(), entries, verify)
 }
 
+// parseEntries implements [OpenEntries] with the key cache in verifier.
 func parseEntries(
 	verifier *pci.Verifier, entries [][]byte, verify bool,
 ) (parsed []*entry.Entry, valid int, invalidErr error) {
@@ -144,6 +151,7 @@ func parseEntries(
 		parsed = append(parsed, e)
 	}
 
+	// Only the entries before a parse error are verified, so a bad signature is always the earlier error.
 	if verify {
 		if at, err := checkSignatures(verifier, parsed); err != nil {
 			return parsed, at, err
@@ -153,6 +161,8 @@ func parseEntries(
 	return parsed, len(parsed), invalidErr
 }
 
+// checkSignatures verifies the envelope signatures of parsed in one batch, and skips entries without an envelope. If a
+// signature is invalid, it returns the index in parsed of the first such entry, and an error that wraps errSignature.
 func checkSignatures(verifier *pci.Verifier, parsed []*entry.Entry) (firstInvalid int, err error) {
 	envelopes := make([]*pci.Envelope, 0, len(parsed))
 	entryIndexes := make([]int, 0, len(parsed))

@@ -22,21 +22,22 @@ type sender struct {
 	watchdog           *watchdog // of stream; set before the task starts
 	src                Source
 	foreign            bool // the follower is in another region
-	singlePass         bool // end the stream when there is no more to send
+	singlePass         bool // end the stream when there is nothing more to send
 	task               periodic.Task
-	lastSendNanos      atomic.Int64  // when the last run with news began, in Unix nanoseconds
-	sentSize           atomic.Int64  // entries that the follower has
-	certificatePending atomic.Bool   // see [sparsePosition]
-	immediateLimiter   *rate.Limiter // limits those for seals and certificates; may be nil
+	lastSendNanos      atomic.Int64  // when the last run that sent data began, in Unix nanoseconds
+	sentSize           atomic.Int64  // number of entries that the follower has
+	certificatePending atomic.Bool   // copy of pos.sparse.pending for [Feed.Certified]
+	immediateLimiter   *rate.Limiter // limits undelayed runs for seals and certificates; may be nil
 
 	// Owned by the task's function.
 	pos         streamPosition
-	heartbeatAt time.Time // when the next heartbeat is due; at first at once, so that the follower knows its position
+	heartbeatAt time.Time // when the next heartbeat is due; the first one at once, to tell the follower it is caught up
 
 	ended chan struct{} // closed after the last run
 	err   error         // why it was the last run; nil if everything was sent
 }
 
+// newSender returns a sender that serves req from src on stream. The caller must set its watchdog and start its task.
 func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *requestBody) *sender {
 	s := &sender{
 		srv:         srv,
@@ -71,15 +72,18 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 const (
 	frameInterval        = 50 * time.Millisecond // within the region
 	foreignFrameInterval = time.Second           // to other regions
-	// foreignBacklogMax entries do not wait that long, because they must be executed before the next seal can be
-	// cosigned.
+	// foreignBacklogMax is the backlog at which entries for another region wait only for frameInterval, because they
+	// must be replayed before the next seal can be cosigned.
 	foreignBacklogMax = 32
 
-	// On a sparse stream, only so many seals and certificates are sent at once. The others wait like entries.
+	// On a sparse stream, only this many seals and certificates are sent without delay. The others wait like entries.
 	immediatePerSecond = 4
 	immediateBurst     = 4
 )
 
+// notify schedules the sender's next run after the ledger has changed. size is the ledger's new size, and sealed says
+// that there may be a new seal or certificate, which is sent at once. Entries are batched until the frame interval has
+// passed since the last send. notify does not block.
 func (s *sender) notify(size int64, sealed bool) {
 	wait := frameInterval
 	switch {
@@ -93,11 +97,12 @@ func (s *sender) notify(size int64, sealed bool) {
 	s.task.RunWithin(min(wait, max(0, wait-sinceLast)))
 }
 
-// sendPending sends everything that is new, and returns the time until the next heartbeat.
+// sendPending writes all frames that are ready, and a heartbeat if one is due. It is the function of the sender's task,
+// and returns the delay until the next heartbeat, or [periodic.Done] if the stream has ended.
 func (s *sender) sendPending() time.Duration {
 	began := time.Now()
 	for {
-		// Set before the ledger is read, so that no certificate after the read is missed.
+		// Set the flag before reading the ledger, so that a certificate that arrives after the read wakes this sender.
 		s.certificatePending.Store(s.pos.sparse.pending)
 		f, err := s.nextFrame()
 		if err != nil {
@@ -116,6 +121,9 @@ func (s *sender) sendPending() time.Duration {
 		if !idle {
 			s.lastSendNanos.Store(began.UnixNano())
 			s.sentSize.Store(s.pos.nextEntry)
+
+			// After the last frame, skip the extra read of the ledger: the feed announces the next change. A single
+			// pass instead continues until it finds nothing more to send.
 			if s.singlePass || !s.pos.isAtEnd(f) {
 				continue
 			}
@@ -128,8 +136,8 @@ func (s *sender) sendPending() time.Duration {
 	}
 }
 
-// heartbeatIntervalFor returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for
-// the wrong peer.
+// heartbeatIntervalFor returns the heartbeat interval for a ledger of this size. It is shorter for an empty ledger, so
+// that the follower soon notices if it is waiting for a peer that has nothing; see [Follower.checkHeartbeat].
 func (srv *Server) heartbeatIntervalFor(size int64) time.Duration {
 	if size == 0 {
 		return min(heartbeatInterval, emptyPeerAgeMax/2)
@@ -137,15 +145,17 @@ func (srv *Server) heartbeatIntervalFor(size int64) time.Duration {
 	return heartbeatInterval
 }
 
-// finish stores the result of the last run and wakes the stream's goroutine.
+// finish records why the sender has ended, and wakes the goroutine that serves the stream. It returns [periodic.Done],
+// which stops the task.
 func (s *sender) finish(err error) time.Duration {
 	s.err = err
 	close(s.ended)
-	_ = s.stream.CloseRead()
+	_ = s.stream.CloseRead() // unblocks awaitDisconnect
 	return periodic.Done
 }
 
-// nextFrame returns the next frame and advances the position. Senders at the same position share the frame.
+// nextFrame returns the next frame and advances the position. Senders at the same position share one frame: the first
+// one builds it, and the others wait for it.
 func (s *sender) nextFrame() (*frame, error) {
 	// Get the channel before the ledger is read, so that no change is missed.
 	changed := s.src.Feed.Changed()
@@ -160,7 +170,9 @@ func (s *sender) nextFrame() (*frame, error) {
 
 	<-cached.done
 	if cached.frame == nil {
-		return prepareFrame(&s.src, &s.pos) // each sender makes its own refusal
+		// Failures are not shared. One failed read must not end all streams, and each sender modifies its refusal
+		// frame.
+		return prepareFrame(&s.src, &s.pos)
 	}
 
 	// Take over the shared position, but keep this stream's own count of entries that may still be sent.
@@ -170,10 +182,10 @@ func (s *sender) nextFrame() (*frame, error) {
 	return cached.frame, nil
 }
 
-// cachedFrame is the next frame at a position, until the feed changes. The first sender that needs it makes it, and
-// others wait.
+// cachedFrame is the next frame at a position. It is valid until the feed changes. The first sender that needs it
+// builds it, and the others wait for done.
 type cachedFrame struct {
-	changed   <-chan struct{} // the feed's
+	changed   <-chan struct{} // the feed's channel when the frame was reserved
 	createdAt time.Time
 	from      streamPosition
 
@@ -182,15 +194,16 @@ type cachedFrame struct {
 	frame *frame // read-only; nil after an error
 }
 
-// sendCache contains the last frames. All followers that are up to date need the same ones, so the ledger is read once
-// for all of them.
+// sendCache holds the most recently built frames. All followers that are caught up need the same ones, so the ledger is
+// read once for all of them.
 type sendCache struct {
 	mu     sync.Mutex
-	recent [4]*cachedFrame
+	recent [4]*cachedFrame // ring buffer
 	count  int
 }
 
-// lookupOrReserve returns the next frame at pos. If mine is true, the caller must make it.
+// lookupOrReserve returns the cached frame at pos for the state of the feed that changed identifies. On a miss, it
+// reserves a new one and sets mustBuild. The caller must then build the frame and close its done channel.
 func (c *sendCache) lookupOrReserve(
 	changed <-chan struct{}, pos *streamPosition,
 ) (cached *cachedFrame, mustBuild bool) {
@@ -198,7 +211,7 @@ func (c *sendCache) lookupOrReserve(
 	defer c.mu.Unlock()
 
 	for _, cached := range c.recent {
-		// A frame expires even without a change, because it contains the age of the ledger.
+		// A frame expires even if the feed has not changed, because it contains the age of the ledger.
 		if cached != nil && cached.changed == changed && time.Since(cached.createdAt) < frameInterval &&
 			cached.from.hasSameNextFrame(pos) {
 			return cached, false
@@ -211,8 +224,9 @@ func (c *sendCache) lookupOrReserve(
 	return cached, true
 }
 
-// prepareFrame makes a frame. It opens a view for one frame only, because a slow follower must not keep old state
-// alive.
+// prepareFrame builds, compresses and encodes the next frame at pos, and advances pos. It opens a view for one frame
+// only, because a slow follower must not keep old state alive. With a [*refusalError], it also returns the frame in
+// which to send the refusal.
 func prepareFrame(src *Source, pos *streamPosition) (f *frame, err error) {
 	var buildErr error // a refusal for the follower is not an error of the view
 	err = src.Read(func(v *fsm.View) error {

@@ -42,9 +42,9 @@ type ServerConfig struct {
 }
 
 const (
-	streamsMax        = 256              // open streams that are not reserved. Each needs up to 1 MiB
+	streamsMax        = 256              // open streams, besides the reserved ones. Each needs up to 1 MiB
 	streamsPerPeerMax = 4                // open streams of one peer
-	writeTimeout      = 10 * time.Second // for one frame, plus its time on a slow link
+	writeTimeout      = 10 * time.Second // for one frame, plus its transfer time on a slow link
 	requestTimeout    = 5 * time.Second
 	heartbeatInterval = 5 * time.Second // when idle
 )
@@ -53,19 +53,22 @@ const (
 type Source struct {
 	Read func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
-	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for
-	// a read replica.
+	// Age returns the staleness of this node's copy of the ledger: 0 for a voter with a leader, and
+	// [FollowerStatus.Age] for a read replica.
 	Age func() time.Duration
 	// Snapshots returns the ledger's snapshots, for state sync. It may be nil.
 	Snapshots func() *snapshot.Dir
 }
 
-// sourceFor returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
-// region that has lost its own ledger needs an operator's approval: see package mirrorfetch.
+// sourceFor returns the ledger of region that the peer from may read: this region's own, or a mirror. Otherwise, it
+// returns a refusal.
 func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
 	}
+
+	// Only nodes of this region may read its mirrors. A region that has lost its own ledger needs an operator's
+	// approval: see package mirrorfetch.
 	if srv.mayReadMirrors(from) {
 		if src, ok := srv.cfg.Mirror(region); ok {
 			return src, nil
@@ -75,12 +78,13 @@ func (srv *Server) sourceFor(from peer.ID, region string) (Source, error) {
 	return Source{}, &refusalError{refusedRegion, detail}
 }
 
+// mayReadMirrors reports whether the peer belongs to this node's region.
 func (srv *Server) mayReadMirrors(from peer.ID) bool {
 	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).Of(srv.cfg.Region)
 }
 
-// Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks everyone;
-// CloseRead unblocks readers.
+// Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks all readers and
+// writers. CloseRead unblocks only readers.
 type Stream interface {
 	io.Reader
 	io.Writer
@@ -101,7 +105,7 @@ func Serve(cfg ServerConfig) *Server {
 	srv := newServer(cfg)
 
 	// A new read replica can get the ledger only from a voter, because it needs the ledger to recognize other replicas.
-	// So a voter must have a stream for each one that it has a connection for.
+	// So a voter reserves one stream for each read replica that is connected to it.
 	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, ReadReplicaReserved: 1}
 	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handleStream(ctx, from, s) })
@@ -116,7 +120,8 @@ func newServer(cfg ServerConfig) *Server {
 // Close ends all streams and waits for them.
 func (srv *Server) Close() error { return srv.streams.Close() }
 
-// handleStream serves a stream, and counts and logs its end. It returns nil if the stream ended normally.
+// handleStream serves one stream, and counts and logs how it ended. It returns nil if the stream should be closed
+// normally, and not reset.
 func (srv *Server) handleStream(ctx context.Context, from peer.ID, s Stream) error {
 	srv.metrics.streams.Inc()
 	defer srv.metrics.streams.Dec()
@@ -136,6 +141,7 @@ func (srv *Server) handleStream(ctx context.Context, from peer.ID, s Stream) err
 	return err
 }
 
+// endReason returns the metric label for a stream that ended with err.
 func endReason(err error) string {
 	var refusal *refusalError
 	switch {
@@ -153,10 +159,10 @@ func endReason(err error) string {
 	}
 }
 
-// serveStream reads a request and runs its sender until that ends, the follower leaves or ctx ends. It returns the
-// reason.
+// serveStream reads a request and serves it until everything is sent, the follower disconnects or ctx ends. It returns
+// why the stream ended, or nil if the request was served completely.
 func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream) error {
-	// Streams ignore the context.
+	// Reads and writes ignore the context, so only a reset unblocks them.
 	cancelReset := context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	defer cancelReset()
 
@@ -176,6 +182,8 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 	case req.Batches != nil:
 		return srv.sendIfRefusal(stream, &frame{}, srv.sendBatches(stream, &src, *req.Batches))
 	case req.PrefersSnapshot:
+		// Respond as if the entries that the latest snapshot replaces were pruned, so that the follower starts state
+		// sync.
 		if first := src.firstEntryWithSnapshot(); first > req.From {
 			return srv.sendIfRefusal(stream, &frame{First: first},
 				&refusalError{refusedPruned, "start from a snapshot"})
@@ -189,6 +197,7 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 	unsubscribe := src.Feed.subscribe(sending)
 	sending.task.Start(0, sending.sendPending)
 
+	// The sender's task does the writing, so this goroutine only waits for the end.
 	disconnectErr := awaitDisconnect(stream)
 	if disconnectErr == nil {
 		select {
@@ -220,8 +229,8 @@ func (srv *Server) serveStream(ctx context.Context, from peer.ID, stream Stream)
 	}
 }
 
-// awaitDisconnect waits until the follower ends the stream. The follower may close its own direction earlier, because
-// it sends nothing after the request.
+// awaitDisconnect blocks until the read side of the stream ends. It returns an error if the follower disconnects or
+// sends data after its request. It returns nil on EOF, because a follower may close its write side and keep reading.
 func awaitDisconnect(s Stream) error {
 	var b [1]byte
 	switch n, err := s.Read(b[:]); {
@@ -234,6 +243,8 @@ func awaitDisconnect(s Stream) error {
 	}
 }
 
+// receiveRequest reads the follower's request. It resets the stream and returns errSlowRequest if that takes longer
+// than requestTimeout.
 func (srv *Server) receiveRequest(s Stream) (*requestBody, error) {
 	timeout := time.AfterFunc(requestTimeout, func() { _ = s.Reset() })
 	req, err := readRequest(s)
@@ -243,7 +254,8 @@ func (srv *Server) receiveRequest(s Stream) (*requestBody, error) {
 	return req, err
 }
 
-// sendIfRefusal sends err to the follower if it is a refusal, and returns err.
+// sendIfRefusal sends err to the follower in the frame f if it is a [*refusalError]. It returns err, or errDisconnected
+// if the write fails. Any other err, including nil, is only returned.
 func (srv *Server) sendIfRefusal(s Stream, f *frame, err error) error {
 	var refusal *refusalError
 	if !errors.As(err, &refusal) {
@@ -259,15 +271,19 @@ func (srv *Server) sendIfRefusal(s Stream, f *frame, err error) error {
 	return err
 }
 
+// writeFrame is [Server.writeWatched] with a watchdog for this frame only.
 func (srv *Server) writeFrame(s Stream, f *frame) error {
 	watchdog := startWatchdog(s)
 	defer watchdog.stop()
 	return srv.writeWatched(watchdog, f)
 }
 
-// writeWatched writes a frame to the stream of a watchdog.
+// writeWatched writes f to the stream of watchdog. If the follower reads too slowly, the watchdog resets the stream,
+// and the error is errSlowReader.
 func (srv *Server) writeWatched(watchdog *watchdog, f *frame) error {
 	limit := srv.cfg.writeTimeout
+
+	// Give each piece of the frame its own deadline, so that a slow link gets more time than a reader that has stalled.
 	out := progress.Writer(watchdog.stream, func(allowed time.Duration) {
 		limit = srv.cfg.writeTimeout + allowed
 		watchdog.arm(limit)

@@ -11,19 +11,19 @@ import (
 )
 
 // While clients wait for attestation, a region may seal 200 times a second. A read replica votes for none of these
-// seals, so it asks for a sparse stream. In each frameInterval, that has only the latest certified seal and the one in
-// progress, with their certificates.
+// seals, so it requests a sparse stream. In each frameInterval, a sparse stream carries only the latest certified seal
+// and the one in progress, with their certificates.
 
 // Both limits are in milliseconds of log time.
 const (
-	// supersedeMillis is how closely the next seal must follow, for a seal to be left out.
+	// A seal is omitted if the next one follows within supersedeMillis.
 	supersedeMillis = 100
-	// ungossipedMillis is how closely a seal must follow the previous one, for its certificate to be sent. Gossip has
-	// no budget for so many certificates, and brings all others.
+	// A seal's certificate is sent on the stream if the seal follows the previous one within ungossipedMillis. Gossip
+	// has no budget for so many certificates, and delivers all others.
 	ungossipedMillis = 800
 )
 
-// sparsePosition is the part of a position that only a sparse stream uses.
+// sparsePosition is the part of a [streamPosition] that only a sparse stream uses.
 type sparsePosition struct {
 	enabled  bool
 	chosen   bool  // the next seal is chosen, and its entries are being sent
@@ -33,14 +33,15 @@ type sparsePosition struct {
 	pendingFrom int64 // the first such seal
 }
 
-// skipSuperseded returns the last one of the seals that closely follow s, or s. It stops at the latest certified seal,
-// because those after it may never get a certificate.
+// skipSuperseded starts at s, and skips each seal whose successor follows within supersedeMillis. It returns the seal
+// at which it stops.
 func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	certified, err := v.Attestation().Certified()
 	if err != nil {
 		return nil, err
 	}
 
+	// Never skip the latest certified seal, because those after it may never get a certificate.
 	for s.Number < certified-1 {
 		next, err := v.NextSeal(s.Number + 1)
 		if err != nil {
@@ -54,7 +55,8 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	return s, nil
 }
 
-// recordSealSent records whether the follower will need the certificate of a seal.
+// recordSealSent updates a sparse position after the seal s was sent. If s follows the previous seal too closely for
+// gossip to deliver its certificate, it marks that certificate as pending.
 func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	if !pos.sparse.enabled {
 		return nil
@@ -81,7 +83,8 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 	return nil
 }
 
-// takePendingCertificate returns the certificate that the follower lacks, or nil if there is none yet.
+// takePendingCertificate returns the certificate that a sparse stream owes its follower, and marks it as sent. It
+// returns nil if none is owed, or if it cannot be sent yet.
 func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 	// Nothing may come between a document and its entry.
 	if !pos.sparse.pending || pos.documentOffset > 0 {
@@ -93,20 +96,21 @@ func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 		return nil, err
 	}
 
-	// The seal has no certificate of its own, and the one that covers it must follow its entries.
+	// If the seal has no certificate of its own, this one is for a later seal. It must wait until that seal and its
+	// entries have been sent.
 	certified := &list[0].Seal
 	if certified.Size > pos.nextEntry || certified.Number >= pos.nextSeal {
 		return nil, nil
 	}
 
-	// The last seal may have been sent while this certificate was missing.
+	// Further seals may have been sent while this certificate was missing. The last of them is pending next.
 	pos.sparse.pending = certified.Number < pos.sparse.lastSeal
 	pos.sparse.pendingFrom = pos.sparse.lastSeal
 	return list[0].Note, nil
 }
 
-// receiveCertificate passes on the certificate of a frame. Each must cover more entries than the last one, so that a
-// peer cannot make this node verify signatures without end.
+// receiveCertificate passes a certificate from a sparse stream to [Config.OnCertificate]. It returns a fault if the
+// certificate is unsolicited, out of order or invalid.
 func (f *Follower) receiveCertificate(note []byte) error {
 	if f.cfg.OnCertificate == nil {
 		return outOfOrder("unsolicited certificate")
@@ -116,6 +120,9 @@ func (f *Follower) receiveCertificate(note []byte) error {
 	if err != nil {
 		return &peerFault{reason: reasonMalformed, err: fmt.Errorf("invalid certificate: %w", err)}
 	}
+
+	// Each certificate must cover more entries than the previous one, and only entries that the replica has. Otherwise,
+	// a peer could make this node verify signatures endlessly.
 	if point.Size <= f.certifiedSize || point.Size > f.pos.size {
 		return outOfOrder("certificate of size %d received at %d entries, with the last certificate at %d",
 			point.Size, f.pos.size, f.certifiedSize)

@@ -11,18 +11,19 @@ const statusErrorMax = 512
 // FollowerStatus describes a follower.
 type FollowerStatus struct {
 	Peer       peer.ID // the current peer, or ""
-	Votes      bool    // it is a voter of this region, so its entries' signatures are not verified
-	Following  bool    // it has responded
+	Votes      bool    // Peer is a voter of this region, so the signatures in its entries are not verified
+	Following  bool    // Peer has responded
 	CaughtUp   bool    // since New, the replica has had all entries of a peer at least once
-	Size       int64   // entries of the replica
+	Size       int64   // number of entries in the replica
 	Seals      int64
 	LagEntries int64 // entries that the peer has and the replica lacks
 	LagMillis  int64 // the same in log time
-	// Age is how long ago, at most, the replica had everything that its region had committed; a year if it never had.
+	// Age is an upper bound for the time since the replica last had everything that its region had committed. It is a
+	// year if that never happened.
 	Age        time.Duration
 	LastError  string    // why the last peer was left
-	Denied     bool      // that peer does not accept this node for the protocol
-	Refused    string    // the last wrong thing that a peer sent since the replica advanced
+	Denied     bool      // that peer denied this node access to the protocol
+	Refused    string    // the last invalid data that a peer sent since the replica advanced
 	EarlyUntil time.Time // when the next entry of a foreign ledger can be accepted; zero unless it is early
 	Diverged   string    // why the follower stopped, if the replica has diverged
 	Sync       SyncProgress
@@ -38,13 +39,15 @@ func (f *Follower) Status() FollowerStatus {
 	return s
 }
 
+// setStatus calls change with the follower's status while it holds mu.
 func (f *Follower) setStatus(change func(*FollowerStatus)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.status)
 }
 
-// updateStatus records the replica's position, lag and age after a frame.
+// updateStatus records the replica's position, lag and age after fr, which arrived at the time received. advanced says
+// whether the replica gained an entry or a seal from it. It also maintains the set of [Follower.Suspects].
 func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -74,7 +77,8 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 		return
 	}
 
-	// An older peer doesn't make the replica older.
+	// The replica has everything that the peer has, so it is as fresh as the peer. Keep the earlier result if this peer
+	// is staler than a previous one.
 	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.caughtUpAt) {
 		f.caughtUpAt = at
 		f.status.CaughtUp = true

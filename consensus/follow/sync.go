@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// State sync builds a new store beside the replica's. It fetches a snapshot, and then the hashes and entries that
-// belong to it. The importer verifies all of that against the snapshot's certificate, so any peer may send it. What
-// has arrived is on the disk, and the next attempt continues there.
+// State sync builds a new store next to the replica's. It fetches a snapshot, and then the hashes and entries that
+// belong to it. The importer verifies all of that against the snapshot's certificate, so any peer may send it.
+// Everything that has arrived is on disk, and the next attempt resumes from there.
 
 const (
 	syncPeersMax = 5
@@ -32,7 +32,7 @@ var (
 	errTurnOver = errors.New("switching to the next peer")
 )
 
-// SyncProgress says how far state sync is. The zero value means that none is under way.
+// SyncProgress is the progress of state sync. The zero value means that none is under way.
 type SyncProgress struct {
 	Step        string
 	Done, Total int64 // bytes of the snapshot, or entries
@@ -50,20 +50,20 @@ func (p SyncProgress) String() string {
 	return fmt.Sprintf("state sync is %s: %d%% done", p.Step, 100*p.Done/max(p.Total, 1))
 }
 
-// syncAttempt is one attempt at state sync. It ends when no peer helps any more.
+// syncAttempt is one attempt at state sync. It ends when it succeeds, or when no peer makes progress.
 type syncAttempt struct {
 	*StateSync
 	follower    *Follower
 	peers       []peer.ID
-	prunedPeers []peer.ID // those that no longer have what the snapshot needs
+	prunedPeers []peer.ID // the peers that no longer have what the snapshot needs
 	bounds      syncBounds
 	store       store.Store // in dirImporting; may be nil
 	importer    *fsm.Import // nil until a snapshot is verified
 	loggedAt    time.Time
 }
 
-// attemptSync makes one attempt. It returns [ErrSynced], an error of [syncBounds.check], or why another attempt is
-// needed.
+// attemptSync makes one attempt at state sync, and never returns nil. It returns [ErrSynced] if the new store is ready,
+// an error of [syncBounds.check] if it conflicts with this node's data, or else why another attempt is needed.
 func (f *Follower) attemptSync(ctx context.Context) error {
 	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
 	err := f.catchForeignPanic(func() error { return attempt.run(ctx) })
@@ -71,7 +71,7 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 
 	switch {
 	case isPanic(err):
-		// No later attempt may resume an import that was cut off.
+		// The panic may have left the import inconsistent, so no later attempt may resume it.
 		return errors.Join(err, attempt.closeStore(), f.cfg.Sync.Abandon())
 	case errors.Is(err, ErrSynced):
 		f.cfg.Logger.Info("state sync is complete")
@@ -79,14 +79,16 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, errOutdated), errors.Is(err, snapshot.ErrInvalid), errors.Is(err, ErrMirrorUnusable):
-		// Start again, and prefer the snapshot of another peer.
+		// Start over, and prefer the snapshot of another peer.
 		f.cfg.checkpoints.demotePeer(f.snapshotFrom)
 		f.snapshotFailed = !errors.Is(err, errOutdated)
 
-		// The error must not wrap ErrMirrorUnusable, because it says nothing about the replica's own store.
+		// Flatten the error. If it wrapped ErrMirrorUnusable, the replica's own store would be discarded, although only
+		// the import is unusable.
 		err = errors.Join(errors.New(err.Error()), f.cfg.Sync.Abandon())
 	}
 
+	// Log only when the error changes, because attempts repeat.
 	if message := truncateError(err.Error()); message != f.Status().SyncError {
 		f.cfg.Logger.Warn("state sync did not finish; keeping the current ledger and retrying", "error", err)
 		f.setStatus(func(s *FollowerStatus) { s.SyncError = message })
@@ -94,7 +96,8 @@ func (f *Follower) attemptSync(ctx context.Context) error {
 	return err
 }
 
-// syncPeers returns the peers to fetch from. Those that have just offered a snapshot come first.
+// syncPeers returns up to syncPeersMax peers to fetch a snapshot from. It prefers those that have just claimed to have
+// pruned, because they should have one, and puts demoted peers last.
 func (f *Follower) syncPeers() []peer.ID {
 	all := f.candidates()
 	offering := slices.DeleteFunc(slices.Clone(all), func(p peer.ID) bool {
@@ -104,6 +107,8 @@ func (f *Follower) syncPeers() []peer.ID {
 	return f.cfg.checkpoints.sortPeers(peers[:min(len(peers), syncPeersMax)])
 }
 
+// run builds the new store, and checks that it may replace the replica. It returns [ErrSynced] on success, and never
+// nil.
 func (a *syncAttempt) run(ctx context.Context) (err error) {
 	a.isClean = false
 	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
@@ -115,20 +120,21 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	// The lock may have moved during the import.
+	// Read the bounds again, because this region's lock may have moved during the import.
 	if a.bounds, err = a.follower.readSyncBounds(); err != nil {
 		return err
 	}
 	err = a.checkReplacement(a.follower.pos.size, a.bounds)
 
-	// The import began under another lock, and has too few hashes for this one.
+	// The import began under an earlier lock, and lacks the hashes to be compared with this one. Start over.
 	if errors.Is(err, errLockUnproven) {
 		return errors.Join(err, a.Abandon())
 	}
 	return err
 }
 
-// buildStore completes the store in dirImporting.
+// buildStore completes the store in dirImporting. It resumes an earlier import or starts one from a snapshot, fetches
+// the hashes and entries, and verifies the result.
 func (a *syncAttempt) buildStore(ctx context.Context) error {
 	if err := a.resumeImport(); err != nil {
 		return err
@@ -138,6 +144,8 @@ func (a *syncAttempt) buildStore(ctx context.Context) error {
 			return err
 		}
 	}
+
+	// The snapshot is in the store now, so the downloaded files are no longer needed.
 	if err := os.RemoveAll(a.path(dirParts)); err != nil {
 		return err
 	}
@@ -147,6 +155,7 @@ func (a *syncAttempt) buildStore(ctx context.Context) error {
 		err = a.fetchRoundRobin(ctx, a.fetchBatches)
 	}
 
+	// If the peers have pruned what this snapshot needs, the import can never finish, and needs a later snapshot.
 	allPruned := len(a.prunedPeers) > 0 && len(a.prunedPeers) == len(a.follower.peers())
 	if err != nil && (allPruned || a.follower.isPruningCredible(a.prunedPeers)) {
 		return fmt.Errorf("%w: %w", errOutdated, err)
@@ -162,7 +171,7 @@ func (a *syncAttempt) buildStore(ctx context.Context) error {
 	return a.reverifyCertificate(ctx)
 }
 
-// resumeImport opens the import of an earlier attempt, if there is one.
+// resumeImport opens the unfinished import of an earlier attempt and sets a.importer. It does nothing if there is none.
 func (a *syncAttempt) resumeImport() error {
 	if !a.hasDir(dirImporting) {
 		return nil
@@ -183,6 +192,7 @@ func (a *syncAttempt) resumeImport() error {
 	return nil
 }
 
+// openStore opens or creates the store in dirImporting, and sets a.store.
 func (a *syncAttempt) openStore() error {
 	st, err := a.OpenStore(a.path(dirImporting))
 	if err != nil {
@@ -192,6 +202,7 @@ func (a *syncAttempt) openStore() error {
 	return nil
 }
 
+// closeStore syncs a.store to disk and closes it, if it is open.
 func (a *syncAttempt) closeStore() error {
 	st := a.store
 	if st == nil {
@@ -203,8 +214,8 @@ func (a *syncAttempt) closeStore() error {
 	return errors.Join(err, st.Close())
 }
 
-// fetchRoundRobin calls fetch with one peer after the other until it succeeds, or each peer has failed in the same
-// round. A peer that has failed gets another turn, or else one that sends without end would be the only one left.
+// fetchRoundRobin calls fetch with one peer after another, until a call succeeds, all peers have failed in the same
+// round, or most of them have pruned. It returns the result of the last call.
 func (a *syncAttempt) fetchRoundRobin(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
 	for {
 		unfinished, err := a.runRound(ctx, fetch)
@@ -212,11 +223,14 @@ func (a *syncAttempt) fetchRoundRobin(ctx context.Context, fetch func(context.Co
 		if !unfinished || mostHavePruned {
 			return err
 		}
+
+		// Peers that have failed get another turn. Otherwise, one that sends endlessly would be the only one left.
 		a.peers = a.follower.syncPeers()
 	}
 }
 
-// runRound gives each peer one turn. unfinished is true if another round may succeed.
+// runRound calls fetch once for each peer that is not avoided. It stops early if a call succeeds, or fails for a local
+// reason. unfinished is true if a peer was still sending when its turn ended, so that another round may succeed.
 func (a *syncAttempt) runRound(
 	ctx context.Context, fetch func(context.Context, peer.ID) error,
 ) (unfinished bool, err error) {
@@ -230,6 +244,7 @@ func (a *syncAttempt) runRound(
 		switch {
 		case errors.Is(err, errTurnOver):
 			unfinished = true
+		// recordPeerFault returns false for a success, too.
 		case ctx.Err() != nil || !a.recordPeerFault(p, err):
 			return false, err
 		}
@@ -237,7 +252,8 @@ func (a *syncAttempt) runRound(
 	return unfinished, err
 }
 
-// recordPeerFault records an error and returns true if it is the peer's fault.
+// recordPeerFault reports whether err is a [*peerFault]. If so, it counts and logs the fault, and starts the backoff of
+// p.
 func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
 	fault, ok := errors.AsType[*peerFault](err)
 	if !ok {
@@ -254,8 +270,11 @@ func (a *syncAttempt) recordPeerFault(p peer.ID, err error) bool {
 	return true
 }
 
-// fetchEdge adds the first batch, which decides where the new store's hashes begin. A peer that withheld old hashes
-// would keep this region from proving that the ledger extends its locks, so the batch that begins earliest is taken.
+// fetchEdge imports the first batch, unless the import has one already. That batch carries the edge of the Merkle tree
+// before its first leaf, and so determines where the new store's hashes begin.
+//
+// A peer that withheld old hashes would keep this region from proving that the ledger extends its lock. So fetchEdge
+// queries all peers, and prefers the batch that begins earliest.
 func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	want, more := a.importer.Next()
 	if !more || !want.Edge {
@@ -277,15 +296,16 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 		a.recordPeerFault(p, err)
 	}
 
-	// Fail before the entries are fetched. The snapshot stays, so the next attempt only asks for this batch again.
+	// If no batch reaches back to the lock, fail before the entries are fetched. The snapshot stays, so the next
+	// attempt only requests this batch again.
 	anyResponded := len(offers) > 0
 	offers = slices.DeleteFunc(offers, func(o offer) bool { return !a.bounds.reachesLock(o.batch.From) })
 	if anyResponded && len(offers) == 0 {
 		return a.bounds.lockUnprovenError()
 	}
 
-	// A liar may begin with hashes that nobody else has, and never send the rest. So after each import that did not get
-	// past the hashes, another peer has its turn.
+	// A Byzantine peer may start with hashes that nobody else has, and never send the rest. So after each import that
+	// did not get past the hashes, another peer goes first.
 	attempts := a.follower.edgeAttempts
 	slices.SortStableFunc(offers, func(x, y offer) int {
 		return cmp.Or(cmp.Compare(attempts[x.peer], attempts[y.peer]), cmp.Compare(x.batch.From, y.batch.From))
@@ -299,7 +319,7 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	return err
 }
 
-// fetchBatches adds the batches of one peer until the import has all.
+// fetchBatches imports batches from p until the import is complete or the peer's turn is over.
 func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
 	want, more := a.importer.Next()
 	if !more {
@@ -313,6 +333,8 @@ func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
 	})
 }
 
+// importBatch passes a batch to the importer, which verifies it, and reports the progress. An invalid batch is the
+// peer's fault. Any other error concerns the new store.
 func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
 	err := a.importer.Add(batch)
 	if errors.Is(err, fsm.ErrBatch) {
@@ -323,6 +345,8 @@ func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
 	}
 
 	done, total := a.importer.Progress()
+
+	// The import has got past the hashes, so the peer that sent the edge has not stalled it.
 	if done > 0 {
 		clear(a.follower.edgeAttempts)
 	}
@@ -330,7 +354,8 @@ func (a *syncAttempt) importBatch(batch *fsm.Batch) error {
 	return nil
 }
 
-// requestFrames sends a request, and passes frames of one kind to take until that is done or the peer's turn is over.
+// requestFrames sends request to p, and passes each frame of the response, which must be of the given kind, to handle.
+// It returns when handle is done or fails, when the peer fails, or with errTurnOver after syncTurnDuration.
 func (a *syncAttempt) requestFrames(
 	ctx context.Context, p peer.ID, request *requestBody, kind uint8, handle func(*frame) (done bool, err error),
 ) error {
@@ -368,7 +393,7 @@ func (a *syncAttempt) requestFrames(
 	return errTurnOver
 }
 
-// reportProgress shows the progress in the status, and now and then in the log.
+// reportProgress shows the progress in the status. It also logs it at each new step, and every syncLogInterval.
 func (a *syncAttempt) reportProgress(step string, done, total int64) {
 	newStep := a.follower.Status().Sync.Step != step
 	a.follower.setStatus(func(s *FollowerStatus) { s.Sync = SyncProgress{step, done, total} })

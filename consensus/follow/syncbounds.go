@@ -16,13 +16,15 @@ var ErrContradicted = errors.New("the region's snapshot conflicts with this node
 // for longer than hashes are kept, or the other one hides that it has rewritten its ledger.
 var errLockUnproven = errors.New("the peer's snapshot cannot be compared with this region's lock")
 
-// syncBounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
+// syncBounds are the prefixes that a snapshot's ledger must extend. They enforce invariant 7 of docs/design/safety.md.
 type syncBounds struct {
 	region   string
-	lock     checkpoint.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
-	retained checkpoint.TreeHead // the certified or cosigned part of the present replica
+	lock     checkpoint.TreeHead // what this node's region is locked on; zero unless the replica is a mirror
+	retained checkpoint.TreeHead // the certified or cosigned prefix of the current replica
 }
 
+// readSyncBounds returns the current bounds for a snapshot: this region's lock if the replica is a mirror, and the
+// prefix of the replica that must be kept.
 func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	b.region = f.cfg.Region
 	if f.cfg.lock != nil {
@@ -35,7 +37,8 @@ func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 	return b, err
 }
 
-// latestCertifiedHead returns what a replica of this node's region is bound to: its latest certified checkpoint.
+// latestCertifiedHead returns the size and root of the latest certificate in v, or the zero value if it has none. It is
+// the [Config.retainedHead] of a read replica.
 func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil {
@@ -44,7 +47,8 @@ func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
 	return checkpoint.HeadOf(seal.Checkpoint()), nil
 }
 
-// firstHash returns the index from which an import needs hashes to be compared with the bounds, at most wanted.
+// firstHash returns the index of the first leaf hash that an import must fetch to be comparable with the bounds. That
+// is wanted, or the last leaf of a bound if that comes earlier.
 func (b syncBounds) firstHash(wanted int64) int64 {
 	for _, head := range []checkpoint.TreeHead{b.lock, b.retained} {
 		if head.Size > 0 {
@@ -54,28 +58,30 @@ func (b syncBounds) firstHash(wanted int64) int64 {
 	return wanted
 }
 
-// reachesLock reports whether a ledger whose hashes begin at an index can be compared with the lock.
+// reachesLock reports whether a ledger whose hashes begin at the index firstHash can be compared with the lock.
 func (b syncBounds) reachesLock(firstHash int64) bool {
 	return b.lock.Size == 0 || firstHash <= b.lock.Size
 }
 
+// lockUnprovenError returns [errLockUnproven] with advice for the operator.
 func (b syncBounds) lockUnprovenError() error {
 	return fmt.Errorf("%w, because no peer offers the hashes of entry %d; if this region was offline for months, "+
 		"see `bizra region lock %s`", errLockUnproven, b.lock.Size, b.region)
 }
 
-// check compares an imported ledger with the bounds. It returns [ErrContradicted] if it has another root, and
-// [errLockUnproven] if it lacks the hashes of the lock.
+// check compares an imported ledger with the bounds. It returns [ErrContradicted] if the ledger has a different root at
+// either of them, and [errLockUnproven] if it lacks the hashes of the lock.
 //
-// A snapshot is usually older than the lock. It may enter the mirror then, because each vote and each handover needs a
-// proof from the lock, and so waits until the mirror has reached it.
+// A snapshot is usually shorter than the lock. That is safe to accept, because each vote and each handover needs a
+// consistency proof from the lock, and so waits until the mirror has reached it.
 func (b syncBounds) check(imported *fsm.View) error {
 	lockErr := imported.Contains(b.lock)
 	if errors.Is(lockErr, merkle.ErrPruned) {
 		return b.lockUnprovenError()
 	}
 
-	// The old store is set aside, and nothing is signed because of it. So it need not be comparable.
+	// Unlike the lock, the retained prefix need not be comparable: the old store is set aside, and nothing is signed
+	// because of it. Only a proven contradiction counts.
 	retainedErr := imported.Contains(b.retained)
 	for _, err := range []error{lockErr, retainedErr} {
 		switch {

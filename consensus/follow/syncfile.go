@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
-// fetchSnapshot fetches the rest of a peer's snapshot, and begins the import with it. Each peer has its own file here,
-// because their snapshots may differ.
+// fetchSnapshot downloads the rest of the snapshot of p, and starts the import with it. If the snapshot is invalid,
+// outdated or too large, it discards the file and the import, and returns a fault.
 func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	file, err := a.openPartialFile(p)
 	if err != nil {
@@ -32,6 +32,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 
 	err = a.beginImport(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
 	isUnsuitable := errors.Is(err, errOutdated) || errors.Is(err, errNoSpace)
+
+	// The import has started, or has failed for a local reason.
 	if !isUnsuitable && !errors.Is(err, snapshot.ErrInvalid) {
 		a.follower.snapshotFrom = p
 		a.follower.retiredSince = time.Time{}
@@ -39,20 +41,22 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	// A crash of this node may have damaged the earlier parts of a file, which says nothing against the peer. Nor does
-	// a retired certificate: an honest peer has no other until it has written the next snapshot.
+	// An invalid snapshot is usually misbehavior. But a crash of this node may have damaged the earlier parts of a
+	// resumed file. And after a key change, an honest peer has only a retired certificate until it writes its next
+	// snapshot.
 	fault := &peerFault{reason: reasonEntry, err: err}
 	if resumed || isUnsuitable || errors.Is(err, certificate.ErrRetired) {
 		fault.reason = reasonBehind
 	}
 
-	// The rest of that error calls the snapshot invalid, which operators would take for a forgery.
+	// Reword these errors. The original calls the snapshot invalid, which operators would mistake for a forgery.
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok {
 		fault.err = unvouched
 	} else if errors.Is(err, certificate.ErrRetired) {
 		fault.err = &retiredError{err}
 	}
 
+	// If most peers make this claim, blameSnapshots reports their region.
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
 		if !a.follower.isInVoucherGrace(err) {
 			fault.claim = snapshotClaim()
@@ -63,8 +67,8 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	return errors.Join(fault, file.Truncate(0), a.closeStore(), a.removeDir(dirImporting))
 }
 
-// retiredError rewords the refusal of a snapshot with a retired certificate. It still matches [snapshot.ErrInvalid], so
-// that the attempt is abandoned.
+// retiredError rewords the rejection of a snapshot with a retired certificate. It still matches [snapshot.ErrInvalid],
+// so that the attempt is abandoned.
 type retiredError struct{ cause error }
 
 func (e *retiredError) Error() string {
@@ -74,8 +78,8 @@ func (e *retiredError) Error() string {
 
 func (e *retiredError) Unwrap() error { return e.cause }
 
-// openPartialFile opens or creates a peer's file. It removes those of peers that are no longer asked, to limit their
-// number.
+// openPartialFile opens or creates the file for the snapshot download from p. Each peer has its own file, because their
+// snapshots may differ. To bound the disk usage, it removes the files of peers that are no longer in a.peers.
 func (a *syncAttempt) openPartialFile(p peer.ID) (*os.File, error) {
 	dir := a.path(dirParts)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -98,7 +102,8 @@ func (a *syncAttempt) openPartialFile(p peer.ID) (*os.File, error) {
 	return os.OpenFile(filepath.Join(dir, p.String()), os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // base 58
 }
 
-// downloadSnapshot completes a file. resumed is true if a part of it is from an earlier call.
+// downloadSnapshot downloads a snapshot from p into file, and resumes at the end of the file if that has a valid
+// header. resumed is true unless the peer sent the snapshot from its first byte in this call.
 func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.File) (resumed bool, err error) {
 	var at filePosition
 	if info, err := snapshot.ReadInfo(file); err == nil {
@@ -113,7 +118,8 @@ func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.
 		part := fr.Part
 		complete := part.end() == part.Total
 
-		// The peer begins a newer snapshot if it no longer has the requested one.
+		// The peer starts at offset 0 if the file was empty, or with its latest snapshot if it no longer has the
+		// requested one.
 		if resumed && part.At.Offset == 0 {
 			resumed = false
 			at = part.At
@@ -122,6 +128,7 @@ func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.
 			}
 		}
 
+		// Only the last part may be shorter than a full frame.
 		tooShort := !complete && len(part.Data) < frameEntriesBytes
 		if part.At != at || tooShort {
 			return false, outOfOrder("got %d bytes at offset %d of snapshot %d, "+
@@ -141,7 +148,8 @@ func (a *syncAttempt) downloadSnapshot(ctx context.Context, p peer.ID, file *os.
 	return resumed, err
 }
 
-// beginImport verifies a snapshot and puts its state into an empty store.
+// beginImport verifies the snapshot in file, imports its state into a new, empty store, and sets a.importer. It returns
+// errOutdated if the snapshot's horizon is not beyond the replica's ledger.
 func (a *syncAttempt) beginImport(ctx context.Context, file io.Reader) error {
 	if err := a.closeStore(); err != nil {
 		return err
@@ -164,7 +172,8 @@ func (a *syncAttempt) beginImport(ctx context.Context, file io.Reader) error {
 		return err
 	}
 
-	// The certified horizon shows whether peers were allowed to prune what the replica lacks.
+	// Peers may prune only up to the certified horizon. If that is not beyond the replica, the snapshot does not
+	// justify their claim, and they should still have the missing entries.
 	if want, _ := importer.Next(); want.First <= a.follower.pos.size {
 		return fmt.Errorf("%w: it requires entries from %d onward, but this node has %d",
 			errOutdated, want.First, a.follower.pos.size)

@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// listSnapshots lists the snapshots of a ledger, oldest first. A directory that cannot be read has none to offer.
+// listSnapshots returns the snapshots that match the ledger, oldest first. It returns none if the ledger or the
+// directory cannot be read.
 func (src *Source) listSnapshots() []snapshot.Info {
 	if src.Snapshots == nil {
 		return nil
@@ -28,8 +29,8 @@ func (src *Source) listSnapshots() []snapshot.Info {
 	return list
 }
 
-// firstEntryWithSnapshot returns the first entry that a replica needs with the latest snapshot, or 0 if there is no
-// snapshot.
+// firstEntryWithSnapshot returns the index of the first entry that a replica still needs if it starts from the latest
+// snapshot, or 0 if there is no snapshot.
 func (src *Source) firstEntryWithSnapshot() int64 {
 	list := src.listSnapshots()
 	if len(list) == 0 {
@@ -38,8 +39,8 @@ func (src *Source) firstEntryWithSnapshot() int64 {
 	return list[len(list)-1].First()
 }
 
-// sendSnapshot sends the rest of a snapshot's file, or all of the latest one if that file is gone. The file stays open,
-// so the transfer finishes even if the node removes it meanwhile.
+// sendSnapshot sends a snapshot's file from the position at to its end. If this node no longer has that snapshot, it
+// sends the latest one from its start.
 func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) error {
 	list := src.listSnapshots()
 	if len(list) == 0 {
@@ -52,6 +53,7 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 		at = filePosition{Size: list[chosen].Size}
 	}
 
+	// Keep the file open, so that the transfer finishes even if the node removes the snapshot meanwhile.
 	file, err := src.Snapshots().Open(at.Size)
 	if err != nil {
 		return err
@@ -73,10 +75,11 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 	}
 }
 
-// sendBatches sends the hashes and entries that an import needs. If it asks for the edge, it gets only one batch,
-// because it compares those of several peers. Each batch has its own view, so a slow reader never delays pruning.
+// sendBatches sends the hashes and entries that an import wants, in batches that each have a proof against the
+// snapshot's root.
 func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error {
 	for {
+		// Open a new view for each batch, so that a slow reader never delays pruning.
 		var batch *fsm.Batch
 		err := src.Read(func(v *fsm.View) (err error) {
 			batch, err = fsm.ReadBatch(v.Ledger().Local(), want, frameEntriesBytes)
@@ -98,6 +101,7 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error 
 			return err
 		}
 
+		// A request for the edge gets only one batch, because the follower compares those of several peers.
 		want.From = batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 		if want.Edge || want.From >= want.Size {
 			return nil

@@ -6,15 +6,17 @@ import (
 	"io"
 )
 
-// Only its last byte shows whether a snapshot is true. Until then, it must not fill the disk of the node's own ledger.
+// A snapshot can be verified only after its last byte. Until then, it must not fill the disk that holds the node's own
+// ledger. These are the divisors of the free space for one downloaded file, and for the import.
 const (
-	fileShareOfFree   = 8 // the files of syncPeersMax liars then take less than half
+	fileShareOfFree   = 8 // the files of syncPeersMax Byzantine peers then take less than half
 	importShareOfFree = 2 // a record can take many times its size in a store
 )
 
 var errNoSpace = errors.New("not enough disk space for the snapshot: free up space")
 
-// checkDiskSpace returns a fault if the file of a part is too large to fetch.
+// checkDiskSpace returns a fault if the snapshot that part belongs to is larger than its share of the free disk space.
+// The bytes that were downloaded already count as free.
 func (s *StateSync) checkDiskSpace(part *filePart) error {
 	free, err := s.FreeBytes()
 	if err != nil {
@@ -29,13 +31,15 @@ func (s *StateSync) checkDiskSpace(part *filePart) error {
 	return nil
 }
 
-// spaceLimitedReader reads a snapshot until its import has used its share of the free space.
+// spaceLimitedReader reads a snapshot, and fails with errNoSpace once the import has used its share of the free disk
+// space.
 type spaceLimitedReader struct {
 	file      io.Reader
 	freeBytes func() (int64, error)
-	peakFree  int64
+	peakFree  int64 // the most free space that any Read has seen
 }
 
+// Read implements [io.Reader]. It estimates the size of the import by how far the free space has fallen from its peak.
 func (r *spaceLimitedReader) Read(into []byte) (int, error) {
 	free, err := r.freeBytes()
 	if err != nil {

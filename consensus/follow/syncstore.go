@@ -13,23 +13,25 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// ErrSynced is returned by [Follower.Run] when state sync has built a verified store beside the replica's. The caller
-// closes the replica, calls [StateSync.Swap], and opens the replica again.
+// ErrSynced is returned by [Follower.Run] when state sync has built a verified store next to the replica's. The caller
+// must close the replica, call [StateSync.Swap], and reopen the replica.
 var ErrSynced = errors.New("state sync has a newer state for this replica")
 
-// Folders in [StateSync.workDir].
+// Subdirectories of [StateSync.workDir].
 const (
-	dirParts     = "parts"     // the snapshot's file, as far as each peer has sent it
+	dirParts     = "parts"     // the partial snapshot download from each peer
 	dirImporting = "importing" // the new store
 	dirReplaced  = "replaced"  // an abandoned new store, until it is removed
 )
 
-// StateSync says where and how a replica starts from a snapshot. One goroutine at a time may use it.
+// StateSync configures state sync for one replica, and manages its work directory. Only one goroutine at a time may use
+// it.
 type StateSync struct {
 	Dir         string // of the replica's store
 	OpenStore   func(dir string) (store.Store, error)
 	RemoveStore func(dir string) error // only for a new store that was never used
-	// SetAside moves the replica's closed store away. State sync acts on the word of peers, so it never deletes it.
+	// SetAside moves the replica's closed store away. State sync never deletes that store, because it acts on claims of
+	// peers that it cannot verify.
 	SetAside  func(dir string) error
 	Machine   func() fsm.Config
 	FreeBytes func() (int64, error) // on the disk of Dir
@@ -37,16 +39,17 @@ type StateSync struct {
 	KeepAll bool
 	Logger  *slog.Logger
 
-	isClean bool // workDir does not exist
+	isClean bool // workDir is known not to exist
 }
 
+// syncDirOf returns the directory in which state sync builds the replacement for the store in storeDir.
 func syncDirOf(storeDir string) string { return storeDir + ".sync" }
 
 func (s *StateSync) workDir() string           { return syncDirOf(s.Dir) }
 func (s *StateSync) path(subdir string) string { return filepath.Join(s.workDir(), subdir) }
 
-// Swap puts the new store in the place of the closed replica's, after [ErrSynced]. If the node stops between the two
-// renames, it starts with an empty replica, whose state sync finds the new store complete.
+// Swap sets the closed replica's store aside, and moves the new store into its place. Call it after [ErrSynced]. If the
+// node crashes between the two renames, it starts with an empty replica, whose state sync finds the new store complete.
 func (s *StateSync) Swap() error {
 	if err := s.SetAside(s.Dir); err != nil {
 		return err
@@ -57,8 +60,9 @@ func (s *StateSync) Swap() error {
 	return s.Abandon()
 }
 
-// finishSwap removes what is left if the node was stopped at the end of [StateSync.Swap] or [StateSync.Abandon]. That
-// may be large, so this must not wait for the next entry. It does nothing if s is nil, or if state sync can resume.
+// finishSwap removes the leftovers of a [StateSync.Swap] or [StateSync.Abandon] that a crash interrupted. It runs when
+// the follower starts, because they may be large, and the next seal may be far off. It does nothing if s is nil, or if
+// there is a state sync to resume.
 func (s *StateSync) finishSwap() error {
 	if s == nil || s.hasDir(dirImporting) || s.hasDir(dirParts) {
 		return nil
@@ -83,12 +87,13 @@ func (s *StateSync) Abandon() error {
 	return err
 }
 
-// removeDir removes a store. It renames the store first, so that a crash leaves no half of it under a name that counts.
+// removeDir removes the store in a subdirectory of the work directory, if it exists.
 func (s *StateSync) removeDir(subdir string) error {
 	if !s.hasDir(subdir) {
 		return nil
 	}
 
+	// Rename the store first, so that a crash cannot leave half of it under a name that a later attempt would resume.
 	if subdir != dirReplaced {
 		if err := s.removeDir(dirReplaced); err != nil {
 			return err
@@ -100,11 +105,14 @@ func (s *StateSync) removeDir(subdir string) error {
 	return s.RemoveStore(s.path(dirReplaced))
 }
 
+// hasDir reports whether a subdirectory of the work directory may exist. It also returns true if that cannot be
+// determined.
 func (s *StateSync) hasDir(subdir string) bool {
 	_, err := os.Stat(s.path(subdir))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// renameDir renames a directory durably, by syncing both parent directories.
 func renameDir(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return fmt.Errorf("state sync: %w", err)
@@ -112,8 +120,8 @@ func renameDir(from, to string) error {
 	return durable.SyncDirs(filepath.Dir(to), filepath.Dir(from))
 }
 
-// checkReplacement returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound
-// to these checkpoints.
+// checkReplacement checks whether the imported store may replace a replica that has size entries: it must extend
+// bounds, and be longer. It returns [ErrSynced] if so, and never nil.
 func (s *StateSync) checkReplacement(size int64, bounds syncBounds) error {
 	st, err := s.OpenStore(s.path(dirImporting))
 	if err != nil {

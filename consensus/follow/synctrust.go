@@ -13,13 +13,14 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// newLightClient returns the client that verifies snapshots. It begins with the latest document that this node knows,
-// which a replica may have reached before the node itself.
+// newLightClient returns the light client that verifies snapshots. It advances the client to the latest federation
+// document that this node knows, which a replica may have reached before the node itself. With an earlier document, the
+// client would accept retired keys.
 func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, error) {
 	cfg := &a.follower.cfg
 	client := certificate.NewClient(a.Machine().Own)
 
-	// A document that the client refuses proves nothing, so it does not count as known.
+	// An adoption that the client rejects proves nothing, so the client stays at the last valid document.
 	err := fsm.WithView(cfg.Replica, followDocumentsWith(client))
 	if err != nil && !errors.Is(err, certificate.ErrAdoption) {
 		return nil, err
@@ -30,8 +31,8 @@ func (a *syncAttempt) newLightClient(ctx context.Context) (*certificate.Client, 
 	return client, cfg.prepareLightClient(ctx, client)
 }
 
-// prepareLightClient tells the light client of a mirror about the documents in all ledgers, and lets it ask for
-// vouchers.
+// prepareLightClient advances client through the federation documents in this region's ledger and in all mirrors, and
+// lets it fetch vouchers for this mirror.
 func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Client) error {
 	cfg := &m.parent.cfg
 	if err := fsm.WithView(cfg.Own, followDocumentsWith(client)); err != nil {
@@ -39,14 +40,15 @@ func (m *Mirror) prepareLightClient(ctx context.Context, client *certificate.Cli
 	}
 
 	for _, region := range cfg.Regions {
-		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
+		// Ignore errors. A mirror that is closed, damaged or forged must not block the state sync of another one.
 		_ = m.parent.Of(region).Read(followDocumentsWith(client))
 	}
 
 	return m.allowVouchers(ctx, client)
 }
 
-// allowVouchers calls [certificate.Client.ForVote] for this mirror.
+// allowVouchers lets client accept a certificate from before the last key change if enough regions vouch for its state;
+// see [certificate.Client.ForVote].
 func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
 	cfg := &m.parent.cfg
 	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
@@ -67,10 +69,10 @@ func (m *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) 
 	return nil
 }
 
-// reverifyCertificate verifies the certificate of a finished import. An import can take days and survives restarts, so
-// the node may have learned since its beginning that the keys were retired.
+// reverifyCertificate verifies the certificate of a finished import again, under the latest keys. An import can take
+// days and survives restarts, so the node may have learned since its start that the keys were retired.
 func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
-	// A voter that was offline trusts keys that its region may have retired long ago.
+	// Catch up first, because a voter that was offline trusts keys that its region may have retired long ago.
 	if await := a.follower.cfg.awaitOwnRegion; await != nil {
 		if err := await(ctx); err != nil {
 			return err
@@ -101,7 +103,8 @@ func (a *syncAttempt) reverifyCertificate(ctx context.Context) error {
 	return errors.Join(err, imported.Close())
 }
 
-// isInVoucherGrace reports whether a refused snapshot is still within [voucherGrace].
+// isInVoucherGrace reports whether a snapshot was rejected for a retired certificate, and the first such rejection was
+// less than [voucherGrace] ago. The first one starts that timer.
 func (f *Follower) isInVoucherGrace(rejection error) bool {
 	if !errors.Is(rejection, certificate.ErrRetired) {
 		return false
@@ -113,11 +116,11 @@ func (f *Follower) isInVoucherGrace(rejection error) bool {
 	return time.Since(f.retiredSince) < voucherGrace
 }
 
-// snapshotClaim is the claim of a peer whose snapshot the light client refuses.
+// snapshotClaim returns the claim that is recorded for a peer whose snapshot the light client rejects.
 func snapshotClaim() *claim { return newClaim(RefusedSnapshot, nil) }
 
-// blameSnapshots reports another region if most of its voters offer only snapshots that the light client refuses. If it
-// returns an error, Run must end with it.
+// blameSnapshots reports another region to OnRefused if most of its voters offer only snapshots that the light client
+// rejects. If it returns an error, Run must end with it.
 func (f *Follower) blameSnapshots() error {
 	peers := f.peers()
 	refused := &Refusal{
@@ -131,7 +134,7 @@ func (f *Follower) blameSnapshots() error {
 		return nil
 	}
 
-	// Missing vouchers prove nothing against the region.
+	// Missing vouchers prove nothing against the region, so do not report them as a forged snapshot.
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](f.snapshotTrustErr); ok {
 		refused.Code = RefusedUnproven
 		refused.Unverified = unvouched.State
@@ -142,7 +145,7 @@ func (f *Follower) blameSnapshots() error {
 	return f.cfg.OnRefused(refused)
 }
 
-// followDocumentsWith returns a function that lets a light client follow the documents in a view.
+// followDocumentsWith returns a function that advances client through the federation documents in a view.
 func followDocumentsWith(client *certificate.Client) func(*fsm.View) error {
 	return func(v *fsm.View) error { return client.FollowLedger(v.Documents()) }
 }

@@ -11,13 +11,14 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// filePosition is a place in the file of a snapshot.
+// filePosition is an offset in the file of a snapshot.
 type filePosition struct {
 	_      struct{} `cbor:",toarray"`
-	Size   int64    // entries that the snapshot covers, which names it
+	Size   int64    // number of entries that the snapshot covers, which identifies it
 	Offset int64    // in bytes
 }
 
+// check returns [ErrMalformed] if the size or the offset is out of range.
 func (p *filePosition) check() error {
 	if !inRange(p.Size, 0, merkle.SizeMax) || !inRange(p.Offset, 0, snapshot.BytesMax) {
 		return fmt.Errorf("%w: byte %d of a snapshot of %d entries", ErrMalformed, p.Offset, p.Size)
@@ -33,8 +34,10 @@ type filePart struct {
 	Data  []byte
 }
 
+// end returns the offset after the part's last byte.
 func (p *filePart) end() int64 { return p.At.Offset + int64(len(p.Data)) }
 
+// check returns [ErrMalformed] unless the part lies within a snapshot of permitted size.
 func (p *filePart) check() error {
 	if err := p.At.check(); err != nil {
 		return err
@@ -46,13 +49,15 @@ func (p *filePart) check() error {
 	return nil
 }
 
-// wireBatch is a [fsm.Batch] without its entries, which are the frame's. Each list of hashes is one byte string.
+// wireBatch is a [fsm.Batch] without its entries, which travel in the frame's Entries field. Each list of hashes is
+// concatenated into one byte string.
 type wireBatch struct {
 	_                   struct{} `cbor:",toarray"`
 	From                int64
 	Edge, Hashes, Proof []byte
 }
 
+// batchFrame returns the frame that carries b.
 func batchFrame(b *fsm.Batch) *frame {
 	return &frame{
 		Kind:    frameBatch,
@@ -63,7 +68,7 @@ func batchFrame(b *fsm.Batch) *frame {
 	}
 }
 
-// toBatch may be called after check.
+// toBatch returns the batch that a batch frame carries. The frame must have passed check.
 func (f *frame) toBatch() *fsm.Batch {
 	return &fsm.Batch{
 		From:    f.Batch.From,
@@ -74,7 +79,7 @@ func (f *frame) toBatch() *fsm.Batch {
 	}
 }
 
-// check leaves the content to the importer, which verifies it.
+// check returns [ErrMalformed] unless each list is a whole number of hashes. The importer verifies their content.
 func (b *wireBatch) check() error {
 	for _, list := range [][]byte{b.Edge, b.Hashes, b.Proof} {
 		if len(list)%tlog.HashSize != 0 {
@@ -84,6 +89,7 @@ func (b *wireBatch) check() error {
 	return nil
 }
 
+// joinHashes concatenates hashes.
 func joinHashes(hashes []merkle.Hash) []byte {
 	joined := make([]byte, 0, len(hashes)*tlog.HashSize)
 	for i := range hashes {
@@ -92,6 +98,7 @@ func joinHashes(hashes []merkle.Hash) []byte {
 	return joined
 }
 
+// splitHashes undoes joinHashes. The length of joined must be a multiple of the hash size.
 func splitHashes(joined []byte) (hashes []merkle.Hash) {
 	for h := range slices.Chunk(joined, tlog.HashSize) {
 		hashes = append(hashes, merkle.Hash(h))

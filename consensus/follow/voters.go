@@ -12,24 +12,26 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Inside a region, only the voters are trusted. While they are down or busy, a replica may follow another node, which
-// may leave out entries or add some that the region never committed. So the follower verifies the signatures of its
-// entries, leaves it when a voter answers or when it lacks entries that the region is known to have, and remembers it
-// until a voter has confirmed the ledger.
+// Inside a region, only the voters are trusted. While they are down or busy, a read replica may follow another read
+// replica, which may omit entries or add some that the region never committed. So the follower verifies the signatures
+// in that peer's entries, leaves it when a voter responds or when it withholds entries that the region is known to
+// have, and remembers it as a suspect until a voter has confirmed the ledger.
 
 const (
-	// voterProbeMin is the time until the follower tries the nearest voter while it follows another node. The time
+	// voterProbeMin is the delay before the follower probes the nearest voter while it follows a non-voter. The delay
 	// doubles after each attempt, because a region may have many more read replicas than its voters can serve.
 	voterProbeMin = 5 * time.Second
 	voterProbeMax = 2 * time.Minute
 )
 
+// isTrustedVoter reports whether p is a voter of this node's own region. A mirror trusts no peer.
 func (f *Follower) isTrustedVoter(p peer.ID) bool {
 	return !f.cfg.Foreign && slices.Contains(f.cfg.Voters(), p)
 }
 
-// followPreferringVoter follows a peer. If that is not a voter, it stops as soon as a voter answers, and returns the
-// voter.
+// followPreferringVoter follows p, like [Follower.followPeer]. If p is an untrusted read replica, it also probes the
+// nearest voter in the background. As soon as that responds, it stops following and returns the voter, to be followed
+// next.
 func (f *Follower) followPreferringVoter(ctx context.Context, p peer.ID) (voter peer.ID, err error) {
 	if f.cfg.Foreign || f.isTrustedVoter(p) {
 		return "", f.followPeer(ctx, p)
@@ -39,6 +41,7 @@ func (f *Follower) followPreferringVoter(ctx context.Context, p peer.ID) (voter 
 	var probe periodic.Task
 	failures := 0
 	probe.Start(voterProbeMin, func() time.Duration {
+		// v equals p if p has become a voter since the stream was opened.
 		if v := f.nearestVoter(); v != "" && (v == p || f.isServing(ctx, v)) {
 			voter = v
 			cancel()
@@ -55,7 +58,7 @@ func (f *Follower) followPreferringVoter(ctx context.Context, p peer.ID) (voter 
 	return voter, err
 }
 
-// nearestVoter returns the first voter among the peers. Only that one is tried, because others may need a new
+// nearestVoter returns the first voter among the peers, or "". Only that one is probed, because others may need a new
 // connection each time.
 func (f *Follower) nearestVoter() peer.ID {
 	for _, p := range f.peers() {
@@ -66,21 +69,22 @@ func (f *Follower) nearestVoter() peer.ID {
 	return ""
 }
 
+// isServing probes p, and reports whether it would serve the entries after the replica's.
 func (f *Follower) isServing(ctx context.Context, p peer.ID) bool {
 	fr, err := f.probePeer(ctx, p, f.Status().Size)
 	return err == nil && fr.Kind != frameRefusal
 }
 
-// Suspects returns the non-voters that sent entries since a voter last confirmed the ledger. If the ledger turns out to
-// be wrong, one of them has forged it.
+// Suspects returns the non-voters that have sent entries since a voter last confirmed the ledger. If the ledger turns
+// out to be wrong, one of them has forged it.
 func (f *Follower) Suspects() []peer.ID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Sorted(maps.Keys(f.suspects))
 }
 
-// Expect tells the follower that the region has at least this many entries, according to a certificate or the leader. A
-// peer that doesn't send them is left. It is safe for concurrent use.
+// Expect tells the follower that the region has at least size entries, according to a certificate or the leader. The
+// follower leaves a peer that withholds them. It is safe for concurrent use.
 func (f *Follower) Expect(size int64) {
 	for {
 		current := f.expectedSize.Load()
@@ -90,19 +94,19 @@ func (f *Follower) Expect(size int64) {
 	}
 }
 
-// progressMark describes since when the replica has fewer entries than the region, and how many it had at the last
-// check.
+// progressMark records when a wait began, and the size of the ledger that it applies to.
 type progressMark struct {
-	since time.Time // zero: it has all
+	since time.Time // zero if there is no wait
 	size  int64
 }
 
-// progressEntriesMin is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250
+// progressEntriesMin is how many entries a peer must send in each staleAfter while the replica is behind. A link of 250
 // kbit/s is ten times faster.
 const progressEntriesMin = 64
 
-// checkProgress returns an error if the replica lacks entries that the region is known to have, and the current peer
-// sends them too slowly.
+// checkProgress detects a peer that withholds entries. While the replica is behind the size from [Follower.Expect], it
+// measures the progress in windows of staleAfter. It returns a fault if a window brought fewer than progressEntriesMin
+// entries, and there is another peer to try.
 func (f *Follower) checkProgress() error {
 	expected := f.expectedSize.Load()
 	switch {
@@ -111,7 +115,7 @@ func (f *Follower) checkProgress() error {
 	case f.lagging.since.IsZero():
 		f.lagging = progressMark{time.Now(), f.pos.size}
 	case time.Since(f.lagging.since) < staleAfter || len(f.peers()) == 1:
-		// It is too early to judge, or there is no other peer.
+		// The window is still open, or there is no other peer.
 	case f.pos.size-f.lagging.size < progressEntriesMin:
 		return &peerFault{
 			reason: reasonStale,

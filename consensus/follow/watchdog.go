@@ -9,8 +9,9 @@ import (
 
 const watchdogIdle = time.Hour // or until the next frame
 
-// watchdog resets a stream if a frame takes too long. A frame only moves the deadline, and the timer follows when it
-// fires. That is much cheaper than a timer for each frame. It is safe for concurrent use.
+// watchdog resets a stream if reading or writing a frame takes too long. Each frame only moves the deadline, and the
+// timer catches up with it when it fires. That is much cheaper than a timer for each frame. It is safe for concurrent
+// use.
 type watchdog struct {
 	stream Stream
 	task   periodic.Task
@@ -29,7 +30,7 @@ func startWatchdog(stream Stream) *watchdog {
 
 func (w *watchdog) stop() { w.task.Stop() }
 
-// arm sets the deadline of the current frame.
+// arm starts a frame, and sets its deadline to limit from now.
 func (w *watchdog) arm(limit time.Duration) {
 	w.mu.Lock()
 	w.deadline = time.Now().Add(limit)
@@ -38,7 +39,8 @@ func (w *watchdog) arm(limit time.Duration) {
 	w.task.RunWithin(limit)
 }
 
-// postpone moves the deadline, but not further than limit from now.
+// postpone extends the deadline by earned, but to no later than limit from now. So a peer cannot save up time with a
+// fast start and then stall.
 func (w *watchdog) postpone(earned, limit time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -47,7 +49,7 @@ func (w *watchdog) postpone(earned, limit time.Duration) {
 	w.deadline = time.Now().Add(left)
 }
 
-// disarm ends the current frame, and reports whether the watchdog has left the stream open.
+// disarm ends the current frame and clears the deadline. It returns false if the watchdog has reset the stream.
 func (w *watchdog) disarm() (inTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -20,13 +20,13 @@ const (
 	requestBytesMax = 1 << 10
 	FrameBytesMax   = 1 << 20
 	FrameEntriesMax = 4096
-	// frameEntriesBytes is how much the server puts into a frame. A link of 250 kbit/s must transfer it before a
-	// timeout.
+	// frameEntriesBytes is the payload that the server puts into one frame. A link of 250 kbit/s must be able to
+	// transfer it before a timeout.
 	frameEntriesBytes  = 256 << 10
 	regionBytesMax     = 63
 	originBytesMax     = 2*64 + 20 // with a generation
 	frameHeadBytes     = 1 << 10   // upper bound for everything except entries and document
-	entryHeadBytes     = 5         // of its length
+	entryHeadBytes     = 5         // CBOR length prefix of an entry
 	refusalCodeMax     = 32
 	refusalDetailMax   = 512
 	ageMillisMax       = int64(365 * 24 * time.Hour / time.Millisecond)
@@ -34,7 +34,7 @@ const (
 	documentVersionMax = int64(1) << 53
 )
 
-// ageUnknown is the age of a replica that never had everything.
+// ageUnknown is the age of a replica that has never caught up.
 const ageUnknown = time.Duration(ageMillisMax) * time.Millisecond
 
 // ErrMalformed means that a request or a frame violates the protocol.
@@ -46,26 +46,28 @@ type request struct {
 	Body    cbor.RawMessage `cbor:"2,keyasint"`
 }
 
+// requestBody says what a follower wants from a stream.
 type requestBody struct {
 	Region     string `cbor:"1,keyasint"`
 	From       int64  `cbor:"2,keyasint"` // index of the first entry
 	EntriesMax int64  `cbor:"4,keyasint"` // 0: unlimited
-	// SealsFrom is the least size of the first seal. Followers count seals by themselves: a restored one has only some
-	// of them.
+	// SealsFrom is the minimum size of the first seal. It is not a seal number, because followers number their own
+	// seals: a restored one has only some of them.
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// DocumentDigest is the digest of the federation document that the follower has.
 	DocumentDigest []byte `cbor:"6,keyasint,omitempty"`
-	// PrefersSnapshot asks the server to answer as if it had pruned all that its latest snapshot replaces.
+	// PrefersSnapshot asks the server to respond as if it had pruned all entries that its latest snapshot replaces.
 	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
 
-	// Sparse lets the server leave out seals that follow each other closely; see sparse.go.
+	// Sparse lets the server omit seals that follow each other closely; see sparse.go.
 	Sparse bool `cbor:"10,keyasint,omitempty"`
 
-	// State sync asks for one of these instead of entries and seals.
+	// State sync requests one of these instead of entries and seals.
 	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
 	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
 }
 
+// check returns [ErrMalformed] if a field of the request is out of range.
 func (r *requestBody) check() error {
 	if len(r.Region) == 0 || len(r.Region) > regionBytesMax {
 		return fmt.Errorf("%w: region name must be 1 to %d bytes, got %d",
@@ -114,14 +116,15 @@ const (
 	refusedSnapshot  = "snapshot"  // the server has no snapshot
 )
 
-// frame is a message from the server, with the server's state when it was made.
+// frame is a message from the server. Every frame of a ledger stream also carries the server's status at the time when
+// it was built.
 type frame struct {
 	Kind       uint8     `cbor:"1,keyasint"`
-	Size       int64     `cbor:"2,keyasint"` // entries that the server has
-	Seals      int64     `cbor:"3,keyasint"` // seals that it has
-	TimeMillis int64     `cbor:"4,keyasint"` // log time of its last entry, Unix milliseconds; 0 without one
-	AgeMillis  int64     `cbor:"5,keyasint"` // how old the server's knowledge of its region is
-	First      int64     `cbor:"6,keyasint,omitempty"`
+	Size       int64     `cbor:"2,keyasint"`           // entries that the server has
+	Seals      int64     `cbor:"3,keyasint"`           // seals that it has
+	TimeMillis int64     `cbor:"4,keyasint"`           // log time of its last entry, Unix milliseconds; 0 without one
+	AgeMillis  int64     `cbor:"5,keyasint"`           // staleness of the server's copy of the ledger
+	First      int64     `cbor:"6,keyasint,omitempty"` // index of the first entry
 	Entries    [][]byte  `cbor:"7,keyasint,omitempty"`
 	Seal       *wireSeal `cbor:"8,keyasint,omitempty"`
 	Code       string    `cbor:"9,keyasint,omitempty"`
@@ -134,7 +137,7 @@ type frame struct {
 	DocumentFrom int64  `cbor:"12,keyasint,omitempty"` // position of the part
 	DocumentSize int64  `cbor:"13,keyasint,omitempty"` // total size
 
-	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that made the entry.
+	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that created the last entry.
 	AheadMillis int64 `cbor:"14,keyasint,omitempty"`
 
 	Compressed  []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: zstd of their CBOR
@@ -160,8 +163,8 @@ func (f *frame) EncodedBytesMost() int {
 	return n
 }
 
-// wireSeal is a seal with its hashes as byte strings. Their lengths are checked, because CBOR truncates or pads Go
-// arrays silently.
+// wireSeal is a seal with its hashes as slices, so that their lengths can be checked. The CBOR decoder silently
+// truncates or pads Go arrays.
 type wireSeal struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64
@@ -181,7 +184,7 @@ func newWireSeal(s *entry.Seal) *wireSeal {
 	}
 }
 
-// toSeal may be called after check.
+// toSeal converts w to a seal. w must have passed check, because a short hash would panic.
 func (w *wireSeal) toSeal() *entry.Seal {
 	return &entry.Seal{
 		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
@@ -189,6 +192,7 @@ func (w *wireSeal) toSeal() *entry.Seal {
 	}
 }
 
+// check returns [ErrMalformed] if a number is out of range, or if a hash or the origin line has an invalid length.
 func (w *wireSeal) check() error {
 	switch {
 	case !inRange(w.Number, 0, merkle.SizeMax-1),
@@ -205,9 +209,10 @@ func (w *wireSeal) check() error {
 	return nil
 }
 
+// inRange reports whether low <= n <= high.
 func inRange(n, low, high int64) bool { return low <= n && n <= high }
 
-// check validates a frame by itself. The follower checks whether it is in order.
+// check returns [ErrMalformed] if the frame is invalid in itself. Whether it is in order is checked by the follower.
 func (f *frame) check() error {
 	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
@@ -283,6 +288,7 @@ func (f *frame) fieldsMatchKind() bool {
 	return ledgerOK && refusalOK && partOK && batchOK
 }
 
+// checkEntries checks the number, indexes and lengths of the entries in an entries frame.
 func (f *frame) checkEntries() error {
 	if len(f.Entries) > FrameEntriesMax {
 		return fmt.Errorf("%w: %d entries in a frame (limit %d)", ErrMalformed, len(f.Entries), FrameEntriesMax)
@@ -302,6 +308,7 @@ func (f *frame) checkEntries() error {
 	return nil
 }
 
+// readFrame reads one frame from r, decompresses it and validates it.
 func readFrame(r io.Reader) (*frame, error) {
 	var f frame
 	if err := p2p.ReadMessage(r, FrameBytesMax, &f); err != nil {
@@ -310,6 +317,7 @@ func readFrame(r io.Reader) (*frame, error) {
 	return &f, f.decompressAndCheck()
 }
 
+// writeRequest writes b to w as a request of the current version.
 func writeRequest(w io.Writer, b *requestBody) error {
 	body, err := p2p.Marshal(b)
 	if err != nil {
@@ -318,7 +326,7 @@ func writeRequest(w io.Writer, b *requestBody) error {
 	return p2p.WriteMessage(w, requestBytesMax, &request{Version: requestVersion, Body: body})
 }
 
-// readRequest reads a request. The error is a *refusal if the follower should learn the reason.
+// readRequest reads and validates a request. The error is a [*refusalError] if the follower should be told the reason.
 func readRequest(r io.Reader) (*requestBody, error) {
 	var req request
 	if err := p2p.ReadMessage(r, requestBytesMax, &req); err != nil {
