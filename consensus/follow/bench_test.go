@@ -27,7 +27,7 @@ func BenchmarkCatchUp(b *testing.B) {
 	rounds := 0
 	for b.Loop() {
 		rounds++
-		o := pebbleOrigin(b, fed)
+		o := newPebbleOrigin(b, fed)
 		var last []fsm.Receipt
 		for n := range proofs / batch {
 			raw := make([][]byte, batch)
@@ -40,7 +40,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			}
 
 			began := time.Now()
-			last = commit(b, o, raw)
+			last = commitProofs(b, o, raw)
 			if (n+1)*batch%sealEvery == 0 {
 				o.seal()
 			}
@@ -58,8 +58,8 @@ func BenchmarkCatchUp(b *testing.B) {
 	b.ReportMetric(committing.Seconds()/following.Seconds(), "followed/committed")
 }
 
-// commit decodes, verifies and applies proofs. All must be accepted.
-func commit(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
+// commitProofs decodes, verifies and applies proofs. All must be accepted.
+func commitProofs(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
 	envelopes := make([]*pci.Envelope, len(raw))
 	canonical := make([][]byte, len(raw))
 	for i, r := range raw {
@@ -84,19 +84,19 @@ func commit(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
 	return receipts
 }
 
-func pebbleOrigin(b *testing.B, fed *fsmtest.Federation) *origin {
-	st, err := pebblestore.Open(b.TempDir(), pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
+func newPebbleOrigin(b *testing.B, fed *fsmtest.Federation) *origin {
+	st, err := pebblestore.Open(b.TempDir(), pebblestore.Options{Series: fsm.Series(), Logger: discardLogger()})
 	if err != nil {
 		b.Fatal(err)
 	}
 
 	o := &origin{t: b, fed: fed, region: "a", st: st, feed: NewFeed(0), now: logStart}
-	if o.m, err = fsm.Open(st, fsm.Config{Region: "a"}); err != nil {
+	if o.machine, err = fsm.Open(st, fsm.Config{Region: "a"}); err != nil {
 		b.Fatal(err)
 	}
 
 	b.Cleanup(func() {
-		if err := errors.Join(o.m.Close(), st.Close()); err != nil {
+		if err := errors.Join(o.machine.Close(), st.Close()); err != nil {
 			b.Error(err)
 		}
 	})
@@ -110,22 +110,22 @@ func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 	dir := b.TempDir()
 	ctx, cancel := context.WithCancel(context.Background())
 	n := newMesh(ctx)
-	n.add("v1", serves(o.server()))
+	n.add("v1", handlerFor(o.server()))
 	cfg := mirrorsConfig(namedHost{id: "follower"})
 	cfg.Regions, cfg.Peers, cfg.openStream = []string{"a"}, func(string) []peer.ID { return n.list() }, n.open
 	cfg.Open = func(region string) (MirrorReplica, error) {
-		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
+		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: discardLogger()})
 		if err != nil {
 			return nil, err
 		}
-		return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
+		return OpenMirror(st, fsm.Config{Region: region, Document: documentLookup(fed.Document)})
 	}
 
 	cfg.Discard = func(string) error { return errors.New("not here") }
 	s := NewMirrors(cfg)
 	for c := s.Of("a"); ; {
 		changed := c.feed.Changed()
-		if seal := c.Status().Seal; seal != nil && seal.Size == o.m.Size() {
+		if seal := c.Status().Seal; seal != nil && seal.Size == o.machine.Size() {
 			break
 		}
 		<-changed

@@ -22,10 +22,10 @@ func compressedFrame(t testing.TB, entries [][]byte) *frame {
 	return fr.wireForm()
 }
 
-func TestEntriesTravelCompressed(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
+func TestCompression_ShrinksEntriesOnWire(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		o := newOrigin(t, openFed(), "a").grow(63)
-		n.add("a1", serves(o.server()))
+		n.add("a1", handlerFor(o.server()))
 		stream, _ := n.open(t.Context(), "a1")
 		if err := writeRequest(stream, &requestBody{Region: "a"}); err != nil {
 			t.Fatal(err)
@@ -51,10 +51,10 @@ func TestEntriesTravelCompressed(t *testing.T) {
 	})
 }
 
-func TestBadCompressedFrames(t *testing.T) {
-	both := compressedFrame(t, repeat(8))
-	both.Entries = repeat(8)
-	short := compressedFrame(t, repeat(8))
+func TestCompression_RejectsMalformedFrames(t *testing.T) {
+	both := compressedFrame(t, dummyEntries(8))
+	both.Entries = dummyEntries(8)
+	short := compressedFrame(t, dummyEntries(8))
 	short.Compressed = short.Compressed[:3]
 	huge := slices.Repeat([][]byte{make([]byte, merkle.EntryBytesMax)}, FrameBytesMax/merkle.EntryBytesMax+4)
 
@@ -62,16 +62,16 @@ func TestBadCompressedFrames(t *testing.T) {
 		"also plain":       both,
 		"cut short":        short,
 		"too many bytes":   compressedFrame(t, huge),
-		"too many entries": compressedFrame(t, repeat(FrameEntriesMax+1)),
+		"too many entries": compressedFrame(t, dummyEntries(FrameEntriesMax+1)),
 	} {
-		if _, err := readFrame(bytes.NewReader(encoded(t, fr))); !errors.Is(err, ErrMalformed) {
+		if _, err := readFrame(bytes.NewReader(mustEncode(t, fr))); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %v, want ErrMalformed", name, err)
 		}
 	}
 }
 
 // A zstd stream need not declare its size, and may consist of many parts that are each within the limit.
-func TestCompressionBombTakesLittleMemory(t *testing.T) {
+func TestCompression_BoundsMemoryForBomb(t *testing.T) {
 	zeros := func(size int) []byte {
 		var out bytes.Buffer
 		w, err := newCompressor()

@@ -15,30 +15,12 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-// adopt changes the origin's document and puts the new version in force.
-func (o *origin) adopt(change func(*federation.Document)) *origin {
-	o.t.Helper()
-	next := o.fed.Next(change)
-	proof := o.fed.Operator(o.region, o.now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
-		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d", next.Document.Version)).Seed()
-	})
-	if r := o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !r.Accepted() {
-		o.t.Fatalf("adoption: %v %s", r.Code, r.Reason)
-	}
-
-	o.fed = next
-	o.agent.Follow(next.Document)
-	return o
-}
-
-// long makes a document larger than one frame.
-func long(d *federation.Document) {
+// enlargeDocument makes a document larger than one frame.
+func enlargeDocument(d *federation.Document) {
 	d.Constitution.Labels = map[string][]string{}
 	for i := range constitution.LabelsMax {
 		var patterns []string
@@ -49,10 +31,8 @@ func long(d *federation.Document) {
 	}
 }
 
-func oneRegion() *fsmtest.Federation { return fsmtest.New(1, 1, fsmtest.OpenRegistration) }
-
-// replicaOwning returns an empty replica that has this document.
-func replicaOwning(t testing.TB, own *federation.Document) *fsm.Machine {
+// newReplicaWithDocument returns an empty replica that has this document.
+func newReplicaWithDocument(t testing.TB, own *federation.Document) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: own})
 	if err != nil {
@@ -63,35 +43,35 @@ func replicaOwning(t testing.TB, own *federation.Document) *fsm.Machine {
 }
 
 // Followers must reach the same state across changes of the document. They may start with any version, at any entry.
-func TestFollowersGoThroughAdoptions(t *testing.T) {
-	first := oneRegion()
+func TestFollower_ReplaysDocumentAdoptions(t *testing.T) {
+	first := singleRegionFed()
 	for _, own := range []int{1, 2, 3} {
 		t.Run(fmt.Sprintf("given version %d", own), func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *mesh) {
+			runInMesh(t, func(t *testing.T, n *mesh) {
 				versions := map[int]*federation.Document{1: first.Document}
 				o := newOrigin(t, first, "a").grow(20)
 				o.adopt(fsmtest.Stricter).grow(5).seal()
 				versions[2] = o.fed.Document
-				o.adopt(long)
+				o.adopt(enlargeDocument)
 				versions[3] = o.fed.Document
 				if size := len(o.fed.Document.Canonical()); size <= 2*documentPartBytes {
 					t.Fatalf("a document of %d bytes goes in one frame: the test does not test", size)
 				}
 
 				o.grow(5)
-				n.add("v1", serves(o.server()))
-				r := startWith(t, replicaOwning(t, versions[own]), n)
-				pass(time.Second)
-				sameAs(t, o, r.replica)
+				n.add("v1", handlerFor(o.server()))
+				r := startFollowerWith(t, newReplicaWithDocument(t, versions[own]), n)
+				advanceClock(time.Second)
+				wantSameLedger(t, o, r.replica)
 				o.adopt(func(d *federation.Document) { d.Constitution.Rules = nil }).grow(3).seal()
-				pass(time.Second)
-				sameAs(t, o, r.replica)
-				if d := r.replica.ActiveDocument(); d.Version != 4 || r.f.Status().Diverged != "" || n.opened("v1") != 1 {
-					t.Fatalf("version %d is in force after %d streams: %+v", d.Version, n.opened("v1"), r.f.Status())
+				advanceClock(time.Second)
+				wantSameLedger(t, o, r.replica)
+				if d := r.replica.ActiveDocument(); d.Version != 4 || r.follower.Status().Diverged != "" || n.streamsOpened("v1") != 1 {
+					t.Fatalf("version %d is active after %d streams: %+v", d.Version, n.streamsOpened("v1"), r.follower.Status())
 				}
 
 				_ = r.stop()
-				if held := versions[own].Digest(); !bytes.Equal(r.f.newRequest().DocumentDigest, held[:]) {
+				if held := versions[own].Digest(); !bytes.Equal(r.follower.newRequest().DocumentDigest, held[:]) {
 					t.Fatal("the follower does not say which document it has")
 				}
 			})
@@ -99,20 +79,20 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 	}
 }
 
-// A replica must refuse the offered document if its own document is never in force in the ledger.
-func TestFollowerOfAnotherDocument(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		first := oneRegion()
+// A replica must refuse the offered document if its own document is never active in the ledger.
+func TestFollower_RejectsUntrustedDocument(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		first := singleRegionFed()
 		o := newOrigin(t, first, "a").grow(5)
-		at := o.m.Size()
+		at := o.machine.Size()
 		o.adopt(fsmtest.Stricter).grow(5)
-		n.add("v1", serves(o.server()))
+		n.add("v1", handlerFor(o.server()))
 		n.add("v2", nil)
 		n.add("v3", nil)
 		other := first.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.5 })
-		r := startWith(t, replicaOwning(t, other.Document), n)
-		pass(time.Minute)
-		if s := r.f.Status(); r.replica.Size() != at || !strings.Contains(s.Refused, documents.ErrUntrusted.Error()) || s.Diverged != "" {
+		r := startFollowerWith(t, newReplicaWithDocument(t, other.Document), n)
+		advanceClock(time.Minute)
+		if s := r.follower.Status(); r.replica.Size() != at || !strings.Contains(s.Refused, documents.ErrUntrusted.Error()) || s.Diverged != "" {
 			t.Fatalf("%d entries were taken, %d were right: %+v", r.replica.Size(), at, s)
 		}
 		_ = r.stop()
@@ -120,10 +100,10 @@ func TestFollowerOfAnotherDocument(t *testing.T) {
 }
 
 // A follower must detect each forgery of a document and ask the next peer.
-func TestPeersThatCheatWithDocuments(t *testing.T) {
+func TestFollower_RejectsForgedDocumentFrames(t *testing.T) {
 	for _, c := range []struct {
 		name, reason string
-		tell         func(f *frame, parts int, out io.Writer) (forward, told bool)
+		tell         func(f *frame, parts int, out io.Writer) (forward, tampered bool)
 	}{
 		{"none is sent", reasonEntry, func(*frame, int, io.Writer) (bool, bool) { return false, true }},
 		{
@@ -155,39 +135,39 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *mesh) {
-				first := oneRegion()
+			runInMesh(t, func(t *testing.T, n *mesh) {
+				first := singleRegionFed()
 				o := newOrigin(t, first, "a").grow(5)
-				at := o.m.Size()
-				o.adopt(long).grow(5)
-				told, parts := 0, 0
-				n.add("liar", relay(serves(o.server()), func(f *frame, out io.Writer) bool {
+				at := o.machine.Size()
+				o.adopt(enlargeDocument).grow(5)
+				tampered, parts := 0, 0
+				n.add("liar", relay(handlerFor(o.server()), func(f *frame, out io.Writer) bool {
 					if f.Kind != frameDocument || f.Size <= at || f.DocumentSize < 2*documentPartBytes {
 						return true
 					}
 					parts++
 					forward, lied := c.tell(f, parts, out)
 					if lied {
-						told++
+						tampered++
 					}
 					return forward
 				}))
 
 				n.add("honest", nil)
-				r := startWith(t, replicaOwning(t, first.Document), n)
-				pass(time.Second)
-				if told == 0 {
+				r := startFollowerWith(t, newReplicaWithDocument(t, first.Document), n)
+				advanceClock(time.Second)
+				if tampered == 0 {
 					t.Fatal("no lie was told")
 				}
-				if got := metricstest.Count(t, r.f.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
+				if got := metricstest.Count(t, r.follower.metrics.peersLeft.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.follower.Status().Diverged != "" {
 					t.Fatalf("the liar was left %v times for %q, with %d of %d entries: %+v",
-						got, c.reason, r.replica.Size(), at, r.f.Status())
+						got, c.reason, r.replica.Size(), at, r.follower.Status())
 				}
 
-				n.add("honest", serves(o.server()))
-				pass(time.Minute)
+				n.add("honest", handlerFor(o.server()))
+				advanceClock(time.Minute)
 				synctest.Wait()
-				sameAs(t, o, r.replica)
+				wantSameLedger(t, o, r.replica)
 				_ = r.stop()
 			})
 		})

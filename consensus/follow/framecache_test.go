@@ -8,13 +8,13 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// TestForgedFramesAreNotCached gives each byte of a cached frame every other value. There are far more forgeries than
-// slots, so some forgeries get the same slot as the genuine frame.
-func TestForgedFramesAreNotCached(t *testing.T) {
+// TestFrameCache_NeverConfusesForgedFrames gives each byte of a cached frame every other value. There are far more
+// forgeries than slots, so some forgeries get the same slot as the genuine frame.
+func TestFrameCache_NeverConfusesForgedFrames(t *testing.T) {
 	var cache FrameCache
-	genuine := encoded(t, &goodFrames()[0])
+	genuine := mustEncode(t, &validFrames()[0])
 
-	forgeries := [][]byte{encoded(t, nil)}
+	forgeries := [][]byte{mustEncode(t, nil)}
 	for at := range genuine {
 		for value := range 256 {
 			forged := bytes.Clone(genuine)
@@ -39,10 +39,11 @@ func TestForgedFramesAreNotCached(t *testing.T) {
 	}
 }
 
-// TestACachedFrameIsStillVerified sends forged signatures to followers that trust their peer, and to others.
-func TestACachedFrameIsStillVerified(t *testing.T) {
+// TestFrameCache_SeparatesVerifiedAndUnverifiedResults sends forged signatures to followers that trust their peer, and
+// to others.
+func TestFrameCache_SeparatesVerifiedAndUnverifiedResults(t *testing.T) {
 	var cache FrameCache
-	sent := encoded(t, &goodFrames()[0])
+	sent := mustEncode(t, &validFrames()[0])
 
 	calls := 0
 	open := func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {

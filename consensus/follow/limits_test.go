@@ -11,15 +11,16 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestPausedMirror checks that a paused mirror does not grow, can still be read, and catches up afterward.
-func TestPausedMirror(t *testing.T) {
+// TestMirror_StaysReadableWhilePaused checks that a paused mirror does not grow, can still be read, and catches up
+// afterward.
+func TestMirror_StaysReadableWhilePaused(t *testing.T) {
 	for _, standby := range []bool{false, true} {
-		bubble(t, func(t *testing.T, n *mesh) {
-			o := presentOrigin(t, openFed()).grow(20).seal()
-			n.add("a1", serves(o.server()))
+		runInMesh(t, func(t *testing.T, n *mesh) {
+			o := newOriginNow(t, openFed()).grow(20).seal()
+			n.add("a1", handlerFor(o.server()))
 			size := func() int64 { return int64(len(o.entries())) }
 			var full atomic.Bool
-			s := startMirrors(t, newDisks(openFed()), &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
+			s := startMirrors(t, newMirrorStores(openFed()), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 				c.Standby, c.LocalVoters, c.Certified = standby, func() []peer.ID { return nil }, func(string) int64 { return size() }
 				c.Pause = func(string) string {
 					if full.Load() {
@@ -66,12 +67,13 @@ func TestPausedMirror(t *testing.T) {
 	}
 }
 
-// TestDamagedMirrorMakesRoom checks that a damaged mirror is discarded while mirrors are paused for lack of disk space.
-func TestDamagedMirrorMakesRoom(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		d := newDisks(openFed())
+// TestMirror_DiscardsDamagedStoreWhilePaused checks that a damaged mirror is discarded while mirrors are paused for
+// lack of disk space.
+func TestMirror_DiscardsDamagedStoreWhilePaused(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		d := newMirrorStores(openFed())
 		d.openErr["a"] = ErrMirrorUnusable
-		s := startMirrors(t, d, &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
+		s := startMirrors(t, d, &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 			c.Pause = func(string) string {
 				if _, discarded := d.count("a"); discarded > 0 {
 					return ""

@@ -1,7 +1,9 @@
 package follow
 
 import (
+	"context"
 	"errors"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -18,9 +20,9 @@ import (
 func (v *syncingVoter) importThenChangeKeys() *testregion.Region {
 	v.t.Helper()
 	own := testregion.New(v.t, v.origin.fed, "b")
-	v.own.m = own.Machine
+	v.own.machine = own.Machine
 
-	v.origin.age().prune()
+	v.origin.advanceHorizon().prune()
 	v.start(time.Minute)
 	v.wantVerified("after the import", 1)
 	v.stop()
@@ -29,8 +31,8 @@ func (v *syncingVoter) importThenChangeKeys() *testregion.Region {
 	return own
 }
 
-// allVouch returns the vouchers of both regions of a federation, for the seals from a size on.
-func allVouch(fed *fsmtest.Federation, from int64) certificate.FetchVouchers {
+// vouchersFromAll returns the vouchers of both regions of a federation, for the seals from a size on.
+func vouchersFromAll(fed *fsmtest.Federation, from int64) certificate.FetchVouchers {
 	return func(_ int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		if point.Size < from {
 			return
@@ -53,19 +55,19 @@ func (v *syncingVoter) wantVerified(when string, versions ...int64) fsm.Verifica
 	return list
 }
 
-func TestAnImportedMirrorIsVerifiedAfterEachChangeOfKeys(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+func TestVerifier_VerifiesAfterEachKeyChange(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 		own := v.importThenChangeKeys()
 
 		mirror := v.start(voucherGrace - time.Second)
-		if told := v.told.told(); len(told) > 0 {
-			t.Errorf("got the alarm %+v within the grace period", told[0])
+		if alarms := v.recorder.refusals(); len(alarms) > 0 {
+			t.Errorf("got the alarm %+v within the grace period", alarms[0])
 		}
 
-		pass(verifyRetryMax)
+		advanceClock(verifyRetryMax)
 		v.wantVerified("without vouchers", 1)
-		if told := v.told.told(); len(told) == 0 || told[0].Code != RefusedUnproven {
-			t.Errorf("got the alarms %+v, want %q", told, RefusedUnproven)
+		if alarms := v.recorder.refusals(); len(alarms) == 0 || alarms[0].Code != RefusedUnproven {
+			t.Errorf("got the alarms %+v, want %q", alarms, RefusedUnproven)
 		}
 		if st := mirror.Status(); st.Unverified != checkpoint.StateIDOf(st.Seal.Checkpoint()) {
 			t.Errorf("the status names the unverified state %q, want that of the latest certificate", st.Unverified)
@@ -74,28 +76,28 @@ func TestAnImportedMirrorIsVerifiedAfterEachChangeOfKeys(t *testing.T) {
 
 		// The others can vouch only for a seal after the certificate.
 		o.grow(1).apply(fsm.EncodeSeal())
-		v.vouchers = allVouch(own.Fed, o.m.Size())
+		v.vouchers = vouchersFromAll(own.Fed, o.machine.Size())
 		v.start(time.Minute)
-		if list := v.wantVerified("with vouchers", 1, 2); list[1].Size != o.m.Size() {
-			t.Errorf("the verification covers the seals from %d entries on, want from %d", list[1].Size, o.m.Size())
+		if list := v.wantVerified("with vouchers", 1, 2); list[1].Size != o.machine.Size() {
+			t.Errorf("the verification covers the seals from %d entries on, want from %d", list[1].Size, o.machine.Size())
 		}
 		v.stop()
 
 		own.AdoptNewKeys("b")
-		v.vouchers = allVouch(own.Fed, 0)
+		v.vouchers = vouchersFromAll(own.Fed, 0)
 		v.start(time.Minute, func(cfg *MirrorsConfig) {
 			cfg.Standby = true
 			cfg.LocalVoters = v.mesh.list
 		})
-		pass(standbyInterval)
+		advanceClock(standbyInterval)
 		v.wantVerified("as a standby", 2, 3)
 	})
 }
 
-func TestALaggingVoterRecordsNoVerification(t *testing.T) {
-	withVoter(t, func(_ *testing.T, _ *agingOrigin, v *syncingVoter) {
+func TestVerifier_RecordsNothingOnLaggingVoter(t *testing.T) {
+	runWithVoter(t, func(_ *testing.T, _ *agingOrigin, v *syncingVoter) {
 		own := v.importThenChangeKeys()
-		v.vouchers = allVouch(own.Fed, 0)
+		v.vouchers = vouchersFromAll(own.Fed, 0)
 
 		v.awaitOwn = func() error { return errors.New("no leader") }
 		v.start(time.Minute)
@@ -108,5 +110,82 @@ func TestALaggingVoterRecordsNoVerification(t *testing.T) {
 		}
 		v.start(time.Minute)
 		v.wantVerified("after the leader has shown later keys", 1)
+	})
+}
+
+func TestVerifier_ExistsOnlyForImportedStore(t *testing.T) {
+	r := testregion.NewShortHistory(t, "a")
+	r.CertifiedDay(1)
+	imported := &storedMirror{Stored: fsm.Stored{Machine: testregion.Imported(t, "a", r.Machine)}}
+
+	for name, c := range map[string]struct {
+		replica MirrorReplica
+		want    bool
+	}{
+		"an imported store":                           {imported, true},
+		"a replayed store":                            {&storedMirror{Stored: fsm.Stored{Machine: r.Machine}}, false},
+		"a replica that cannot record a verification": {struct{ MirrorReplica }{imported}, false},
+	} {
+		if got := new(Mirror).newVerifier(c.replica) != nil; got != c.want {
+			t.Errorf("%s: has a verifier is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
+	r := testregion.NewShortHistory(t, "a")
+	certified := r.CertifiedDay(1).Size
+	own := testregion.New(t, r.Fed, "b")
+	own.AdoptNewKeys("b")
+
+	var asked []int64
+	vouch := vouchersFromAll(own.Fed, math.MaxInt64)
+	cfg := MirrorsConfig{Own: own.Machine, OwnRegion: "b"}
+	cfg.Vouchers = func(_ context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+		asked = append(asked, point.Size)
+		vouch(version, point, take)
+	}
+	v := &stateVerifier{
+		mirror:  &Mirror{region: "a", parent: &Mirrors{cfg: cfg}},
+		replica: &storedMirror{Stored: fsm.Stored{Machine: r.Machine}},
+	}
+	wantAsked := func(want ...int64) {
+		t.Helper()
+		asked = nil
+		if _, err := v.verifySeal(t.Context(), own.Document()); !errors.Is(err, certificate.ErrRetired) || !slices.Equal(asked, want) {
+			t.Errorf("without vouchers: got %v after asking for the sizes %d, want ErrRetired after %d", err, asked, want)
+		}
+	}
+
+	wantAsked(certified)
+	r.Accept(r.Fed.Operator("a", r.Now).Register("a", r.Fed.Agent("alice", r.Now)))
+	last := r.Seal().Size
+	wantAsked(certified, last)
+
+	vouch = vouchersFromAll(own.Fed, last)
+	if size, err := v.verifySeal(t.Context(), own.Document()); size != last || err != nil {
+		t.Errorf("with vouchers for only the last seal: got size %d and %v, want %d", size, err, last)
+	}
+}
+
+func TestVerifier_RaisesNoAlarmWhenCanceled(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		v.importThenChangeKeys()
+		mirror := v.start(time.Second)
+		v.stop()
+
+		replica, err := mirror.parent.cfg.Open("a")
+		check.NoError(t, err)
+		defer replica.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		stopping := mirror.newVerifier(replica)
+
+		stopping.poll(ctx)
+		advanceClock(voucherGrace)
+		cancel()
+		stopping.poll(ctx)
+		if alarms := v.recorder.refusals(); len(alarms) > 0 {
+			t.Errorf("a canceled request for vouchers raises the alarm %+v, want none", alarms[0])
+		}
 	})
 }

@@ -26,7 +26,7 @@ func (r timedReplica) ApplyParsed(_ []*entry.Entry, entries [][]byte) error {
 	return nil
 }
 
-func TestNoRegionStopsAnother(t *testing.T) {
+func TestPace_LimitsOnlyUnderFlood(t *testing.T) {
 	for name, c := range map[string]struct {
 		entries, bytes int // of each frame, and of each entry
 		each, between  time.Duration
@@ -40,27 +40,28 @@ func TestNoRegionStopsAnother(t *testing.T) {
 		"a flood of costly entries":    {entries: 10, each: 8 * time.Millisecond, want: paceMin},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			copies := &Mirrors{limiter: newReplayLimiter(2)}
-			replica := limitedReplica{timedReplica{each: c.each}, "b", copies.limiter}
+			mirrors := &Mirrors{limiter: newReplayLimiter(2)}
+			replica := limitedReplica{timedReplica{each: c.each}, "b", mirrors.limiter}
 			entries := slices.Repeat([][]byte{make([]byte, c.bytes)}, c.entries)
 			for range 100 {
 				_ = replica.ApplyParsed(nil, entries)
 				<-time.After(c.between)
 			}
-			if got := int(copies.Pace()); got != c.want {
+			if got := int(mirrors.Pace()); got != c.want {
 				t.Errorf("%s: the pace is %d, want %d", name, got, c.want)
 			}
 
 			<-time.After(5 * pacePeriod)
-			if got := copies.Pace(); got != 0 {
+			if got := mirrors.Pace(); got != 0 {
 				t.Errorf("%s: the pace is still %.0f after the load, want no limit", name, got)
 			}
 		})
 	}
 }
 
-// TestMirrorsKeepUpUnderOverload offers load for five minutes to regions that each execute 1,000 entries a second.
-func TestMirrorsKeepUpUnderOverload(t *testing.T) {
+// TestPace_KeepsMirrorsCaughtUpUnderOverload offers load for five minutes to regions that each execute 1,000 entries a
+// second.
+func TestPace_KeepsMirrorsCaughtUpUnderOverload(t *testing.T) {
 	const speed, seconds = 1000, 300
 	for name, offered := range map[string][]float64{
 		"four regions":  {700, 700, 700, 700},
@@ -75,10 +76,10 @@ func TestMirrorsKeepUpUnderOverload(t *testing.T) {
 			var running sync.WaitGroup
 
 			for own, rate := range offered {
-				copies := &Mirrors{limiter: newReplayLimiter(2)}
+				mirrors := &Mirrors{limiter: newReplayLimiter(2)}
 				running.Go(func() {
 					for periodic.Sleep(ctx, time.Second/4) == nil {
-						allowed := min(rate, cmp.Or(copies.Pace(), rate))
+						allowed := min(rate, cmp.Or(mirrors.Pace(), rate))
 						sizes[own].Add(int64(allowed / 4))
 					}
 				})
@@ -87,7 +88,7 @@ func TestMirrorsKeepUpUnderOverload(t *testing.T) {
 					if other == own {
 						continue
 					}
-					replica := limitedReplica{timedReplica{each: time.Second / speed}, fmt.Sprint(other), copies.limiter}
+					replica := limitedReplica{timedReplica{each: time.Second / speed}, fmt.Sprint(other), mirrors.limiter}
 					running.Go(func() {
 						lag := executeUntilDone(ctx, replica, &sizes[other])
 						if lag > 3*speed {

@@ -39,10 +39,10 @@ func wantHalted(t *testing.T, c *Mirror) {
 	}
 }
 
-func TestAPanicStopsOnlyItsMirror(t *testing.T) {
+func TestPanic_HaltsOnlyItsMirror(t *testing.T) {
 	// Each case makes the mirror of region a call hit, which panics while the bug exists.
-	for name, plant := range map[string]func(cfg *MirrorsConfig, d *disks, hit func()){
-		"executing": func(cfg *MirrorsConfig, d *disks, hit func()) {
+	for name, plant := range map[string]func(cfg *MirrorsConfig, d *mirrorStores, hit func()){
+		"executing": func(cfg *MirrorsConfig, d *mirrorStores, hit func()) {
 			cfg.Open = func(region string) (MirrorReplica, error) {
 				replica, err := d.open(region)
 				if err != nil || region != "a" {
@@ -52,7 +52,7 @@ func TestAPanicStopsOnlyItsMirror(t *testing.T) {
 				return OpenMirror(st, replica.(*storedMirror).cfg)
 			}
 		},
-		"parsing": func(cfg *MirrorsConfig, _ *disks, hit func()) {
+		"parsing": func(cfg *MirrorsConfig, _ *mirrorStores, hit func()) {
 			cfg.OpenEntries = func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 				if strings.Contains(string(entries[0]), `"region":"a","time"`) {
 					hit()
@@ -60,7 +60,7 @@ func TestAPanicStopsOnlyItsMirror(t *testing.T) {
 				return ParseEntries(entries, verify)
 			}
 		},
-		"opening": func(cfg *MirrorsConfig, d *disks, hit func()) {
+		"opening": func(cfg *MirrorsConfig, d *mirrorStores, hit func()) {
 			cfg.Open = func(region string) (MirrorReplica, error) {
 				if region == "a" {
 					hit()
@@ -71,34 +71,34 @@ func TestAPanicStopsOnlyItsMirror(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, standby := range []bool{false, true} {
-				testPanic(t, standby, plant)
+				runPanicTest(t, standby, plant)
 			}
 		})
 	}
 }
 
-func testPanic(t *testing.T, standby bool, plant func(cfg *MirrorsConfig, d *disks, hit func())) {
+func runPanicTest(t *testing.T, standby bool, plant func(cfg *MirrorsConfig, d *mirrorStores, hit func())) {
 	t.Helper()
-	bubble(t, func(t *testing.T, n *mesh) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
-		a := presentOrigin(t, fed).grow(20)
+		a := newOriginNow(t, fed).grow(20)
 		b := newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(20)
-		n.add("a1", serves(a.server()))
-		n.add("b1", serves(b.server()))
+		n.add("a1", handlerFor(a.server()))
+		n.add("b1", handlerFor(b.server()))
 
-		d := newDisks(fed)
+		d := newMirrorStores(fed)
 		var panics atomic.Int64
 		run := func(hit func()) *Mirrors {
-			s := startMirrors(t, d, &abroad{}, n, map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}, func(cfg *MirrorsConfig) {
+			s := startMirrors(t, d, &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}, func(cfg *MirrorsConfig) {
 				cfg.Standby = standby
 				cfg.LocalVoters = func() []peer.ID { return nil }
 				plant(cfg, d, hit)
 			})
-			pass(5 * time.Minute)
+			advanceClock(5 * time.Minute)
 			a.grow(5)
 			b.grow(5)
-			pass(5 * time.Minute)
-			mirrored(t, b, s.Of("b"))
+			advanceClock(5 * time.Minute)
+			wantMirrored(t, b, s.Of("b"))
 			return s
 		}
 
@@ -117,7 +117,7 @@ func testPanic(t *testing.T, standby bool, plant func(cfg *MirrorsConfig, d *dis
 
 		// With a repaired program, the mirror continues from its store.
 		s := run(func() {})
-		mirrored(t, a, s.Of("a"))
+		wantMirrored(t, a, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || s.Of("a").Status().Blame != nil {
 			t.Errorf("the mirror was discarded %d times, and its status is %+v", discarded, s.Of("a").Status())
 		}
@@ -125,11 +125,11 @@ func testPanic(t *testing.T, standby bool, plant func(cfg *MirrorsConfig, d *dis
 	})
 }
 
-func TestAPanicInStateSyncLeavesNoImport(t *testing.T) {
+func TestPanic_InStateSyncRemovesImport(t *testing.T) {
 	for _, atCommit := range []int64{1, 2, 3} {
-		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-			v.voteAndLeave()
-			o.age().prune()
+		runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+			v.voteAndStop()
+			o.advanceHorizon().prune()
 
 			var commits atomic.Int64
 			v.open = func(dir string) (store.Store, error) {
@@ -147,7 +147,7 @@ func TestAPanicInStateSyncLeavesNoImport(t *testing.T) {
 	}
 }
 
-func TestAPanicWhileReadingAnOldStoreIsAnError(t *testing.T) {
+func TestPanic_InReadStoreBecomesError(t *testing.T) {
 	err := ReadStore(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a"}, func(*fsm.View) error { panic("bug") })
 	if !isPanic(err) {
 		t.Errorf("got %v, want the panic as an error", err)

@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestAMirrorThatLagsIsKept: the mirror does not have the region's last vote yet. It has earlier votes, perhaps as its
-// last entry.
-func TestAMirrorThatLagsIsKept(t *testing.T) {
+// TestEntriesToKeep_CountsEarlierVotesInLaggingMirror: the mirror does not have the region's last vote yet. It has
+// earlier votes, perhaps as its last entry.
+func TestEntriesToKeep_CountsEarlierVotesInLaggingMirror(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
 	vote := func(s *entry.Seal, from int64) {
@@ -68,8 +68,8 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 	}
 }
 
-// TestAMirrorLeavesRoom checks when the ledger of another region is no longer copied.
-func TestAMirrorLeavesRoom(t *testing.T) {
+// TestPauseReason_EnforcesDiskQuota checks when the ledger of another region is no longer mirrored.
+func TestPauseReason_EnforcesDiskQuota(t *testing.T) {
 	free := int64(200)
 	aside := map[string]int64{}
 	dir := t.TempDir()

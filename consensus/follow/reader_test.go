@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-func TestEntryParserKeepsKeysButVerifiesEverySignature(t *testing.T) {
+func TestEntryParser_CachesKeysButVerifiesEverySignature(t *testing.T) {
 	const senders = 32
 	o := newOrigin(t, openFed(), "a")
 	for i := range senders {

@@ -11,74 +11,75 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// TestABusyRegionTellsOfManyEntriesAtOnce lets regions commit single entries, with votes between them. Followers must
+// TestSender_BatchesEntriesUnderLoad lets regions commit single entries, with votes between them. Followers must
 // get entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them
 // waits longer.
-func TestABusyRegionTellsOfManyEntriesAtOnce(t *testing.T) {
-	for name, c := range map[string]busy{
-		"members": {
-			interval:    7 * time.Millisecond,
-			entries:     100,
-			late:        frameInterval,
-			framesLeast: 12,
-			framesMost:  20,
+func TestSender_BatchesEntriesUnderLoad(t *testing.T) {
+	for name, c := range map[string]batchingCase{
+		"read replicas": {
+			interval:  7 * time.Millisecond,
+			entries:   100,
+			delayMax:  frameInterval,
+			framesMin: 12,
+			framesMax: 20,
 		},
 		"to another region, one now and then": {
-			abroad:      true,
-			interval:    170 * time.Millisecond,
-			entries:     30,
-			late:        foreignFrameInterval,
-			framesLeast: 6,
-			framesMost:  7,
+			foreign:   true,
+			interval:  170 * time.Millisecond,
+			entries:   30,
+			delayMax:  foreignFrameInterval,
+			framesMin: 6,
+			framesMax: 7,
 		},
-		"abroad, many": {
-			abroad:      true,
-			interval:    7 * time.Millisecond,
-			entries:     100,
-			late:        foreignBacklogMax * 7 * time.Millisecond,
-			framesLeast: 4,
-			framesMost:  5,
+		"to another region, many": {
+			foreign:   true,
+			interval:  7 * time.Millisecond,
+			entries:   100,
+			delayMax:  foreignBacklogMax * 7 * time.Millisecond,
+			framesMin: 4,
+			framesMax: 5,
 		},
-		"abroad, very many": {
-			abroad:      true,
-			interval:    970 * time.Microsecond,
-			entries:     500,
-			late:        frameInterval,
-			framesLeast: 10,
-			framesMost:  12,
+		"to another region, very many": {
+			foreign:   true,
+			interval:  970 * time.Microsecond,
+			entries:   500,
+			delayMax:  frameInterval,
+			framesMin: 10,
+			framesMax: 12,
 		},
 	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, c.test) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, c.run) })
 	}
 }
 
-type busy struct {
-	abroad                  bool
-	interval                time.Duration // rarely at the moment when a frame is sent
-	entries                 int
-	late                    time.Duration // maximum delay
-	framesLeast, framesMost int
+// batchingCase is a steady rate of commits, and the limits for the frames that a follower must get from it.
+type batchingCase struct {
+	foreign              bool
+	interval             time.Duration // rarely at the moment when a frame is sent
+	entries              int
+	delayMax             time.Duration // maximum delay
+	framesMin, framesMax int
 }
 
-func (c busy) test(t *testing.T) {
+func (c batchingCase) run(t *testing.T) {
 	const pause = 2 * foreignFrameInterval
 	o := newOrigin(t, openFed(), "a")
 	cfg := o.serverConfig()
-	if c.abroad {
-		cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()}) // has no peers
+	if c.foreign {
+		cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: discardLogger()}) // has no peers
 	}
 	srv := newServer(cfg)
-	near, done := asked(srv, 0, 0)
-	held := int64(len(want(t, near, frameEntries).Entries))
+	near, done := openTestStream(srv, 0, 0)
+	held := int64(len(mustReadFrame(t, near, frameEntries).Entries))
 
 	committed := make([]time.Time, held+int64(c.entries)) // time of each entry's commit, before the feed announces it
 	var sealed time.Time
 	go func() {
 		<-time.After(pause)
 		for range c.entries {
-			committed[o.m.Size()] = time.Now()
+			committed[o.machine.Size()] = time.Now()
 			o.grow(1)
-			o.feed.Advance(o.m.Size(), false) // as after a vote
+			o.feed.Advance(o.machine.Size(), false) // as after a vote
 			<-time.After(c.interval)
 		}
 		sealed = time.Now()
@@ -110,26 +111,26 @@ func (c busy) test(t *testing.T) {
 	if late := time.Since(sealed); late != 0 || held < int64(len(committed)) {
 		t.Errorf("the seal came %v late, with %d of %d entries before it", late, held, len(committed))
 	}
-	if frames < c.framesLeast || frames > c.framesMost || latest > c.late {
+	if frames < c.framesMin || frames > c.framesMax || latest > c.delayMax {
 		t.Errorf("%d frames, the latest %v after its first entry; want %d to %d, within %v",
-			frames, latest, c.framesLeast, c.framesMost, c.late)
+			frames, latest, c.framesMin, c.framesMax, c.delayMax)
 	}
 	_ = near.Close()
 	<-done
 }
 
-// TestALedgerIsReadOnceForAllWhoKeepUp lets many followers wait for the same entries.
-func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
+// TestSender_SharesFramesBetweenFollowers lets many followers wait for the same entries.
+func TestSender_SharesFramesBetweenFollowers(t *testing.T) {
 	const followers, batches = 20, 10
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrigin(t, openFed(), "a").grow(3)
 		cfg := o.serverConfig()
 		var views atomic.Int64
-		cfg.Read = lends(func() (*fsm.View, error) { views.Add(1); return o.m.View() })
+		cfg.Read = readFunc(func() (*fsm.View, error) { views.Add(1); return o.machine.View() })
 		srv := newServer(cfg)
 		var held [followers]struct{ entries, seals int64 }
 		for i := range followers {
-			near, done := asked(srv, int64(i%2), 0) // half of them have the first entry
+			near, done := openTestStream(srv, int64(i%2), 0) // half of them have the first entry
 			t.Cleanup(func() { _ = near.Close(); <-done })
 			has := &held[i]
 			has.entries = int64(i % 2)
@@ -149,13 +150,13 @@ func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
 			}()
 		}
 
-		pass(time.Second)
+		advanceClock(time.Second)
 		before := views.Load()
 		for range batches {
 			o.grow(2)
-			pass(time.Second)
+			advanceClock(time.Second)
 			o.seal()
-			pass(time.Second)
+			advanceClock(time.Second)
 		}
 
 		if n := views.Load() - before; n < 2*batches || n > followers*batches/2 {
@@ -163,26 +164,26 @@ func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
 		}
 
 		for i, has := range held {
-			if has.entries != o.m.Size() || has.seals != batches {
+			if has.entries != o.machine.Size() || has.seals != batches {
 				t.Errorf("follower %d holds %d entries and %d seals", i, has.entries, has.seals)
 			}
 		}
 	})
 }
 
-// TestWhatFailsIsNotShared checks that streams share frames, but no errors and no refusals.
-func TestWhatFailsIsNotShared(t *testing.T) {
+// TestSender_DoesNotShareErrorsOrRefusals checks that streams share frames, but no errors and no refusals.
+func TestSender_DoesNotShareErrorsOrRefusals(t *testing.T) {
 	const followers = 20
 	open := func(t *testing.T, o *origin, view func() (*fsm.View, error), from int64) (frames <-chan uint8, failed func() int) {
 		cfg := o.serverConfig()
 		if view != nil {
-			cfg.Read = lends(view)
+			cfg.Read = readFunc(view)
 		}
 
 		srv := newServer(cfg)
 		kinds, ended := make(chan uint8, 100*followers), atomic.Int64{}
 		for range followers {
-			near, done := asked(srv, from, 0)
+			near, done := openTestStream(srv, from, 0)
 			go func() {
 				defer ended.Add(1)
 				for {
@@ -208,13 +209,13 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 					<-time.After(time.Millisecond) // the others wait meanwhile
 					return nil, errors.New("a read failed, once")
 				}
-				return o.m.View()
+				return o.machine.View()
 			}, 0)
 
-			pass(time.Second)
+			advanceClock(time.Second)
 			fail.Store(1)
 			o.grow(1)
-			pass(time.Second)
+			advanceClock(time.Second)
 			if n := ended(); fail.Load() > 0 || n > 1 {
 				t.Errorf("a read that failed once ended %d streams", n)
 			}

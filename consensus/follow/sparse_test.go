@@ -17,14 +17,14 @@ import (
 func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 	const seals = 200 // in 2 s
 
-	bubble(t, func(t *testing.T, n *mesh) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := newOrigin(t, fed, "a")
-		n.add("a1", serves(o.server()))
+		n.add("a1", handlerFor(o.server()))
 
 		var computed, recorded atomic.Int64
-		replica := replicaOf(t, fed, "a")
-		r := startWith(t, replica, n, func(cfg *Config) {
+		replica := newEmptyReplica(t, fed, "a")
+		r := startFollowerWith(t, replica, n, func(cfg *Config) {
 			cfg.OnExecuted = func(*entry.Seal) { computed.Add(1) }
 			cfg.OnCertificate = func(note []byte) error {
 				res, err := replica.ApplyCertificate(note)
@@ -37,12 +37,12 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 
 		for range seals {
 			seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
-			pass(5 * time.Millisecond)
+			advanceClock(5 * time.Millisecond)
 			o.apply(fed.Certify(seal))
 			o.feed.Certified()
-			pass(5 * time.Millisecond)
+			advanceClock(5 * time.Millisecond)
 		}
-		pass(2 * frameInterval)
+		advanceClock(2 * frameInterval)
 		_ = r.stop()
 
 		if got := computed.Load(); got < 10 || got > seals/2 {
@@ -54,8 +54,8 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 
 		certified, err := fsm.Query(replica, (*fsm.View).CertifiedSize)
 		check.NoError(t, err)
-		if certified != o.m.Size() {
-			t.Errorf("%d entries are certified, want %d", certified, o.m.Size())
+		if certified != o.machine.Size() {
+			t.Errorf("%d entries are certified, want %d", certified, o.machine.Size())
 		}
 	})
 }
@@ -71,19 +71,19 @@ func TestSparseStream_LeavesPeerWithBadCertificates(t *testing.T) {
 		"forged":    {func(*frame, io.Writer) {}, func([]byte) error { return errors.New("bad signature") }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *mesh) {
+			runInMesh(t, func(t *testing.T, n *mesh) {
 				fed := openFed()
 				o := newOrigin(t, fed, "a").grow(1).seal().grow(1).seal()
-				n.add("liar", relay(serves(o.server()), func(f *frame, out io.Writer) bool {
+				n.add("liar", relay(handlerFor(o.server()), func(f *frame, out io.Writer) bool {
 					if f.Kind == frameCertificate {
 						c.change(f, out)
 					}
 					return true
 				}))
 
-				r := start(t, fed, n, func(cfg *Config) { cfg.OnCertificate = c.verify })
-				pass(time.Second)
-				if status := r.f.Status(); status.Following || status.LastError == "" {
+				r := startFollower(t, fed, n, func(cfg *Config) { cfg.OnCertificate = c.verify })
+				advanceClock(time.Second)
+				if status := r.follower.Status(); status.Following || status.LastError == "" {
 					t.Errorf("the follower has not left the peer: %+v", status)
 				}
 				_ = r.stop()
@@ -93,24 +93,24 @@ func TestSparseStream_LeavesPeerWithBadCertificates(t *testing.T) {
 }
 
 func TestSparseStream_KeepsLatestCertifiedSeal(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := newOrigin(t, fed, "a")
 		for range 20 {
 			o.grow(1).seal()
 		}
-		want := o.m.Size()
+		want := o.machine.Size()
 		o.grow(1).apply(fsm.EncodeSeal()) // never certified
-		n.add("a1", serves(o.server()))
+		n.add("a1", handlerFor(o.server()))
 
-		replica := replicaOf(t, fed, "a")
-		r := startWith(t, replica, n, func(cfg *Config) {
+		replica := newEmptyReplica(t, fed, "a")
+		r := startFollowerWith(t, replica, n, func(cfg *Config) {
 			cfg.OnCertificate = func(note []byte) error {
 				_, err := replica.ApplyCertificate(note)
 				return err
 			}
 		})
-		pass(time.Second)
+		advanceClock(time.Second)
 		_ = r.stop()
 
 		if got, err := fsm.Query(replica, (*fsm.View).CertifiedSize); err != nil || got != want {
@@ -130,12 +130,12 @@ func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
 
 	pos := streamPosition{remaining: merkle.SizeMax, sealsFrom: 1, sparse: sparsePosition{enabled: true}}
 	for range 15 {
-		f, err := fsm.Query(o.m, func(v *fsm.View) (*frame, error) { return buildNextFrame(v, 0, &pos) })
+		f, err := fsm.Query(o.machine, func(v *fsm.View) (*frame, error) { return buildNextFrame(v, 0, &pos) })
 		check.NoError(t, err)
 		if f.Kind == frameSeal {
 			return
 		}
 		growBy(len(f.Entries))
 	}
-	t.Errorf("%d of %d entries were sent, and no seal", pos.nextEntry, o.m.Size())
+	t.Errorf("%d of %d entries were sent, and no seal", pos.nextEntry, o.machine.Size())
 }

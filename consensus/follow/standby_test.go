@@ -16,17 +16,17 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// standingBy is a voter of region b with standbys, next to a voter whose mirrors follow their regions.
-type standingBy struct {
-	o         *origin
-	told      *abroad
-	leading   *Mirrors
-	mirrors   *Mirrors
-	disks     *disks
-	certified atomic.Int64
-	byzantine atomic.Bool // the other voter of region b changes log times
-	lies      int
-	server    *Server // of the other voter
+// standbyFixture is a voter of region b with standbys, next to a voter whose mirrors follow their regions.
+type standbyFixture struct {
+	origin        *origin
+	recorder      *foreignRecorder
+	leaderMirrors *Mirrors
+	mirrors       *Mirrors
+	stores        *mirrorStores
+	certified     atomic.Int64
+	byzantine     atomic.Bool // the other voter of region b changes log times
+	tampered      int
+	server        *Server // of the other voter
 }
 
 func peerOf(t *testing.T, fed *fsmtest.Federation, region string, voter int) peer.ID {
@@ -35,13 +35,13 @@ func peerOf(t *testing.T, fed *fsmtest.Federation, region string, voter int) pee
 	return id
 }
 
-func newStandingBy(t *testing.T, n *mesh) *standingBy {
+func newStandbyFixture(t *testing.T, n *mesh) *standbyFixture {
 	t.Helper()
 	fed := openFed()
-	s := &standingBy{o: presentOrigin(t, fed).grow(20).seal(), told: &abroad{}, disks: newDisks(fed)}
-	n.add("a1", serves(s.o.server()))
-	s.leading = startMirrors(t, newDisks(fed), s.told, n, map[string][]peer.ID{"a": {"a1"}})
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: quiet()})
+	s := &standbyFixture{origin: newOriginNow(t, fed).grow(20).seal(), recorder: &foreignRecorder{}, stores: newMirrorStores(fed)}
+	n.add("a1", handlerFor(s.origin.server()))
+	s.leaderMirrors = startMirrors(t, newMirrorStores(fed), s.recorder, n, map[string][]peer.ID{"a": {"a1"}})
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: discardLogger()})
 	err := access.SetDocument(fed.Document)
 	if err != nil {
 		t.Fatal(err)
@@ -49,28 +49,28 @@ func newStandingBy(t *testing.T, n *mesh) *standingBy {
 
 	b := newOrigin(t, fed, "b")
 	cfg := b.serverConfig()
-	cfg.Access, cfg.Mirror = access, s.leading.Source
+	cfg.Access, cfg.Mirror = access, s.leaderMirrors.Source
 	s.server = newServer(cfg)
 	self := peerOf(t, fed, "b", 1)
 	honest := func(ctx context.Context, stream Stream) error { return s.server.handleStream(ctx, self, stream) }
 	liar := relay(honest, func(f *frame, _ io.Writer) bool {
-		if len(f.Entries) > 0 && shift(t, f, s.o.m.Size()-1, 1) {
-			s.lies++
+		if len(f.Entries) > 0 && shiftLogTime(t, f, s.origin.machine.Size()-1, 1) {
+			s.tampered++
 		}
 		return true
 	})
 
-	n.add("fellow", func(ctx context.Context, stream Stream) error {
+	n.add("b1", func(ctx context.Context, stream Stream) error {
 		if s.byzantine.Load() {
 			return liar(ctx, stream)
 		}
 		return honest(ctx, stream)
 	})
 
-	s.mirrors = startMirrors(t, s.disks, s.told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
+	s.mirrors = startMirrors(t, s.stores, s.recorder, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 		c.Standby, c.LocalVoters, c.Certified = true, func() []peer.ID {
 			return []peer.ID{
-				"fellow",
+				"b1",
 			}
 		}, func(string) int64 { return s.certified.Load() }
 	})
@@ -79,132 +79,133 @@ func newStandingBy(t *testing.T, n *mesh) *standingBy {
 	return s
 }
 
-func (s *standingBy) close(t *testing.T) {
+func (s *standbyFixture) close(t *testing.T) {
 	t.Helper()
 	closeMirrors(t, s.mirrors)
-	closeMirrors(t, s.leading)
-	if told := s.told.told(); len(told) != 0 {
-		t.Errorf("somebody was blamed: %+v", told[0])
+	closeMirrors(t, s.leaderMirrors)
+	if alarms := s.recorder.refusals(); len(alarms) != 0 {
+		t.Errorf("somebody was blamed: %+v", alarms[0])
 	}
 }
 
-// TestMirrorsThatStandBy checks that standbys are opened when something is certified, and updated from another voter of
-// their region. From time to time, they are also updated without a new certificate. When they stop being standbys, they
-// follow their regions.
-func TestMirrorsThatStandBy(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStandingBy(t, n)
+// TestStandby_UpdatesPeriodicallyAndSwitchesMode checks that standbys are opened when something is certified, and
+// updated from another voter of their region. From time to time, they are also updated without a new certificate. When
+// they stop being standbys, they follow their regions.
+func TestStandby_UpdatesPeriodicallyAndSwitchesMode(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		s := newStandbyFixture(t, n)
 		a := s.mirrors.Of("a")
-		pass(time.Minute)
-		if opened, _ := s.disks.count("a"); opened != 0 || a.Status().Open || !a.Status().Standby || s.leading.Of("a").Status().Standby {
+		advanceClock(time.Minute)
+		if opened, _ := s.stores.count("a"); opened != 0 || a.Status().Open || !a.Status().Standby || s.leaderMirrors.Of("a").Status().Standby {
 			t.Fatalf("opened %d times though nothing is attested: %+v", opened, a.Status())
 		}
-		s.certified.Store(s.o.m.Size())
-		pass(time.Second)
-		mirrored(t, s.o, a)
-		s.o.grow(5).seal()
-		pass(time.Minute)
-		if got := a.Status().Size; got == s.o.m.Size() {
-			t.Fatalf("it follows, though it stands by: %+v, fellow %d, a1 %d",
-				a.Status(), n.opened("fellow"), n.opened("a1"))
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(time.Second)
+		wantMirrored(t, s.origin, a)
+		s.origin.grow(5).seal()
+		advanceClock(time.Minute)
+		if got := a.Status().Size; got == s.origin.machine.Size() {
+			t.Fatalf("it follows, though it stands by: %+v, b1 %d, a1 %d",
+				a.Status(), n.streamsOpened("b1"), n.streamsOpened("a1"))
 		}
-		pass(2 * time.Minute)
-		mirrored(t, s.o, a)
-		if n.opened("a1") != 1 || n.opened("fellow") < 2 {
-			t.Fatalf("%d streams from the region, %d from the fellow", n.opened("a1"), n.opened("fellow"))
+		advanceClock(2 * time.Minute)
+		wantMirrored(t, s.origin, a)
+		if n.streamsOpened("a1") != 1 || n.streamsOpened("b1") < 2 {
+			t.Fatalf("%d streams from the region, %d from the local voter", n.streamsOpened("a1"), n.streamsOpened("b1"))
 		}
 
 		s.mirrors.SetStandby(false)
-		pass(time.Second)
-		s.o.grow(5).seal()
+		advanceClock(time.Second)
+		s.origin.grow(5).seal()
 		synctest.Wait()
-		mirrored(t, s.o, a)
-		if st := a.Status(); st.Standby || !st.Following || n.opened("a1") != 2 {
-			t.Fatalf("%d streams from the region, and it is %+v", n.opened("a1"), st)
+		wantMirrored(t, s.origin, a)
+		if st := a.Status(); st.Standby || !st.Following || n.streamsOpened("a1") != 2 {
+			t.Fatalf("%d streams from the region, and it is %+v", n.streamsOpened("a1"), st)
 		}
 		s.mirrors.SetStandby(true)
-		pass(time.Second)
-		s.o.grow(5).seal()
-		pass(time.Second)
-		if st := a.Status(); st.Size == s.o.m.Size() || st.Following {
+		advanceClock(time.Second)
+		s.origin.grow(5).seal()
+		advanceClock(time.Second)
+		if st := a.Status(); st.Size == s.origin.machine.Size() || st.Following {
 			t.Fatalf("it goes on following: %+v", st)
 		}
-		s.certified.Store(s.o.m.Size())
-		pass(time.Second)
-		mirrored(t, s.o, a)
-		if opened, discarded := s.disks.count("a"); opened != 3 || discarded != 0 {
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(time.Second)
+		wantMirrored(t, s.origin, a)
+		if opened, discarded := s.stores.count("a"); opened != 3 || discarded != 0 {
 			t.Errorf("opened %d times, discarded %d times", opened, discarded)
 		}
 		s.close(t)
 	})
 }
 
-// TestAByzantineFellow checks that a standby then fetches entries from the copied region, which is not blamed.
-func TestAByzantineFellow(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStandingBy(t, n)
-		s.certified.Store(s.o.m.Size())
-		pass(time.Second)
+// TestStandby_FallsBackToOriginAfterByzantineVoter checks that a standby then fetches entries from the mirrored region,
+// which is not blamed.
+func TestStandby_FallsBackToOriginAfterByzantineVoter(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		s := newStandbyFixture(t, n)
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(time.Second)
 		s.byzantine.Store(true)
-		s.o.grow(5).seal()
-		s.certified.Store(s.o.m.Size())
-		pass(time.Minute)
-		if s.lies == 0 {
+		s.origin.grow(5).seal()
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(time.Minute)
+		if s.tampered == 0 {
 			t.Fatal("nothing was altered")
 		}
 
-		mirrored(t, s.o, s.mirrors.Of("a"))
-		if n.opened("a1") < 2 {
+		wantMirrored(t, s.origin, s.mirrors.Of("a"))
+		if n.streamsOpened("a1") < 2 {
 			t.Error("the region was not asked")
 		}
 		s.close(t)
 	})
 }
 
-// TestAMirrorThatCannotBeReadStandingBy checks that a standby is checked after a read error, and then continues.
-func TestAMirrorThatCannotBeReadStandingBy(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStandingBy(t, n)
-		s.certified.Store(s.o.m.Size())
-		pass(time.Second)
+// TestStandby_ReopensAfterReadError checks that a standby is checked after a read error, and then continues.
+func TestStandby_ReopensAfterReadError(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		s := newStandbyFixture(t, n)
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(time.Second)
 		s.mirrors.Of("a").Suspect(errors.New("a bad block"))
-		s.o.grow(5).seal()
-		s.certified.Store(s.o.m.Size())
-		pass(2 * time.Second)
-		mirrored(t, s.o, s.mirrors.Of("a"))
-		if opened, discarded := s.disks.count("a"); opened != 2 || discarded != 0 {
+		s.origin.grow(5).seal()
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(2 * time.Second)
+		wantMirrored(t, s.origin, s.mirrors.Of("a"))
+		if opened, discarded := s.stores.count("a"); opened != 2 || discarded != 0 {
 			t.Errorf("opened %d times, discarded %d times", opened, discarded)
 		}
 		s.close(t)
 	})
 }
 
-// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches
-// up afterward.
-func TestAStandbyWhoseDiskFails(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStandingBy(t, n)
-		s.disks.set(func() { s.disks.openErr["a"] = errors.New("too many open files") })
-		s.certified.Store(s.o.m.Size())
-		pass(10 * reopenMax)
+// TestStandby_BacksOffAfterDiskFailure checks that a standby says why it cannot be opened, tries less and less often,
+// and catches up afterward.
+func TestStandby_BacksOffAfterDiskFailure(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		s := newStandbyFixture(t, n)
+		s.stores.set(func() { s.stores.openErr["a"] = errors.New("too many open files") })
+		s.certified.Store(s.origin.machine.Size())
+		advanceClock(10 * reopenMax)
 		st := s.mirrors.Of("a").Status()
-		if opened, _ := s.disks.count("a"); opened < 5 || opened > 40 || !strings.Contains(st.Error, "too many open files") {
+		if opened, _ := s.stores.count("a"); opened < 5 || opened > 40 || !strings.Contains(st.Error, "too many open files") {
 			t.Errorf("opened %d times, want 5 to 40; the status must have the cause: %+v", opened, st)
 		}
 
-		s.disks.set(func() { clear(s.disks.openErr) })
-		pass(2 * reopenMax)
-		mirrored(t, s.o, s.mirrors.Of("a"))
+		s.stores.set(func() { clear(s.stores.openErr) })
+		advanceClock(2 * reopenMax)
+		wantMirrored(t, s.origin, s.mirrors.Of("a"))
 		s.close(t)
 	})
 }
 
-// TestMirrorsAreServed checks who may get the mirror of another region's ledger: only voters of this region. Its
-// origin needs an operator's approval.
-func TestMirrorsAreServed(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStandingBy(t, n)
-		fed := s.disks.fed
+// TestServer_ServesMirrorsOnlyToOwnRegion checks who may get the mirror of another region's ledger: only voters of this
+// region. Its origin needs an operator's approval.
+func TestServer_ServesMirrorsOnlyToOwnRegion(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		s := newStandbyFixture(t, n)
+		fed := s.stores.fed
 		for _, c := range []struct {
 			from   peer.ID
 			region string

@@ -1,13 +1,6 @@
 package follow
 
 import (
-	"bytes"
-	"context"
-	"errors"
-	"io"
-	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,67 +18,18 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// changing returns a handler that passes frames of a kind to change.
-func changing(honest handler, kind uint8, change func(*frame)) handler {
-	closing := func(ctx context.Context, s Stream) error { return errors.Join(honest(ctx, s), s.Reset()) }
-	return relay(closing, func(f *frame, _ io.Writer) bool {
-		if f.Kind == kind {
-			change(f)
-		}
-		return true
-	})
-}
-
-// rewriting returns a handler that passes each request to change first.
-func rewriting(honest handler, change func(*requestBody)) handler {
-	return func(ctx context.Context, s Stream) error {
-		body, err := readRequest(s)
-		if err != nil {
-			return err
-		}
-
-		change(body)
-		var changed bytes.Buffer
-		if err := writeRequest(&changed, body); err != nil {
-			return err
-		}
-		return honest(ctx, replayed{s, &changed})
-	}
-}
-
-func TestANewMirrorTakesASnapshotUnlessItCanKeepAll(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, first *syncingVoter) {
-		join := func(keepAll bool, wantFirst int64) {
-			t.Helper()
-			v := newSyncingVoter(t, first.mesh, o)
-			defer v.stop()
-
-			v.keepAll = keepAll
-			v.start(time.Second)
-			v.wantMirror(wantFirst, 0)
-		}
-
-		o.age()
-		join(true, 0)
-		join(false, 256)
-
-		o.prune()
-		join(true, 256)
-	})
-}
-
-func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
+func TestStateSync_CatchesUpAfterBeingAway(t *testing.T) {
 	for _, keepAll := range []bool{false, true} {
-		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 			v.keepAll = keepAll
-			v.voteAndLeave()
+			v.voteAndStop()
 			old := o.oldest.Checkpoint
-			o.age().prune()
+			o.advanceHorizon().prune()
 
 			mirror := v.start(time.Second)
 			mirror.ExpectCheckpoint(old)
-			o.days(1)
-			pass(time.Minute)
+			o.addDays(1)
+			advanceClock(time.Minute)
 			v.wantMirror(256, 1)
 
 			if status := mirror.Status(); status.Error != "" || status.LastError != "" {
@@ -93,8 +37,8 @@ func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
 			}
 			check.NoError(t, mirror.Read(func(view *fsm.View) error {
 				size, err := view.CertifiedSize()
-				if size != o.m.Size() {
-					t.Errorf("the mirror has a certificate of %d entries, want %d", size, o.m.Size())
+				if size != o.machine.Size() {
+					t.Errorf("the mirror has a certificate of %d entries, want %d", size, o.machine.Size())
 				}
 				return err
 			}))
@@ -102,10 +46,10 @@ func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
 	}
 }
 
-func TestAStandbySyncs(t *testing.T) {
-	withVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
-		v.voteAndLeave()
-		size := o.age().prune().m.Size()
+func TestStateSync_UpdatesStandby(t *testing.T) {
+	runWithVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
+		v.voteAndStop()
+		size := o.advanceHorizon().prune().machine.Size()
 		v.start(time.Minute, func(cfg *MirrorsConfig) {
 			cfg.Standby = true
 			cfg.LocalVoters = func() []peer.ID { return []peer.ID{"down", "a2"} }
@@ -115,36 +59,7 @@ func TestAStandbySyncs(t *testing.T) {
 	})
 }
 
-// The liars have a real snapshot to offer.
-func TestAFalsePrunedDiscardsNothing(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		v.voteAndLeave()
-		had := o.m.Size()
-		o.age()
-
-		liar := rewriting(o.handler(), func(r *requestBody) { r.PrefersSnapshot = true })
-		v.mesh.add("a1", liar)
-		v.mesh.add("a2", nil)
-
-		var log strings.Builder
-		logged := func(cfg *MirrorsConfig) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
-		if status := v.start(5*time.Minute, logged).Status(); status.Size != had || status.CaughtUp {
-			t.Fatalf("with only a liar in reach, the status is %+v, want %d entries and not caught up", status, had)
-		}
-
-		v.stop()
-		if got := strings.Count(log.String(), "is waiting for a second peer"); got != 1 {
-			t.Errorf("the log says %d times why the mirror waits, want once", got)
-		}
-
-		v.mesh.add("a2", liar)
-		v.mesh.add("a3", o.handler())
-		v.start(time.Second)
-		v.wantMirror(0, 0)
-	})
-}
-
-func TestStateSyncTrustsNoPeer(t *testing.T) {
+func TestStateSync_RejectsForgedFrames(t *testing.T) {
 	lies := map[string]struct {
 		kind   uint8
 		change func(*frame)
@@ -160,12 +75,12 @@ func TestStateSyncTrustsNoPeer(t *testing.T) {
 		"silence":      {frameBatch, func(*frame) { <-time.After(silenceMax + time.Second) }},
 	}
 
-	withVoter(t, func(t *testing.T, o *agingOrigin, first *syncingVoter) {
-		o.age().prune()
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, first *syncingVoter) {
+		o.advanceHorizon().prune()
 		for name, lie := range lies {
 			t.Log("a1 lies:", name)
 			var lied atomic.Bool
-			first.mesh.add("a1", changing(o.handler(), lie.kind, func(f *frame) {
+			first.mesh.add("a1", tamperFrames(o.handler(), lie.kind, func(f *frame) {
 				lied.Store(true)
 				lie.change(f)
 			}))
@@ -182,64 +97,18 @@ func TestStateSyncTrustsNoPeer(t *testing.T) {
 	})
 }
 
-// TestASnapshotNeedsTheHashesOfTheLock: one peer that has them is enough. Without any, the mirror keeps its ledger.
-func TestASnapshotNeedsTheHashesOfTheLock(t *testing.T) {
-	for _, stingy := range [][]peer.ID{{"a1"}, {"a1", "a2"}} {
-		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-			v.voteAndLeave()
-			o.age().prune()
-			for _, p := range stingy {
-				v.mesh.add(p, rewriting(o.handler(), func(r *requestBody) {
-					if want := r.Batches; want != nil && want.Edge {
-						want.From = want.First
-					}
-				}))
-			}
-
-			mirror := v.start(time.Second)
-			if len(stingy) == 2 {
-				if st := mirror.Status(); st.Blame == nil || st.Blame.Code != RefusedUnproven || st.Size >= 256 {
-					t.Fatalf("the mirror has %d entries and the blame %+v, want the old ledger and %q",
-						st.Size, st.Blame, RefusedUnproven)
-				}
-				v.mesh.add("a2", o.handler())
-				v.told.mu.Lock()
-				v.told.refused = nil
-				v.told.mu.Unlock()
-				pass(2 * time.Minute)
-			}
-			v.wantMirror(256, 1)
-		})
-	}
-}
-
-func TestASnapshotMustExtendTheLock(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		v.voteAndLeave()
-		fork := newAgingOrigin(t).days(2).age().prune()
-		v.mesh.add("a1", fork.handler())
-		v.mesh.add("a2", fork.handler())
-
-		mirror := v.start(time.Minute)
-		mirrored(t, o.origin, mirror)
-		if blame := mirror.Status().Blame; blame == nil || blame.Code != RefusedRewritten {
-			t.Errorf("the blame is %+v, want %q", blame, RefusedRewritten)
-		}
-	})
-}
-
-// trickle makes a1 the only peer. It sends one batch for each value in the channel, and counts snapshots.
-func (v *syncingVoter) trickle() (allow chan struct{}, snapshots *atomic.Int64) {
+// throttleBatches makes a1 the only peer. It sends one batch for each value in the channel, and counts snapshots.
+func (v *syncingVoter) throttleBatches() (allow chan struct{}, snapshots *atomic.Int64) {
 	allow = make(chan struct{}, 100)
 	snapshots = new(atomic.Int64)
-	counting := relayRequest(v.origin.handler(), func(r *requestBody) {
+	counting := observeRequest(v.origin.handler(), func(r *requestBody) {
 		if r.Snapshot != nil {
 			snapshots.Add(1)
 		}
 	})
 
 	v.mesh.add("a2", nil)
-	v.mesh.add("a1", changing(counting, frameBatch, func(f *frame) {
+	v.mesh.add("a1", tamperFrames(counting, frameBatch, func(f *frame) {
 		select {
 		case <-allow:
 		default:
@@ -251,10 +120,10 @@ func (v *syncingVoter) trickle() (allow chan struct{}, snapshots *atomic.Int64) 
 }
 
 // Each run of the voter gets one batch, while the origin grows and prunes.
-func TestStateSyncResumes(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		o.age().days(400).prune()
-		allow, snapshots := v.trickle()
+func TestStateSync_ResumesAfterRestart(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		o.advanceHorizon().addDays(400).prune()
+		allow, snapshots := v.throttleBatches()
 
 		done := int64(-1)
 		for range 3 {
@@ -265,9 +134,9 @@ func TestStateSyncResumes(t *testing.T) {
 			}
 
 			done = status.Sync.Done
-			pass(10 * time.Second)
+			advanceClock(10 * time.Second)
 			v.stop()
-			o.days(1).prune()
+			o.addDays(1).prune()
 		}
 
 		close(allow)
@@ -279,14 +148,14 @@ func TestStateSyncResumes(t *testing.T) {
 	})
 }
 
-func TestStateSyncStartsAgainIfPruningOvertakesIt(t *testing.T) {
-	withVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
-		o.age().prune()
-		v.trickle()
+func TestStateSync_StartsOverIfOvertakenByPruning(t *testing.T) {
+	runWithVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
+		o.advanceHorizon().prune()
+		v.throttleBatches()
 		v.start(time.Second)
 		v.stop()
 
-		o.age().prune()
+		o.advanceHorizon().prune()
 		v.mesh.add("a1", o.handler())
 		v.mesh.add("a2", o.handler())
 		v.start(time.Minute)
@@ -294,127 +163,26 @@ func TestStateSyncStartsAgainIfPruningOvertakesIt(t *testing.T) {
 	})
 }
 
-func TestASnapshotsFileResumes(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, first *syncingVoter) {
-		file, err := o.age().snapshots.Open(o.m.Size())
-		check.NoError(t, err)
-		whole, err := io.ReadAll(file)
-		check.NoError(t, errors.Join(err, file.Close()))
-
-		var offset atomic.Int64
-		first.mesh.add("a1", changing(o.handler(), frameSnapshot, func(f *frame) { offset.Store(f.Part.At.Offset) }))
-		first.mesh.add("a2", nil)
-
-		// After one day the peer still has the file, and after two it has only newer ones.
-		fetched := len(whole) - 100
-		for _, want := range []int{fetched, 0} {
-			o.days(1).prune()
-			v := newSyncingVoter(t, first.mesh, o)
-			t.Cleanup(v.stop)
-			parts := v.stateSync("a").path(dirParts)
-			check.NoError(t, os.MkdirAll(parts, 0o700))
-			check.NoError(t, os.WriteFile(filepath.Join(parts, peer.ID("a1").String()), whole[:fetched], 0o600))
-
-			v.start(time.Second)
-			v.wantMirror(256, 0)
-			if offset.Load() != int64(want) {
-				t.Errorf("the peer sent the file from byte %d on, want %d", offset.Load(), want)
-			}
-		}
-	})
-}
-
-func TestAReplacedStoreGoesWhileTheRegionIsIdle(t *testing.T) {
-	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
-		v.voteAndLeave()
-		check.NoError(t, os.MkdirAll(v.stateSync("a").path(dirReplaced), 0o700))
-
-		v.start(time.Second)
-		v.wantMirror(0, 0)
-	})
-}
-
-// The node is killed before each step of the swap. It must fetch nothing again.
-func TestAKillDuringTheSwapLosesNothing(t *testing.T) {
-	for steps := range 3 {
-		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-			v.voteAndLeave()
-			o.age().prune()
-			s := v.stateSync("a")
-			if err := <-start(t, o.fed, v.mesh, func(cfg *Config) { cfg.Sync = s }).done; !errors.Is(err, ErrSynced) {
-				t.Fatalf("the follower ended with %v, want ErrSynced", err)
-			}
-
-			renames := [][2]string{{s.Dir, s.Dir + ".until-kill"}, {s.path(dirImporting), s.Dir}}
-			for _, names := range renames[:steps] {
-				check.NoError(t, os.Rename(names[0], names[1]))
-			}
-
-			v.mesh.add("a1", relayRequest(o.handler(), func(r *requestBody) {
-				if r.Snapshot != nil || r.Batches != nil {
-					t.Errorf("after %d steps, the node asked for %+v again", steps, r)
-				}
-			}))
-			o.days(1)
-			v.start(time.Second)
-			v.wantMirror(256, 1)
-		})
-	}
-}
-
-func TestServingStateSync(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		ask := func(request requestBody, region string) Stream {
-			request.Region = region
-			stream, _ := v.mesh.open(t.Context(), "a1")
-			check.NoError(t, writeRequest(stream, &request))
-			pass(time.Second)
-			return stream
-		}
-
-		for _, request := range []requestBody{{Snapshot: &filePosition{}}, {Batches: &fsm.Want{Size: 3}}} {
-			if fr, err := readFrame(ask(request, "b")); err != nil || fr.Code != refusedRegion {
-				t.Errorf("a stranger that asks for a mirror got %+v and %v, want a refusal", fr, err)
-			}
-
-			stalled := ask(request, "a")
-			pass(time.Minute)
-			if _, err := readFrame(stalled); !errors.Is(err, errReset) {
-				t.Errorf("a reader that stalled got %v, want a reset stream", err)
-			}
-		}
-
-		// Pruning overtakes a stream of entries.
-		slow := ask(requestBody{From: 1, SealsFrom: 1}, "a")
-		o.age().prune()
-		_, err := readFrame(slow)
-		check.NoError(t, err)
-		if fr, err := readFrame(slow); err != nil || fr.Code != refusedPruned || fr.First != 256 {
-			t.Errorf("the stream went on with %+v and %v, want pruned before 256", fr, err)
-		}
-	})
-}
-
 // The first attempt finds the disk full.
-func TestStateSyncOnDiskOverLibp2p(t *testing.T) {
+func TestStateSync_RecoversFromFullDiskOverLibp2p(t *testing.T) {
 	check.E2E(t)
 
-	o := newAgingOrigin(t).age().days(300).prune()
+	o := newAgingOrigin(t).advanceHorizon().addDays(300).prune()
 	serving := newHost(t, o.fed.Nodes["a"][0], overTCP)
 	syncing := newHost(t, o.fed.Nodes["b"][0], overTCP)
-	knows(syncing, serving)
+	addAddresses(syncing, serving)
 
 	server := o.serverConfig()
 	server.Host = serving
 	server.Snapshots = func() *snapshot.Dir { return o.snapshots }
-	server.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()})
+	server.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: discardLogger()})
 	check.NoError(t, server.Access.SetDocument(o.fed.Document))
 	defer Serve(server).Close()
 
 	v := newSyncingVoter(t, nil, o)
 	var commits atomic.Int64
 	v.open = func(dir string) (store.Store, error) {
-		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
+		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: discardLogger()})
 		if dir == v.dir {
 			return st, err
 		}
@@ -428,8 +196,8 @@ func TestStateSyncOnDiskOverLibp2p(t *testing.T) {
 	v.mirrors = NewMirrors(cfg)
 	defer v.stop()
 
-	v.mirrors.Of("a").reaches(t, o.origin)
-	v.mirrors.Of("a").reaches(t, o.days(1).origin)
+	v.mirrors.Of("a").waitForOrigin(t, o.origin)
+	v.mirrors.Of("a").waitForOrigin(t, o.addDays(1).origin)
 	v.wantMirror(256, 0)
 	if commits.Load() <= fullAtCommit {
 		t.Errorf("the import made %d commits, so the disk was never full", commits.Load())
@@ -451,15 +219,54 @@ func (s fillingStore) Commit(writes []store.Write) error {
 	return s.Store.Commit(writes)
 }
 
-func TestOnePeerIsEnoughInTheEnd(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		v.voteAndLeave()
-		o.age()
-
-		v.mesh.add("a1", rewriting(o.handler(), func(r *requestBody) { r.PrefersSnapshot = true }))
+func TestStateSync_RetriesOtherPeersDuringEndlessSnapshot(t *testing.T) {
+	runWithVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
+		o.advanceHorizon().prune()
+		v.mesh.add("a1", endlessSnapshot)
 		v.mesh.add("a2", nil)
+		v.start(2 * syncTurnDuration)
 
-		v.start(2 * secondPeerWait)
-		v.wantMirror(256, 1)
+		v.mesh.add("a2", o.handler())
+		advanceClock(3 * syncTurnDuration)
+		v.wantMirror(256, 0)
+	})
+}
+
+func TestStateSync_RotatesEdgeAfterStalledImport(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		o.advanceHorizon().prune()
+		oneHash, err := fsm.Query(o.machine, func(view *fsm.View) (*fsm.Batch, error) {
+			return fsm.ReadBatch(view.Ledger(), fsm.Want{First: 256, Size: o.machine.Size(), Edge: true}, 1)
+		})
+		check.NoError(t, err)
+
+		var offers atomic.Int64
+		gone := frame{Kind: frameRefusal, Code: refusedPruned}
+		v.mesh.add("a1", tamperFrames(o.handler(), frameBatch, func(f *frame) {
+			if f.Batch.From == 0 {
+				offers.Add(1)
+				*f = *batchFrame(oneHash)
+			} else {
+				*f = gone
+			}
+		}))
+
+		// The honest peer has no hashes before its first entry.
+		honest := tamperRequest(o.handler(), func(r *requestBody) {
+			if want := r.Batches; want != nil && want.Edge {
+				want.From = want.First
+			}
+		})
+		v.mesh.add("a2", tamperFrames(honest, frameBatch, func(f *frame) {
+			if len(f.Batch.Hashes) > 0 {
+				*f = gone
+			}
+		}))
+
+		v.start(time.Minute)
+		v.wantMirror(256, 0)
+		if got := offers.Load(); got != 2 {
+			t.Errorf("state sync began %d times, want once with the liar and once without", got)
+		}
 	})
 }

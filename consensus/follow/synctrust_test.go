@@ -1,11 +1,7 @@
 package follow
 
 import (
-	"context"
 	"errors"
-	"math"
-	"os"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,86 +11,20 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func TestAnImportAsksForTheHashesOfItsBounds(t *testing.T) {
-	for _, c := range []struct{ lock, held, want int64 }{{0, 0, 512}, {10, 0, 9}, {0, 20, 19}, {30, 20, 19}, {900, 900, 512}} {
-		b := syncBounds{lock: checkpoint.TreeHead{Size: c.lock}, retained: checkpoint.TreeHead{Size: c.held}}
-		if got := b.firstHash(512); got != c.want {
-			t.Errorf("%+v: firstHash(512) returns %d", c, got)
-		}
-	}
-}
-
-// unreadableStore fails each read from its snapshots while fault is set.
-type unreadableStore struct {
-	store.Store
-	fault error
-}
-
-type unreadableSnapshot struct {
-	store.Snapshot
-	of *unreadableStore
-}
-
-func (s *unreadableStore) Snapshot() (store.Snapshot, error) {
-	snap, err := s.Store.Snapshot()
-	return unreadableSnapshot{snap, s}, err
-}
-
-func (s unreadableSnapshot) Get(key []byte) ([]byte, error) {
-	if s.of.fault != nil {
-		return nil, s.of.fault
-	}
-	return s.Snapshot.Get(key)
-}
-
-func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
-	r := testregion.NewShortHistory(t, "a")
-	pruned := checkpoint.HeadOf(r.CertifiedDay(1).Checkpoint())
-	latest := checkpoint.HeadOf(r.OutliveHashes().Checkpoint())
-	fork := checkpoint.TreeHead{Size: latest.Size}
-
-	st := &unreadableStore{Store: r.Store}
-	imported, err := fsm.Open(st, fsm.Config{Region: "a"})
-	check.NoError(t, err)
-
-	for name, c := range map[string]struct {
-		bounds      syncBounds
-		fault, want error
-	}{
-		"the same ledger":             {syncBounds{lock: latest, retained: latest}, nil, nil},
-		"a later lock":                {syncBounds{lock: checkpoint.TreeHead{Size: latest.Size + 1}}, nil, nil},
-		"a lock before its hashes":    {syncBounds{lock: pruned}, nil, errLockUnproven},
-		"a replica before its hashes": {syncBounds{retained: pruned}, nil, nil},
-		"a lock on a fork":            {syncBounds{lock: fork}, nil, ErrContradicted},
-		"a replica of a fork":         {syncBounds{retained: fork}, nil, ErrContradicted},
-		"a lock, on a failing disk":   {syncBounds{lock: fork}, os.ErrPermission, os.ErrPermission},
-	} {
-		err := fsm.WithView(imported, func(v *fsm.View) error {
-			st.fault = c.fault
-			defer func() { st.fault = nil }()
-			return c.bounds.check(v)
-		})
-		if !errors.Is(err, c.want) {
-			t.Errorf("compare an import with %s: got %v, want %v", name, err, c.want)
-		}
-	}
-}
 
 // statelessReplica has no view.
 type statelessReplica struct{ Replica }
 
 func (statelessReplica) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
 
-func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
-	imported := newLoneOrigin(t).days(1)
-	empty := replicaOf(t, imported.fed, "a")
+func TestStateSync_VerifiesFinishedImportUnderLatestKeys(t *testing.T) {
+	imported := newSingleRegionOrigin(t).addDays(1)
+	empty := newEmptyReplica(t, imported.fed, "a")
 	foreign := newOrigin(t, fsmtest.NewSeeded("foreign", 1, 1), "a").adopt(fsmtest.Stricter)
-	damaged := newLoneOrigin(t).st
+	damaged := newSingleRegionOrigin(t).st
 	check.NoError(t, damaged.Commit([]store.Write{{Key: []byte("Shead"), Value: []byte{0xff}}}))
 
 	for name, c := range map[string]struct {
@@ -103,8 +33,8 @@ func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 		want    error
 	}{
 		"the replica is empty":              {empty, imported.st, nil},
-		"the replica has a forged adoption": {foreign.m, imported.st, nil},
-		"the replica has later keys":        {newLoneOrigin(t).retireKeys().m, imported.st, snapshot.ErrUntrusted},
+		"the replica has a forged adoption": {foreign.machine, imported.st, nil},
+		"the replica has later keys":        {newSingleRegionOrigin(t).retireKeys().machine, imported.st, snapshot.ErrUntrusted},
 		"the replica is unreadable":         {statelessReplica{}, imported.st, fsm.ErrNoState},
 		"the import is damaged":             {empty, damaged, ErrMirrorUnusable},
 	} {
@@ -119,7 +49,7 @@ func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 	}
 }
 
-func TestOnlyRetiredKeysGetAGracePeriod(t *testing.T) {
+func TestStateSync_GrantsGraceOnlyForRetiredKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for refusal, want := range map[error]bool{certificate.ErrRetired: true, certificate.ErrCertificate: false} {
 			if got := new(Follower).isInVoucherGrace(refusal); got != want {
@@ -129,93 +59,98 @@ func TestOnlyRetiredKeysGetAGracePeriod(t *testing.T) {
 	})
 }
 
-func TestOnlyAnImportedStoreGetsAVerifier(t *testing.T) {
-	r := testregion.NewShortHistory(t, "a")
-	r.CertifiedDay(1)
-	imported := &storedMirror{Stored: fsm.Stored{Machine: testregion.Imported(t, "a", r.Machine)}}
-
-	for name, c := range map[string]struct {
-		replica MirrorReplica
-		want    bool
-	}{
-		"an imported store":                           {imported, true},
-		"a replayed store":                            {&storedMirror{Stored: fsm.Stored{Machine: r.Machine}}, false},
-		"a replica that cannot record a verification": {struct{ MirrorReplica }{imported}, false},
-	} {
-		if got := new(Mirror).newVerifier(c.replica) != nil; got != c.want {
-			t.Errorf("%s: has a verifier is %v, want %v", name, got, c.want)
-		}
-	}
-}
-
-func TestAVerifierAsksOnceForEachSealAndNeedsVouchers(t *testing.T) {
-	r := testregion.NewShortHistory(t, "a")
-	certified := r.CertifiedDay(1).Size
-	own := testregion.New(t, r.Fed, "b")
-	own.AdoptNewKeys("b")
-
-	var asked []int64
-	vouch := allVouch(own.Fed, math.MaxInt64)
-	cfg := MirrorsConfig{Own: own.Machine, OwnRegion: "b"}
-	cfg.Vouchers = func(_ context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
-		asked = append(asked, point.Size)
-		vouch(version, point, take)
-	}
-	v := &stateVerifier{
-		mirror:  &Mirror{region: "a", parent: &Mirrors{cfg: cfg}},
-		replica: &storedMirror{Stored: fsm.Stored{Machine: r.Machine}},
-	}
-	wantAsked := func(want ...int64) {
-		t.Helper()
-		asked = nil
-		if _, err := v.verifySeal(t.Context(), own.Document()); !errors.Is(err, certificate.ErrRetired) || !slices.Equal(asked, want) {
-			t.Errorf("without vouchers: got %v after asking for the sizes %d, want ErrRetired after %d", err, asked, want)
-		}
-	}
-
-	wantAsked(certified)
-	r.Accept(r.Fed.Operator("a", r.Now).Register("a", r.Fed.Agent("alice", r.Now)))
-	last := r.Seal().Size
-	wantAsked(certified, last)
-
-	vouch = allVouch(own.Fed, last)
-	if size, err := v.verifySeal(t.Context(), own.Document()); size != last || err != nil {
-		t.Errorf("with vouchers for only the last seal: got size %d and %v, want %d", size, err, last)
-	}
-}
-
-func TestMissingVouchersAreNotReportedAsAForgedSnapshot(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+func TestStateSync_ReportsSnapshotWithoutVouchersAsUnproven(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 		own := testregion.New(t, o.fed, "b")
 		own.AdoptNewKeys("b")
-		v.own.m = own.Machine
-		o.age().prune()
+		v.own.machine = own.Machine
+		o.advanceHorizon().prune()
 
 		v.start(voucherGrace + time.Minute)
-		if told := v.told.told(); len(told) == 0 || told[0].Code != RefusedUnproven {
-			t.Errorf("a snapshot under retired keys raises the alarms %+v, want %q", told, RefusedUnproven)
+		if alarms := v.recorder.refusals(); len(alarms) == 0 || alarms[0].Code != RefusedUnproven {
+			t.Errorf("a snapshot under retired keys raises the alarms %+v, want %q", alarms, RefusedUnproven)
 		}
 	})
 }
 
-func TestStoppingAVerifierRaisesNoAlarm(t *testing.T) {
-	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
-		v.importThenChangeKeys()
-		mirror := v.start(time.Second)
+func TestStateSync_RejectsSnapshotUnderRetiredKeys(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		forged := newSingleRegionOrigin(t).advanceHorizon().advanceHorizon().prune()
+		o := newSingleRegionOrigin(t).retireKeys().advanceHorizon().prune()
+		v.origin = o
+
+		v.mesh.add("a1", forged.handler())
+		v.mesh.add("a2", o.handler())
+		v.start(time.Minute)
+		v.wantMirror(256, 0)
 		v.stop()
 
-		replica, err := mirror.parent.cfg.Open("a")
-		check.NoError(t, err)
-		defer replica.Close()
-		ctx, cancel := context.WithCancel(t.Context())
-		stopping := mirror.newVerifier(replica)
+		// All voters offer the forgery and hide the fork. Only the mirror has reached the document with the new keys.
+		hiding := tamperRequest(forged.handler(), func(r *requestBody) {
+			if want := r.Batches; want != nil && want.Edge {
+				want.From = want.First
+			}
+		})
+		hiding = tamperFrames(hiding, frameRefusal, func(f *frame) { f.Root = nil })
+		v.mesh.add("a1", hiding)
+		v.mesh.add("a2", hiding)
+		v.origin = forged
 
-		stopping.poll(ctx)
-		pass(voucherGrace)
-		cancel()
-		stopping.poll(ctx)
-		if told := v.told.told(); len(told) > 0 {
-			t.Errorf("a canceled request for vouchers raises the alarm %+v, want none", told[0])
+		mirror := v.start(voucherGrace + time.Minute)
+		wantMirrored(t, o.origin, mirror)
+		if blame := mirror.Status().Blame; blame == nil || blame.Code != RefusedSnapshot {
+			t.Errorf("the blame is %+v, want %q", blame, RefusedSnapshot)
+		}
+	})
+}
+
+// One of three peers has a retired log key. Its snapshot has the true entries and a false state.
+func TestStateSync_RejectsStateForgedWithRetiredKey(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		forged := newSingleRegionOrigin(t).addDays(1)
+		record, err := forged.st.Get([]byte("Sagent/alice"))
+		check.NoError(t, err)
+		check.NoError(t, forged.st.Commit([]store.Write{
+			{Key: []byte("Sagent/planted"), Value: record}, {Key: []byte("PSagent/planted")},
+		}))
+		forged.machine, err = fsm.Open(forged.st, fsm.Config{Region: "a"})
+		check.NoError(t, err)
+		forged.advanceHorizon()
+
+		v.origin = newSingleRegionOrigin(t).addDays(1).advanceHorizon().retireKeys().addDays(1)
+		v.mesh.add("a1", forged.handler())
+		v.mesh.add("a2", v.origin.handler())
+		v.mesh.add("a3", v.origin.handler())
+		mirror := v.start(time.Minute)
+
+		v.wantMirror(256, 0)
+		check.NoError(t, mirror.Read(func(view *fsm.View) error {
+			if _, err := view.Registry().Agent("planted"); err == nil {
+				t.Error("the mirror has an agent that no entry registered")
+			}
+			return nil
+		}))
+	})
+}
+
+func TestStateSync_AbandonsImportAfterKeyChange(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		forged := newSingleRegionOrigin(t).advanceHorizon().prune()
+		v.origin = forged
+		v.mesh.add("a1", tamperFrames(forged.handler(), frameBatch, func(f *frame) {
+			*f = frame{Kind: frameRefusal, Code: refusedSnapshot}
+		}))
+		v.mesh.add("a2", nil)
+		v.start(time.Second)
+		v.stop()
+		if !v.stateSync("a").hasDir(dirImporting) {
+			t.Fatal("no import has begun")
+		}
+
+		v.origin = newSingleRegionOrigin(t).retireKeys()
+		v.mesh.add("a1", forged.handler())
+		if status := v.start(time.Minute).Status(); status.Size > 0 {
+			t.Errorf("the mirror has %d entries from a snapshot under retired keys, want none", status.Size)
 		}
 	})
 }

@@ -1,118 +1,171 @@
 package follow
 
 import (
-	"fmt"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/registry"
-	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-// TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell
-// which one is right.
-func TestAVoterThatTwoRegionsName(t *testing.T) {
-	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, votersByRegion: map[string]map[peer.ID]p2p.ForeignVoter{}}
-	voter := func(name string) registry.Voter {
-		return registry.Voter{NodeKey: fsmtest.Key(name).Public(), Addresses: []string{name}}
-	}
-	for i, c := range []struct {
-		region string
-		names  []registry.Voter
-		want   string // the regions of x and of y
-	}{
-		{"b", []registry.Voter{voter("x"), voter("y")}, "[b] [b]"},
-		{"a", []registry.Voter{voter("x")}, "[a b] [b]"},
-		{"b", []registry.Voter{voter("y")}, "[a] [b]"},
-		{"a", nil, "[] [b]"},
-		{"a", []registry.Voter{voter("y")}, "[] [a b]"},
-		{"b", nil, "[] [a]"},
-	} {
-		s.setVoters(c.region, c.names)
-		var of [2]p2p.ForeignVoter
-		for j, name := range []string{"x", "y"} {
-			id := p2p.PeerID(fsmtest.Key(name).Public())
-			of[j] = s.Voters()[id]
-			if len(of[j].Addresses) != len(of[j].Regions) {
-				t.Errorf("step %d: %s is named by %v, with the addresses %v", i, name, of[j].Regions, of[j].Addresses)
-			}
-		}
-
-		if got := fmt.Sprint(of[0].Regions, of[1].Regions); got != c.want {
-			t.Errorf("step %d: x and y are voters of %s, want %s", i, got, c.want)
+// withNamedVoters configures the follower to treat the peers whose names begin with "v" as voters.
+func withNamedVoters(n *mesh) func(*Config) {
+	return func(c *Config) {
+		c.Voters = func() []peer.ID {
+			return slices.DeleteFunc(n.list(), func(p peer.ID) bool { return !strings.HasPrefix(string(p), "v") })
 		}
 	}
 }
 
-// TestNoRegionTakesAnothersVoter checks that a region's voter keeps its place if another region lists the same key. The
-// order of the entries and of opening the mirrors must not matter.
-func TestNoRegionTakesAnothersVoter(t *testing.T) {
-	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
-		bubble(t, func(t *testing.T, n *mesh) {
-			fed, told := openFed(), &abroad{}
-			origins := map[string]*origin{
-				"a": presentOrigin(t, fed).grow(3),
-				"b": newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(3),
-			}
-			n.add("a1", serves(origins["a"].server()))
-			n.add("b1", serves(origins["b"].server()))
-			disks, peers := newDisks(fed), map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
-			added := fsmtest.Key("a-4")
-			id := p2p.PeerID(added.Public())
-			s := startMirrors(t, disks, told, n, peers)
-			for _, region := range order {
-				origins[region].addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
-				pass(2 * frameInterval)
-			}
+// disconnectVoters adds the voters v1, v2 and v3 to the mesh as unreachable peers.
+func disconnectVoters(n *mesh) {
+	for _, v := range []peer.ID{"v1", "v2", "v3"} {
+		n.add(v, nil)
+	}
+}
 
-			for restart := range 10 {
-				access := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: quiet()})
-				if !access.Place(id).Of("a") || !slices.Contains(access.ForeignVoters("a"), id) {
-					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d",
-						order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
+// reconnectVoters makes the voters v1, v2 and v3 serve the ledger of o.
+func reconnectVoters(n *mesh, o *origin) {
+	for _, v := range []peer.ID{"v1", "v2", "v3"} {
+		n.add(v, handlerFor(o.server()))
+	}
+}
+
+// TestFollower_RejectsBadSignatureFromReadReplica lets a read replica follow another read replica, because it reaches
+// no voter. The other one sends an entry with an invalid signature. The read replica must refuse it and return to the
+// voters.
+func TestFollower_RejectsBadSignatureFromReadReplica(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		honest, liar := newOrigin(t, fed, "a").grow(50), newOrigin(t, fed, "a").grow(50).appendBadSignature()
+		disconnectVoters(n)
+		n.add("r1", handlerFor(liar.server()))
+		r := startFollower(t, fed, n, withNamedVoters(n))
+		advanceClock(5 * time.Second)
+		if r.replica.Size() != 51 || !strings.Contains(r.follower.Status().Refused, errSignature.Error()) {
+			t.Fatalf("%d entries were taken: %+v", r.replica.Size(), r.follower.Status())
+		}
+
+		reconnectVoters(n, honest)
+		advanceClock(15 * time.Second)
+		honest.grow(2).seal()
+		advanceClock(time.Second)
+		wantSameLedger(t, honest, r.replica)
+		_ = r.stop()
+	})
+}
+
+// TestFollower_ReturnsToVotersAfterOutage lets a read replica follow another one, and checks that it returns within two
+// minutes after a voter responds. It must then detect entries that the region never committed, even if their signatures
+// are valid.
+func TestFollower_ReturnsToVotersAfterOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		neighbor func(o *origin) *origin
+		misled   bool
+	}{
+		"an honest neighbor": {func(o *origin) *origin { return o.grow(50).seal().grow(5) }, false},
+		"a forged entry": {func(o *origin) *origin {
+			o.grow(50).seal().grow(5).sessions = 1000
+			return o.grow(1)
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInMesh(t, func(t *testing.T, n *mesh) {
+				fed := openFed()
+				honest, neighbor := newOrigin(t, fed, "a").grow(50).seal().grow(5), c.neighbor(newOrigin(t, fed, "a"))
+				disconnectVoters(n)
+				n.add("r1", handlerFor(neighbor.server()))
+				r := startFollower(t, fed, n, withNamedVoters(n))
+				advanceClock(time.Hour)
+				wantSameLedger(t, neighbor, r.replica)
+				if s := r.follower.Status(); s.Peer != "r1" || s.Votes || !slices.Equal(r.follower.Suspects(), []peer.ID{"r1"}) {
+					t.Fatalf("it follows %+v, suspects %v", s, r.follower.Suspects())
 				}
-				closeMirrors(t, s)
-				s = startMirrors(t, disks, told, n, peers)
-				pass(time.Second)
-			}
+				if tries := n.streamsOpened("v1"); tries < 30 || tries > 120 {
+					t.Errorf("a voter was tried %d times in an hour", tries)
+				}
 
-			closeMirrors(t, s)
+				reconnectVoters(n, honest.grow(5))
+				if !c.misled {
+					advanceClock(voterProbeMax)
+					wantSameLedger(t, honest, r.replica)
+					if s := r.follower.Status(); s.Peer != "v1" || !s.Votes || len(r.follower.Suspects()) != 0 {
+						t.Errorf("it follows %+v, suspects %v", s, r.follower.Suspects())
+					}
+					_ = r.stop()
+					return
+				}
+
+				if err := <-r.done; !errors.Is(err, ErrForked) || !strings.Contains(err.Error(), "2 of 3") {
+					t.Fatalf("stopped with %v", err)
+				}
+
+				again := startFollower(t, fed, n, withNamedVoters(n), func(c *Config) { c.Suspects = r.follower.Suspects() })
+				advanceClock(time.Second)
+				wantSameLedger(t, honest, again.replica)
+				_ = again.stop()
+			})
 		})
 	}
 }
 
-func TestVotersOfTheLedgerCount(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
-		fed, told := openFed(), &abroad{}
-		o := presentOrigin(t, fed).grow(3)
-		n.add("a1", serves(o.server()))
-		s := startMirrors(t, newDisks(fed), told, n, map[string][]peer.ID{"a": {"a1"}})
-		access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
-		err := access.SetDocument(fed.Document)
-		if err != nil {
-			t.Fatal(err)
-		}
+// TestFollower_LeavesWithholdingPeer has a peer that sends valid entries but withholds newer ones, or sends them very
+// slowly.
+func TestFollower_LeavesWithholdingPeer(t *testing.T) {
+	for _, trickles := range []bool{false, true} {
+		runInMesh(t, func(t *testing.T, n *mesh) {
+			fed := openFed()
+			honest, old := newOrigin(t, fed, "a").grow(50), newOrigin(t, fed, "a").grow(50)
+			for range 50 {
+				honest.grow(1)
+			}
 
-		synctest.Wait()
-		added := fsmtest.Key("a-4")
-		id := p2p.PeerID(added.Public())
-		if len(s.Voters()) != 3 || access.Role(id) != p2p.Unauthorized {
-			t.Fatalf("before: %v", s.Voters())
-		}
+			disconnectVoters(n)
+			n.add("r1", handlerFor(old.server()))
+			n.add("r2", handlerFor(honest.server()))
+			r := startFollower(t, fed, n, withNamedVoters(n))
+			advanceClock(time.Minute)
+			if s := r.follower.Status(); s.Peer != "r1" {
+				t.Fatalf("it follows %+v", s)
+			}
 
-		o.addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
-		pass(frameInterval)
-		if access.Role(id) != p2p.Foreign || access.RegionOf(id) != "a" || access.Allow(id, p2p.ProtocolEntries) != nil || len(access.ForeignVoters("a")) != 4 {
-			t.Errorf("after: %v", s.Voters())
+			r.follower.Expect(honest.machine.Size()) // learned from a certificate
+			for range 12 {
+				if trickles {
+					old.grow(1)
+				}
+				advanceClock(5 * time.Second)
+			}
+
+			wantSameLedger(t, honest, r.replica)
+			if got := metricstest.Count(t, r.follower.metrics.peersLeft.WithLabelValues(reasonStale)); got != 1 {
+				t.Errorf("peers were left %v times for being stale", got)
+			}
+			_ = r.stop()
+		})
+	}
+}
+
+// TestFollower_DistrustsRemovedVoter checks that a peer loses the trust of a voter when it is removed, even while it
+// is followed.
+func TestFollower_DistrustsRemovedVoter(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		fed := openFed()
+		o := newOrigin(t, fed, "a").grow(50)
+		n.add("v1", handlerFor(o.server()))
+		votes := []peer.ID{"v1"}
+		r := startFollower(t, fed, n, func(c *Config) { c.Voters = func() []peer.ID { return votes } })
+		advanceClock(time.Second)
+		votes = []peer.ID{"v2"}
+		o.appendBadSignature()
+		advanceClock(time.Minute)
+		if r.replica.Size() != 51 || !strings.Contains(r.follower.Status().Refused, errSignature.Error()) {
+			t.Errorf("%d entries were taken: %+v", r.replica.Size(), r.follower.Status())
 		}
-		if got := access.Listed(id); len(got) != 1 || got[0] != "/ip4/10.0.0.9/tcp/4" {
-			t.Errorf("its addresses: %v", got)
-		}
-		closeMirrors(t, s)
+		_ = r.stop()
 	})
 }

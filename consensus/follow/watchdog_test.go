@@ -16,13 +16,13 @@ func TestWatchdog_ResetsStreamAtDeadline(t *testing.T) {
 		"a frame while the timer of an earlier one runs": {func(w *watchdog) {
 			w.arm(limit)
 			w.disarm()
-			pass(limit / 2)
+			advanceClock(limit / 2)
 			w.arm(limit)
 		}, limit},
 		"a frame after a long pause": {func(w *watchdog) {
 			w.arm(limit)
 			w.disarm()
-			pass(2 * watchdogIdle)
+			advanceClock(2 * watchdogIdle)
 			w.arm(limit)
 		}, limit},
 		"a shorter limit": {func(w *watchdog) {
@@ -31,7 +31,7 @@ func TestWatchdog_ResetsStreamAtDeadline(t *testing.T) {
 		}, limit},
 		"progress": {func(w *watchdog) {
 			w.arm(limit)
-			pass(limit / 2)
+			advanceClock(limit / 2)
 			w.postpone(time.Second, limit)
 		}, limit/2 + time.Second},
 		"a fast start": {func(w *watchdog) {
@@ -46,12 +46,12 @@ func TestWatchdog_ResetsStreamAtDeadline(t *testing.T) {
 				defer w.stop()
 
 				c.before(w)
-				pass(c.want - time.Millisecond)
+				advanceClock(c.want - time.Millisecond)
 				if stream.reset.Load() {
 					t.Fatalf("the stream was reset in less than %v", c.want)
 				}
 
-				pass(time.Millisecond)
+				advanceClock(time.Millisecond)
 				if reset, inTime := stream.reset.Load(), w.disarm(); !reset || inTime {
 					t.Errorf("after %v: reset = %v and in time = %v, want true and false", c.want, reset, inTime)
 				}

@@ -14,16 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-func encoded(t testing.TB, message any) []byte {
-	t.Helper()
-	var b bytes.Buffer
-	if err := p2p.WriteMessage(&b, 4*FrameBytesMax, message); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
-}
-
-func someSeal() *wireSeal {
+func sampleSeal() *wireSeal {
 	h := bytes.Repeat([]byte{7}, 32)
 	return &wireSeal{
 		Number:         1,
@@ -37,8 +28,8 @@ func someSeal() *wireSeal {
 	}
 }
 
-// goodFrames returns a valid frame of each kind.
-func goodFrames() []frame {
+// validFrames returns a valid frame of each kind.
+func validFrames() []frame {
 	return []frame{
 		{
 			Kind:       frameEntries,
@@ -49,7 +40,7 @@ func goodFrames() []frame {
 			First:      7,
 			Entries:    [][]byte{{1}, {2, 3}},
 		},
-		{Kind: frameSeal, Size: 9, Seals: 2, TimeMillis: logStart, Seal: someSeal()},
+		{Kind: frameSeal, Size: 9, Seals: 2, TimeMillis: logStart, Seal: sampleSeal()},
 		{Kind: frameHeartbeat},
 		{Kind: frameHeartbeat, Root: bytes.Repeat([]byte{9}, 32)},
 		{Kind: frameRefusal, Size: 9, Code: refusedBeyond, Detail: "behind"},
@@ -60,9 +51,9 @@ func goodFrames() []frame {
 	}
 }
 
-func TestFramesArriveAsTheyWereSent(t *testing.T) {
-	for _, f := range append(goodFrames(), frame{Kind: frameEntries, Size: 1, Entries: [][]byte{bytes.Repeat([]byte{1}, merkle.EntryBytesMax)}}) {
-		sent := encoded(t, &f)
+func TestFrame_RoundTrips(t *testing.T) {
+	for _, f := range append(validFrames(), frame{Kind: frameEntries, Size: 1, Entries: [][]byte{bytes.Repeat([]byte{1}, merkle.EntryBytesMax)}}) {
+		sent := mustEncode(t, &f)
 		got, err := readFrame(bytes.NewReader(sent))
 		if err != nil || !reflect.DeepEqual(*got, f) {
 			t.Errorf("sent %+v, got %+v, %v", f, got, err)
@@ -73,13 +64,13 @@ func TestFramesArriveAsTheyWereSent(t *testing.T) {
 		}
 	}
 
-	s := someSeal().toSeal()
-	if got := newWireSeal(s); !reflect.DeepEqual(got, someSeal()) {
+	s := sampleSeal().toSeal()
+	if got := newWireSeal(s); !reflect.DeepEqual(got, sampleSeal()) {
 		t.Errorf("a seal became %+v", got)
 	}
 }
 
-func TestFramesAtTheLimits(t *testing.T) {
+func TestFrame_EnforcesLimits(t *testing.T) {
 	longest := bytes.Repeat([]byte{'x'}, merkle.EntryBytesMax)
 	for _, c := range []struct {
 		name string
@@ -88,23 +79,23 @@ func TestFramesAtTheLimits(t *testing.T) {
 	}{
 		{"longest entry", frame{Kind: frameEntries, Size: 1, Entries: [][]byte{longest}}, true},
 		{"entry too long", frame{Kind: frameEntries, Size: 1, Entries: [][]byte{append(longest, 'x')}}, false},
-		{"most entries", frame{Kind: frameEntries, Size: FrameEntriesMax, Entries: repeat(FrameEntriesMax)}, true},
+		{"most entries", frame{Kind: frameEntries, Size: FrameEntriesMax, Entries: dummyEntries(FrameEntriesMax)}, true},
 		{
 			"too many entries",
-			frame{Kind: frameEntries, Size: FrameEntriesMax + 1, Entries: repeat(FrameEntriesMax + 1)},
+			frame{Kind: frameEntries, Size: FrameEntriesMax + 1, Entries: dummyEntries(FrameEntriesMax + 1)},
 			false,
 		},
 		{
 			"last possible entry",
-			frame{Kind: frameEntries, Size: merkle.SizeMax, First: merkle.SizeMax - 1, Entries: repeat(1)},
+			frame{Kind: frameEntries, Size: merkle.SizeMax, First: merkle.SizeMax - 1, Entries: dummyEntries(1)},
 			true,
 		},
 		{
 			"beyond it",
-			frame{Kind: frameEntries, Size: merkle.SizeMax + 1, First: merkle.SizeMax, Entries: repeat(1)},
+			frame{Kind: frameEntries, Size: merkle.SizeMax + 1, First: merkle.SizeMax, Entries: dummyEntries(1)},
 			false,
 		},
-		{"negative first", frame{Kind: frameEntries, Size: 1, First: -1, Entries: repeat(1)}, false},
+		{"negative first", frame{Kind: frameEntries, Size: 1, First: -1, Entries: dummyEntries(1)}, false},
 		{"negative size", frame{Kind: frameHeartbeat, Size: -1}, false},
 		{"more seals than entries", frame{Kind: frameHeartbeat, Size: 3, Seals: 4}, false},
 		{"oldest", frame{Kind: frameHeartbeat, AgeMillis: ageMillisMax}, true},
@@ -159,12 +150,12 @@ func TestFramesAtTheLimits(t *testing.T) {
 		{"first of no entries", frame{Kind: frameHeartbeat, First: 1}, false},
 		{
 			"seal of more entries than the ledger has",
-			frame{Kind: frameSeal, Size: 4, Seals: 2, Seal: someSeal()},
+			frame{Kind: frameSeal, Size: 4, Seals: 2, Seal: sampleSeal()},
 			false,
 		},
-		{"seal beyond the last", frame{Kind: frameSeal, Size: 9, Seals: 1, Seal: someSeal()}, false},
+		{"seal beyond the last", frame{Kind: frameSeal, Size: 9, Seals: 1, Seal: sampleSeal()}, false},
 	} {
-		if _, err := readFrame(bytes.NewReader(encoded(t, &c.f))); (err == nil) != c.ok || err != nil && !errors.Is(err, ErrMalformed) {
+		if _, err := readFrame(bytes.NewReader(mustEncode(t, &c.f))); (err == nil) != c.ok || err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -174,7 +165,7 @@ func TestFramesAtTheLimits(t *testing.T) {
 	}
 }
 
-func repeat(n int) [][]byte {
+func dummyEntries(n int) [][]byte {
 	entries := make([][]byte, n)
 	for i := range entries {
 		entries[i] = []byte{'x'}
@@ -182,7 +173,7 @@ func repeat(n int) [][]byte {
 	return entries
 }
 
-func TestSealsAtTheLimits(t *testing.T) {
+func TestWireSeal_EnforcesLimits(t *testing.T) {
 	for name, change := range map[string]func(*wireSeal){
 		"number":      func(w *wireSeal) { w.Number = -1 },
 		"size":        func(w *wireSeal) { w.Size = 0 },
@@ -195,13 +186,13 @@ func TestSealsAtTheLimits(t *testing.T) {
 		"origin":      func(w *wireSeal) { w.Origin = "" },
 		"long origin": func(w *wireSeal) { w.Origin = strings.Repeat("a", originBytesMax+1) },
 	} {
-		w := someSeal()
+		w := sampleSeal()
 		change(w)
 		if err := w.check(); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := someSeal().check(); err != nil {
+	if err := sampleSeal().check(); err != nil {
 		t.Error(err)
 	}
 }
@@ -209,17 +200,17 @@ func TestSealsAtTheLimits(t *testing.T) {
 // FuzzReadFrame checks that reading any input does not panic, and that accepted frames are within the limits and can be
 // encoded again.
 func FuzzReadFrame(f *testing.F) {
-	for _, good := range goodFrames() {
-		b := encoded(f, &good)
+	for _, good := range validFrames() {
+		b := mustEncode(f, &good)
 		f.Add(b)
 		f.Add(b[:len(b)-1])
 		f.Add(append(bytes.Clone(b), b...))
 	}
 
-	f.Add(encoded(f, compressedFrame(f, repeat(8))))
+	f.Add(mustEncode(f, compressedFrame(f, dummyEntries(8))))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
-	f.Add(framed(1, 0xbf, 0xff))
-	f.Add(append(framed(1), '0')) // only a version
+	f.Add(withLengthPrefix(1, 0xbf, 0xff))
+	f.Add(append(withLengthPrefix(1), '0')) // only a version
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		var cache FrameCache
@@ -246,7 +237,7 @@ func FuzzReadFrame(f *testing.F) {
 				_ = got.Seal.toSeal().Body()
 			}
 
-			again, err := readFrame(bytes.NewReader(encoded(t, got)))
+			again, err := readFrame(bytes.NewReader(mustEncode(t, got)))
 			if err != nil || !reflect.DeepEqual(again, got) {
 				t.Fatalf("%+v was sent on as %+v: %v", got, again, err)
 			}
@@ -262,13 +253,13 @@ func FuzzReadRequest(f *testing.F) {
 	}
 
 	f.Add(good.Bytes())
-	f.Add(encoded(f, &request{1, []byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 5, 6}}))
-	f.Add(encoded(f, &request{
+	f.Add(mustEncode(f, &request{1, []byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 5, 6}}))
+	f.Add(mustEncode(f, &request{
 		1, append([]byte{0xa5, 1, 0x61, 'a', 2, 5, 3, 0, 4, 0, 6, 0x58, 32}, make([]byte, 32)...),
 	}))
-	f.Add(encoded(f, &request{2, []byte{0xa0}}))
-	f.Add(encoded(f, &request{1, []byte{0xa1, 1, 1}}))
-	f.Add(framed(1, 0xff))
+	f.Add(mustEncode(f, &request{2, []byte{0xa0}}))
+	f.Add(mustEncode(f, &request{1, []byte{0xa1, 1, 1}}))
+	f.Add(withLengthPrefix(1, 0xff))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		body, err := readRequest(bytes.NewReader(b))
 		if err != nil {

@@ -28,16 +28,16 @@ const (
 // streamFault is the fault of one stream. It begins after some frames.
 type streamFault struct{ kind, frame, at int }
 
-// faulty is a peer whose first streams fail as planned. After that, it works.
-type faulty struct {
-	t     testing.TB
-	inner handler
-	mask  byte // the bit that this peer changes; each faulty peer changes another one, so that no two send the same entry
-	plan  []streamFault
-	met   *[faultKinds]atomic.Int64
+// faultyPeer is a peer whose first streams fail as planned. After that, it works.
+type faultyPeer struct {
+	t        testing.TB
+	inner    handler
+	mask     byte // the bit that this peer changes; each faulty peer changes another one, so that no two send the same entry
+	plan     []streamFault
+	injected *[faultKinds]atomic.Int64
 }
 
-func (p *faulty) serve(ctx context.Context, s Stream) error {
+func (p *faultyPeer) serve(ctx context.Context, s Stream) error {
 	if len(p.plan) == 0 {
 		return p.inner(ctx, s)
 	}
@@ -45,7 +45,7 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 	f := p.plan[0]
 	p.plan = p.plan[1:]
 	if f.kind == faultUnreachable {
-		p.met[f.kind].Add(1)
+		p.injected[f.kind].Add(1)
 		return errors.New("not now")
 	}
 
@@ -58,7 +58,7 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 
 		switch f.kind {
 		case faultCut:
-			b := encoded(p.t, fr)
+			b := mustEncode(p.t, fr)
 			_, _ = out.Write(b[:f.at%len(b)])
 			_ = out.(Stream).Reset()
 		case faultFlip:
@@ -74,11 +74,11 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 				return true
 			}
 
-			p.met[f.kind].Add(1)
+			p.injected[f.kind].Add(1)
 			return true
 		}
 
-		p.met[f.kind].Add(1)
+		p.injected[f.kind].Add(1)
 		return false
 	})(ctx, s)
 }
@@ -92,27 +92,28 @@ func drawPlan(t *rapid.T) []streamFault {
 	}), 0, 6).Draw(t, "plan")
 }
 
-// TestAnyFaultsEndInTheSameLedger follows two peers with random faults and an honest one, while the ledger grows.
-func TestAnyFaultsEndInTheSameLedger(t *testing.T) {
-	var met [faultKinds]atomic.Int64
+// TestFollower_ConvergesUnderRandomFaults follows two peers with random faults and an honest one, while the ledger
+// grows.
+func TestFollower_ConvergesUnderRandomFaults(t *testing.T) {
+	var injected [faultKinds]atomic.Int64
 	rapid.Check(t, func(rt *rapid.T) {
 		plans := [2][]streamFault{drawPlan(rt), drawPlan(rt)}
 		steps := rapid.SliceOfN(rapid.IntRange(0, 40), 1, 6).Draw(rt, "steps")
 		var failure error
-		synctest.Test(t, func(t *testing.T) { failure = followThrough(t, plans, steps, &met) })
+		synctest.Test(t, func(t *testing.T) { failure = followFaultyPeers(t, plans, steps, &injected) })
 		if failure != nil {
 			rt.Fatal(failure)
 		}
 	})
 
 	for kind := faultUnreachable; kind < faultKinds; kind++ {
-		if met[kind].Load() == 0 {
+		if injected[kind].Load() == 0 {
 			t.Errorf("fault %d never happened", kind)
 		}
 	}
 }
 
-func followThrough(t *testing.T, plans [2][]streamFault, steps []int, met *[faultKinds]atomic.Int64) error {
+func followFaultyPeers(t *testing.T, plans [2][]streamFault, steps []int, injected *[faultKinds]atomic.Int64) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	n := newMesh(ctx)
 	defer n.wg.Wait()
@@ -121,12 +122,12 @@ func followThrough(t *testing.T, plans [2][]streamFault, steps []int, met *[faul
 	fed := openFed()
 	o := newOrigin(t, fed, "a").grow(30).seal()
 	for i, plan := range plans {
-		p := &faulty{t: t, inner: serves(o.server()), mask: 1 << i, plan: plan, met: met}
+		p := &faultyPeer{t: t, inner: handlerFor(o.server()), mask: 1 << i, plan: plan, injected: injected}
 		n.add(peer.ID(fmt.Sprint("faulty", i)), p.serve)
 	}
 
-	n.add("honest", serves(o.server()))
-	r := start(t, fed, n, func(c *Config) { c.Voters = func() []peer.ID { return nil } })
+	n.add("honest", handlerFor(o.server()))
+	r := startFollower(t, fed, n, func(c *Config) { c.Voters = func() []peer.ID { return nil } })
 	defer func() { _ = r.stop() }()
 
 	for _, k := range steps {
@@ -134,19 +135,19 @@ func followThrough(t *testing.T, plans [2][]streamFault, steps []int, met *[faul
 			o.grow(1).seal()
 		}
 		o.grow(k)
-		pass(time.Duration(k) * time.Second)
-		if err := differs(o, r.replica); err != nil {
+		advanceClock(time.Duration(k) * time.Second)
+		if err := checkPrefix(o, r.replica); err != nil {
 			return err
 		}
 	}
 
-	pass(time.Minute)
-	if why := r.f.Status().Diverged; why != "" {
+	advanceClock(time.Minute)
+	if why := r.follower.Status().Diverged; why != "" {
 		return errors.New(why)
 	}
-	if r.replica.Size() != o.m.Size() {
+	if r.replica.Size() != o.machine.Size() {
 		return fmt.Errorf("after a minute the replica has %d entries of %d: %+v",
-			r.replica.Size(), o.m.Size(), r.f.Status())
+			r.replica.Size(), o.machine.Size(), r.follower.Status())
 	}
-	return differs(o, r.replica)
+	return checkPrefix(o, r.replica)
 }

@@ -1,9 +1,11 @@
 package follow
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,8 +20,10 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -38,42 +42,43 @@ func newAgingOrigin(t *testing.T) *agingOrigin {
 	return &agingOrigin{origin: o, snapshots: snapshot.NewDir(t.TempDir())}
 }
 
-// days adds a day with each number of entries.
-func (o *agingOrigin) days(entries ...int) *agingOrigin {
+// addDays simulates one day for each argument: it appends that many entries, certifies them and updates the snapshots.
+func (o *agingOrigin) addDays(entries ...int) *agingOrigin {
 	o.t.Helper()
 	for _, count := range entries {
 		o.now += fsmtest.DayMillis
 		seal := o.grow(count).apply(fsm.EncodeSeal()).Seal
 		o.apply(fsm.EncodeCertify(seal.Number, testregion.Certify(o.t, o.fed, seal.Checkpoint())))
 
-		list, err := o.snapshots.Update(o.t.Context(), o.m)
+		list, err := o.snapshots.Update(o.t.Context(), o.machine)
 		check.NoError(o.t, err)
 		o.oldest = list[0]
 	}
 	return o
 }
 
-// age lets a tile of entries pass the horizon of both snapshots.
-func (o *agingOrigin) age() *agingOrigin { return o.days(256, 1, 1, 1, 1) }
+// advanceHorizon lets a tile of entries pass the horizon of both snapshots.
+func (o *agingOrigin) advanceHorizon() *agingOrigin { return o.addDays(256, 1, 1, 1, 1) }
 
+// prune deletes the entries that the oldest snapshot replaces.
 func (o *agingOrigin) prune() *agingOrigin {
 	o.t.Helper()
 	if o.oldest.First() == 0 {
 		o.t.Fatal("the origin has nothing to prune")
 	}
-	check.NoError(o.t, o.m.Prune(o.t.Context(), o.oldest.First()))
+	check.NoError(o.t, o.machine.Prune(o.t.Context(), o.oldest.First()))
 	return o
 }
 
 func (o *agingOrigin) handler() handler {
 	cfg := o.serverConfig()
 	cfg.Snapshots = func() *snapshot.Dir { return o.snapshots }
-	return serves(newServer(cfg))
+	return handlerFor(newServer(cfg))
 }
 
 // certificate implements [MirrorsConfig.Certificate].
 func (o *agingOrigin) certificate(string) (size int64, note []byte) {
-	_ = fsm.WithView(o.m, func(v *fsm.View) error {
+	_ = fsm.WithView(o.machine, func(v *fsm.View) error {
 		seal, signed, err := v.LatestCertificate()
 		if seal != nil {
 			size = seal.Size
@@ -85,18 +90,18 @@ func (o *agingOrigin) certificate(string) (size int64, note []byte) {
 }
 
 // syncingVoter is a voter of region b with a mirror of region a, from all peers of a mesh. Its stores are in memory.
-// A file in each folder names the store, so folders can be renamed.
+// A file in each directory names the store, so directories can be renamed.
 type syncingVoter struct {
-	t       *testing.T
-	mesh    *mesh
-	origin  *agingOrigin
-	own     *origin
-	dir     string
-	open    func(dir string) (store.Store, error)
-	free    func() (int64, error)
-	keepAll bool
-	told    abroad
-	mirrors *Mirrors
+	t        *testing.T
+	mesh     *mesh
+	origin   *agingOrigin
+	own      *origin
+	dir      string
+	open     func(dir string) (store.Store, error)
+	free     func() (int64, error)
+	keepAll  bool
+	recorder foreignRecorder
+	mirrors  *Mirrors
 
 	awaitOwn func() error
 	vouchers certificate.FetchVouchers
@@ -124,7 +129,7 @@ func (v *syncingVoter) openStore(dir string) (store.Store, error) {
 
 	file := filepath.Join(dir, "name")
 	if name, err := os.ReadFile(file); err == nil {
-		return disk{v.stores[string(name)]}, nil
+		return nonClosingStore{v.stores[string(name)]}, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -132,7 +137,7 @@ func (v *syncingVoter) openStore(dir string) (store.Store, error) {
 
 	name := strconv.Itoa(len(v.stores))
 	v.stores[name] = store.NewMemory(fsm.Series()...)
-	return disk{v.stores[name]}, os.WriteFile(file, []byte(name), 0o600)
+	return nonClosingStore{v.stores[name]}, os.WriteFile(file, []byte(name), 0o600)
 }
 
 func (v *syncingVoter) machine() fsm.Config {
@@ -142,7 +147,7 @@ func (v *syncingVoter) machine() fsm.Config {
 func (v *syncingVoter) stateSync(string) *StateSync {
 	return &StateSync{
 		Dir: v.dir, OpenStore: v.open, RemoveStore: os.RemoveAll, SetAside: v.setAside,
-		FreeBytes: v.free, Machine: v.machine, KeepAll: v.keepAll, Logger: quiet(),
+		FreeBytes: v.free, Machine: v.machine, KeepAll: v.keepAll, Logger: discardLogger(),
 	}
 }
 
@@ -164,7 +169,7 @@ func (v *syncingVoter) setAside(dir string) error {
 }
 
 func (v *syncingVoter) configure(cfg *MirrorsConfig) {
-	cfg.Own = v.own.m
+	cfg.Own = v.own.machine
 	cfg.OwnRegion = "b"
 	cfg.AwaitOwn = func(context.Context) error { return v.awaitOwn() }
 	cfg.Vouchers = func(_ context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
@@ -189,8 +194,8 @@ func (v *syncingVoter) configure(cfg *MirrorsConfig) {
 func (v *syncingVoter) start(wait time.Duration, change ...func(*MirrorsConfig)) *Mirror {
 	v.stop()
 	peers := map[string][]peer.ID{"a": v.mesh.list()}
-	v.mirrors = startMirrors(v.t, &disks{}, &v.told, v.mesh, peers, append(change, v.configure)...)
-	pass(wait)
+	v.mirrors = startMirrors(v.t, &mirrorStores{}, &v.recorder, v.mesh, peers, append(change, v.configure)...)
+	advanceClock(wait)
 	return v.mirrors.Of("a")
 }
 
@@ -201,8 +206,8 @@ func (v *syncingVoter) stop() {
 	}
 }
 
-// voteAndLeave mirrors the origin, votes for its newest checkpoint, and stops.
-func (v *syncingVoter) voteAndLeave() {
+// voteAndStop mirrors the origin, votes for its latest checkpoint, and stops.
+func (v *syncingVoter) voteAndStop() {
 	v.t.Helper()
 	seal := v.start(time.Second).Status().Seal
 	v.stop()
@@ -219,7 +224,7 @@ func (v *syncingVoter) voteAndLeave() {
 func (v *syncingVoter) wantMirror(first int64, aside int) {
 	v.t.Helper()
 	mirror := v.mirrors.Of("a")
-	mirrored(v.t, v.origin.origin, mirror)
+	wantMirrored(v.t, v.origin.origin, mirror)
 	check.NoError(v.t, mirror.Read(func(view *fsm.View) error {
 		got, err := view.Ledger().First()
 		if got != first {
@@ -228,8 +233,8 @@ func (v *syncingVoter) wantMirror(first int64, aside int) {
 		return err
 	}))
 
-	if told := v.told.told(); len(told) > 0 {
-		v.t.Errorf("the region was blamed: %+v", told[0])
+	if alarms := v.recorder.refusals(); len(alarms) > 0 {
+		v.t.Errorf("the region was blamed: %+v", alarms[0])
 	}
 
 	beside, _ := filepath.Glob(v.dir + ".*")
@@ -239,11 +244,11 @@ func (v *syncingVoter) wantMirror(first int64, aside int) {
 	}
 }
 
-// withVoter runs a test in a bubble with an origin that is one day old and served by a1 and a2.
-func withVoter(t *testing.T, test func(*testing.T, *agingOrigin, *syncingVoter)) {
+// runWithVoter runs a test in a bubble with an origin that is one day old and served by a1 and a2.
+func runWithVoter(t *testing.T, test func(*testing.T, *agingOrigin, *syncingVoter)) {
 	t.Helper()
-	bubble(t, func(t *testing.T, n *mesh) {
-		o := newAgingOrigin(t).days(5)
+	runInMesh(t, func(t *testing.T, n *mesh) {
+		o := newAgingOrigin(t).addDays(5)
 		n.add("a1", o.handler())
 		n.add("a2", o.handler())
 
@@ -251,4 +256,69 @@ func withVoter(t *testing.T, test func(*testing.T, *agingOrigin, *syncingVoter))
 		defer v.stop()
 		test(t, o, v)
 	})
+}
+
+// tamperFrames returns a handler that passes frames of a kind to change.
+func tamperFrames(honest handler, kind uint8, change func(*frame)) handler {
+	closing := func(ctx context.Context, s Stream) error { return errors.Join(honest(ctx, s), s.Reset()) }
+	return relay(closing, func(f *frame, _ io.Writer) bool {
+		if f.Kind == kind {
+			change(f)
+		}
+		return true
+	})
+}
+
+// tamperRequest returns a handler that passes each request to change first.
+func tamperRequest(honest handler, change func(*requestBody)) handler {
+	return func(ctx context.Context, s Stream) error {
+		body, err := readRequest(s)
+		if err != nil {
+			return err
+		}
+
+		change(body)
+		var changed bytes.Buffer
+		if err := writeRequest(&changed, body); err != nil {
+			return err
+		}
+		return honest(ctx, prefixedStream{s, &changed})
+	}
+}
+
+// newSingleRegionOrigin returns the only region of a federation. Each call has the same keys and entries.
+func newSingleRegionOrigin(t *testing.T) *agingOrigin {
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration, fsmtest.ShortHistory)
+	began := time.Now().UnixMilli() - 100*fsmtest.DayMillis
+	return &agingOrigin{origin: newOriginAt(t, fed, "a", began), snapshots: snapshot.NewDir(t.TempDir())}
+}
+
+// retireKeys gives the only region of a federation new keys.
+func (o *agingOrigin) retireKeys() *agingOrigin {
+	logKey := fsmtest.Key("new log key")
+	o.adopt(func(d *federation.Document) {
+		d.SetKeys(&d.Regions[0], logKey.Public(), fsmtest.Key("new cosign key").Public())
+	})
+	o.fed.LogKeys["a"] = logKey
+	return o
+}
+
+// endlessSnapshot returns a handler that slowly sends a huge snapshot.
+func endlessSnapshot(_ context.Context, s Stream) error {
+	request, err := readRequest(s)
+	if err != nil {
+		return err
+	}
+	if request.Snapshot == nil {
+		return p2p.WriteMessage(s, FrameBytesMax, &frame{Kind: frameRefusal, Code: refusedPruned, First: 256})
+	}
+
+	part := &filePart{Total: snapshot.BytesMax, Data: make([]byte, frameEntriesBytes)}
+	for {
+		if err := p2p.WriteMessage(s, FrameBytesMax, &frame{Kind: frameSnapshot, Part: part}); err != nil {
+			return err
+		}
+		part.At.Offset = part.end()
+		<-time.After(silenceMax - time.Second)
+	}
 }

@@ -9,24 +9,12 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// lastCheckpoint returns the checkpoint of the origin's last seal.
-func (o *origin) lastCheckpoint() checkpoint.Checkpoint {
-	o.t.Helper()
-	seal, err := fsm.Query(o.m, (*fsm.View).LastSeal)
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	return *seal.Checkpoint()
-}
-
-// trickles serves the true ledger, n entries every 4 s.
-func trickles(o *origin, n int) handler {
-	return relay(serves(o.server()), func(f *frame, out io.Writer) bool {
+// trickleEntries serves the true ledger, n entries every 4 s.
+func trickleEntries(o *origin, n int) handler {
+	return relay(handlerFor(o.server()), func(f *frame, out io.Writer) bool {
 		if f.Kind != frameEntries {
 			return true
 		}
@@ -43,19 +31,19 @@ func trickles(o *origin, n int) handler {
 	})
 }
 
-// TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint: two thieves come first in the list of peers. All that
-// they send passes re-execution.
-func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
+// TestMirror_LeavesPeerThatMissesSignedCheckpoint: two thieves come first in the list of peers. All that
+// they send passes replay.
+func TestMirror_LeavesPeerThatMissesSignedCheckpoint(t *testing.T) {
 	for name, thief := range map[string]func(o *origin) handler{
-		"an old ledger":           func(o *origin) handler { return serves(o.fork(5).server()) },
-		"a shorter forged ledger": func(o *origin) handler { return serves(o.fork(5).grow(3).server()) },
-		"a longer forged ledger":  func(o *origin) handler { return serves(o.fork(5).grow(int(o.m.Size())).server()) },
-		"a trickle":               func(o *origin) handler { return trickles(o, 10) },
+		"an old ledger":           func(o *origin) handler { return handlerFor(o.fork(5).server()) },
+		"a shorter forged ledger": func(o *origin) handler { return handlerFor(o.fork(5).grow(3).server()) },
+		"a longer forged ledger":  func(o *origin) handler { return handlerFor(o.fork(5).grow(int(o.machine.Size())).server()) },
+		"a trickle":               func(o *origin) handler { return trickleEntries(o, 10) },
 		"no seals": func(o *origin) handler {
-			return relay(serves(o.server()), func(f *frame, _ io.Writer) bool { return f.Kind != frameSeal })
+			return relay(handlerFor(o.server()), func(f *frame, _ io.Writer) bool { return f.Kind != frameSeal })
 		},
 		"an old ledger, and hangs up in time": func(o *origin) handler {
-			old := serves(o.fork(5).server())
+			old := handlerFor(o.fork(5).server())
 			return func(ctx context.Context, s Stream) error {
 				ctx, cancel := context.WithTimeout(ctx, reproduceTimeout-2*heartbeatInterval)
 				defer cancel()
@@ -64,31 +52,31 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *mesh) {
+			runInMesh(t, func(t *testing.T, n *mesh) {
 				fed := openFed()
-				o := presentOrigin(t, fed).grow(400).seal()
+				o := newOriginNow(t, fed).grow(400).seal()
 				peers := []peer.ID{"thief1", "thief2", "a1", "a2", "a3"}
-				steals := thief(o)
+				thiefHandler := thief(o)
 				for i, p := range peers {
 					if i < 2 {
-						n.add(p, steals)
+						n.add(p, thiefHandler)
 					} else {
-						n.add(p, serves(o.server()))
+						n.add(p, handlerFor(o.server()))
 					}
 				}
 
-				s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": peers})
+				s := startMirrors(t, newMirrorStores(fed), &foreignRecorder{}, n, map[string][]peer.ID{"a": peers})
 				defer closeMirrors(t, s)
 
 				c := s.Of("a")
-				pass(time.Second)
+				advanceClock(time.Second)
 				if st := c.Status(); st.Peer != "thief1" || st.Seal != nil {
 					t.Fatalf("the mirror does not begin with the thief: %+v", st)
 				}
 
 				c.ExpectCheckpoint(o.lastCheckpoint())
-				pass(3 * reproduceTimeout)
-				mirrored(t, o, c)
+				advanceClock(3 * reproduceTimeout)
+				wantMirrored(t, o, c)
 				if st := c.Status(); st.Seal == nil || *st.Seal.Checkpoint() != o.lastCheckpoint() || st.Blame != nil {
 					t.Errorf("the mirror has not reproduced the checkpoint: %+v", st)
 				}
@@ -97,25 +85,25 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 	}
 }
 
-// TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterward the
-// mirror stays with it.
-func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
+// TestMirror_KeepsHonestPeerDuringLongCatchUp: the only peer that runs needs several turns to reach the checkpoint.
+// Afterward the mirror stays with it.
+func TestMirror_KeepsHonestPeerDuringLongCatchUp(t *testing.T) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
-		o := presentOrigin(t, fed).grow(400).seal()
-		n.add("slow", trickles(o, 10))
-		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"slow", "down"}})
+		o := newOriginNow(t, fed).grow(400).seal()
+		n.add("slow", trickleEntries(o, 10))
+		s := startMirrors(t, newMirrorStores(fed), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"slow", "down"}})
 		defer closeMirrors(t, s)
 
 		c := s.Of("a")
 		c.ExpectCheckpoint(o.lastCheckpoint())
-		pass(170 * time.Second) // the entries take 164 s
-		mirrored(t, o, c)
-		turns := n.opened("slow")
-		pass(10 * reproduceTimeout)
-		if turns < 2 || n.opened("slow") != turns {
+		advanceClock(170 * time.Second) // the entries take 164 s
+		wantMirrored(t, o, c)
+		turns := n.streamsOpened("slow")
+		advanceClock(10 * reproduceTimeout)
+		if turns < 2 || n.streamsOpened("slow") != turns {
 			t.Errorf("%d streams until the checkpoint, and %d later; want several, and then no more",
-				turns, n.opened("slow"))
+				turns, n.streamsOpened("slow"))
 		}
 	})
 }
@@ -130,30 +118,30 @@ func TestMirror_LeavesOnlySilentPeerThatOwesCheckpoint(t *testing.T) {
 		"a little slow":                  {100, "a1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, n *mesh) {
+			runInMesh(t, func(t *testing.T, n *mesh) {
 				fed := openFed()
-				o := presentOrigin(t, fed).grow(5).seal()
+				o := newOriginNow(t, fed).grow(5).seal()
 
 				var framesLeft atomic.Int64
 				framesLeft.Store(100)
-				n.add("a1", relay(serves(o.server()), func(*frame, io.Writer) bool {
+				n.add("a1", relay(handlerFor(o.server()), func(*frame, io.Writer) bool {
 					<-time.After(5 * time.Millisecond)
 					return framesLeft.Add(-1) >= 0
 				}))
-				n.add("a2", serves(o.server()))
-				s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+				n.add("a2", handlerFor(o.server()))
+				s := startMirrors(t, newMirrorStores(fed), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
 				defer closeMirrors(t, s)
 
 				// The check for the first checkpoint comes right after the second one.
 				mirror := s.Of("a")
-				pass(time.Second)
+				advanceClock(time.Second)
 				mirror.ExpectCheckpoint(o.lastCheckpoint())
-				pass(checkpointSilenceMax - 2*time.Millisecond)
+				advanceClock(checkpointSilenceMax - 2*time.Millisecond)
 				framesLeft.Store(c.frames)
 				mirror.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
 
-				pass(2 * checkpointSilenceMax)
-				mirrored(t, o, mirror)
+				advanceClock(2 * checkpointSilenceMax)
+				wantMirrored(t, o, mirror)
 				if st := mirror.Status(); st.Peer != c.want {
 					t.Errorf("the mirror follows %q, want %q: %+v", st.Peer, c.want, st)
 				}
@@ -163,45 +151,45 @@ func TestMirror_LeavesOnlySilentPeerThatOwesCheckpoint(t *testing.T) {
 }
 
 func TestMirror_ReachesPeersBeyondSilenceLimit(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
-		o := presentOrigin(t, fed).grow(5).seal()
+		o := newOriginNow(t, fed).grow(5).seal()
 
 		// The first frame of each stream takes longer than the limit.
 		distant := func(ctx context.Context, s Stream) error {
 			arrival := time.Now().Add(3 * checkpointSilenceMax)
-			return relay(serves(o.server()), func(*frame, io.Writer) bool {
+			return relay(handlerFor(o.server()), func(*frame, io.Writer) bool {
 				<-time.After(time.Until(arrival))
 				return true
 			})(ctx, s)
 		}
 		n.add("a1", distant)
 		n.add("a2", distant)
-		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+		s := startMirrors(t, newMirrorStores(fed), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
 		defer closeMirrors(t, s)
 
 		mirror := s.Of("a")
 		for range 50 {
 			mirror.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
-			pass(100 * time.Millisecond)
+			advanceClock(100 * time.Millisecond)
 		}
-		if st := mirror.Status(); st.Seal == nil || st.Seal.Size != o.m.Size() {
+		if st := mirror.Status(); st.Seal == nil || st.Seal.Size != o.machine.Size() {
 			t.Errorf("the mirror lags while checkpoints keep arriving: %+v", st)
 		}
 	})
 }
 
 func TestMirror_ResetsSilenceLimitAfterSeal(t *testing.T) {
-	bubble(t, func(t *testing.T, n *mesh) {
+	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
-		o := presentOrigin(t, fed).grow(5).seal()
-		n.add("a1", serves(o.server()))
-		n.add("a2", serves(o.server()))
-		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
+		o := newOriginNow(t, fed).grow(5).seal()
+		n.add("a1", handlerFor(o.server()))
+		n.add("a2", handlerFor(o.server()))
+		s := startMirrors(t, newMirrorStores(fed), &foreignRecorder{}, n, map[string][]peer.ID{"a": {"a1", "a2"}})
 		defer closeMirrors(t, s)
 
 		mirror := s.Of("a")
-		pass(time.Second)
+		advanceClock(time.Second)
 
 		// The mirror never reaches this checkpoint, as under load. Catching up would reset the limit too.
 		ahead := o.lastCheckpoint()
@@ -211,7 +199,7 @@ func TestMirror_ResetsSilenceLimitAfterSeal(t *testing.T) {
 		for _, want := range []peer.ID{"a2", "a1"} {
 			o.grow(1).seal()
 			mirror.ExpectCheckpoint(ahead)
-			pass(checkpointSilenceMax * 3 / 2)
+			advanceClock(checkpointSilenceMax * 3 / 2)
 			if st := mirror.Status(); st.Peer != want {
 				t.Fatalf("after a seal and then silence, the mirror follows %q, want %q: %+v", st.Peer, want, st)
 			}

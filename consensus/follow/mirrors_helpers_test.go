@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io/fs"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,13 +21,13 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// disk is a store that stays open when a mirror is closed.
-type disk struct{ store.Store }
+// nonClosingStore is a store that stays open when a mirror is closed.
+type nonClosingStore struct{ store.Store }
 
-func (disk) Close() error { return nil }
+func (nonClosingStore) Close() error { return nil }
 
-// disks has the stores of a node's mirrors, and counts what happens to them.
-type disks struct {
+// mirrorStores has the stores of a node's mirrors, and counts what happens to them.
+type mirrorStores struct {
 	mu        sync.Mutex
 	fed       *fsmtest.Federation
 	stores    map[string]store.Store
@@ -35,8 +37,8 @@ type disks struct {
 	wrap      func(store.Store) store.Store // changes the store that the next opening returns
 }
 
-func newDisks(fed *fsmtest.Federation) *disks {
-	return &disks{
+func newMirrorStores(fed *fsmtest.Federation) *mirrorStores {
+	return &mirrorStores{
 		fed:       fed,
 		stores:    map[string]store.Store{},
 		opened:    map[string]int{},
@@ -45,7 +47,7 @@ func newDisks(fed *fsmtest.Federation) *disks {
 	}
 }
 
-func (d *disks) open(region string) (MirrorReplica, error) {
+func (d *mirrorStores) open(region string) (MirrorReplica, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -57,14 +59,14 @@ func (d *disks) open(region string) (MirrorReplica, error) {
 		d.stores[region] = store.NewMemory()
 	}
 
-	st := store.Store(disk{d.stores[region]})
+	st := store.Store(nonClosingStore{d.stores[region]})
 	if d.wrap != nil {
 		st = d.wrap(st)
 	}
-	return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(d.fed.Document)})
+	return OpenMirror(st, fsm.Config{Region: region, Document: documentLookup(d.fed.Document)})
 }
 
-func (d *disks) discard(region string) error {
+func (d *mirrorStores) discard(region string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.discarded[region]++
@@ -72,13 +74,13 @@ func (d *disks) discard(region string) error {
 	return nil
 }
 
-func (d *disks) count(region string) (opened, discarded int) {
+func (d *mirrorStores) count(region string) (opened, discarded int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.opened[region], d.discarded[region]
 }
 
-func (d *disks) set(change func()) {
+func (d *mirrorStores) set(change func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	change()
@@ -103,13 +105,13 @@ func mirrorsConfig(h host.Host) MirrorsConfig {
 		OnOpened:    func(string) {},
 		Wall:        time.Now,
 		OpenEntries: ParseEntries,
-		Logger:      quiet(),
+		Logger:      discardLogger(),
 	}
 }
 
 // startMirrors mirrors regions over a mesh. Each region has its own peers.
 func startMirrors(
-	t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig),
+	t testing.TB, d *mirrorStores, recorder *foreignRecorder, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig),
 ) *Mirrors {
 	t.Helper()
 	regions := make([]string, 0, len(byRegion))
@@ -120,7 +122,7 @@ func startMirrors(
 	}
 
 	var follow Config
-	told.config(&follow)
+	recorder.configure(&follow)
 	cfg := mirrorsConfig(namedHost{id: "follower"})
 	cfg.Regions = regions
 	cfg.Open = d.open
@@ -135,24 +137,24 @@ func startMirrors(
 	return NewMirrors(cfg)
 }
 
-// mirrored fails unless the mirror has exactly the origin's ledger.
-func mirrored(t testing.TB, o *origin, c *Mirror) {
+// wantMirrored fails unless the mirror has exactly the origin's ledger.
+func wantMirrored(t testing.TB, o *origin, c *Mirror) {
 	t.Helper()
-	want, err := o.m.View()
+	want, err := o.machine.View()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = want.Close() }()
 
-	root, err := want.Ledger().Root(o.m.Size())
+	root, err := want.Ledger().Root(o.machine.Size())
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	err = c.Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
-		if err != nil || size != o.m.Size() {
-			return fmt.Errorf("%d entries of %d: %w", size, o.m.Size(), err)
+		if err != nil || size != o.machine.Size() {
+			return fmt.Errorf("%d entries of %d: %w", size, o.machine.Size(), err)
 		}
 		got, err := v.Ledger().Root(size)
 		if err != nil || got != root {
@@ -172,8 +174,8 @@ func closeMirrors(t testing.TB, s *Mirrors) {
 	}
 }
 
-// relayRequest forwards a stream and passes its request to see.
-func relayRequest(inner handler, see func(*requestBody)) handler {
+// observeRequest forwards a stream and passes its request to see.
+func observeRequest(inner handler, see func(*requestBody)) handler {
 	return func(ctx context.Context, s Stream) error {
 		var asked bytes.Buffer
 		body, err := readRequest(teeStream{s, &asked})
@@ -181,7 +183,7 @@ func relayRequest(inner handler, see func(*requestBody)) handler {
 			return err
 		}
 		see(body)
-		return inner(ctx, replayed{s, &asked})
+		return inner(ctx, prefixedStream{s, &asked})
 	}
 }
 
@@ -196,21 +198,21 @@ func (s teeStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// replayed is a stream that first returns bytes that were read before.
-type replayed struct {
+// prefixedStream is a stream that first returns bytes that were read before.
+type prefixedStream struct {
 	Stream
 	before *bytes.Buffer
 }
 
-func (s replayed) Read(b []byte) (int, error) {
+func (s prefixedStream) Read(b []byte) (int, error) {
 	if s.before.Len() > 0 {
 		return s.before.Read(b)
 	}
 	return s.Stream.Read(b)
 }
 
-// forgetSession deletes the record that refers to a session.
-func forgetSession(t testing.TB, st store.Store, id string) {
+// deleteSessionRecord deletes the record that refers to a session.
+func deleteSessionRecord(t testing.TB, st store.Store, id string) {
 	t.Helper()
 	key := []byte("N" + id)
 	if _, err := st.Get(key); err != nil {
@@ -221,8 +223,8 @@ func forgetSession(t testing.TB, st store.Store, id string) {
 	}
 }
 
-// deleteLastWith deletes the last record whose value contains the text.
-func deleteLastWith(t *testing.T, st store.Store, text string) {
+// deleteLastRecordWith deletes the last record whose value contains the text.
+func deleteLastRecordWith(t *testing.T, st store.Store, text string) {
 	t.Helper()
 	var key []byte
 	for _, r := range storetest.Records(t, st, nil, nil) {
@@ -239,7 +241,7 @@ func deleteLastWith(t *testing.T, st store.Store, text string) {
 	}
 }
 
-func deleteAll(t *testing.T, st store.Store, prefix byte) {
+func deleteRecordsWithPrefix(t *testing.T, st store.Store, prefix byte) {
 	t.Helper()
 	writes := storetest.Records(t, st, []byte{prefix}, []byte{prefix + 1})
 	for i := range writes {
@@ -257,21 +259,23 @@ func deleteAll(t *testing.T, st store.Store, prefix byte) {
 // busyStore fails once as if no more files could be opened: at its first read, or at its second snapshot.
 type busyStore struct {
 	store.Store
-	reading, looking *atomic.Bool // the failure has not happened yet
-	shown            int
+	failGet, failSnapshot *atomic.Bool // the failure has not happened yet
+	snapshots             int
 }
 
 func (b *busyStore) Get(key []byte) ([]byte, error) {
-	if b.reading.Swap(false) {
+	if b.failGet.Swap(false) {
 		return nil, errBusy
 	}
 	return b.Store.Get(key)
 }
 
 func (b *busyStore) Snapshot() (store.Snapshot, error) {
-	b.shown++
-	if b.shown == 2 && b.looking.Swap(false) {
+	b.snapshots++
+	if b.snapshots == 2 && b.failSnapshot.Swap(false) {
 		return nil, errBusy
 	}
 	return b.Store.Snapshot()
 }
+
+var errBusy = &fs.PathError{Op: "open", Path: "000123.sst", Err: syscall.EMFILE}

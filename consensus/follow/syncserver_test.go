@@ -1,0 +1,43 @@
+package follow
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestServer_EnforcesAccessAndTimeoutsForStateSync(t *testing.T) {
+	runWithVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		ask := func(request requestBody, region string) Stream {
+			request.Region = region
+			stream, _ := v.mesh.open(t.Context(), "a1")
+			check.NoError(t, writeRequest(stream, &request))
+			advanceClock(time.Second)
+			return stream
+		}
+
+		for _, request := range []requestBody{{Snapshot: &filePosition{}}, {Batches: &fsm.Want{Size: 3}}} {
+			if fr, err := readFrame(ask(request, "b")); err != nil || fr.Code != refusedRegion {
+				t.Errorf("a stranger that asks for a mirror got %+v and %v, want a refusal", fr, err)
+			}
+
+			stalled := ask(request, "a")
+			advanceClock(time.Minute)
+			if _, err := readFrame(stalled); !errors.Is(err, errReset) {
+				t.Errorf("a reader that stalled got %v, want a reset stream", err)
+			}
+		}
+
+		// Pruning overtakes a stream of entries.
+		slow := ask(requestBody{From: 1, SealsFrom: 1}, "a")
+		o.advanceHorizon().prune()
+		_, err := readFrame(slow)
+		check.NoError(t, err)
+		if fr, err := readFrame(slow); err != nil || fr.Code != refusedPruned || fr.First != 256 {
+			t.Errorf("the stream went on with %+v and %v, want pruned before 256", fr, err)
+		}
+	})
+}
