@@ -53,7 +53,7 @@ func (f *Federation) AdoptStep() *entry.DocumentStep {
 	}
 
 	committed := func(c *documents.Choice) []documents.Ballot { return []documents.Ballot{c.Committed} }
-	if q := f.newestQuorum(committed); q.round > 0 {
+	if q := f.latestQuorum(committed); q.round > 0 {
 		return f.newStep(entry.StepAdopt, q.round, q.digest, q.signatures)
 	}
 	return nil
@@ -76,7 +76,7 @@ func (f *Federation) VoteStep() *entry.DocumentStep {
 	}
 
 	// Commit to the document that a quorum prepared last, unless the region has voted in a later round.
-	prepared := f.newestPrepareQuorum()
+	prepared := f.latestPrepareQuorum()
 	if prepared.round >= own.Round() && prepared.round > own.Committed.Round {
 		return f.newStep(entry.StepCommit, prepared.round, prepared.digest, prepared.signatures)
 	}
@@ -117,14 +117,14 @@ func (f *Federation) Attachments(s *entry.DocumentStep) (document []byte, proof 
 }
 
 func (f *Federation) newStep(
-	name string, round int64, digest [32]byte, list []federation.Endorsement,
+	name string, round int64, digest [32]byte, endorsements []federation.Endorsement,
 ) *entry.DocumentStep {
 	return &entry.DocumentStep{
 		Step:         name,
 		Version:      f.Document.Version + 1,
 		Round:        round,
 		Digest:       digest,
-		Endorsements: list,
+		Endorsements: endorsements,
 	}
 }
 
@@ -160,8 +160,8 @@ type quorum struct {
 	signatures []federation.Endorsement
 }
 
-// newestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
-func (f *Federation) newestQuorum(votes func(*documents.Choice) []documents.Ballot) (newest quorum) {
+// latestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
+func (f *Federation) latestQuorum(votes func(*documents.Choice) []documents.Ballot) (latest quorum) {
 	type ballot struct {
 		round  int64
 		digest [32]byte
@@ -183,26 +183,26 @@ func (f *Federation) newestQuorum(votes func(*documents.Choice) []documents.Ball
 				Region:    name,
 				Signature: [64]byte(v.Signature),
 			})
-			if len(signatures[b]) == f.quorumSize() && b.round > newest.round {
-				newest = quorum{b.round, b.digest, signatures[b]}
+			if len(signatures[b]) == f.quorumSize() && b.round > latest.round {
+				latest = quorum{b.round, b.digest, signatures[b]}
 			}
 		}
 	}
 
-	return newest
+	return latest
 }
 
-// newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
+// latestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
 // allowed it, and these quorums count too. This node may not have all their votes, because a Byzantine region may show
 // its vote to one region only.
-func (f *Federation) newestPrepareQuorum() quorum {
-	newest := f.newestQuorum(func(c *documents.Choice) []documents.Ballot { return c.Prepared })
+func (f *Federation) latestPrepareQuorum() quorum {
+	latest := f.latestQuorum(func(c *documents.Choice) []documents.Ballot { return c.Prepared })
 	for _, name := range f.Document.RegionNames() {
-		if c := f.Choices[name]; c != nil && c.Committed.Round > newest.round {
-			newest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}
+		if c := f.Choices[name]; c != nil && c.Committed.Round > latest.round {
+			latest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}
 		}
 	}
-	return newest
+	return latest
 }
 
 // currentRound returns the round in which the region should vote.
@@ -281,23 +281,23 @@ func (f *Federation) Proposals() []Proposal {
 	}
 
 	for i := range list {
-		f.evaluate(&list[i])
+		f.evaluateProposal(&list[i])
 	}
 	return list
 }
 
-// evaluate sets Document, MissingApprovals and Refused of a proposal.
-func (f *Federation) evaluate(proposal *Proposal) {
-	var text []byte
+// evaluateProposal sets Document, MissingApprovals and Refused of a proposal.
+func (f *Federation) evaluateProposal(proposal *Proposal) {
+	var canonical []byte
 	// Read the document only if a quorum approves it. Otherwise one region could make this one read any number of
 	// long documents.
 	if len(proposal.Approved) >= proposal.Needed {
-		text = f.Text(proposal.Digest)
+		canonical = f.Text(proposal.Digest)
 	}
 
 	var changed []string
-	if text != nil {
-		next, err := federation.Parse(text)
+	if canonical != nil {
+		next, err := federation.Parse(canonical)
 		if err == nil && f.Document.CheckSuccessor(next) == nil {
 			proposal.Document = next
 			changed = f.Document.ChangedRegions(next)

@@ -78,10 +78,10 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	votes.ProveKept = func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 		return d.proveKept(ctx, origin, keeps)
 	}
-	votes.TimedOut = d.timedOut(votes.Choices[votes.Region].Round())
+	votes.TimedOut = d.hasRoundTimedOut(votes.Choices[votes.Region].Round())
 
 	// 1. Finish the last change: hand over the locks.
-	mayVote, err := d.handOver(ctx, raft, votes.Document)
+	mayVote, err := d.advanceHandover(ctx, raft, votes.Document)
 	if err != nil {
 		d.Log.Debug("cannot import the other regions' locks yet", "error", err)
 	}
@@ -89,7 +89,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	// 2. Adopt the next document if it is decided. This does not wait for the handover, because the others may have
 	// replaced the reports that it needs with newer ones.
 	if s := votes.AdoptStep(); s != nil {
-		if delay, removed := d.adopt(raft, votes, s); !removed {
+		if delay, removed := d.adoptDocument(raft, votes, s); !removed {
 			return delay
 		}
 		// A removed region keeps voting. A Byzantine region may have shown the decision to it alone, and then the
@@ -99,7 +99,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	// 3. Vote on the next document.
 	if mayVote {
 		if s := votes.VoteStep(); s != nil {
-			return d.vote(raft, votes, s)
+			return d.proposeVote(raft, votes, s)
 		}
 	}
 
@@ -124,9 +124,9 @@ func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.
 	return nil, err
 }
 
-// timedOut reports whether the region's latest round has taken too long. The timer starts when this node first sees the
-// round.
-func (d *Driver) timedOut(round int64) bool {
+// hasRoundTimedOut reports whether the region's latest round has taken too long. The timer starts when this node first
+// sees the round.
+func (d *Driver) hasRoundTimedOut(round int64) bool {
 	if round != d.round {
 		d.round = round
 		d.roundSince = time.Now()
@@ -134,15 +134,15 @@ func (d *Driver) timedOut(round int64) bool {
 	return round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(round, roundTimeoutFactorMax))
 }
 
-// adopt proposes the step that adopts a decided document, and returns the delay until the next poll. If the document
-// removes or replaces this region, adopt proposes nothing and sets removed.
-func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
-	text := f.Text(s.Digest)
-	if text == nil {
+// adoptDocument proposes the step that adopts a decided document, and returns the delay until the next poll. If the
+// document removes or replaces this region, adopt proposes nothing and sets removed.
+func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
+	canonical := f.Text(s.Digest)
+	if canonical == nil {
 		return busyInterval, false // this node will soon get it from a region that has the document
 	}
 
-	next, err := federation.Parse(text)
+	next, err := federation.Parse(canonical)
 	if err != nil {
 		d.Log.Warn("this binary cannot parse the federation document that the regions adopted; "+
 			"upgrade to the release they are running", "version", s.Version, "error", err)
@@ -155,7 +155,7 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay t
 		return IdleInterval, false
 	}
 	if stays {
-		return d.propose(raft, f, s, text), false
+		return d.proposeStep(raft, f, s, canonical), false
 	}
 
 	// This stops the region, so it must not rest on the word of a mirror.
@@ -172,22 +172,22 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay t
 	return 0, true
 }
 
-// vote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
-func (d *Driver) vote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
+// proposeVote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
+func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
 	document, proof, err := f.Attachments(s)
 	if err != nil {
 		d.Log.Debug("cannot check the next federation document", "error", err)
 		return IdleInterval
 	}
-	return d.propose(raft, f, s, document, proof...)
+	return d.proposeStep(raft, f, s, document, proof...)
 }
 
-// propose signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It returns
-// the delay until the next poll.
-func (d *Driver) propose(
+// proposeStep signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It
+// returns the delay until the next poll.
+func (d *Driver) proposeStep(
 	raft Raft, f *Federation, s *entry.DocumentStep, document []byte, proof ...merkle.Hash,
 ) time.Duration {
-	if d.repeatsLast(s) {
+	if d.isRepeatOfLastStep(s) {
 		d.Log.Warn("this region cannot proceed with the federation document change; "+
 			"check that all regions are running the same release", "step", stepName(s))
 		return time.Minute
@@ -212,9 +212,9 @@ func stepName(s *entry.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
 
-// repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow
-// another attempt.
-func (d *Driver) repeatsLast(s *entry.DocumentStep) bool {
+// isRepeatOfLastStep reports whether the same step was just committed without effect. The next call returns false, to
+// allow another attempt.
+func (d *Driver) isRepeatOfLastStep(s *entry.DocumentStep) bool {
 	if d.lastStep != stepName(s) {
 		return false
 	}

@@ -80,8 +80,8 @@ func (l Ledgers) Federation() (*Federation, error) {
 	}
 
 	votes.Text = func(digest [32]byte) []byte {
-		text, _ := l.DocumentText(digest) // the next poll tries again
-		return text
+		canonical, _ := l.DocumentText(digest) // the next poll tries again
+		return canonical
 	}
 
 	err := l.Read(l.Region, func(v *fsm.View) (err error) {
@@ -135,17 +135,17 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 // error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.Documents().Text(digest) }
-	text, err := query(l, l.Region, read)
+	canonical, err := query(l, l.Region, read)
 	if err == nil {
-		return text, nil
+		return canonical, nil
 	}
 
 	for _, name := range l.Document().RegionNames() {
 		if name == l.Region {
 			continue
 		}
-		if text, err := query(l, name, read); err == nil {
-			return text, nil
+		if canonical, err := query(l, name, read); err == nil {
+			return canonical, nil
 		}
 	}
 

@@ -25,14 +25,14 @@ import (
 // This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
 // reports.
 
-// progress says how far a region is with the handover to the active document.
-type progress struct {
+// handoverProgress says how far a region is with the handover to the active document.
+type handoverProgress struct {
 	needsKeys bool     // the region takes no part until a document gives it new keys
 	taken     bool     // it has done step 2 at least once
 	pending   []string // origins whose locks it has not taken over; all other regions until taken is true
 }
 
-func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) {
+func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
 		p.needsKeys, err1 = v.Documents().NeedsKeys()
@@ -46,43 +46,43 @@ func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) 
 	return p, err
 }
 
-// handOver takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote on a
-// further document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked
+// advanceHandover takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote
+// on a further document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked
 // could block its own removal.
-func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
-	p, err := d.Ledgers.readProgress(doc)
+func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
+	progress, err := d.Ledgers.readProgress(doc)
 	if err != nil {
 		return false, err
 	}
 
-	d.pending.Store(int64(len(p.pending)))
-	if p.needsKeys {
+	d.pending.Store(int64(len(progress.pending)))
+	if progress.needsKeys {
 		return false, nil
 	}
-	if len(p.pending) > 0 {
-		err = d.takeLocks(ctx, raft, doc, p)
+	if len(progress.pending) > 0 {
+		err = d.takeLocks(ctx, raft, doc, progress)
 	}
-	return p.taken, err
+	return progress.taken, err
 }
 
 // takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
 // as far as it can.
-func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
+func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, progress handoverProgress) error {
 	ledgers := d.Ledgers
-	own, err := query(ledgers, ledgers.Region, lockReport)
+	ownReport, err := query(ledgers, ledgers.Region, readLockReport)
 	if err != nil {
 		return err
 	}
 
-	if ledgers.beganTogether(doc, claimsToBegin) && own.Version < doc.Version {
-		return d.report(raft, doc)
+	if ledgers.wasBootstrappedWith(doc, claimsBootstrap) && ownReport.Version < doc.Version {
+		return d.proposeReport(raft, doc)
 	}
-	if ledgers.beganTogether(doc, provesToBegin) {
+	if ledgers.wasBootstrappedWith(doc, provesBootstrap) {
 		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
 		return err
 	}
 
-	before, err := ledgers.previous(doc)
+	before, err := ledgers.previousDocument(doc)
 	if err != nil {
 		return fmt.Errorf("read the previous federation document: %w", err)
 	}
@@ -92,8 +92,8 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	}
 
 	// 1. Report.
-	if own.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
-		return d.report(raft, doc)
+	if ownReport.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
+		return d.proposeReport(raft, doc)
 	}
 
 	// 2. Take over.
@@ -102,11 +102,11 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	}
 	h.earlier = ledgers.documentsBefore(before)
 
-	moves, stillPending, err := ledgers.selectLocks(h, state.pending)
+	moves, stillPending, err := ledgers.selectLocks(h, progress.pending)
 	if err != nil {
 		return err
 	}
-	if state.taken && len(stillPending) == len(state.pending) {
+	if progress.taken && len(stillPending) == len(progress.pending) {
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
@@ -118,9 +118,9 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	return err
 }
 
-// report signs and proposes the region's report. If a lock moves meanwhile, the step has no effect, and the next poll
-// repeats it.
-func (d *Driver) report(raft Raft, doc *federation.Document) error {
+// proposeReport signs and proposes the region's report. If a lock moves meanwhile, the step has no effect, and the next
+// poll repeats it.
+func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
 		return v.DueReport(doc.Version)
 	})
@@ -144,20 +144,20 @@ func (d *Driver) report(raft Raft, doc *federation.Document) error {
 	}, nil)
 }
 
-// previous returns the version of the document before doc.
-func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error) {
-	text, err := l.DocumentText(doc.Previous)
+// previousDocument returns the version of the document before doc.
+func (l Ledgers) previousDocument(doc *federation.Document) (*federation.Document, error) {
+	canonical, err := l.DocumentText(doc.Previous)
 	if err != nil {
 		return nil, err
 	}
-	return federation.Parse(text)
+	return federation.Parse(canonical)
 }
 
 // documentsBefore returns the versions before doc that reports can refer to, newest first, as far as they can be read.
 func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federation.Document) {
 	for range attestation.PastHandoversMax {
 		var err error
-		if doc, err = l.previous(doc); err != nil {
+		if doc, err = l.previousDocument(doc); err != nil {
 			break
 		}
 		earlier = append(earlier, doc)
@@ -178,13 +178,13 @@ func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error)
 	return restarted, err
 }
 
-// beganTogether reports whether the federation was bootstrapped with this document, which may have a version above 1.
-// If so, there are no locks to take over.
+// wasBootstrappedWith reports whether the federation was bootstrapped with this document, which may have a version
+// above 1. If so, there are no locks to take over.
 //
 // It is enough that the ledgers of a quorum began with it, this region's among them. Had the regions chosen it, any
 // quorum would include an honest one that committed to it. A region that joins also begins with the document, so all
 // ledgers must have begun with it if the document has a new generation.
-func (l Ledgers) beganTogether(doc *federation.Document, beginsWith func(v *fsm.View, version int64) bool) bool {
+func (l Ledgers) wasBootstrappedWith(doc *federation.Document, beginsWith func(v *fsm.View, version int64) bool) bool {
 	began := 0
 	needed := federation.DecisionQuorum(len(doc.Regions))
 	for i := range doc.Regions {
@@ -206,18 +206,18 @@ func (l Ledgers) beganTogether(doc *federation.Document, beginsWith func(v *fsm.
 	return began >= needed
 }
 
-// claimsToBegin reports whether the first entry of a ledger names a version of the document. Nobody signs that entry.
-func claimsToBegin(v *fsm.View, version int64) bool {
+// claimsBootstrap reports whether the first entry of a ledger names a version of the document. Nobody signs that entry.
+func claimsBootstrap(v *fsm.View, version int64) bool {
 	first, err := v.Entry(0)
 	return err == nil && first.Outcome.Document == version
 }
 
-// provesToBegin also requires the region's signed report without any lock. A region that has adopted the document
+// provesBootstrap also requires the region's signed report without any lock. A region that has adopted the document
 // reports at least its own last seal.
-func provesToBegin(v *fsm.View, version int64) bool {
+func provesBootstrap(v *fsm.View, version int64) bool {
 	report, err := v.Documents().LockReport()
 	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
-	return isEmpty && claimsToBegin(v, version)
+	return isEmpty && claimsBootstrap(v, version)
 }
 
 // handover has the reports for the change from before to doc, as far as this node knows them.
@@ -245,8 +245,8 @@ func newHandover(before, doc *federation.Document) *handover {
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
-		if r, err := queryVerified(l, h.doc, name, lockReport); err == nil {
-			h.add(r)
+		if r, err := queryVerified(l, h.doc, name, readLockReport); err == nil {
+			h.addReport(r)
 		}
 	}
 
@@ -257,16 +257,17 @@ func (l Ledgers) readReports(h *handover) error {
 		}
 	}
 
-	if !h.enough(len(h.reports), complete) {
+	if !h.hasEnoughReports(len(h.reports), complete) {
 		return fmt.Errorf("received reports from %d of %d regions, and %d of them are complete",
 			len(h.reports), len(h.reporters), complete)
 	}
 	return nil
 }
 
-// add adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack the
-// locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
-func (h *handover) add(r attestation.LockReport) {
+// addReport adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack
+// the locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document
+// next.
+func (h *handover) addReport(r attestation.LockReport) {
 	if r.Version != h.doc.Version {
 		return
 	}
@@ -280,10 +281,10 @@ func (h *handover) add(r attestation.LockReport) {
 	h.reports = append(h.reports, r)
 }
 
-// enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
-// document with fewer regions, so the honest regions that stay can always reach them. The quorum includes an honest
-// signer of every certificate of the previous version. The complete reports cover older certificates.
-func (h *handover) enough(reports, complete int) bool {
+// hasEnoughReports returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those
+// of the document with fewer regions, so the honest regions that stay can always reach them. The quorum includes an
+// honest signer of every certificate of the previous version. The complete reports cover older certificates.
+func (h *handover) hasEnoughReports(reports, complete int) bool {
 	if len(h.reporters) == 0 {
 		return true
 	}
@@ -312,16 +313,16 @@ func (h *handover) hasSoundReport(complete int) bool {
 	}
 
 	// A region that is replaced or readmitted counts as one of the faults, and does not report.
-	liars := faults
+	byzantine := faults
 	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
 	if slices.ContainsFunc(h.doc.Regions, isNew) {
-		liars = max(0, faults-1)
+		byzantine = max(0, faults-1)
 	}
 
 	// Retired keys may leak once a quorum has adopted the document, and add up with those of earlier changes. The other
 	// f honest regions can then finish the previous handover with forged reports, and call their own complete.
 	deceived := faults
-	return complete > liars+deceived
+	return complete > byzantine+deceived
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
@@ -427,8 +428,8 @@ func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 }
 
 // largestLock returns the largest of this region's lock on an origin and the reported ones that count. ok is false if
-// too few reports count; see [handover.enough]. onLedger reports whether a tree head is provably on one ledger with the
-// lock and with all other heads for which it returns true.
+// too few reports count; see [handover.hasEnoughReports]. onLedger reports whether a tree head is provably on one
+// ledger with the lock and with all other heads for which it returns true.
 //
 // An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
 // contain.
@@ -454,18 +455,18 @@ func (h *handover) largestLock(
 		}
 	}
 
-	followsPrevious := h.enough(len(counted), complete) && h.hasSoundReport(complete)
-	return largest, followsPrevious || h.followsEarlier(origin, counted)
+	reliesOnPrevious := h.hasEnoughReports(len(counted), complete) && h.hasSoundReport(complete)
+	return largest, reliesOnPrevious || h.canRelyOnEarlierHandover(origin, counted)
 }
 
-// followsEarlier reports whether 2f+1 of the reports are from regions that finished one earlier handover for an origin,
-// and have stayed since. f is the largest of these versions. Without this rule, an origin that is pending in too many
-// reports would stay so under all later versions.
+// canRelyOnEarlierHandover reports whether 2f+1 of the reports are from regions that finished one earlier handover for
+// an origin, and have stayed since. f is the largest of these versions. Without this rule, an origin that is pending in
+// too many reports would stay so under all later versions.
 //
 // At most f of these regions are Byzantine, and at most f were given forged reports in that handover. So one of them
 // has the locks from before it. They also include an honest member of every later quorum. All must have finished the
 // same handover, because forged reports can reach different regions in each one.
-func (h *handover) followsEarlier(origin string, reports []*attestation.LockReport) bool {
+func (h *handover) canRelyOnEarlierHandover(origin string, reports []*attestation.LockReport) bool {
 	regions := max(len(h.doc.Regions), len(h.before.Regions))
 	for _, base := range h.earlier {
 		regions = max(regions, len(base.Regions))
@@ -483,4 +484,4 @@ func (h *handover) followsEarlier(origin string, reports []*attestation.LockRepo
 	return false
 }
 
-func lockReport(v *fsm.View) (attestation.LockReport, error) { return v.Documents().LockReport() }
+func readLockReport(v *fsm.View) (attestation.LockReport, error) { return v.Documents().LockReport() }

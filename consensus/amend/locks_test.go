@@ -40,7 +40,7 @@ func handoverWith(fed *fsmtest.Federation, reports ...attestation.LockReport) *h
 	h := newHandover(fed.Document, fed.Next(fsmtest.Stricter).Document)
 	for _, r := range reports {
 		r.Version = h.doc.Version
-		h.add(r)
+		h.addReport(r)
 	}
 	return h
 }
@@ -129,7 +129,7 @@ func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
 		h := newHandover(fourth.Document, fifth.Document)
 		h.earlier = []*federation.Document{third.Document, second.Document, first.Document}
 		for region, earlier := range c.earlier {
-			h.add(attestation.LockReport{Region: region, Version: h.doc.Version, Earlier: earlier})
+			h.addReport(attestation.LockReport{Region: region, Version: h.doc.Version, Earlier: earlier})
 		}
 
 		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, mirrorOf(1, 10)); ok != c.want {
@@ -171,7 +171,7 @@ func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
 func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
 	for _, locked := range []bool{false, true} {
 		r := testregion.New(t, fsmtest.New(4, 1, fsmtest.Later(2)), "a")
-		if provesToBegin(r.View(), 2) {
+		if provesBootstrap(r.View(), 2) {
 			t.Error("an unsigned first entry counts as a proof")
 		}
 		if locked {
@@ -183,7 +183,7 @@ func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
 		step := &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
 		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
 
-		if got := provesToBegin(r.View(), 2); err != nil || got == locked {
+		if got := provesBootstrap(r.View(), 2); err != nil || got == locked {
 			t.Errorf("a report with a lock: %t; it counts as a proof: %t (%v)", locked, got, err)
 		}
 	}
@@ -245,14 +245,14 @@ func TestQuorumOfReports(t *testing.T) {
 		} {
 			h := newHandover(document(n), c.next)
 			honestCommits := federation.DecisionQuorum(n) - c.liars - (n - c.stay) // their reports are complete
-			if !h.enough(c.stay-c.liars, honestCommits) {
+			if !h.hasEnoughReports(c.stay-c.liars, honestCommits) {
 				t.Errorf("%d regions, %s: the reports of the honest regions that stay are not enough", n, c.name)
 			}
-			if withoutVote := n - federation.Quorum(n); h.enough(withoutVote+c.liars, n) {
+			if withoutVote := n - federation.Quorum(n); h.hasEnoughReports(withoutVote+c.liars, n) {
 				t.Errorf("%d regions, %s: the reports of the liars and of those that did not vote are enough",
 					n, c.name)
 			}
-			if h.enough(n, c.liars) {
+			if h.hasEnoughReports(n, c.liars) {
 				t.Errorf("%d regions, %s: it is enough that the liars call their reports complete", n, c.name)
 			}
 		}
@@ -262,11 +262,11 @@ func TestQuorumOfReports(t *testing.T) {
 // TestStepInVain: a refused step is not proposed again at once, because it may contain a document of a megabyte.
 func TestStepInVain(t *testing.T) {
 	c, adopt := &Driver{}, &entry.DocumentStep{Step: entry.StepAdopt, Version: 2, Round: 1}
-	if c.repeatsLast(adopt) {
+	if c.isRepeatOfLastStep(adopt) {
 		t.Error("the first attempt counts as one in vain")
 	}
 	c.lastStep = stepName(adopt)
-	if c.repeatsLast(&entry.DocumentStep{Step: entry.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
+	if c.isRepeatOfLastStep(&entry.DocumentStep{Step: entry.StepAdopt, Version: 3, Round: 1}) || !c.isRepeatOfLastStep(adopt) || c.isRepeatOfLastStep(adopt) {
 		t.Error("want one pause before the same step, and none before another")
 	}
 }

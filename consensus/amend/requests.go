@@ -49,8 +49,8 @@ type Requests struct {
 	Wall     func() time.Time
 	Log      *slog.Logger
 
-	mu   sync.Mutex
-	held map[requestSlot]*heldRequest
+	mu     sync.Mutex
+	bySlot map[requestSlot]*storedRequest
 }
 
 // requestSlot is the place of one request. A region has one for its operators and one for its recovery key, so that a
@@ -60,10 +60,10 @@ type requestSlot struct {
 	byRecoveryKey bool
 }
 
-type heldRequest struct {
-	request *federation.Readmission
-	next    *federation.Document
-	heard   time.Time
+type storedRequest struct {
+	request    *federation.Readmission
+	next       *federation.Document
+	receivedAt time.Time
 }
 
 // Serve receives requests until the server is closed.
@@ -79,7 +79,7 @@ func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	}
 
 	handle := func(_ context.Context, from peer.ID, message *readmissionRequest) (*readmissionResponse, error) {
-		if err := q.receive(from, message.Canonical); err != nil {
+		if err := q.receiveRequest(from, message.Canonical); err != nil {
 			return nil, &p2p.RemoteError{Code: codeRefused, Detail: err.Error()}
 		}
 		return &readmissionResponse{}, nil
@@ -87,8 +87,8 @@ func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolReadmission, limits, handle)
 }
 
-// receive verifies a request, and keeps it unless the same signers have made a newer one.
-func (q *Requests) receive(from peer.ID, canonical []byte) error {
+// receiveRequest verifies a request, and keeps it unless the same signers have made a newer one.
+func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	request, err := federation.ParseReadmission(canonical)
 	if err != nil {
 		return err
@@ -114,41 +114,41 @@ func (q *Requests) receive(from peer.ID, canonical []byte) error {
 	}
 
 	slot := requestSlot{request.Region, slices.ContainsFunc(request.Signers(), region.IsRecoveryKey)}
-	return q.hold(slot, &heldRequest{request: request, next: next, heard: time.Now()})
+	return q.storeRequest(slot, &storedRequest{request: request, next: next, receivedAt: time.Now()})
 }
 
-func (q *Requests) hold(slot requestSlot, received *heldRequest) error {
+func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.refresh()
-	was := q.held[slot]
-	if was != nil && was.request.Signed.AtMillis > received.request.Signed.AtMillis {
+	q.refreshLocked()
+	existing := q.bySlot[slot]
+	if existing != nil && existing.request.Signed.AtMillis > received.request.Signed.AtMillis {
 		return errors.New("another voter has sent a more recently signed request")
 	}
-	if was == nil || was.request.LogKey != received.request.LogKey {
+	if existing == nil || existing.request.LogKey != received.request.LogKey {
 		q.Log.Warn("another region is requesting readmission; run `bizra federation show` for next steps",
 			"region", slot.region)
 	}
 
-	if q.held == nil {
-		q.held = map[requestSlot]*heldRequest{}
+	if q.bySlot == nil {
+		q.bySlot = map[requestSlot]*storedRequest{}
 	}
-	q.held[slot] = received
+	q.bySlot[slot] = received
 	return nil
 }
 
-// refresh drops the requests that are no longer repeated or no longer valid, and moves the others to the latest
+// refreshLocked drops the requests that are no longer repeated or no longer valid, and moves the others to the latest
 // document. The caller holds mu.
-func (q *Requests) refresh() {
+func (q *Requests) refreshLocked() {
 	doc := q.Document()
-	for slot, held := range q.held {
+	for slot, stored := range q.bySlot {
 		var err error
-		if held.next.Previous != doc.Digest() {
-			held.next, err = doc.Readmit(held.request, q.Wall().UnixMilli())
+		if stored.next.Previous != doc.Digest() {
+			stored.next, err = doc.Readmit(stored.request, q.Wall().UnixMilli())
 		}
-		if err != nil || time.Since(held.heard) > requestTTL {
-			delete(q.held, slot)
+		if err != nil || time.Since(stored.receivedAt) > requestTTL {
+			delete(q.bySlot, slot)
 		}
 	}
 }
@@ -158,13 +158,13 @@ func (q *Requests) Pending() (documents []*federation.Document) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.refresh()
-	byRegionAndAge := func(a, b *heldRequest) int {
+	q.refreshLocked()
+	byRegionAndAge := func(a, b *storedRequest) int {
 		return cmp.Or(cmp.Compare(a.request.Region, b.request.Region),
 			cmp.Compare(a.request.Signed.AtMillis, b.request.Signed.AtMillis))
 	}
-	for _, held := range slices.SortedFunc(maps.Values(q.held), byRegionAndAge) {
-		documents = append(documents, held.next)
+	for _, stored := range slices.SortedFunc(maps.Values(q.bySlot), byRegionAndAge) {
+		documents = append(documents, stored.next)
 	}
 	return documents
 }
@@ -222,18 +222,18 @@ func (r *Requester) Send(ctx context.Context) {
 
 				mu.Lock()
 				defer mu.Unlock()
-				results[region] = moreTelling(results[region], err)
+				results[region] = preferredResult(results[region], err)
 				return nil
 			})
 		}
 	}
 
 	_ = calls.Wait() // the errors are in results
-	r.record(results)
+	r.recordResults(results)
 }
 
-// moreTelling chooses between the results of two voters of a region: a success, or else a reason for a refusal.
-func moreTelling(earlier, later error) error {
+// preferredResult chooses between the results of two voters of a region: a success, or else a reason for a refusal.
+func preferredResult(earlier, later error) error {
 	_, refused := errors.AsType[*p2p.RemoteError](earlier)
 	if earlier == nil || (refused && later != nil) {
 		return earlier
@@ -241,7 +241,7 @@ func moreTelling(earlier, later error) error {
 	return later
 }
 
-func (r *Requester) record(results map[string]error) {
+func (r *Requester) recordResults(results map[string]error) {
 	reached := slices.DeleteFunc(slices.Sorted(maps.Keys(results)), func(region string) bool {
 		return results[region] != nil
 	})

@@ -50,7 +50,7 @@ func TestOnlyALaterRequestOfTheSameSignersDisplacesOne(t *testing.T) {
 
 		send := func(from string, request *federation.Readmission, wantError string) {
 			t.Helper()
-			err := requests.receive(p2p.PeerID(fsmtest.Key(from).Public()), request.Canonical())
+			err := requests.receiveRequest(p2p.PeerID(fsmtest.Key(from).Public()), request.Canonical())
 			if (err == nil) != (wantError == "") || err != nil && !strings.Contains(err.Error(), wantError) {
 				t.Errorf("the request for %s from %s got %v, want %q", request.Voter.Name, from, err, wantError)
 			}

@@ -16,10 +16,10 @@ import (
 )
 
 // fetchEntries replays the entries of a server's certificate until its turn is over.
-func (f *fetcher) fetchEntries(ctx context.Context, from *server) error {
+func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	target := &from.served
 	for began := time.Now(); f.machine.Size() < target.Size; {
-		if time.Since(began) >= turnTime {
+		if time.Since(began) >= turnDuration {
 			return nil
 		}
 
@@ -31,18 +31,18 @@ func (f *fetcher) fetchEntries(ctx context.Context, from *server) error {
 		if err := f.verifyBatch(batch, target); err != nil {
 			return err
 		}
-		if err := f.replay(ctx, from, batch.Entries); err != nil {
+		if err := f.replayEntries(ctx, from, batch.Entries); err != nil {
 			return err
 		}
 		f.cfg.Progress(f.machine.Size(), f.result.Attested)
 	}
 
-	return f.record(target, from.offer.Served)
+	return f.recordCertificate(target, from.offer.Served)
 }
 
 // fetchBatch returns an unverified batch. It refuses one that is needlessly small, because a server could otherwise
 // keep a recovery busy without end.
-func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (*fsm.Batch, error) {
+func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.Want) (*fsm.Batch, error) {
 	res, err := f.call(ctx, from, request{Batch: &want})
 	if err != nil {
 		return nil, err
@@ -50,8 +50,8 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (
 
 	batch := &res.Batch
 	bytes := len(batch.Hashes) * tlog.HashSize
-	for _, text := range batch.Entries {
-		bytes += len(text)
+	for _, data := range batch.Entries {
+		bytes += len(data)
 	}
 
 	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
@@ -66,7 +66,7 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (
 // replayed cannot be taken back, so this comes first.
 func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint) error {
 	extended, err := fsm.Query(f.machine, func(v *fsm.View) (checkpoint.TreeHead, error) {
-		return extend(v.Ledger(), f.machine.Size(), batch.Entries)
+		return headAfterAppending(v.Ledger(), f.machine.Size(), batch.Entries)
 	})
 	if err != nil {
 		return localError{err}
@@ -78,11 +78,11 @@ func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint
 	return nil
 }
 
-// extend returns the head that a tree of a size would have with further entries.
-func extend(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.TreeHead, error) {
+// headAfterAppending returns the head that a tree of a size would have with further entries.
+func headAfterAppending(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.TreeHead, error) {
 	stored := tlog.StoredHashCount(size)
 	var added []tlog.Hash
-	longer := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
+	extendedTree := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
 		hashes := make([]tlog.Hash, len(indexes))
 		for i, index := range indexes {
 			if index >= stored {
@@ -99,8 +99,8 @@ func extend(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.Tree
 		return hashes, nil
 	})
 
-	for _, text := range entries {
-		hashes, err := tlog.StoredHashes(size, text, longer)
+	for _, data := range entries {
+		hashes, err := tlog.StoredHashes(size, data, extendedTree)
 		if err != nil {
 			return checkpoint.TreeHead{}, err
 		}
@@ -108,27 +108,27 @@ func extend(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.Tree
 		size++
 	}
 
-	root, err := tlog.TreeHash(size, longer)
+	root, err := tlog.TreeHash(size, extendedTree)
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// replay applies certified entries. The machine holds one document at a time, so each entry that names one begins a
-// new commit.
-func (f *fetcher) replay(ctx context.Context, from *server, texts [][]byte) error {
-	parsed := make([]*entry.Entry, len(texts))
+// replayEntries applies certified entries. The machine holds one document at a time, so each entry that names one
+// begins a new commit.
+func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries [][]byte) error {
+	parsed := make([]*entry.Entry, len(entries))
 	applied := 0
 	applyUpTo := func(end int) error {
-		if err := f.machine.ApplyParsed(parsed[applied:end], texts[applied:end]); err != nil {
-			return cannotReplay(err)
+		if err := f.machine.ApplyParsed(parsed[applied:end], entries[applied:end]); err != nil {
+			return newReplayError(err)
 		}
 		applied = end
 		return nil
 	}
 
-	for i, text := range texts {
+	for i, data := range entries {
 		var err error
-		if parsed[i], err = entry.Parse(text); err != nil {
-			return cannotReplay(err)
+		if parsed[i], err = entry.Parse(data); err != nil {
+			return newReplayError(err)
 		}
 
 		digest, needsDocument := parsed[i].NeedsDocument()
@@ -142,10 +142,10 @@ func (f *fetcher) replay(ctx context.Context, from *server, texts [][]byte) erro
 			return err
 		}
 	}
-	return applyUpTo(len(texts))
+	return applyUpTo(len(entries))
 }
 
-func (f *fetcher) offerDocument(ctx context.Context, from *server, digest [32]byte) error {
+func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest [32]byte) error {
 	res, err := f.call(ctx, from, request{Document: &digest})
 	if err != nil {
 		return err
@@ -156,9 +156,9 @@ func (f *fetcher) offerDocument(ctx context.Context, from *server, digest [32]by
 	return f.machine.OfferDocument(res.Data)
 }
 
-// record adds a verified certificate to a ledger that has its entries. If the ledger ends with them, that compares its
-// state with the certified one.
-func (f *fetcher) record(point *checkpoint.Checkpoint, note []byte) error {
+// recordCertificate adds a verified certificate to a ledger that has its entries. If the ledger ends with them, that
+// compares its state with the certified one.
+func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
 	if err != nil {
 		return localError{err}
@@ -175,7 +175,7 @@ func (f *fetcher) record(point *checkpoint.Checkpoint, note []byte) error {
 	isSealed := last != nil && last.Size >= point.Size
 	if !isSealed && point.Size == f.machine.Size() {
 		if err := f.machine.ApplySeal(seal); err != nil {
-			return cannotReplay(err)
+			return newReplayError(err)
 		}
 	}
 
@@ -186,7 +186,7 @@ func (f *fetcher) record(point *checkpoint.Checkpoint, note []byte) error {
 	return nil
 }
 
-func cannotReplay(err error) error {
+func newReplayError(err error) error {
 	return localError{fmt.Errorf("replay attested entries from another region's mirror: %w. If this binary is "+
 		"older than the region's release, upgrade it. Otherwise, this copy of the ledger is damaged: use another "+
 		"backup or node", err)}

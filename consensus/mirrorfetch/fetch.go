@@ -22,15 +22,15 @@ import (
 
 const (
 	pollInterval = 2 * time.Second
-	// patience is how long a region that does not respond is asked again, if no certificate shows that entries are
-	// missing.
-	patience = 30 * time.Second
-	// turnTime is how long one server sends before the next one does, so that a slow one costs only its share.
-	turnTime = 15 * time.Second
+	// unknownRegionWait is how long a region that does not respond is asked again, if no certificate shows that entries
+	// are missing.
+	unknownRegionWait = 30 * time.Second
+	// turnDuration is how long one server sends before the next one does, so that a slow one costs only its share.
+	turnDuration = 15 * time.Second
 
 	// A server that has failed rests. The time doubles with each failure.
-	restMin = 10 * time.Second
-	restMax = 10 * time.Minute
+	backoffMin = 10 * time.Second
+	backoffMax = 10 * time.Minute
 )
 
 // Config configures [Fetch].
@@ -93,11 +93,11 @@ const (
 
 // fetcher is one run of [Fetch]. Only one goroutine uses it.
 type fetcher struct {
-	cfg     Config
-	machine *fsm.Machine
-	light   *certificate.Client
-	servers []*server
-	vouched map[voucherKey][]certificate.Voucher // in this round
+	cfg          Config
+	machine      *fsm.Machine
+	lightClient  *certificate.Client
+	servers      []*remoteServer
+	voucherCache map[voucherKey][]certificate.Voucher // in this round
 
 	result Result // without Entries and Regions
 }
@@ -111,7 +111,7 @@ func (e localError) Unwrap() error { return e.error }
 // that fail or lie show only in the result. An error means that the context has ended, or that the machine cannot
 // replay certified entries.
 func Fetch(ctx context.Context, cfg Config) (Result, error) {
-	f := &fetcher{cfg: cfg, machine: cfg.Machine, light: certificate.NewClient(cfg.Trusted)}
+	f := &fetcher{cfg: cfg, machine: cfg.Machine, lightClient: certificate.NewClient(cfg.Trusted)}
 	for _, region := range slices.Sorted(maps.Keys(cfg.Peers)) {
 		for _, id := range cfg.Peers[region] {
 			f.addServer(id, region)
@@ -120,8 +120,8 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 
 	began := time.Now()
 	for {
-		waits := time.Since(began) < cfg.Wait
-		advanced, err := f.round(ctx, waits)
+		mayWait := time.Since(began) < cfg.Wait
+		advanced, err := f.runRound(ctx, mayWait)
 		if err := cmp.Or(context.Cause(ctx), err); err != nil {
 			return f.currentResult(), err
 		}
@@ -130,7 +130,7 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 		}
 
 		result := f.currentResult()
-		if !waits || result.isFinal(time.Since(began)) {
+		if !mayWait || result.isFinal(time.Since(began)) {
 			return result, nil
 		}
 		if err := periodic.Sleep(ctx, pollInterval); err != nil {
@@ -150,15 +150,15 @@ func (r *Result) isFinal(waited time.Duration) bool {
 	if r.Attested > r.Entries || slices.ContainsFunc(r.Regions, isBusy) {
 		return false
 	}
-	return waited >= patience || !slices.ContainsFunc(r.Regions, Region.IsUnknown)
+	return waited >= unknownRegionWait || !slices.ContainsFunc(r.Regions, Region.IsUnknown)
 }
 
 // IsUnknown reports whether the region may have a longer certificate than it has shown.
 func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Busy || r.State == Failed }
 
-// round asks all servers, and gives each useful one a turn. It reports whether the ledger has grown.
-func (f *fetcher) round(ctx context.Context, waits bool) (advanced bool, err error) {
-	if err := f.survey(ctx, waits); err != nil {
+// runRound asks all servers, and gives each useful one a turn. It reports whether the ledger has grown.
+func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, err error) {
+	if err := f.surveyServers(ctx, mayWait); err != nil {
 		return false, err
 	}
 	f.cfg.OnRound(f.currentResult())
@@ -167,37 +167,39 @@ func (f *fetcher) round(ctx context.Context, waits bool) (advanced bool, err err
 	}
 
 	// The longest certificate comes first.
-	slices.SortStableFunc(f.servers, func(a, b *server) int { return cmp.Compare(b.served.Size, a.served.Size) })
+	slices.SortStableFunc(f.servers, func(a, b *remoteServer) int { return cmp.Compare(b.served.Size, a.served.Size) })
 
-	had := f.machine.Size()
-	for from := range turns(f.servers, waits, func(s *server) bool { return f.canRead(s) && f.hasNextEntry(s) }) {
-		if err := blame(from, f.fetchEntries(ctx, from)); err != nil {
+	initialSize := f.machine.Size()
+	for from := range usefulServers(f.servers, mayWait, func(s *remoteServer) bool {
+		return f.canRead(s) && f.hasNextEntry(s)
+	}) {
+		if err := recordTransferResult(from, f.fetchEntries(ctx, from)); err != nil {
 			return false, err
 		}
 	}
-	if f.machine.Size() > had {
+	if f.machine.Size() > initialSize {
 		return true, nil
 	}
 
 	// A snapshot leaves a gap, and nobody can prove that it has pruned. So an approval for the entries is awaited.
-	offersEntries := func(s *server) bool { return f.hasNextEntry(s) && s.offer.Approval == approvalNone }
-	if waits && slices.ContainsFunc(f.servers, offersEntries) {
+	offersEntries := func(s *remoteServer) bool { return f.hasNextEntry(s) && s.offer.Approval == approvalNone }
+	if mayWait && slices.ContainsFunc(f.servers, offersEntries) {
 		return false, nil
 	}
-	return f.importSnapshot(ctx, waits)
+	return f.importSnapshot(ctx, mayWait)
 }
 
-// turns yields the useful servers. While further rounds follow, it yields only one of each region, so that a region
-// gains no time by listing many voters.
-func turns(servers []*server, waits bool, isUseful func(*server) bool) iter.Seq[*server] {
-	return func(yield func(*server) bool) {
+// usefulServers yields the useful servers. While further rounds follow, it yields only one of each region, so that a
+// region gains no time by listing many voters.
+func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteServer) bool) iter.Seq[*remoteServer] {
+	return func(yield func(*remoteServer) bool) {
 		hadTurn := map[string]bool{}
 		for _, s := range servers {
 			if hadTurn[s.region] || !isUseful(s) {
 				continue
 			}
 
-			hadTurn[s.region] = waits
+			hadTurn[s.region] = mayWait
 			if !yield(s) {
 				return
 			}
@@ -205,26 +207,27 @@ func turns(servers []*server, waits bool, isUseful func(*server) bool) iter.Seq[
 	}
 }
 
-// hasMore reports whether a server offers a verified certificate beyond the ledger.
-func (f *fetcher) hasMore(s *server) bool { return s.served.Size > f.machine.Size() }
+// hasLongerCertificate reports whether a server offers a verified certificate beyond the ledger.
+func (f *fetcher) hasLongerCertificate(s *remoteServer) bool { return s.served.Size > f.machine.Size() }
 
-func (f *fetcher) hasNextEntry(s *server) bool {
-	return f.hasMore(s) && s.offer.First <= f.machine.Size()
+func (f *fetcher) hasNextEntry(s *remoteServer) bool {
+	return f.hasLongerCertificate(s) && s.offer.First <= f.machine.Size()
 }
 
-func (f *fetcher) canRead(s *server) bool {
-	return f.hasMore(s) && s.offer.Approval == approvalActive && !s.isResting()
+func (f *fetcher) canRead(s *remoteServer) bool {
+	return f.hasLongerCertificate(s) && s.offer.Approval == approvalActive && !s.isBackingOff()
 }
 
-// blame lets a server rest after an error of a transfer. It returns the error if that is not the server's fault.
-func blame(s *server, err error) error {
+// recordTransferResult lets a server rest after an error of a transfer. It returns the error if that is not the
+// server's fault.
+func recordTransferResult(s *remoteServer, err error) error {
 	if _, isLocal := errors.AsType[localError](err); isLocal {
 		return err
 	}
 
-	s.failure = nil
+	s.transferErr = nil
 	if err != nil {
-		s.fail(err)
+		s.recordFailure(err)
 	}
 	return nil
 }
@@ -233,7 +236,7 @@ func (f *fetcher) currentResult() Result {
 	result := f.result
 	result.Entries = f.machine.Size()
 
-	for _, name := range slices.Sorted(slices.Values(f.light.Latest().RegionNames())) {
+	for _, name := range slices.Sorted(slices.Values(f.lightClient.Latest().RegionNames())) {
 		if name != f.cfg.Credential.Origin {
 			result.Regions = append(result.Regions, f.regionResult(name))
 		}
@@ -248,26 +251,26 @@ func (f *fetcher) regionResult(name string) Region {
 			continue
 		}
 
-		region.Attested = max(region.Attested, s.attested)
-		if state, why := f.stateOf(s); state >= region.State {
+		region.Attested = max(region.Attested, s.attestedSize)
+		if state, problem := f.stateOf(s); state >= region.State {
 			region.State = state
-			region.Problem = why
+			region.Problem = problem
 		}
 	}
 	return region
 }
 
-func (f *fetcher) stateOf(s *server) (_ State, problem string) {
+func (f *fetcher) stateOf(s *remoteServer) (_ State, problem string) {
 	switch {
-	case errors.Is(s.silence, p2p.ErrBusy):
+	case errors.Is(s.unreachableErr, p2p.ErrBusy):
 		return Busy, ""
-	case s.silence != nil:
-		return Silent, s.silence.Error()
-	case s.refusal != nil:
-		return Failed, s.refusal.Error()
-	case s.offer.Version > f.light.Latest().Version:
+	case s.unreachableErr != nil:
+		return Silent, s.unreachableErr.Error()
+	case s.offerErr != nil:
+		return Failed, s.offerErr.Error()
+	case s.offer.Version > f.lightClient.Latest().Version:
 		return Failed, "it claims a later federation document, which cannot be verified"
-	case !f.hasMore(s) || f.result.Forked:
+	case !f.hasLongerCertificate(s) || f.result.Forked:
 		return Heard, ""
 	case s.offer.Approval == approvalEnded:
 		return Ended, ""
@@ -276,8 +279,8 @@ func (f *fetcher) stateOf(s *server) (_ State, problem string) {
 			"backup instead"
 	case s.offer.Approval != approvalActive:
 		return Pending, ""
-	case s.failure != nil:
-		return Failed, s.failure.Error()
+	case s.transferErr != nil:
+		return Failed, s.transferErr.Error()
 	case !f.hasNextEntry(s):
 		return Pruned, ""
 	default:

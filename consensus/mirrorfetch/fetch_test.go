@@ -44,8 +44,8 @@ func TestFetchWaitsOnlyForWhatIsMissing(t *testing.T) {
 
 		check.NoError(t, d.others["d"].host.Close())
 		result, took = d.fetch(d.config())
-		if took < patience || took > 2*patience || result.stateOf("d") != Silent {
-			t.Errorf("with d down, it took %v and ended with %+v; want about %v, and d silent", took, result, patience)
+		if took < unknownRegionWait || took > 2*unknownRegionWait || result.stateOf("d") != Silent {
+			t.Errorf("with d down, it took %v and ended with %+v; want about %v, and d silent", took, result, unknownRegionWait)
 		}
 
 		had := d.machine.Size()
@@ -225,7 +225,7 @@ func TestALiarNeitherChangesNorPreventsTheResult(t *testing.T) {
 
 				result, took := d.fetch(cfg)
 				d.wantRecovered(result)
-				if took > 3*patience {
+				if took > 3*unknownRegionWait {
 					t.Errorf("the liar has delayed the fetch by %v", took)
 				}
 			})
@@ -290,7 +290,7 @@ func TestAForkedLedgerIsReportedAndStaysAsItIs(t *testing.T) {
 				}
 
 				result, took := d.fetch(d.config())
-				if !result.Forked || result.Entries != had || took > patience || d.others["b"].requested() > 0 {
+				if !result.Forked || result.Entries != had || took > unknownRegionWait || d.others["b"].requested() > 0 {
 					t.Errorf("after %v: %+v; want a fork, %d entries, and no request for an approval", took, result, had)
 				}
 			})
@@ -401,7 +401,7 @@ func TestFetchFromPrunedMirrors(t *testing.T) {
 func (d *disaster) catchUp(mirror *fsm.Machine, seal *entry.Seal) {
 	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), seal.Size, math.MaxInt)
 	check.NoError(d.t, err, mirror.ApplyEntries(entries))
-	check.NoError(d.t, (&fetcher{machine: mirror}).record(seal.Checkpoint(), d.origin.Certify(seal)))
+	check.NoError(d.t, (&fetcher{machine: mirror}).recordCertificate(seal.Checkpoint(), d.origin.Certify(seal)))
 }
 
 func TestAForkThatIsOlderThanAllHashesShowsInItsKeptEntries(t *testing.T) {
@@ -444,14 +444,14 @@ func TestAVoterIsToldThatItCannotUseASnapshot(t *testing.T) {
 
 func TestADownloadEndsAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		file := &download{deadline: time.Now().Add(snapshotTimeMin), fetch: func(int64) (*response, error) {
+		file := &snapshotReader{deadline: time.Now().Add(snapshotTimeoutMin), fetch: func(int64) (*response, error) {
 			<-time.After(10 * time.Second)
 			return &response{Data: make([]byte, partBytes)}, nil
 		}}
 
 		read, err := io.Copy(io.Discard, file)
-		if !errors.Is(err, errSnapshotTime) || read == 0 {
-			t.Errorf("an endless snapshot: read %d bytes, and %v; want %v", read, err, errSnapshotTime)
+		if !errors.Is(err, errSnapshotTimeout) || read == 0 {
+			t.Errorf("an endless snapshot: read %d bytes, and %v; want %v", read, err, errSnapshotTimeout)
 		}
 	})
 }

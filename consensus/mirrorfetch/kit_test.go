@@ -124,7 +124,7 @@ func (d *disaster) serve(h *holder, key *pci.PrivateKey) {
 	d.host.Peerstore().AddAddrs(h.host.ID(), h.host.Addrs(), peerstore.PermanentAddrTTL)
 
 	handle := func(ctx context.Context, from peer.ID, req *request) (*response, error) {
-		res, err := h.server.handle(ctx, from, req)
+		res, err := h.server.handleRequest(ctx, from, req)
 		if err == nil && h.lie != nil {
 			h.lie(ctx, req, res)
 		}
@@ -135,7 +135,7 @@ func (d *disaster) serve(h *holder, key *pci.PrivateKey) {
 		Recovery: h.server.IsApproved,
 		Logger:   slog.New(slog.DiscardHandler),
 	})
-	server := p2p.Serve(h.host, access, p2p.ProtocolRecover, limits(), handle)
+	server := p2p.Serve(h.host, access, p2p.ProtocolRecover, serverLimits(), handle)
 	d.t.Cleanup(func() { _ = server.Close() })
 }
 
@@ -170,8 +170,8 @@ func (d *disaster) copyOfOrigin() *fsm.Machine {
 		Region: "a",
 		Own:    d.origin.Document(),
 		Document: func(digest [32]byte) ([]byte, bool) {
-			text, err := view.Documents().Text(digest)
-			return text, err == nil
+			data, err := view.Documents().Text(digest)
+			return data, err == nil
 		},
 	})
 	check.NoError(d.t, err)
@@ -181,7 +181,7 @@ func (d *disaster) copyOfOrigin() *fsm.Machine {
 	check.NoError(d.t, err, machine.ApplyEntries(entries))
 
 	seal, note, err := view.LatestCertificate()
-	check.NoError(d.t, err, (&fetcher{machine: machine}).record(seal.Checkpoint(), note))
+	check.NoError(d.t, err, (&fetcher{machine: machine}).recordCertificate(seal.Checkpoint(), note))
 	return machine
 }
 

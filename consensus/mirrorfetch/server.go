@@ -51,7 +51,7 @@ type Server struct {
 	Wall      func() time.Time
 }
 
-func limits() p2p.Limits {
+func serverLimits() p2p.Limits {
 	return p2p.Limits{
 		RequestBytesMax:       requestBytesMax,
 		ResponseBytesMax:      responseBytesMax,
@@ -66,7 +66,7 @@ func limits() p2p.Limits {
 
 // Serve responds to recoveries until the server is closed.
 func (s *Server) Serve(h host.Host, access *p2p.Access) *p2p.Server {
-	return p2p.Serve(h, access, p2p.ProtocolRecover, limits(), s.handle)
+	return p2p.Serve(h, access, p2p.ProtocolRecover, serverLimits(), s.handleRequest)
 }
 
 // IsApproved implements [p2p.AccessConfig.Recovery].
@@ -105,7 +105,7 @@ func (s *Server) approvalOf(key federation.Key, origin string) approval {
 	}
 }
 
-func (s *Server) handle(ctx context.Context, from peer.ID, req *request) (*response, error) {
+func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) (*response, error) {
 	key, err := s.authenticate(from, &req.Credential)
 	if err != nil {
 		return nil, &p2p.RemoteError{Code: codeSignature, Detail: err.Error()}
@@ -114,12 +114,12 @@ func (s *Server) handle(ctx context.Context, from peer.ID, req *request) (*respo
 	origin := req.Credential.Origin
 	res := &response{}
 	switch {
-	case req.Has != nil:
-		res.Offer = s.offerTo(key, origin, *req.Has)
+	case req.LedgerHead != nil:
+		res.Offer = s.buildOffer(key, origin, *req.LedgerHead)
 	case req.Adoption != 0:
-		res.Data, err = s.adoption(origin, req.Adoption)
+		res.Data, err = s.findAdoption(origin, req.Adoption)
 	case req.Voucher != nil:
-		res.Voucher, err = s.voucher(ctx, origin, req.Voucher)
+		res.Voucher, err = s.vouchFor(ctx, origin, req.Voucher)
 	case s.approvalOf(key, origin) != approvalActive:
 		detail := fmt.Sprintf("no operator of region %s has authorized this peer to read the ledger of region %s",
 			s.Region, origin)
@@ -149,8 +149,8 @@ func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.
 	return key, credential.verify(s.Document(), key)
 }
 
-// offerTo describes the mirror, and asks for an approval if the caller can use it.
-func (s *Server) offerTo(key federation.Key, origin string, has checkpoint.TreeHead) offer {
+// buildOffer describes the mirror, and asks for an approval if the caller can use it.
+func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.TreeHead) offer {
 	latestSize, latest := s.Certificate(origin)
 	offered := offer{
 		Region:   s.Region,
@@ -162,10 +162,10 @@ func (s *Server) offerTo(key federation.Key, origin string, has checkpoint.TreeH
 	// A node without a readable mirror still knows the latest certificate, and who else to ask.
 	var served checkpoint.TreeHead
 	err := s.Read(origin, func(mirror *fsm.View) (err error) {
-		if offered.Served, served, err = latestIn(mirror, latest); err != nil {
+		if offered.Served, served, err = latestServableCertificate(mirror, latest); err != nil {
 			return err
 		}
-		return s.describe(&offered, mirror, origin, has.Size, served.Size)
+		return s.addLedgerDetails(&offered, mirror, origin, head.Size, served.Size)
 	})
 	if err != nil {
 		offered.Served = nil
@@ -175,16 +175,16 @@ func (s *Server) offerTo(key federation.Key, origin string, has checkpoint.TreeH
 		offered.Latest = latest
 	}
 
-	isForked := len(offered.Proof) > 0 && offered.Root != has.Root
-	if served.Size > has.Size && !isForked && offered.Approval == approvalNone {
+	isForked := len(offered.Proof) > 0 && offered.Root != head.Root
+	if served.Size > head.Size && !isForked && offered.Approval == approvalNone {
 		s.OnRequest(origin, key)
 	}
 	return offered
 }
 
-// latestIn returns the latest certificate whose entries a mirror has. A mirror records a certificate only with the next
-// frame from its origin, so the last one before a disaster is often only in known.
-func latestIn(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
+// latestServableCertificate returns the latest certificate whose entries a mirror has. A mirror records a certificate
+// only with the next frame from its origin, so the last one before a disaster is often only in known.
+func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
 	seal, note, err := mirror.LatestCertificate()
 	if err != nil {
 		return nil, head, err
@@ -201,8 +201,8 @@ func latestIn(mirror *fsm.View, known []byte) (note []byte, head checkpoint.Tree
 	return note, head, nil
 }
 
-// describe adds to an offer how the mirror can continue a ledger of a size, up to a certified size.
-func (s *Server) describe(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
+// addLedgerDetails adds to an offer how the mirror can continue a ledger of a size, up to a certified size.
+func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
 	log := mirror.Ledger().Local()
 	if offered.First, err = log.First(); err != nil || size <= 0 || size >= certified {
 		return err
@@ -230,27 +230,27 @@ func (s *Server) describe(offered *offer, mirror *fsm.View, origin string, size,
 	return err
 }
 
-// adoption returns how a version of the federation document became active. The origin's ledger has the versions from
-// before this region joined, and this region's ledger has those from after the disaster.
-func (s *Server) adoption(origin string, version int64) (text []byte, err error) {
+// findAdoption returns how a version of the federation document became active. The origin's ledger has the versions
+// from before this region joined, and this region's ledger has those from after the disaster.
+func (s *Server) findAdoption(origin string, version int64) (data []byte, err error) {
 	find := func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
 			if a.Version == version {
-				text = a.AppendCanonical(nil)
+				data = a.AppendCanonical(nil)
 			}
 			return a.Version > version
 		})
 	}
 
 	for _, region := range []string{origin, s.Region} {
-		if err = s.Read(region, find); text != nil {
-			return text, nil
+		if err = s.Read(region, find); data != nil {
+			return data, nil
 		}
 	}
 	return nil, errors.Join(fsm.ErrNotFound, err)
 }
 
-func (s *Server) voucher(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
+func (s *Server) vouchFor(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
 		return certificate.Voucher{}, err
@@ -265,7 +265,7 @@ func (s *Server) voucher(ctx context.Context, origin string, req *voucherRequest
 func (s *Server) readMirror(origin string, req *request, res *response) (err error) {
 	switch {
 	case req.Snapshot != nil:
-		res.Data, err = readPart(s.Snapshots(origin), *req.Snapshot)
+		res.Data, err = readSnapshotPart(s.Snapshots(origin), *req.Snapshot)
 		return err
 	case req.Document != nil:
 		return s.Read(origin, func(mirror *fsm.View) (err error) {
@@ -285,8 +285,8 @@ func (s *Server) readMirror(origin string, req *request, res *response) (err err
 	}
 }
 
-// readPart returns a part of a snapshot. Only the last one is shorter than [partBytes].
-func readPart(snapshots *snapshot.Dir, at filePosition) ([]byte, error) {
+// readSnapshotPart returns a part of a snapshot. Only the last one is shorter than [partBytes].
+func readSnapshotPart(snapshots *snapshot.Dir, at filePosition) ([]byte, error) {
 	file, err := snapshots.Open(at.Size)
 	if err != nil {
 		return nil, err

@@ -79,7 +79,7 @@ func TestAMirrorIsServedOnlyToAnApprovedRecovery(t *testing.T) {
 				{Snapshot: &filePosition{Size: seal.Size}},
 			} {
 				req.Credential = test.credential
-				res, err := b.server.handle(t.Context(), p2p.PeerID(test.caller.Public()), &req)
+				res, err := b.server.handleRequest(t.Context(), p2p.PeerID(test.caller.Public()), &req)
 
 				code := ""
 				if refused, ok := errors.AsType[*p2p.RemoteError](err); ok {
@@ -119,8 +119,8 @@ func FuzzRequest(f *testing.F) {
 	b.approve(approved, "a")
 
 	testhosts.Seed(f,
-		request{Has: &checkpoint.TreeHead{Size: 2}},
-		request{Has: &checkpoint.TreeHead{Size: -1}},
+		request{LedgerHead: &checkpoint.TreeHead{Size: 2}},
+		request{LedgerHead: &checkpoint.TreeHead{Size: -1}},
 		request{Adoption: 2},
 		request{Voucher: &voucherRequest{Version: 1, Checkpoint: seal.Body()}},
 		request{Batch: &fsm.Want{From: 1, First: 2, Size: seal.Size, Edge: true}},
@@ -135,7 +135,7 @@ func FuzzRequest(f *testing.F) {
 
 		for _, key := range []*pci.PrivateKey{approved, fsmtest.Key("waiting")} {
 			req.Credential = check.Must(Sign(origin.Document(), "a", key.Public(), origin.Fed.Operators["a"]))
-			res, err := b.server.handle(t.Context(), p2p.PeerID(key.Public()), &req)
+			res, err := b.server.handleRequest(t.Context(), p2p.PeerID(key.Public()), &req)
 			if err == nil && key != approved && len(res.Data)+len(res.Batch.Entries) > 0 {
 				t.Errorf("request %+v got %+v without an approval", req, res)
 			}

@@ -19,26 +19,28 @@ import (
 
 // This file continues from a mirror's snapshot, if the mirrors have pruned the next entry.
 
-// snapshotTimeMin limits the first download of a server's snapshot. Its records can be verified only at their end, so a
-// liar could send without end. The limit doubles with each attempt, so an honest snapshot of any size arrives.
-// After the wait, no further attempt follows, and the limit is snapshotTimeLast.
+// snapshotTimeoutMin limits the first download of a server's snapshot. Its records can be verified only at their end,
+// so a liar could send without end. The limit doubles with each attempt, so an honest snapshot of any size arrives.
+// After the wait, no further attempt follows, and the limit is snapshotTimeoutFinal.
 const (
-	snapshotTimeMin  = time.Minute
-	snapshotTimeLast = time.Hour
+	snapshotTimeoutMin   = time.Minute
+	snapshotTimeoutFinal = time.Hour
 )
 
-var errSnapshotTime = errors.New("timed out waiting for the peer's snapshot")
+var errSnapshotTimeout = errors.New("timed out waiting for the peer's snapshot")
 
 // importSnapshot replaces the machine with the first valid snapshot. It reports whether another round is worth it.
-func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool, err error) {
+func (f *fetcher) importSnapshot(ctx context.Context, mayWait bool) (advanced bool, err error) {
 	if f.cfg.Replace == nil {
 		return false, nil
 	}
 
-	for from := range turns(f.servers, waits, func(s *server) bool { return f.canRead(s) && !f.hasNextEntry(s) }) {
-		limit := snapshotTimeMin << from.imports
-		if !waits {
-			limit = max(limit, snapshotTimeLast)
+	for from := range usefulServers(f.servers, mayWait, func(s *remoteServer) bool {
+		return f.canRead(s) && !f.hasNextEntry(s)
+	}) {
+		limit := snapshotTimeoutMin << from.snapshotTimeouts
+		if !mayWait {
+			limit = max(limit, snapshotTimeoutFinal)
 		}
 
 		err := f.importFrom(ctx, from, time.Now().Add(limit))
@@ -48,11 +50,11 @@ func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool
 		case errors.Is(err, fsm.ErrOtherRoot):
 			f.result.Forked = true
 			return false, nil
-		case errors.Is(err, errSnapshotTime):
-			from.imports++
+		case errors.Is(err, errSnapshotTimeout):
+			from.snapshotTimeouts++
 		}
 
-		if err := blame(from, err); err != nil {
+		if err := recordTransferResult(from, err); err != nil {
 			return false, err
 		}
 	}
@@ -60,17 +62,17 @@ func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool
 }
 
 // importFrom returns [fsm.ErrOtherRoot] if the snapshot's ledger does not begin with the present one.
-func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Time) error {
+func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline time.Time) error {
 	if from.offer.Snapshot == 0 {
 		return errors.New("peer has pruned the next entry and has no snapshot")
 	}
 
-	has, err := f.head()
+	head, err := f.ledgerHead()
 	if err != nil {
 		return localError{err}
 	}
 
-	file := &download{
+	file := &snapshotReader{
 		deadline: deadline,
 		fetch: func(offset int64) (*response, error) {
 			return f.call(ctx, from, request{Snapshot: &filePosition{Size: from.offer.Snapshot, Offset: offset}})
@@ -80,7 +82,7 @@ func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Ti
 	var first int64
 	var fillErr error
 	imported, err := f.cfg.Replace(func(st store.Store) error {
-		first, fillErr = f.fill(ctx, st, from, file, has)
+		first, fillErr = f.importIntoStore(ctx, st, from, file, head)
 		return fillErr
 	})
 	if fillErr != nil {
@@ -93,57 +95,59 @@ func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Ti
 	f.machine = imported
 	f.result.GapTo = first
 	if f.result.GapFrom == 0 {
-		f.result.GapFrom = has.Size
+		f.result.GapFrom = head.Size
 	}
 	return nil
 }
 
-// fill imports a server's snapshot into an empty store, and returns its first entry.
-func (f *fetcher) fill(
-	ctx context.Context, st store.Store, from *server, file io.Reader, has checkpoint.TreeHead,
+// importIntoStore imports a server's snapshot into an empty store, and returns its first entry.
+func (f *fetcher) importIntoStore(
+	ctx context.Context, st store.Store, from *remoteServer, file io.Reader, head checkpoint.TreeHead,
 ) (first int64, err error) {
 	// The import alone would accept vouchers for a checkpoint that never had a certificate.
 	var header bytes.Buffer
 	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
 	if err == nil {
-		_, err = f.verify(ctx, info.Certificate)
+		_, err = f.verifyCertificate(ctx, info.Certificate)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("verify the peer's snapshot: %w", err)
 	}
 
 	cfg := fsm.Config{Region: f.cfg.Credential.Origin, Own: f.cfg.Trusted}
-	importer, err := snapshot.ImportWith(ctx, f.withVouchers(ctx), st, cfg, io.MultiReader(&header, file))
+	importer, err := snapshot.ImportWith(ctx, f.clientWithVouchers(ctx), st, cfg, io.MultiReader(&header, file))
 	if err != nil {
 		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
 
 	// The certified horizon shows whether the server was allowed to prune the next entry.
 	want, _ := importer.Next()
-	if want.First <= has.Size || want.Size > from.served.Size {
+	if want.First <= head.Size || want.Size > from.served.Size {
 		return 0, fmt.Errorf("peer offered a snapshot of entries %d to %d, "+
 			"which does not match its certificate and this ledger", want.First, want.Size)
 	}
 
-	if err := f.feed(ctx, importer, from, has.Size); err != nil {
+	if err := f.importBatches(ctx, importer, from, head.Size); err != nil {
 		return 0, err
 	}
 	if err := importer.Finish(ctx, func(_ string, done, total int64) { f.cfg.Progress(done, total) }); err != nil {
 		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
-	return want.First, f.checkImported(st, cfg, has)
+	return want.First, f.checkImported(st, cfg, head)
 }
 
-// feed gives an import its hashes and entries. The server of the snapshot has the first turn.
-func (f *fetcher) feed(ctx context.Context, importer *fsm.Import, first *server, size int64) error {
-	others := slices.DeleteFunc(slices.Clone(f.servers), func(s *server) bool { return s == first || !f.canRead(s) })
-	queue := append([]*server{first}, others...)
+// importBatches gives an import its hashes and entries. The server of the snapshot has the first turn.
+func (f *fetcher) importBatches(ctx context.Context, importer *fsm.Import, first *remoteServer, size int64) error {
+	others := slices.DeleteFunc(slices.Clone(f.servers), func(s *remoteServer) bool {
+		return s == first || !f.canRead(s)
+	})
+	queue := append([]*remoteServer{first}, others...)
 
 	for {
 		from := queue[0]
 		queue = queue[1:]
 
-		done, err := f.feedTurn(ctx, importer, from, size)
+		done, err := f.importBatchesFrom(ctx, importer, from, size)
 		switch {
 		case done:
 			return nil
@@ -155,8 +159,10 @@ func (f *fetcher) feed(ctx context.Context, importer *fsm.Import, first *server,
 	}
 }
 
-func (f *fetcher) feedTurn(ctx context.Context, importer *fsm.Import, from *server, size int64) (done bool, err error) {
-	for began := time.Now(); time.Since(began) < turnTime; {
+func (f *fetcher) importBatchesFrom(
+	ctx context.Context, importer *fsm.Import, from *remoteServer, size int64,
+) (done bool, err error) {
+	for began := time.Now(); time.Since(began) < turnDuration; {
 		want, more := importer.Next()
 		if !more {
 			return true, nil
@@ -180,36 +186,38 @@ func (f *fetcher) feedTurn(ctx context.Context, importer *fsm.Import, from *serv
 }
 
 // checkImported returns [fsm.ErrOtherRoot] if an imported ledger contradicts the present one.
-func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, has checkpoint.TreeHead) error {
+func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.TreeHead) error {
 	imported, err := fsm.Open(st, cfg)
 	if err != nil {
 		return fmt.Errorf("open the peer's snapshot: %w", err)
 	}
 
-	err = fsm.WithView(imported, func(later *fsm.View) error {
-		err := later.Contains(has)
+	err = fsm.WithView(imported, func(importedView *fsm.View) error {
+		err := importedView.Contains(head)
 		if !errors.Is(err, merkle.ErrPruned) {
 			return err
 		}
 
-		err = fsm.WithView(f.machine, func(present *fsm.View) error { return compareKept(present, later, has.Size) })
+		err = fsm.WithView(f.machine, func(currentView *fsm.View) error {
+			return compareKeptEntries(currentView, importedView, head.Size)
+		})
 		f.result.Uncompared = err == nil
 		return err
 	})
 	return errors.Join(err, imported.Close())
 }
 
-// compareKept compares the entries before a size that a later state keeps, such as memories. That is all that can be
-// compared once the hashes are pruned. The certified state takes nothing from the present ledger but the attachments of
-// these entries, because a node serves none without its entry.
-func compareKept(present, later *fsm.View, size int64) error {
-	return later.KeptBetween(0, size, func(kept *entry.Entry) error {
-		want, err := later.EntryText(kept.Index)
+// compareKeptEntries compares the entries before a size that a later state keeps, such as memories. That is all that
+// can be compared once the hashes are pruned. The certified state takes nothing from the present ledger but the
+// attachments of these entries, because a node serves none without its entry.
+func compareKeptEntries(current, imported *fsm.View, size int64) error {
+	return imported.KeptBetween(0, size, func(kept *entry.Entry) error {
+		want, err := imported.EntryText(kept.Index)
 		if err != nil {
 			return err
 		}
 
-		got, err := present.EntryText(kept.Index)
+		got, err := current.EntryText(kept.Index)
 		if err != nil && !errors.Is(err, merkle.ErrPruned) {
 			return localError{err}
 		}
@@ -220,8 +228,8 @@ func compareKept(present, later *fsm.View, size int64) error {
 	})
 }
 
-// download reads a snapshot in parts. A short part is its end.
-type download struct {
+// snapshotReader reads a snapshot in parts. A short part is its end.
+type snapshotReader struct {
 	fetch    func(offset int64) (*response, error)
 	deadline time.Time
 
@@ -230,10 +238,10 @@ type download struct {
 	ended  bool
 }
 
-func (d *download) Read(into []byte) (int, error) {
+func (d *snapshotReader) Read(into []byte) (int, error) {
 	if len(d.part) == 0 && !d.ended {
 		if time.Now().After(d.deadline) {
-			return 0, errSnapshotTime
+			return 0, errSnapshotTimeout
 		}
 
 		res, err := d.fetch(d.offset)

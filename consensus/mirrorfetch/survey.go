@@ -24,58 +24,58 @@ import (
 // This file finds out which certificates the other regions have. It needs no approval.
 
 const (
-	askTimeout = 5 * time.Second
-	asksMax    = 64 // at the same time
+	queryTimeout         = 5 * time.Second
+	concurrentQueriesMax = 64 // at the same time
 
 	// serversPerRegionMax has room for former voters, and bounds those that a region can name.
 	serversPerRegionMax = 4 * federation.VotersMax
 	hintsMax            = federation.VotersMax * p2p.AddressesMax // addresses in one offer
 )
 
-// server is a node of another region.
-type server struct {
+// remoteServer is a node of another region.
+type remoteServer struct {
 	id        peer.ID
 	listedBy  []string // regions that name it as their voter; "" stands for the operator
 	region    string   // the one of them that it claims, or else the first
-	hasHinted bool
+	hintsUsed bool
 
 	// The result of the latest survey.
-	offer    offer
-	silence  error                 // why there is no offer
-	refusal  error                 // why the offer, or a part of it, does not count
-	served   checkpoint.Checkpoint // verified; zero if there is none
-	attested int64                 // size of its longest verified certificate
+	offer          offer
+	unreachableErr error                 // why there is no offer
+	offerErr       error                 // why the offer, or a part of it, does not count
+	served         checkpoint.Checkpoint // verified; zero if there is none
+	attestedSize   int64                 // size of its longest verified certificate
 
 	// The result of transfers.
-	failure    error // of the latest one
-	failures   int
-	restsUntil time.Time
-	imports    int // of its snapshot that have run out of time
+	transferErr      error // of the latest one
+	failures         int
+	backoffUntil     time.Time
+	snapshotTimeouts int // of its snapshot that have run out of time
 }
 
 // mayBelongTo reports whether a server counts for a region. One that the operator has named has a region only once it
 // has responded. Until then, it counts for the regions that list it, or for all if it is busy and none does.
-func (s *server) mayBelongTo(region string) bool {
+func (s *remoteServer) mayBelongTo(region string) bool {
 	if s.region != "" {
 		return s.region == region
 	}
 
 	isUnlisted := len(s.listedBy) == 1
-	return slices.Contains(s.listedBy, region) || (isUnlisted && errors.Is(s.silence, p2p.ErrBusy))
+	return slices.Contains(s.listedBy, region) || (isUnlisted && errors.Is(s.unreachableErr, p2p.ErrBusy))
 }
 
-func (s *server) isResting() bool { return time.Now().Before(s.restsUntil) }
+func (s *remoteServer) isBackingOff() bool { return time.Now().Before(s.backoffUntil) }
 
-func (s *server) fail(why error) {
-	s.failure = why
+func (s *remoteServer) recordFailure(err error) {
+	s.transferErr = err
 	s.failures++
-	s.restsUntil = time.Now().Add(periodic.Backoff(restMin, restMax, s.failures))
+	s.backoffUntil = time.Now().Add(periodic.Backoff(backoffMin, backoffMax, s.failures))
 }
 
 // addServer notes that a region lists a node, and reports whether no other region did so before. A region can list any
-// node, so it cannot take a voter from another one that way: see [fetcher.ask].
+// node, so it cannot take a voter from another one that way: see [fetcher.requestOffer].
 func (f *fetcher) addServer(id peer.ID, region string) (isFirst bool) {
-	var known *server
+	var known *remoteServer
 	listed := 0
 	for _, s := range f.servers {
 		if s.id == id {
@@ -95,19 +95,19 @@ func (f *fetcher) addServer(id peer.ID, region string) (isFirst bool) {
 	case listed >= serversPerRegionMax || region == f.cfg.Credential.Origin:
 		return false
 	default:
-		f.servers = append(f.servers, &server{id: id, listedBy: []string{region}, region: region})
+		f.servers = append(f.servers, &remoteServer{id: id, listedBy: []string{region}, region: region})
 		return true
 	}
 }
 
 // addListedServers adds the voters in the latest verified document.
 func (f *fetcher) addListedServers() {
-	learn := p2p.AddressRecorder(f.cfg.Host)
-	doc := f.light.Latest()
+	recordAddresses := p2p.AddressRecorder(f.cfg.Host)
+	doc := f.lightClient.Latest()
 	for i := range doc.Regions {
 		for _, voter := range doc.Regions[i].Voters {
 			id := p2p.PeerID(voter.NodeKey)
-			learn(id, voter.Addresses)
+			recordAddresses(id, voter.Addresses)
 			f.addServer(id, doc.Regions[i].Name)
 		}
 	}
@@ -115,11 +115,11 @@ func (f *fetcher) addListedServers() {
 
 // addHintedServers adds the voters that a server names. It speaks only once, and only for its own region, so that it
 // cannot bury the address of another region's voter under false ones.
-func (f *fetcher) addHintedServers(from *server) {
-	if from.hasHinted || len(from.offer.Voters) == 0 {
+func (f *fetcher) addHintedServers(from *remoteServer) {
+	if from.hintsUsed || len(from.offer.Voters) == 0 {
 		return
 	}
-	from.hasHinted = true
+	from.hintsUsed = true
 
 	for _, address := range from.offer.Voters[:min(len(from.offer.Voters), hintsMax)] {
 		voter, err := p2p.ParseAddress(address)
@@ -129,7 +129,7 @@ func (f *fetcher) addHintedServers(from *server) {
 	}
 }
 
-func (f *fetcher) call(ctx context.Context, to *server, req request) (*response, error) {
+func (f *fetcher) call(ctx context.Context, to *remoteServer, req request) (*response, error) {
 	req.Credential = f.cfg.Credential
 
 	// libp2p would not dial an address again for minutes after it failed.
@@ -142,81 +142,81 @@ func (f *fetcher) call(ctx context.Context, to *server, req request) (*response,
 	return &res, nil
 }
 
-// head returns the size and the root of the ledger.
-func (f *fetcher) head() (checkpoint.TreeHead, error) {
+// ledgerHead returns the size and the root of the ledger.
+func (f *fetcher) ledgerHead() (checkpoint.TreeHead, error) {
 	size := f.machine.Size()
 	root, err := fsm.Query(f.machine, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(size) })
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// survey gets an offer from each server, and verifies it.
-func (f *fetcher) survey(ctx context.Context, waits bool) error {
-	has, err := f.head()
+// surveyServers gets an offer from each server, and verifies it.
+func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
+	head, err := f.ledgerHead()
 	if err != nil {
 		return err
 	}
 
 	// Offers and documents name further servers.
 	f.addListedServers()
-	for asked := 0; asked < len(f.servers) && ctx.Err() == nil; {
-		unasked := f.servers[asked:]
-		asked = len(f.servers)
-		askEach(ctx, unasked, func(ctx context.Context, _ int, s *server) { f.ask(ctx, s, has) })
+	for queried := 0; queried < len(f.servers) && ctx.Err() == nil; {
+		unqueried := f.servers[queried:]
+		queried = len(f.servers)
+		queryEach(ctx, unqueried, func(ctx context.Context, _ int, s *remoteServer) { f.requestOffer(ctx, s, head) })
 
-		for _, s := range unasked {
+		for _, s := range unqueried {
 			f.addHintedServers(s)
 		}
-		for s := range turns(unasked, waits, f.hasLaterDocument) {
+		for s := range usefulServers(unqueried, mayWait, f.hasLaterDocument) {
 			f.followDocuments(ctx, s)
 		}
 		f.addListedServers()
 	}
 
 	// The certificates come after all documents. Otherwise a server could pass off retired keys as active ones.
-	f.vouched = map[voucherKey][]certificate.Voucher{}
+	f.voucherCache = map[voucherKey][]certificate.Voucher{}
 	for _, s := range f.servers {
-		if err := f.verifyOffer(ctx, s, has); err != nil {
+		if err := f.verifyOffer(ctx, s, head); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// askEach calls ask for several servers at once, so that silent ones cost only one timeout.
-func askEach(ctx context.Context, servers []*server, ask func(context.Context, int, *server)) {
-	var asking errgroup.Group
-	asking.SetLimit(asksMax)
+// queryEach calls ask for several servers at once, so that silent ones cost only one timeout.
+func queryEach(ctx context.Context, servers []*remoteServer, query func(context.Context, int, *remoteServer)) {
+	var group errgroup.Group
+	group.SetLimit(concurrentQueriesMax)
 	for i, s := range servers {
-		asking.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		group.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 			defer cancel()
 
-			ask(ctx, i, s)
+			query(ctx, i, s)
 			return nil
 		})
 	}
-	_ = asking.Wait() // no call fails
+	_ = group.Wait() // no call fails
 }
 
-// ask replaces the offer of a server. It changes nothing else, so it may run concurrently.
-func (f *fetcher) ask(ctx context.Context, s *server, has checkpoint.TreeHead) {
+// requestOffer replaces the offer of a server. It changes nothing else, so it may run concurrently.
+func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkpoint.TreeHead) {
 	s.offer = offer{}
-	s.silence = nil
-	s.refusal = nil
+	s.unreachableErr = nil
+	s.offerErr = nil
 
-	res, err := f.call(ctx, s, request{Has: &has})
+	res, err := f.call(ctx, s, request{LedgerHead: &head})
 	if refused, ok := errors.AsType[*p2p.RemoteError](err); ok {
-		s.refusal = fmt.Errorf("peer rejected the request: %s", refused.Detail)
+		s.offerErr = fmt.Errorf("peer rejected the request: %s", refused.Detail)
 		return
 	}
 	if err != nil {
-		s.silence = err
+		s.unreachableErr = err
 		return
 	}
 
 	// Otherwise a liar could make an unreachable region look as if it had nothing more.
 	if !slices.Contains(s.listedBy, res.Offer.Region) && !slices.Contains(s.listedBy, "") {
-		s.silence = fmt.Errorf("%v claims to belong to region %.63q", s.id, res.Offer.Region)
+		s.unreachableErr = fmt.Errorf("%v claims to belong to region %.63q", s.id, res.Offer.Region)
 		return
 	}
 
@@ -224,20 +224,20 @@ func (f *fetcher) ask(ctx context.Context, s *server, has checkpoint.TreeHead) {
 	s.offer = res.Offer
 }
 
-func (f *fetcher) hasLaterDocument(s *server) bool {
-	return s.offer.Version > f.light.Latest().Version && !s.isResting()
+func (f *fetcher) hasLaterDocument(s *remoteServer) bool {
+	return s.offer.Version > f.lightClient.Latest().Version && !s.isBackingOff()
 }
 
 // followDocuments lets the light client adopt the later federation documents of a server.
-func (f *fetcher) followDocuments(ctx context.Context, s *server) {
-	keysSince := f.light.Latest().KeysSince()
-	if err := f.light.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
-		s.fail(fmt.Errorf("peer did not prove that its federation document descends from the trusted document: %w",
-			err))
+func (f *fetcher) followDocuments(ctx context.Context, s *remoteServer) {
+	keysSince := f.lightClient.Latest().KeysSince()
+	if err := f.lightClient.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
+		s.recordFailure(fmt.Errorf(
+			"peer did not prove that its federation document descends from the trusted document: %w", err))
 	}
 
 	// Whoever has the retired keys could have forged the certificates so far.
-	if f.light.Latest().KeysSince() != keysSince {
+	if f.lightClient.Latest().KeysSince() != keysSince {
 		f.result.Attested = 0
 		f.result.Forked = false
 	}
@@ -246,7 +246,7 @@ func (f *fetcher) followDocuments(ctx context.Context, s *server) {
 // adoptionSource implements [certificate.Source].
 type adoptionSource struct {
 	fetcher *fetcher
-	server  *server
+	server  *remoteServer
 }
 
 func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
@@ -258,46 +258,47 @@ func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte
 }
 
 // verifyOffer verifies the certificates of a server, and compares them with the ledger.
-func (f *fetcher) verifyOffer(ctx context.Context, from *server, has checkpoint.TreeHead) error {
+func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head checkpoint.TreeHead) error {
 	from.served = checkpoint.Checkpoint{}
-	from.attested = 0
+	from.attestedSize = 0
 
 	for i, note := range [][]byte{from.offer.Served, from.offer.Latest} {
 		if len(note) == 0 {
 			continue
 		}
 
-		point, err := f.verify(ctx, note)
+		point, err := f.verifyCertificate(ctx, note)
 		if err != nil {
-			from.refusal = fmt.Errorf("verify the peer's certificate: %w", err)
+			from.offerErr = fmt.Errorf("verify the peer's certificate: %w", err)
 			continue
 		}
 
-		from.attested = max(from.attested, point.Size)
+		from.attestedSize = max(from.attestedSize, point.Size)
 		f.result.Attested = max(f.result.Attested, point.Size)
 		if isServed := i == 0; isServed {
 			from.served = point
 		}
-		if err := f.compare(&point, note); err != nil {
+		if err := f.compareCertificate(&point, note); err != nil {
 			return err
 		}
 	}
 
 	// Only a proof tells a fork of this ledger from a server that lies.
-	certified := checkpoint.TreeHead{Size: has.Size, Root: from.offer.Root}
-	isProven := from.served.Size > has.Size && checkpoint.HeadOf(&from.served).Extends(certified, from.offer.Proof)
-	if isProven && certified != has {
+	certified := checkpoint.TreeHead{Size: head.Size, Root: from.offer.Root}
+	isProven := from.served.Size > head.Size && checkpoint.HeadOf(&from.served).Extends(certified, from.offer.Proof)
+	if isProven && certified != head {
 		f.result.Forked = true
 	}
 	return nil
 }
 
-// compare records a verified certificate if the ledger has its entries, and notes a fork if it has other ones.
-func (f *fetcher) compare(point *checkpoint.Checkpoint, note []byte) error {
+// compareCertificate records a verified certificate if the ledger has its entries, and notes a fork if it has other
+// ones.
+func (f *fetcher) compareCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	err := fsm.WithView(f.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(point)) })
 	switch {
 	case err == nil:
-		return f.record(point, note)
+		return f.recordCertificate(point, note)
 	case errors.Is(err, fsm.ErrOtherRoot):
 		f.result.Forked = true
 		return nil
@@ -308,14 +309,14 @@ func (f *fetcher) compare(point *checkpoint.Checkpoint, note []byte) error {
 	}
 }
 
-// verify returns the checkpoint of a certificate of the origin, if the light client accepts it.
-func (f *fetcher) verify(ctx context.Context, note []byte) (checkpoint.Checkpoint, error) {
-	verified, err := f.light.Verify(note)
+// verifyCertificate returns the checkpoint of a certificate of the origin, if the light client accepts it.
+func (f *fetcher) verifyCertificate(ctx context.Context, note []byte) (checkpoint.Checkpoint, error) {
+	verified, err := f.lightClient.Verify(note)
 
 	// The federation may have changed keys while the origin was down. Its last certificate then needs vouchers. They
 	// show only that the origin sealed the checkpoint, so the old signatures must be valid too.
-	if errors.Is(err, certificate.ErrRetired) && f.wasValid(note) {
-		verified, err = f.withVouchers(ctx).Verify(note)
+	if errors.Is(err, certificate.ErrRetired) && f.isValidUnderKnownDocument(note) {
+		verified, err = f.clientWithVouchers(ctx).Verify(note)
 	}
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
@@ -328,10 +329,11 @@ func (f *fetcher) verify(ctx context.Context, note []byte) (checkpoint.Checkpoin
 	return point, nil
 }
 
-// wasValid reports whether a certificate is valid under one of the trusted documents, or under that of the ledger.
-func (f *fetcher) wasValid(note []byte) bool {
+// isValidUnderKnownDocument reports whether a certificate is valid under one of the trusted documents, or under that of
+// the ledger.
+func (f *fetcher) isValidUnderKnownDocument(note []byte) bool {
 	documents := []*federation.Document{f.machine.ActiveDocument()}
-	for _, doc := range f.light.Documents() {
+	for _, doc := range f.lightClient.Documents() {
 		documents = append(documents, doc.Federation())
 	}
 
@@ -347,10 +349,11 @@ type voucherKey struct {
 	point   checkpoint.Checkpoint
 }
 
-// withVouchers returns a light client that also accepts a retired certificate for which enough other regions vouch.
-func (f *fetcher) withVouchers(ctx context.Context) *certificate.Client {
+// clientWithVouchers returns a light client that also accepts a retired certificate for which enough other regions
+// vouch.
+func (f *fetcher) clientWithVouchers(ctx context.Context) *certificate.Client {
 	origin := f.cfg.Credential.Origin
-	ask := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+	fetchVouchers := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		for _, voucher := range f.vouchersFor(ctx, voucherKey{version, *point}) {
 			// The origin's voucher would count for many. But it has lost its disks, and maybe its keys with them.
 			if voucher.Region != origin && take(voucher) {
@@ -359,26 +362,28 @@ func (f *fetcher) withVouchers(ctx context.Context) *certificate.Client {
 		}
 	}
 
-	light := f.light.Clone()
-	light.ForVote(origin, light.Latest().Version, ask)
-	return light
+	client := f.lightClient.Clone()
+	client.ForVote(origin, client.Latest().Version, fetchVouchers)
+	return client
 }
 
 // vouchersFor asks each server once in a round, because most of them offer the same certificate.
 func (f *fetcher) vouchersFor(ctx context.Context, key voucherKey) []certificate.Voucher {
-	if vouchers, asked := f.vouched[key]; asked {
+	if vouchers, isCached := f.voucherCache[key]; isCached {
 		return vouchers
 	}
 
-	responding := slices.DeleteFunc(slices.Clone(f.servers), func(s *server) bool { return s.silence != nil })
+	responding := slices.DeleteFunc(slices.Clone(f.servers), func(s *remoteServer) bool {
+		return s.unreachableErr != nil
+	})
 	req := request{Voucher: &voucherRequest{Version: key.version, Checkpoint: key.point.Body()}}
 	vouchers := make([]certificate.Voucher, len(responding))
-	askEach(ctx, responding, func(ctx context.Context, i int, s *server) {
+	queryEach(ctx, responding, func(ctx context.Context, i int, s *remoteServer) {
 		if res, err := f.call(ctx, s, req); err == nil {
 			vouchers[i] = res.Voucher
 		}
 	})
 
-	f.vouched[key] = vouchers
+	f.voucherCache[key] = vouchers
 	return vouchers
 }

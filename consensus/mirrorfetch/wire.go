@@ -40,15 +40,15 @@ type Credential struct {
 
 // Sign returns the credential for a peer's key. operator is an operator key or the recovery key of the origin.
 func Sign(doc *federation.Document, origin string, peerKey federation.Key, operator pci.Signer) (Credential, error) {
-	signature, err := operator.Sign(credentialText(doc, origin, peerKey))
+	signature, err := operator.Sign(credentialMessage(doc, origin, peerKey))
 	if err != nil {
 		return Credential{}, fmt.Errorf("sign the request for the mirrors of other regions: %w", err)
 	}
 	return Credential{Origin: origin, Operator: operator.Public(), Signature: signature}, nil
 }
 
-// credentialText names no version of the document, because the recovering region may not know the active one.
-func credentialText(doc *federation.Document, origin string, peerKey federation.Key) []byte {
+// credentialMessage names no version of the document, because the recovering region may not know the active one.
+func credentialMessage(doc *federation.Document, origin string, peerKey federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-mirror-request/v1\n%s\n%v\n", checkpoint.Origin(doc.Name, origin), peerKey)
 }
 
@@ -62,7 +62,7 @@ func (c *Credential) verify(doc *federation.Document, peerKey federation.Key) er
 		return fmt.Errorf("the signer is neither an operator nor the recovery key of region %s in version %d of the "+
 			"federation document", c.Origin, doc.Version)
 	}
-	if !ed25519.Verify(c.Operator[:], credentialText(doc, c.Origin, peerKey), c.Signature[:]) {
+	if !ed25519.Verify(c.Operator[:], credentialMessage(doc, c.Origin, peerKey), c.Signature[:]) {
 		return fmt.Errorf("the request from region %s is not signed for this peer", c.Origin)
 	}
 	return nil
@@ -73,9 +73,9 @@ type request struct {
 	Credential Credential `cbor:"1,keyasint"`
 
 	// These need no approval.
-	Has      *checkpoint.TreeHead `cbor:"2,keyasint,omitempty"` // the caller's ledger; asks for an [offer]
-	Adoption int64                `cbor:"3,keyasint,omitempty"` // a version of the federation document
-	Voucher  *voucherRequest      `cbor:"4,keyasint,omitempty"`
+	LedgerHead *checkpoint.TreeHead `cbor:"2,keyasint,omitempty"` // the caller's ledger; asks for an [offer]
+	Adoption   int64                `cbor:"3,keyasint,omitempty"` // a version of the federation document
+	Voucher    *voucherRequest      `cbor:"4,keyasint,omitempty"`
 
 	// These do.
 	Batch    *fsm.Want     `cbor:"5,keyasint,omitempty"`

@@ -71,7 +71,7 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	}
 
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
-		res, err := s.answer(ctx, req)
+		res, err := s.handleRequest(ctx, req)
 		if err != nil {
 			return nil, &p2p.RemoteError{Code: "unknown", Detail: "this node's ledgers do not contain the " +
 				"requested data"}
@@ -81,9 +81,9 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	return p2p.Serve(s.Host, access, p2p.ProtocolMirror, limits, handle)
 }
 
-func (s *Service) answer(ctx context.Context, req *request) (*response, error) {
+func (s *Service) handleRequest(ctx context.Context, req *request) (*response, error) {
 	if len(req.Checkpoint) > 0 {
-		return s.vouch(ctx, req)
+		return s.signVoucher(ctx, req)
 	}
 
 	res := &response{}
@@ -98,19 +98,20 @@ func (s *Service) answer(ctx context.Context, req *request) (*response, error) {
 func (s *Service) Proof(
 	ctx context.Context, origin string, a, b checkpoint.TreeHead,
 ) (proof tlog.TreeProof, found bool) {
-	s.askAll(ctx, &request{Origin: origin, Heads: [2]checkpoint.TreeHead{a, b}}, func(_ []string, res *response) bool {
-		if !found && checkpoint.Consistent(a, b, res.Proof) {
-			proof = res.Proof
-			found = true
-		}
-		return found
-	})
+	s.queryAllVoters(ctx, &request{Origin: origin, Heads: [2]checkpoint.TreeHead{a, b}},
+		func(_ []string, res *response) bool {
+			if !found && checkpoint.Consistent(a, b, res.Proof) {
+				proof = res.Proof
+				found = true
+			}
+			return found
+		})
 	return proof, found
 }
 
-// askAll asks all other voters at once, so that silent ones cost only one timeout. It passes one response at a time to
-// take, which returns true if it needs no more.
-func (s *Service) askAll(ctx context.Context, req *request, take func(regions []string, res *response) bool) {
+// queryAllVoters asks all other voters at once, so that silent ones cost only one timeout. It passes one response at a
+// time to take, which returns true if it needs no more.
+func (s *Service) queryAllVoters(ctx context.Context, req *request, handle func(regions []string, res *response) bool) {
 	ctx, cancel := progress.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
@@ -125,7 +126,7 @@ func (s *Service) askAll(ctx context.Context, req *request, take func(regions []
 
 			mu.Lock()
 			defer mu.Unlock()
-			if take(regions, &res) {
+			if handle(regions, &res) {
 				cancel()
 			}
 		})

@@ -80,7 +80,7 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 			return &response{Proof: make(tlog.TreeProof, 2), Signature: []byte("short")}, nil
 		}
 		serve(nodes[1], 0, lie)
-		serve(nodes[2], time.Second, honest.answer)
+		serve(nodes[2], time.Second, honest.handleRequest)
 		serve(nodes[3], time.Hour, lie)
 
 		asker := &Service{Host: nodes[0].Host, Region: "a"}
@@ -122,7 +122,7 @@ func FuzzAnswer(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, body []byte, from, to int64) {
 		heads := [2]checkpoint.TreeHead{{Size: from, Root: seals[0].Root}, {Size: to, Root: seals[1].Root}}
-		res, err := service.answer(t.Context(), &request{Version: 1, Checkpoint: body, Origin: "b", Heads: heads})
+		res, err := service.handleRequest(t.Context(), &request{Version: 1, Checkpoint: body, Origin: "b", Heads: heads})
 
 		isSealed := func(c *checkpoint.Checkpoint) bool { return string(c.Body()) == string(body) }
 		if err == nil && res.Signature != nil && !slices.ContainsFunc(seals, isSealed) {

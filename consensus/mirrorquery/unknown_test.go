@@ -17,7 +17,7 @@ func TestAVoterDoesNotVouchForWhatItHasNeverSeen(t *testing.T) {
 	} {
 		point := *v.seals[0]
 		change(&point)
-		if version, err := v.verifiedUnder(t.Context(), &point); version != 0 || err != nil {
+		if version, err := v.verifiedVersion(t.Context(), &point); version != 0 || err != nil {
 			t.Errorf("%s is verified under version %d (%v), want 0 and no error", name, version, err)
 		}
 	}

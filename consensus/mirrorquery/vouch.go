@@ -26,35 +26,36 @@ func (s *Service) Vouchers(
 	}
 
 	req := &request{Checkpoint: point.Body(), Version: version}
-	if own, err := s.vouch(ctx, req); err == nil {
+	if own, err := s.signVoucher(ctx, req); err == nil {
 		takeResponse([]string{s.Region}, own)
 	}
-	s.askAll(ctx, req, takeResponse)
+	s.queryAllVoters(ctx, req, takeResponse)
 }
 
 // Vouch returns only this region's voucher.
 func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
-	own, err := s.vouch(ctx, &request{Checkpoint: point.Body(), Version: version})
+	own, err := s.signVoucher(ctx, &request{Checkpoint: point.Body(), Version: version})
 	if err != nil {
 		return certificate.Voucher{}, err
 	}
 	return certificate.Voucher{Region: s.Region, Basis: own.Basis, Signature: own.Signature}, nil
 }
 
-// vouch signs a checkpoint whose state this region has verified under the requested keys, or the ones before them.
-func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
+// signVoucher signs a checkpoint whose state this region has verified under the requested keys, or the ones before
+// them.
+func (s *Service) signVoucher(ctx context.Context, req *request) (*response, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
 		return nil, err
 	}
 
-	verified, err := s.verifiedUnder(ctx, point)
-	if err != nil || verified == 0 {
+	verifiedVersion, err := s.verifiedVersion(ctx, point)
+	if err != nil || verifiedVersion == 0 {
 		return nil, errors.Join(errUnknownState, err)
 	}
 
 	var basis certificate.Basis
-	var text []byte
+	var message []byte
 	err = s.Read(s.Region, func(own *fsm.View) error {
 		// The asking region may be behind, and can learn of later documents only through its mirrors.
 		doc, err := own.Documents().ByVersion(req.Version)
@@ -62,8 +63,8 @@ func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
 			return err
 		}
 
-		basis, err = basisOf(own, verified, doc.KeysSince())
-		text = certificate.VoucherText(doc, basis, point)
+		basis, err = voucherBasis(own, verifiedVersion, doc.KeysSince())
+		message = certificate.VoucherText(doc, basis, point)
 		return err
 	})
 	if err != nil {
@@ -74,13 +75,13 @@ func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
 	if err != nil {
 		return nil, err
 	}
-	signature, err := key.Sign(text)
+	signature, err := key.Sign(message)
 	return &response{Signature: signature[:], Basis: basis}, err
 }
 
-// basisOf compares the version under which a state was verified with the version that introduced the active keys.
-func basisOf(own *fsm.View, verified, keysSince int64) (certificate.Basis, error) {
-	if verified >= keysSince {
+// voucherBasis compares the version under which a state was verified with the version that introduced the active keys.
+func voucherBasis(own *fsm.View, verifiedVersion, keysSince int64) (certificate.Basis, error) {
+	if verifiedVersion >= keysSince {
 		return certificate.ActiveKeys, nil
 	}
 
@@ -90,18 +91,18 @@ func basisOf(own *fsm.View, verified, keysSince int64) (certificate.Basis, error
 	}
 
 	// Each change of keys can deceive f further regions, so older verifications could add up to any threshold.
-	if verified < previous.KeysSince() {
+	if verifiedVersion < previous.KeysSince() {
 		return "", errUnknownState
 	}
 	return certificate.PreviousKeys, nil
 }
 
-// verifiedUnder returns the latest version of the document under which this region has verified the state of a
+// verifiedVersion returns the latest version of the document under which this region has verified the state of a
 // checkpoint, or 0.
-func (s *Service) verifiedUnder(ctx context.Context, point *checkpoint.Checkpoint) (version int64, err error) {
+func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpoint) (version int64, err error) {
 	var readmitted bool
 	err = s.Read(s.Region, func(own *fsm.View) (err error) {
-		if version, err = s.verifiedInRaft(own, point); err != nil {
+		if version, err = s.verifiedVersionInOwnState(own, point); err != nil {
 			return err
 		}
 		readmitted, err = isJustReadmitted(own, point.Region())
@@ -128,8 +129,8 @@ func (s *Service) verifiedUnder(ctx context.Context, point *checkpoint.Checkpoin
 	return version, nil
 }
 
-// verifiedInRaft is [Service.verifiedUnder] for the region's own seals, confirmations and votes.
-func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
+// verifiedVersionInOwnState is [Service.verifiedVersion] for the region's own seals, confirmations and votes.
+func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
 	origin := point.Region()
 	if origin == s.Region && hasSeal(own, point) {
 		return fsm.AnyVersion, nil

@@ -26,7 +26,7 @@ func (v *voterOfC) wantVoucher(t *testing.T, name string, point *checkpoint.Chec
 
 func (v *voterOfC) basisUnder(t *testing.T, doc *federation.Document, point *checkpoint.Checkpoint) certificate.Basis {
 	t.Helper()
-	res, err := v.vouch(t.Context(), &request{Checkpoint: point.Body(), Version: doc.Version})
+	res, err := v.signVoucher(t.Context(), &request{Checkpoint: point.Body(), Version: doc.Version})
 	if err != nil {
 		return noVoucher
 	}

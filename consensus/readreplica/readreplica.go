@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	rebuildDelayMin = time.Minute
-	rebuildDelayMax = time.Hour
-	regionRetry     = time.Second // between attempts to reach the region
+	rebuildDelayMin     = time.Minute
+	rebuildDelayMax     = time.Hour
+	regionRetryInterval = time.Second // between attempts to reach the region
 )
 
 // State is a read replica's state machine. Only one goroutine at a time may change it; any may read it.
@@ -56,108 +56,108 @@ type Config struct {
 // Replica follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
 // concurrent use at any time, and do nothing while no state is open. The zero value has no state.
 type Replica struct {
-	cfg     Config
-	current atomic.Pointer[replica] // nil while no state is open
-	backoff backoff                 // owned by Run
-	lost    atomic.Bool             // the region lacked certified entries of this ledger when it was last asked
+	cfg               Config
+	current           atomic.Pointer[followedState] // nil while no state is open
+	backoff           rebuildBackoff                // owned by Run
+	regionLostEntries atomic.Bool                   // see [Replica.HasLostEntries]
 }
 
 // Open opens the state. Pass the same context to [Replica.Run].
-func (m *Replica) Open(ctx context.Context, cfg Config) error {
-	m.cfg = cfg
-	return m.open(ctx, nil, false)
+func (r *Replica) Open(ctx context.Context, cfg Config) error {
+	r.cfg = cfg
+	return r.openState(ctx, nil, false)
 }
 
-func (m *Replica) open(ctx context.Context, suspects []peer.ID, lastCopy bool) error {
-	state, err := m.cfg.Open()
+func (r *Replica) openState(ctx context.Context, suspects []peer.ID, isLastCopy bool) error {
+	state, err := r.cfg.Open()
 	if err != nil {
 		return err
 	}
 
-	following, abandon := context.WithCancelCause(ctx)
-	r := &replica{
-		State:     state,
-		newest:    m.cfg.LatestCertificate,
-		following: following,
-		abandon:   abandon,
-		lastCopy:  lastCopy,
+	followCtx, stopFollowing := context.WithCancelCause(ctx)
+	next := &followedState{
+		State:             state,
+		latestCertificate: r.cfg.LatestCertificate,
+		followCtx:         followCtx,
+		stopFollowing:     stopFollowing,
+		isLastCopy:        isLastCopy,
 	}
 
-	cfg := m.cfg.Follow
-	cfg.Replica = r
+	cfg := r.cfg.Follow
+	cfg.Replica = next
 	cfg.Suspects = suspects
-	if r.follower, err = follow.New(cfg); err != nil {
-		abandon(nil)
+	if next.follower, err = follow.New(cfg); err != nil {
+		stopFollowing(nil)
 		return errors.Join(err, state.Close())
 	}
 
-	m.current.Store(r)
+	r.current.Store(next)
 	return nil
 }
 
 // Close closes the state if one is open.
-func (m *Replica) Close() error {
-	r := m.current.Swap(nil)
-	if r == nil {
+func (r *Replica) Close() error {
+	current := r.current.Swap(nil)
+	if current == nil {
 		return nil
 	}
-	r.abandon(nil) // releases the context
-	return r.close()
+	current.stopFollowing(nil) // releases the context
+	return current.close()
 }
 
 // Status returns the follower's status, and whether a state is open.
-func (m *Replica) Status() (_ follow.FollowerStatus, open bool) {
-	if r := m.current.Load(); r != nil {
-		return r.follower.Status(), true
+func (r *Replica) Status() (_ follow.FollowerStatus, open bool) {
+	if current := r.current.Load(); current != nil {
+		return current.follower.Status(), true
 	}
 	return follow.FollowerStatus{}, false
 }
 
 // HasLostEntries reports whether the replica keeps certified entries that its region has lost, and has not followed
 // the region since it found that out.
-func (m *Replica) HasLostEntries() bool {
-	s, _ := m.Status()
-	return m.lost.Load() && !s.CaughtUp
+func (r *Replica) HasLostEntries() bool {
+	s, _ := r.Status()
+	return r.regionLostEntries.Load() && !s.CaughtUp
 }
 
 // Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
 // read replicas could follow each other in a circle that contains no voter.
-func (m *Replica) Age() time.Duration {
-	if s, open := m.Status(); open {
+func (r *Replica) Age() time.Duration {
+	if s, open := r.Status(); open {
 		return s.Age
 	}
 	return math.MaxInt64
 }
 
 // Expect tells the follower that the region has at least size entries.
-func (m *Replica) Expect(size int64) {
-	if r := m.current.Load(); r != nil {
-		r.follower.Expect(size)
+func (r *Replica) Expect(size int64) {
+	if current := r.current.Load(); current != nil {
+		current.follower.Expect(size)
 	}
 }
 
 // RecordCertificate compares a verified certificate with the ledger, and records it if the state has its seal.
-func (m *Replica) RecordCertificate(cert attest.NewCertificate) error {
-	if r := m.current.Load(); r != nil {
-		return r.recordCertificate(cert)
+func (r *Replica) RecordCertificate(cert attest.NewCertificate) error {
+	if current := r.current.Load(); current != nil {
+		return current.recordCertificate(cert)
 	}
 	return nil
 }
 
 // Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last
 // copy. Rebuild does not block.
-func (m *Replica) Rebuild(cause error) {
-	if r := m.current.Load(); r != nil && !r.lastCopy {
-		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))
+func (r *Replica) Rebuild(cause error) {
+	if current := r.current.Load(); current != nil && !current.isLastCopy {
+		current.stopFollowing(fmt.Errorf("%w: %w", follow.ErrForked, cause))
 	}
 }
 
 // Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows
 // again.
-func (m *Replica) Run(ctx context.Context) error {
+func (r *Replica) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		r := m.current.Load()
-		cause := r.follow()
+		current := r.current.Load()
+		cause := current.runFollower()
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // this node is stopping
 		}
@@ -165,9 +165,9 @@ func (m *Replica) Run(ctx context.Context) error {
 		err := cause
 		switch {
 		case errors.Is(cause, follow.ErrSynced):
-			err = m.swap(ctx)
+			err = r.swapState(ctx)
 		case errors.Is(cause, follow.ErrForked):
-			err = m.replace(ctx, r, cause)
+			err = r.rebuildState(ctx, current, cause)
 		}
 		if err != nil {
 			return err
@@ -176,103 +176,103 @@ func (m *Replica) Run(ctx context.Context) error {
 	return nil
 }
 
-// swap replaces the state by the one from state sync.
-func (m *Replica) swap(ctx context.Context) error {
-	if err := m.Close(); err != nil {
+// swapState replaces the state by the one from state sync.
+func (r *Replica) swapState(ctx context.Context) error {
+	if err := r.Close(); err != nil {
 		return err
 	}
-	if err := m.cfg.Follow.Sync.Swap(); err != nil {
+	if err := r.cfg.Follow.Sync.Swap(); err != nil {
 		return err
 	}
 
-	m.lost.Store(false)
-	return m.open(ctx, nil, false)
+	r.regionLostEntries.Store(false)
+	return r.openState(ctx, nil, false)
 }
 
-// replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
+// rebuildState closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
 // empty ledger, or with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
-func (m *Replica) replace(ctx context.Context, old *replica, cause error) error {
+func (r *Replica) rebuildState(ctx context.Context, old *followedState, cause error) error {
 	suspects := old.follower.Suspects()
-	if old.lastCopy {
+	if old.isLastCopy {
 		// Wait before the state is closed, so that others can copy what the region has lost.
-		m.backoff.wait(ctx)
+		r.backoff.wait(ctx)
 	} else {
-		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's; "+
+		r.cfg.Follow.Logger.Error("this node's ledger differs from its region's; "+
 			"not serving reads until it has resynced", "suspects", suspects, "error", cause)
 	}
 
-	lastCopy, err := m.discard(ctx, old)
+	isLastCopy, err := r.discardState(ctx, old)
 	if err != nil {
 		return err
 	}
-	if !lastCopy {
+	if !isLastCopy {
 		// Wait only after the state is removed, so that no read sees the wrong ledger.
-		m.backoff.wait(ctx)
+		r.backoff.wait(ctx)
 	}
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // this node is stopping
 	}
 
-	m.backoff.restart()
-	return m.open(ctx, suspects, lastCopy)
+	r.backoff.recordRebuild()
+	return r.openState(ctx, suspects, isLastCopy)
 }
 
-// discard closes the state, and asks the region for the certified part of this ledger. If the region has the same
+// discardState closes the state, and asks the region for the certified part of this ledger. If the region has the same
 // entries, discard removes the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
-func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
-	var here readindex.Prefix
-	err = fsm.WithView(r, func(v *fsm.View) error {
+func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastCopy bool, err error) {
+	var local readindex.Prefix
+	err = fsm.WithView(old, func(v *fsm.View) error {
 		size, err := v.CertifiedSize()
 		if err == nil && size > 0 {
-			here, err = readindex.PrefixOf(v, size)
+			local, err = readindex.PrefixOf(v, size)
 		}
 		return err
 	})
-	if err := errors.Join(err, m.Close()); err != nil {
+	if err := errors.Join(err, r.Close()); err != nil {
 		return false, err
 	}
 
-	m.cfg.Follow.OnAdvance(0, true)
+	r.cfg.Follow.OnAdvance(0, true)
 
 	// Ask until the region answers. Without certified entries, there is nothing to ask.
-	for here.Size > 0 {
-		there, err := m.cfg.RegionPrefix(ctx, here.Size)
-		if err == nil && there.Root == here.Root {
+	for local.Size > 0 {
+		remote, err := r.cfg.RegionPrefix(ctx, local.Size)
+		if err == nil && remote.Root == local.Root {
 			break
 		}
 		if errors.Is(err, merkle.ErrPruned) {
 			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
 		}
 		if err == nil {
-			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node still has; keeping the "+
+			r.cfg.Follow.Logger.Error("the region has lost attested entries that this node still has; keeping the "+
 				"ledger, which may be the last copy. Do not delete this node's data directory. If the region was "+
 				"restored, stop the node and move its follow directory elsewhere. Otherwise, check whether voters "+
 				"were started from old copies of their disks",
-				"attested", here.Size, "region_has", there.Total)
-			m.lost.Store(true)
+				"attested", local.Size, "region_has", remote.Total)
+			r.regionLostEntries.Store(true)
 			return true, nil
 		}
 
-		if err := periodic.Sleep(ctx, regionRetry); err != nil {
+		if err := periodic.Sleep(ctx, regionRetryInterval); err != nil {
 			return true, nil //nolint:nilerr // the node is being closed
 		}
 	}
 
-	m.lost.Store(false)
-	return false, m.cfg.Remove()
+	r.regionLostEntries.Store(false)
+	return false, r.cfg.Remove()
 }
 
-// backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
+// rebuildBackoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
 // rebuildDelayMin to rebuildDelayMax.
-type backoff struct {
+type rebuildBackoff struct {
 	rebuilds int       // in a row
 	until    time.Time // the next rebuild may start then
 }
 
-func (b *backoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
+func (b *rebuildBackoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
 
-// restart begins the next delay.
-func (b *backoff) restart() {
+// recordRebuild begins the next delay.
+func (b *rebuildBackoff) recordRebuild() {
 	b.rebuilds++
 	if time.Since(b.until) > rebuildDelayMax { // there was no rebuild for a long time
 		b.rebuilds = 1

@@ -50,7 +50,7 @@ func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewC
 // state.
 func TestCertificateForAMemberThatEnds(t *testing.T) {
 	state, newest := certifiedRegion(t, "alice")
-	r := &replica{State: state, newest: newest}
+	r := &followedState{State: state, latestCertificate: newest}
 	if err := r.recordCertificate(newest()); err != nil || state.certified != 1 {
 		t.Fatalf("%d certificates were recorded, want 1: %v", state.certified, err)
 	}
@@ -73,11 +73,11 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 		for _, lastCopy := range []bool{false, true} {
 			var cause error
 			var m Replica
-			m.current.Store(&replica{
-				State:    state,
-				newest:   ofAnotherLedger,
-				lastCopy: lastCopy,
-				abandon:  func(err error) { cause = err },
+			m.current.Store(&followedState{
+				State:             state,
+				latestCertificate: ofAnotherLedger,
+				isLastCopy:        lastCopy,
+				stopFollowing:     func(err error) { cause = err },
 			})
 
 			if err := detect(&m); err != nil || errors.Is(cause, follow.ErrForked) == lastCopy {
@@ -98,12 +98,12 @@ func TestAStartingNodeKnowsNothing(t *testing.T) {
 
 func TestRebuildsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b backoff
+		var b rebuildBackoff
 		rebuild := func(minutes int) {
 			t.Helper()
 			began := time.Now()
 			b.wait(t.Context())
-			b.restart()
+			b.recordRebuild()
 			if waited := time.Since(began); waited != time.Duration(minutes)*time.Minute {
 				t.Errorf("the rebuild waited %v, want %d minutes", waited, minutes)
 			}
@@ -135,7 +135,7 @@ func TestAReplicaReportsEntriesThatItsRegionHasLost(t *testing.T) {
 			return fsm.Query(region, func(v *fsm.View) (readindex.Prefix, error) { return readindex.PrefixOf(v, size) })
 		}
 
-		_, err := m.discard(t.Context(), &replica{State: own})
+		_, err := m.discardState(t.Context(), &followedState{State: own})
 		if want := region == other; err != nil || m.HasLostEntries() != want {
 			t.Errorf("HasLostEntries() = %v (%v), want %v", m.HasLostEntries(), err, want)
 		}

@@ -94,7 +94,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
 		seal := certified(t, r)
 		if err := proc.Poll(ctx, "for a cosignature", func(ctx context.Context) error {
-			if err := w.ask(ctx, w.all[0]); err != nil {
+			if err := w.requestCosignature(ctx, w.witnesses[0]); err != nil {
 				return err
 			}
 			if len(w.Lines(seal.Body())) != 1 {

@@ -34,11 +34,11 @@ import (
 
 const (
 	// Max is the largest number of witnesses.
-	Max            = 16
-	askInterval    = time.Second
-	pauseMax       = time.Minute // between attempts after failures
-	requestTimeout = 10 * time.Second
-	answerBytesMax = 4 << 10
+	Max              = 16
+	pollInterval     = time.Second
+	backoffMax       = time.Minute // between attempts after failures
+	requestTimeout   = 10 * time.Second
+	responseBytesMax = 4 << 10
 )
 
 // Config describes one witness.
@@ -49,48 +49,51 @@ type Config struct {
 
 // Client collects the signatures of all witnesses.
 type Client struct {
-	all   []*witness
-	state fsm.ViewOpener
-	http  *http.Client
-	log   *slog.Logger
+	witnesses []*witness
+	state     fsm.ViewOpener
+	http      *http.Client
+	log       *slog.Logger
 
 	mu sync.Mutex
 }
 
 type witness struct {
-	verifier *torchwood.CosignatureVerifier
-	url      string
-	origin   string // owned by its goroutine: the log to which known belongs
-	known    int64  // owned by its goroutine: size of the checkpoint that it cosigned last, as far as this node knows
-	body     string // under mu: the checkpoint that line cosigns
-	line     []byte // under mu: the signature line
+	verifier      *torchwood.CosignatureVerifier
+	url           string
+	origin        string // owned by its goroutine: the log to which known belongs
+	knownSize     int64  // owned by its goroutine: size of its last cosigned checkpoint, as far as this node knows
+	cosignedBody  string // under mu: the checkpoint that line cosigns
+	signatureLine []byte // under mu: the signature line
 }
 
 // NewClient returns a client for the certificates in state. It sends nothing before [Client.Run].
-func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, error) {
-	if len(list) > Max {
-		return nil, fmt.Errorf("too many witnesses: %d (limit %d)", len(list), Max)
+func NewClient(configs []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, error) {
+	if len(configs) > Max {
+		return nil, fmt.Errorf("too many witnesses: %d (limit %d)", len(configs), Max)
 	}
 
-	w := &Client{state: state, log: log, http: &http.Client{
+	client := &Client{state: state, log: log, http: &http.Client{
 		Timeout:       requestTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	for _, x := range list {
-		v, err := torchwood.NewCosignatureVerifier(x.Key)
+	for _, cfg := range configs {
+		verifier, err := torchwood.NewCosignatureVerifier(cfg.Key)
 		if err != nil {
 			return nil, fmt.Errorf("witness %.100q: %w: its key must look like witness.example/w+0123abcd+BASE64, "+
-				"of type 0x04", x.Key, err)
+				"of type 0x04", cfg.Key, err)
 		}
-		u, err := url.Parse(x.URL)
+		u, err := url.Parse(cfg.URL)
 		if err != nil || !isHTTPPrefix(u) {
 			return nil, fmt.Errorf("witness %s: invalid URL %.200q: must look like https://witness.example/prefix",
-				v.Name(), x.URL)
+				verifier.Name(), cfg.URL)
 		}
-		w.all = append(w.all, &witness{verifier: v, url: strings.TrimRight(x.URL, "/") + "/add-checkpoint"})
+		client.witnesses = append(client.witnesses, &witness{
+			verifier: verifier,
+			url:      strings.TrimRight(cfg.URL, "/") + "/add-checkpoint",
+		})
 	}
 
-	return w, nil
+	return client, nil
 }
 
 // isHTTPPrefix reports whether u is an HTTP URL to which a path can be appended.
@@ -100,31 +103,31 @@ func isHTTPPrefix(u *url.URL) bool {
 }
 
 // Lines returns the witnesses' signatures of a checkpoint, in the order of the configuration.
-func (w *Client) Lines(body []byte) (lines [][]byte) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, x := range w.all {
-		if x.body == string(body) {
-			lines = append(lines, x.line)
+func (c *Client) Lines(body []byte) (lines [][]byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.witnesses {
+		if w.cosignedBody == string(body) {
+			lines = append(lines, w.signatureLine)
 		}
 	}
 	return lines
 }
 
 // Run asks the witnesses, each on its own goroutine, until ctx ends.
-func (w *Client) Run(ctx context.Context) {
-	var asking sync.WaitGroup
-	for _, x := range w.all {
-		asking.Go(func() { w.keepAsking(ctx, x) })
+func (c *Client) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, w := range c.witnesses {
+		wg.Go(func() { c.pollWitness(ctx, w) })
 	}
-	asking.Wait()
+	wg.Wait()
 }
 
-func (w *Client) keepAsking(ctx context.Context, x *witness) {
+func (c *Client) pollWitness(ctx context.Context, w *witness) {
 	failures := 0
-	last := ""
+	lastMessage := ""
 	for ctx.Err() == nil {
-		err := w.ask(ctx, x)
+		err := c.requestCosignature(ctx, w)
 		if ctx.Err() != nil {
 			return
 		}
@@ -132,31 +135,31 @@ func (w *Client) keepAsking(ctx context.Context, x *witness) {
 		failures++
 		if err == nil {
 			failures = 0
-			last = ""
-		} else if err.Error() != last {
-			last = err.Error()
-			w.log.Warn("external witness is not cosigning", "witness", x.verifier.Name(), "cause", err)
+			lastMessage = ""
+		} else if err.Error() != lastMessage {
+			lastMessage = err.Error()
+			c.log.Warn("external witness is not cosigning", "witness", w.verifier.Name(), "cause", err)
 		}
 
-		_ = periodic.Sleep(ctx, periodic.Backoff(askInterval, pauseMax, failures+1))
+		_ = periodic.Sleep(ctx, periodic.Backoff(pollInterval, backoffMax, failures+1))
 	}
 }
 
 // request is the latest certificate in the form that a witness needs.
 type request struct {
-	doc   *federation.Document
-	cert  []byte
-	c     *checkpoint.Checkpoint
-	note  []byte         // the certificate with only the origin's signature
-	proof tlog.TreeProof // from the size that the witness knows
+	doc        *federation.Document
+	cert       []byte
+	checkpoint *checkpoint.Checkpoint
+	note       []byte         // the certificate with only the origin's signature
+	proof      tlog.TreeProof // from the size that the witness knows
 }
 
-// ask sends a witness the latest certified checkpoint unless it has cosigned that.
-func (w *Client) ask(ctx context.Context, x *witness) error {
+// requestCosignature sends a witness the latest certified checkpoint unless it has cosigned that.
+func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
 	// If x.known is outdated, the witness returns the right size for a second attempt.
 	for range 2 {
 		// The view is closed before the request, because a witness may respond slowly.
-		req, err := fsm.Query(w.state, func(v *fsm.View) (*request, error) { return w.newest(v, x) })
+		req, err := fsm.Query(c.state, func(v *fsm.View) (*request, error) { return c.nextRequest(v, w) })
 		if errors.Is(err, fsm.ErrNoState) {
 			return nil
 		}
@@ -164,16 +167,16 @@ func (w *Client) ask(ctx context.Context, x *witness) error {
 			return err
 		}
 
-		again, err := w.send(ctx, x, req)
-		if err != nil || !again {
+		retry, err := c.submitCheckpoint(ctx, w, req)
+		if err != nil || !retry {
 			return err
 		}
 	}
 	return nil
 }
 
-// newest returns the next request for a witness, or nil if there is nothing new.
-func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
+// nextRequest returns the next request for a witness, or nil if there is nothing new.
+func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err error) {
 	seal, cert, err := view.LatestCertificate()
 	if err != nil || seal == nil {
 		return nil, err
@@ -184,27 +187,27 @@ func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
 		return nil, err
 	}
 
-	req = &request{doc: doc, cert: cert, c: seal.Checkpoint()}
-	if to.origin != req.c.Origin { // for a witness, each generation is another log
-		to.origin = req.c.Origin
-		to.known = 0
+	req = &request{doc: doc, cert: cert, checkpoint: seal.Checkpoint()}
+	if to.origin != req.checkpoint.Origin { // for a witness, each generation is another log
+		to.origin = req.checkpoint.Origin
+		to.knownSize = 0
 	}
 
-	w.mu.Lock()
-	done := to.body == string(req.c.Body())
-	w.mu.Unlock()
+	c.mu.Lock()
+	isCosigned := to.cosignedBody == string(req.checkpoint.Body())
+	c.mu.Unlock()
 
-	region, listed := doc.Region(req.c.Region())
+	region, listed := doc.Region(req.checkpoint.Region())
 	// The witness knows a larger size if another node of the region has sent it a newer checkpoint.
-	if done || !listed || to.known > req.c.Size {
+	if isCosigned || !listed || to.knownSize > req.checkpoint.Size {
 		return nil, nil
 	}
 
-	req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size)
+	req.proof, err = view.Ledger().ConsistencyProof(to.knownSize, req.checkpoint.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		err = fmt.Errorf("witness last cosigned %d entries, and only a node with --archive can prove that the ledger "+
-			"extends them: %w", to.known, err)
-		to.known = 0 // ask again, because another node may bring it up to date
+			"extends them: %w", to.knownSize, err)
+		to.knownSize = 0 // ask again, because another node may bring it up to date
 	}
 	if err != nil {
 		return nil, err
@@ -216,12 +219,12 @@ func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
 
 // keepOriginSignature removes all other signatures. A witness does not need them, and rejects long requests.
 func (req *request) keepOriginSignature(region *federation.Region) error {
-	log, err := checkpoint.Verifier(req.c.Origin, region.LogKeyAt(req.c.Document))
+	verifier, err := checkpoint.Verifier(req.checkpoint.Origin, region.LogKeyAt(req.checkpoint.Document))
 	if err != nil {
 		return err
 	}
 
-	opened, err := note.Open(req.cert, note.VerifierList(log))
+	opened, err := note.Open(req.cert, note.VerifierList(verifier))
 	if err != nil {
 		return fmt.Errorf("open the latest certificate: %w", err)
 	}
@@ -231,49 +234,50 @@ func (req *request) keepOriginSignature(region *federation.Region) error {
 	return err
 }
 
-// send sends the checkpoint with a proof. It reports whether to try again with the size that the witness returned.
-func (w *Client) send(ctx context.Context, to *witness, req *request) (again bool, err error) {
-	status, answer, err := w.post(ctx, to, req)
+// submitCheckpoint sends the checkpoint with a proof. It reports whether to try again with the size that the witness
+// returned.
+func (c *Client) submitCheckpoint(ctx context.Context, to *witness, req *request) (retry bool, err error) {
+	status, response, err := c.postRequest(ctx, to, req)
 	if err != nil {
 		return false, err
 	}
 
 	switch status {
 	case http.StatusOK:
-		line, _, _ := bytes.Cut(answer, []byte("\n"))
+		line, _, _ := bytes.Cut(response, []byte("\n"))
 		line = append(line, '\n')
 		if err := certificate.CheckWitness(req.cert, line, to.verifier, req.doc); err != nil {
 			return false, err
 		}
-		w.mu.Lock()
-		to.body = string(req.c.Body())
-		to.line = line
-		w.mu.Unlock()
+		c.mu.Lock()
+		to.cosignedBody = string(req.checkpoint.Body())
+		to.signatureLine = line
+		c.mu.Unlock()
 
-		to.known = req.c.Size
+		to.knownSize = req.checkpoint.Size
 		return false, nil
 	case http.StatusConflict:
-		size, err := strconv.ParseInt(strings.TrimSpace(string(answer)), 10, 64)
+		size, err := strconv.ParseInt(strings.TrimSpace(string(response)), 10, 64)
 		if err != nil || size < 0 {
-			return false, fmt.Errorf("witness returned 409 without its tree size: %.80q", answer)
+			return false, fmt.Errorf("witness returned 409 without its tree size: %.80q", response)
 		}
-		to.known = size
+		to.knownSize = size
 		return true, nil
 	case http.StatusNotFound:
 		return false, fmt.Errorf("it does not recognize the log %s: ask its operator to add the log and its key (404)",
-			req.c.Origin)
+			req.checkpoint.Origin)
 	case http.StatusForbidden:
-		return false, fmt.Errorf("it rejected the log key for %s (403)", req.c.Origin)
+		return false, fmt.Errorf("it rejected the log key for %s (403)", req.checkpoint.Origin)
 	case http.StatusUnprocessableEntity:
 		return false, fmt.Errorf("it reports that %d entries do not extend the %d that it previously cosigned (422)",
-			req.c.Size, to.known)
+			req.checkpoint.Size, to.knownSize)
 	}
 
-	return false, fmt.Errorf("it returned status %d: %.80q", status, answer)
+	return false, fmt.Errorf("it returned status %d: %.80q", status, response)
 }
 
-func (w *Client) post(ctx context.Context, x *witness, req *request) (status int, answer []byte, err error) {
-	body := fmt.Appendf(nil, "old %d\n", x.known)
+func (c *Client) postRequest(ctx context.Context, to *witness, req *request) (status int, response []byte, err error) {
+	body := fmt.Appendf(nil, "old %d\n", to.knownSize)
 	for _, h := range req.proof {
 		body = base64.StdEncoding.AppendEncode(body, h[:])
 		body = append(body, '\n')
@@ -281,17 +285,17 @@ func (w *Client) post(ctx context.Context, x *witness, req *request) (status int
 	body = append(body, '\n')
 	body = append(body, req.note...)
 
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, x.url, bytes.NewReader(body))
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, to.url, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err
 	}
 
-	res, err := w.http.Do(post)
+	res, err := c.http.Do(post)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer res.Body.Close()
 
-	answer, err = io.ReadAll(io.LimitReader(res.Body, answerBytesMax))
-	return res.StatusCode, answer, err
+	response, err = io.ReadAll(io.LimitReader(res.Body, responseBytesMax))
+	return res.StatusCode, response, err
 }

@@ -136,8 +136,8 @@ func certified(t *testing.T, r *testregion.Region) *entry.Seal {
 // certificate.
 func TestWitnessCosigns(t *testing.T) {
 	r, s, w := watched(t)
-	x := w.all[0]
-	if err := w.ask(t.Context(), x); err != nil || s.requests != 0 {
+	x := w.witnesses[0]
+	if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != 0 {
 		t.Fatalf("without a certificate: %d requests: %v", s.requests, err)
 	}
 
@@ -145,7 +145,7 @@ func TestWitnessCosigns(t *testing.T) {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
 		seal := certified(t, r)
 		for range 2 {
-			if err := w.ask(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
+			if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v",
 					i, s.requests, s.tree.N, seal.Size, err)
 			}
@@ -167,20 +167,20 @@ func TestWitnessKnowsOtherSize(t *testing.T) {
 	r, s, w := watched(t)
 	r.Session("alice", "s1")
 	certified(t, r)
-	if err := w.ask(t.Context(), w.all[0]); err != nil {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil {
 		t.Fatal(err)
 	}
 
 	r.Session("bob", "s2")
 	seal := certified(t, r)
-	w.all[0].known, w.all[0].body = 0, "" // a restarted node does not know the size
-	if err := w.ask(t.Context(), w.all[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
+	w.witnesses[0].knownSize, w.witnesses[0].cosignedBody = 0, "" // a restarted node does not know the size
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
 		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, seal.Size, err)
 	}
 
-	w.all[0].known, w.all[0].body = 0, ""
+	w.witnesses[0].knownSize, w.witnesses[0].cosignedBody = 0, ""
 	s.tree.N = seal.Size + 100
-	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
 		t.Errorf("a witness that is ahead of us: %v", err)
 	}
 }
@@ -222,8 +222,8 @@ func TestWitnessFails(t *testing.T) {
 		"another's signature": {says(200, string(other)), "invalid external witness signature"},
 	} {
 		s.answer = tt.answer
-		w.all[0].known = 0
-		if err := w.ask(t.Context(), w.all[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
+		w.witnesses[0].knownSize = 0
+		if err := w.requestCosignature(t.Context(), w.witnesses[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: error %v, want %q", name, err, tt.want)
 		}
 		if len(w.Lines(seal.Body())) != 0 {
@@ -231,8 +231,8 @@ func TestWitnessFails(t *testing.T) {
 		}
 	}
 
-	s.answer, w.all[0].known = nil, 0
-	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
+	s.answer, w.witnesses[0].knownSize = nil, 0
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterward: %v", err)
 	}
 }
@@ -262,7 +262,7 @@ func TestWitnessComesBack(t *testing.T) {
 			return down
 		}
 
-		ctx, cancel := context.WithDeadline(t.Context(), back.Add(pauseMax+time.Millisecond))
+		ctx, cancel := context.WithDeadline(t.Context(), back.Add(backoffMax+time.Millisecond))
 		defer cancel()
 		w.Run(ctx)
 	})
@@ -305,10 +305,10 @@ func many(key string, count int) (list []Config) {
 // TestWitnessAfterARestore: the witness has cosigned more entries of the lost generation than the ledger has now.
 func TestWitnessAfterARestore(t *testing.T) {
 	r, _, w := watched(t)
-	x := w.all[0]
-	x.origin, x.known = "test/a/2", 1000
+	x := w.witnesses[0]
+	x.origin, x.knownSize = "test/a/2", 1000
 	seal := certified(t, r)
-	if err := w.ask(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
+	if err := w.requestCosignature(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("the witness has not cosigned the new generation: %v", err)
 	}
 }
@@ -319,12 +319,12 @@ func TestWitnessBehindTheHashes(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	w.state = r.Machine
 	r.CertifiedDay(2)
-	if err := w.ask(t.Context(), w.all[0]); err != nil {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil {
 		t.Fatal(err)
 	}
 
 	seal := r.OutliveHashes()
-	if err := w.ask(t.Context(), w.all[0]); !errors.Is(err, merkle.ErrPruned) {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); !errors.Is(err, merkle.ErrPruned) {
 		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
 	}
 
@@ -332,7 +332,7 @@ func TestWitnessBehindTheHashes(t *testing.T) {
 	s.tree = tlog.Tree{N: seal.Size, Hash: seal.Root}
 	s.mu.Unlock()
 	next := r.CertifiedDay(1)
-	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(next.Body())) != 1 {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(next.Body())) != 1 {
 		t.Errorf("the witness has caught up, but does not cosign: %v", err)
 	}
 }
