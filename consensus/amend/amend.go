@@ -29,10 +29,10 @@ import (
 type Federation struct {
 	Region   string               // the leader's own
 	Document *federation.Document // active in that region
-	// Choices has the votes that this node knows, by region. It has only regions with the same document active as
-	// this one.
+	// Choices holds the votes that this node knows, by region. It includes only regions whose active document is the
+	// same as this one's.
 	Choices map[string]*documents.Choice
-	// Versions has the version of the active document in each region whose ledger this node can read.
+	// Versions holds the version of the active document in each region whose ledger this node can read.
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
@@ -62,12 +62,12 @@ func (f *Federation) AdoptStep() *entry.DocumentStep {
 // VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the
 // region's signature; see [Federation.Sign].
 //
-// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its
-// Raft has committed.
+// Each vote takes two steps: the first records it, and the second adds the signature. So the region signs only what its
+// Raft cluster has committed.
 func (f *Federation) VoteStep() *entry.DocumentStep {
 	own := f.Choices[f.Region]
 
-	// Sign a vote that is recorded.
+	// Sign a vote that is recorded but not signed yet.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
 		return f.newStep(entry.StepSignCommit, b.Round, b.Digest, nil)
 	}
@@ -92,15 +92,15 @@ func (f *Federation) VoteStep() *entry.DocumentStep {
 		return nil
 	}
 
-	// An earlier quorum for the document releases the region from another one that it has committed to. It also
-	// replaces the region's own check of a readmission.
+	// Attach the quorum that prepared this document earlier, if any. It releases the region from its lock on another
+	// document, and replaces the region's own check of a readmission.
 	s := f.newStep(entry.StepPrepare, round, digest, prepared.signatures)
 	s.Seen = prepared.round
 	return s
 }
 
-// Attachments returns the document and the proof that [fsm.EncodeDocumentStep] needs for a step of
-// [Federation.VoteStep].
+// Attachments returns the document and the readmission proof that [fsm.EncodeDocumentStep] needs for a step of
+// [Federation.VoteStep]. Only a prepare that cites no earlier quorum needs them.
 func (f *Federation) Attachments(s *entry.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
 	if s.Step != entry.StepPrepare || s.Seen > 0 {
 		return nil, nil, nil
@@ -116,6 +116,7 @@ func (f *Federation) Attachments(s *entry.DocumentStep) (document []byte, proof 
 	return document, proof, err
 }
 
+// newStep returns a step in the vote on the next version of the document.
 func (f *Federation) newStep(
 	name string, round int64, digest [32]byte, endorsements []federation.Endorsement,
 ) *entry.DocumentStep {
@@ -151,16 +152,18 @@ func (f *Federation) Sign(s *entry.DocumentStep, cosignKey func() (pci.Signer, e
 	return err
 }
 
+// quorumSize returns how many regions must vote for a document in one round.
 func (f *Federation) quorumSize() int { return federation.DecisionQuorum(len(f.Document.Regions)) }
 
-// quorum has the signed votes of a quorum for one document in one round. round is 0 if there is no quorum.
+// quorum holds the signed votes of a quorum for one document in one round. round is 0 if there is no quorum.
 type quorum struct {
 	round      int64
 	digest     [32]byte
 	signatures []federation.Endorsement
 }
 
-// latestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
+// latestQuorum returns the quorum with the highest round among the known signed votes, or the zero value if there is
+// none. votes selects either a region's prepares or its commit.
 func (f *Federation) latestQuorum(votes func(*documents.Choice) []documents.Ballot) (latest quorum) {
 	type ballot struct {
 		round  int64
@@ -192,11 +195,12 @@ func (f *Federation) latestQuorum(votes func(*documents.Choice) []documents.Ball
 	return latest
 }
 
-// latestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
-// allowed it, and these quorums count too. This node may not have all their votes, because a Byzantine region may show
-// its vote to one region only.
+// latestPrepareQuorum returns the quorum of prepares with the highest round, or the zero value if there is none.
 func (f *Federation) latestPrepareQuorum() quorum {
 	latest := f.latestQuorum(func(c *documents.Choice) []documents.Ballot { return c.Prepared })
+
+	// Each commit records the quorum of prepares that justified it, so count those too. This node may not have seen all
+	// their votes, because a Byzantine region may show its vote to only one region.
 	for _, name := range f.Document.RegionNames() {
 		if c := f.Choices[name]; c != nil && c.Committed.Round > latest.round {
 			latest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}
@@ -205,7 +209,8 @@ func (f *Federation) latestPrepareQuorum() quorum {
 	return latest
 }
 
-// currentRound returns the round in which the region should vote.
+// currentRound returns the round in which the region should vote: its own latest round and at least 1, or a later one
+// if enough regions are ahead or its round has timed out.
 func (f *Federation) currentRound() int64 {
 	var rounds []int64 // of all regions, highest first
 	for _, c := range f.Choices {
@@ -217,10 +222,13 @@ func (f *Federation) currentRound() int64 {
 
 	own := f.Choices[f.Region].Round()
 	round := max(1, own)
-	// Catch up with f+1 regions. One of them is honest, so Byzantine regions alone cannot raise the round.
+
+	// Skip to the highest round that f+1 regions have reached. One of them is honest, so Byzantine regions alone cannot
+	// raise the round.
 	if faults := federation.FaultsTolerated(len(f.Document.Regions)); reachedBy(faults+1, round) {
 		round = rounds[faults]
 	}
+
 	// After a timeout, go to the next round. A region that is ahead of a quorum waits, or the others might never catch
 	// up.
 	if f.TimedOut && reachedBy(f.quorumSize(), own) {
@@ -246,14 +254,14 @@ func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bo
 // Proposal is a document that operators have approved.
 type Proposal struct {
 	Digest [32]byte
-	// Document is nil if too few regions approve it, if its text is not known here, or if it is not a valid next
+	// Document is nil if too few regions approve it, if its content is not known here, or if it is not a valid next
 	// version.
 	Document *federation.Document
 	Approved []string // regions, sorted
 	Needed   int      // regions that must approve it
 	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it
-	// has all regions that have not approved. Once a quorum approves a valid document, only those remain whose own part
-	// the document changes.
+	// has all regions that have not approved. Once a quorum approves a valid document, only those remain whose own
+	// section the document changes.
 	MissingApprovals []string
 	// Refused says why this region does not vote for a valid document, or is "".
 	Refused string
@@ -286,11 +294,13 @@ func (f *Federation) Proposals() []Proposal {
 	return list
 }
 
-// evaluateProposal sets Document, MissingApprovals and Refused of a proposal.
+// evaluateProposal completes a proposal whose approvals are collected. It sets Document if the proposal is a valid next
+// version, Refused if this region cannot vote for it, and MissingApprovals.
 func (f *Federation) evaluateProposal(proposal *Proposal) {
 	var canonical []byte
-	// Read the document only if a quorum approves it. Otherwise one region could make this one read any number of
-	// long documents.
+
+	// Read the document only if a quorum approves it. Otherwise, one region could make this node read any number of
+	// large documents.
 	if len(proposal.Approved) >= proposal.Needed {
 		canonical = f.Text(proposal.Digest)
 	}
@@ -307,7 +317,7 @@ func (f *Federation) evaluateProposal(proposal *Proposal) {
 		}
 	}
 
-	// Once a quorum approves a valid document, only the regions whose own part it changes must still approve.
+	// Once a quorum approves a valid document, only the regions whose own section it changes must still approve.
 	validWithQuorum := len(proposal.Approved) >= proposal.Needed && proposal.Document != nil
 	for i := range f.Document.Regions {
 		name := f.Document.Regions[i].Name
@@ -318,8 +328,8 @@ func (f *Federation) evaluateProposal(proposal *Proposal) {
 	}
 }
 
-// proveReadmission returns the result of [Federation.ProveKept] for the region that a document readmits, if any. It
-// fails if the region's operators have not accepted the loss.
+// proveReadmission checks whether this region may vote for a document that readmits a region. It returns the
+// consistency proof from [Federation.ProveKept], or nil if next readmits none.
 func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
 	origin := next.Readmitted()
 	if origin == nil {
@@ -332,6 +342,8 @@ func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof
 		return nil, err
 	}
 
+	// If the readmitted region drops entries that this region has voted for, this region's operators must have accepted
+	// that loss; see invariant 5 of docs/design/safety.md.
 	own, _ := f.Document.Region(f.Region)
 	if !f.Choices[f.Region].AcceptsLoss(own, next, lock.Size) {
 		return nil, fmt.Errorf("it may drop the entries %d to %d of region %s, which this region has voted for, and "+

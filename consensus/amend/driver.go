@@ -46,7 +46,7 @@ type Driver struct {
 
 	round      int64     // latest round of this region
 	roundSince time.Time // when this node first saw that round
-	lastStep   string    // the step that this node committed last
+	lastStep   string    // stepName of the step that this node committed last
 	endedBy    atomic.Int64
 	replacedBy atomic.Int64
 	pending    atomic.Int64
@@ -55,21 +55,22 @@ type Driver struct {
 // EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
 func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
 
-// ReplacedBy is [Driver.EndedBy] if that document begins another generation of this region, and otherwise 0. The
-// decision for it is verified. Any goroutine may call it.
+// ReplacedBy returns the same as [Driver.EndedBy] if that document begins a new generation of this region and its
+// decision is verified, and otherwise 0. Any goroutine may call it.
 func (d *Driver) ReplacedBy() int64 { return d.replacedBy.Load() }
 
 // Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
-// 0 unless this node led at the last poll. Any goroutine may call it.
+// 0 unless this node was the leader at the last poll. Any goroutine may call it.
 func (d *Driver) Pending() int64 { return d.pending.Load() }
 
-// Poll takes the region's next step, if there is one and this node leads. It returns the delay until the next call.
-// Calls must not overlap.
+// Poll takes the region's next step, if there is one and this node is the leader. It returns the delay until the next
+// call. Calls must not overlap.
 func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
 		d.pending.Store(0)
 		return IdleInterval
 	}
+
 	votes, err := d.Ledgers.Federation()
 	if err != nil {
 		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
@@ -109,11 +110,14 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	return IdleInterval
 }
 
-// proveKept is [Ledgers.ProveKept] with the help of other voters. An origin that has lost its disks cannot supply the
-// entries that this node's mirror lacks.
+// proveKept is like [Ledgers.ProveKept], but if this node's mirror cannot supply the proof, it fetches it from other
+// voters. Waiting for the mirror would not help, because an origin that has lost its disks cannot send the missing
+// entries.
 func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	proof, err := d.Ledgers.ProveKept(origin, keeps)
 	unproven, ok := errors.AsType[*unprovenError](err)
+
+	// With an empty lock, the error means that the mirror contradicts the kept entries, which no proof can fix.
 	if !ok || unproven.lock.Size == 0 {
 		return proof, err
 	}
@@ -124,8 +128,8 @@ func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.
 	return nil, err
 }
 
-// hasRoundTimedOut reports whether the region's latest round has taken too long. The timer starts when this node first
-// sees the round.
+// hasRoundTimedOut reports whether round, the region's latest, has taken too long. The first call with a new round
+// starts the timer. Round 0 never times out.
 func (d *Driver) hasRoundTimedOut(round int64) bool {
 	if round != d.round {
 		d.round = round
@@ -134,8 +138,8 @@ func (d *Driver) hasRoundTimedOut(round int64) bool {
 	return round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(round, roundTimeoutFactorMax))
 }
 
-// adoptDocument proposes the step that adopts a decided document, and returns the delay until the next poll. If the
-// document removes or replaces this region, adopt proposes nothing and sets removed.
+// adoptDocument proposes s, the step that adopts a decided document, and returns the delay until the next poll. If the
+// document removes or replaces this region, it proposes nothing, records that for [Driver.EndedBy], and sets removed.
 func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
 	canonical := f.Text(s.Digest)
 	if canonical == nil {
@@ -158,7 +162,7 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 		return d.proposeStep(raft, f, s, canonical), false
 	}
 
-	// This stops the region, so it must not rest on the word of a mirror.
+	// Being replaced stops this region, so verify the decision instead of trusting a mirror.
 	_, listed := next.Region(f.Region)
 	if listed && next.Digest() == s.Digest && f.Document.CheckDecision(s.Decision()) == nil {
 		d.replacedBy.Store(next.Version)
@@ -172,7 +176,8 @@ func (d *Driver) adoptDocument(raft Raft, f *Federation, s *entry.DocumentStep) 
 	return 0, true
 }
 
-// proposeVote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
+// proposeVote proposes a step of [Federation.VoteStep] with the document and proof that it needs, and returns the delay
+// until the next poll.
 func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
 	document, proof, err := f.Attachments(s)
 	if err != nil {
@@ -182,11 +187,13 @@ func (d *Driver) proposeVote(raft Raft, f *Federation, s *entry.DocumentStep) ti
 	return d.proposeStep(raft, f, s, document, proof...)
 }
 
-// proposeStep signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It
-// returns the delay until the next poll.
+// proposeStep signs a step if it needs a signature, and commits it to the region's log; see [fsm.EncodeDocumentStep].
+// It returns the delay until the next poll.
 func (d *Driver) proposeStep(
 	raft Raft, f *Federation, s *entry.DocumentStep, document []byte, proof ...merkle.Hash,
 ) time.Duration {
+	// The state machine has refused this step. Do not propose it again at once, because it may carry a document of a
+	// megabyte.
 	if d.isRepeatOfLastStep(s) {
 		d.Log.Warn("this region cannot proceed with the federation document change; "+
 			"check that all regions are running the same release", "step", stepName(s))
@@ -207,13 +214,14 @@ func (d *Driver) proposeStep(
 	return busyInterval / 10
 }
 
-// stepName identifies a step. The state machine never accepts two steps with the same name in a row.
+// stepName returns a string that identifies a step. The state machine never accepts two steps with the same name in a
+// row.
 func stepName(s *entry.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
 
-// isRepeatOfLastStep reports whether the same step was just committed without effect. The next call returns false, to
-// allow another attempt.
+// isRepeatOfLastStep reports whether s is the step that this node committed last, which means that it had no effect. It
+// then forgets that step, so that the next call allows another attempt.
 func (d *Driver) isRepeatOfLastStep(s *entry.DocumentStep) bool {
 	if d.lastStep != stepName(s) {
 		return false

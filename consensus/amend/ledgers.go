@@ -22,7 +22,7 @@ type Ledgers struct {
 	Read func(region string, read func(*fsm.View) error) error
 }
 
-// query returns a value from the state of a region.
+// query calls read with the state of region, and returns its result.
 func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (value T, err error) {
 	err = l.Read(region, func(v *fsm.View) (err error) {
 		value, err = read(v)
@@ -36,8 +36,9 @@ var (
 	errOtherChain = errors.New("the mirror has a different chain of federation documents")
 )
 
-// checkVerified returns an error unless the reports and approvals in a mirror were checked with the keys of doc.
-// Retired keys can forge both an imported state and a chain of documents.
+// checkVerified returns an error unless the reports and approvals in a mirror can be trusted under doc: its state must
+// be verified under the keys of doc, and its ledger must contain doc itself. Retired keys can forge both an imported
+// state and a chain of documents.
 func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	_, verified, err1 := mirror.VerifiedFrom(doc)
 	mirrored, err2 := mirror.Documents().ByVersion(doc.Version)
@@ -55,7 +56,8 @@ func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	}
 }
 
-// queryVerified is [query] for a value that does not verify itself. doc is the active document.
+// queryVerified is like [query], for a value that is not self-verifying. It fails for a mirror that does not pass
+// [checkVerified] under doc, the active document.
 func queryVerified[T any](
 	l Ledgers, doc *federation.Document, region string, read func(*fsm.View) (T, error),
 ) (T, error) {
@@ -104,7 +106,8 @@ func (l Ledgers) Federation() (*Federation, error) {
 	return votes, nil
 }
 
-// addVotes adds the votes in a region's ledger, or the decision if that region has adopted the next document already.
+// addVotes adds what v, the state of region, says about the next document. If that region has the same active document,
+// these are its votes. If it has adopted the next one already, it is the decision, once its signatures are verified.
 func (f *Federation) addVotes(region string, v *fsm.View) error {
 	d, err := v.Document()
 	if err != nil {
@@ -131,8 +134,9 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	return err
 }
 
-// DocumentText looks for a federation document in this region's state, and then in the mirrors. If it finds none, the
-// error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
+// DocumentText returns the canonical form of the federation document with this digest, from this region's state or else
+// from a mirror. If it finds none, the error is [fsm.ErrNotFound], or the error of reading this region's state if that
+// failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.Documents().Text(digest) }
 	canonical, err := query(l, l.Region, read)
@@ -201,7 +205,7 @@ func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.T
 
 	proof, err := query(l, origin, func(v *fsm.View) (tlog.TreeProof, error) { return v.ProveConsistent(kept, lock) })
 
-	// An empty lock needs no proof, so only a contradiction counts.
+	// An empty lock needs no proof, so only a mirror that contradicts the kept entries is an error.
 	if err == nil || (lock.Size == 0 && !errors.Is(err, fsm.ErrOtherRoot)) {
 		return proof, nil
 	}

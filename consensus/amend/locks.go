@@ -25,13 +25,14 @@ import (
 // This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
 // reports.
 
-// handoverProgress says how far a region is with the handover to the active document.
+// handoverProgress is how far a region has got with the handover to the active document.
 type handoverProgress struct {
 	needsKeys bool     // the region takes no part until a document gives it new keys
 	taken     bool     // it has done step 2 at least once
 	pending   []string // origins whose locks it has not taken over; all other regions until taken is true
 }
 
+// readProgress reads from this region's state how far it has got with the handover to doc.
 func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
@@ -47,8 +48,7 @@ func (l Ledgers) readProgress(doc *federation.Document) (p handoverProgress, err
 }
 
 // advanceHandover takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote
-// on a further document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked
-// could block its own removal.
+// on a further document, and is valid even with an error.
 func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
 	progress, err := d.Ledgers.readProgress(doc)
 	if err != nil {
@@ -62,11 +62,13 @@ func (d *Driver) advanceHandover(ctx context.Context, raft Raft, doc *federation
 	if len(progress.pending) > 0 {
 		err = d.takeLocks(ctx, raft, doc, progress)
 	}
+
+	// Pending origins do not prevent voting. Otherwise, an origin that forked could block its own removal.
 	return progress.taken, err
 }
 
-// takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
-// as far as it can.
+// takeLocks takes one step of the handover to doc. It proposes the region's report if that is missing. Otherwise, it
+// proposes to extend the locks on as many pending origins as the other regions' reports allow.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, progress handoverProgress) error {
 	ledgers := d.Ledgers
 	ownReport, err := query(ledgers, ledgers.Region, readLockReport)
@@ -74,6 +76,8 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return err
 	}
 
+	// A federation that was bootstrapped with doc has no locks to take over. Genesis entries are unsigned, so each
+	// region first confirms its own with a signed, empty report.
 	if ledgers.wasBootstrappedWith(doc, claimsBootstrap) && ownReport.Version < doc.Version {
 		return d.proposeReport(raft, doc)
 	}
@@ -118,8 +122,8 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	return err
 }
 
-// proposeReport signs and proposes the region's report. If a lock moves meanwhile, the step has no effect, and the next
-// poll repeats it.
+// proposeReport signs and proposes the region's report of its locks for doc. If a lock moves meanwhile, the step has no
+// effect, and the next poll repeats it.
 func (d *Driver) proposeReport(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
 		return v.DueReport(doc.Version)
@@ -153,7 +157,8 @@ func (l Ledgers) previousDocument(doc *federation.Document) (*federation.Documen
 	return federation.Parse(canonical)
 }
 
-// documentsBefore returns the versions before doc that reports can refer to, newest first, as far as they can be read.
+// documentsBefore returns the versions before doc that reports can refer to, latest first. It stops at the first one
+// that cannot be read.
 func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federation.Document) {
 	for range attestation.PastHandoversMax {
 		var err error
@@ -165,7 +170,8 @@ func (l Ledgers) documentsBefore(doc *federation.Document) (earlier []*federatio
 	return earlier
 }
 
-// isRestart reports whether this region has adopted a document by a restart, which removes regions without a quorum.
+// isRestart reports whether this region adopted doc by a restart, which removes regions without a quorum; see
+// "Restarts" in docs/design/safety.md.
 func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
@@ -178,17 +184,18 @@ func (l Ledgers) isRestart(doc *federation.Document) (restarted bool, err error)
 	return restarted, err
 }
 
-// wasBootstrappedWith reports whether the federation was bootstrapped with this document, which may have a version
-// above 1. If so, there are no locks to take over.
+// wasBootstrappedWith reports whether the federation was bootstrapped with doc, which may have a version above 1. If
+// so, there are no locks to take over. beginsWith decides whether one ledger began with that version.
 //
-// It is enough that the ledgers of a quorum began with it, this region's among them. Had the regions chosen it, any
-// quorum would include an honest one that committed to it. A region that joins also begins with the document, so all
-// ledgers must have begun with it if the document has a new generation.
+// It is enough that the ledgers of a quorum began with it, including this region's. Had the regions chosen it by a
+// vote, any quorum would include an honest region that committed to it.
 func (l Ledgers) wasBootstrappedWith(doc *federation.Document, beginsWith func(v *fsm.View, version int64) bool) bool {
 	began := 0
 	needed := federation.DecisionQuorum(len(doc.Regions))
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
+
+		// A region that joins or is replaced also begins with the document, so a quorum proves nothing then.
 		if r.Generation == doc.Version {
 			needed = len(doc.Regions)
 		}
@@ -206,27 +213,28 @@ func (l Ledgers) wasBootstrappedWith(doc *federation.Document, beginsWith func(v
 	return began >= needed
 }
 
-// claimsBootstrap reports whether the first entry of a ledger names a version of the document. Nobody signs that entry.
+// claimsBootstrap reports whether the genesis entry of the ledger in v names this version of the document. That entry
+// is unsigned, so it may be forged.
 func claimsBootstrap(v *fsm.View, version int64) bool {
 	first, err := v.Entry(0)
 	return err == nil && first.Outcome.Document == version
 }
 
-// provesBootstrap also requires the region's signed report without any lock. A region that has adopted the document
-// reports at least its own last seal.
+// provesBootstrap is like [claimsBootstrap], but also requires the region's signed report without any lock. A region
+// that adopted the document later would report at least its own last seal.
 func provesBootstrap(v *fsm.View, version int64) bool {
 	report, err := v.Documents().LockReport()
 	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
 	return isEmpty && claimsBootstrap(v, version)
 }
 
-// handover has the reports for the change from before to doc, as far as this node knows them.
+// handover holds the lock reports that this node knows for the change from the document before to doc.
 type handover struct {
 	before, doc *federation.Document
 	reporters   []string // the regions whose reports count
 	reports     []attestation.LockReport
-	earlier     []*federation.Document // the versions that precede before, newest first
-	isRestart   bool                   // the guarantee begins again with doc
+	earlier     []*federation.Document // the versions that precede before, latest first
+	isRestart   bool                   // doc was adopted by a restart, so the guarantee begins anew
 }
 
 // newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
@@ -241,7 +249,8 @@ func newHandover(before, doc *federation.Document) *handover {
 	return &handover{before: before, doc: doc, reporters: stay}
 }
 
-// readReports adds the reports that this node has to h. It fails if there are too few.
+// readReports reads the reporters' lock reports from this node's ledgers, and adds them to h. It fails if there are too
+// few.
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
@@ -264,10 +273,10 @@ func (l Ledgers) readReports(h *handover) error {
 	return nil
 }
 
-// addReport adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack
-// the locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document
-// next.
+// addReport adds r if it is a report for this handover, and otherwise ignores it.
 func (h *handover) addReport(r attestation.LockReport) {
+	// An earlier report lacks the latest votes. A later one may lack the locks on an origin that has left since.
+	// Skipping that does no harm, because this region adopts the later document next.
 	if r.Version != h.doc.Version {
 		return
 	}
@@ -281,23 +290,25 @@ func (h *handover) addReport(r attestation.LockReport) {
 	h.reports = append(h.reports, r)
 }
 
-// hasEnoughReports returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those
-// of the document with fewer regions, so the honest regions that stay can always reach them. The quorum includes an
-// honest signer of every certificate of the previous version. The complete reports cover older certificates.
+// hasEnoughReports reports whether the number of reports is a quorum, and at least f+1 of them are complete. The quorum
+// includes an honest signer of every certificate under the previous version, and the complete reports cover older
+// certificates. See "Handing over locks" in docs/reference/protocol.md.
 func (h *handover) hasEnoughReports(reports, complete int) bool {
 	if len(h.reporters) == 0 {
 		return true
 	}
 
+	// Use the document with fewer regions, so that the honest regions that stay can always reach both thresholds.
 	n := min(len(h.before.Regions), len(h.doc.Regions))
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// hasSoundReport reports whether the complete reports outnumber the regions that may lie, or that retired keys may have
-// deceived. If not, only the origin stays pending, so the region can still vote on documents.
+// hasSoundReport reports whether this many complete reports must include one that is honest and based on genuine
+// reports. They have to outnumber the regions that may be Byzantine, plus those that retired keys may have deceived. If
+// they don't, only the origin stays pending, so the region can still vote on documents.
 //
-// A handover that ends after those of a quorum can still be deceived. That quorum refuses the fork; see the lemma in
-// docs/design/safety.md.
+// A handover that ends after those of a quorum can still be deceived. That quorum then rejects the fork; see the lemma
+// in docs/design/safety.md.
 func (h *handover) hasSoundReport(complete int) bool {
 	if len(h.reporters) == 0 {
 		return true
@@ -320,12 +331,14 @@ func (h *handover) hasSoundReport(complete int) bool {
 	}
 
 	// Retired keys may leak once a quorum has adopted the document, and add up with those of earlier changes. The other
-	// f honest regions can then finish the previous handover with forged reports, and call their own complete.
+	// f honest regions can then finish the previous handover with forged reports, and mark their own reports as
+	// complete.
 	deceived := faults
 	return complete > byzantine+deceived
 }
 
-// selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
+// selectLocks decides for each of origins how this region's lock must move to extend the reported ones. It returns the
+// moves, and the origins that stay pending because too few reports can be proven.
 func (l Ledgers) selectLocks(
 	h *handover, origins []string,
 ) (moves []attestation.LockMove, pending []string, err error) {
@@ -355,14 +368,14 @@ func (l Ledgers) selectLocks(
 	return moves, pending, nil
 }
 
-// selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
-// node cannot prove that for any move.
+// selectLock returns the move, with its consistency proof, after which this region's lock on origin extends the locks
+// in enough reports. ok is false if this node cannot prove that for any move, which leaves the origin pending.
 func (l Ledgers) selectLock(
 	change *handover, origin string, lock checkpoint.TreeHead,
 ) (move attestation.LockMove, ok bool) {
 	move.Origin = origin
 
-	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
+	// Use one view for all comparisons, because a mirror can be rebuilt from another fork at any time.
 	err := l.Read(origin, func(mirror *fsm.View) error {
 		sealed, err := sealedSize(mirror, change.doc.Origin(origin))
 		if err != nil {
@@ -390,9 +403,9 @@ func (l Ledgers) selectLock(
 	return move, ok
 }
 
-// lockByCertificate is for a region that lacks complete reports. It returns the larger of a lock and the mirror's
-// latest certificate, which are both on its ledger. ok is false unless that certificate was issued under doc. Its
-// signers are then a quorum that has handed over, so it extends every earlier certificate.
+// lockByCertificate is the fallback for a region that lacks complete reports. It returns the larger of lock and the
+// mirror's latest certificate, which are both in the mirror. ok is false unless that certificate was issued under doc.
+// Its signers are then a quorum that has finished the handover, so it extends every earlier certificate.
 func lockByCertificate(
 	mirror *fsm.View, doc *federation.Document, lock checkpoint.TreeHead,
 ) (_ checkpoint.TreeHead, ok bool) {
@@ -427,9 +440,10 @@ func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 	return seal.Size, nil
 }
 
-// largestLock returns the largest of this region's lock on an origin and the reported ones that count. ok is false if
-// too few reports count; see [handover.hasEnoughReports]. onLedger reports whether a tree head is provably on one
-// ledger with the lock and with all other heads for which it returns true.
+// largestLock returns the largest among lock, which is this region's lock on origin, and the reported locks that count.
+// A report counts if it has no lock on origin, the same lock, or one that onLedger accepts. ok is false if too few
+// reports count; see [handover.hasEnoughReports]. onLedger must report whether a tree head is provably on one ledger
+// with lock and with all other heads that it accepts.
 //
 // An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
 // contain.
@@ -459,9 +473,9 @@ func (h *handover) largestLock(
 	return largest, reliesOnPrevious || h.canRelyOnEarlierHandover(origin, counted)
 }
 
-// canRelyOnEarlierHandover reports whether 2f+1 of the reports are from regions that finished one earlier handover for
-// an origin, and have stayed since. f is the largest of these versions. Without this rule, an origin that is pending in
-// too many reports would stay so under all later versions.
+// canRelyOnEarlierHandover reports whether 2f+1 of the reports are from regions that finished the same earlier handover
+// for origin, and have stayed since. f is the largest among the versions since then. Without this rule, an origin that
+// is pending in too many reports would stay pending under all later versions.
 //
 // At most f of these regions are Byzantine, and at most f were given forged reports in that handover. So one of them
 // has the locks from before it. They also include an honest member of every later quorum. All must have finished the
@@ -484,4 +498,5 @@ func (h *handover) canRelyOnEarlierHandover(origin string, reports []*attestatio
 	return false
 }
 
+// readLockReport returns the latest lock report in the ledger in v.
 func readLockReport(v *fsm.View) (attestation.LockReport, error) { return v.Documents().LockReport() }

@@ -19,15 +19,15 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// A recovered region cannot propose its own readmission in its ledger, because the other regions may not accept its
-// voter any more. So that voter sends the request of its operators to their voters, again and again. These keep it in
-// memory, and show it as a proposed document. Only an approval by their own operators makes a ledger entry.
+// A recovered region cannot propose its own readmission in its ledger, because the other regions may no longer accept
+// its voter. So that voter periodically sends its operators' request to the voters of the other regions. They keep it
+// in memory, and show it as a proposed document. Only an approval by their own operators creates a ledger entry.
 
 const (
 	// RequestInterval is the time between two calls of [Requester.Send].
 	RequestInterval = 5 * time.Second
-	// requestTTL is how long a request is kept without a repetition. It is longer than a round of [Requester.Send] in
-	// the largest federation, if no voter responds.
+	// requestTTL is how long a request is kept unless it is resent. It is longer than a round of [Requester.Send] in
+	// the largest federation, even if no voter responds.
 	requestTTL = 5 * time.Minute
 
 	requestTimeout  = 5 * time.Second // for one voter
@@ -41,8 +41,8 @@ type readmissionRequest struct {
 
 type readmissionResponse struct{}
 
-// Requests has the readmission requests that this node has received. Set all exported fields. It is safe for concurrent
-// use.
+// Requests holds the readmission requests that this node has received. Set all exported fields. It is safe for
+// concurrent use.
 type Requests struct {
 	Region   string                      // the node's own
 	Document func() *federation.Document // the latest that the node knows
@@ -53,13 +53,14 @@ type Requests struct {
 	bySlot map[requestSlot]*storedRequest
 }
 
-// requestSlot is the place of one request. A region has one for its operators and one for its recovery key, so that a
-// thief of either cannot displace the other's request.
+// requestSlot is the key under which one request is stored. A region has one slot for its operators and one for its
+// recovery key, so that whoever steals one key cannot displace the other's request.
 type requestSlot struct {
 	region        string
 	byRecoveryKey bool
 }
 
+// storedRequest is a verified request, with the next federation document that it asks for.
 type storedRequest struct {
 	request    *federation.Readmission
 	next       *federation.Document
@@ -87,14 +88,16 @@ func (q *Requests) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolReadmission, limits, handle)
 }
 
-// receiveRequest verifies a request, and keeps it unless the same signers have made a newer one.
+// receiveRequest parses and verifies a readmission request from a peer, and stores it unless the same signers have made
+// a later one. The error is sent to the peer.
 func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	request, err := federation.ParseReadmission(canonical)
 	if err != nil {
 		return err
 	}
 
-	// Every region gets a copy, and must not be able to keep a request alive that its region has given up.
+	// Accept a request only from its own voter. Every region gets a copy, and could otherwise replay it to keep it
+	// alive after its region has abandoned it.
 	if p2p.PeerID(request.Voter.NodeKey) != from {
 		return errors.New("the request must be sent by the voter that it specifies")
 	}
@@ -105,7 +108,7 @@ func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	doc := q.Document()
 	region, listed := doc.Region(request.Region)
 	if listed && region.LogKey == request.LogKey {
-		return nil // the region is readmitted, and will soon learn that
+		return nil // the region has been readmitted, and will soon learn that
 	}
 
 	next, err := doc.Readmit(request, q.Wall().UnixMilli())
@@ -117,6 +120,8 @@ func (q *Requests) receiveRequest(from peer.ID, canonical []byte) error {
 	return q.storeRequest(slot, &storedRequest{request: request, next: next, receivedAt: time.Now()})
 }
 
+// storeRequest puts a verified request into its slot, unless that holds one with a later signing time. It logs a
+// warning for a new request, but not for a resent one.
 func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -138,8 +143,8 @@ func (q *Requests) storeRequest(slot requestSlot, received *storedRequest) error
 	return nil
 }
 
-// refreshLocked drops the requests that are no longer repeated or no longer valid, and moves the others to the latest
-// document. The caller holds mu.
+// refreshLocked drops the requests that have expired or are no longer valid. If the federation document has changed, it
+// recomputes the document that each request asks for. The caller must hold mu.
 func (q *Requests) refreshLocked() {
 	doc := q.Document()
 	for slot, stored := range q.bySlot {
@@ -181,7 +186,7 @@ func (q *Requests) Text(digest [32]byte) []byte {
 
 // SendRequest sends a readmission request to a voter of another region. The host must be that of the request's voter.
 func SendRequest(ctx context.Context, h host.Host, voter peer.ID, request *federation.Readmission) error {
-	// After a failed dial, libp2p would not try the address again for minutes.
+	// Bypass libp2p's dial backoff, which would not retry a failed address for minutes.
 	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), requestTimeout)
 	defer cancel()
 
@@ -189,7 +194,8 @@ func SendRequest(ctx context.Context, h host.Host, voter peer.ID, request *feder
 	return p2p.Call(ctx, h, voter, p2p.ProtocolReadmission, message, &readmissionResponse{})
 }
 
-// Requester sends the request of this node's region. Set all exported fields. It is safe for concurrent use.
+// Requester sends the readmission request of this node's region. Set all exported fields. It is safe for concurrent
+// use.
 type Requester struct {
 	Request *federation.Readmission
 	Host    host.Host
@@ -203,7 +209,8 @@ type Requester struct {
 
 var errNoVoter = errors.New("no known voters in that region")
 
-// Send sends the request to every voter of every other region, because their operators may ask any of them.
+// Send sends the request to every voter of every other region, because their operators may query any of them. It waits
+// for all responses; see [Requester.Results].
 func (r *Requester) Send(ctx context.Context) {
 	var mu sync.Mutex
 	results := map[string]error{}
@@ -232,7 +239,8 @@ func (r *Requester) Send(ctx context.Context) {
 	r.recordResults(results)
 }
 
-// preferredResult chooses between the results of two voters of a region: a success, or else a reason for a refusal.
+// preferredResult merges the results of two voters of one region. It prefers a success, then a refusal, which has a
+// reason, and then the later of two other errors.
 func preferredResult(earlier, later error) error {
 	_, refused := errors.AsType[*p2p.RemoteError](earlier)
 	if earlier == nil || (refused && later != nil) {
@@ -241,6 +249,8 @@ func preferredResult(earlier, later error) error {
 	return later
 }
 
+// recordResults stores the results of a round for [Requester.Results]. It logs the regions that have the request
+// whenever that set changes.
 func (r *Requester) recordResults(results map[string]error) {
 	reached := slices.DeleteFunc(slices.Sorted(maps.Keys(results)), func(region string) bool {
 		return results[region] != nil

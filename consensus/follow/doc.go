@@ -30,8 +30,8 @@
 // Package p2p defines the framing. The client opens a stream and sends one request {version, body}. The server reads
 // the version before the body. The body contains the region, the index of the first entry, the minimum size of the
 // first seal, the maximum number of entries (0: the stream stays open), and the digest of the federation document that
-// the client has. Seals are requested by size because each follower numbers its own. The
-// first frame contains the root of the entries before the first requested one.
+// the client has. Seals are requested by size because each follower numbers its own. The first frame contains the root
+// of the entries before the first requested one.
 //
 // The server responds with frames. Each reports how many entries and seals the server has, the log time of its last
 // entry, and the age (staleness) of its copy of the ledger:

@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// fetchEntries replays the entries of a server's certificate until its turn is over.
+// fetchEntries fetches, verifies and replays the entries up to the certificate that a server offers, and then records
+// that certificate. It returns nil early when the server's turn is over.
 func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	target := &from.served
 	for began := time.Now(); f.machine.Size() < target.Size; {
@@ -40,8 +41,7 @@ func (f *fetcher) fetchEntries(ctx context.Context, from *remoteServer) error {
 	return f.recordCertificate(target, from.offer.Served)
 }
 
-// fetchBatch returns an unverified batch. It refuses one that is needlessly small, because a server could otherwise
-// keep a recovery busy without end.
+// fetchBatch requests one batch from a server, and returns it unverified.
 func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.Want) (*fsm.Batch, error) {
 	res, err := f.call(ctx, from, request{Batch: &want})
 	if err != nil {
@@ -54,6 +54,8 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.W
 		bytes += len(data)
 	}
 
+	// Only the last batch of hashes or of entries may be less than full. Otherwise, a server could keep the recovery
+	// busy endlessly with tiny batches.
 	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
 	isLastOfItsKind := end == want.Size || (end == want.First && len(batch.Hashes) > 0)
 	if bytes+merkle.EntryBytesMax < partBytes && !isLastOfItsKind {
@@ -62,8 +64,8 @@ func (f *fetcher) fetchBatch(ctx context.Context, from *remoteServer, want fsm.W
 	return batch, nil
 }
 
-// verifyBatch checks that the certified tree begins with the ledger and the entries of a batch. An entry that was
-// replayed cannot be taken back, so this comes first.
+// verifyBatch checks the batch's consistency proof: the certified tree must extend the local ledger with the batch's
+// entries appended. It runs before the replay, because a replayed entry cannot be taken back.
 func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint) error {
 	extended, err := fsm.Query(f.machine, func(v *fsm.View) (checkpoint.TreeHead, error) {
 		return headAfterAppending(v.Ledger(), f.machine.Size(), batch.Entries)
@@ -78,8 +80,10 @@ func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint
 	return nil
 }
 
-// headAfterAppending returns the head that a tree of a size would have with further entries.
+// headAfterAppending returns the size and root that a Merkle tree would have if entries were appended to it. tree reads
+// the stored hashes of its size leaves, and is not changed.
 func headAfterAppending(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.TreeHead, error) {
+	// extendedTree overlays the stored hashes with those of the appended entries, which stay in memory.
 	stored := tlog.StoredHashCount(size)
 	var added []tlog.Hash
 	extendedTree := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
@@ -112,8 +116,8 @@ func headAfterAppending(tree tlog.HashReader, size int64, entries [][]byte) (che
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// replayEntries applies certified entries. The machine holds one document at a time, so each entry that names one
-// begins a new commit.
+// replayEntries applies entries that verifyBatch has accepted. It fetches each federation document that they name from
+// the same server.
 func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries [][]byte) error {
 	parsed := make([]*entry.Entry, len(entries))
 	applied := 0
@@ -131,6 +135,8 @@ func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries
 			return newReplayError(err)
 		}
 
+		// The machine holds only one offered document at a time, so commit the earlier entries before offering the next
+		// one.
 		digest, needsDocument := parsed[i].NeedsDocument()
 		if !needsDocument {
 			continue
@@ -145,6 +151,8 @@ func (f *fetcher) replayEntries(ctx context.Context, from *remoteServer, entries
 	return applyUpTo(len(entries))
 }
 
+// offerDocument fetches the federation document with this digest from a server, verifies the digest, and passes the
+// document to the machine.
 func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest [32]byte) error {
 	res, err := f.call(ctx, from, request{Document: &digest})
 	if err != nil {
@@ -156,8 +164,9 @@ func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest 
 	return f.machine.OfferDocument(res.Data)
 }
 
-// recordCertificate adds a verified certificate to a ledger that has its entries. If the ledger ends with them, that
-// compares its state with the certified one.
+// recordCertificate stores note, the verified certificate for point, in a ledger that has its entries. If the ledger
+// ends exactly there and has no seal for it yet, it first applies that seal, which compares the replayed state with the
+// certified one.
 func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
 	if err != nil {
@@ -179,13 +188,16 @@ func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) e
 		}
 	}
 
-	// The machine refuses a certificate if it has a later one, or lacks its seal. The ledger needs neither of them.
+	// Ignore the result. The machine refuses a certificate if it has a later one or lacks its seal, and in both cases
+	// the ledger doesn't need it.
 	if _, err := f.machine.ApplyCertificate(note); err != nil {
 		return localError{err}
 	}
 	return nil
 }
 
+// newReplayError wraps a failure to replay certified entries with advice for the operator. It is a [localError],
+// because every server would send the same entries.
 func newReplayError(err error) error {
 	return localError{fmt.Errorf("replay attested entries from another region's mirror: %w. If this binary is "+
 		"older than the region's release, upgrade it. Otherwise, this copy of the ledger is damaged: use another "+

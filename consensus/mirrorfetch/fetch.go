@@ -22,13 +22,13 @@ import (
 
 const (
 	pollInterval = 2 * time.Second
-	// unknownRegionWait is how long a region that does not respond is asked again, if no certificate shows that entries
+	// unknownRegionWait is how long a region that is silent or fails is retried, if no certificate shows that entries
 	// are missing.
 	unknownRegionWait = 30 * time.Second
 	// turnDuration is how long one server sends before the next one does, so that a slow one costs only its share.
 	turnDuration = 15 * time.Second
 
-	// A server that has failed rests. The time doubles with each failure.
+	// The backoff from a server that has failed doubles with each failure.
 	backoffMin = 10 * time.Second
 	backoffMax = 10 * time.Minute
 )
@@ -45,13 +45,14 @@ type Config struct {
 	// store. If Replace is nil, a mirror that has pruned the next entry cannot help.
 	Replace func(fill func(store.Store) error) (*fsm.Machine, error)
 
-	// Peers has voters of other regions beside those in the documents, by region. Host must know their addresses.
-	// Those under "" were named by the operator, and are believed about their region.
+	// Peers lists voters of other regions in addition to those in the documents, by region. Host must know their
+	// addresses. Those under "" were named by the operator, and are trusted to state their own region.
 	Peers map[string][]peer.ID
-	// Wait is how long to wait for approvals, and for regions that fail. A transfer that advances is never cut off.
+	// Wait is how long to wait for approvals, and for regions that fail. A transfer that makes progress is never
+	// interrupted.
 	Wait time.Duration
 
-	OnRound  func(Result) // is called each time that all regions were asked
+	OnRound  func(Result) // is called each time that all regions have been queried
 	Progress func(done, total int64)
 }
 
@@ -59,11 +60,12 @@ type Config struct {
 type Result struct {
 	Entries  int64 // in the ledger
 	Attested int64 // size of the longest certificate
-	// Forked is true if the ledger contradicts a certificate. It cannot be continued with attested entries then.
+	// Forked is true if the ledger contradicts a certificate. Attested entries cannot be appended to it then.
 	Forked bool
 	// The entries from GapFrom to before GapTo were pruned by the mirrors. The state has their effects.
 	GapFrom, GapTo int64
-	// Uncompared is true if they have also pruned the hashes that would prove that they continue the ledger.
+	// Uncompared is true if the mirrors have also pruned the hashes that would prove that their ledger extends this
+	// one.
 	Uncompared bool
 	Regions    []Region // sorted by name
 }
@@ -76,14 +78,14 @@ type Region struct {
 	Problem  string // for [Silent] and [Failed]; it may quote the peer
 }
 
-// State says how far a region helps. Of several voters, the one with the greatest state counts.
+// State says how much a region can help. If its voters differ, the region has the greatest of their states.
 type State int
 
 // The states of a region.
 const (
 	Silent  State = iota // no voter responds
-	Busy                 // its voters run, but have no room for the request
-	Heard                // it has no entries that continue the ledger
+	Busy                 // its voters are running, but have no capacity for the request
+	Heard                // it has responded, but has no entries that extend the ledger
 	Failed               // it refuses the request, or sends what cannot be verified
 	Ended                // it has such entries, but its approval was revoked or has expired
 	Pending              // it has such entries, and needs the approval of an operator
@@ -102,13 +104,13 @@ type fetcher struct {
 	result Result // without Entries and Regions
 }
 
-// localError is a failure that no other server can mend.
+// localError is a failure of this node, which trying another server cannot fix.
 type localError struct{ error }
 
 func (e localError) Unwrap() error { return e.error }
 
-// Fetch continues a ledger with the attested entries that other regions have, and records their certificate. Regions
-// that fail or lie show only in the result. An error means that the context has ended, or that the machine cannot
+// Fetch extends a ledger with the attested entries that other regions have, and records their certificate. Regions that
+// fail or are Byzantine show only in the result. An error means that the context has ended, or that the machine cannot
 // replay certified entries.
 func Fetch(ctx context.Context, cfg Config) (Result, error) {
 	f := &fetcher{cfg: cfg, machine: cfg.Machine, lightClient: certificate.NewClient(cfg.Trusted)}
@@ -139,13 +141,15 @@ func Fetch(ctx context.Context, cfg Config) (Result, error) {
 	}
 }
 
-// isFinal reports whether it is useless to ask again.
+// isFinal reports whether another round is pointless, after the time waited since the fetch began. That is so after a
+// fork. It is also so if no attested entries are missing, and every region has either responded or been retried for
+// unknownRegionWait.
 func (r *Result) isFinal(waited time.Duration) bool {
 	if r.Forked {
 		return true
 	}
 
-	// Anybody can keep a voter busy, so that must not shorten the wait.
+	// Anybody can keep a voter busy, so a busy region must not shorten the wait as a silent one does.
 	isBusy := func(region Region) bool { return region.State == Busy }
 	if r.Attested > r.Entries || slices.ContainsFunc(r.Regions, isBusy) {
 		return false
@@ -156,7 +160,8 @@ func (r *Result) isFinal(waited time.Duration) bool {
 // IsUnknown reports whether the region may have a longer certificate than it has shown.
 func (r Region) IsUnknown() bool { return r.State == Silent || r.State == Busy || r.State == Failed }
 
-// runRound asks all servers, and gives each useful one a turn. It reports whether the ledger has grown.
+// runRound queries all servers, and gives each useful one a turn to send entries. If none sends any, it tries a
+// snapshot. It reports whether the ledger has grown. mayWait is true until [Config.Wait] has passed.
 func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, err error) {
 	if err := f.surveyServers(ctx, mayWait); err != nil {
 		return false, err
@@ -166,7 +171,7 @@ func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, er
 		return false, nil
 	}
 
-	// The longest certificate comes first.
+	// Try the longest certificate first.
 	slices.SortStableFunc(f.servers, func(a, b *remoteServer) int { return cmp.Compare(b.served.Size, a.served.Size) })
 
 	initialSize := f.machine.Size()
@@ -181,7 +186,8 @@ func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, er
 		return true, nil
 	}
 
-	// A snapshot leaves a gap, and nobody can prove that it has pruned. So an approval for the entries is awaited.
+	// A snapshot leaves a gap in the ledger, and a server cannot prove that it has pruned. So while another server has
+	// the entries and may still get an approval, wait for that.
 	offersEntries := func(s *remoteServer) bool { return f.hasNextEntry(s) && s.offer.Approval == approvalNone }
 	if mayWait && slices.ContainsFunc(f.servers, offersEntries) {
 		return false, nil
@@ -189,8 +195,8 @@ func (f *fetcher) runRound(ctx context.Context, mayWait bool) (advanced bool, er
 	return f.importSnapshot(ctx, mayWait)
 }
 
-// usefulServers yields the useful servers. While further rounds follow, it yields only one of each region, so that a
-// region gains no time by listing many voters.
+// usefulServers yields the servers for which isUseful is true at the time of their turn. If mayWait is true, further
+// rounds follow, and it yields only one server of each region, so that a region gains no time by listing many voters.
 func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteServer) bool) iter.Seq[*remoteServer] {
 	return func(yield func(*remoteServer) bool) {
 		hadTurn := map[string]bool{}
@@ -207,19 +213,21 @@ func usefulServers(servers []*remoteServer, mayWait bool, isUseful func(*remoteS
 	}
 }
 
-// hasLongerCertificate reports whether a server offers a verified certificate beyond the ledger.
+// hasLongerCertificate reports whether s serves a verified certificate beyond the end of the ledger.
 func (f *fetcher) hasLongerCertificate(s *remoteServer) bool { return s.served.Size > f.machine.Size() }
 
+// hasNextEntry reports whether s serves a longer certificate, and claims not to have pruned the ledger's next entry.
 func (f *fetcher) hasNextEntry(s *remoteServer) bool {
 	return f.hasLongerCertificate(s) && s.offer.First <= f.machine.Size()
 }
 
+// canRead reports whether s serves a longer certificate, has approved this recovery, and is not in backoff.
 func (f *fetcher) canRead(s *remoteServer) bool {
 	return f.hasLongerCertificate(s) && s.offer.Approval == approvalActive && !s.isBackingOff()
 }
 
-// recordTransferResult lets a server rest after an error of a transfer. It returns the error if that is not the
-// server's fault.
+// recordTransferResult records err, which may be nil, as the result of a transfer from s. After a failure, it starts
+// the server's backoff and returns nil. It returns only a [localError], which is not the server's fault.
 func recordTransferResult(s *remoteServer, err error) error {
 	if _, isLocal := errors.AsType[localError](err); isLocal {
 		return err
@@ -232,6 +240,8 @@ func recordTransferResult(s *remoteServer, err error) error {
 	return nil
 }
 
+// currentResult returns the result so far, with the ledger's size and one [Region] for each other region in the latest
+// verified document.
 func (f *fetcher) currentResult() Result {
 	result := f.result
 	result.Entries = f.machine.Size()
@@ -244,6 +254,7 @@ func (f *fetcher) currentResult() Result {
 	return result
 }
 
+// regionResult combines the states of a region's servers. The most helpful state and the longest certificate count.
 func (f *fetcher) regionResult(name string) Region {
 	region := Region{Name: name, State: Silent}
 	for _, s := range f.servers {
@@ -260,6 +271,7 @@ func (f *fetcher) regionResult(name string) Region {
 	return region
 }
 
+// stateOf classifies a server by its latest offer and transfer. For [Silent] and [Failed], problem gives the cause.
 func (f *fetcher) stateOf(s *remoteServer) (_ State, problem string) {
 	switch {
 	case errors.Is(s.unreachableErr, p2p.ErrBusy):

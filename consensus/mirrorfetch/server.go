@@ -26,7 +26,7 @@ const (
 	callsMax        = 32
 	callsPerPeerMax = 4
 
-	// The rate of each caller without an approval. Each request costs a signature check.
+	// The rate limit for each caller without an approval. Each request costs a signature check.
 	unapprovedPerSecond = 4
 	unapprovedBurst     = 32
 )
@@ -51,6 +51,7 @@ type Server struct {
 	Wall      func() time.Time
 }
 
+// serverLimits returns the size, concurrency and rate limits of a [Server].
 func serverLimits() p2p.Limits {
 	return p2p.Limits{
 		RequestBytesMax:       requestBytesMax,
@@ -69,7 +70,8 @@ func (s *Server) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolRecover, serverLimits(), s.handleRequest)
 }
 
-// IsApproved implements [p2p.AccessConfig.Recovery].
+// IsApproved implements [p2p.AccessConfig.Recovery]. It reports whether the peer currently has a grant of the role
+// [grant.Recovery], for any origin.
 func (s *Server) IsApproved(id peer.ID) bool {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
@@ -80,7 +82,8 @@ func (s *Server) IsApproved(id peer.ID) bool {
 	return held != nil && held.RoleAt(s.Wall().UnixMilli()) == grant.Recovery
 }
 
-// grantOf returns nil if a key has no grant, or if the state cannot be read.
+// grantOf returns the grant of key in this region's state. It returns nil if there is none, or if the state cannot be
+// read.
 func (s *Server) grantOf(key federation.Key) (held *grant.Grant) {
 	err := s.Read(s.Region, func(own *fsm.View) (err error) {
 		held, err = own.Registry().GrantByKey(key)
@@ -92,7 +95,8 @@ func (s *Server) grantOf(key federation.Key) (held *grant.Grant) {
 	return held
 }
 
-// approvalOf reads the state for each request, so a revocation also ends a transfer that is under way.
+// approvalOf returns whether this region's operators have approved that key reads the mirror of origin. It reads the
+// state for each request, so a revocation also ends a transfer that is under way.
 func (s *Server) approvalOf(key federation.Key, origin string) approval {
 	held := s.grantOf(key)
 	switch {
@@ -105,6 +109,8 @@ func (s *Server) approvalOf(key federation.Key, origin string) approval {
 	}
 }
 
+// handleRequest authenticates a request and responds to it. A valid credential is enough for an offer, an adoption or a
+// voucher. Everything else also needs an approval by this region's operators.
 func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) (*response, error) {
 	key, err := s.authenticate(from, &req.Credential)
 	if err != nil {
@@ -128,28 +134,31 @@ func (s *Server) handleRequest(ctx context.Context, from peer.ID, req *request) 
 		err = s.readMirror(origin, req, res)
 	}
 
-	// The cause may name this node's files.
+	// Do not send the cause, because it may name this node's files.
 	if err != nil {
 		return nil, &p2p.RemoteError{Code: codeUnavailable, Detail: "the requested data is not available on this node"}
 	}
 	return res, nil
 }
 
-// authenticate returns the caller's key if its credential is valid.
+// authenticate returns the node key of the peer from, and an error unless an operator or the recovery key of the
+// credential's origin has signed for that key.
 func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.Key, error) {
 	key, err := p2p.NodeKey(from)
 	if err != nil {
 		return key, err
 	}
 
-	// Read would return this region's own ledger, which is not a mirror.
+	// For this region's name, Read would return its own ledger, and not a mirror.
 	if credential.Origin == s.Region {
 		return key, fmt.Errorf("this node belongs to region %s itself", s.Region)
 	}
 	return key, credential.verify(s.Document(), key)
 }
 
-// buildOffer describes the mirror, and asks for an approval if the caller can use it.
+// buildOffer describes this node's mirror of origin to the recovery that has this key and whose ledger ends at head. If
+// the mirror can extend that ledger and the operators have not decided yet, it asks them for an approval with
+// OnRequest.
 func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.TreeHead) offer {
 	latestSize, latest := s.Certificate(origin)
 	offered := offer{
@@ -159,7 +168,7 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 		Voters:   s.Voters(),
 	}
 
-	// A node without a readable mirror still knows the latest certificate, and who else to ask.
+	// A node without a readable mirror still knows the latest certificate, and the other voters to query.
 	var served checkpoint.TreeHead
 	err := s.Read(origin, func(mirror *fsm.View) (err error) {
 		if offered.Served, served, err = latestServableCertificate(mirror, latest); err != nil {
@@ -182,8 +191,8 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 	return offered
 }
 
-// latestServableCertificate returns the latest certificate whose entries a mirror has. A mirror records a certificate
-// only with the next frame from its origin, so the last one before a disaster is often only in known.
+// latestServableCertificate returns the latest certificate whose entries mirror has, and its tree head. That is either
+// the mirror's own latest one, or known, which the node has received by other means.
 func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
 	seal, note, err := mirror.LatestCertificate()
 	if err != nil {
@@ -193,6 +202,8 @@ func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, hea
 		head = checkpoint.HeadOf(seal.Checkpoint())
 	}
 
+	// A mirror records a certificate only with the next frame from its origin, so the last one before a disaster is
+	// often only in known.
 	point, parseErr := checkpoint.ParseUnverified(known)
 	isLater := parseErr == nil && point.Size > head.Size
 	if isLater && mirror.Contains(checkpoint.HeadOf(point)) == nil {
@@ -201,7 +212,9 @@ func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, hea
 	return note, head, nil
 }
 
-// addLedgerDetails adds to an offer how the mirror can continue a ledger of a size, up to a certified size.
+// addLedgerDetails adds the mirror's first entry to an offer. If the caller's ledger of size entries is shorter than
+// the certified size, it also adds the mirror's root at that size with a consistency proof, and the latest snapshot if
+// the caller's next entry is pruned.
 func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
 	log := mirror.Ledger().Local()
 	if offered.First, err = log.First(); err != nil || size <= 0 || size >= certified {
@@ -230,8 +243,7 @@ func (s *Server) addLedgerDetails(offered *offer, mirror *fsm.View, origin strin
 	return err
 }
 
-// findAdoption returns how a version of the federation document became active. The origin's ledger has the versions
-// from before this region joined, and this region's ledger has those from after the disaster.
+// findAdoption returns the canonical form of the adoption that activated a version of the federation document.
 func (s *Server) findAdoption(origin string, version int64) (data []byte, err error) {
 	find := func(v *fsm.View) error {
 		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
@@ -242,6 +254,8 @@ func (s *Server) findAdoption(origin string, version int64) (data []byte, err er
 		})
 	}
 
+	// The origin's ledger has the versions from before this region joined, and this region's ledger has those from
+	// after the disaster.
 	for _, region := range []string{origin, s.Region} {
 		if err = s.Read(region, find); data != nil {
 			return data, nil
@@ -250,18 +264,22 @@ func (s *Server) findAdoption(origin string, version int64) (data []byte, err er
 	return nil, errors.Join(fsm.ErrNotFound, err)
 }
 
+// vouchFor returns this region's voucher for the checkpoint in req.
 func (s *Server) vouchFor(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)
 	if err != nil {
 		return certificate.Voucher{}, err
 	}
+
+	// The credential covers only the caller's own region.
 	if point.Region() != origin {
 		return certificate.Voucher{}, fsm.ErrNotFound
 	}
 	return s.Vouch(ctx, req.Version, point)
 }
 
-// readMirror responds to the requests that need an approval.
+// readMirror fills res for the requests that need an approval: a part of a snapshot, a federation document, or a batch
+// of entries.
 func (s *Server) readMirror(origin string, req *request, res *response) (err error) {
 	switch {
 	case req.Snapshot != nil:
@@ -285,7 +303,7 @@ func (s *Server) readMirror(origin string, req *request, res *response) (err err
 	}
 }
 
-// readSnapshotPart returns a part of a snapshot. Only the last one is shorter than [partBytes].
+// readSnapshotPart returns up to [partBytes] of a snapshot's file, from the position at. Only the last part is shorter.
 func readSnapshotPart(snapshots *snapshot.Dir, at filePosition) ([]byte, error) {
 	file, err := snapshots.Open(at.Size)
 	if err != nil {

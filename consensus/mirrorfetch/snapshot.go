@@ -17,11 +17,12 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// This file continues from a mirror's snapshot, if the mirrors have pruned the next entry.
+// This file imports a mirror's snapshot, if the mirrors have pruned the next entry.
 
 // snapshotTimeoutMin limits the first download of a server's snapshot. Its records can be verified only at their end,
-// so a liar could send without end. The limit doubles with each attempt, so an honest snapshot of any size arrives.
-// After the wait, no further attempt follows, and the limit is snapshotTimeoutFinal.
+// so a Byzantine server could send endlessly. The timeout doubles with each attempt, so an honest snapshot of any size
+// arrives eventually. Once [Config.Wait] has passed, no further attempt follows, and the timeout is at least
+// snapshotTimeoutFinal.
 const (
 	snapshotTimeoutMin   = time.Minute
 	snapshotTimeoutFinal = time.Hour
@@ -29,7 +30,8 @@ const (
 
 var errSnapshotTimeout = errors.New("timed out waiting for the peer's snapshot")
 
-// importSnapshot replaces the machine with the first valid snapshot. It reports whether another round is worth it.
+// importSnapshot tries the approving servers that have pruned the next entry, and replaces the machine with the first
+// valid snapshot. It reports whether it has done so. If a snapshot contradicts the ledger, it records a fork instead.
 func (f *fetcher) importSnapshot(ctx context.Context, mayWait bool) (advanced bool, err error) {
 	if f.cfg.Replace == nil {
 		return false, nil
@@ -61,7 +63,8 @@ func (f *fetcher) importSnapshot(ctx context.Context, mayWait bool) (advanced bo
 	return false, nil
 }
 
-// importFrom returns [fsm.ErrOtherRoot] if the snapshot's ledger does not begin with the present one.
+// importFrom imports the snapshot of one server into a new store, and makes that the fetcher's machine. The download
+// must end by deadline. It returns [fsm.ErrOtherRoot] if the snapshot's ledger does not extend the current one.
 func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline time.Time) error {
 	if from.offer.Snapshot == 0 {
 		return errors.New("peer has pruned the next entry and has no snapshot")
@@ -85,6 +88,8 @@ func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline t
 		first, fillErr = f.importIntoStore(ctx, st, from, file, head)
 		return fillErr
 	})
+
+	// A failed import may be the server's fault. Any other error of Replace is local.
 	if fillErr != nil {
 		return fillErr
 	}
@@ -100,11 +105,13 @@ func (f *fetcher) importFrom(ctx context.Context, from *remoteServer, deadline t
 	return nil
 }
 
-// importIntoStore imports a server's snapshot into an empty store, and returns its first entry.
+// importIntoStore imports the snapshot in file into the empty store st, fetches its hashes and entries, and compares it
+// with the current ledger, which ends at head. It returns the index of the first entry that the new store has.
 func (f *fetcher) importIntoStore(
 	ctx context.Context, st store.Store, from *remoteServer, file io.Reader, head checkpoint.TreeHead,
 ) (first int64, err error) {
-	// The import alone would accept vouchers for a checkpoint that never had a certificate.
+	// Verify the certificate first. The import alone would accept vouchers for a checkpoint that never had a
+	// certificate.
 	var header bytes.Buffer
 	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
 	if err == nil {
@@ -120,7 +127,8 @@ func (f *fetcher) importIntoStore(
 		return 0, fmt.Errorf("import the peer's snapshot: %w", err)
 	}
 
-	// The certified horizon shows whether the server was allowed to prune the next entry.
+	// A server may prune only up to the certified horizon. If that is not beyond the ledger, the snapshot does not
+	// justify the gap.
 	want, _ := importer.Next()
 	if want.First <= head.Size || want.Size > from.served.Size {
 		return 0, fmt.Errorf("peer offered a snapshot of entries %d to %d, "+
@@ -136,7 +144,8 @@ func (f *fetcher) importIntoStore(
 	return want.First, f.checkImported(st, cfg, head)
 }
 
-// importBatches gives an import its hashes and entries. The server of the snapshot has the first turn.
+// importBatches fetches all hashes and entries that an import needs, from the readable servers in rotation. It starts
+// with first, which sent the snapshot, and drops each server that fails. size is that of the current ledger.
 func (f *fetcher) importBatches(ctx context.Context, importer *fsm.Import, first *remoteServer, size int64) error {
 	others := slices.DeleteFunc(slices.Clone(f.servers), func(s *remoteServer) bool {
 		return s == first || !f.canRead(s)
@@ -159,6 +168,8 @@ func (f *fetcher) importBatches(ctx context.Context, importer *fsm.Import, first
 	}
 }
 
+// importBatchesFrom passes batches from one server to the importer until the server's turn is over. done is true if the
+// import needs no more. size is that of the current ledger.
 func (f *fetcher) importBatchesFrom(
 	ctx context.Context, importer *fsm.Import, from *remoteServer, size int64,
 ) (done bool, err error) {
@@ -168,7 +179,7 @@ func (f *fetcher) importBatchesFrom(
 			return true, nil
 		}
 
-		// With these hashes, the new ledger can be compared with the present one.
+		// Start the hashes at the current ledger's last entry, so that the two ledgers can be compared.
 		if want.Edge {
 			want.From = min(want.From, size-1)
 		}
@@ -185,7 +196,8 @@ func (f *fetcher) importBatchesFrom(
 	return false, nil
 }
 
-// checkImported returns [fsm.ErrOtherRoot] if an imported ledger contradicts the present one.
+// checkImported returns [fsm.ErrOtherRoot] if the imported ledger in st contradicts the current one, which ends at
+// head.
 func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.TreeHead) error {
 	imported, err := fsm.Open(st, cfg)
 	if err != nil {
@@ -198,6 +210,7 @@ func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.
 			return err
 		}
 
+		// The hashes at head are pruned, so compare what is left, and flag the result as unproven.
 		err = fsm.WithView(f.machine, func(currentView *fsm.View) error {
 			return compareKeptEntries(currentView, importedView, head.Size)
 		})
@@ -207,9 +220,11 @@ func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, head checkpoint.
 	return errors.Join(err, imported.Close())
 }
 
-// compareKeptEntries compares the entries before a size that a later state keeps, such as memories. That is all that
-// can be compared once the hashes are pruned. The certified state takes nothing from the present ledger but the
-// attachments of these entries, because a node serves none without its entry.
+// compareKeptEntries compares the current ledger with the entries before size that the imported state keeps
+// permanently, such as memories. It returns [fsm.ErrOtherRoot] if one differs.
+//
+// That is all that can be compared once the hashes are pruned. The certified state takes nothing from the current
+// ledger but the attachments of these entries, because a node serves no attachment without its entry.
 func compareKeptEntries(current, imported *fsm.View, size int64) error {
 	return imported.KeptBetween(0, size, func(kept *entry.Entry) error {
 		want, err := imported.EntryText(kept.Index)
@@ -228,16 +243,18 @@ func compareKeptEntries(current, imported *fsm.View, size int64) error {
 	})
 }
 
-// snapshotReader reads a snapshot in parts. A short part is its end.
+// snapshotReader is an [io.Reader] that downloads a snapshot in parts. A short part is the last one.
 type snapshotReader struct {
 	fetch    func(offset int64) (*response, error)
 	deadline time.Time
 
 	offset int64
-	part   []byte // from offset on
+	part   []byte // the unread rest of the current part, from offset on
 	ended  bool
 }
 
+// Read implements [io.Reader]. It fetches the next part when the current one is used up, or returns errSnapshotTimeout
+// if the deadline has passed.
 func (d *snapshotReader) Read(into []byte) (int, error) {
 	if len(d.part) == 0 && !d.ended {
 		if time.Now().After(d.deadline) {

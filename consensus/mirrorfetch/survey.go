@@ -27,22 +27,22 @@ const (
 	queryTimeout         = 5 * time.Second
 	concurrentQueriesMax = 64 // at the same time
 
-	// serversPerRegionMax has room for former voters, and bounds those that a region can name.
+	// serversPerRegionMax bounds the servers that one region can name, and leaves room for former voters.
 	serversPerRegionMax = 4 * federation.VotersMax
 	hintsMax            = federation.VotersMax * p2p.AddressesMax // addresses in one offer
 )
 
-// remoteServer is a node of another region.
+// remoteServer is the fetcher's record of a node in another region.
 type remoteServer struct {
 	id        peer.ID
 	listedBy  []string // regions that name it as their voter; "" stands for the operator
 	region    string   // the one of them that it claims, or else the first
-	hintsUsed bool
+	hintsUsed bool     // see [fetcher.addHintedServers]
 
 	// The result of the latest survey.
 	offer          offer
 	unreachableErr error                 // why there is no offer
-	offerErr       error                 // why the offer, or a part of it, does not count
+	offerErr       error                 // why the request was rejected, or the offer is invalid
 	served         checkpoint.Checkpoint // verified; zero if there is none
 	attestedSize   int64                 // size of its longest verified certificate
 
@@ -50,11 +50,12 @@ type remoteServer struct {
 	transferErr      error // of the latest one
 	failures         int
 	backoffUntil     time.Time
-	snapshotTimeouts int // of its snapshot that have run out of time
+	snapshotTimeouts int // how many downloads of its snapshot have timed out
 }
 
-// mayBelongTo reports whether a server counts for a region. One that the operator has named has a region only once it
-// has responded. Until then, it counts for the regions that list it, or for all if it is busy and none does.
+// mayBelongTo reports whether s counts toward the result of region. A server that the operator has named has a region
+// only once it has responded. Until then, it counts for the regions that list it, or for all regions if it is busy and
+// none lists it.
 func (s *remoteServer) mayBelongTo(region string) bool {
 	if s.region != "" {
 		return s.region == region
@@ -66,14 +67,18 @@ func (s *remoteServer) mayBelongTo(region string) bool {
 
 func (s *remoteServer) isBackingOff() bool { return time.Now().Before(s.backoffUntil) }
 
+// recordFailure records a failed transfer, and starts an exponential backoff.
 func (s *remoteServer) recordFailure(err error) {
 	s.transferErr = err
 	s.failures++
 	s.backoffUntil = time.Now().Add(periodic.Backoff(backoffMin, backoffMax, s.failures))
 }
 
-// addServer notes that a region lists a node, and reports whether no other region did so before. A region can list any
-// node, so it cannot take a voter from another one that way: see [fetcher.requestOffer].
+// addServer records that region lists the node id, and adds the node if it is new and the region is within its limit.
+// It reports whether region is the first to list the node.
+//
+// A region can list any node, so listing one does not take it from another region. The node's own response decides; see
+// [fetcher.requestOffer].
 func (f *fetcher) addServer(id peer.ID, region string) (isFirst bool) {
 	var known *remoteServer
 	listed := 0
@@ -113,8 +118,9 @@ func (f *fetcher) addListedServers() {
 	}
 }
 
-// addHintedServers adds the voters that a server names. It speaks only once, and only for its own region, so that it
-// cannot bury the address of another region's voter under false ones.
+// addHintedServers adds the voters that a server names in its offer. Each server's hints are used only once, and only
+// for nodes that its region was the first to list. Otherwise, it could bury the address of another region's voter under
+// false ones.
 func (f *fetcher) addHintedServers(from *remoteServer) {
 	if from.hintsUsed || len(from.offer.Voters) == 0 {
 		return
@@ -129,10 +135,11 @@ func (f *fetcher) addHintedServers(from *remoteServer) {
 	}
 }
 
+// call sends req to a server with this recovery's credential, and returns the unverified response.
 func (f *fetcher) call(ctx context.Context, to *remoteServer, req request) (*response, error) {
 	req.Credential = f.cfg.Credential
 
-	// libp2p would not dial an address again for minutes after it failed.
+	// Bypass libp2p's dial backoff, which would not retry a failed address for minutes.
 	ctx = network.WithForceDirectDial(ctx, "no backoff")
 
 	var res response
@@ -149,14 +156,15 @@ func (f *fetcher) ledgerHead() (checkpoint.TreeHead, error) {
 	return checkpoint.TreeHead{Size: size, Root: root}, err
 }
 
-// surveyServers gets an offer from each server, and verifies it.
+// surveyServers requests an offer from each server, including those that it discovers on the way. It then verifies
+// their certificates under the latest federation document that any of them can prove.
 func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
 	head, err := f.ledgerHead()
 	if err != nil {
 		return err
 	}
 
-	// Offers and documents name further servers.
+	// Offers and documents name further servers, so repeat until no new one appears.
 	f.addListedServers()
 	for queried := 0; queried < len(f.servers) && ctx.Err() == nil; {
 		unqueried := f.servers[queried:]
@@ -172,7 +180,7 @@ func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
 		f.addListedServers()
 	}
 
-	// The certificates come after all documents. Otherwise a server could pass off retired keys as active ones.
+	// Verify the certificates only after all documents. Otherwise, a server could pass off retired keys as active ones.
 	f.voucherCache = map[voucherKey][]certificate.Voucher{}
 	for _, s := range f.servers {
 		if err := f.verifyOffer(ctx, s, head); err != nil {
@@ -182,7 +190,8 @@ func (f *fetcher) surveyServers(ctx context.Context, mayWait bool) error {
 	return nil
 }
 
-// queryEach calls ask for several servers at once, so that silent ones cost only one timeout.
+// queryEach calls query for all servers concurrently, each with its index and a timeout, and waits for them.
+// Unresponsive servers thus share one timeout.
 func queryEach(ctx context.Context, servers []*remoteServer, query func(context.Context, int, *remoteServer)) {
 	var group errgroup.Group
 	group.SetLimit(concurrentQueriesMax)
@@ -198,7 +207,8 @@ func queryEach(ctx context.Context, servers []*remoteServer, query func(context.
 	_ = group.Wait() // no call fails
 }
 
-// requestOffer replaces the offer of a server. It changes nothing else, so it may run concurrently.
+// requestOffer requests an offer for a ledger that ends at head, and stores it in s, or else the error. It changes
+// nothing but s, so it may run concurrently for different servers.
 func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkpoint.TreeHead) {
 	s.offer = offer{}
 	s.unreachableErr = nil
@@ -214,7 +224,8 @@ func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkp
 		return
 	}
 
-	// Otherwise a liar could make an unreachable region look as if it had nothing more.
+	// Accept only a region that lists this server, unless the operator has named the server. Otherwise, a Byzantine
+	// server could respond for an unreachable region, and make it look as if it had nothing more.
 	if !slices.Contains(s.listedBy, res.Offer.Region) && !slices.Contains(s.listedBy, "") {
 		s.unreachableErr = fmt.Errorf("%v claims to belong to region %.63q", s.id, res.Offer.Region)
 		return
@@ -224,11 +235,14 @@ func (f *fetcher) requestOffer(ctx context.Context, s *remoteServer, head checkp
 	s.offer = res.Offer
 }
 
+// hasLaterDocument reports whether s claims a later federation document than the light client has, and is not in
+// backoff.
 func (f *fetcher) hasLaterDocument(s *remoteServer) bool {
 	return s.offer.Version > f.lightClient.Latest().Version && !s.isBackingOff()
 }
 
-// followDocuments lets the light client adopt the later federation documents of a server.
+// followDocuments advances the light client through the later federation documents that s claims to have. If s cannot
+// prove them, it starts that server's backoff.
 func (f *fetcher) followDocuments(ctx context.Context, s *remoteServer) {
 	keysSince := f.lightClient.Latest().KeysSince()
 	if err := f.lightClient.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
@@ -236,19 +250,21 @@ func (f *fetcher) followDocuments(ctx context.Context, s *remoteServer) {
 			"peer did not prove that its federation document descends from the trusted document: %w", err))
 	}
 
-	// Whoever has the retired keys could have forged the certificates so far.
+	// After a key change, forget the earlier conclusions, because whoever has the retired keys could have forged the
+	// certificates so far.
 	if f.lightClient.Latest().KeysSince() != keysSince {
 		f.result.Attested = 0
 		f.result.Forked = false
 	}
 }
 
-// adoptionSource implements [certificate.Source].
+// adoptionSource implements [certificate.Source] with requests to one server.
 type adoptionSource struct {
 	fetcher *fetcher
 	server  *remoteServer
 }
 
+// AdoptionText returns the server's unverified adoption of a version of the federation document.
 func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
 	res, err := a.fetcher.call(ctx, a.server, request{Adoption: version})
 	if err != nil {
@@ -257,7 +273,9 @@ func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte
 	return res.Data, nil
 }
 
-// verifyOffer verifies the certificates of a server, and compares them with the ledger.
+// verifyOffer verifies the certificates in a server's offer, and compares them with the ledger, which ends at head. It
+// updates the server's record and the fetcher's result. It returns only local errors: an invalid certificate is stored
+// in from.offerErr.
 func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head checkpoint.TreeHead) error {
 	from.served = checkpoint.Checkpoint{}
 	from.attestedSize = 0
@@ -283,7 +301,8 @@ func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head chec
 		}
 	}
 
-	// Only a proof tells a fork of this ledger from a server that lies.
+	// The server's root at this ledger's size may differ from the local one. That is a fork only if a consistency proof
+	// ties it to the certificate. Otherwise, the server may have made it up.
 	certified := checkpoint.TreeHead{Size: head.Size, Root: from.offer.Root}
 	isProven := from.served.Size > head.Size && checkpoint.HeadOf(&from.served).Extends(certified, from.offer.Proof)
 	if isProven && certified != head {
@@ -292,8 +311,9 @@ func (f *fetcher) verifyOffer(ctx context.Context, from *remoteServer, head chec
 	return nil
 }
 
-// compareCertificate records a verified certificate if the ledger has its entries, and notes a fork if it has other
-// ones.
+// compareCertificate compares the ledger with point, the checkpoint of the verified certificate note. It records the
+// certificate if the ledger contains it, and a fork if the ledger has a different root. It does nothing if the ledger
+// is too short, or has pruned the hashes.
 func (f *fetcher) compareCertificate(point *checkpoint.Checkpoint, note []byte) error {
 	err := fsm.WithView(f.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(point)) })
 	switch {
@@ -309,7 +329,8 @@ func (f *fetcher) compareCertificate(point *checkpoint.Checkpoint, note []byte) 
 	}
 }
 
-// verifyCertificate returns the checkpoint of a certificate of the origin, if the light client accepts it.
+// verifyCertificate returns the checkpoint of a certificate if the light client accepts it, and it belongs to the
+// region that is being recovered.
 func (f *fetcher) verifyCertificate(ctx context.Context, note []byte) (checkpoint.Checkpoint, error) {
 	verified, err := f.lightClient.Verify(note)
 
@@ -329,8 +350,8 @@ func (f *fetcher) verifyCertificate(ctx context.Context, note []byte) (checkpoin
 	return point, nil
 }
 
-// isValidUnderKnownDocument reports whether a certificate is valid under one of the trusted documents, or under that of
-// the ledger.
+// isValidUnderKnownDocument reports whether a certificate is valid under any of the light client's documents, including
+// those with retired keys, or under the ledger's active document.
 func (f *fetcher) isValidUnderKnownDocument(note []byte) bool {
 	documents := []*federation.Document{f.machine.ActiveDocument()}
 	for _, doc := range f.lightClient.Documents() {
@@ -349,13 +370,14 @@ type voucherKey struct {
 	point   checkpoint.Checkpoint
 }
 
-// clientWithVouchers returns a light client that also accepts a retired certificate for which enough other regions
-// vouch.
+// clientWithVouchers returns a copy of the light client that also accepts a certificate under retired keys, if enough
+// other regions vouch for its state.
 func (f *fetcher) clientWithVouchers(ctx context.Context) *certificate.Client {
 	origin := f.cfg.Credential.Origin
 	fetchVouchers := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		for _, voucher := range f.vouchersFor(ctx, voucherKey{version, *point}) {
-			// The origin's voucher would count for many. But it has lost its disks, and maybe its keys with them.
+			// Ignore the origin's own voucher, which would count as f+1. The origin has lost its disks, and maybe its
+			// keys with them.
 			if voucher.Region != origin && take(voucher) {
 				return
 			}
@@ -367,7 +389,8 @@ func (f *fetcher) clientWithVouchers(ctx context.Context) *certificate.Client {
 	return client
 }
 
-// vouchersFor asks each server once in a round, because most of them offer the same certificate.
+// vouchersFor requests a voucher from each reachable server, and returns them unverified, with a zero value for each
+// failure. It caches the result for the round, because most servers offer the same certificate.
 func (f *fetcher) vouchersFor(ctx context.Context, key voucherKey) []certificate.Voucher {
 	if vouchers, isCached := f.voucherCache[key]; isCached {
 		return vouchers

@@ -29,8 +29,8 @@ const (
 	codeUnavailable = "unavailable" // the server does not have what was requested
 )
 
-// Credential shows that an operator of a region wants one peer to read that region's ledger. It is no secret, because
-// it is useless without the peer's key.
+// Credential proves that an operator of a region wants one peer to read that region's ledger. It is not a secret,
+// because it is useless without the peer's private key.
 type Credential struct {
 	_         struct{} `cbor:",toarray"`
 	Origin    string   // the region
@@ -47,12 +47,14 @@ func Sign(doc *federation.Document, origin string, peerKey federation.Key, opera
 	return Credential{Origin: origin, Operator: operator.Public(), Signature: signature}, nil
 }
 
-// credentialMessage names no version of the document, because the recovering region may not know the active one.
+// credentialMessage returns the bytes that an operator signs for a [Credential]. They name no version of the document,
+// because the recovering region may not know the active one.
 func credentialMessage(doc *federation.Document, origin string, peerKey federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-mirror-request/v1\n%s\n%v\n", checkpoint.Origin(doc.Name, origin), peerKey)
 }
 
-// verify returns an error unless the active document lets the credential's signer speak for its origin.
+// verify returns an error unless the credential is signed for peerKey, by an operator or the recovery key of its origin
+// in the active document doc.
 func (c *Credential) verify(doc *federation.Document, peerKey federation.Key) error {
 	origin, isListed := doc.Region(c.Origin)
 	if !isListed {
@@ -73,11 +75,11 @@ type request struct {
 	Credential Credential `cbor:"1,keyasint"`
 
 	// These need no approval.
-	LedgerHead *checkpoint.TreeHead `cbor:"2,keyasint,omitempty"` // the caller's ledger; asks for an [offer]
+	LedgerHead *checkpoint.TreeHead `cbor:"2,keyasint,omitempty"` // the caller's; requests an [offer]
 	Adoption   int64                `cbor:"3,keyasint,omitempty"` // a version of the federation document
 	Voucher    *voucherRequest      `cbor:"4,keyasint,omitempty"`
 
-	// These do.
+	// These need an approval.
 	Batch    *fsm.Want     `cbor:"5,keyasint,omitempty"`
 	Document *[32]byte     `cbor:"6,keyasint,omitempty"` // digest of a document that an entry names
 	Snapshot *filePosition `cbor:"7,keyasint,omitempty"`
@@ -89,10 +91,10 @@ type voucherRequest struct {
 	Checkpoint []byte   // its body
 }
 
-// filePosition is a place in the file of a snapshot.
+// filePosition is an offset in the file of a snapshot.
 type filePosition struct {
 	_      struct{} `cbor:",toarray"`
-	Size   int64    // entries that the snapshot covers, which names it
+	Size   int64    // number of entries that the snapshot covers, which identifies it
 	Offset int64    // in bytes
 }
 
@@ -123,10 +125,10 @@ type offer struct {
 	// Served is the latest certificate whose entries the mirror has. Latest is a longer one that the server knows.
 	Served []byte `cbor:"5,keyasint,omitempty"`
 	Latest []byte `cbor:"6,keyasint,omitempty"`
-	// Root is that of as many entries as the caller has, and Proof shows that Served extends it.
+	// Root is the mirror's root at the size of the caller's ledger, and Proof shows that Served extends it.
 	Root  tlog.Hash      `cbor:"7,keyasint"`
 	Proof tlog.TreeProof `cbor:"8,keyasint,omitempty"`
 
-	First    int64 `cbor:"9,keyasint,omitempty"`  // entry of the mirror
+	First    int64 `cbor:"9,keyasint,omitempty"`  // index of the mirror's first entry
 	Snapshot int64 `cbor:"10,keyasint,omitempty"` // size of its latest snapshot
 }

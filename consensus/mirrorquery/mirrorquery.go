@@ -28,12 +28,13 @@ const (
 	messageBytesMax = 8 << 10
 	queryTimeout    = 5 * time.Second
 
-	// A voter that starts asks about each region once.
+	// The burst allows a voter that starts to query once for each region.
 	queriesPerSecond = 2
 	queriesBurst     = federation.RegionsMax
 )
 
-// request has either a checkpoint's body with a version of the document, or an origin with two tree heads.
+// request asks either for a voucher, with a checkpoint's body and a version of the document, or for a consistency
+// proof, with an origin and two tree heads.
 type request struct {
 	Checkpoint []byte                 `cbor:"1,keyasint,omitempty"`
 	Origin     string                 `cbor:"2,keyasint,omitempty"`
@@ -47,7 +48,7 @@ type response struct {
 	Basis     certificate.Basis `cbor:"3,keyasint,omitempty"`
 }
 
-// Service answers the queries of other voters, and sends those of this one. It is safe for concurrent use.
+// Service responds to the queries of other voters, and sends those of this one. It is safe for concurrent use.
 type Service struct {
 	Host   host.Host
 	Region string // of this voter
@@ -60,7 +61,7 @@ type Service struct {
 	CosignKey func() (pci.Signer, error)
 }
 
-// Serve answers queries until the server is closed.
+// Serve responds to queries until the returned server is closed.
 func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  messageBytesMax,
@@ -81,6 +82,8 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	return p2p.Serve(s.Host, access, p2p.ProtocolMirror, limits, handle)
 }
 
+// handleRequest returns a voucher if req has a checkpoint, and otherwise a consistency proof between its two tree heads
+// from this node's copy of the origin's ledger.
 func (s *Service) handleRequest(ctx context.Context, req *request) (*response, error) {
 	if len(req.Checkpoint) > 0 {
 		return s.signVoucher(ctx, req)
@@ -94,7 +97,8 @@ func (s *Service) handleRequest(ctx context.Context, req *request) (*response, e
 	return res, err
 }
 
-// Proof returns a verified consistency proof between two tree heads of an origin, from any voter that has both.
+// Proof queries all other voters for a consistency proof between two tree heads of origin, and returns the first valid
+// one. found is false if none arrives within the timeout.
 func (s *Service) Proof(
 	ctx context.Context, origin string, a, b checkpoint.TreeHead,
 ) (proof tlog.TreeProof, found bool) {
@@ -109,8 +113,9 @@ func (s *Service) Proof(
 	return proof, found
 }
 
-// queryAllVoters asks all other voters at once, so that silent ones cost only one timeout. It passes one response at a
-// time to take, which returns true if it needs no more.
+// queryAllVoters sends req to all other voters concurrently, so that unresponsive ones share one timeout. It passes
+// each response to handle, one at a time, with the regions that list its sender. If handle returns true, the remaining
+// calls are canceled, but responses that have already arrived may still follow.
 func (s *Service) queryAllVoters(ctx context.Context, req *request, handle func(regions []string, res *response) bool) {
 	ctx, cancel := progress.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -33,7 +33,7 @@ const (
 	regionRetryInterval = time.Second // between attempts to reach the region
 )
 
-// State is a read replica's state machine. Only one goroutine at a time may change it; any may read it.
+// State is a read replica's state machine. Only one goroutine at a time may change it, but any may read it.
 type State interface {
 	follow.Replica
 	// Certify records a verified certificate of the region if the state has its seal.
@@ -45,7 +45,8 @@ type State interface {
 type Config struct {
 	Open   func() (State, error) // opens the state, or creates an empty one
 	Remove func() error          // sets the state aside after it was closed
-	// Follow configures the follower. The read replica sets Replica and Suspects, and uses OnAdvance and Logger too.
+	// Follow configures the follower. The [Replica] sets its Replica and Suspects, and also uses its OnAdvance and
+	// Logger.
 	Follow follow.Config
 	// LatestCertificate returns the latest verified certificate of the region. Its size is 0 if there is none.
 	LatestCertificate func() attest.NewCertificate
@@ -53,8 +54,8 @@ type Config struct {
 	RegionPrefix func(ctx context.Context, size int64) (readindex.Prefix, error)
 }
 
-// Replica follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
-// concurrent use at any time, and do nothing while no state is open. The zero value has no state.
+// Replica follows a region's ledger. Call Open, Run and Close in that order. The other methods are safe for concurrent
+// use at any time, and do nothing while no state is open. The zero value has no state.
 type Replica struct {
 	cfg               Config
 	current           atomic.Pointer[followedState] // nil while no state is open
@@ -68,6 +69,8 @@ func (r *Replica) Open(ctx context.Context, cfg Config) error {
 	return r.openState(ctx, nil, false)
 }
 
+// openState opens the state, creates its follower, and makes both current. The follower avoids suspects. isLastCopy
+// protects the ledger from being discarded, because it may have entries that the region has lost.
 func (r *Replica) openState(ctx context.Context, suspects []peer.ID, isLastCopy bool) error {
 	state, err := r.cfg.Open()
 	if err != nil {
@@ -113,15 +116,15 @@ func (r *Replica) Status() (_ follow.FollowerStatus, open bool) {
 	return follow.FollowerStatus{}, false
 }
 
-// HasLostEntries reports whether the replica keeps certified entries that its region has lost, and has not followed
-// the region since it found that out.
+// HasLostEntries reports whether the replica holds certified entries that its region has lost. It becomes false again
+// once the replica has caught up with the region.
 func (r *Replica) HasLostEntries() bool {
 	s, _ := r.Status()
 	return r.regionLostEntries.Load() && !s.CaughtUp
 }
 
-// Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
-// read replicas could follow each other in a circle that contains no voter.
+// Age returns [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, read
+// replicas that start together could follow each other in a cycle that contains no voter.
 func (r *Replica) Age() time.Duration {
 	if s, open := r.Status(); open {
 		return s.Age
@@ -144,16 +147,16 @@ func (r *Replica) RecordCertificate(cert attest.NewCertificate) error {
 	return nil
 }
 
-// Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last
-// copy. Rebuild does not block.
+// Rebuild tells the replica that its ledger differs from the region's, which makes Run discard it and resync. It does
+// nothing if the ledger may be the last copy. It does not block.
 func (r *Replica) Rebuild(cause error) {
 	if current := r.current.Load(); current != nil && !current.isLastCopy {
 		current.stopFollowing(fmt.Errorf("%w: %w", follow.ErrForked, cause))
 	}
 }
 
-// Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows
-// again.
+// Run follows the region until ctx ends, and then returns nil. It replaces the state after state sync, and whenever the
+// ledger differs from the region's. Any other failure of the follower ends Run with that error.
 func (r *Replica) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		current := r.current.Load()
@@ -176,7 +179,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	return nil
 }
 
-// swapState replaces the state by the one from state sync.
+// swapState closes the state, replaces its store with the one that state sync has built, and opens that.
 func (r *Replica) swapState(ctx context.Context) error {
 	if err := r.Close(); err != nil {
 		return err
@@ -189,9 +192,11 @@ func (r *Replica) swapState(ctx context.Context) error {
 	return r.openState(ctx, nil, false)
 }
 
-// rebuildState closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
-// empty ledger, or with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
+// rebuildState closes old, whose ledger differs from the region's because of cause, and opens the next state after a
+// backoff. That starts with an empty ledger, or with the same ledger if it may be the last copy. If ctx ends first,
+// rebuildState opens nothing and returns nil.
 func (r *Replica) rebuildState(ctx context.Context, old *followedState, cause error) error {
+	// One of these peers may have forged the ledger, so the next follower must avoid them.
 	suspects := old.follower.Suspects()
 	if old.isLastCopy {
 		// Wait before the state is closed, so that others can copy what the region has lost.
@@ -217,8 +222,9 @@ func (r *Replica) rebuildState(ctx context.Context, old *followedState, cause er
 	return r.openState(ctx, suspects, isLastCopy)
 }
 
-// discardState closes the state, and asks the region for the certified part of this ledger. If the region has the same
-// entries, discard removes the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
+// discardState closes the state old, and sets it aside if the region still has all its certified entries. Otherwise, or
+// if that cannot be determined, the state stays in place and isLastCopy is true. It blocks until the region responds or
+// ctx ends.
 func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastCopy bool, err error) {
 	var local readindex.Prefix
 	err = fsm.WithView(old, func(v *fsm.View) error {
@@ -234,14 +240,15 @@ func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastC
 
 	r.cfg.Follow.OnAdvance(0, true)
 
-	// Ask until the region answers. Without certified entries, there is nothing to ask.
+	// Compare the certified prefix with the region's, and retry until the region responds. Without certified entries,
+	// there is nothing to lose.
 	for local.Size > 0 {
 		remote, err := r.cfg.RegionPrefix(ctx, local.Size)
 		if err == nil && remote.Root == local.Root {
 			break
 		}
 		if errors.Is(err, merkle.ErrPruned) {
-			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
+			return true, nil // the region has pruned the hashes to compare, and state sync will set the ledger aside
 		}
 		if err == nil {
 			r.cfg.Follow.Logger.Error("the region has lost attested entries that this node still has; keeping the "+
@@ -262,19 +269,20 @@ func (r *Replica) discardState(ctx context.Context, old *followedState) (isLastC
 	return false, r.cfg.Remove()
 }
 
-// rebuildBackoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
+// rebuildBackoff spaces out rebuilds. The first one starts at once. The delay between further ones doubles from
 // rebuildDelayMin to rebuildDelayMax.
 type rebuildBackoff struct {
-	rebuilds int       // in a row
-	until    time.Time // the next rebuild may start then
+	rebuilds int       // consecutive
+	until    time.Time // earliest start of the next rebuild
 }
 
+// wait blocks until the next rebuild may start, or ctx ends.
 func (b *rebuildBackoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
 
-// recordRebuild begins the next delay.
+// recordRebuild records that a rebuild starts now, and sets the delay before the next one.
 func (b *rebuildBackoff) recordRebuild() {
 	b.rebuilds++
-	if time.Since(b.until) > rebuildDelayMax { // there was no rebuild for a long time
+	if time.Since(b.until) > rebuildDelayMax { // start over after a long time without rebuilds
 		b.rebuilds = 1
 	}
 	b.until = time.Now().Add(periodic.Backoff(rebuildDelayMin, rebuildDelayMax, b.rebuilds))

@@ -16,22 +16,22 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// followedState is an open state and its follower. The follower adds entries and seals, and gossip adds certificates. A
-// rebuild makes a new replica.
+// followedState is an open state with its follower. The follower adds entries and seals, and gossip adds certificates
+// from another goroutine, so mu serializes all changes. Each rebuild creates a new followedState.
 type followedState struct {
 	State
 	latestCertificate func() attest.NewCertificate // see Config.LatestCertificate
-	followCtx         context.Context              // for follower.Run; abandon ends it
+	followCtx         context.Context              // usually with [follow.ErrForked]; does not block
 	follower          *follow.Follower
 	stopFollowing     func(error) // ends following with an error, usually [follow.ErrForked]; does not block
 	isLastCopy        bool        // the region has lost certified entries of this ledger, so it must not be discarded
 
-	mu           sync.Mutex // held while the state changes
-	closed       bool       // under applying: the state is closed or about to be
-	comparedSize int64      // under applying: the size of the largest certificate that was compared with the ledger
+	mu           sync.Mutex // held while the state changes; guards the fields below
+	closed       bool       // the state is closed or about to be
+	comparedSize int64      // size of the largest certificate that matched the ledger
 }
 
-// runFollower runs the follower, and returns why it stopped: its own error, or the one passed to abandon.
+// runFollower runs the follower, and returns why it stopped: the error passed to stopFollowing, or else its own.
 func (s *followedState) runFollower() error {
 	err := s.follower.Run(s.followCtx)
 	if cause := context.Cause(s.followCtx); cause != nil {
@@ -40,13 +40,15 @@ func (s *followedState) runFollower() error {
 	return err
 }
 
+// OfferDocument implements [follow.Replica]. It passes the document to the state while it holds mu.
 func (s *followedState) OfferDocument(canonical []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.State.OfferDocument(canonical)
 }
 
-// ApplySeal implements [follow.Replica]. The seal's certificate may have arrived earlier.
+// ApplySeal implements [follow.Replica]. After the seal, it records the latest certificate, which may have arrived
+// before its seal.
 func (s *followedState) ApplySeal(seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,6 +58,8 @@ func (s *followedState) ApplySeal(seal *entry.Seal) error {
 	return s.recordCertificateLocked(s.latestCertificate())
 }
 
+// ApplyParsed implements [follow.Replica]. After the entries, it compares the ledger with the latest certificate, which
+// may have arrived before the entries that it covers.
 func (s *followedState) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,14 +70,14 @@ func (s *followedState) ApplyParsed(parsed []*entry.Entry, entries [][]byte) err
 	return err
 }
 
-// recordCertificate records a certificate if the state has its seal.
+// recordCertificate compares a verified certificate with the ledger, and records it if the state has its seal.
 func (s *followedState) recordCertificate(cert attest.NewCertificate) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.recordCertificateLocked(cert)
 }
 
-// close closes the state. Certificates that gossip brings afterward are ignored.
+// close closes the state. Certificates that gossip delivers afterward are ignored.
 func (s *followedState) close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -81,7 +85,10 @@ func (s *followedState) close() error {
 	return s.Close()
 }
 
+// recordCertificateLocked implements recordCertificate. The caller must hold mu.
 func (s *followedState) recordCertificateLocked(cert attest.NewCertificate) error {
+	// Size 0 means that there is no certificate yet. Gossip can also deliver one after the state was closed, for
+	// example while this node becomes a voter.
 	if cert.Size == 0 || s.closed {
 		return nil
 	}
@@ -91,13 +98,17 @@ func (s *followedState) recordCertificateLocked(cert attest.NewCertificate) erro
 	return errors.Join(compareErr, certifyErr)
 }
 
-// compareCertificateLocked compares a certificate with the ledger if the ledger is long enough.
+// compareCertificateLocked compares the root in a verified certificate with the ledger's root at that size. If they
+// differ, it stops the follower with [follow.ErrForked] and returns nil. The caller must hold mu.
 func (s *followedState) compareCertificateLocked(cert attest.NewCertificate) error {
+	// Skip a certificate that was compared already, or that the ledger has not reached. The last copy is known to
+	// differ from the region, and must be kept anyway.
 	if cert.Size <= s.comparedSize || cert.Size > s.Size() || s.closed || s.isLastCopy {
 		return nil
 	}
 
-	// The certificate is verified, so its signatures need no parsing. Without a blank line, ParseBody fails.
+	// The body ends at the first blank line. The certificate is verified, so its signatures need no parsing. Without a
+	// blank line, ParseBody fails.
 	bodyBytes := bytes.Index(cert.Note, []byte("\n\n")) + 1
 	certified, err := checkpoint.ParseBody(cert.Note[:bodyBytes])
 	if err != nil {
@@ -108,7 +119,7 @@ func (s *followedState) compareCertificateLocked(cert attest.NewCertificate) err
 		return readindex.PrefixOf(v, certified.Size)
 	})
 	if errors.Is(err, merkle.ErrPruned) {
-		return nil // the ledger has a later certificate
+		return nil // the ledger has pruned these hashes, so it has a later certificate
 	}
 	if err != nil {
 		return err

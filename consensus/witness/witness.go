@@ -33,7 +33,7 @@ import (
 )
 
 const (
-	// Max is the largest number of witnesses.
+	// Max is the maximum number of witnesses.
 	Max              = 16
 	pollInterval     = time.Second
 	backoffMax       = time.Minute // between attempts after failures
@@ -54,15 +54,16 @@ type Client struct {
 	http      *http.Client
 	log       *slog.Logger
 
-	mu sync.Mutex
+	mu sync.Mutex // guards cosignedBody and signatureLine of each witness
 }
 
+// witness is the client's record of one external witness.
 type witness struct {
 	verifier      *torchwood.CosignatureVerifier
 	url           string
-	origin        string // owned by its goroutine: the log to which known belongs
+	origin        string // owned by its goroutine: the log to which knownSize belongs
 	knownSize     int64  // owned by its goroutine: size of its last cosigned checkpoint, as far as this node knows
-	cosignedBody  string // under mu: the checkpoint that line cosigns
+	cosignedBody  string // under mu: body of the checkpoint that signatureLine cosigns
 	signatureLine []byte // under mu: the signature line
 }
 
@@ -102,7 +103,8 @@ func isHTTPPrefix(u *url.URL) bool {
 	return isHTTP && u.Host != "" && u.RawQuery == "" && u.Fragment == ""
 }
 
-// Lines returns the witnesses' signatures of a checkpoint, in the order of the configuration.
+// Lines returns the witnesses' signature lines for the checkpoint with this body, in the order of the configuration.
+// Only each witness's latest signature is kept.
 func (c *Client) Lines(body []byte) (lines [][]byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +116,7 @@ func (c *Client) Lines(body []byte) (lines [][]byte) {
 	return lines
 }
 
-// Run asks the witnesses, each on its own goroutine, until ctx ends.
+// Run sends new certificates to the witnesses, each from its own goroutine, until ctx ends.
 func (c *Client) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, w := range c.witnesses {
@@ -123,6 +125,8 @@ func (c *Client) Run(ctx context.Context) {
 	wg.Wait()
 }
 
+// pollWitness keeps one witness up to date until ctx ends. It checks for a new certificate every pollInterval, and
+// backs off after failures. It logs an error only if that differs from the previous one.
 func (c *Client) pollWitness(ctx context.Context, w *witness) {
 	failures := 0
 	lastMessage := ""
@@ -151,12 +155,13 @@ type request struct {
 	cert       []byte
 	checkpoint *checkpoint.Checkpoint
 	note       []byte         // the certificate with only the origin's signature
-	proof      tlog.TreeProof // from the size that the witness knows
+	proof      tlog.TreeProof // from the witness's known size
 }
 
-// requestCosignature sends a witness the latest certified checkpoint unless it has cosigned that.
+// requestCosignature sends the latest certified checkpoint to a witness and stores its cosignature. It does nothing if
+// there is no certificate, or if the witness has cosigned it already.
 func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
-	// If x.known is outdated, the witness returns the right size for a second attempt.
+	// If w.knownSize is outdated, the witness responds with its actual size, for a second attempt.
 	for range 2 {
 		// The view is closed before the request, because a witness may respond slowly.
 		req, err := fsm.Query(c.state, func(v *fsm.View) (*request, error) { return c.nextRequest(v, w) })
@@ -175,7 +180,9 @@ func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
 	return nil
 }
 
-// nextRequest returns the next request for a witness, or nil if there is nothing new.
+// nextRequest builds the request for the latest certificate in view, with a consistency proof from the witness's known
+// size. It returns nil if there is nothing to send. It resets that size for a new generation, or if the proof's hashes
+// are pruned.
 func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err error) {
 	seal, cert, err := view.LatestCertificate()
 	if err != nil || seal == nil {
@@ -188,7 +195,7 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	}
 
 	req = &request{doc: doc, cert: cert, checkpoint: seal.Checkpoint()}
-	if to.origin != req.checkpoint.Origin { // for a witness, each generation is another log
+	if to.origin != req.checkpoint.Origin { // to a witness, each generation is a different log
 		to.origin = req.checkpoint.Origin
 		to.knownSize = 0
 	}
@@ -198,7 +205,8 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	c.mu.Unlock()
 
 	region, listed := doc.Region(req.checkpoint.Region())
-	// The witness knows a larger size if another node of the region has sent it a newer checkpoint.
+
+	// The witness knows a larger size if another node of the region has sent it a later checkpoint.
 	if isCosigned || !listed || to.knownSize > req.checkpoint.Size {
 		return nil, nil
 	}
@@ -207,7 +215,7 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	if errors.Is(err, merkle.ErrPruned) {
 		err = fmt.Errorf("witness last cosigned %d entries, and only a node with --archive can prove that the ledger "+
 			"extends them: %w", to.knownSize, err)
-		to.knownSize = 0 // ask again, because another node may bring it up to date
+		to.knownSize = 0 // fetch its size again, because another node may bring it up to date
 	}
 	if err != nil {
 		return nil, err
@@ -217,7 +225,8 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 	return req, err
 }
 
-// keepOriginSignature removes all other signatures. A witness does not need them, and rejects long requests.
+// keepOriginSignature sets req.note to the certificate with only the signature of region's log key. A witness does not
+// need the other regions' cosignatures, and rejects long requests.
 func (req *request) keepOriginSignature(region *federation.Region) error {
 	verifier, err := checkpoint.Verifier(req.checkpoint.Origin, region.LogKeyAt(req.checkpoint.Document))
 	if err != nil {
@@ -234,8 +243,9 @@ func (req *request) keepOriginSignature(region *federation.Region) error {
 	return err
 }
 
-// submitCheckpoint sends the checkpoint with a proof. It reports whether to try again with the size that the witness
-// returned.
+// submitCheckpoint posts req to a witness, and handles the status codes of c2sp.org/tlog-witness. On success, it
+// verifies and stores the cosignature. If the witness has a different size than expected, it records that size and sets
+// retry.
 func (c *Client) submitCheckpoint(ctx context.Context, to *witness, req *request) (retry bool, err error) {
 	status, response, err := c.postRequest(ctx, to, req)
 	if err != nil {
@@ -276,7 +286,10 @@ func (c *Client) submitCheckpoint(ctx context.Context, to *witness, req *request
 	return false, fmt.Errorf("it returned status %d: %.80q", status, response)
 }
 
+// postRequest sends an add-checkpoint request (c2sp.org/tlog-witness), and returns the HTTP status and at most
+// responseBytesMax of the body.
 func (c *Client) postRequest(ctx context.Context, to *witness, req *request) (status int, response []byte, err error) {
+	// The body has the old size, one line for each hash of the proof, a blank line, and the signed checkpoint.
 	body := fmt.Appendf(nil, "old %d\n", to.knownSize)
 	for _, h := range req.proof {
 		body = base64.StdEncoding.AppendEncode(body, h[:])
