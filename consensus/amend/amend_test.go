@@ -22,10 +22,11 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// world is a federation in which honest regions run the state machine and the others show each of them what they like.
-type world struct {
+// voteSimulation is a federation in which the honest regions run the real state machine, while the Byzantine ones show
+// each of them arbitrary votes.
+type voteSimulation struct {
 	t         *testing.T
-	r         *rand.Rand
+	rand      *rand.Rand
 	fed       *fsmtest.Federation
 	next      []*fsmtest.Federation // competing documents
 	honest    map[string]*testregion.Region
@@ -34,10 +35,10 @@ type world struct {
 	signers   map[string]*fsmtest.Sender
 }
 
-func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
-	w := &world{
+func newVoteSimulation(t *testing.T, r *rand.Rand, regions int) *voteSimulation {
+	w := &voteSimulation{
 		t:       t,
-		r:       r,
+		rand:    r,
 		fed:     fsmtest.New(regions, 1),
 		honest:  map[string]*testregion.Region{},
 		history: map[string][]*documents.Choice{},
@@ -54,12 +55,12 @@ func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
 	w.byzantine = names[:faults]
 	for _, name := range names[faults:] {
 		w.honest[name], w.signers[name] = testregion.New(t, w.fed, name), w.fed.Operator(name, testregion.Start)
-		w.record(name)
+		w.recordChoice(name)
 	}
 	return w
 }
 
-func (w *world) names() []string {
+func (w *voteSimulation) honestNames() []string {
 	var names []string
 	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		if w.honest[name] != nil {
@@ -69,7 +70,7 @@ func (w *world) names() []string {
 	return names
 }
 
-func (w *world) record(name string) {
+func (w *voteSimulation) recordChoice(name string) {
 	v, err := w.honest[name].Machine.View()
 	if err != nil {
 		w.t.Fatal(err)
@@ -82,7 +83,7 @@ func (w *world) record(name string) {
 	w.history[name] = append(w.history[name], c)
 }
 
-func (w *world) approve(name string, next *fsmtest.Federation) {
+func (w *voteSimulation) approve(name string, next *fsmtest.Federation) {
 	r := w.honest[name]
 	data := next.Adopts()
 	data["region"] = name
@@ -90,12 +91,12 @@ func (w *world) approve(name string, next *fsmtest.Federation) {
 	if rec := r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() && !rec.Repeated {
 		w.t.Fatalf("approval: %v %s", rec.Code, rec.Message())
 	}
-	w.record(name)
+	w.recordChoice(name)
 }
 
-// lie returns what a Byzantine region shows: any votes, one in a round, and a commit only with the signatures of a
-// quorum. Whoever follows its ledger checks that.
-func (w *world) lie(name string) *documents.Choice {
+// byzantineChoice returns random votes of a Byzantine region: at most one prepare in each round, and a commit only with
+// the signatures of a quorum. Every mirror of its ledger enforces those two rules.
+func (w *voteSimulation) byzantineChoice(name string) *documents.Choice {
 	c := &documents.Choice{}
 	for _, next := range w.next {
 		c.Approvals = append(c.Approvals, documents.Approval{
@@ -107,23 +108,23 @@ func (w *world) lie(name string) *documents.Choice {
 	draw := func() federation.Vote {
 		return federation.Vote{
 			Version: 2,
-			Round:   w.r.Int64N(6) + 1,
-			Digest:  w.next[w.r.IntN(len(w.next))].Document.Digest(),
+			Round:   w.rand.Int64N(6) + 1,
+			Digest:  w.next[w.rand.IntN(len(w.next))].Document.Digest(),
 		}
 	}
 
 	for round := range int64(6) { // at most one vote in each
-		if v := draw(); w.r.IntN(2) == 0 {
+		if v := draw(); w.rand.IntN(2) == 0 {
 			v.Round = round + 1
-			c.Prepared = append(c.Prepared, w.signed(name, v))
+			c.Prepared = append(c.Prepared, w.signBallot(name, v))
 		}
 	}
 
 	for range 20 {
 		v := draw()
-		if c.Proof = w.proof(v); c.Proof != nil {
+		if c.Proof = w.prepareQuorum(v); c.Proof != nil {
 			v.Commit = true
-			c.Committed = w.signed(name, v)
+			c.Committed = w.signBallot(name, v)
 			break
 		}
 	}
@@ -131,14 +132,14 @@ func (w *world) lie(name string) *documents.Choice {
 	return c
 }
 
-func (w *world) signed(name string, v federation.Vote) documents.Ballot {
+func (w *voteSimulation) signBallot(name string, v federation.Vote) documents.Ballot {
 	signature := fsmtest.Sign(w.fed.Cosign[name], w.fed.Document.VoteText(v))
 	return documents.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
 }
 
-// proof returns the signatures of a quorum, the Byzantine regions among them, that prepared a document. It returns nil
-// if there are too few.
-func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
+// prepareQuorum returns the signatures of a quorum, the Byzantine regions among them, that prepared a document. It
+// returns nil if there are too few.
+func (w *voteSimulation) prepareQuorum(v federation.Vote) (list []federation.Endorsement) {
 	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		prepared := slices.Contains(w.byzantine, name)
 		for _, c := range w.history[name] {
@@ -147,7 +148,7 @@ func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 			})
 		}
 		if prepared {
-			list = append(list, federation.Endorsement{Region: name, Signature: [64]byte(w.signed(name, v).Signature)})
+			list = append(list, federation.Endorsement{Region: name, Signature: [64]byte(w.signBallot(name, v).Signature)})
 		}
 	}
 
@@ -157,8 +158,8 @@ func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 	return list
 }
 
-// step lets a region take the next step, with what it knows of the others: all, or something older.
-func (w *world) step(name string, late, stale bool) {
+// takeStep lets an honest region take its next step. With stale, it sees a random earlier state of each other region.
+func (w *voteSimulation) takeStep(name string, timedOut, stale bool) {
 	r := w.honest[name]
 	if r.Machine.ActiveDocument().Version > 1 {
 		return
@@ -168,29 +169,29 @@ func (w *world) step(name string, late, stale bool) {
 		Region:   name,
 		Document: w.fed.Document,
 		Choices:  map[string]*documents.Choice{},
-		Text:     w.text,
-		TimedOut: late,
+		Text:     w.canonicalDocument,
+		TimedOut: timedOut,
 	}
 
-	for _, other := range w.names() {
+	for _, other := range w.honestNames() {
 		all := w.history[other]
 		if w.honest[other].Machine.ActiveDocument().Version > 1 {
 			if !stale {
-				f.Decided = w.decision(other)
+				f.Decided = w.decisionOf(other)
 			}
 			all = all[:len(all)-1] // without the empty one after the adoption
 		}
 
 		at := len(all) - 1
 		if stale && other != name {
-			at = w.r.IntN(len(all))
+			at = w.rand.IntN(len(all))
 		}
 		f.Choices[other] = all[at]
 	}
 
 	for _, liar := range w.byzantine {
-		if stale || w.r.IntN(2) == 0 {
-			f.Choices[liar] = w.lie(liar)
+		if stale || w.rand.IntN(2) == 0 {
+			f.Choices[liar] = w.byzantineChoice(liar)
 		}
 	}
 
@@ -202,7 +203,7 @@ func (w *world) step(name string, late, stale bool) {
 	var document []byte
 	f.Sign(s, func() (pci.Signer, error) { return w.fed.Cosign[name], nil })
 	if s.Step == entry.StepAdopt || s.Step == entry.StepPrepare {
-		document = w.text(s.Digest)
+		document = w.canonicalDocument(s.Digest)
 	}
 
 	size := r.Machine.Size()
@@ -210,10 +211,10 @@ func (w *world) step(name string, late, stale bool) {
 	if r.Machine.Size() == size {
 		w.t.Fatalf("region %s: the state machine refuses %+v", name, s)
 	}
-	w.record(name)
+	w.recordChoice(name)
 }
 
-func (w *world) decision(name string) *federation.Decision {
+func (w *voteSimulation) decisionOf(name string) *federation.Decision {
 	v, err := w.honest[name].Machine.View()
 	if err != nil {
 		w.t.Fatal(err)
@@ -226,7 +227,7 @@ func (w *world) decision(name string) *federation.Decision {
 	return d
 }
 
-func (w *world) text(digest [32]byte) []byte {
+func (w *voteSimulation) canonicalDocument(digest [32]byte) []byte {
 	for _, next := range w.next {
 		if next.Document.Digest() == digest {
 			return next.Document.Canonical()
@@ -235,9 +236,9 @@ func (w *world) text(digest [32]byte) []byte {
 	return nil
 }
 
-// adopted returns the digests of the documents that honest regions have adopted, and how many regions have.
-func (w *world) adopted() (digests [][32]byte, regions int) {
-	for _, name := range w.names() {
+// adoptedDocuments returns the digests of the documents that honest regions have adopted, and how many regions have.
+func (w *voteSimulation) adoptedDocuments() (digests [][32]byte, regions int) {
+	for _, name := range w.honestNames() {
 		if d := w.honest[name].Machine.ActiveDocument(); d.Version == 2 {
 			digests = append(digests, d.Digest())
 		}
@@ -247,25 +248,25 @@ func (w *world) adopted() (digests [][32]byte, regions int) {
 	return slices.Compact(digests), regions
 }
 
-// TestRegionsChooseOneDocument: whatever Byzantine regions show, however old what a region knows of the others is, and
-// whenever it gives up on a round, no two honest regions adopt different documents. Once everybody knows the newest
+// TestVoting_AgreesOnOneDocument: whatever Byzantine regions show, however old what a region knows of the others is,
+// and whenever it gives up on a round, no two honest regions adopt different documents. Once everybody knows the latest
 // steps, all of them adopt one.
-func TestRegionsChooseOneDocument(t *testing.T) {
+func TestVoting_AgreesOnOneDocument(t *testing.T) {
 	for seed := range uint64(25) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 21))
-			w := newWorld(t, r, 2+r.IntN(6))
-			names := w.names()
+			w := newVoteSimulation(t, r, 2+r.IntN(6))
+			names := w.honestNames()
 			for range 120 {
 				name := names[r.IntN(len(names))]
 				if r.IntN(12) == 0 && w.honest[name].Machine.ActiveDocument().Version == 1 {
 					w.approve(name, w.next[r.IntN(len(w.next))])
 				} else {
-					w.step(name, r.IntN(4) == 0, true)
+					w.takeStep(name, r.IntN(4) == 0, true)
 				}
 			}
 
-			if digests, _ := w.adopted(); len(digests) > 1 {
+			if digests, _ := w.adoptedDocuments(); len(digests) > 1 {
 				t.Fatalf("seed %d: honest regions have adopted %d documents", seed, len(digests))
 			}
 
@@ -278,11 +279,11 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 			w.byzantine = nil
 			for turn := range 100 {
 				for _, name := range names {
-					w.step(name, turn%10 == 9, false)
+					w.takeStep(name, turn%10 == 9, false)
 				}
 			}
 
-			if digests, regions := w.adopted(); len(digests) != 1 || regions < len(names) {
+			if digests, regions := w.adoptedDocuments(); len(digests) != 1 || regions < len(names) {
 				t.Fatalf("seed %d: %d of %d honest regions have adopted %d documents",
 					seed, regions, len(names), len(digests))
 			}
@@ -290,9 +291,9 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 	}
 }
 
-// TestUnpopularProposalsAreNotRead: reading a proposed document takes time, and one region can propose any number of
-// them.
-func TestUnpopularProposalsAreNotRead(t *testing.T) {
+// TestVoting_DoesNotReadProposalsWithoutQuorum: reading a proposed document takes time, and one region can propose any
+// number of them.
+func TestVoting_DoesNotReadProposalsWithoutQuorum(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := &documents.Choice{}
 	for i := range 16 {
@@ -312,9 +313,9 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	}
 }
 
-// TestReturningRegionMustKeepItsLedger: a region does not vote for a document that keeps other entries of a returning
-// region than it has copied, even if all regions approve the document, the returning one among them.
-func TestReturningRegionMustKeepItsLedger(t *testing.T) {
+// TestVoting_RefusesReadmissionWithoutProof: a region does not vote for a document that keeps other entries of a
+// readmitted region than it has mirrored, even if all regions approve the document, the readmitted one among them.
+func TestVoting_RefusesReadmissionWithoutProof(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	next := fed.Next(func(d *federation.Document) {
 		r := &d.Regions[3]

@@ -1,328 +1,322 @@
-package amend
+package amend_test
 
 import (
-	"errors"
-	"fmt"
+	"log/slog"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"pgregory.net/rapid"
-
+	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// headOn returns a tree head whose root says which fork it belongs to.
-func headOn(fork byte, size int64) checkpoint.TreeHead {
-	if size == 0 {
-		return checkpoint.TreeHead{}
+// TestHandover_NeverUnlocksForkOfCertifiedLedger: region b signs two ledgers. With the Byzantine regions c and d, the
+// votes of g, h, i and j certify the one. Five regions report five checkpoints of the other. The other ledger must get
+// no vote, however many changes follow.
+func TestHandover_NeverUnlocksForkOfCertifiedLedger(t *testing.T) {
+	c := newCluster(t, 10)
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
+	for _, name := range []string{"g", "h", "i", "j"} {
+		c.mustVote(name, certified, 19)
 	}
-	return checkpoint.TreeHead{Size: size, Root: [32]byte{fork}}
-}
 
-// mirrorOf returns the function onLedger for a mirror that has the first size entries of a fork.
-func mirrorOf(fork byte, size int64) func(checkpoint.TreeHead) bool {
-	return func(h checkpoint.TreeHead) bool { return h.Root[0] == fork && h.Size <= size }
-}
-
-// reportOf returns a complete report with a lock on region b.
-func reportOf(lock checkpoint.TreeHead) attestation.LockReport {
-	return attestation.LockReport{Complete: true, Locks: map[string]checkpoint.TreeHead{"b": lock}}
-}
-
-func handoverWith(fed *fsmtest.Federation, reports ...attestation.LockReport) *handover {
-	h := newHandover(fed.Document, fed.Next(fsmtest.Stricter).Document)
-	for _, r := range reports {
-		r.Version = h.doc.Version
-		h.addReport(r)
+	for i, name := range []string{"a", "c", "d", "e", "f"} {
+		c.mustVote(name, other, 11+int64(i))
 	}
-	return h
-}
 
-func TestLargestLock(t *testing.T) {
-	fed := fsmtest.New(4, 1)
-	at := func(size int64) attestation.LockReport { return reportOf(headOn(1, size)) }
-	forked := reportOf(headOn(2, 8))
-	pending := func(r attestation.LockReport) attestation.LockReport { r.Pending = []string{"b"}; return r }
-
-	const staysPending = -1
-	for _, c := range []struct {
-		name           string
-		lock, mirrored int64
-		reports        []attestation.LockReport
-		want           int64
-	}{
-		{"the largest extends the others", 2, 9, []attestation.LockReport{at(2), at(9), at(7)}, 9},
-		{"the lock never goes back", 8, 9, []attestation.LockReport{at(2), at(0), at(7)}, 8},
-		{"nobody has voted", 0, 0, []attestation.LockReport{at(0), at(0), at(0)}, 0},
-		{"equal locks need no mirror", 7, 0, []attestation.LockReport{at(7), at(7), at(0)}, 7},
-		{"the mirror lags", 2, 8, []attestation.LockReport{at(2), at(9), at(7)}, staysPending},
-		{"a liar reports a fork", 2, 9, []attestation.LockReport{forked, at(2), at(5), at(7)}, 7},
-		{"the quorum needs that liar", 2, 9, []attestation.LockReport{forked, at(2), at(7)}, staysPending},
-		{"a liar calls the origin pending", 7, 9, []attestation.LockReport{pending(at(0)), at(7), at(9)}, 9},
-		{"the origin has missed a handover", 7, 9, []attestation.LockReport{pending(at(8)), {Region: "b"}, at(9)}, 9},
-		{"only one report is complete", 7, 9, []attestation.LockReport{pending(at(8)), pending(at(7)), at(9)}, staysPending},
-	} {
-		got, ok := handoverWith(fed, c.reports...).largestLock("b", headOn(1, c.lock), mirrorOf(1, c.mirrored))
-		if ok != (c.want != staysPending) || ok && got != headOn(1, c.want) {
-			t.Errorf("%s: finished: %v, with a lock on %d entries; want %d", c.name, ok, got.Size, c.want)
-		}
-	}
-}
-
-func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
-	fed := fsmtest.New(5, 1)
-	key := fsmtest.Key("new").Public()
-	for _, c := range []struct {
-		name   string
-		change func(*federation.Document)
-		needed int
-	}{
-		{"the same keys", fsmtest.Stricter, 2},
-		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 2},
-		{"a removed region", func(d *federation.Document) { d.RemoveRegion("e") }, 3},
-		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 3},
-	} {
-		next := fed.Document.Next()
-		c.change(next)
-		h := newHandover(fed.Document, next)
-		h.reports = make([]attestation.LockReport, 4)
-
-		for i := range h.reports {
-			h.reports[i] = attestation.LockReport{Region: h.reporters[i], Complete: true}
-			if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != (i+1 >= c.needed) {
-				t.Errorf("%s, %d complete reports: finished: %t, want that from %d on", c.name, i+1, ok, c.needed)
+	for _, least := range []float64{0.96, 0.97, 0.98} {
+		c.changeThreshold(least)
+		for _, name := range []string{"a", "e", "f", "g"} {
+			if c.vote(name, other, 30) == "" {
+				t.Fatalf("under version %d, region %s votes for a ledger that contradicts a certificate",
+					c.fed.Document.Version, name)
 			}
 		}
 	}
-}
 
-func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
-	first := fsmtest.New(4, 1)
-	second := first.Next(fsmtest.Stricter)
-	third := second.Next(fsmtest.OpenRegistration)
-
-	// Region d is readmitted in version 4, and has forgotten its locks.
-	fourth := third.Next(func(d *federation.Document) { d.Regions[3].Generation = d.Version })
-	fifth := fourth.Next(fsmtest.Unlimited)
-
-	finished := func(version int64, pending ...string) []attestation.PastHandover {
-		return []attestation.PastHandover{{Version: version, Pending: pending}}
-	}
-	for _, c := range []struct {
-		name    string
-		earlier map[string][]attestation.PastHandover // by reporter; b is the origin
-		want    bool
-	}{
-		{"two regions and the origin", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(2)}, true},
-		{"one region and the origin", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": nil}, false},
-		{"different handovers", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(3)}, false},
-		{"the origin was pending", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "c": finished(2, "b")}, false},
-		{"a region that has not stayed", map[string][]attestation.PastHandover{"a": finished(2), "b": nil, "d": finished(2)}, false},
-	} {
-		h := newHandover(fourth.Document, fifth.Document)
-		h.earlier = []*federation.Document{third.Document, second.Document, first.Document}
-		for region, earlier := range c.earlier {
-			h.addReport(attestation.LockReport{Region: region, Version: h.doc.Version, Earlier: earlier})
-		}
-
-		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, mirrorOf(1, 10)); ok != c.want {
-			t.Errorf("%s: the handover finishes: %t, want %t", c.name, ok, c.want)
-		}
-	}
-}
-
-func TestLockByCertificate_NeedsTheActiveVersion(t *testing.T) {
-	origin := testregion.New(t, fsmtest.New(4, 1), "b")
-	seal := origin.Seal()
-	origin.Apply(fsm.EncodeCertify(seal.Number, origin.Certify(seal)))
-
-	got, ok := lockByCertificate(origin.View(), origin.Document(), checkpoint.TreeHead{})
-	if want := checkpoint.HeadOf(seal.Checkpoint()); !ok || got != want {
-		t.Errorf("under the certificate's version, the lock is %v (%t), want %v", got, ok, want)
-	}
-
-	// The next version has the same keys, so the light client accepts the certificate.
-	if _, ok := lockByCertificate(origin.View(), origin.Fed.Next(fsmtest.Stricter).Document, checkpoint.TreeHead{}); ok {
-		t.Error("a certificate of an earlier version ends the handover")
-	}
-}
-
-func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
-	three := fsmtest.New(3, 1).Document
-	four := three.Next()
-	four.Regions = append(four.Regions, federation.Region{Name: "d", Generation: four.Version})
-
-	h := newHandover(three, four)
-	for _, both := range []bool{false, true} {
-		h.reports = []attestation.LockReport{{Complete: true}, {Complete: both}}
-		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != both {
-			t.Errorf("both reports are complete: %t, but the handover has finished: %t", both, ok)
-		}
-	}
-}
-
-func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
-	for _, locked := range []bool{false, true} {
-		r := testregion.New(t, fsmtest.New(4, 1, fsmtest.Later(2)), "a")
-		if provesBootstrap(r.View(), 2) {
-			t.Error("an unsigned first entry counts as a proof")
-		}
-		if locked {
-			r.Apply(fsm.EncodeAdvanceLock(2, attestation.LockMove{Origin: "b", To: headOn(1, 5)}))
-		}
-
-		digest, err := r.View().DueReport(2)
-		signed := federation.Endorsement{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], r.Document().ReportText(digest))}
-		step := &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
-		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
-
-		if got := provesBootstrap(r.View(), 2); err != nil || got == locked {
-			t.Errorf("a report with a lock: %t; it counts as a proof: %t (%v)", locked, got, err)
-		}
-	}
-}
-
-// TestCertifiedLockIsNeverLeftOut: whatever Byzantine regions report and whichever fork the mirror has, the selection
-// covers a checkpoint that a quorum voted for, or the origin stays pending.
-func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
-	const regions, certified = 10, 6
-	fed := fsmtest.New(regions, 1)
-	outcomes := map[bool]int{}
-	rapid.Check(t, func(rt *rapid.T) {
-		anyFork, anySize := rapid.ByteRange(1, 2), rapid.Int64Range(0, 8)
-		reports := make([]attestation.LockReport, regions)
-		for i := range reports {
-			reports[i] = reportOf(headOn(anyFork.Draw(rt, "fork"), anySize.Draw(rt, "size")))
-			if honestSigner := i < federation.Quorum(regions)-federation.FaultsTolerated(regions); honestSigner {
-				reports[i] = reportOf(headOn(1, rapid.Int64Range(certified, 8).Draw(rt, "voted")))
-			}
-		}
-
-		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
-		mirror := mirrorOf(anyFork.Draw(rt, "mirrored fork"), rapid.Int64Range(5, 9).Draw(rt, "mirrored"))
-		lock, ok := handoverWith(fed, known...).largestLock("b", checkpoint.TreeHead{}, mirror)
-		outcomes[ok]++
-		if covered := lock.Root[0] == 1 && lock.Size >= certified; ok && !covered {
-			rt.Fatalf("took over %v, want a lock that extends %d entries of fork 1", lock, certified)
-		}
+	c.changeDocument(func(d *federation.Document) { // b returns with a new ledger
+		b := &d.Regions[1]
+		b.Generation, b.LogKey, b.CosignKey = d.Version, fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	})
-
-	t.Logf("finished %d times, pending %d times", outcomes[true], outcomes[false])
-	if outcomes[true] == 0 {
-		t.Error("the handover never finished, so nothing was checked")
+	if pending, err := c.regions["a"].View().Attestation().PendingOrigins(); err != nil || len(pending) > 0 {
+		t.Errorf("after region b was replaced, %q are pending, %v", pending, err)
 	}
 }
 
-// TestQuorumOfReports checks the numbers in the proof for every size of federation and every kind of change: the honest
-// regions that stay are enough, and any reports that are enough include an honest voter of each certificate.
-func TestQuorumOfReports(t *testing.T) {
-	document := func(n int) *federation.Document {
-		d := &federation.Document{Regions: make([]federation.Region, n)}
-		for i := range d.Regions {
-			d.Regions[i].Name = fmt.Sprintf("r%03d", i)
+// TestHandover_IncludesVotesAfterCommit: a region votes under the old document until it adopts the new one. The
+// Byzantine region b gets such votes from c, d and e, which certify its ledger. Then e leaves, and region a must take
+// over the lock without it.
+func TestHandover_IncludesVotesAfterCommit(t *testing.T) {
+	c := newCluster(t, 5)
+	certified, other := c.growOrigin(19), fsmtest.Fork(40, 5, "'")
+	next := c.approve(removeFifthRegion)
+	for _, l := range c.regions {
+		l.adoptsUpTo = 1
+	}
+
+	c.settle()
+	for _, name := range []string{"c", "d", "e"} {
+		if choice, err := c.regions[name].View().Documents().Choice(); err != nil || len(choice.Committed.Signature) == 0 {
+			t.Fatalf("region %s has not signed a commit: %v", name, err)
 		}
-		return d
+		c.mustVote(name, certified, 19)
 	}
-	for n := 3; n <= federation.RegionsMax; n++ {
-		f, replaced := federation.FaultsTolerated(n), document(n)
-		replaced.Regions[0].Generation = 2
-		for _, c := range []struct {
-			name        string
-			next        *federation.Document
-			stay, liars int // liars is the most among the regions that stay
-		}{
-			{"all stay", document(n), n, f},
-			{"one joins", document(n + 1), n, f},
-			{"one leaves", document(n - 1), n - 1, federation.FaultsTolerated(n - 1)},
-			{"a faulty one is replaced", replaced, n - 1, max(0, f-1)},
-		} {
-			h := newHandover(document(n), c.next)
-			honestCommits := federation.DecisionQuorum(n) - c.liars - (n - c.stay) // their reports are complete
-			if !h.hasEnoughReports(c.stay-c.liars, honestCommits) {
-				t.Errorf("%d regions, %s: the reports of the honest regions that stay are not enough", n, c.name)
+
+	for _, l := range c.regions {
+		l.adoptsUpTo = 0
+	}
+
+	c.noMirror[[2]string{"a", "d"}] = true // so a has no more reports than it needs
+	c.mustAdopt(next)
+	certified = c.growOrigin(30)
+	c.regions["b"].Seal() // after its report, which would have the seal too
+	c.settle()
+	if refusal := c.vote("a", other, 30); refusal != attestation.RefusedConsistency {
+		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q",
+			refusal, attestation.RefusedConsistency)
+	}
+	c.mustVote("a", certified, 30)
+}
+
+// TestHandover_IgnoresReportForgedByFormerVoter: the document lists the bootstrap voters of region c permanently, so
+// region a may get its mirror from one that was stolen and removed long ago. The thief has none of the region's present
+// keys, and appends a report without locks.
+func TestHandover_IgnoresReportForgedByFormerVoter(t *testing.T) {
+	c := newCluster(t, 4)
+	certified, other := c.growOrigin(19), fsmtest.Fork(40, 5, "'")
+	c.mustVote("c", certified, 19)
+	c.mustVote("d", certified, 19)
+	thief := &leader{Region: testregion.New(t, c.fed, "c")}
+	thief.driver = &amend.Driver{
+		Ledgers: c.regions["c"].driver.Ledgers, Log: slog.New(slog.DiscardHandler),
+		CosignKey: func() (pci.Signer, error) { return fsmtest.Key("former cosign key"), nil },
+	}
+	a := c.regions["a"]
+	a.offline = true
+	c.changeThreshold(0.96)
+	certified = c.growOrigin(30)
+	c.regions["b"].Seal()
+
+	for _, l := range []*leader{thief, a} {
+		ledgers := &l.driver.Ledgers
+		read := ledgers.Read
+		ledgers.Read = func(region string, f func(*fsm.View) error) error {
+			if region == "c" {
+				return fsm.WithView(thief.Machine, f)
 			}
-			if withoutVote := n - federation.Quorum(n); h.hasEnoughReports(withoutVote+c.liars, n) {
-				t.Errorf("%d regions, %s: the reports of the liars and of those that did not vote are enough",
-					n, c.name)
-			}
-			if h.hasEnoughReports(n, c.liars) {
-				t.Errorf("%d regions, %s: it is enough that the liars call their reports complete", n, c.name)
-			}
+			return read(region, f)
+		}
+	}
+	c.noMirror[[2]string{"a", "d"}] = true
+	for _, l := range []*leader{thief, thief, a, a, a} { // adopt, report, take over
+		l.driver.Poll(t.Context(), l)
+	}
+	if got := thief.Machine.ActiveDocument().Version; got != 2 {
+		t.Fatalf("the thief's ledger has version %d, want 2", got)
+	}
+	if c.vote("a", other, 30) == "" {
+		t.Fatal("region a votes for a ledger that contradicts a certificate")
+	}
+	clear(c.noMirror)
+	a.driver.Poll(t.Context(), a)
+	c.mustVote("a", certified, 30)
+}
+
+// TestHandover_KeepsHonestOriginPendingOnlyWhileMirrorLags: the regions voted for many different checkpoints of an
+// honest origin, and region a has no mirror of its ledger.
+func TestHandover_KeepsHonestOriginPendingOnlyWhileMirrorLags(t *testing.T) {
+	c := newCluster(t, 10)
+	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
+	for _, name := range []string{"a", "c", "d", "e", "f", "g", "h", "i", "j"} {
+		b.Accept(operator.Register("b", c.fed.Agent("agent-"+name, b.Now)))
+		c.mustVote(name, b.View().Ledger(), b.Machine.Size())
+	}
+
+	b.Seal()
+	c.noMirror[[2]string{"a", "b"}] = true
+	for _, least := range []float64{0.96, 0.97} {
+		c.changeThreshold(least)
+		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != attestation.RefusedLocks {
+			t.Fatalf("without a mirror, region a votes for region b: refusal %q, want %q", refusal, attestation.RefusedLocks)
+		}
+		c.mustVote("c", b.View().Ledger(), b.Machine.Size())
+		if got := c.regions["a"].driver.Pending(); got != 1 {
+			t.Errorf("without a mirror, region a counts %d pending origins, want 1", got)
+		}
+	}
+
+	clear(c.noMirror)
+	c.settle()
+	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
+	if got := c.regions["a"].driver.Pending(); got != 0 {
+		t.Errorf("with a mirror, region a counts %d pending origins, want 0", got)
+	}
+}
+
+// TestHandover_IncludesOwnSealOfOrigin: the initial region of a federation signs its first certificates alone, so no
+// other region has a lock on them.
+func TestHandover_IncludesOwnSealOfOrigin(t *testing.T) {
+	c := newCluster(t, 4)
+	c.growOrigin(10)
+	sealed := checkpoint.HeadOf(c.regions["b"].Seal().Checkpoint())
+
+	c.regions["d"].offline = true // so that a needs the report of b
+	c.changeThreshold(0.96)
+	if lock, err := c.regions["a"].View().Attestation().Lock("b"); err != nil || lock.Head != sealed {
+		t.Errorf("the lock on region b is %v, %v; want its seal %v", lock.Head, err, sealed)
+	}
+}
+
+// TestHandover_IgnoresReportsForLaterVersions: region a was offline while the others removed region b and deleted their
+// locks on it. While a catches up, it passes versions that still have b. It must not conclude from the latest reports
+// that nobody has voted for b.
+func TestHandover_IgnoresReportsForLaterVersions(t *testing.T) {
+	c := newCluster(t, 5)
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
+	for _, name := range []string{"c", "d", "e"} {
+		c.mustVote(name, certified, 19)
+	}
+	a := c.regions["a"]
+	a.offline = true
+	c.changeThreshold(0.96)
+	c.changeThreshold(0.97)
+	third := c.fed
+	c.changeDocument(func(d *federation.Document) { d.Regions = slices.Delete(d.Regions, 1, 2) })
+	c.changeThreshold(0.98)
+	latest := c.fed
+
+	a.offline, a.adoptsUpTo = false, third.Document.Version
+	for range 5 {
+		a.driver.Poll(t.Context(), a)
+	}
+	c.fed = third
+	if got := a.Machine.ActiveDocument().Version; got != third.Document.Version {
+		t.Fatalf("region a has version %d, want %d", got, third.Document.Version)
+	}
+	if c.vote("a", other, 30) == "" {
+		t.Error("region a votes for a ledger that contradicts a certificate")
+	}
+	a.adoptsUpTo, c.fed = 0, latest
+	c.mustAdopt(latest)
+}
+
+// TestHandover_SkippedAfterBootstrapAtLaterVersion: the operators amended the document before they started any region,
+// so no ledger has the previous version.
+func TestHandover_SkippedAfterBootstrapAtLaterVersion(t *testing.T) {
+	for _, tc := range []struct {
+		name       string
+		generation int64    // of region d
+		silent     []string // regions that never start
+		want       attestation.Refusal
+	}{
+		{"all regions start", 0, nil, ""},
+		{"one region never starts", 0, []string{"d"}, ""},
+		{"the amendment added a region", 2, nil, ""},
+		{"the silent regions may have voted before", 0, []string{"c", "d"}, attestation.RefusedLocks},
+	} {
+		c := newCluster(t, 4, fsmtest.Later(2), func(d *federation.Document) {
+			d.Regions[3].Generation = tc.generation
+		})
+		for _, name := range tc.silent {
+			c.regions[name].offline, c.noMirror[[2]string{"a", name}] = true, true
+		}
+		c.settle()
+		if refusal := c.vote("a", fsmtest.Fork(40, 40, ""), 19); refusal != tc.want {
+			t.Errorf("%s: the first vote of region a has the refusal %q, want %q", tc.name, refusal, tc.want)
 		}
 	}
 }
 
-// TestStepInVain: a refused step is not proposed again at once, because it may contain a document of a megabyte.
-func TestStepInVain(t *testing.T) {
-	c, adopt := &Driver{}, &entry.DocumentStep{Step: entry.StepAdopt, Version: 2, Round: 1}
-	if c.isRepeatOfLastStep(adopt) {
-		t.Error("the first attempt counts as one in vain")
+// The regions c and d are lost after they have voted for a document, and before they have reported their locks.
+func TestHandover_FinishesAfterRestart(t *testing.T) {
+	c := newCluster(t, 4, withRecoveryKeys)
+	ours := c.growOrigin(30)
+	c.mustVote("a", ours, 20)
+
+	next := c.approve(fsmtest.Stricter)
+	c.regions["c"].adoptsUpTo, c.regions["d"].adoptsUpTo = 1, 1
+	c.settle()
+	c.regions["c"].offline, c.regions["d"].offline = true, true
+	c.fed = next
+	if refusal := c.vote("a", ours, 25); refusal != attestation.RefusedLocks {
+		t.Fatalf("before the restart, a vote has the refusal %q, want %q", refusal, attestation.RefusedLocks)
 	}
-	c.lastStep = stepName(adopt)
-	if c.isRepeatOfLastStep(&entry.DocumentStep{Step: entry.StepAdopt, Version: 3, Round: 1}) || !c.isRepeatOfLastStep(adopt) || c.isRepeatOfLastStep(adopt) {
-		t.Error("want one pause before the same step, and none before another")
+
+	c.restart("c", "d")
+	if refusal := c.vote("a", fsmtest.Fork(40, 5, "'"), 30); refusal != attestation.RefusedConsistency {
+		t.Errorf("a vote for a fork has the refusal %q, want %q", refusal, attestation.RefusedConsistency)
+	}
+	c.mustVote("a", ours, 30)
+	c.changeThreshold(0.97)
+}
+
+// TestHandover_ToleratesWithheldReportDuringRemoval: the Byzantine region d shows the decision, but never
+// reports. The honest region e is slow, and nobody follows its ledger once it is removed. The three honest regions that
+// stay must manage alone.
+func TestHandover_ToleratesWithheldReportDuringRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		next := forgeRemovalDecision(t, c)
+		c.settle()
+		<-time.After(time.Hour) // in virtual time: the result must not depend on a timeout
+		c.mustAdopt(next)
+		c.mustVote("a", fsmtest.Fork(40, 40, ""), 19)
+		c.changeThreshold(0.96)
+	})
+}
+
+// Otherwise the region could never vote on another document.
+func TestHandover_FinishesWithAllOriginsPending(t *testing.T) {
+	c := newCluster(t, 4)
+	for name, region := range c.regions {
+		ownFork := checkpoint.TreeHead{Size: 1, Root: [32]byte{name[0]}}
+		for origin := range c.regions {
+			region.Apply(fsm.EncodeAdvanceLock(1, attestation.LockMove{Origin: origin, To: ownFork}))
+		}
+	}
+	c.changeDocument(fsmtest.Stricter)
+
+	want := []string{"b", "c", "d"}
+	if got, err := c.regions["a"].View().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, want) {
+		t.Errorf("after a handover of contradicting locks, %q are pending (%v), want %q", got, err, want)
 	}
 }
 
-// TestReportsThatAMirrorCannotProve: such a report neither counts nor stops the origin.
-func TestReportsThatAMirrorCannotProve(t *testing.T) {
-	mirror := testregion.NewShortHistory(t, "b")
-	ancient := checkpoint.HeadOf(mirror.CertifiedDay(1).Checkpoint())
-	latest := checkpoint.HeadOf(mirror.OutliveHashes().Checkpoint())
+func TestHandover_NeedsNoReportsIfOneRegionStays(t *testing.T) {
+	a := newCluster(t, 2).regions["a"]
+	a.Adopt(func(d *federation.Document) {
+		b := &d.Regions[1]
+		b.Generation = d.Version
+		b.LogKey = fsmtest.Key("new log key").Public()
+		b.CosignKey = fsmtest.Key("new cosign key").Public()
+	})
+	a.driver.Poll(t.Context(), a)
 
-	opens := map[string]any{"region": "b", "session": "unsealed"}
-	mirror.Accept(mirror.Fed.Agent("late", mirror.Now).Sign(action.SessionOpen, opens, ""))
-	root, err := mirror.View().Ledger().Root(mirror.Machine.Size())
+	if taken, err := a.View().Attestation().LocksTakenOn("b"); err != nil || !taken || a.commands != 1 {
+		t.Errorf("after %d commands, region a may vote for the new region b: %t (%v); want true after one",
+			a.commands, taken, err)
+	}
+}
+
+func TestHandover_ProposesNoReportWithStolenKeys(t *testing.T) {
+	a := newCluster(t, 4).regions["a"]
+	a.Adopt(fsmtest.Stricter)
+	note := func(root byte) []byte { return checkpoint.OriginNote(a.Fed.Certificate("a", 1, [32]byte{root}, a.Now)) }
+	evidence, err := checkpoint.Contradiction(note(1), note(2)).Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	unsealed := checkpoint.TreeHead{Size: mirror.Machine.Size(), Root: root}
+	a.Apply(fsm.EncodeEvidence("a", evidence))
 
-	own := testregion.New(t, mirror.Fed, "a")
-	ledgers := Ledgers{Region: "a", Read: func(region string, read func(*fsm.View) error) error {
-		return fsm.WithView(map[string]*fsm.Machine{"a": own.Machine, "b": mirror.Machine}[region], read)
-	}}
-
-	honest := reportOf(latest)
-	for name, head := range map[string]checkpoint.TreeHead{"ancient": ancient, "unsealed": unsealed} {
-		h := handoverWith(mirror.Fed, reportOf(head), honest, honest)
-		if move, ok := ledgers.selectLock(h, "b", checkpoint.TreeHead{}); ok {
-			t.Errorf("a report of an %s lock completes the quorum, with a move to %v", name, move.To)
-		}
-
-		h = handoverWith(mirror.Fed, reportOf(head), honest, honest, honest)
-		if move, ok := ledgers.selectLock(h, "b", checkpoint.TreeHead{}); !ok || move.To != latest {
-			t.Errorf("with a report of an %s lock: finished: %v, at %v; want %v", name, ok, move.To, latest)
-		}
-	}
-
-	if move, ok := ledgers.selectLock(handoverWith(mirror.Fed, honest, honest, honest), "b", ancient); ok {
-		t.Errorf("the region's own ancient lock moves to %v without a proof", move.To)
-	}
-
-	own.Apply(fsm.EncodeAdvanceLock(1, attestation.LockMove{Origin: "b", To: latest}))
-	kept := federation.LedgerPrefix{Entries: ancient.Size, Root: ancient.Root}
-	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, merkle.ErrPruned) {
-		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
-	}
-}
-
-func TestAReplacementNeeds2fCompleteReports(t *testing.T) {
-	for regions, needed := range map[int]int{3: 1, 4: 2, 7: 4, 10: 6} {
-		before := &federation.Document{Version: 1, Regions: make([]federation.Region, regions)}
-		next := &federation.Document{Version: 2, Regions: make([]federation.Region, regions)}
-		next.Regions[0].Generation = next.Version
-
-		h := &handover{before: before, doc: next, reporters: make([]string, regions-1)}
-		if h.hasSoundReport(needed-1) || !h.hasSoundReport(needed) {
-			t.Errorf("replacing one of %d regions does not need exactly %d complete reports", regions, needed)
-		}
+	a.driver.Poll(t.Context(), a)
+	if a.commands != 0 {
+		t.Errorf("with evidence against itself, the region proposed %d commands, want none", a.commands)
 	}
 }

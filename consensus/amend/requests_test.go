@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// requestFor returns a request of region b for the voter with a name, which is also the label of its key.
-func requestFor(t *testing.T, doc *federation.Document, voter, signer string) *federation.Readmission {
+// newSignedRequest returns a request of region b for the voter with a name, which is also the label of its key.
+func newSignedRequest(t *testing.T, doc *federation.Document, voter, signer string) *federation.Readmission {
 	request := &federation.Readmission{
 		Region:    "b",
 		Keeps:     federation.LedgerPrefix{Entries: 7},
@@ -42,7 +42,7 @@ func wantPending(t *testing.T, when string, requests *Requests, voters ...string
 	}
 }
 
-func TestOnlyALaterRequestOfTheSameSignersDisplacesOne(t *testing.T) {
+func TestRequests_DisplacedOnlyByLaterRequestOfSameSigners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		doc := fsmtest.New(4, 1).Document
 		doc.Regions[1].RecoveryKey = fsmtest.Key("b-recovery").Public()
@@ -57,19 +57,19 @@ func TestOnlyALaterRequestOfTheSameSignersDisplacesOne(t *testing.T) {
 			testnet.Advance(time.Second)
 		}
 
-		abandoned := requestFor(t, doc, "b-stolen", "b-operator")
+		abandoned := newSignedRequest(t, doc, "b-stolen", "b-operator")
 		send("b-stolen", abandoned, "")
-		send("b-4", requestFor(t, doc, "b-4", "b-operator"), "")
+		send("b-4", newSignedRequest(t, doc, "b-4", "b-operator"), "")
 		wantPending(t, "after a second recovery", requests, "b-4")
 
 		send("b-stolen", abandoned, "more recently signed")
-		send("b-1", requestFor(t, doc, "b-1", "b-1"), "not enough of the region's operators")
-		send("b-1", requestFor(t, doc, "b-1", "b-log"), "not enough of the region's operators")
-		send("c-1", requestFor(t, doc, "b-5", "b-operator"), "must be sent by the voter")
+		send("b-1", newSignedRequest(t, doc, "b-1", "b-1"), "not enough of the region's operators")
+		send("b-1", newSignedRequest(t, doc, "b-1", "b-log"), "not enough of the region's operators")
+		send("c-1", newSignedRequest(t, doc, "b-5", "b-operator"), "must be sent by the voter")
 		wantPending(t, "after requests of thieves", requests, "b-4")
 
-		send("b-6", requestFor(t, doc, "b-6", "b-recovery"), "")
-		send("b-thief", requestFor(t, doc, "b-thief", "b-operator"), "")
+		send("b-6", newSignedRequest(t, doc, "b-6", "b-recovery"), "")
+		send("b-thief", newSignedRequest(t, doc, "b-thief", "b-operator"), "")
 		wantPending(t, "after a request with a stolen operator key", requests, "b-6", "b-thief")
 
 		// The two were last heard two seconds and one second ago.
@@ -78,7 +78,7 @@ func TestOnlyALaterRequestOfTheSameSignersDisplacesOne(t *testing.T) {
 	})
 }
 
-func TestRequestsOutliveRestartsAndOtherChanges(t *testing.T) {
+func TestRequests_SurviveRestartsAndDocumentChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testnet.New(4, 1, 0)
 		defer net.Close()
@@ -99,7 +99,7 @@ func TestRequestsOutliveRestartsAndOtherChanges(t *testing.T) {
 		}
 
 		requester := &Requester{
-			Request: requestFor(t, doc, "b-4", "b-operator"),
+			Request: newSignedRequest(t, doc, "b-4", "b-operator"),
 			Host:    restored.Host,
 			Access:  net.Nodes["b"][0].Access,
 			Log:     testnet.Quiet(),

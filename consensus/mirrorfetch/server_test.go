@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestAMirrorIsServedOnlyToAnApprovedRecovery(t *testing.T) {
+func TestServer_ServesOnlyApprovedRecovery(t *testing.T) {
 	origin := testregion.NewShortHistory(t, "a")
 	seal := origin.CertifiedDay(3)
 	operators := origin.Fed.Operators
@@ -29,9 +29,9 @@ func TestAMirrorIsServedOnlyToAnApprovedRecovery(t *testing.T) {
 		return check.Must(Sign(origin.Document(), region, peerKey.Public(), operator))
 	}
 	valid := signed("a", key, operators["a"])
-	approve := func(b *holder) { b.approve(key, "a") }
-	approveAndChange := func(change func(a *federation.Region)) func(*holder) {
-		return func(b *holder) {
+	approve := func(b *mirrorHolder) { b.approve(key, "a") }
+	approveAndChange := func(change func(a *federation.Region)) func(*mirrorHolder) {
+		return func(b *mirrorHolder) {
 			approve(b)
 			changed := b.Document().Next()
 			change(&changed.Regions[0])
@@ -40,35 +40,35 @@ func TestAMirrorIsServedOnlyToAnApprovedRecovery(t *testing.T) {
 	}
 
 	for name, test := range map[string]struct {
-		prepare    func(b *holder)
+		prepare    func(b *mirrorHolder)
 		caller     *pci.PrivateKey
 		credential Credential
 		wantCode   string
 	}{
 		"approved":     {approve, key, valid, ""},
-		"not approved": {func(*holder) {}, key, valid, codeUnapproved},
+		"not approved": {func(*mirrorHolder) {}, key, valid, codeUnapproved},
 		"signed by the recovery key": {
 			approveAndChange(func(a *federation.Region) { a.RecoveryKey = recoveryKey.Public() }),
 			key, signed("a", key, recoveryKey), "",
 		},
-		"approved for another ledger": {func(b *holder) { b.approve(key, "c") }, key, valid, codeUnapproved},
-		"another peer is approved":    {func(b *holder) { b.approve(thief, "a") }, key, valid, codeUnapproved},
-		"revoked":                     {func(b *holder) { approve(b); b.revoke(key) }, key, valid, codeUnapproved},
-		"about to expire":             {func(b *holder) { approve(b); b.Now += grant.RecoveryMillis - 1 }, key, valid, ""},
+		"approved for another ledger": {func(b *mirrorHolder) { b.approve(key, "c") }, key, valid, codeUnapproved},
+		"another peer is approved":    {func(b *mirrorHolder) { b.approve(thief, "a") }, key, valid, codeUnapproved},
+		"revoked":                     {func(b *mirrorHolder) { approve(b); b.revoke(key) }, key, valid, codeUnapproved},
+		"about to expire":             {func(b *mirrorHolder) { approve(b); b.Now += grant.RecoveryMillis - 1 }, key, valid, ""},
 		"expired": {
-			func(b *holder) { approve(b); b.Now += grant.RecoveryMillis }, key, valid, codeUnapproved,
+			func(b *mirrorHolder) { approve(b); b.Now += grant.RecoveryMillis }, key, valid, codeUnapproved,
 		},
-		"replayed by another peer":   {func(b *holder) { b.approve(thief, "a") }, thief, valid, codeSignature},
+		"replayed by another peer":   {func(b *mirrorHolder) { b.approve(thief, "a") }, thief, valid, codeSignature},
 		"signed by another region":   {approve, key, signed("a", key, operators["c"]), codeSignature},
 		"of an unknown region":       {approve, key, signed("z", key, operators["a"]), codeSignature},
-		"of the server's own region": {func(b *holder) { b.approve(key, "b") }, key, signed("b", key, operators["b"]), codeSignature},
+		"of the server's own region": {func(b *mirrorHolder) { b.approve(key, "b") }, key, signed("b", key, operators["b"]), codeSignature},
 		"the signer was removed since": {
 			approveAndChange(func(a *federation.Region) { a.Operators = []federation.Key{thief.Public()} }),
 			key, valid, codeSignature,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newHolder(t, "b", origin.Machine)
+			b := newMirrorHolder(t, "b", origin.Machine)
 			test.prepare(b)
 			_, err := b.snapshots.Update(t.Context(), origin.Machine)
 			check.NoError(t, err)
@@ -94,7 +94,7 @@ func TestAMirrorIsServedOnlyToAnApprovedRecovery(t *testing.T) {
 	}
 }
 
-func TestAnApprovalNeedsARegionAndAnEnd(t *testing.T) {
+func TestApproval_RequiresRegionAndExpiry(t *testing.T) {
 	b := testregion.NewShortHistory(t, "b")
 	for name, item := range map[string]grant.Item{
 		"no end":    {Owner: "a"},
@@ -114,7 +114,7 @@ func TestAnApprovalNeedsARegionAndAnEnd(t *testing.T) {
 func FuzzRequest(f *testing.F) {
 	origin := testregion.NewShortHistory(f, "a")
 	seal := origin.CertifiedDay(3)
-	b := newHolder(f, "b", origin.Machine)
+	b := newMirrorHolder(f, "b", origin.Machine)
 	approved := fsmtest.Key("approved")
 	b.approve(approved, "a")
 

@@ -12,67 +12,27 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/testhosts"
-	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// voterOfC is a voter in region c, with a mirror of b that has three seals.
-type voterOfC struct {
-	*Service
-
-	own    *testregion.Region
-	mirror *fsm.Machine
-	seals  []*checkpoint.Checkpoint
-}
-
-func newVoterOfC(t testing.TB) *voterOfC {
-	origin := testregion.NewShortHistory(t, "b")
-	v := &voterOfC{own: testregion.New(t, origin.Fed, "c"), mirror: origin.Machine}
-	for sessions := range 3 {
-		v.seals = append(v.seals, origin.CertifiedDay(1+sessions).Checkpoint())
-	}
-
-	v.Service = &Service{Region: "c", CosignKey: func() (pci.Signer, error) { return v.own.Fed.Cosign["c"], nil }}
-	v.Read = func(region string, read func(*fsm.View) error) error {
-		switch {
-		case region == "c":
-			return fsm.WithView(v.own.Machine, read)
-		case v.mirror == nil:
-			return fsm.ErrNoState
-		}
-		return fsm.WithView(v.mirror, read)
-	}
-	return v
-}
-
-// vote casts the region's first vote.
-func (v *voterOfC) vote(t testing.TB, point *checkpoint.Checkpoint) {
-	note, err := checkpoint.Sign(point, v.own.Fed.LogKeys["b"])
-	if err != nil {
-		t.Fatal(err)
-	}
-	v.own.Apply(fsm.EncodeVote("b", point.Document, note, nil))
-}
-
-// TestLiarsAndSilentVotersHideNoProof: the liar answers first, and the third voter never does.
-func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
+// TestService_ToleratesByzantineAndSilentVoters: the Byzantine voter responds first, and the third voter never does.
+func TestService_ToleratesByzantineAndSilentVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		honest := newVoterOfC(t)
+		honest := newTestVoter(t)
 		seals := honest.seals
 		honest.vote(t, seals[2])
 
 		nodes := testhosts.InMemory(t, 5, 0).Nodes
-		serve := func(n *testhosts.Node, delay time.Duration, answer func(context.Context, *request) (*response, error)) {
+		serve := func(n *testhosts.Node, delay time.Duration, handle func(context.Context, *request) (*response, error)) {
 			server := p2p.Serve(n.Host, n.Access, p2p.ProtocolMirror, p2p.Limits{},
 				func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 					select {
 					case <-time.After(delay):
 					case <-ctx.Done():
 					}
-					return answer(ctx, req)
+					return handle(ctx, req)
 				})
 			t.Cleanup(func() { _ = server.Close() })
 		}
@@ -83,25 +43,25 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 		serve(nodes[2], time.Second, honest.handleRequest)
 		serve(nodes[3], time.Hour, lie)
 
-		asker := &Service{Host: nodes[0].Host, Region: "a"}
-		asker.Read = func(string, func(*fsm.View) error) error { return fsm.ErrNoState }
-		asker.Voters = func() map[peer.ID][]string {
+		client := &Service{Host: nodes[0].Host, Region: "a"}
+		client.Read = func(string, func(*fsm.View) error) error { return fsm.ErrNoState }
+		client.Voters = func() map[peer.ID][]string {
 			return map[peer.ID][]string{nodes[1].ID(): {"b"}, nodes[2].ID(): {"c"}, nodes[3].ID(): {"d"}}
 		}
 
 		first, last := checkpoint.HeadOf(seals[0]), checkpoint.HeadOf(seals[2])
-		if proof, found := asker.Proof(t.Context(), "b", last, first); !found || !checkpoint.Consistent(first, last, proof) {
+		if proof, found := client.Proof(t.Context(), "b", last, first); !found || !checkpoint.Consistent(first, last, proof) {
 			t.Errorf("got the proof %v, found: %t; want that of the honest voter", proof, found)
 		}
 
 		first.Root[0]++
-		if proof, found := asker.Proof(t.Context(), "b", first, last); found {
+		if proof, found := client.Proof(t.Context(), "b", first, last); found {
 			t.Errorf("got the proof %v between two forks", proof)
 		}
 
 		var vouching []string
 		began := time.Now()
-		asker.Vouchers(t.Context(), 1, seals[1], func(voucher certificate.Voucher) bool {
+		client.Vouchers(t.Context(), 1, seals[1], func(voucher certificate.Voucher) bool {
 			vouching = append(vouching, voucher.Region)
 			return voucher.Basis == certificate.ActiveKeys
 		})
@@ -112,7 +72,7 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 }
 
 func FuzzAnswer(f *testing.F) {
-	service := newVoterOfC(f)
+	service := newTestVoter(f)
 	seals := service.seals
 	service.vote(f, seals[2])
 

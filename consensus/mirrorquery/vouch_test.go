@@ -2,12 +2,12 @@ package mirrorquery
 
 import (
 	"context"
-	"crypto/ed25519"
 	"fmt"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -15,37 +15,14 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-const noVoucher certificate.Basis = ""
-
-func (v *voterOfC) wantVoucher(t *testing.T, name string, point *checkpoint.Checkpoint, want certificate.Basis) {
-	t.Helper()
-	if got := v.basisUnder(t, v.own.Document(), point); got != want {
-		t.Errorf("%s: got a voucher with the basis %q, want %q", name, got, want)
-	}
-}
-
-func (v *voterOfC) basisUnder(t *testing.T, doc *federation.Document, point *checkpoint.Checkpoint) certificate.Basis {
-	t.Helper()
-	res, err := v.signVoucher(t.Context(), &request{Checkpoint: point.Body(), Version: doc.Version})
-	if err != nil {
-		return noVoucher
-	}
-
-	public := v.own.Fed.Cosign["c"].Public()
-	if !ed25519.Verify(public[:], certificate.VoucherText(doc, res.Basis, point), res.Signature) {
-		t.Errorf("the voucher is not valid under version %d", doc.Version)
-	}
-	return res.Basis
-}
-
 func withOtherState(point *checkpoint.Checkpoint) *checkpoint.Checkpoint {
 	other := *point
 	other.State[0]++
 	return &other
 }
 
-func TestAVoterVouchesOnlyForStatesOfItsRegion(t *testing.T) {
-	v := newVoterOfC(t)
+func TestVouch_CoversOnlyStatesThatRegionVerified(t *testing.T) {
+	v := newTestVoter(t)
 	own := v.own.CertifiedDay(1).Checkpoint()
 	v.own.AdoptNewKeys("d")
 	v.own.AdoptNewKeys("d")
@@ -65,8 +42,8 @@ func TestAVoterVouchesOnlyForStatesOfItsRegion(t *testing.T) {
 	v.wantVoucher(t, "an earlier seal", v.seals[0], noVoucher)
 }
 
-func TestVouchersExpireAfterTwoChangesOfKeys(t *testing.T) {
-	v := newVoterOfC(t)
+func TestVouch_ExpiresAfterTwoKeyChanges(t *testing.T) {
+	v := newTestVoter(t)
 	first := v.own.Document()
 	voted, imported := v.seals[0], v.seals[2]
 	verify := func(version, size int64) {
@@ -98,16 +75,16 @@ func TestVouchersExpireAfterTwoChangesOfKeys(t *testing.T) {
 	v.own.Adopt(func(d *federation.Document) { d.RemoveRegion("d") })
 	wantBoth("after two changes", noVoucher)
 
-	if got := v.basisUnder(t, first, imported); got != certificate.ActiveKeys {
+	if got := v.voucherBasisUnder(t, first, imported); got != certificate.ActiveKeys {
 		t.Errorf("a region with the first document got the basis %q, want %q", got, certificate.ActiveKeys)
 	}
-	if got := v.basisUnder(t, v.own.Fed.Next(fsmtest.OpenRegistration).Document, imported); got != noVoucher {
+	if got := v.voucherBasisUnder(t, v.own.Fed.Next(fsmtest.OpenRegistration).Document, imported); got != noVoucher {
 		t.Errorf("a region with an unknown document got the basis %q, want no voucher", got)
 	}
 }
 
-func TestASetAsideMirrorVouchesOnlyAfterAReadmission(t *testing.T) {
-	v := newVoterOfC(t)
+func TestVouch_UsesSetAsideMirrorOnlyAfterReadmission(t *testing.T) {
+	v := newTestVoter(t)
 	aside := v.mirror
 	v.mirror = nil
 	v.ReadAside = func(_ context.Context, _ string, read func(*fsm.View) error) error { return fsm.WithView(aside, read) }
@@ -131,4 +108,29 @@ func TestASetAsideMirrorVouchesOnlyAfterAReadmission(t *testing.T) {
 	v.own.Apply(fsm.EncodeTakeLocks(next.Document, nil))
 	v.vote(t, &next)
 	v.wantVoucher(t, "after a vote for the new generation", v.seals[1], noVoucher)
+}
+
+func TestVouch_RefusesUnknownCheckpoint(t *testing.T) {
+	v := newTestVoter(t)
+	for name, change := range map[string]func(*checkpoint.Checkpoint){
+		"an unlisted region":         func(c *checkpoint.Checkpoint) { c.Origin += "x" },
+		"a size after the last seal": func(c *checkpoint.Checkpoint) { c.Size += 100 },
+		// This equals the confirmed state of a region whose operators have confirmed nothing.
+		"the zero state": func(c *checkpoint.Checkpoint) { *c = checkpoint.Checkpoint{Origin: c.Origin} },
+	} {
+		point := *v.seals[0]
+		change(&point)
+		if version, err := v.verifiedVersion(t.Context(), &point); version != 0 || err != nil {
+			t.Errorf("%s is verified under version %d (%v), want 0 and no error", name, version, err)
+		}
+	}
+}
+
+func TestVouch_RefusesWithDamagedRecord(t *testing.T) {
+	v := newTestVoter(t)
+	confirmedStateOfB := []byte("cb")
+	if err := v.own.Store.Commit([]store.Write{{Key: confirmedStateOfB, Value: []byte{0xff}}}); err != nil {
+		t.Fatal(err)
+	}
+	v.wantVoucher(t, "a seal of the mirror", v.seals[0], noVoucher)
 }

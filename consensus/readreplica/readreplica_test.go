@@ -36,8 +36,8 @@ func (s *fakeState) Close() error {
 	return nil
 }
 
-// certifiedRegion returns a region in which an agent has opened a session, and the certificate of that.
-func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewCertificate) {
+// newCertifiedRegion returns a region in which an agent has opened a session, and the certificate of that.
+func newCertifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewCertificate) {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	r.Session(agent, "s")
@@ -46,41 +46,41 @@ func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewC
 	return &fakeState{Machine: r.Machine}, func() attest.NewCertificate { return cert }
 }
 
-// TestCertificateForAMemberThatEnds: gossip may bring a certificate while a member becomes a voter and closes its
-// state.
-func TestCertificateForAMemberThatEnds(t *testing.T) {
-	state, newest := certifiedRegion(t, "alice")
-	r := &followedState{State: state, latestCertificate: newest}
-	if err := r.recordCertificate(newest()); err != nil || state.certified != 1 {
+// TestReplica_IgnoresCertificateAfterClose: gossip may bring a certificate while a read replica becomes a voter and
+// closes its state.
+func TestReplica_IgnoresCertificateAfterClose(t *testing.T) {
+	state, latestCertificate := newCertifiedRegion(t, "alice")
+	r := &followedState{State: state, latestCertificate: latestCertificate}
+	if err := r.recordCertificate(latestCertificate()); err != nil || state.certified != 1 {
 		t.Fatalf("%d certificates were recorded, want 1: %v", state.certified, err)
 	}
 	if err := r.close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.recordCertificate(newest()); err != nil {
+	if err := r.recordCertificate(latestCertificate()); err != nil {
 		t.Errorf("a certificate after the state was closed: %v, want that it is ignored", err)
 	}
 }
 
-// TestOnlyTheLastCopyIsKept: a certificate or a read shows that the ledger differs from the region's.
-func TestOnlyTheLastCopyIsKept(t *testing.T) {
-	state, _ := certifiedRegion(t, "alice")
-	_, ofAnotherLedger := certifiedRegion(t, "bob")
+// TestReplica_RebuildsOnForkUnlessLastCopy: a certificate or a read shows that the ledger differs from the region's.
+func TestReplica_RebuildsOnForkUnlessLastCopy(t *testing.T) {
+	state, _ := newCertifiedRegion(t, "alice")
+	_, ofAnotherLedger := newCertifiedRegion(t, "bob")
 	for name, detect := range map[string]func(*Replica) error{
-		"certificate": func(m *Replica) error { return m.RecordCertificate(ofAnotherLedger()) },
-		"read":        func(m *Replica) error { m.Rebuild(errors.New("another root")); return nil },
+		"certificate": func(replica *Replica) error { return replica.RecordCertificate(ofAnotherLedger()) },
+		"read":        func(replica *Replica) error { replica.Rebuild(errors.New("another root")); return nil },
 	} {
 		for _, lastCopy := range []bool{false, true} {
 			var cause error
-			var m Replica
-			m.current.Store(&followedState{
+			var replica Replica
+			replica.current.Store(&followedState{
 				State:             state,
 				latestCertificate: ofAnotherLedger,
 				isLastCopy:        lastCopy,
 				stopFollowing:     func(err error) { cause = err },
 			})
 
-			if err := detect(&m); err != nil || errors.Is(cause, follow.ErrForked) == lastCopy {
+			if err := detect(&replica); err != nil || errors.Is(cause, follow.ErrForked) == lastCopy {
 				t.Errorf("%s, last copy %v: following ended with %v, and the call with %v; want ErrForked unless it is the last copy",
 					name, lastCopy, cause, err)
 			}
@@ -88,15 +88,15 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 	}
 }
 
-// TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start
-// together could follow each other in a circle.
-func TestAStartingNodeKnowsNothing(t *testing.T) {
+// TestReplica_ReportsMaximumAgeBeforeOpen: a starting node must not claim to be up to date. Otherwise, read replicas
+// that start together could follow each other in a circle.
+func TestReplica_ReportsMaximumAgeBeforeOpen(t *testing.T) {
 	if age := new(Replica).Age(); age < 24*time.Hour {
 		t.Errorf("it says that it knew all %v ago", age)
 	}
 }
 
-func TestRebuildsBackOff(t *testing.T) {
+func TestRebuildBackoff_DoublesAndResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b rebuildBackoff
 		rebuild := func(minutes int) {
@@ -119,25 +119,25 @@ func TestRebuildsBackOff(t *testing.T) {
 	})
 }
 
-func TestAReplicaReportsEntriesThatItsRegionHasLost(t *testing.T) {
-	own, certificate := certifiedRegion(t, "alice")
-	other, _ := certifiedRegion(t, "bob")
+func TestReplica_ReportsEntriesLostByRegion(t *testing.T) {
+	own, certificate := newCertifiedRegion(t, "alice")
+	other, _ := newCertifiedRegion(t, "bob")
 	if _, err := own.ApplyCertificate(certificate().Note); err != nil {
 		t.Fatal(err)
 	}
 
-	var m Replica
-	m.cfg.Follow = follow.Config{OnAdvance: func(int64, bool) {}, Logger: slog.New(slog.DiscardHandler)}
-	m.cfg.Remove = func() error { return nil }
+	var replica Replica
+	replica.cfg.Follow = follow.Config{OnAdvance: func(int64, bool) {}, Logger: slog.New(slog.DiscardHandler)}
+	replica.cfg.Remove = func() error { return nil }
 
 	for _, region := range []*fakeState{other, own} {
-		m.cfg.RegionPrefix = func(_ context.Context, size int64) (readindex.Prefix, error) {
+		replica.cfg.RegionPrefix = func(_ context.Context, size int64) (readindex.Prefix, error) {
 			return fsm.Query(region, func(v *fsm.View) (readindex.Prefix, error) { return readindex.PrefixOf(v, size) })
 		}
 
-		_, err := m.discardState(t.Context(), &followedState{State: own})
-		if want := region == other; err != nil || m.HasLostEntries() != want {
-			t.Errorf("HasLostEntries() = %v (%v), want %v", m.HasLostEntries(), err, want)
+		_, err := replica.discardState(t.Context(), &followedState{State: own})
+		if want := region == other; err != nil || replica.HasLostEntries() != want {
+			t.Errorf("HasLostEntries() = %v (%v), want %v", replica.HasLostEntries(), err, want)
 		}
 	}
 }

@@ -25,11 +25,11 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestLitewitnessCosigns: torchwood's litewitness, an independent witness, cosigns a region's certificates while the
-// ledger grows.
+// TestClient_InteroperatesWithLitewitness: torchwood's litewitness, an independent witness, cosigns a region's
+// certificates while the ledger grows.
 //
 // testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of fsmtest.
-func TestLitewitnessCosigns(t *testing.T) {
+func TestClient_InteroperatesWithLitewitness(t *testing.T) {
 	check.Nightly(t)
 
 	dir, err := os.MkdirTemp("", "litewitness") //nolint:usetesting // a socket's path must be short
@@ -92,7 +92,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
-		seal := certified(t, r)
+		seal := certifyNextSeal(t, r)
 		if err := proc.Poll(ctx, "for a cosignature", func(ctx context.Context) error {
 			if err := w.requestCosignature(ctx, w.witnesses[0]); err != nil {
 				return err

@@ -30,7 +30,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only
+// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the latest tree of one log and cosigns only
 // extensions of it.
 type fakeWitness struct {
 	log    note.Verifier
@@ -39,7 +39,7 @@ type fakeWitness struct {
 	mu       sync.Mutex
 	tree     tlog.Tree
 	requests int
-	answer   func(w http.ResponseWriter) bool // answers instead, if it returns true
+	override func(w http.ResponseWriter) bool // responds instead, if it returns true
 }
 
 func newFakeWitness(t *testing.T, fed *fsmtest.Federation) *fakeWitness {
@@ -58,7 +58,7 @@ func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 
 	s.requests++
-	if s.answer != nil && s.answer(w) {
+	if s.override != nil && s.override(w) {
 		return
 	}
 
@@ -108,8 +108,8 @@ func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(cosigned[len(n.Text)+1:])
 }
 
-// watched returns a region with a witness.
-func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
+// newWitnessedRegion returns a region with a witness.
+func newWitnessedRegion(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	s := newFakeWitness(t, r.Fed)
@@ -122,8 +122,8 @@ func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
 	return r, s, w
 }
 
-// certified makes the region certify one more seal.
-func certified(t *testing.T, r *testregion.Region) *entry.Seal {
+// certifyNextSeal makes the region certify one more seal.
+func certifyNextSeal(t *testing.T, r *testregion.Region) *entry.Seal {
 	t.Helper()
 	seal := r.Seal()
 	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))); !res.Attested.Accepted() {
@@ -132,10 +132,10 @@ func certified(t *testing.T, r *testregion.Region) *entry.Seal {
 	return seal
 }
 
-// TestWitnessCosigns: the witness gets each new certificate once, with a proof, and its signature is served with the
-// certificate.
-func TestWitnessCosigns(t *testing.T) {
-	r, s, w := watched(t)
+// TestClient_SendsEachCertificateOnce: the witness gets each new certificate once, with a proof, and its signature is
+// served with the certificate.
+func TestClient_SendsEachCertificateOnce(t *testing.T) {
+	r, s, w := newWitnessedRegion(t)
 	x := w.witnesses[0]
 	if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != 0 {
 		t.Fatalf("without a certificate: %d requests: %v", s.requests, err)
@@ -143,7 +143,7 @@ func TestWitnessCosigns(t *testing.T) {
 
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
-		seal := certified(t, r)
+		seal := certifyNextSeal(t, r)
 		for range 2 {
 			if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v",
@@ -161,18 +161,18 @@ func TestWitnessCosigns(t *testing.T) {
 	}
 }
 
-// TestWitnessKnowsOtherSize: if the witness has another size than this node expects, the node asks again with that
-// size.
-func TestWitnessKnowsOtherSize(t *testing.T) {
-	r, s, w := watched(t)
+// TestClient_RetriesWithSizeOfWitness: if the witness has another size than this node expects, the node asks again with
+// that size.
+func TestClient_RetriesWithSizeOfWitness(t *testing.T) {
+	r, s, w := newWitnessedRegion(t)
 	r.Session("alice", "s1")
-	certified(t, r)
+	certifyNextSeal(t, r)
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil {
 		t.Fatal(err)
 	}
 
 	r.Session("bob", "s2")
-	seal := certified(t, r)
+	seal := certifyNextSeal(t, r)
 	w.witnesses[0].knownSize, w.witnesses[0].cosignedBody = 0, "" // a restarted node does not know the size
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
 		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, seal.Size, err)
@@ -185,12 +185,12 @@ func TestWitnessKnowsOtherSize(t *testing.T) {
 	}
 }
 
-// TestWitnessFails: invalid signatures of a witness are never served.
-func TestWitnessFails(t *testing.T) {
-	r, s, w := watched(t)
+// TestClient_RejectsBadResponses: invalid signatures of a witness are never served.
+func TestClient_RejectsBadResponses(t *testing.T) {
+	r, s, w := newWitnessedRegion(t)
 	r.Session("alice", "s1")
-	seal := certified(t, r)
-	says := func(status int, text string) func(http.ResponseWriter) bool {
+	seal := certifyNextSeal(t, r)
+	respondWith := func(status int, text string) func(http.ResponseWriter) bool {
 		return func(w http.ResponseWriter) bool {
 			w.WriteHeader(status)
 			_, _ = io.WriteString(w, text)
@@ -207,21 +207,21 @@ func TestWitnessFails(t *testing.T) {
 		answer func(http.ResponseWriter) bool
 		want   string
 	}{
-		"unknown log":  {says(404, "unknown"), "does not recognize the log"},
-		"unknown key":  {says(403, ""), "rejected the log key"},
-		"no extension": {says(422, ""), "do not extend"},
-		"broken":       {says(500, "oops"), `returned status 500: "oops"`},
+		"unknown log":  {respondWith(404, "unknown"), "does not recognize the log"},
+		"unknown key":  {respondWith(403, ""), "rejected the log key"},
+		"no extension": {respondWith(422, ""), "do not extend"},
+		"broken":       {respondWith(500, "oops"), `returned status 500: "oops"`},
 		"a redirect": {
 			func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true },
 			"returned status 302",
 		},
-		"a size of nothing":   {says(409, "soon"), "without its tree size"},
-		"a negative size":     {says(409, "-1"), "without its tree size"},
-		"nothing":             {says(200, ""), "invalid external witness signature"},
-		"garbage":             {says(200, strings.Repeat("x", 1<<20)), "invalid external witness signature"},
-		"another's signature": {says(200, string(other)), "invalid external witness signature"},
+		"a size of nothing":   {respondWith(409, "soon"), "without its tree size"},
+		"a negative size":     {respondWith(409, "-1"), "without its tree size"},
+		"nothing":             {respondWith(200, ""), "invalid external witness signature"},
+		"garbage":             {respondWith(200, strings.Repeat("x", 1<<20)), "invalid external witness signature"},
+		"another's signature": {respondWith(200, string(other)), "invalid external witness signature"},
 	} {
-		s.answer = tt.answer
+		s.override = tt.answer
 		w.witnesses[0].knownSize = 0
 		if err := w.requestCosignature(t.Context(), w.witnesses[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: error %v, want %q", name, err, tt.want)
@@ -231,30 +231,30 @@ func TestWitnessFails(t *testing.T) {
 		}
 	}
 
-	s.answer, w.witnesses[0].knownSize = nil, 0
+	s.override, w.witnesses[0].knownSize = nil, 0
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterward: %v", err)
 	}
 }
 
-// RoundTrip answers without a connection, so that virtual time can pass.
+// RoundTrip responds without a connection, so that virtual time can pass.
 func (s *fakeWitness) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
 	return w.Result(), nil
 }
 
-// TestWitnessComesBack: a witness that is down is asked once a minute and causes one warning. When it is back, it
-// cosigns.
-func TestWitnessComesBack(t *testing.T) {
-	r, s, w := watched(t)
+// TestClient_BacksOffUntilWitnessReturns: a witness that is down is asked once a minute and causes one warning. When it
+// is back, it cosigns.
+func TestClient_BacksOffUntilWitnessReturns(t *testing.T) {
+	r, s, w := newWitnessedRegion(t)
 	r.Session("alice", "s1")
-	seal := certified(t, r)
+	seal := certifyNextSeal(t, r)
 	var log strings.Builder
 	w.http.Transport, w.log = s, slog.New(slog.NewTextHandler(&log, nil))
 	synctest.Test(t, func(t *testing.T) {
 		back := time.Now().Add(time.Hour)
-		s.answer = func(w http.ResponseWriter) bool {
+		s.override = func(w http.ResponseWriter) bool {
 			down := time.Now().Before(back)
 			if down {
 				w.WriteHeader(http.StatusBadGateway)
@@ -273,7 +273,7 @@ func TestWitnessComesBack(t *testing.T) {
 	}
 }
 
-func TestWitnessConfig(t *testing.T) {
+func TestNewClient_ValidatesConfig(t *testing.T) {
 	key := newFakeWitness(t, fsmtest.New(4, 1)).signer.Verifier().String()
 	for name, tt := range map[string]struct {
 		list []Config
@@ -286,8 +286,8 @@ func TestWitnessConfig(t *testing.T) {
 		"no URL":         {[]Config{{key, ""}}, false},
 		"another scheme": {[]Config{{key, "file:///etc/passwd"}}, false},
 		"a query":        {[]Config{{key, "https://witness.example/?a=b"}}, false},
-		"as many":        {many(key, Max), true},
-		"too many":       {many(key, Max+1), false},
+		"as many":        {repeatConfig(key, Max), true},
+		"too many":       {repeatConfig(key, Max+1), false},
 	} {
 		if _, err := NewClient(tt.list, nil, nil); (err == nil) != tt.ok {
 			t.Errorf("%s: error %v", name, err)
@@ -295,27 +295,29 @@ func TestWitnessConfig(t *testing.T) {
 	}
 }
 
-func many(key string, count int) (list []Config) {
+func repeatConfig(key string, count int) (list []Config) {
 	for range count {
 		list = append(list, Config{key, "https://witness.example"})
 	}
 	return list
 }
 
-// TestWitnessAfterARestore: the witness has cosigned more entries of the lost generation than the ledger has now.
-func TestWitnessAfterARestore(t *testing.T) {
-	r, _, w := watched(t)
+// TestClient_StartsOverForNewGeneration: the witness has cosigned more entries of the lost generation than the ledger
+// has now.
+func TestClient_StartsOverForNewGeneration(t *testing.T) {
+	r, _, w := newWitnessedRegion(t)
 	x := w.witnesses[0]
 	x.origin, x.knownSize = "test/a/2", 1000
-	seal := certified(t, r)
+	seal := certifyNextSeal(t, r)
 	if err := w.requestCosignature(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("the witness has not cosigned the new generation: %v", err)
 	}
 }
 
-// TestWitnessBehindTheHashes: this node cannot help the witness, but notices when a node with an archive has done so.
-func TestWitnessBehindTheHashes(t *testing.T) {
-	_, s, w := watched(t)
+// TestClient_RecoversFromPrunedWitnessSize: this node cannot help the witness, but notices when a node with an archive
+// has done so.
+func TestClient_RecoversFromPrunedWitnessSize(t *testing.T) {
+	_, s, w := newWitnessedRegion(t)
 	r := testregion.NewShortHistory(t, "a")
 	w.state = r.Machine
 	r.CertifiedDay(2)

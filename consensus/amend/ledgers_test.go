@@ -1,6 +1,7 @@
 package amend_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -8,37 +9,12 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// importMirrors gives region a imported mirrors of all other regions. They are unverified until verify is called.
-func (c *cluster) importMirrors() (verify func()) {
-	ledgers := map[string]*fsm.Machine{"a": c.regions["a"].Machine}
-	others := c.fed.Document.RegionNames()[1:]
-	for _, name := range others {
-		origin := c.regions[name]
-		seal := origin.Seal()
-		origin.Apply(fsm.EncodeCertify(seal.Number, testregion.Certify(c.t, c.fed, seal.Checkpoint())))
-		ledgers[name] = testregion.Imported(c.t, name, origin.Machine)
-	}
-
-	c.regions["a"].offline = false
-	c.regions["a"].driver.Ledgers.Read = func(region string, read func(*fsm.View) error) error {
-		return fsm.WithView(ledgers[region], read)
-	}
-
-	return func() {
-		for _, name := range others {
-			if err := ledgers[name].RecordVerification(fsm.Verification{Version: c.fed.Document.Version}); err != nil {
-				c.t.Fatal(err)
-			}
-		}
-	}
-}
-
-func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
+func TestLedgers_IgnoreReportsInUnverifiedMirror(t *testing.T) {
 	for name, begin := range map[string]func(*testing.T) *cluster{
 		"by its report": func(t *testing.T) *cluster {
 			c := newCluster(t, 4)
 			c.regions["a"].offline = true
-			c.change(fsmtest.Stricter)
+			c.changeDocument(fsmtest.Stricter)
 			return c
 		},
 		"by its genesis": func(t *testing.T) *cluster {
@@ -69,7 +45,7 @@ func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
 	}
 }
 
-func TestAnUnverifiedMirrorApprovesNoDocument(t *testing.T) {
+func TestLedgers_IgnoreUnverifiedApprovalsOfDocument(t *testing.T) {
 	c := newCluster(t, 4)
 	c.approve(fsmtest.Stricter)
 	verify := c.importMirrors()
@@ -88,11 +64,11 @@ func TestAnUnverifiedMirrorApprovesNoDocument(t *testing.T) {
 }
 
 // Region a has the true version 2. Former voters of all other regions serve it forged ledgers.
-func TestAForgedLedgerEndsNoHandover(t *testing.T) {
+func TestLedgers_IgnoreReportsInForgedMirror(t *testing.T) {
 	for name, forge := range map[string]func(*testing.T, *fsmtest.Federation, string) *fsm.Machine{
 		"with another version 2": func(t *testing.T, _ *fsmtest.Federation, region string) *fsm.Machine {
 			forged := newCluster(t, 4)
-			forged.change(fsmtest.OpenRegistration)
+			forged.changeDocument(fsmtest.OpenRegistration)
 			return forged.regions[region].Machine
 		},
 		"that begins with version 2": func(t *testing.T, active *fsmtest.Federation, region string) *fsm.Machine {
@@ -119,5 +95,23 @@ func TestAForgedLedgerEndsNoHandover(t *testing.T) {
 					taken, err, a.commands)
 			}
 		})
+	}
+}
+
+// TestLedgers_DistinguishUnreadableStateFromMissingDocument: the HTTP API responds with 404 for [fsm.ErrNotFound], and
+// a client would stop asking.
+func TestLedgers_DistinguishUnreadableStateFromMissingDocument(t *testing.T) {
+	c := newCluster(t, 2)
+	ledgers := c.regions["a"].driver.Ledgers
+	if _, err := ledgers.DocumentText([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("an unknown document: %v, want %v", err, fsm.ErrNotFound)
+	}
+
+	c.noMirror[[2]string{"a", "a"}] = true
+	if _, err := ledgers.DocumentText([32]byte{1}); err == nil || errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("with a state that cannot be read: %v, want the error of the read", err)
+	}
+	if text, err := ledgers.DocumentText(c.fed.Document.Digest()); err != nil || len(text) == 0 {
+		t.Errorf("a document that a mirror has: %d bytes, %v", len(text), err)
 	}
 }

@@ -2,6 +2,7 @@ package mirrorfetch
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math"
 	"slices"
@@ -17,11 +18,13 @@ import (
 	"github.com/bizra/bizra/consensus/mirrorquery"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sim/memnet"
@@ -31,20 +34,20 @@ import (
 
 const testWait = 10 * time.Minute
 
-// disaster is a federation of four regions, of which a has lost its disks.
-type disaster struct {
+// recoveryFixture is a federation of four regions, of which a has lost its disks.
+type recoveryFixture struct {
 	t      *testing.T
 	net    *memnet.Network
 	origin *testregion.Region // as it was; it is also the mirror in each other region
-	others map[string]*holder
+	others map[string]*mirrorHolder
 
 	key     *pci.PrivateKey
 	host    host.Host
 	machine *fsm.Machine // of the recovery; nil before backUp
 }
 
-// holder is the voter of another region.
-type holder struct {
+// mirrorHolder is the voter of another region, with a mirror of a.
+type mirrorHolder struct {
 	*testregion.Region
 	server    *Server
 	host      host.Host
@@ -52,25 +55,26 @@ type holder struct {
 	snapshots *snapshot.Dir
 	operator  *fsmtest.Sender
 
-	mu       sync.Mutex // guards the fields below
-	lie      func(ctx context.Context, req *request, res *response)
-	requests int // for an approval
+	mu               sync.Mutex // guards the fields below
+	tamper           func(ctx context.Context, req *request, res *response)
+	approvalRequests int // for an approval
 }
 
-func inDisaster(t *testing.T, test func(t *testing.T, d *disaster)) {
+// runRecovery runs a test in virtual time, with a running server in each of the regions b, c and d.
+func runRecovery(t *testing.T, test func(t *testing.T, d *recoveryFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		d := &disaster{
+		d := &recoveryFixture{
 			t:      t,
 			net:    memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }}),
 			origin: testregion.NewShortHistory(t, "a"),
-			others: map[string]*holder{},
+			others: map[string]*mirrorHolder{},
 			key:    fsmtest.Key("recovery"),
 		}
 		d.host = d.newHost(d.key)
 
 		for _, name := range []string{"b", "c", "d"} {
-			h := newHolder(t, name, d.origin.Machine)
+			h := newMirrorHolder(t, name, d.origin.Machine)
 			d.others[name] = h
 			d.serve(h, h.Fed.Nodes[name][0])
 		}
@@ -78,8 +82,8 @@ func inDisaster(t *testing.T, test func(t *testing.T, d *disaster)) {
 	})
 }
 
-func newHolder(t testing.TB, name string, mirror *fsm.Machine) *holder {
-	h := &holder{Region: testregion.NewShortHistory(t, name), mirror: mirror, snapshots: snapshot.NewDir(t.TempDir())}
+func newMirrorHolder(t testing.TB, name string, mirror *fsm.Machine) *mirrorHolder {
+	h := &mirrorHolder{Region: testregion.NewShortHistory(t, name), mirror: mirror, snapshots: snapshot.NewDir(t.TempDir())}
 	h.operator = h.Fed.Operator(name, h.Now)
 	read := func(region string, read func(*fsm.View) error) error {
 		if region == name {
@@ -105,28 +109,28 @@ func newHolder(t testing.TB, name string, mirror *fsm.Machine) *holder {
 		OnRequest: func(string, federation.Key) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			h.requests++
+			h.approvalRequests++
 		},
 	}
 	return h
 }
 
-func (d *disaster) newHost(key *pci.PrivateKey) host.Host {
+func (d *recoveryFixture) newHost(key *pci.PrivateKey) host.Host {
 	h, err := d.net.NewHost(p2p.HostKey(key))
 	check.NoError(d.t, err)
 	d.t.Cleanup(func() { _ = h.Close() })
 	return h
 }
 
-// serve starts the server of a holder, whose responses its lie may change.
-func (d *disaster) serve(h *holder, key *pci.PrivateKey) {
+// serve starts the server of h on a new host with this key. h.tamper, if set, may change its responses.
+func (d *recoveryFixture) serve(h *mirrorHolder, key *pci.PrivateKey) {
 	h.host = d.newHost(key)
 	d.host.Peerstore().AddAddrs(h.host.ID(), h.host.Addrs(), peerstore.PermanentAddrTTL)
 
 	handle := func(ctx context.Context, from peer.ID, req *request) (*response, error) {
 		res, err := h.server.handleRequest(ctx, from, req)
-		if err == nil && h.lie != nil {
-			h.lie(ctx, req, res)
+		if err == nil && h.tamper != nil {
+			h.tamper(ctx, req, res)
 		}
 		return res, err
 	}
@@ -140,31 +144,31 @@ func (d *disaster) serve(h *holder, key *pci.PrivateKey) {
 }
 
 // approve lets a key read the mirror of an origin.
-func (h *holder) approve(key *pci.PrivateKey, origin string) {
+func (h *mirrorHolder) approve(key *pci.PrivateKey, origin string) {
 	item := grant.Item{
 		Name: "recovery", Role: grant.Recovery, Key: key.Public(), Owner: origin, ValidMillis: grant.RecoveryMillis,
 	}
-	h.operate(action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(h.Document(), h.Name))
+	h.submitAsOperator(action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(h.Document(), h.Name))
 }
 
-func (h *holder) revoke(key *pci.PrivateKey) {
-	h.operate(action.AccessRevoke, grant.RevokeData(h.Document(), h.Name, grant.Ref{Name: "recovery", Key: key.Public()}))
+func (h *mirrorHolder) revoke(key *pci.PrivateKey) {
+	h.submitAsOperator(action.AccessRevoke, grant.RevokeData(h.Document(), h.Name, grant.Ref{Name: "recovery", Key: key.Public()}))
 }
 
-func (h *holder) operate(name string, data map[string]any) {
+func (h *mirrorHolder) submitAsOperator(name string, data map[string]any) {
 	h.operator.NowMillis = h.Now
 	h.operator.Follow(h.Document())
 	h.Accept(h.operator.Sign(name, data, ""))
 }
 
-func (h *holder) requested() int {
+func (h *mirrorHolder) countApprovalRequests() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.requests
+	return h.approvalRequests
 }
 
 // copyOfOrigin returns a replica of the origin's present ledger, with its latest certificate.
-func (d *disaster) copyOfOrigin() *fsm.Machine {
+func (d *recoveryFixture) copyOfOrigin() *fsm.Machine {
 	view := d.origin.View()
 	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{
 		Region: "a",
@@ -185,15 +189,15 @@ func (d *disaster) copyOfOrigin() *fsm.Machine {
 	return machine
 }
 
-func (d *disaster) appendUncertified() {
+func (d *recoveryFixture) appendUncertified() {
 	agent := d.origin.Fed.Agent("late", d.origin.Now)
 	d.origin.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "late"}, ""))
 }
 
 // backUp gives the recovery the origin's present ledger.
-func (d *disaster) backUp() { d.machine = d.copyOfOrigin() }
+func (d *recoveryFixture) backUp() { d.machine = d.copyOfOrigin() }
 
-func (d *disaster) config() Config {
+func (d *recoveryFixture) config() Config {
 	trusted := d.machine.ActiveDocument()
 	credential, err := Sign(trusted, "a", d.key.Public(), d.origin.Fed.Operators["a"])
 	check.NoError(d.t, err)
@@ -221,7 +225,7 @@ func (d *disaster) config() Config {
 	}
 }
 
-func (d *disaster) fetch(cfg Config) (_ Result, took time.Duration) {
+func (d *recoveryFixture) fetch(cfg Config) (_ Result, took time.Duration) {
 	d.t.Helper()
 	began := time.Now()
 	result, err := Fetch(d.t.Context(), cfg)
@@ -230,7 +234,7 @@ func (d *disaster) fetch(cfg Config) (_ Result, took time.Duration) {
 }
 
 // wantRecovered checks that the recovery has the origin's latest certificate, with exactly its entries.
-func (d *disaster) wantRecovered(result Result) {
+func (d *recoveryFixture) wantRecovered(result Result) {
 	d.t.Helper()
 	want, _, err := d.origin.View().LatestCertificate()
 	check.NoError(d.t, err)
@@ -247,4 +251,34 @@ func (d *disaster) wantRecovered(result Result) {
 
 func (r *Result) stateOf(name string) State {
 	return r.Regions[slices.IndexFunc(r.Regions, func(region Region) bool { return region.Name == name })].State
+}
+
+func changeRules(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ }
+
+func addressOf(fed *fsmtest.Federation, region string) string {
+	key := fed.Nodes[region][0].Public()
+	return fmt.Sprintf("%s/p2p/%v", memnet.Address(key[:]), p2p.PeerID(key))
+}
+
+// growAndPrune lets days pass, and prunes the origin's ledger so that it begins after the backup. The regions b and d
+// get a snapshot, and c keeps a complete copy.
+func (d *recoveryFixture) growAndPrune(days int) {
+	d.origin.CertifiedDay(ledger.TileWidth)
+	for range days {
+		d.origin.CertifiedDay(1)
+	}
+	d.others["c"].mirror = d.copyOfOrigin()
+
+	for _, name := range []string{"b", "d"} {
+		_, err := d.others[name].snapshots.Update(d.t.Context(), d.origin.Machine)
+		check.NoError(d.t, err)
+	}
+	check.NoError(d.t, d.origin.Machine.Prune(d.t.Context(), ledger.TileWidth))
+}
+
+// catchUpMirror brings a copy of the origin to a later certified seal.
+func (d *recoveryFixture) catchUpMirror(mirror *fsm.Machine, seal *entry.Seal) {
+	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), seal.Size, math.MaxInt)
+	check.NoError(d.t, err, mirror.ApplyEntries(entries))
+	check.NoError(d.t, (&fetcher{machine: mirror}).recordCertificate(seal.Checkpoint(), d.origin.Certify(seal)))
 }
