@@ -203,22 +203,22 @@ func (c AccessConfig) withDefaults() AccessConfig {
 // Access decides who may use which protocol with this node. It uses the federation document, the Raft configuration and
 // the ledgers. Its methods are safe for concurrent use.
 type Access struct {
-	cfg    AccessConfig
-	rules  []Rule
-	home   []string                  // this region
-	listed atomic.Pointer[Directory] // nil before the first document
+	cfg          AccessConfig
+	rules        []Rule
+	localRegions []string                  // this region
+	directory    atomic.Pointer[Directory] // nil before the first document
 
-	admitting sync.Mutex // held from reading the ledger until storing the result; before mu
+	replicaLookupMu sync.Mutex // held from reading the ledger until storing the result; before mu
 
-	mu         sync.Mutex
-	admitted   map[peer.ID]time.Time // remembered read replicas, with their ends; at most AdmissionsMax
-	admissions uint64                // counts the changes of admitted
-	own        *ownRegion            // cache; nil before the first use
+	mu                  sync.Mutex
+	replicaCache        map[peer.ID]time.Time // remembered read replicas, with their ends; at most AdmissionsMax
+	replicaCacheVersion uint64                // counts the changes of admitted
+	nodesCache          *regionNodes          // cache; nil before the first use
 
 	introduced lru.Cache[peer.ID, struct{}] // unauthorized peers that have shown what they know; see [Known]
 
-	changes map[string]VoterChanges // by region; under mu
-	refused refusalLog
+	voterChanges map[string]VoterChanges // by region; under mu
+	refusals     refusalLog
 }
 
 // NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft
@@ -226,11 +226,11 @@ type Access struct {
 func NewAccess(cfg AccessConfig) *Access {
 	introduced := lru.New[peer.ID, struct{}](introducedMax)
 	return &Access{
-		cfg:        cfg.withDefaults(),
-		rules:      Rules(),
-		home:       []string{cfg.Region},
-		admitted:   make(map[peer.ID]time.Time),
-		introduced: introduced,
+		cfg:          cfg.withDefaults(),
+		rules:        Rules(),
+		localRegions: []string{cfg.Region},
+		replicaCache: make(map[peer.ID]time.Time),
+		introduced:   introduced,
 	}
 }
 
@@ -244,42 +244,42 @@ func (a *Access) SetDocument(d *federation.Document) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.listed.Store(a.directory(d))
+	a.directory.Store(a.buildDirectory(d))
 	return nil
 }
 
 // Document returns the current document, or nil.
 func (a *Access) Document() *federation.Document {
-	if l := a.listed.Load(); l != nil {
-		return l.document
+	if directory := a.directory.Load(); directory != nil {
+		return directory.document
 	}
 	return nil
 }
 
 // Role returns the current role of a peer.
 func (a *Access) Role(id peer.ID) Role {
-	listed := a.listed.Load()
+	directory := a.directory.Load()
 
-	raft, known := a.cfg.Raft()
-	if role := a.roleOf(id, listed, raft, known); role != Unauthorized {
+	raft, hasRaft := a.cfg.Raft()
+	if role := a.configuredRole(id, directory, raft, hasRaft); role != Unauthorized {
 		return role
 	}
 
 	// A region retires a key only for itself. If another region lists it, it is still a voter there.
-	if listed.retiredBy(id, a.cfg.Region) && len(a.claims(id)) == 0 {
+	if directory.isRetiredBy(id, a.cfg.Region) && len(a.claimingRegions(id)) == 0 {
 		return Unauthorized
 	}
 
-	if a.remembers(id) {
+	if a.isCachedReplica(id) {
 		return ReadReplica
 	}
-	if len(a.claims(id)) > 0 {
+	if len(a.claimingRegions(id)) > 0 {
 		return Foreign
 	}
 	if _, err := a.cfg.ReadReplica(id); err == nil {
 		// A voter checks the heartbeats of all read replicas, also of those that are connected to other voters.
 		if !a.cfg.NoRaft() {
-			_ = a.admit(id) // it has just been a read replica
+			_ = a.refreshReplica(id) // it has just been a read replica
 		}
 		return ReadReplica
 	}
@@ -315,52 +315,52 @@ func (a *Access) RegionOf(p peer.ID) string { return a.Place(p).Region() }
 // Place returns the role and the regions of a peer. Only voters of other regions can have several regions; see
 // [ForeignVoter].
 func (a *Access) Place(p peer.ID) Place {
-	at := Place{Role: a.Role(p)}
-	switch at.Role {
+	place := Place{Role: a.Role(p)}
+	switch place.Role {
 	case ReadReplica, Voter:
-		at.Regions = a.home
+		place.Regions = a.localRegions
 	case Foreign:
-		if l := a.listed.Load(); l != nil {
-			at.Regions = l.roles[p].regions
+		if directory := a.directory.Load(); directory != nil {
+			place.Regions = directory.peers[p].regions
 		}
-		for _, region := range a.claims(p) {
-			if !at.Of(region) {
-				at.Regions = append(slices.Clip(at.Regions), region)
+		for _, region := range a.claimingRegions(p) {
+			if !place.Of(region) {
+				place.Regions = append(slices.Clip(place.Regions), region)
 			}
 		}
 	}
 
-	return at
+	return place
 }
 
 // Allow returns nil if the peer may open a stream of the protocol, or keep using one. Otherwise the error wraps
 // [ErrRefused] and the reason. Refusals are logged at most once a minute for each peer. [Access.Role] leaves no trace.
 func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
-	reason := a.check(p, proto)
+	reason := a.refusalReason(p, proto)
 	if reason == nil {
 		return nil
 	}
-	if a.refused.shouldLog(p, time.Now()) {
+	if a.refusals.shouldLog(p, time.Now()) {
 		a.logRefusal(p, proto, reason)
 	}
 	return fmt.Errorf("%w: protocol %s from peer %v: %w", ErrRefused, abbreviate(string(proto)), p, reason)
 }
 
 func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
-	about := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
+	attrs := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
 
 	// A new node knows only the bootstrap voters until it has the ledger. The others try again.
 	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
-		a.cfg.Logger.Info("peer refused", append(about, "this node is not up to date and may not know it yet")...)
+		a.cfg.Logger.Info("peer refused", append(attrs, "this node is not up to date and may not know it yet")...)
 		return
 	}
-	a.cfg.Logger.Warn("peer refused", append(about, reason.Error())...)
+	a.cfg.Logger.Warn("peer refused", append(attrs, reason.Error())...)
 }
 
 func (a *Access) isBehind() bool { return a.cfg.Behind != nil && a.cfg.Behind() }
 
-// check returns the reason why a peer may not use a protocol, or nil.
-func (a *Access) check(p peer.ID, proto protocol.ID) error {
+// refusalReason returns the reason why a peer may not use a protocol, or nil.
+func (a *Access) refusalReason(p peer.ID, proto protocol.ID) error {
 	i := slices.IndexFunc(a.rules, func(r Rule) bool { return r.Protocol == proto })
 	if i < 0 {
 		return ErrUnknownProtocol
@@ -378,7 +378,7 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 	case role == Foreign && slices.Contains(a.rules[i].From, Client) && a.cfg.Client(p):
 		// Otherwise another region could lock out an agent by listing its key as a voter.
 		return nil
-	case a.retired(p):
+	case a.isRetired(p):
 		return ErrRetired
 	case role == Unauthorized:
 		return ErrUnauthorized
@@ -393,8 +393,8 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 	}
 }
 
-// unsure reports whether a peer that was refused may be a client that this node does not know yet.
-func (a *Access) unsure(proto protocol.ID, refusal error) bool {
+// mayBeUnknownClient reports whether a peer that was refused may be a client that this node does not know yet.
+func (a *Access) mayBeUnknownClient(proto protocol.ID, refusal error) bool {
 	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool {
 		return r.Protocol == proto && slices.Contains(r.From, Client)
 	})
@@ -404,14 +404,14 @@ func (a *Access) unsure(proto protocol.ID, refusal error) bool {
 // Listed returns the peer's addresses from the document, the histories and the mirrors that can be dialed. The caller
 // must not change them.
 func (a *Access) Listed(p peer.ID) []string {
-	later := slices.Concat(a.cfg.Foreign()[p].Addresses, a.listed.Load().laterVoters()[p].Addresses)
-	return append(slices.Clip(a.inDocument(p)), usable(later, nil)...)
+	added := slices.Concat(a.cfg.Foreign()[p].Addresses, a.directory.Load().votersFromHistories()[p].Addresses)
+	return append(slices.Clip(a.documentAddresses(p)), filterDialable(added, nil)...)
 }
 
-// inDocument returns the addresses from the document alone.
-func (a *Access) inDocument(p peer.ID) []string {
-	if l := a.listed.Load(); l != nil {
-		return l.roles[p].addresses
+// documentAddresses returns the addresses from the document alone.
+func (a *Access) documentAddresses(p peer.ID) []string {
+	if directory := a.directory.Load(); directory != nil {
+		return directory.peers[p].addresses
 	}
 	return nil
 }

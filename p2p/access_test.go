@@ -208,7 +208,7 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 			_ = a.Allow(idOf(t, fsmtest.Key(fmt.Sprint("flood-", i))), ProtocolRaft)
 		}
 
-		if n := len(a.refused.logged); n > refusalLogPeersMax {
+		if n := len(a.refusals.logged); n > refusalLogPeersMax {
 			t.Errorf("%d peers remembered for logging, at most %d", n, refusalLogPeersMax)
 		}
 	})

@@ -48,22 +48,22 @@ type AccessResponse struct {
 }
 
 // RequestAccess sends an access request to a peer. A refusal is a response. After an error, the caller may ask again.
-func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequest) (AccessResponse, error) {
+func RequestAccess(ctx context.Context, h host.Host, p peer.ID, accessRequest AccessRequest) (AccessResponse, error) {
 	var response joinResponse
-	request := &joinRequest{Application: &asked, Known: asked.Known.tags(h.ID())}
+	request := &joinRequest{AccessRequest: &accessRequest, Known: accessRequest.Known.tags(h.ID())}
 	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
 		return AccessResponse{}, err
 	}
-	if response.Answer == nil {
+	if response.AccessResponse == nil {
 		return AccessResponse{}, fmt.Errorf("%w: %v did not respond to the access request", ErrFrameMalformed, p)
 	}
 
-	answer := *response.Answer
-	answer.Refusal = printable(truncate(answer.Refusal, faultDetailBytesMax))
-	answer.Region = printable(truncate(answer.Region, faultDetailBytesMax))
-	answer.Status.Name = printable(truncate(answer.Status.Name, faultDetailBytesMax))
-	answer.Status.Owner = printable(truncate(answer.Status.Owner, faultDetailBytesMax))
-	return answer, nil
+	result := *response.AccessResponse
+	result.Refusal = replaceUnprintable(truncate(result.Refusal, errorDetailBytesMax))
+	result.Region = replaceUnprintable(truncate(result.Region, errorDetailBytesMax))
+	result.Status.Name = replaceUnprintable(truncate(result.Status.Name, errorDetailBytesMax))
+	result.Status.Owner = replaceUnprintable(truncate(result.Status.Owner, errorDetailBytesMax))
+	return result, nil
 }
 
 // AccessRequester is a peer with its access request.
@@ -76,22 +76,24 @@ type AccessRequester struct {
 	Introduced bool       // it may read the federation document; see [Known]
 }
 
-// answer passes an access request on to the node.
-func (j *joinServer) answer(
-	ctx context.Context, caller peer.ID, asked AccessRequest, introduced bool,
+// handleAccessRequest passes an access request on to the node.
+func (j *joinServer) handleAccessRequest(
+	ctx context.Context, caller peer.ID, request AccessRequest, introduced bool,
 ) (*joinResponse, error) {
 	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)
-	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
+	hasRemoteConn := slices.ContainsFunc(conns, func(c network.Conn) bool {
+		return !manet.IsIPLoopback(c.RemoteMultiaddr())
+	})
 
-	requester := AccessRequester{AccessRequest: asked, ID: caller, Introduced: introduced}
+	requester := AccessRequester{AccessRequest: request, ID: caller, Introduced: introduced}
 	if len(conns) > 0 {
-		requester.Address = addressOf(conns[0])
-		requester.Loopback = !remote
+		requester.Address = remoteIP(conns[0])
+		requester.Loopback = !hasRemoteConn
 	}
 
-	answer, err := j.applications(ctx, requester)
-	return &joinResponse{Answer: &answer}, err
+	response, err := j.accessRequests(ctx, requester)
+	return &joinResponse{AccessResponse: &response}, err
 }
 
 // OnLoopback reports whether all multiaddrs are addresses of the loopback interface, or name localhost.

@@ -26,15 +26,16 @@ const (
 )
 
 const (
-	joinForm = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… " +
+	dialFormat = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… " +
 		"(`bizra status` shows a voter's address, and each node prints its own on startup)"
-	listenForm = "/ip4/0.0.0.0/tcp/4420 or /ip4/0.0.0.0/udp/4420/quic-v1, without /p2p"
+	listenFormat = "/ip4/0.0.0.0/tcp/4420 or /ip4/0.0.0.0/udp/4420/quic-v1, without /p2p"
 )
 
 // ParseAddress parses the multiaddr of a node to dial. It must end in /p2p/ID. Errors show the expected form.
 func ParseAddress(text string) (peer.AddrInfo, error) {
-	fail := func(why string) (peer.AddrInfo, error) {
-		return peer.AddrInfo{}, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), why, joinForm)
+	fail := func(reason string) (peer.AddrInfo, error) {
+		return peer.AddrInfo{}, fmt.Errorf("invalid address %q: %s: the format is %s",
+			abbreviate(text), reason, dialFormat)
 	}
 	if len(text) > AddressBytesMax {
 		return fail(fmt.Sprintf("length is %d bytes (limit %d)", len(text), AddressBytesMax))
@@ -52,8 +53,8 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 	if _, err := NodeKey(id); err != nil {
 		return fail(err.Error())
 	}
-	if why := unusable(transport); why != "" {
-		return fail(why)
+	if reason := unusableReason(transport); reason != "" {
+		return fail(reason)
 	}
 	return peer.AddrInfo{ID: id, Addrs: []ma.Multiaddr{transport}}, nil
 }
@@ -84,20 +85,20 @@ func ParseAddresses(self peer.ID, addresses []string) ([]peer.AddrInfo, error) {
 func ParseListen(text string) (ma.Multiaddr, error) {
 	m, err := ma.NewMultiaddr(text)
 	if err != nil {
-		return nil, fmt.Errorf("invalid address %q: %w: the format is %s", abbreviate(text), err, listenForm)
+		return nil, fmt.Errorf("invalid address %q: %w: the format is %s", abbreviate(text), err, listenFormat)
 	}
 	if _, id := peer.SplitAddr(m); id != "" {
 		return nil, fmt.Errorf("invalid address %q: it must not contain a /p2p part: the format is %s",
-			abbreviate(text), listenForm)
+			abbreviate(text), listenFormat)
 	}
-	if why := unusable(m); why != "" {
-		return nil, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), why, listenForm)
+	if reason := unusableReason(m); reason != "" {
+		return nil, fmt.Errorf("invalid address %q: %s: the format is %s", abbreviate(text), reason, listenFormat)
 	}
 	return m, nil
 }
 
-func parseListenAll(texts []string) (addrs []ma.Multiaddr, err error) {
-	for _, t := range texts {
+func parseListenAll(addresses []string) (addrs []ma.Multiaddr, err error) {
+	for _, t := range addresses {
 		m, err := ParseListen(t)
 		if err != nil {
 			return nil, err
@@ -107,9 +108,9 @@ func parseListenAll(texts []string) (addrs []ma.Multiaddr, err error) {
 	return addrs, nil
 }
 
-// unusable returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or QUIC,
-// and nothing else.
-func unusable(m ma.Multiaddr) string {
+// unusableReason returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or
+// QUIC, and nothing else.
+func unusableReason(m ma.Multiaddr) string {
 	if len(m) > 1 && slices.Contains([]int{ma.P_IP4, ma.P_IP6, ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, m[0].Code()) {
 		tcp := len(m) == 2 && m[1].Code() == ma.P_TCP
 		quic := len(m) == 3 && m[1].Code() == ma.P_UDP && m[2].Code() == ma.P_QUIC_V1
@@ -120,9 +121,10 @@ func unusable(m ma.Multiaddr) string {
 	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host followed by /tcp/PORT or /udp/PORT/quic-v1"
 }
 
-// dialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be dialed.
-func dialable(texts []string) (addrs []ma.Multiaddr) {
-	for _, t := range texts {
+// parseDialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be
+// dialed.
+func parseDialable(addresses []string) (addrs []ma.Multiaddr) {
+	for _, t := range addresses {
 		if len(t) > AddressBytesMax {
 			continue
 		}
@@ -134,15 +136,17 @@ func dialable(texts []string) (addrs []ma.Multiaddr) {
 }
 
 // Dialable parses the addresses that another node has sent for one peer. It returns up to [AddressesMax] usable ones.
-func Dialable(addresses []string) []ma.Multiaddr { return dialable(usable(addresses, nil)) }
+func Dialable(addresses []string) []ma.Multiaddr {
+	return parseDialable(filterDialable(addresses, nil))
+}
 
-// usable returns up to [AddressesMax] of the addresses that can be dialed, as [dialable] does. It does not parse the
-// known ones again.
-func usable(addresses, known []string) (list []string) {
+// filterDialable returns up to [AddressesMax] of the addresses that can be dialed, as [parseDialable] does. It does not
+// parse the known ones again.
+func filterDialable(addresses, known []string) (list []string) {
 	for _, a := range addresses {
 		parsed := []string{a}
 		if !slices.Contains(known, a) {
-			parsed = texts(dialable(parsed))
+			parsed = addrStrings(parseDialable(parsed))
 		}
 		if len(parsed) > 0 && !slices.Contains(list, parsed[0]) {
 			list = append(list, parsed[0])
@@ -156,13 +160,14 @@ func usable(addresses, known []string) (list []string) {
 
 func appendDialable(addrs []ma.Multiaddr, m ma.Multiaddr) []ma.Multiaddr {
 	m, _ = peer.SplitAddr(m)
-	if unusable(m) != "" || len(m.String()) > AddressBytesMax || manet.IsIPUnspecified(m) || ma.Contains(addrs, m) {
+	if unusableReason(m) != "" || len(m.String()) > AddressBytesMax ||
+		manet.IsIPUnspecified(m) || ma.Contains(addrs, m) {
 		return addrs
 	}
 	return append(addrs, m)
 }
 
-func texts(addrs []ma.Multiaddr) []string {
+func addrStrings(addrs []ma.Multiaddr) []string {
 	out := make([]string, len(addrs))
 	for i, a := range addrs {
 		out[i] = a.String()

@@ -41,7 +41,7 @@ type AddressBook struct {
 
 type bookEntry struct {
 	addresses []string  // best first, at most AddressesMax
-	seen      time.Time // when it was last connected or mentioned by others
+	lastSeen  time.Time // when it was last connected or mentioned by others
 }
 
 // OpenAddressBook reads the book from a file, or creates one in memory if path is "". If the file is missing or
@@ -64,11 +64,11 @@ func (b *AddressBook) load() error {
 		return err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1)) // parse refuses a longer file
+	data, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1)) // parse refuses a longer file
 	if err != nil {
 		return err
 	}
-	return b.parse(text)
+	return b.parse(data)
 }
 
 // bookPeer is an entry in the file.
@@ -111,7 +111,7 @@ func (b *AddressBook) parse(data []byte) error {
 		if err != nil {
 			return err
 		}
-		b.peers[id] = bookEntry{usable(p.addresses, nil), time.UnixMilli(p.seenMillis)}
+		b.peers[id] = bookEntry{filterDialable(p.addresses, nil), time.UnixMilli(p.seenMillis)}
 	}
 
 	return nil
@@ -123,7 +123,7 @@ func (b *AddressBook) encode() []byte {
 	var peers []bookPeer
 	for _, id := range slices.Sorted(maps.Keys(b.peers)) {
 		e := b.peers[id]
-		peers = append(peers, bookPeer{id.String(), e.addresses, e.seen.UnixMilli()})
+		peers = append(peers, bookPeer{id.String(), e.addresses, e.lastSeen.UnixMilli()})
 	}
 	b.dirty = false
 	return pci.AppendObject(nil, func(m *pci.Fields) { bookFields(m, &peers) })
@@ -132,9 +132,9 @@ func (b *AddressBook) encode() []byte {
 // Save writes the file atomically and syncs it. It does nothing if there is no file or nothing changed.
 func (b *AddressBook) Save() (wrote bool, err error) {
 	b.mu.Lock()
-	idle := b.path == "" || !b.dirty
+	nothingToWrite := b.path == "" || !b.dirty
 	b.mu.Unlock()
-	if idle {
+	if nothingToWrite {
 		return false, nil
 	}
 	if err := durable.Replace(b.path, b.encode()); err != nil {
@@ -149,9 +149,11 @@ func (b *AddressBook) Save() (wrote bool, err error) {
 
 // Learn adds addresses that others sent, after the known ones, and reports whether one is new. A full book drops the
 // peer that was not seen for the longest time.
-func (b *AddressBook) Learn(p peer.ID, addresses []string) (news bool) {
-	return b.merge(p, func(known []string) []string {
-		unknown := slices.DeleteFunc(usable(addresses, known), func(a string) bool { return slices.Contains(known, a) })
+func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
+	return b.updateAddresses(p, func(known []string) []string {
+		unknown := slices.DeleteFunc(filterDialable(addresses, known), func(a string) bool {
+			return slices.Contains(known, a)
+		})
 		// Keep the better half of the known addresses: this node used them, or the peer sent them itself.
 		reserved := min(len(known), AddressesMax/2)
 		added := min(len(unknown), AddressesMax-reserved)
@@ -161,40 +163,40 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (news bool) {
 }
 
 // Confirm puts addresses first that this node used or the peer sent itself, and reports whether one is new.
-func (b *AddressBook) Confirm(p peer.ID, addresses []string) (news bool) {
-	return b.merge(p, func(known []string) []string {
-		return usable(slices.Concat(addresses, known), known)
+func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
+	return b.updateAddresses(p, func(known []string) []string {
+		return filterDialable(slices.Concat(addresses, known), known)
 	})
 }
 
-// merge replaces the addresses of a peer by the result of a function, and reports whether one is new.
-func (b *AddressBook) merge(p peer.ID, with func(known []string) []string) (news bool) {
+// updateAddresses replaces the addresses of a peer by the result of a function, and reports whether one is new.
+func (b *AddressBook) updateAddresses(p peer.ID, update func(known []string) []string) (hasNew bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	known, exists := b.peers[p]
-	merged := with(known.addresses)
+	merged := update(known.addresses)
 	if len(merged) == 0 && !exists {
 		return false
 	}
 
-	e := b.entry(p)
+	e := b.entryOrMakeRoom(p)
 	b.dirty = b.dirty || !slices.Equal(merged, e.addresses)
-	news = slices.ContainsFunc(merged, func(a string) bool { return !slices.Contains(e.addresses, a) })
+	hasNew = slices.ContainsFunc(merged, func(a string) bool { return !slices.Contains(e.addresses, a) })
 	e.addresses = merged
-	e.seen = time.Now()
+	e.lastSeen = time.Now()
 	b.peers[p] = e
-	return news
+	return hasNew
 }
 
-// entry returns the entry of a peer, or an empty one after making room for it. The caller holds mu.
-func (b *AddressBook) entry(p peer.ID) bookEntry {
+// entryOrMakeRoom returns the entry of a peer, or an empty one after making room for it. The caller holds mu.
+func (b *AddressBook) entryOrMakeRoom(p peer.ID) bookEntry {
 	e, ok := b.peers[p]
 	if ok || len(b.peers) < BookPeersMax {
 		return e
 	}
 	delete(b.peers, slices.MinFunc(slices.Collect(maps.Keys(b.peers)), func(x, y peer.ID) int {
-		return cmp.Or(b.peers[x].seen.Compare(b.peers[y].seen), cmp.Compare(x, y))
+		return cmp.Or(b.peers[x].lastSeen.Compare(b.peers[y].lastSeen), cmp.Compare(x, y))
 	}))
 	return e
 }
@@ -210,10 +212,10 @@ func (b *AddressBook) Forget(p peer.ID) {
 }
 
 // Addresses returns the known addresses of a peer, best first.
-func (b *AddressBook) Addresses(p peer.ID) []ma.Multiaddr { return dialable(b.addressTexts(p)) }
+func (b *AddressBook) Addresses(p peer.ID) []ma.Multiaddr { return parseDialable(b.addressStrings(p)) }
 
-// addressTexts returns the same as text. The caller must not change them.
-func (b *AddressBook) addressTexts(p peer.ID) []string {
+// addressStrings returns the same as text. The caller must not change them.
+func (b *AddressBook) addressStrings(p peer.ID) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.peers[p].addresses

@@ -27,14 +27,14 @@ func TestBookRemembers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
 	b := OpenAddressBook(path, quiet())
 	p, q := idOf(t, fsmtest.Key("p")), idOf(t, fsmtest.Key("q"))
-	if !b.Confirm(p, texts([]ma.Multiaddr{addr(1), addr(2)})) || b.Confirm(p, texts([]ma.Multiaddr{addr(2)})) || b.Learn(p, texts([]ma.Multiaddr{addr(1)})) {
+	if !b.Confirm(p, addrStrings([]ma.Multiaddr{addr(1), addr(2)})) || b.Confirm(p, addrStrings([]ma.Multiaddr{addr(2)})) || b.Learn(p, addrStrings([]ma.Multiaddr{addr(1)})) {
 		t.Error("news are not told from what is known")
 	}
-	if !b.Learn(p, texts([]ma.Multiaddr{addr(3), ma.StringCast("/ip4/0.0.0.0/tcp/1"), ma.StringCast("/ip4/1.2.3.4/udp/1")})) {
+	if !b.Learn(p, addrStrings([]ma.Multiaddr{addr(3), ma.StringCast("/ip4/0.0.0.0/tcp/1"), ma.StringCast("/ip4/1.2.3.4/udp/1")})) {
 		t.Error("hearsay was not taken")
 	}
 
-	b.Confirm(q, texts([]ma.Multiaddr{addr(4)}))
+	b.Confirm(q, addrStrings([]ma.Multiaddr{addr(4)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestBookIsBounded(t *testing.T) {
 				b.Confirm(first, nil) // seen again, so that the second peer is now the oldest
 			}
 
-			b.Confirm(id, texts(addrs))
+			b.Confirm(id, addrStrings(addrs))
 			elapse(time.Millisecond)
 		}
 
@@ -96,7 +96,7 @@ func TestBookIsBounded(t *testing.T) {
 			t.Errorf("a full book has %d bytes, more than the %d that are read", n, BookBytesMax)
 		}
 
-		b.Confirm(first, texts([]ma.Multiaddr{addr(1)}))
+		b.Confirm(first, addrStrings([]ma.Multiaddr{addr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Fatal(err)
 		}
@@ -104,7 +104,7 @@ func TestBookIsBounded(t *testing.T) {
 			t.Errorf("%d of a full book's peers were read", n)
 		}
 
-		b.Learn(first, texts([]ma.Multiaddr{addr(9)}))
+		b.Learn(first, addrStrings([]ma.Multiaddr{addr(9)}))
 		if got := b.Addresses(first); len(got) != AddressesMax || !got[AddressesMax-1].Equal(addr(9)) || !got[0].Equal(addr(1)) {
 			t.Errorf("hearsay in a full entry: %v", got)
 		}
@@ -137,7 +137,7 @@ func TestBookOfNoUse(t *testing.T) {
 			t.Errorf("%s: %d peers, logged %q", name, len(b.Peers()), log.String())
 		}
 
-		b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
+		b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Errorf("%s: it could not be written anew: %v", name, err)
 		}
@@ -147,7 +147,7 @@ func TestBookOfNoUse(t *testing.T) {
 	}
 
 	b := OpenAddressBook(filepath.Join(t.TempDir(), "missing", "peers.json"), quiet())
-	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
 	if _, err := b.Save(); err == nil {
 		t.Error("written into a directory that is not there")
 	}
@@ -164,7 +164,7 @@ func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
 	b := OpenAddressBook(path, quiet())
 	id := idOf(t, fsmtest.Key("p"))
-	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
 		t.Fatal("the old book is gone")
 	}
 
-	b.Confirm(id, texts([]ma.Multiaddr{addr(2)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(2)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -200,9 +200,9 @@ func TestBookProperties(t *testing.T) {
 			told := rapid.Bool().Draw(t, "told")
 			var news bool
 			if told {
-				news = b.Confirm(p, texts(addrs))
+				news = b.Confirm(p, addrStrings(addrs))
 			} else {
-				news = b.Learn(p, texts(addrs))
+				news = b.Learn(p, addrStrings(addrs))
 			}
 
 			after := b.Addresses(p)
@@ -234,7 +234,7 @@ func TestBookProperties(t *testing.T) {
 func FuzzBook(f *testing.F) {
 	b := OpenAddressBook("", quiet())
 	id := PeerID(fsmtest.Key("p").Public())
-	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
 	f.Add(b.encode())
 	f.Add([]byte(`{"peers":[],"v":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -253,13 +253,13 @@ func FuzzBook(f *testing.F) {
 func TestHearsayDoesNotPushOutWhatIsKnown(t *testing.T) {
 	b := OpenAddressBook("", quiet())
 	id := idOf(t, fsmtest.Key("moved"))
-	b.Confirm(id, texts([]ma.Multiaddr{addr(1)})) // sent by the peer itself, or used to reach it
+	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)})) // sent by the peer itself, or used to reach it
 	lies := make([]ma.Multiaddr, 0, AddressesMax)
 	for i := range AddressesMax {
 		lies = append(lies, addr(100+i))
 	}
 
-	b.Learn(id, texts(lies))
+	b.Learn(id, addrStrings(lies))
 	if got := b.Addresses(id); !slices.ContainsFunc(got, addr(1).Equal) {
 		t.Errorf("the peer's own address is gone; left are %v", got)
 	}

@@ -43,10 +43,11 @@ type assembledHost struct {
 
 func (h *assembledHost) Close() error { return h.closeParts() }
 
-// assemble starts a host that does not listen yet. If it succeeds, the host closes resources and options.ConnManager.
+// assembleHost starts a host that does not listen yet. If it succeeds, the host closes resources and
+// options.ConnManager.
 //
 // It follows Config.NewNode in libp2p's package config. Compare the two after each upgrade of libp2p.
-func assemble(
+func assembleHost(
 	key crypto.PrivKey, resources network.ResourceManager, options basichost.HostOpts,
 ) (_ host.Host, err error) {
 	var parts closers.List
@@ -134,13 +135,13 @@ func addTransports(conns *swarm.Swarm, key crypto.PrivKey, sockets *quicreuse.Co
 
 	// With SO_REUSEPORT, a second node on the same port would silently take half of the connections.
 	overTCP, err := tcp.NewTCPTransport(secure, resources, nil,
-		tcp.DisableReuseport(), tcp.WithDialerForAddr(dialerFor))
+		tcp.DisableReuseport(), tcp.WithDialerForAddr(newTCPDialer))
 	if err != nil {
 		return err
 	}
 
 	overQUIC, err := libp2pquic.NewTransport(key, sockets, nil, nil, resources,
-		libp2pquic.WithTLSIdentityOption(alwaysValid()))
+		libp2pquic.WithTLSIdentityOption(alwaysValidCertificate()))
 	if err != nil {
 		return err
 	}

@@ -30,9 +30,9 @@ const (
 )
 
 const (
-	faultCodeBytesMax   = 64
-	faultDetailBytesMax = 512
-	replyBytesMax       = 1 << 10 // encoding overhead of a reply
+	errorCodeBytesMax     = 64
+	errorDetailBytesMax   = 512
+	replyOverheadBytesMax = 1 << 10 // encoding overhead of a reply
 	// CallTimeout limits a [Call] whose context has no earlier deadline. Long messages get more: see package progress.
 	CallTimeout = 15 * time.Second
 	// CallResponseBytesMax is the longest response that [Call] accepts; see [CallLimit].
@@ -54,11 +54,11 @@ type RemoteError struct {
 }
 
 // Error implements error.
-func (f *RemoteError) Error() string {
-	if f.Detail == "" {
-		return "peer: " + f.Code
+func (e *RemoteError) Error() string {
+	if e.Detail == "" {
+		return "peer: " + e.Code
 	}
-	return "peer: " + f.Code + ": " + f.Detail
+	return "peer: " + e.Code + ": " + e.Detail
 }
 
 // reply holds either a body or a fault.
@@ -68,11 +68,14 @@ type reply struct {
 	Detail string          `cbor:"3,keyasint,omitempty"`
 }
 
-func replyOf(err error) reply {
-	var fault *RemoteError
+func errorReply(err error) reply {
+	var remote *RemoteError
 	switch {
-	case errors.As(err, &fault):
-		return reply{Code: truncate(fault.Code, faultCodeBytesMax), Detail: truncate(fault.Detail, faultDetailBytesMax)}
+	case errors.As(err, &remote):
+		return reply{
+			Code:   truncate(remote.Code, errorCodeBytesMax),
+			Detail: truncate(remote.Detail, errorDetailBytesMax),
+		}
 	case err == ErrBusy: //nolint:errorlint // a wrapped one is about another peer, which the handler has called
 		return reply{Code: codeBusy}
 	case errors.Is(err, context.DeadlineExceeded):
@@ -102,9 +105,9 @@ func CallLimit(
 	defer cancel()
 	s, err := h.NewStream(ctx, p, proto)
 	if err != nil {
-		return openError(ctx, p, proto, err)
+		return wrapOpenError(ctx, p, proto, err)
 	}
-	return callOver(ctx, s, p, proto, responseBytesMax, request, response)
+	return callOverStream(ctx, s, p, proto, responseBytesMax, request, response)
 }
 
 // CallConn is [CallLimit] over one connection. Several processes with one key are one peer, but each has its own
@@ -123,7 +126,7 @@ func CallConn(
 	// The host would pick any connection, so open the stream on this one and select the protocol by hand.
 	s, err := c.NewStream(ctx)
 	if err != nil {
-		return openError(ctx, p, proto, err)
+		return wrapOpenError(ctx, p, proto, err)
 	}
 
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
@@ -131,9 +134,9 @@ func CallConn(
 
 	if err := errors.Join(s.SetProtocol(proto), multistream.SelectProtoOrFail(proto, s)); err != nil {
 		_ = s.Reset()
-		return openError(ctx, p, proto, err)
+		return wrapOpenError(ctx, p, proto, err)
 	}
-	return callOver(ctx, s, p, proto, responseBytesMax, request, response)
+	return callOverStream(ctx, s, p, proto, responseBytesMax, request, response)
 }
 
 // ManyOrigins reports whether connections have different remote addresses, and so may lead to different processes.
@@ -143,13 +146,13 @@ func ManyOrigins(conns []network.Conn) bool {
 	})
 }
 
-func callOver(
+func callOverStream(
 	ctx *progress.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
 	// Reading from a stream ignores the context.
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
-	if err := exchange(ctx, s, responseBytesMax, request, response); err != nil {
+	if err := roundTrip(ctx, s, responseBytesMax, request, response); err != nil {
 		_ = s.Reset()
 		return fmt.Errorf("call %s on %v: %w", proto, p, StreamError(ctx, err))
 	}
@@ -157,7 +160,7 @@ func callOver(
 	return nil
 }
 
-func exchange(ctx *progress.Context, s network.Stream, responseBytesMax int, request, response any) error {
+func roundTrip(ctx *progress.Context, s network.Stream, responseBytesMax int, request, response any) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = s.SetDeadline(deadline)
 	}
@@ -171,25 +174,25 @@ func exchange(ctx *progress.Context, s network.Stream, responseBytesMax int, req
 	}
 
 	// Read even if sending failed: only reading returns the peer's reason for a reset.
-	var answer reply
-	if err := ReadMessage(ctx.Reader(s), responseBytesMax+replyBytesMax, &answer); err != nil {
+	var envelope reply
+	if err := ReadMessage(ctx.Reader(s), responseBytesMax+replyOverheadBytesMax, &envelope); err != nil {
 		if sendErr != nil {
 			return fmt.Errorf("send request: %w: %w", sendErr, err)
 		}
 		return err
 	}
 
-	if answer.Code == codeBusy {
+	if envelope.Code == codeBusy {
 		return ErrBusy
 	}
-	if answer.Code != "" {
+	if envelope.Code != "" {
 		return &RemoteError{
-			Code:   printable(truncate(answer.Code, faultCodeBytesMax)),
-			Detail: printable(truncate(answer.Detail, faultDetailBytesMax)),
+			Code:   replaceUnprintable(truncate(envelope.Code, errorCodeBytesMax)),
+			Detail: replaceUnprintable(truncate(envelope.Detail, errorDetailBytesMax)),
 		}
 	}
 
-	return Unmarshal(answer.Body, response)
+	return Unmarshal(envelope.Body, response)
 }
 
 // timedWriter gives a timer the time that each write needs on a slow link.
@@ -203,8 +206,8 @@ func (w timedWriter) Write(b []byte) (int, error) {
 	return w.to.Write(b)
 }
 
-// printable replaces the characters with which a peer could control the terminal that shows its text.
-func printable(text string) string {
+// replaceUnprintable replaces the characters with which a peer could control the terminal that shows its text.
+func replaceUnprintable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r
@@ -216,9 +219,9 @@ func printable(text string) string {
 // messageBytesMax limits requests on the sending side. The server has its own, lower limit.
 const messageBytesMax = 16 << 20
 
-func openError(ctx context.Context, p peer.ID, proto protocol.ID, err error) error {
+func wrapOpenError(ctx context.Context, p peer.ID, proto protocol.ID, err error) error {
 	if _, ok := errors.AsType[*swarm.DialError](err); ok {
-		return &unreachable{p, err}
+		return &unreachableError{p, err}
 	}
 	return fmt.Errorf("open %s to %v: %w", proto, p, StreamError(ctx, err))
 }
@@ -226,23 +229,23 @@ func openError(ctx context.Context, p peer.ID, proto protocol.ID, err error) err
 // Connect connects to a peer. Its error is one line, with every address that was tried.
 func Connect(ctx context.Context, h host.Host, to peer.AddrInfo) error {
 	if err := h.Connect(ctx, to); err != nil {
-		return &unreachable{to.ID, err}
+		return &unreachableError{to.ID, err}
 	}
 	return nil
 }
 
-// unreachable is libp2p's error for a peer that does not respond, with a text for people.
-type unreachable struct {
+// unreachableError is libp2p's error for a peer that does not respond, with a text for people.
+type unreachableError struct {
 	peer peer.ID
 	err  error
 }
 
-func (u *unreachable) Error() string {
-	why, _ := describeDialError(u.err)
-	return fmt.Sprintf("%v is not responding (%s)", u.peer, why)
+func (e *unreachableError) Error() string {
+	reason, _ := describeDialError(e.err)
+	return fmt.Sprintf("%v is not responding (%s)", e.peer, reason)
 }
 
-func (u *unreachable) Unwrap() error { return u.err }
+func (e *unreachableError) Unwrap() error { return e.err }
 
 // StreamError translates reset codes into the errors of this package.
 func StreamError(ctx context.Context, err error) error {

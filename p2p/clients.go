@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	connsSpare        = 64               // that clients leave free: a node needs one before it can say who it is
-	connsSpareAddress = 16               // the same for each address
-	clientConnsMin    = 16               // that clients get however many nodes are connected
-	clientConnsMax    = 320              // for all clients together, even if nodes leave more free
-	clientGrace       = time.Second      // in which a new client can open its first stream
-	clientTurn        = 30 * time.Second // after which even a client with open streams must make room
+	connsReservedForNodes  = 64               // that clients leave free: a node needs one before it can say who it is
+	connsReservedPerSubnet = 16               // the same for each address
+	clientConnsMin         = 16               // that clients get however many nodes are connected
+	clientConnsMax         = 320              // for all clients together, even if nodes leave more free
+	clientGracePeriod      = time.Second      // in which a new client can open its first stream
+	clientTimeSlice        = 30 * time.Second // after which even a client with open streams must make room
 )
 
 // ClientLimiter lets any number of clients share the connections that nodes leave free. If there are too many, in total
@@ -38,7 +38,7 @@ type ClientLimiter struct {
 
 type clientConn struct {
 	network.Conn
-	site netip.Prefix // the address as libp2p counts it; zero for loopback, which has no limit
+	subnet netip.Prefix // the address as libp2p counts it; zero for loopback, which has no limit
 }
 
 // NewClientLimiter starts to watch the host's new connections.
@@ -49,14 +49,14 @@ func NewClientLimiter(h host.Host, a *Access) *ClientLimiter {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if isClient {
-			l.clients = append(l.clients, clientConn{c, siteOf(c)})
+			l.clients = append(l.clients, clientConn{c, subnetOf(c)})
 		}
 		if len(l.clients) > 0 {
 			l.sweeps.RunWithin(0)
 		}
 	}}
 
-	l.sweeps.Start(time.Hour, l.sweep)
+	l.sweeps.Start(time.Hour, l.closeExcessConns)
 	h.Network().Notify(l.notify)
 	return l
 }
@@ -68,52 +68,52 @@ func (l *ClientLimiter) Close() error {
 	return nil
 }
 
-// addressOf returns the remote IP address of a connection, or the zero address.
-func addressOf(c network.Conn) netip.Addr {
+// remoteIP returns the remote IP address of a connection, or the zero address.
+func remoteIP(c network.Conn) netip.Addr {
 	ip, _ := manet.ToIP(c.RemoteMultiaddr()) // nil after an error
 	address, _ := netip.AddrFromSlice(ip)
 	return address.Unmap()
 }
 
 // Site returns the addresses that count as one for limits: an IPv4 address, or an IPv6 /56. It is zero for loopback.
-func Site(address netip.Addr) (site netip.Prefix) {
+func Site(address netip.Addr) (subnet netip.Prefix) {
 	if !address.IsLoopback() {
-		site, _ = address.Prefix(min(address.BitLen(), ipv6SiteBits)) // the length fits the address
+		subnet, _ = address.Prefix(min(address.BitLen(), ipv6SubnetBits)) // the length fits the address
 	}
-	return site
+	return subnet
 }
 
-func siteOf(c network.Conn) netip.Prefix { return Site(addressOf(c)) }
+func subnetOf(c network.Conn) netip.Prefix { return Site(remoteIP(c)) }
 
-// sweep closes the connections that are too many. It runs after each new connection.
-func (l *ClientLimiter) sweep() time.Duration {
+// closeExcessConns closes the connections that are too many. It runs after each new connection.
+func (l *ClientLimiter) closeExcessConns() time.Duration {
 	l.mu.Lock()
 	l.clients = slices.DeleteFunc(l.clients, clientConn.IsClosed)
 	clients := slices.Clone(l.clients)
 	l.mu.Unlock()
 
 	// Clients make room when the host is nearly full, but keep a minimum. They never get more than their maximum.
-	excess := min(len(l.host.Network().Conns())-l.limits.withClients(), len(clients)-clientConnsMin)
+	excess := min(len(l.host.Network().Conns())-l.limits.clientEvictionThreshold(), len(clients)-clientConnsMin)
 	excess = max(excess, len(clients)-clientConnsMax)
 
-	perSite := make(map[netip.Prefix]int, len(clients))
+	perSubnet := make(map[netip.Prefix]int, len(clients))
 	for _, c := range clients {
-		perSite[c.site]++
+		perSubnet[c.subnet]++
 	}
 
-	tooMany := func(c clientConn) bool {
-		siteIsFull := c.site.IsValid() && perSite[c.site] > l.limits.connsPerAddress-connsSpareAddress
-		return excess > 0 || siteIsFull
+	isOverLimit := func(c clientConn) bool {
+		subnetIsFull := c.subnet.IsValid() && perSubnet[c.subnet] > l.limits.connsPerAddress-connsReservedPerSubnet
+		return excess > 0 || subnetIsFull
 	}
-	candidates := slices.DeleteFunc(clients, func(c clientConn) bool { return !tooMany(c) })
+	candidates := slices.DeleteFunc(clients, func(c clientConn) bool { return !isOverLimit(c) })
 
-	for _, c := range closingOrder(candidates) {
+	for _, c := range evictionOrder(candidates) {
 		// The connections closed so far may have made enough room.
-		if !tooMany(c) {
+		if !isOverLimit(c) {
 			continue
 		}
 
-		perSite[c.site]--
+		perSubnet[c.subnet]--
 
 		// With open registration, a read replica is a client until the ledger shows it. After that, it only leaves
 		// the list.
@@ -130,20 +130,20 @@ func (l *ClientLimiter) sweep() time.Duration {
 	return time.Hour
 }
 
-// closingOrder takes connections with the oldest first, and returns them in the order in which they must make room.
-func closingOrder(conns []clientConn) []clientConn {
-	var idle, served, others []clientConn
+// evictionOrder takes connections with the oldest first, and returns them in the order in which they must make room.
+func evictionOrder(conns []clientConn) []clientConn {
+	var idle, pastTimeSlice, others []clientConn
 	for _, c := range conns {
 		switch age := time.Since(c.Stat().Opened); {
-		case age >= clientGrace && len(c.GetStreams()) == 0:
+		case age >= clientGracePeriod && len(c.GetStreams()) == 0:
 			idle = append(idle, c)
-		case age >= clientTurn:
-			served = append(served, c)
+		case age >= clientTimeSlice:
+			pastTimeSlice = append(pastTimeSlice, c)
 		default:
 			others = append(others, c)
 		}
 	}
 
 	slices.Reverse(others)
-	return slices.Concat(idle, served, others)
+	return slices.Concat(idle, pastTimeSlice, others)
 }

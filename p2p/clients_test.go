@@ -99,7 +99,7 @@ func TestClientsTakeTurns(t *testing.T) {
 	}{
 		"in total":       {"", clientConnsMax},
 		"on loopback":    {"/ip4/127.0.0.1/tcp/1", clientConnsMax},
-		"behind one NAT": {"/ip4/192.0.2.1/tcp/1", limits.connsPerAddress - connsSpareAddress},
+		"behind one NAT": {"/ip4/192.0.2.1/tcp/1", limits.connsPerAddress - connsReservedPerSubnet},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestClientsTakeTurns(t *testing.T) {
 					t.Fatalf("with %d new clients, one more must be turned away, and only that one", x.places)
 				}
 
-				elapse(clientGrace)
+				elapse(clientGracePeriod)
 				if late := c.client(x.address, true); !c.has(late) || c.has(idle) || !c.has(busy...) {
 					t.Fatal("a new client must replace the idle one")
 				}
@@ -122,7 +122,7 @@ func TestClientsTakeTurns(t *testing.T) {
 					t.Fatal("a new client must not replace a busy one during its turn")
 				}
 
-				elapse(clientTurn)
+				elapse(clientTimeSlice)
 				if late := c.client(x.address, true); !c.has(late) || c.has(busy[0]) || !c.has(busy[1:]...) {
 					t.Fatal("a new client must replace the one that has been busy for longest")
 				}
@@ -133,12 +133,12 @@ func TestClientsTakeTurns(t *testing.T) {
 
 func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, places := newCrowd(t), defaultHostLimits().withClients()
+		c, places := newCrowd(t), defaultHostLimits().clientEvictionThreshold()
 		const office = "/ip4/192.0.2.1/tcp/1"
 		nodes := []host.Host{c.arrive("late-invitation", "", false)} // the oldest idle client, until it shows that it is a member
 		remember(c.access, nodes[0].ID(), time.Hour)
 
-		elapse(clientGrace)
+		elapse(clientGracePeriod)
 		for i := range 2 * clientConnsMax {
 			elapse(10 * time.Millisecond)
 			c.client([]string{office, ""}[min(i%4, 1)], true)
@@ -149,7 +149,7 @@ func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 			nodes = append(nodes, c.member(fmt.Sprint("member-", len(nodes)), ""))
 		}
 
-		elapse(clientTurn)
+		elapse(clientTimeSlice)
 		if last := c.client("", true); !c.has(nodes...) || !c.has(last) {
 			t.Error("all nodes and the newest client must be connected")
 		}

@@ -16,8 +16,8 @@ import (
 // Conn is a stream as a [net.Conn], for protocols such as HTTP.
 type Conn struct {
 	network.Stream
-	open context.Context // ends when the connection is closed
-	end  context.CancelFunc
+	ctx    context.Context // ends when the connection is closed
+	cancel context.CancelFunc
 }
 
 // DialConn opens a stream to a peer. It connects first if necessary. If this node may not use the protocol, a read or a
@@ -25,15 +25,15 @@ type Conn struct {
 func DialConn(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID) (*Conn, error) {
 	s, err := h.NewStream(ctx, p, proto)
 	if err != nil {
-		return nil, openError(ctx, p, proto, err)
+		return nil, wrapOpenError(ctx, p, proto, err)
 	}
 	return NewConn(s), nil
 }
 
 // NewConn returns a stream as a connection.
 func NewConn(s network.Stream) *Conn {
-	open, end := context.WithCancel(context.Background())
-	return &Conn{s, open, end}
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Conn{s, ctx, cancel}
 }
 
 // Read implements [net.Conn].
@@ -55,7 +55,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 // Close implements [net.Conn].
 func (c *Conn) Close() error {
 	err := c.Stream.Close()
-	c.end()
+	c.cancel()
 	return err
 }
 
@@ -63,11 +63,11 @@ func (c *Conn) Close() error {
 // handler closes the stream in the ordinary way, and a peer that is still sending would then wait forever.
 func (c *Conn) Abort() {
 	_ = c.ResetWithError(network.StreamShutdown)
-	c.end()
+	c.cancel()
 }
 
 // Done returns a channel that is closed with the connection.
-func (c *Conn) Done() <-chan struct{} { return c.open.Done() }
+func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
 // LocalAddr implements [net.Conn].
 func (c *Conn) LocalAddr() net.Addr { return peerAddr(c.Conn().LocalPeer()) }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	membersRemembered = 12 // read replicas that a read replica remembers; it also remembers those that are connected
+	replicaPeersMax = 12 // read replicas that a read replica remembers; it also remembers those that are connected
 
 	// A voter connects to two voters of each other region. Above manyRegions regions it connects to one.
 	foreignPerRegion  = 2
@@ -38,155 +38,156 @@ const (
 //   - Every node connects to the read replica that follows it in ID order. The read replicas form a ring, so they find
 //     each other even if no voter is reachable.
 type dialTargets struct {
-	computed time.Time
-	voter    bool        // this node is a voter
-	standby  bool        // see PeerManagerConfig.Standby
-	voters   []peer.ID   // other voters of this region, in dial order
-	members  []peer.ID   // the neighbor, or empty
-	foreign  [][]peer.ID // the voters of each other region, in dial order
+	computedAt    time.Time
+	isVoter       bool        // this node is a voter
+	isStandby     bool        // see PeerManagerConfig.Standby
+	voters        []peer.ID   // other voters of this region, in dial order
+	neighbors     []peer.ID   // the neighbor, or empty
+	foreignVoters [][]peer.ID // the voters of each other region, in dial order
 
 	// Set if this node remembers as many read replicas as it may: the last one of those that follow it in ID order,
 	// and the highest weight of the others.
-	full         bool
-	lastFollower peer.ID
-	weightMax    uint64
+	isCacheFull   bool
+	lastSuccessor peer.ID
+	weightMax     uint64
 }
 
 // currentTargets returns the targets. It computes them again if they are old or new addresses arrived. The caller holds
 // mu.
-func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
-	standby := k.cfg.Standby()
-	if last := k.targets; last != nil {
-		hasNewAddresses := k.stale.Swap(false)
-		if !hasNewAddresses && now.Sub(last.computed) < targetsTTL && last.standby == standby {
+func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
+	standby := pm.cfg.Standby()
+	if last := pm.targets; last != nil {
+		hasNewAddresses := pm.targetsStale.Swap(false)
+		if !hasNewAddresses && now.Sub(last.computedAt) < targetsTTL && last.isStandby == standby {
 			return last
 		}
 	}
 
-	own := k.ownVoters()
-	self := k.network.self()
-	targets := &dialTargets{computed: now, voter: slices.Contains(own, self), standby: standby}
-	targets.members = k.neighbor(k.rememberedMembers(targets), now)
+	own := pm.ownVoters()
+	self := pm.network.self()
+	targets := &dialTargets{computedAt: now, isVoter: slices.Contains(own, self), isStandby: standby}
+	targets.neighbors = pm.chooseNeighbor(pm.pruneAndListReplicas(targets), now)
 	targets.voters = rendezvousOrder(self, slices.DeleteFunc(slices.Clone(own), func(p peer.ID) bool {
 		return p == self
 	}))
-	if targets.voter {
-		regions := k.access.ForeignRegions()
+	if targets.isVoter {
+		regions := pm.access.ForeignRegions()
 		if standby && len(regions) > standbyRegionsMax {
 			// Each node picks other regions, so that each region is reached by some standby of every other one.
 			regions = rendezvousOrder(self, regions)[:standbyRegionsMax]
 		}
-		voters := k.access.votersOf(regions...)
+		voters := pm.access.foreignVotersByRegion(regions...)
 		for _, region := range regions {
-			targets.foreign = append(targets.foreign, k.foreignOrder(region, voters[region], own))
+			targets.foreignVoters = append(targets.foreignVoters, pm.foreignDialOrder(region, voters[region], own))
 		}
 	}
 
 	for _, id := range targets.voters {
 		// A read replica is connected to one voter only, but calls whichever leads.
-		k.network.addTempAddresses(id, func() []ma.Multiaddr { return k.addresses(id) })
+		pm.network.addTempAddresses(id, func() []ma.Multiaddr { return pm.knownAddresses(id) })
 	}
 
-	k.targets = targets
+	pm.targets = targets
 	return targets
 }
 
 // ownVoters returns the voters of this region, sorted. The caller must not change them.
-func (k *PeerManager) ownVoters() []peer.ID { return k.access.ownRegion().voters }
+func (pm *PeerManager) ownVoters() []peer.ID { return pm.access.ownRegionNodes().voters }
 
-// rememberedMembers returns the other read replicas of this region that have an address, sorted. Voters remember all of
-// them. A region may be large, so a read replica remembers only those that follow it in ID order and a few random
+// pruneAndListReplicas returns the other read replicas of this region that have an address, sorted. Voters remember all
+// of them. A region may be large, so a read replica remembers only those that follow it in ID order and a few random
 // others. It forgets the rest.
-func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
-	self := k.network.self()
-	var members []peer.ID
-	for _, id := range k.access.ownRegion().members {
-		if id != self && k.hasAddress(id) {
-			members = append(members, id)
+func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
+	self := pm.network.self()
+	var replicas []peer.ID
+	for _, id := range pm.access.ownRegionNodes().replicas {
+		if id != self && pm.hasAddress(id) {
+			replicas = append(replicas, id)
 		}
 	}
 
-	if t.voter || len(members) < membersRemembered {
-		return members
+	if t.isVoter || len(replicas) < replicaPeersMax {
+		return replicas
 	}
 
-	start, _ := slices.BinarySearch(members, self)
-	rotated := slices.Concat(members[start:], members[:start])
-	others := rendezvousOrder(self, rotated[memberNeighbors:])
-	const keep = membersRemembered - memberNeighbors
+	start, _ := slices.BinarySearch(replicas, self)
+	rotated := slices.Concat(replicas[start:], replicas[:start])
+	others := rendezvousOrder(self, rotated[replicaSuccessors:])
+	const keep = replicaPeersMax - replicaSuccessors
 
-	// With these bounds, wouldForget can turn down a new read replica before the ledger is asked.
-	t.full = true
-	t.lastFollower = rotated[memberNeighbors-1]
-	t.weightMax = weight(self, others[keep-1])
+	// With these bounds, wouldPruneReplica can turn down a new read replica before the ledger is asked.
+	t.isCacheFull = true
+	t.lastSuccessor = rotated[replicaSuccessors-1]
+	t.weightMax = rendezvousWeight(self, others[keep-1])
 
 	for _, id := range others[keep:] {
-		if k.access.remembers(id) && !k.network.connected(id) {
-			k.access.dismiss(id)
-			k.book.Forget(id)
-			members = slices.DeleteFunc(members, func(p peer.ID) bool { return p == id })
+		if pm.access.isCachedReplica(id) && !pm.network.isConnected(id) {
+			pm.access.evictReplica(id)
+			pm.book.Forget(id)
+			replicas = slices.DeleteFunc(replicas, func(p peer.ID) bool { return p == id })
 		}
 	}
 
-	return members
+	return replicas
 }
 
-// wouldForget reports whether rememberedMembers would forget this read replica again.
-func (k *PeerManager) wouldForget(id peer.ID) bool {
-	k.mu.Lock()
-	t := k.targets
-	k.mu.Unlock()
-	if t == nil || !t.full || k.network.connected(id) {
+// wouldPruneReplica reports whether pruneAndListReplicas would forget this read replica again.
+func (pm *PeerManager) wouldPruneReplica(id peer.ID) bool {
+	pm.mu.Lock()
+	t := pm.targets
+	pm.mu.Unlock()
+	if t == nil || !t.isCacheFull || pm.network.isConnected(id) {
 		return false
 	}
 
-	self := k.network.self()
-	follows := self < id && id <= t.lastFollower
-	if t.lastFollower < self { // the order wraps around
-		follows = self < id || id <= t.lastFollower
+	self := pm.network.self()
+	isSuccessor := self < id && id <= t.lastSuccessor
+	if t.lastSuccessor < self { // the order wraps around
+		isSuccessor = self < id || id <= t.lastSuccessor
 	}
-	return !follows && weight(self, id) > t.weightMax
+	return !isSuccessor && rendezvousWeight(self, id) > t.weightMax
 }
 
-// neighbor returns the read replica that follows this node in ID order. A node of a new region learns of nearer read
-// replicas every few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
-func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
-	if len(members) == 0 {
+// chooseNeighbor returns the read replica that follows this node in ID order. A node of a new region learns of nearer
+// read replicas every few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
+func (pm *PeerManager) chooseNeighbor(replicas []peer.ID, now time.Time) []peer.ID {
+	if len(replicas) == 0 {
 		return nil
 	}
 
-	if k.targets != nil && len(k.targets.members) > 0 {
-		current := k.targets.members[0]
-		if _, known := slices.BinarySearch(members, current); known && k.keepsNeighbor(current, now) {
-			return k.targets.members
+	if pm.targets != nil && len(pm.targets.neighbors) > 0 {
+		current := pm.targets.neighbors[0]
+		if _, known := slices.BinarySearch(replicas, current); known && pm.shouldKeepNeighbor(current, now) {
+			return pm.targets.neighbors
 		}
 	}
 
-	next, _ := slices.BinarySearch(members, k.network.self())
-	return []peer.ID{members[next%len(members)]}
+	next, _ := slices.BinarySearch(replicas, pm.network.self())
+	return []peer.ID{replicas[next%len(replicas)]}
 }
 
-// keepsNeighbor reports whether the connection to the current neighbor is being set up, or works and is still young.
-func (k *PeerManager) keepsNeighbor(id peer.ID, now time.Time) bool {
-	state := k.peers[id]
+// shouldKeepNeighbor reports whether the connection to the current neighbor is being set up, or works and is still
+// young.
+func (pm *PeerManager) shouldKeepNeighbor(id peer.ID, now time.Time) bool {
+	state := pm.peers[id]
 	switch {
 	case state == nil:
 		return false
 	case state.busy:
 		return true
-	case !k.network.connected(id):
+	case !pm.network.isConnected(id):
 		return false
-	case !state.ready():
+	case !state.hasHandshake():
 		return state.handshakeFailures == 0
 	}
 
 	// The time differs between nodes, because the nodes of a region start together and must not all change at once.
-	keep := neighborTTL/2 + time.Duration(weight(k.network.self(), id)%uint64(neighborTTL/2))
-	return now.Sub(state.handshakeAt) < keep
+	ttl := neighborTTL/2 + time.Duration(rendezvousWeight(pm.network.self(), id)%uint64(neighborTTL/2))
+	return now.Sub(state.handshakeAt) < ttl
 }
 
-func (k *PeerManager) hasAddress(id peer.ID) bool {
-	return len(k.book.addressTexts(id)) > 0 || len(k.bootstrap[id]) > 0 || len(k.access.Listed(id)) > 0
+func (pm *PeerManager) hasAddress(id peer.ID) bool {
+	return len(pm.book.addressStrings(id)) > 0 || len(pm.bootstrap[id]) > 0 || len(pm.access.Listed(id)) > 0
 }
 
 // rendezvousOrder sorts ids by a hash of both ends (rendezvous hashing). The order differs between nodes, and is stable
@@ -194,13 +195,13 @@ func (k *PeerManager) hasAddress(id peer.ID) bool {
 func rendezvousOrder[T ~string](self peer.ID, ids []T) []T {
 	weights := make(map[T]uint64, len(ids))
 	for _, id := range ids {
-		weights[id] = weight(self, id)
+		weights[id] = rendezvousWeight(self, id)
 	}
 	slices.SortStableFunc(ids, func(x, y T) int { return cmp.Compare(weights[x], weights[y]) })
 	return ids
 }
 
-func weight[T ~string](self peer.ID, id T) uint64 {
+func rendezvousWeight[T ~string](self peer.ID, id T) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(id))
 	_, _ = h.Write([]byte(self))
@@ -208,28 +209,28 @@ func weight[T ~string](self peer.ID, id T) uint64 {
 	return (x ^ x>>33) * 0xff51afd7ed558ccd // in FNV, the last bytes hardly change the high bits
 }
 
-// foreignOrder returns the voters of another region in the order in which this node dials them. It may change ids.
+// foreignDialOrder returns the voters of another region in the order in which this node dials them. It may change ids.
 //
 // Voters of two regions are paired, so that one connection serves both ends and no node has more of them than others:
 // voter i of one region prefers voter i+offset of the other, and that one prefers voter i. The offset is a hash of the
 // region names. With many regions, only leaders connect to every region, and prefer the voter with the least ID: a new
 // region's leader. Nodes that don't vote use rendezvousOrder.
-func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID {
-	self := k.network.self()
-	home := k.access.Region()
+func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID) []peer.ID {
+	self := pm.network.self()
+	ownRegionName := pm.access.Region()
 	ids = slices.DeleteFunc(ids, func(p peer.ID) bool { return p == self })
-	position, voter := slices.BinarySearch(own, self)
-	if !voter || len(ids) == 0 {
+	position, isVoter := slices.BinarySearch(ownVoters, self)
+	if !isVoter || len(ids) == 0 {
 		return rendezvousOrder(self, ids)
 	}
-	if !k.cfg.Standby() && k.access.otherRegions() > manyRegions {
+	if !pm.cfg.Standby() && pm.access.foreignRegionCount() > manyRegions {
 		return ids
 	}
 
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(min(home, region)))
+	_, _ = h.Write([]byte(min(ownRegionName, region)))
 	_, _ = h.Write([]byte{'/'})
-	_, _ = h.Write([]byte(max(home, region)))
+	_, _ = h.Write([]byte(max(ownRegionName, region)))
 	n := len(ids)
 	offset := int(h.Sum64() % uint64(len(ids))) //nolint:gosec // less than len(ids)
 
@@ -237,7 +238,7 @@ func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID 
 	ordered := make([]peer.ID, 0, n)
 	for i := range n {
 		partner := position + offset + i
-		if region < home {
+		if region < ownRegionName {
 			partner = position - offset - i
 		}
 		ordered = append(ordered, ids[(partner%n+n)%n])
@@ -246,49 +247,49 @@ func (k *PeerManager) foreignOrder(region string, ids, own []peer.ID) []peer.ID 
 	return ordered
 }
 
-// foreignWanted returns the number of connections to each other region.
-func (t *dialTargets) foreignWanted() int {
-	if t.standby || len(t.foreign) > manyRegions {
+// connsPerForeignRegion returns the number of connections to each other region.
+func (t *dialTargets) connsPerForeignRegion() int {
+	if t.isStandby || len(t.foreignVoters) > manyRegions {
 		return foreignIfMany
 	}
 	return foreignPerRegion
 }
 
-// wanted returns the peers to be connected to now. The caller holds mu.
-func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
-	t := k.currentTargets(now)
+// wantedPeers returns the peers to be connected to now. The caller holds mu.
+func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
+	t := pm.currentTargets(now)
 	wanted := make(map[peer.ID]bool)
-	for _, ids := range t.foreign {
-		k.choose(wanted, ids, t.foreignWanted(), now)
+	for _, ids := range t.foreignVoters {
+		pm.addWantedPeers(wanted, ids, t.connsPerForeignRegion(), now)
 	}
 
 	// A read replica connects to the first voter that is not waiting after a failed dial. The order differs between
 	// read replicas, so they spread over the voters.
-	first := slices.IndexFunc(t.voters, func(id peer.ID) bool {
-		s := k.peers[id]
-		return s == nil || s.busy || !now.Before(s.nextDial) || k.network.connected(id)
+	preferred := slices.IndexFunc(t.voters, func(id peer.ID) bool {
+		s := pm.peers[id]
+		return s == nil || s.busy || !now.Before(s.nextDial) || pm.network.isConnected(id)
 	})
 	for i, id := range t.voters {
 		// A connection that was opened to call the leader needs a handshake too.
-		if t.voter || i == first || k.network.connected(id) {
+		if t.isVoter || i == preferred || pm.network.isConnected(id) {
 			wanted[id] = true
 		}
 	}
 
-	for _, id := range t.members {
+	for _, id := range t.neighbors {
 		wanted[id] = true
 	}
 
-	spare := k.spareVoters()
-	for id := range k.bootstrap {
+	spare := pm.spareVoters()
+	for id := range pm.bootstrap {
 		// All read replicas of a region may have joined through the same voter.
 		if !slices.Contains(spare, id) {
 			wanted[id] = true
 		}
 	}
 
-	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return k.access.retired(id) })
-	for _, id := range k.lostVoters() {
+	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return pm.access.isRetired(id) })
+	for _, id := range pm.lostVoters() {
 		wanted[id] = true
 	}
 	return wanted
@@ -296,86 +297,86 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 
 // spareVoters returns the voters that a read replica does not need, because one that it prefers has answered its
 // handshake. The caller holds mu.
-func (k *PeerManager) spareVoters() []peer.ID {
-	if k.targets.voter {
+func (pm *PeerManager) spareVoters() []peer.ID {
+	if pm.targets.isVoter {
 		return nil
 	}
 
-	for i, id := range k.targets.voters {
-		state := k.peers[id]
-		if state != nil && state.ready() && state.pingFailures == 0 {
-			return k.targets.voters[i+1:]
+	for i, id := range pm.targets.voters {
+		state := pm.peers[id]
+		if state != nil && state.hasHandshake() && state.pingFailures == 0 {
+			return pm.targets.voters[i+1:]
 		}
 	}
 	return nil
 }
 
-// closeSurplus closes a read replica's unused connections to spare voters. Otherwise each voter would in time be
+// closeSurplusConns closes a read replica's unused connections to spare voters. Otherwise each voter would in time be
 // connected to all read replicas, and send every message to each. The caller holds mu.
-func (k *PeerManager) closeSurplus(now time.Time) {
-	spare := k.spareVoters()
-	for _, id := range k.targets.voters {
-		state := k.peers[id]
+func (pm *PeerManager) closeSurplusConns(now time.Time) {
+	spare := pm.spareVoters()
+	for _, id := range pm.targets.voters {
+		state := pm.peers[id]
 		if state == nil {
 			continue
 		}
 
-		surplus := slices.Contains(spare, id) && k.network.connected(id) && !k.inUse(id, state)
+		isSurplus := slices.Contains(spare, id) && pm.network.isConnected(id) && !pm.isSpareVoterInUse(id, state)
 		switch {
-		case !surplus:
+		case !isSurplus:
 			state.surplusSince = time.Time{}
 		case state.surplusSince.IsZero():
 			state.surplusSince = now
 		case now.Sub(state.surplusSince) >= surplusTTL && !state.busy:
-			k.start(id, state, k.dials, func(voter peer.ID) func(*peerState) {
-				k.network.disconnect(voter)
+			pm.startOperation(id, state, pm.dialSlots, func(voter peer.ID) func(*peerState) {
+				pm.network.disconnect(voter)
 				return func(*peerState) {}
 			})
 		}
 	}
 }
 
-// inUse reports whether the connection to a spare voter does something that the preferred voter cannot do.
-func (k *PeerManager) inUse(voter peer.ID, state *peerState) bool {
+// isSpareVoterInUse reports whether the connection to a spare voter does something that the preferred voter cannot do.
+func (pm *PeerManager) isSpareVoterInUse(voter peer.ID, state *peerState) bool {
 	// This voter only stood in for the preferred one, so the ledger can come from there now. If the follower has
 	// dialed by itself, the preferred voter is full or behind, and the follower would dial again.
 	if state.dialed {
-		return k.network.inUse(voter, ProtocolGossip, ProtocolEntries)
+		return pm.network.isInUse(voter, ProtocolGossip, ProtocolEntries)
 	}
-	return k.network.inUse(voter, ProtocolGossip)
+	return pm.network.isInUse(voter, ProtocolGossip)
 }
 
-// candidate reports whether the peer is not wanted now but may be later.
-func (t *dialTargets) candidate(id peer.ID) bool {
+// isCandidate reports whether the peer is not wanted now but may be later.
+func (t *dialTargets) isCandidate(id peer.ID) bool {
 	hasPeer := func(ids []peer.ID) bool { return slices.Contains(ids, id) }
-	return hasPeer(t.voters) || slices.ContainsFunc(t.foreign, hasPeer)
+	return hasPeer(t.voters) || slices.ContainsFunc(t.foreignVoters, hasPeer)
 }
 
-// choose adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those that are
-// not waiting after a failed dial. The caller holds mu.
-func (k *PeerManager) choose(wanted map[peer.ID]bool, ids []peer.ID, n int, now time.Time) {
+// addWantedPeers adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those
+// that are not waiting after a failed dial. The caller holds mu.
+func (pm *PeerManager) addWantedPeers(wanted map[peer.ID]bool, ids []peer.ID, n int, now time.Time) {
 	add := func(eligible func(id peer.ID, s *peerState) bool) {
 		for _, id := range ids {
-			if n > 0 && !wanted[id] && eligible(id, k.peers[id]) {
+			if n > 0 && !wanted[id] && eligible(id, pm.peers[id]) {
 				wanted[id] = true
 				n--
 			}
 		}
 	}
-	add(func(id peer.ID, s *peerState) bool { return k.network.connected(id) || (s != nil && s.busy) })
+	add(func(id peer.ID, s *peerState) bool { return pm.network.isConnected(id) || (s != nil && s.busy) })
 	add(func(_ peer.ID, s *peerState) bool { return s == nil || !now.Before(s.nextDial) })
 }
 
-// missingConns reports whether this node has fewer connections than it wants.
-func (k *PeerManager) missingConns(now time.Time) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+// hasMissingConns reports whether this node has fewer connections than it wants.
+func (pm *PeerManager) hasMissingConns(now time.Time) bool {
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
-	t := k.currentTargets(now)
-	short := func(ids []peer.ID, want int) bool {
+	t := pm.currentTargets(now)
+	hasTooFew := func(ids []peer.ID, want int) bool {
 		connected := 0
 		for _, p := range ids {
-			if k.network.connected(p) {
+			if pm.network.isConnected(p) {
 				connected++
 			}
 		}
@@ -383,11 +384,13 @@ func (k *PeerManager) missingConns(now time.Time) bool {
 	}
 
 	want := 1
-	if t.voter {
+	if t.isVoter {
 		want = len(t.voters)
 	}
-	if short(t.voters, want) {
+	if hasTooFew(t.voters, want) {
 		return true
 	}
-	return slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return short(ids, t.foreignWanted()) })
+	return slices.ContainsFunc(t.foreignVoters, func(ids []peer.ID) bool {
+		return hasTooFew(ids, t.connsPerForeignRegion())
+	})
 }

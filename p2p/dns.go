@@ -40,9 +40,9 @@ type ipResolver interface {
 }
 
 type dnsFailure struct {
-	count int // in a row
-	until time.Time
-	err   error
+	count   int // in a row
+	retryAt time.Time
+	err     error
 }
 
 var _ network.MultiaddrDNSResolver = (*dnsResolver)(nil)
@@ -52,12 +52,12 @@ func newDNSResolver(r ipResolver) *dnsResolver {
 }
 
 // ResolveDNSAddr implements [network.MultiaddrDNSResolver]. Nodes don't use /dnsaddr; see [ParseAddress].
-func (n *dnsResolver) ResolveDNSAddr(context.Context, peer.ID, ma.Multiaddr, int, int) ([]ma.Multiaddr, error) {
+func (r *dnsResolver) ResolveDNSAddr(context.Context, peer.ID, ma.Multiaddr, int, int) ([]ma.Multiaddr, error) {
 	return nil, nil
 }
 
 // ResolveDNSComponent implements [network.MultiaddrDNSResolver]. It replaces the name at the start of an address.
-func (n *dnsResolver) ResolveDNSComponent(
+func (r *dnsResolver) ResolveDNSComponent(
 	ctx context.Context, address ma.Multiaddr, limit int,
 ) ([]ma.Multiaddr, error) {
 	family, ok := map[int]string{ma.P_DNS: "ip", ma.P_DNS4: "ip4", ma.P_DNS6: "ip6"}[address[0].Protocol().Code]
@@ -65,7 +65,7 @@ func (n *dnsResolver) ResolveDNSComponent(
 		return []ma.Multiaddr{address}, nil
 	}
 
-	ips, err := n.lookup(ctx, family, address[0].Value())
+	ips, err := r.lookup(ctx, family, address[0].Value())
 	if err != nil {
 		return nil, err
 	}
@@ -82,9 +82,9 @@ func (n *dnsResolver) ResolveDNSComponent(
 	return resolved, nil
 }
 
-func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.Addr, error) {
-	last, _ := n.failed.Get(name)
-	if time.Now().Before(last.until) {
+func (r *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.Addr, error) {
+	last, _ := r.failed.Get(name)
+	if time.Now().Before(last.retryAt) {
 		return nil, last.err
 	}
 
@@ -92,15 +92,15 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 	lookupCtx, cancel := context.WithTimeout(ctx, periodic.Backoff(dnsTimeoutMin, dnsTimeoutMax, last.count+1))
 	defer cancel()
 
-	ips, err := n.resolver.LookupNetIP(lookupCtx, family, name)
+	ips, err := r.resolver.LookupNetIP(lookupCtx, family, name)
 	switch {
 	case err == nil:
-		n.failed.Remove(name)
+		r.failed.Remove(name)
 	case ctx.Err() == nil: // otherwise the caller gave up, and the name may be fine
 		last.count++
-		last.until = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count)))
+		last.retryAt = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count)))
 		last.err = err
-		n.failed.Add(name, last)
+		r.failed.Add(name, last)
 	}
 
 	return ips, err

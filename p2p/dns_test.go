@@ -35,7 +35,7 @@ func TestNamesDoNotHoldUpADial(t *testing.T) {
 		resolve := func(address string) (string, time.Duration, error) {
 			began := time.Now()
 			found, err := n.ResolveDNSComponent(t.Context(), ma.StringCast(address), 10)
-			return fmt.Sprint(texts(found)), time.Since(began), err
+			return fmt.Sprint(addrStrings(found)), time.Since(began), err
 		}
 		if got, _, err := resolve("/dns4/up.example/tcp/4420"); err != nil || got != "[/ip4/203.0.114.7/tcp/4420 /ip4/203.0.114.8/tcp/4420]" {
 			t.Errorf("a name that is known: %s, %v", got, err)

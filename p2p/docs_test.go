@@ -57,18 +57,18 @@ func limitsTable() string {
 		},
 		{
 			"connections unavailable to clients: inbound, per address",
-			fmt.Sprintf("%d, %d", connsSpare, connsSpareAddress),
+			fmt.Sprintf("%d, %d", connsReservedForNodes, connsReservedPerSubnet),
 		},
 		{"connections guaranteed to clients", clientConnsMin},
 		{"connections from all clients", clientConnsMax},
 		{
 			"time before a client can be evicted: idle, with a stream",
-			fmt.Sprintf("%v, %v", clientGrace, clientTurn),
+			fmt.Sprintf("%v, %v", clientGracePeriod, clientTimeSlice),
 		},
-		{"connections from unauthenticated peers: total, per address", fmt.Sprintf("%d, %d", strangerConnsMax, strangerConnsPerSiteMax)},
-		{"connections from introduced peers that are closed last, per address", sparedPerSiteMax},
+		{"connections from unauthenticated peers: total, per address", fmt.Sprintf("%d, %d", unauthorizedConnsMax, unauthorizedPerSubnetMax)},
+		{"connections from introduced peers that are closed last, per address", protectedPerSubnetMax},
 		{"introduced peers remembered", introducedMax},
-		{"admission timeout for unauthenticated peers", strangerAdmitTimeout},
+		{"admission timeout for unauthenticated peers", unauthorizedAdmitTimeout},
 		{"streams per node, per peer", fmt.Sprintf("%d, %d", host.streams, host.streamsPerPeer)},
 		{
 			"libp2p memory: total, per peer",
@@ -98,7 +98,7 @@ func limitsTable() string {
 		{
 			"`join` requests from introduced peers and, separately, other unauthenticated peers, except requests to join",
 			fmt.Sprintf("%d a second, %d at once; from one address %d and %d",
-				strangerTotalPerSecond, strangerTotalBurst, strangerSitePerSecond, strangerSiteBurst),
+				joinTotalPerSecond, joinTotalBurst, joinSubnetPerSecond, joinSubnetBurst),
 		},
 		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},
@@ -119,11 +119,11 @@ func limitsTable() string {
 		{
 			"interval of peer exchanges",
 			fmt.Sprintf("%v, up to %v while they bring nothing new, ±25%%",
-				timing.exchange, timing.exchange<<exchangeDoublingsMax),
+				timing.exchangeInterval, timing.exchangeInterval<<exchangeDoublingsMax),
 		},
 		{
 			"unanswered pings before a connection is closed",
-			fmt.Sprintf("%d, one every %v, timeout %v", pingFailuresMax, timing.ping, timing.pingTimeout),
+			fmt.Sprintf("%d, one every %v, timeout %v", pingFailuresMax, timing.pingInterval, timing.pingTimeout),
 		},
 	} {
 		fmt.Fprintf(&b, "| %v | %v |\n", row[0], row[1])

@@ -69,11 +69,11 @@ func abroad(
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers(raft(self), nil), true }}, fed.Document)
 		w := newWire(self)
 		cfg.Logger = quiet()
-		k := newPeerManager(a, cfg, w)
-		w.lost = k.onDisconnect
-		k.begin()
+		pm := newPeerManager(a, cfg, w)
+		w.lost = pm.onDisconnect
+		pm.startTasks()
 		test(t, w, a.ForeignVoters)
-		if err := k.Close(); err != nil {
+		if err := pm.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -181,12 +181,12 @@ func TestKeeperCountsWhoDialedIn(t *testing.T) {
 		self := idOf(t, fed.Nodes["a"][0])
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{self}, nil), true }}, fed.Document)
 		w := newWire(self)
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
-		for _, id := range k.foreignOrder("b", k.access.ForeignVoters("b"), k.ownVoters())[1:] { // not the one that it prefers
+		pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
+		for _, id := range pm.foreignDialOrder("b", pm.access.ForeignVoters("b"), pm.ownVoters())[1:] { // not the one that it prefers
 			in[id], w.up[id] = true, true
 		}
 
-		k.begin()
+		pm.startTasks()
 		elapse(time.Minute)
 		for _, id := range a.ForeignVoters("b") {
 			if n := len(w.dialed(id)); n != 0 {
@@ -194,10 +194,10 @@ func TestKeeperCountsWhoDialedIn(t *testing.T) {
 			}
 		}
 
-		if got := k.Foreign("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {
+		if got := pm.Foreign("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {
 			t.Errorf("those connected do not come first: %v", got)
 		}
-		if err := k.Close(); err != nil {
+		if err := pm.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -222,9 +222,9 @@ func TestForeignConnectionsSpread(t *testing.T) {
 	first := map[peer.ID]int{}
 	const nodes = 500
 	for i := range nodes {
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key(fmt.Sprint("node-", i)))))
-		first[k.Foreign("b")[0]]++
-		k.cancel()
+		pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key(fmt.Sprint("node-", i)))))
+		first[pm.Foreign("b")[0]]++
+		pm.cancel()
 	}
 
 	for id, n := range first {
@@ -240,13 +240,13 @@ func TestForeignConnectionsSpread(t *testing.T) {
 
 func TestForeignAddressesAreLearned(t *testing.T) {
 	fed := fsmtest.New(2, 1)
-	k := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fed.Nodes["a"][0])))
-	defer k.cancel()
+	pm := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fed.Nodes["a"][0])))
+	defer pm.cancel()
 
 	other := idOf(t, fed.Nodes["b"][0])
 	learn := func(region string) int {
-		k.Learn("", []PeerRecord{{ID: []byte(other), Region: region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
-		return len(k.book.Addresses(other))
+		pm.Learn("", []PeerRecord{{ID: []byte(other), Region: region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		return len(pm.book.Addresses(other))
 	}
 	if n := learn("a"); n != 0 {
 		t.Errorf("an address was learned of a voter of b that was told to be of a")

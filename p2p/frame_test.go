@@ -167,9 +167,9 @@ func FuzzJoinMessages(f *testing.F) {
 		joinRequest{Region: "a", Addresses: []string{"/ip4/1.2.3.4/tcp/1"}},
 		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}},
 		reply{Code: "busy"},
-		joinRequest{Application: &AccessRequest{Proof: []byte("{}")}},
-		joinRequest{Application: &AccessRequest{Uninvited: true, Pin: &Tag{1}}, Known: []Tag{{2}}},
-		joinResponse{Answer: &AccessResponse{Refusal: "no"}},
+		joinRequest{AccessRequest: &AccessRequest{Proof: []byte("{}")}},
+		joinRequest{AccessRequest: &AccessRequest{Uninvited: true, Pin: &Tag{1}}, Known: []Tag{{2}}},
+		joinResponse{AccessResponse: &AccessResponse{Refusal: "no"}},
 	} {
 		b, err := Marshal(m)
 		if err != nil {

@@ -43,77 +43,77 @@ type VoterChanges struct {
 func (a *Access) SetVoterChanges(byRegion map[string]VoterChanges) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.changes = byRegion
-	a.listed.Store(a.directory(a.Document()))
+	a.voterChanges = byRegion
+	a.directory.Store(a.buildDirectory(a.Document()))
 }
 
 // OwnVoterChanges returns what is known about this node's region. The caller must not change it.
 func (a *Access) OwnVoterChanges() VoterChanges {
-	if l := a.listed.Load(); l != nil {
-		return l.own
+	if directory := a.directory.Load(); directory != nil {
+		return directory.ownChanges
 	}
 	return VoterChanges{}
 }
 
-// directory indexes a document together with the changes of voters. The caller holds mu.
-func (a *Access) directory(d *federation.Document) *Directory {
-	shared := a.cfg.Directory(d)
-	if len(a.changes) == 0 {
+// buildDirectory indexes a document together with the changes of voters. The caller holds mu.
+func (a *Access) buildDirectory(document *federation.Document) *Directory {
+	shared := a.cfg.Directory(document)
+	if len(a.voterChanges) == 0 {
 		return shared
 	}
 
-	l := &Directory{
-		document: d,
-		roles:    maps.Clone(shared.roles),
-		voters:   maps.Clone(shared.voters),
-		later:    map[peer.ID]ForeignVoter{},
-		retired:  map[peer.ID][]string{},
+	directory := &Directory{
+		document:      document,
+		peers:         maps.Clone(shared.peers),
+		voters:        maps.Clone(shared.voters),
+		historyVoters: map[peer.ID]ForeignVoter{},
+		retired:       map[peer.ID][]string{},
 	}
 
-	for _, r := range d.Regions {
-		changes := a.changes[r.Name]
+	for _, r := range document.Regions {
+		changes := a.voterChanges[r.Name]
 
 		// The other regions have replaced or readmitted the region since, and their document says with which voters.
-		if changes.Generation < r.Generation && len(d.Regions) > 1 {
-			founds := func(id peer.ID) bool { return slices.Contains(shared.voters[r.Name], id) }
+		if changes.Generation < r.Generation && len(document.Regions) > 1 {
+			isBootstrapVoter := func(id peer.ID) bool { return slices.Contains(shared.voters[r.Name], id) }
 			changes.Voters = nil
-			changes.Retired = slices.DeleteFunc(slices.Clone(changes.Retired), founds)
+			changes.Retired = slices.DeleteFunc(slices.Clone(changes.Retired), isBootstrapVoter)
 		}
-		l.add(r.Name, changes, r.Name == a.cfg.Region)
+		directory.applyVoterChanges(r.Name, changes, r.Name == a.cfg.Region)
 	}
-	return l
+	return directory
 }
 
-func (l *Directory) add(region string, changes VoterChanges, own bool) {
+func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwnRegion bool) {
 	for _, id := range changes.Retired {
-		l.retired[id] = append(l.retired[id], region)
-		if i := slices.Index(l.voters[region], id); i >= 0 {
-			l.voters[region] = slices.Delete(slices.Clone(l.voters[region]), i, i+1)
-			l.roles[id] = listedPeer{addresses: l.roles[id].addresses}
+		d.retired[id] = append(d.retired[id], region)
+		if i := slices.Index(d.voters[region], id); i >= 0 {
+			d.voters[region] = slices.Delete(slices.Clone(d.voters[region]), i, i+1)
+			d.peers[id] = listedPeer{addresses: d.peers[id].addresses}
 		}
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(changes.Voters)) {
-		v := l.later[id]
-		v.Addresses = append(v.Addresses, changes.Voters[id]...)
-		if !own {
-			l.voters[region] = withVoter(l.voters[region], id)
+		voter := d.historyVoters[id]
+		voter.Addresses = append(voter.Addresses, changes.Voters[id]...)
+		if !isOwnRegion {
+			d.voters[region] = insertVoterIfRoom(d.voters[region], id)
 		}
-		if !own && slices.Contains(l.voters[region], id) {
-			v.Regions = append(v.Regions, region)
+		if !isOwnRegion && slices.Contains(d.voters[region], id) {
+			voter.Regions = append(voter.Regions, region)
 		}
-		l.later[id] = v
+		d.historyVoters[id] = voter
 	}
 
-	if own {
-		l.own = changes
+	if isOwnRegion {
+		d.ownChanges = changes
 	}
 }
 
-// withVoter adds a voter to the sorted voters of another region, unless the region has [federation.VotersMax] already.
-// Every voter that the document does not list gets its role here, because each voter has a share of this node's
-// streams and connections. The argument is not changed.
-func withVoter(voters []peer.ID, id peer.ID) []peer.ID {
+// insertVoterIfRoom adds a voter to the sorted voters of another region, unless the region has [federation.VotersMax]
+// already. Every voter that the document does not list gets its role here, because each voter has a share of this
+// node's streams and connections. The argument is not changed.
+func insertVoterIfRoom(voters []peer.ID, id peer.ID) []peer.ID {
 	at, listed := slices.BinarySearch(voters, id)
 	if listed || len(voters) >= federation.VotersMax {
 		return voters
@@ -121,53 +121,53 @@ func withVoter(voters []peer.ID, id peer.ID) []peer.ID {
 	return slices.Insert(slices.Clone(voters), at, id)
 }
 
-// laterVoters returns the voters according to the histories. The directory may be nil.
-func (l *Directory) laterVoters() map[peer.ID]ForeignVoter {
-	if l == nil {
+// votersFromHistories returns the voters according to the histories. The directory may be nil.
+func (d *Directory) votersFromHistories() map[peer.ID]ForeignVoter {
+	if d == nil {
 		return nil
 	}
-	return l.later
+	return d.historyVoters
 }
 
 // Removed reports whether a peer is an unauthorized peer because this node's region has removed it from its voters.
 func (a *Access) Removed(p peer.ID) bool {
-	return a.listed.Load().retiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
+	return a.directory.Load().isRetiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }
 
 // DisconnectRetired closes the connections to keys that were retired since its last call, and with them the streams in
 // both directions. Such a node may connect again, to learn of its removal.
-func (k *PeerManager) DisconnectRetired() {
-	for id := range k.access.listed.Load().retired {
-		if !k.access.retired(id) {
-			k.cutOff.Delete(id) // Raft still needs it
-		} else if _, done := k.cutOff.LoadOrStore(id, true); !done {
-			k.network.disconnect(id)
+func (pm *PeerManager) DisconnectRetired() {
+	for id := range pm.access.directory.Load().retired {
+		if !pm.access.isRetired(id) {
+			pm.disconnectedRetired.Delete(id) // Raft still needs it
+		} else if _, done := pm.disconnectedRetired.LoadOrStore(id, true); !done {
+			pm.network.disconnect(id)
 		}
 	}
 }
 
 // VotersChanged makes the peer manager choose its connections again.
-func (k *PeerManager) VotersChanged() {
-	k.stale.Store(true)
-	k.wake()
+func (pm *PeerManager) VotersChanged() {
+	pm.targetsStale.Store(true)
+	pm.wake()
 }
 
 // lostVoters returns the removed voters that a voter of a recovered region looks for. If they still run, the region
 // exists twice. The caller holds mu.
-func (k *PeerManager) lostVoters() []peer.ID {
-	own := k.access.OwnVoterChanges()
-	if !own.Recovered || !k.targets.voter {
+func (pm *PeerManager) lostVoters() []peer.ID {
+	own := pm.access.OwnVoterChanges()
+	if !own.Recovered || !pm.targets.isVoter {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(own.Retired), func(id peer.ID) bool { return !k.hasAddress(id) })
+	return slices.DeleteFunc(slices.Clone(own.Retired), func(id peer.ID) bool { return !pm.hasAddress(id) })
 }
 
-// checkMentioned reports a record that calls a peer a voter, although this node does not know it as one.
-func (k *PeerManager) checkMentioned(by, id peer.ID, r *PeerRecord) {
-	if r.Role != Voter.String() && r.Role != Foreign.String() {
+// reportUnknownVoter reports a record that calls a peer a voter, although this node does not know it as one.
+func (pm *PeerManager) reportUnknownVoter(from, id peer.ID, record *PeerRecord) {
+	if record.Role != Voter.String() && record.Role != Foreign.String() {
 		return
 	}
-	if !k.access.retired(id) {
-		k.cfg.Histories.Mentioned(by, id, r.Region, usable(r.Addresses, nil))
+	if !pm.access.isRetired(id) {
+		pm.cfg.Histories.Mentioned(from, id, record.Region, filterDialable(record.Addresses, nil))
 	}
 }

@@ -31,7 +31,7 @@ const (
 	protocolFamily = "bizra/1"       // shown by libp2p's identify protocol
 	dialTimeout    = 5 * time.Second // for one address
 	connGrace      = 30 * time.Second
-	ipv6SiteBits   = 56 // of an IPv6 address, which count as one address
+	ipv6SubnetBits = 56 // of an IPv6 address, which count as one address
 	// connsPerAddressPerSec is enough for 14,000 workstations behind one NAT that each connect to one of three voters
 	// every minute.
 	connsPerAddressPerSec = 128
@@ -63,8 +63,10 @@ func defaultHostLimits() *hostLimits {
 	}
 }
 
-// withClients returns the number of connections above which clients must make room.
-func (l *hostLimits) withClients() int { return min(l.conns*3/4, l.files) - connsSpare }
+// clientEvictionThreshold returns the number of connections above which clients must make room.
+func (l *hostLimits) clientEvictionThreshold() int {
+	return min(l.conns*3/4, l.files) - connsReservedForNodes
+}
 
 // Config configures a host.
 type Config struct {
@@ -98,19 +100,20 @@ func NewHost(cfg Config) (host.Host, error) {
 			len(announce), AddressesMax)
 	}
 
-	resources, err := newResources(cfg.limits)
+	resources, err := newResourceManager(cfg.limits)
 	if err != nil {
 		return nil, err
 	}
 
-	conns, err := connmgr.NewConnManager(cfg.limits.conns/2, cfg.limits.conns*3/4, connmgr.WithGracePeriod(connGrace))
+	connManager, err := connmgr.NewConnManager(cfg.limits.conns/2, cfg.limits.conns*3/4,
+		connmgr.WithGracePeriod(connGrace))
 	if err != nil {
 		_ = resources.Close()
 		return nil, fmt.Errorf("host: connection watermarks: %w", err)
 	}
 
 	options := basichost.HostOpts{
-		ConnManager:     conns,
+		ConnManager:     connManager,
 		UserAgent:       "bizra/" + cmp.Or(cfg.Version, "dev"),
 		ProtocolVersion: protocolFamily,
 		// [PeerManager] measures latency and finds dead connections with ping. The resource manager limits its use by
@@ -124,20 +127,20 @@ func NewHost(cfg Config) (host.Host, error) {
 			return slices.Clone(announce)
 		}
 		n, _ := started.Load().(network.Network)
-		return announced(addrs, n)
+		return announcedAddresses(addrs, n)
 	}
 
-	h, err := assemble(HostKey(cfg.Key), resources, options)
+	h, err := assembleHost(HostKey(cfg.Key), resources, options)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("host: %w", err), conns.Close(), resources.Close())
+		return nil, errors.Join(fmt.Errorf("host: %w", err), connManager.Close(), resources.Close())
 	}
 
 	started.Store(h.Network())
-	return listenOn(h, listen)
+	return listenOrClose(h, listen)
 }
 
-// listenOn makes a new host listen on all addresses, or closes it.
-func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
+// listenOrClose makes a new host listen on all addresses, or closes it.
+func listenOrClose(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 	// Listen of the interface ignores addresses that fail if one of them works, and keeps only the text of an error.
 	listener, ok := h.Network().(*swarm.Swarm)
 	if !ok {
@@ -155,10 +158,10 @@ func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 }
 
 // NewResources returns the resource manager of [NewHost], for a host on another network. The caller must close it.
-func NewResources() (network.ResourceManager, error) { return newResources(defaultHostLimits()) }
+func NewResources() (network.ResourceManager, error) { return newResourceManager(defaultHostLimits()) }
 
-// newResources sets limits on everything that libp2p counts. For the rest, libp2p's own limits apply.
-func newResources(limits *hostLimits) (network.ResourceManager, error) {
+// newResourceManager sets limits on everything that libp2p counts. For the rest, libp2p's own limits apply.
+func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 	defaults := rcmgr.DefaultLimits
 	limitServices(&defaults)
 	limit := func(v int) rcmgr.LimitVal { return rcmgr.LimitVal(v) }
@@ -192,7 +195,7 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 
 	// Every connected node keeps a gossip stream in each direction, and read replicas and voters of other regions have
 	// reserved streams for entries. By default, a protocol gets only some hundreds.
-	lasting := rcmgr.ResourceLimits{
+	longLived := rcmgr.ResourceLimits{
 		Streams:         limit(2 * limits.conns),
 		StreamsInbound:  limit(limits.conns),
 		StreamsOutbound: limit(limits.conns),
@@ -207,17 +210,20 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 	}
 
 	concrete := rcmgr.PartialLimitConfig{
-		System:              total,
-		AllowlistedSystem:   total,
-		Transient:           transient,
-		PeerDefault:         perPeer,
-		Protocol:            map[protocol.ID]rcmgr.ResourceLimits{ProtocolGossip: lasting, ProtocolEntries: lasting},
+		System:            total,
+		AllowlistedSystem: total,
+		Transient:         transient,
+		PeerDefault:       perPeer,
+		Protocol: map[protocol.ID]rcmgr.ResourceLimits{
+			ProtocolGossip:  longLived,
+			ProtocolEntries: longLived,
+		},
 		ProtocolPeerDefault: perProtocolPeer,
 	}.Build(defaults.Scale(limits.memory, limits.files))
 
 	perSubnet := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: limits.connsPerAddress}}
 	perSubnet6 := []rcmgr.ConnLimitPerSubnet{
-		{PrefixLength: ipv6SiteBits, ConnCount: limits.connsPerAddress},
+		{PrefixLength: ipv6SubnetBits, ConnCount: limits.connsPerAddress},
 		{PrefixLength: 48, ConnCount: 4 * limits.connsPerAddress},
 	}
 
@@ -235,7 +241,7 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 			},
 			SubnetRateLimiter: rate.SubnetLimiter{
 				IPv4SubnetLimits: []rate.SubnetLimit{{PrefixLength: 32, Limit: newConns}},
-				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: ipv6SiteBits, Limit: newConns}},
+				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: ipv6SubnetBits, Limit: newConns}},
 				GracePeriod:      time.Minute,
 			},
 		}))
@@ -251,17 +257,17 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 // hangs at the first large message.
 const segmentBytesMax = 1220
 
-// dialerFor returns a TCP dialer that limits the segment size in both directions, except for loopback.
-func dialerFor(to ma.Multiaddr) (tcp.ContextDialer, error) {
+// newTCPDialer returns a TCP dialer that limits the segment size in both directions, except for loopback.
+func newTCPDialer(to ma.Multiaddr) (tcp.ContextDialer, error) {
 	if manet.IsIPLoopback(to) {
 		return &net.Dialer{}, nil
 	}
-	return &net.Dialer{Control: limitSegments}, nil
+	return &net.Dialer{Control: limitSegmentSize}, nil
 }
 
-// limitSegments is called before the socket connects. If the system rejects the option, the connection works without
+// limitSegmentSize is called before the socket connects. If the system rejects the option, the connection works without
 // it.
-func limitSegments(_, _ string, c syscall.RawConn) error {
+func limitSegmentSize(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, segmentBytesMax)
 	})

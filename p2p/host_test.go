@@ -255,6 +255,6 @@ func FuzzParseAddress(f *testing.F) {
 				t.Fatalf("%q does not read back: %v", text, err)
 			}
 		}
-		_ = dialable([]string{text})
+		_ = parseDialable([]string{text})
 	})
 }

@@ -17,28 +17,28 @@ import (
 // peerNetwork contains the functions of a host that a [PeerManager] uses. Tests in virtual time replace it.
 type peerNetwork interface {
 	self() peer.ID
-	addresses() []string // this node's
+	ownAddresses() []string // this node's
 	connect(ctx context.Context, target peer.AddrInfo) error
 	identify(ctx context.Context, addresses []ma.Multiaddr, found func(peer.AddrInfo))
-	connected(p peer.ID) bool
-	inUse(p peer.ID, except ...protocol.ID) bool
-	observedFirst(p peer.ID, addresses []string) []string
+	isConnected(p peer.ID) bool
+	isInUse(p peer.ID, except ...protocol.ID) bool
+	sortObservedFirst(p peer.ID, addresses []string) []string
 
 	// addTempAddresses does nothing if libp2p knows some addresses. Opening a stream then dials them.
 	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr)
-	protect(p peer.ID, on bool)
-	exchange(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error)
+	setProtected(p peer.ID, on bool)
+	callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error)
 	ping(ctx context.Context, p peer.ID) error
 	disconnect(p peer.ID)
 }
 
 type hostNetwork struct{ host host.Host }
 
-func (n hostNetwork) self() peer.ID       { return n.host.ID() }
-func (n hostNetwork) addresses() []string { return OwnAddresses(n.host) }
+func (n hostNetwork) self() peer.ID          { return n.host.ID() }
+func (n hostNetwork) ownAddresses() []string { return OwnAddresses(n.host) }
 
-func (n hostNetwork) observedFirst(p peer.ID, addresses []string) []string {
-	return observedFirst(n.host, p, addresses)
+func (n hostNetwork) sortObservedFirst(p peer.ID, addresses []string) []string {
+	return sortObservedFirst(n.host, p, addresses)
 }
 
 func (n hostNetwork) addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) {
@@ -47,7 +47,7 @@ func (n hostNetwork) addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) {
 	}
 }
 
-func (n hostNetwork) protect(p peer.ID, on bool) {
+func (n hostNetwork) setProtected(p peer.ID, on bool) {
 	if on {
 		n.host.ConnManager().Protect(p, protectTag)
 	} else {
@@ -67,10 +67,10 @@ func (n hostNetwork) identify(ctx context.Context, addresses []ma.Multiaddr, fou
 	Identify(ctx, n.host, addresses, found)
 }
 
-func (n hostNetwork) connected(p peer.ID) bool { return Connected(n.host, p) }
+func (n hostNetwork) isConnected(p peer.ID) bool { return Connected(n.host, p) }
 
-// inUse reports whether the peer has opened a connection, or a stream of another protocol than these is open.
-func (n hostNetwork) inUse(p peer.ID, except ...protocol.ID) bool {
+// isInUse reports whether the peer has opened a connection, or a stream of another protocol than these is open.
+func (n hostNetwork) isInUse(p peer.ID, except ...protocol.ID) bool {
 	for _, conn := range n.host.Network().ConnsToPeer(p) {
 		if conn.Stat().Direction == network.DirInbound {
 			return true
@@ -88,7 +88,7 @@ func (n hostNetwork) inUse(p peer.ID, except ...protocol.ID) bool {
 // Connected reports whether a host has a connection to a peer.
 func Connected(h host.Host, p peer.ID) bool { return h.Network().Connectedness(p) == network.Connected }
 
-func (n hostNetwork) exchange(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error) {
+func (n hostNetwork) callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error) {
 	var response joinResponse
 	if err := CallLimit(ctx, n.host, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
 		return nil, err

@@ -26,17 +26,17 @@ func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 	}
 
 	access := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers(voters, nil), true }}, fed.Document)
-	k := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, hostNetwork{member})
-	defer k.cancel()
+	pm := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, hostNetwork{member})
+	defer pm.cancel()
 
 	if _, err := member.NewStream(t.Context(), leader.ID(), echo); err == nil {
 		t.Fatal("it knew where the leader is")
 	}
 
-	k.Learn("", []PeerRecord{{ID: []byte(leader.ID()), Region: "a", Addresses: OwnAddresses(leader)}})
-	k.mu.Lock()
-	k.currentTargets(time.Now())
-	k.mu.Unlock()
+	pm.Learn("", []PeerRecord{{ID: []byte(leader.ID()), Region: "a", Addresses: OwnAddresses(leader)}})
+	pm.mu.Lock()
+	pm.currentTargets(time.Now())
+	pm.mu.Unlock()
 	s, err := member.NewStream(t.Context(), leader.ID(), echo)
 	if err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func (h *assembledHost) Identify(ctx context.Context, address ma.Multiaddr, foun
 	var dialing sync.WaitGroup
 	for _, at := range resolved {
 		dialing.Go(func() {
-			id := h.listenerAt(ctx, at)
+			id := h.peerIDAt(ctx, at)
 			if _, err := NodeKey(id); err == nil && id != h.ID() {
 				found(peer.AddrInfo{ID: id, Addrs: appendDialable([]ma.Multiaddr{at}, address)})
 			}
@@ -64,11 +64,11 @@ func (h *assembledHost) Identify(ctx context.Context, address ma.Multiaddr, foun
 	dialing.Wait()
 }
 
-// listenerAt returns the ID that the peer at an IP address shows, or "".
+// peerIDAt returns the ID that the peer at an IP address shows, or "".
 //
 // libp2p only dials a given peer, so this dials one that does not exist, and reads the actual ID from the error. The
 // handshake ends before this host has shown its own key.
-func (h *assembledHost) listenerAt(ctx context.Context, address ma.Multiaddr) peer.ID {
+func (h *assembledHost) peerIDAt(ctx context.Context, address ma.Multiaddr) peer.ID {
 	for _, conn := range h.Network().Conns() {
 		if conn.RemoteMultiaddr().Equal(address) {
 			return conn.RemotePeer()
@@ -80,9 +80,9 @@ func (h *assembledHost) listenerAt(ctx context.Context, address ma.Multiaddr) pe
 		return ""
 	}
 
-	var nobody federation.Key
-	_, _ = rand.Read(nobody[:]) // it never fails
-	conn, err := transport.Dial(ctx, address, PeerID(nobody))
+	var randomKey federation.Key
+	_, _ = rand.Read(randomKey[:]) // it never fails
+	conn, err := transport.Dial(ctx, address, PeerID(randomKey))
 	if err == nil {
 		_ = conn.Close()
 	}
@@ -91,41 +91,41 @@ func (h *assembledHost) listenerAt(ctx context.Context, address ma.Multiaddr) pe
 	return mismatch.Actual
 }
 
-// searchVoters asks who has the addresses of this region's voters now, if this read replica reaches none of them. They
-// may all have been replaced while it was stopped. It returns at once.
-func (k *PeerManager) searchVoters() {
-	voters := k.ownVoters()
-	if slices.Contains(voters, k.network.self()) || slices.ContainsFunc(voters, k.network.connected) {
+// startVoterSearch asks who has the addresses of this region's voters now, if this read replica reaches none of them.
+// They may all have been replaced while it was stopped. It returns at once.
+func (pm *PeerManager) startVoterSearch() {
+	voters := pm.ownVoters()
+	if slices.Contains(voters, pm.network.self()) || slices.ContainsFunc(voters, pm.network.isConnected) {
 		return
 	}
-	if !k.searching.CompareAndSwap(false, true) {
+	if !pm.isSearching.CompareAndSwap(false, true) {
 		return
 	}
 
 	var addresses []ma.Multiaddr
 	for _, id := range voters {
-		addresses = append(addresses, k.addresses(id)...)
+		addresses = append(addresses, pm.knownAddresses(id)...)
 	}
-	for _, named := range k.bootstrap {
-		addresses = append(addresses, named...)
+	for _, bootstrapAddrs := range pm.bootstrap {
+		addresses = append(addresses, bootstrapAddrs...)
 	}
 
-	k.wg.Go(func() {
-		defer k.searching.Store(false)
+	pm.wg.Go(func() {
+		defer pm.isSearching.Store(false)
 
-		ctx, cancel := context.WithTimeout(k.ctx, ProbeTimeout)
+		ctx, cancel := context.WithTimeout(pm.ctx, ProbeTimeout)
 		defer cancel()
-		k.network.identify(ctx, ma.Unique(addresses), k.onFound)
+		pm.network.identify(ctx, ma.Unique(addresses), pm.onNodeIdentified)
 	})
 }
 
-// onFound handles a node that has the address of a voter.
-func (k *PeerManager) onFound(node peer.AddrInfo) {
+// onNodeIdentified handles a node that has the address of a voter.
+func (pm *PeerManager) onNodeIdentified(node peer.AddrInfo) {
 	switch {
-	case k.access.retired(node.ID):
-	case k.access.Role(node.ID) != Voter:
-		k.cfg.Histories.Found(node.ID, texts(node.Addrs))
-	case k.book.Learn(node.ID, texts(node.Addrs)):
-		k.onNewAddress(node.ID)
+	case pm.access.isRetired(node.ID):
+	case pm.access.Role(node.ID) != Voter:
+		pm.cfg.Histories.Found(node.ID, addrStrings(node.Addrs))
+	case pm.book.Learn(node.ID, addrStrings(node.Addrs)):
+		pm.onNewAddress(node.ID)
 	}
 }

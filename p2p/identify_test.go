@@ -66,7 +66,7 @@ func TestIdentifyTriesEveryRecordOfAName(t *testing.T) {
 	})
 
 	want := []string{server.Addrs()[0].String(), name.String()}
-	if found.ID != server.ID() || !slices.Equal(texts(found.Addrs), want) {
+	if found.ID != server.ID() || !slices.Equal(addrStrings(found.Addrs), want) {
 		t.Errorf("it found %v, want %v at %v", found, server.ID(), want)
 	}
 }

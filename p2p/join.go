@@ -63,7 +63,7 @@ type Joined struct {
 // every peer answered and trying again can't help.
 func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(cfg.Addresses) == 0 {
-		return nil, errors.New("join: an address is required; --join accepts " + joinForm)
+		return nil, errors.New("join: an address is required; --join accepts " + dialFormat)
 	}
 
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
@@ -76,26 +76,26 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 			"pass the address of another node in the federation with --join")
 	}
 
-	return join(ctx, cfg, targets, func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
-		return askToJoin(ctx, h, cfg, target)
+	return joinWithRetries(ctx, cfg, targets, func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
+		return joinThroughPeer(ctx, h, cfg, target)
 	})
 }
 
-// join does the work of [Join]. Tests replace ask.
-func join(
+// joinWithRetries does the work of [Join]. Tests replace ask.
+func joinWithRetries(
 	ctx context.Context,
 	cfg JoinConfig,
 	targets []peer.AddrInfo,
-	ask func(context.Context, peer.AddrInfo) (*Joined, error),
+	tryPeer func(context.Context, peer.AddrInfo) (*Joined, error),
 ) (*Joined, error) {
 	for round := 1; ; round++ {
-		joined, failures := joinRound(ctx, targets, ask)
+		joined, failures := joinRound(ctx, targets, tryPeer)
 		if joined != nil {
 			return joined, nil
 		}
 
 		err := errors.Join(failures...)
-		if ctx.Err() == nil && (cfg.Once || !slices.ContainsFunc(failures, mayPass)) {
+		if ctx.Err() == nil && (cfg.Once || !slices.ContainsFunc(failures, isRetryable)) {
 			return nil, fmt.Errorf("join: %w", err)
 		}
 
@@ -110,18 +110,18 @@ func join(
 	}
 }
 
-// mayPass reports whether the peer may give another result next time.
-func mayPass(err error) bool {
+// isRetryable reports whether the peer may give another result next time.
+func isRetryable(err error) bool {
 	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument)
 }
 
 // joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the
 // error of each peer.
 func joinRound(
-	ctx context.Context, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error),
+	ctx context.Context, targets []peer.AddrInfo, tryPeer func(context.Context, peer.AddrInfo) (*Joined, error),
 ) (_ *Joined, failures []error) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -130,10 +130,10 @@ func joinRound(
 	errs := make(chan error, len(targets))
 	for next := 0; len(failures) < len(targets); next++ {
 		if next < len(targets) {
-			asking.Go(func() {
+			attempts.Go(func() {
 				ctx, cancel := progress.WithTimeout(ctx, joinTryTimeout)
 				defer cancel()
-				if joined, err := ask(ctx, targets[next]); err != nil {
+				if joined, err := tryPeer(ctx, targets[next]); err != nil {
 					errs <- err
 				} else {
 					successes <- joined
@@ -152,7 +152,7 @@ func joinRound(
 	return nil, failures
 }
 
-func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.AddrInfo) (*Joined, error) {
+func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target peer.AddrInfo) (*Joined, error) {
 	clearDialBackoff(h, target.ID)
 	if err := Connect(ctx, h, target); err != nil {
 		return nil, err
@@ -196,8 +196,8 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 		Region:   region,
 		Peers:    response.Peers,
 		From:     target.ID,
-		Role:     truncate(response.Role, faultCodeBytesMax),
-		Refusal:  printable(truncate(response.Refusal, reasonBytesMax)),
+		Role:     truncate(response.Role, errorCodeBytesMax),
+		Refusal:  replaceUnprintable(truncate(response.Refusal, reasonBytesMax)),
 	}, nil
 }
 

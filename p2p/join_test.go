@@ -47,13 +47,13 @@ func newPeerManagerFor(t *testing.T, h host.Host, a *Access, cfg PeerManagerConf
 		cfg.timing = fastTiming()
 	}
 
-	k, err := NewPeerManager(h, a, cfg)
+	pm, err := NewPeerManager(h, a, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	closing(t, k)
-	return k
+	closing(t, pm)
+	return pm
 }
 
 // deadAddress returns an address with a valid identity on which nothing listens.
@@ -340,7 +340,7 @@ func TestJoinRoundsInVirtualTime(t *testing.T) {
 			}
 			return nil, errors.New("connection refused")
 		}
-		if _, err := join(t.Context(), cfg, fakeTargets(1), ask); err != nil {
+		if _, err := joinWithRetries(t.Context(), cfg, fakeTargets(1), ask); err != nil {
 			t.Fatal(err)
 		}
 
@@ -371,7 +371,7 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 			return nil, ctx.Err()
 		}
 
-		joined, err := join(t.Context(), cfg, fakeTargets(6), ask)
+		joined, err := joinWithRetries(t.Context(), cfg, fakeTargets(6), ask)
 		if err != nil || joined.From != "peer-3" {
 			t.Fatalf("joining returned %+v, %v; want the answer of peer-3", joined, err)
 		}
@@ -396,7 +396,7 @@ func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 		cfg := JoinConfig{Region: "a", Logger: quiet()}
 		final := fmt.Errorf("call: %w", ErrPin)
 		var asked atomic.Int32
-		_, err := join(t.Context(), cfg, fakeTargets(2), func(context.Context, peer.AddrInfo) (*Joined, error) {
+		_, err := joinWithRetries(t.Context(), cfg, fakeTargets(2), func(context.Context, peer.AddrInfo) (*Joined, error) {
 			asked.Add(1)
 			return nil, final
 		})
@@ -408,7 +408,7 @@ func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 		defer cancel()
 
 		asked.Store(0)
-		_, err = join(ctx, cfg, fakeTargets(2), func(_ context.Context, target peer.AddrInfo) (*Joined, error) {
+		_, err = joinWithRetries(ctx, cfg, fakeTargets(2), func(_ context.Context, target peer.AddrInfo) (*Joined, error) {
 			asked.Add(1)
 			if target.ID == "peer-0" {
 				return nil, final
@@ -436,7 +436,7 @@ func TestBackoff(t *testing.T) {
 		}
 
 		want = min(want, b.redialMax)
-		if got := b.redial(n); got < want*3/4 || got > want*5/4+1 {
+		if got := b.redialBackoff(n); got < want*3/4 || got > want*5/4+1 {
 			t.Fatalf("wait %v after %d failures, want %v give or take a quarter", got, n, want)
 		}
 	})

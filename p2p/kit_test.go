@@ -205,6 +205,6 @@ func withMembers(t *testing.T, fed *fsmtest.Federation, ids ...peer.ID) *Access 
 func remember(a *Access, id peer.ID, lifetime time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.admitted[id] = time.Now().Add(lifetime)
-	a.admissions++
+	a.replicaCache[id] = time.Now().Add(lifetime)
+	a.replicaCacheVersion++
 }

@@ -72,7 +72,7 @@ func TestAStrangerReadsOnlyIfItKnowsTheFederation(t *testing.T) {
 			err := errors.Join(
 				Call(t.Context(), h, voter.ID(), ProtocolJoin, &joinRequest{Known: tags}, &joined),
 				Call(t.Context(), h, voter.ID(), ProtocolJoin, &joinRequest{VotersFrom: new(int64(0))}, &voters),
-				Call(t.Context(), h, voter.ID(), ProtocolJoin, &joinRequest{Application: &AccessRequest{}}, &access),
+				Call(t.Context(), h, voter.ID(), ProtocolJoin, &joinRequest{AccessRequest: &AccessRequest{}}, &access),
 			)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
@@ -82,7 +82,7 @@ func TestAStrangerReadsOnlyIfItKnowsTheFederation(t *testing.T) {
 				"the document":    joined.Document != nil,
 				"the region":      joined.Region != "",
 				"the voters":      voters.Voters != nil,
-				"an introduction": access.Answer.Status.Accepted,
+				"an introduction": access.AccessResponse.Status.Accepted,
 			} {
 				if got != c.reads {
 					t.Errorf("a stranger that shows %s gets %s: %v, want %v", name, what, got, c.reads)
@@ -97,7 +97,7 @@ func TestAnIntroducedStrangerHasTheRateOfAClient(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	inFrontOfAVoter(t, fed, func(t *testing.T, voter host.Host, dial func(string) host.Host) {
 		answered := func(h host.Host, known Known) (count int) {
-			for range strangerSiteBurst {
+			for range joinSubnetBurst {
 				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{Known: known}); err == nil {
 					count++
 				}
@@ -105,8 +105,8 @@ func TestAnIntroducedStrangerHasTheRateOfAClient(t *testing.T) {
 			return count
 		}
 
-		if got := answered(dial("container"), KnownFrom(fed.Document, "a")); got != strangerSiteBurst {
-			t.Errorf("an introduced stranger got %d responses, want %d", got, strangerSiteBurst)
+		if got := answered(dial("container"), KnownFrom(fed.Document, "a")); got != joinSubnetBurst {
+			t.Errorf("an introduced stranger got %d responses, want %d", got, joinSubnetBurst)
 		}
 		if got, want := answered(dial("stranger"), nil), (&joinServer{}).limits().PerPeerBurst; got != want {
 			t.Errorf("another stranger got %d responses, want %d", got, want)
@@ -128,7 +128,7 @@ func TestAFloodOfStrangersLeavesRoom(t *testing.T) {
 		}
 
 		refused := 0
-		for i := range 2 * strangerConnsMax {
+		for i := range 2 * unauthorizedConnsMax {
 			h := dial(fmt.Sprint("flood-", i))
 			for range 4 {
 				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{}); errors.Is(err, ErrBusy) {
@@ -146,9 +146,9 @@ func TestAFloodOfStrangersLeavesRoom(t *testing.T) {
 		}
 
 		invitee, uninvited := dial("invitee"), dial("uninvited")
-		<-time.After(2 * strangerSweepDelay)
-		if open := len(voter.Network().Conns()); open != strangerConnsMax {
-			t.Errorf("%d connections are open, want %d", open, strangerConnsMax)
+		<-time.After(2 * unauthorizedSweepDelay)
+		if open := len(voter.Network().Conns()); open != unauthorizedConnsMax {
+			t.Errorf("%d connections are open, want %d", open, unauthorizedConnsMax)
 		}
 		for _, h := range []host.Host{early, invitee, uninvited} {
 			if !Connected(h, voter.ID()) {
@@ -168,10 +168,10 @@ func TestAFloodOfStrangersLeavesRoom(t *testing.T) {
 }
 
 func TestTheBusiestAddressMakesRoom(t *testing.T) {
-	site := func(last byte) netip.Prefix { return Site(netip.AddrFrom4([4]byte{10, 0, 0, last})) }
-	quiet, busy, spared := strangerConn{site: site(1)}, strangerConn{site: site(2)}, strangerConn{spared: true}
-	crowd := func(count int) []strangerConn {
-		conns := []strangerConn{quiet}
+	subnet := func(last byte) netip.Prefix { return Site(netip.AddrFrom4([4]byte{10, 0, 0, last})) }
+	quiet, busy, spared := unauthorizedConn{subnet: subnet(1)}, unauthorizedConn{subnet: subnet(2)}, unauthorizedConn{isProtected: true}
+	crowd := func(count int) []unauthorizedConn {
+		conns := []unauthorizedConn{quiet}
 		for range count {
 			conns = append(conns, busy)
 		}
@@ -179,15 +179,15 @@ func TestTheBusiestAddressMakesRoom(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		open           []strangerConn
+		open           []unauthorizedConn
 		connsMax, want int
 	}{
 		"there is room":           {crowd(2), 3, -1},
 		"too many":                {crowd(3), 3, 1},
-		"an address at its limit": {crowd(strangerConnsPerSiteMax), strangerConnsMax, -1},
-		"an address above it":     {crowd(strangerConnsPerSiteMax + 1), strangerConnsMax, 1},
-		"some are introduced":     {[]strangerConn{spared, spared, quiet}, 2, 2},
-		"all are introduced":      {[]strangerConn{spared, spared, spared, spared}, 2, 3},
+		"an address at its limit": {crowd(unauthorizedPerSubnetMax), unauthorizedConnsMax, -1},
+		"an address above it":     {crowd(unauthorizedPerSubnetMax + 1), unauthorizedConnsMax, 1},
+		"some are introduced":     {[]unauthorizedConn{spared, spared, quiet}, 2, 2},
+		"all are introduced":      {[]unauthorizedConn{spared, spared, spared, spared}, 2, 3},
 	} {
 		if got := nextToClose(c.open, c.connsMax); got != c.want {
 			t.Errorf("%s: connection %d is closed, want %d", name, got, c.want)
@@ -197,9 +197,9 @@ func TestTheBusiestAddressMakesRoom(t *testing.T) {
 
 func TestStrangersHaveRatesByAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var rates strangerRates
+		var rates joinRateLimiter
 		allowed := func(last byte, introduced bool) (count int) {
-			for range strangerTotalBurst {
+			for range joinTotalBurst {
 				if rates.allow(Site(netip.AddrFrom4([4]byte{10, 0, 0, last})), introduced) {
 					count++
 				}
@@ -211,7 +211,7 @@ func TestStrangersHaveRatesByAddress(t *testing.T) {
 		<-time.After(time.Second)
 		got = append(got, allowed(1, false))
 
-		want := []int{strangerSiteBurst, strangerSiteBurst, 0, strangerSiteBurst, strangerSitePerSecond}
+		want := []int{joinSubnetBurst, joinSubnetBurst, 0, joinSubnetBurst, joinSubnetPerSecond}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("the requests that were allowed are %v, want %v", got, want)
 		}

@@ -29,7 +29,7 @@ func TestSegmentsAreLimitedBothWays(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		dialer, err := dialerFor(to)
+		dialer, err := newTCPDialer(to)
 		if err != nil {
 			t.Fatal(err)
 		}

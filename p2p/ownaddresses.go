@@ -16,7 +16,7 @@ import (
 // valid only on this machine. Nodes send and store at most [AddressesMax] addresses of a node, so the most useful ones
 // must come first:
 //
-//  1. the remote address of its connections, as other nodes see it ([observedFirst])
+//  1. the remote address of its connections, as other nodes see it ([sortObservedFirst])
 //  2. the addresses through which it is connected to other machines
 //  3. public addresses, names, and the addresses of the default routes
 //  4. other interfaces in the system's order, with the bridges of containers and virtual machines last
@@ -25,44 +25,45 @@ import (
 // OwnAddresses returns up to [AddressesMax] addresses of a host, most useful first.
 func OwnAddresses(h host.Host) []string {
 	var own []ma.Multiaddr
-	for _, a := range byUsefulness(h.Addrs(), h.Network()) {
+	for _, a := range sortByUsefulness(h.Addrs(), h.Network()) {
 		if len(own) < AddressesMax {
 			own = appendDialable(own, a)
 		}
 	}
-	return texts(own)
+	return addrStrings(own)
 }
 
-// announced returns the addresses that libp2p sends to others. Peers dial all of them, a few at a time, so useless ones
-// cost time. The network is nil while the host starts.
-func announced(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
+// announcedAddresses returns the addresses that libp2p sends to others. Peers dial all of them, a few at a time, so
+// useless ones cost time. The network is nil while the host starts.
+func announcedAddresses(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	if len(addrs) <= AddressesMax {
 		return addrs
 	}
-	return byUsefulness(slices.Clone(addrs), n)[:AddressesMax]
+	return sortByUsefulness(slices.Clone(addrs), n)[:AddressesMax]
 }
 
-func byUsefulness(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
+func sortByUsefulness(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	if len(addrs) < 2 {
 		return addrs
 	}
-	addrs = sortAddresses(addrs, interfaceIPs())
+	addrs = sortByInterface(addrs, interfaceIPs())
 	if n == nil {
 		return addrs
 	}
-	return workingFirst(addrs, n.Conns(), routeTo)
+	return sortInUseFirst(addrs, n.Conns(), sourceIPFor)
 }
 
-// routesMax limits the routes that workingFirst looks up. A node may have hundreds of connections.
-const routesMax = 16
+// routeLookupsMax limits the routes that sortInUseFirst looks up. A node may have hundreds of connections.
+const routeLookupsMax = 16
 
-// workingFirst moves the addresses to the front through which this machine is connected to others. route is [routeTo].
-func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
+// sortInUseFirst moves the addresses to the front through which this machine is connected to others. route is
+// [sourceIPFor].
+func sortInUseFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
 	// Connections that this node dialed come first, so that unauthorized peers cannot use up the lookups.
 	slices.SortStableFunc(conns, func(a, b network.Conn) int {
 		return int(b.Stat().Direction) - int(a.Stat().Direction)
 	})
-	working := map[string]bool{}
+	inUse := map[string]bool{}
 	routes := 0
 	for _, c := range conns {
 		local, err1 := manet.ToIP(c.LocalMultiaddr())
@@ -70,15 +71,15 @@ func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP)
 		if err1 != nil || err2 != nil || remote.IsLoopback() || remote.Equal(local) {
 			continue
 		}
-		if local.IsUnspecified() && routes < routesMax { // QUIC has one socket for all interfaces
+		if local.IsUnspecified() && routes < routeLookupsMax { // QUIC has one socket for all interfaces
 			local = route(remote)
 			routes++
 		}
-		working[local.String()] = true
+		inUse[local.String()] = true
 	}
 
 	rank := func(a ma.Multiaddr) int {
-		if ip, err := manet.ToIP(a); err == nil && working[ip.String()] {
+		if ip, err := manet.ToIP(a); err == nil && inUse[ip.String()] {
 			return 0
 		}
 		return 1
@@ -88,8 +89,8 @@ func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP)
 	return addrs
 }
 
-// routeTo returns the address from which this machine reaches another one, or nil.
-func routeTo(ip net.IP) net.IP {
+// sourceIPFor returns the address from which this machine reaches another one, or nil.
+func sourceIPFor(ip net.IP) net.IP {
 	c, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: ip, Port: 9}) // sends nothing; it only selects a route
 	if err != nil {
 		return nil
@@ -101,8 +102,8 @@ func routeTo(ip net.IP) net.IP {
 	return nil
 }
 
-// sortAddresses puts public addresses first, then those of the interfaces in the given order, then loopback.
-func sortAddresses(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
+// sortByInterface puts public addresses first, then those of the interfaces in the given order, then loopback.
+func sortByInterface(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 	rank := func(a ma.Multiaddr) int {
 		ip, err := manet.ToIP(a)
 		switch {
@@ -125,8 +126,8 @@ func sortAddresses(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 // interfaceIPs returns the machine's IP addresses: first those of the default routes, then the others by interface. It
 // leaves out bridges.
 func interfaceIPs() (ips []net.IP) {
-	for _, somewhere := range []string{"192.0.2.1", "2001:db8::1"} { // reserved for documentation
-		if ip := routeTo(net.ParseIP(somewhere)); ip != nil {
+	for _, destination := range []string{"192.0.2.1", "2001:db8::1"} { // reserved for documentation
+		if ip := sourceIPFor(net.ParseIP(destination)); ip != nil {
 			ips = append(ips, ip)
 		}
 	}
@@ -156,10 +157,10 @@ func isVirtualBridge(name string) bool {
 	})
 }
 
-// observedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then those
-// with the IP address that its connections come from, then the rest.
-func observedFirst(h host.Host, p peer.ID, sent []string) []string {
-	var dialed, hosts []string
+// sortObservedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then
+// those with the IP address that its connections come from, then the rest.
+func sortObservedFirst(h host.Host, p peer.ID, sent []string) []string {
+	var dialed, hostPrefixes []string
 	for _, c := range h.Network().ConnsToPeer(p) {
 		remote, _ := peer.SplitAddr(c.RemoteMultiaddr())
 		if len(remote) == 0 {
@@ -168,18 +169,18 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 		if c.Stat().Direction == network.DirOutbound && !slices.Contains(dialed, remote.String()) {
 			dialed = append(dialed, remote.String())
 		}
-		hosts = append(hosts, remote[:1].String()+"/")
+		hostPrefixes = append(hostPrefixes, remote[:1].String()+"/")
 	}
 
-	seen := func(address string) bool {
-		return slices.ContainsFunc(hosts, func(host string) bool { return strings.HasPrefix(address, host) })
+	isOnObservedHost := func(address string) bool {
+		return slices.ContainsFunc(hostPrefixes, func(host string) bool { return strings.HasPrefix(address, host) })
 	}
 
 	var observed, rest []string
 	for _, address := range sent {
 		switch {
 		case slices.Contains(dialed, address):
-		case seen(address):
+		case isOnObservedHost(address):
 			observed = append(observed, address)
 		default:
 			rest = append(rest, address)
@@ -191,10 +192,10 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 
 // AddressOf names the process at the other end of a connection for people. listens has the addresses that the process
 // has sent.
-func AddressOf(c network.Conn, listens []string) string {
+func AddressOf(c network.Conn, listenAddresses []string) string {
 	remote := c.RemoteMultiaddr()
 	if c.Stat().Direction == network.DirInbound { // its port may be a random one
-		for _, a := range dialable(listens) {
+		for _, a := range parseDialable(listenAddresses) {
 			if a[:1].Equal(remote[:1]) {
 				return a.String()
 			}

@@ -36,7 +36,7 @@ func TestOwnAddressesAreSortedByUse(t *testing.T) {
 		addrs = append(addrs, ma.StringCast(a))
 	}
 
-	got := texts(sortAddresses(addrs, interfaces))
+	got := addrStrings(sortByInterface(addrs, interfaces))
 	if want := []string{public, "/dns4/eu1.example.org/tcp/4420", lan, second, "/ip4/172.17.0.1/tcp/4420"}; !slices.Equal(got[:len(want)], want) || got[len(got)-1] != loopback {
 		t.Errorf("sorted to %v, want %v… and loopback last", got, want)
 	}
@@ -65,7 +65,7 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 			[]network.Conn{connBetween{local: "/ip4/192.168.1.12/tcp/50000", remote: "/ip4/192.168.1.11/tcp/4420"}},
 			lan,
 		},
-		"QUIC": {slices.Repeat([]network.Conn{quic}, routesMax+1), lan},
+		"QUIC": {slices.Repeat([]network.Conn{quic}, routeLookupsMax+1), lan},
 		"this machine": {
 			[]network.Conn{connBetween{local: "/ip4/172.17.0.1/tcp/4420", remote: "/ip4/172.17.0.1/tcp/50000"}},
 			public,
@@ -76,7 +76,7 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 			addrs = append(addrs, ma.StringCast(a))
 		}
 
-		got := texts(workingFirst(addrs, c.conns, func(net.IP) net.IP {
+		got := addrStrings(sortInUseFirst(addrs, c.conns, func(net.IP) net.IP {
 			routes++
 			return net.ParseIP("192.168.1.12")
 		}))
@@ -85,8 +85,8 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 		}
 	}
 
-	if routes != routesMax {
-		t.Errorf("%d routes were looked up, want %d", routes, routesMax)
+	if routes != routeLookupsMax {
+		t.Errorf("%d routes were looked up, want %d", routes, routeLookupsMax)
 	}
 }
 
@@ -126,13 +126,13 @@ func TestSeenFirst(t *testing.T) {
 		got, want []string
 	}{
 		"the dialer keeps the address that worked": {
-			observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere},
+			sortObservedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere},
 		},
 		"the dialed node sees the host": {
-			observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere},
+			sortObservedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere},
 		},
 		"nothing else is known about a stranger": {
-			observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here},
+			sortObservedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here},
 		},
 	} {
 		if !slices.Equal(c.got, c.want) {

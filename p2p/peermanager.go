@@ -62,31 +62,31 @@ type PeerManagerConfig struct {
 }
 
 type timing struct {
-	tick        time.Duration // least delay before looking for due work again, unless something happens
-	exchange    time.Duration // between two peer exchanges, each with one random connected peer
-	ping        time.Duration
-	pingTimeout time.Duration
-	save        time.Duration // least time between two writes of the address book
-	redialMin   time.Duration // after the first failed dial; doubled each time
-	redialMax   time.Duration
-	dialTimeout time.Duration
+	tick             time.Duration // least delay before looking for due work again, unless something happens
+	exchangeInterval time.Duration // between two peer exchanges, each with one random connected peer
+	pingInterval     time.Duration
+	pingTimeout      time.Duration
+	saveInterval     time.Duration // least time between two writes of the address book
+	redialMin        time.Duration // after the first failed dial; doubled each time
+	redialMax        time.Duration
+	dialTimeout      time.Duration
 }
 
 func defaultTiming() *timing {
 	return &timing{
-		tick:        time.Second,
-		exchange:    30 * time.Second,
-		ping:        30 * time.Second,
-		pingTimeout: 5 * time.Second,
-		save:        time.Second,
-		redialMin:   500 * time.Millisecond,
-		redialMax:   30 * time.Second,
-		dialTimeout: 10 * time.Second,
+		tick:             time.Second,
+		exchangeInterval: 30 * time.Second,
+		pingInterval:     30 * time.Second,
+		pingTimeout:      5 * time.Second,
+		saveInterval:     time.Second,
+		redialMin:        500 * time.Millisecond,
+		redialMax:        30 * time.Second,
+		dialTimeout:      10 * time.Second,
 	}
 }
 
-// redial returns the wait after this many failures in a row.
-func (t *timing) redial(failures int) time.Duration {
+// redialBackoff returns the wait after this many failures in a row.
+func (t *timing) redialBackoff(failures int) time.Duration {
 	return periodic.Vary(periodic.Backoff(t.redialMin, t.redialMax, failures))
 }
 
@@ -106,24 +106,24 @@ type PeerManager struct {
 	notify  *network.NotifyBundle
 	network peerNetwork
 
-	ctx        context.Context
-	cancel     context.CancelFunc
-	wg         sync.WaitGroup // every dial, exchange and ping
-	upkeep     periodic.Task  // startDue
-	exchanging periodic.Task
-	dials      chan struct{} // semaphore
-	exchanges  chan struct{} // semaphore
-	cutOff     sync.Map      // the peers that DisconnectRetired has disconnected
-	stale      atomic.Bool   // new addresses arrived since targets was computed
-	news       atomic.Bool   // new addresses arrived since the last exchange was scheduled
-	searching  atomic.Bool   // searchVoters is at work
+	ctx                 context.Context
+	cancel              context.CancelFunc
+	wg                  sync.WaitGroup // every dial, exchange and ping
+	connTask            periodic.Task  // startDueOperations
+	exchangeTask        periodic.Task
+	dialSlots           chan struct{} // semaphore
+	exchangeSlots       chan struct{} // semaphore
+	disconnectedRetired sync.Map      // the peers that DisconnectRetired has disconnected
+	targetsStale        atomic.Bool   // new addresses arrived since targets was computed
+	learnedAddresses    atomic.Bool   // new addresses arrived since the last exchange was scheduled
+	isSearching         atomic.Bool   // startVoterSearch is at work
 
 	grantsVersion atomic.Int64 // at the last call of RecheckReadReplicas
 
 	mu        sync.Mutex
 	refusal   error // see Refusal
 	bootstrap map[peer.ID][]ma.Multiaddr
-	targets   *dialTargets           // nil before the first run of startDue
+	targets   *dialTargets           // nil before the first run of startDueOperations
 	peers     map[peer.ID]*peerState // wanted peers, and candidates whose failed dials must be remembered
 }
 
@@ -133,7 +133,7 @@ type peerState struct {
 	protected bool // wanted, so libp2p must not close its connection to make room
 	dialed    bool // this node opened the current connection
 
-	surplusSince time.Time // zero while the connection is needed; see closeSurplus
+	surplusSince time.Time // zero while the connection is needed; see closeSurplusConns
 
 	dialFailures          int // in a row
 	nextDial              time.Time
@@ -148,29 +148,29 @@ type peerState struct {
 	connError         string // why the last handshake or ping failed
 }
 
-func (s *peerState) ready() bool { return !s.handshakeAt.IsZero() }
+func (s *peerState) hasHandshake() bool { return !s.handshakeAt.IsZero() }
 
 // NewPeerManager starts a peer manager. It serves [ProtocolJoin] on the host.
 func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager, error) {
-	k := newPeerManager(a, cfg, hostNetwork{h})
-	k.host = h
-	if err := k.setBootstrap(cfg.Bootstrap); err != nil {
-		k.cancel()
+	pm := newPeerManager(a, cfg, hostNetwork{h})
+	pm.host = h
+	if err := pm.setBootstrap(cfg.Bootstrap); err != nil {
+		pm.cancel()
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
 	}
 
 	join := &joinServer{
-		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress, histories: k.cfg.Histories,
-		voters: cfg.Voters, applications: cfg.AccessRequests, documents: documentCache{read: cfg.Documents},
+		host: h, access: a, book: pm.book, onNewAddress: pm.onNewAddress, histories: pm.cfg.Histories,
+		voters: cfg.Voters, accessRequests: cfg.AccessRequests, documents: documentCache{read: cfg.Documents},
 	}
-	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
-	k.notify = &network.NotifyBundle{
-		ConnectedF:    func(network.Network, network.Conn) { k.wake() },
-		DisconnectedF: func(_ network.Network, c network.Conn) { k.onDisconnect(c.RemotePeer()) },
+	pm.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
+	pm.notify = &network.NotifyBundle{
+		ConnectedF:    func(network.Network, network.Conn) { pm.wake() },
+		DisconnectedF: func(_ network.Network, c network.Conn) { pm.onDisconnect(c.RemotePeer()) },
 	}
-	h.Network().Notify(k.notify)
-	k.begin()
-	return k, nil
+	h.Network().Notify(pm.notify)
+	pm.startTasks()
+	return pm, nil
 }
 
 func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerManager {
@@ -184,100 +184,100 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 
 	ctx, cancel := context.WithCancel(context.Background())
 	return &PeerManager{
-		access:    a,
-		cfg:       cfg,
-		timing:    cfg.timing,
-		network:   net,
-		ctx:       ctx,
-		cancel:    cancel,
-		dials:     make(chan struct{}, dialsMax),
-		exchanges: make(chan struct{}, exchangesMax),
-		bootstrap: make(map[peer.ID][]ma.Multiaddr),
-		peers:     make(map[peer.ID]*peerState),
-		book:      OpenAddressBook(cfg.BookPath, cfg.Logger),
+		access:        a,
+		cfg:           cfg,
+		timing:        cfg.timing,
+		network:       net,
+		ctx:           ctx,
+		cancel:        cancel,
+		dialSlots:     make(chan struct{}, dialsMax),
+		exchangeSlots: make(chan struct{}, exchangesMax),
+		bootstrap:     make(map[peer.ID][]ma.Multiaddr),
+		peers:         make(map[peer.ID]*peerState),
+		book:          OpenAddressBook(cfg.BookPath, cfg.Logger),
 	}
 }
 
-func (k *PeerManager) setBootstrap(addresses []string) error {
-	targets, err := ParseAddresses(k.network.self(), addresses)
+func (pm *PeerManager) setBootstrap(addresses []string) error {
+	targets, err := ParseAddresses(pm.network.self(), addresses)
 	for _, t := range targets {
-		k.bootstrap[t.ID] = t.Addrs
+		pm.bootstrap[t.ID] = t.Addrs
 	}
 	return err
 }
 
 // Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record
 // names: by the document, by Raft's configuration, or by a ledger.
-func (k *PeerManager) Learn(from peer.ID, records []PeerRecord) {
+func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
-		if err != nil || id == k.network.self() {
+		if err != nil || id == pm.network.self() {
 			continue
 		}
-		if r.Role == ReadReplica.String() && r.Region == k.access.Region() {
-			if k.wouldForget(id) {
+		if r.Role == ReadReplica.String() && r.Region == pm.access.Region() {
+			if pm.wouldPruneReplica(id) {
 				continue
 			}
 
 			// If the ledger does not show the peer, Place would only ask it again.
-			if err := k.access.meet(id); err != nil && !k.access.isKnownNode(id) {
+			if err := pm.access.cacheReplica(id); err != nil && !pm.access.isKnownNode(id) {
 				continue
 			}
 		}
 
-		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
-			k.checkMentioned(from, id, &r)
+		if place := pm.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
+			pm.reportUnknownVoter(from, id, &r)
 			continue
 		}
-		if k.book.Learn(id, r.Addresses) {
-			k.onNewAddress(id)
+		if pm.book.Learn(id, r.Addresses) {
+			pm.onNewAddress(id)
 		}
 	}
 }
 
 // Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they
 // belong to the host.
-func (k *PeerManager) Close() error {
+func (pm *PeerManager) Close() error {
 	var err error
-	if k.server != nil {
-		err = k.server.Close()
-		k.host.Network().StopNotify(k.notify)
+	if pm.server != nil {
+		err = pm.server.Close()
+		pm.host.Network().StopNotify(pm.notify)
 	}
 
-	k.cancel()
-	k.upkeep.Stop()
-	k.exchanging.Stop()
-	k.wg.Wait()
-	_, saveErr := k.book.Save()
+	pm.cancel()
+	pm.connTask.Stop()
+	pm.exchangeTask.Stop()
+	pm.wg.Wait()
+	_, saveErr := pm.book.Save()
 	return errors.Join(err, saveErr)
 }
 
-// wake makes startDue run soon.
-func (k *PeerManager) wake() { k.upkeep.RunWithin(wakeDelay) }
+// wake makes startDueOperations run soon.
+func (pm *PeerManager) wake() { pm.connTask.RunWithin(wakeDelay) }
 
 // onNewAddress makes the peer due for a dial now.
-func (k *PeerManager) onNewAddress(p peer.ID) {
-	k.stale.Store(true)
-	k.news.Store(true)
-	k.mu.Lock()
-	if s, ok := k.peers[p]; ok {
+func (pm *PeerManager) onNewAddress(p peer.ID) {
+	pm.targetsStale.Store(true)
+	pm.learnedAddresses.Store(true)
+	pm.mu.Lock()
+	if s, ok := pm.peers[p]; ok {
 		s.dialFailures = 0
 		s.nextDial = time.Time{}
 	}
-	k.mu.Unlock()
-	k.wake()
+	pm.mu.Unlock()
+	pm.wake()
 }
 
 // onDisconnect schedules the next dial. After a handshake that is now, because most lost connections are restarts or
 // address changes. Without one it counts as a failed dial: a peer that closes each new connection must not be dialed in
 // a loop.
-func (k *PeerManager) onDisconnect(p peer.ID) {
-	if k.network.connected(p) {
+func (pm *PeerManager) onDisconnect(p peer.ID) {
+	if pm.network.isConnected(p) {
 		return
 	}
 
-	k.mu.Lock()
-	if s, ok := k.peers[p]; ok {
+	pm.mu.Lock()
+	if s, ok := pm.peers[p]; ok {
 		next := peerState{
 			busy:         s.busy,
 			protected:    s.protected,
@@ -285,119 +285,119 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 			lastPing:     s.lastPing,
 			dialError:    "connection lost",
 		}
-		if !s.ready() {
+		if !s.hasHandshake() {
 			next.dialFailures++
-			next.nextDial = time.Now().Add(k.timing.redial(next.dialFailures))
+			next.nextDial = time.Now().Add(pm.timing.redialBackoff(next.dialFailures))
 		}
 		if s.connError != "" {
 			next.dialError += ": " + s.connError
 		}
 		*s = next
 	}
-	k.mu.Unlock()
-	k.wake()
+	pm.mu.Unlock()
+	pm.wake()
 }
 
-// begin starts the periodic work.
-func (k *PeerManager) begin() {
-	if k.cfg.Alone {
+// startTasks starts the periodic work.
+func (pm *PeerManager) startTasks() {
+	if pm.cfg.Alone {
 		return
 	}
 
-	var saved time.Time
-	k.upkeep.Start(0, func() time.Duration {
-		wait := k.startDue()
+	var lastSave time.Time
+	pm.connTask.Start(0, func() time.Duration {
+		wait := pm.startDueOperations()
 		// Save new addresses soon: if all nodes of a new region are killed, they find each other again only with their
 		// address books.
-		if time.Since(saved) >= k.timing.save && k.save() {
-			saved = time.Now()
+		if time.Since(lastSave) >= pm.timing.saveInterval && pm.saveAddressBook() {
+			lastSave = time.Now()
 		}
 		return wait
 	})
 
-	checkInterval := k.timing.exchange / missingConnSpeedup
+	checkInterval := pm.timing.exchangeInterval / missingConnSpeedup
 
 	// The times are random, so that nodes that start together do not stay in step.
-	next := time.Now().Add(periodic.Vary(k.timing.exchange))
+	nextExchange := time.Now().Add(periodic.Vary(pm.timing.exchangeInterval))
 	unproductive := 0 // exchanges in a row without new addresses
-	k.exchanging.Start(periodic.Jitter(checkInterval), func() time.Duration {
+	pm.exchangeTask.Start(periodic.Jitter(checkInterval), func() time.Duration {
 		now := time.Now()
-		due := !now.Before(next)
-		if !due && !k.missingConns(now) {
+		isDue := !now.Before(nextExchange)
+		if !isDue && !pm.hasMissingConns(now) {
 			return checkInterval
 		}
 
 		// An extra exchange for a missing connection leaves the schedule as it is.
-		started := k.exchangeWithRandomPeer()
-		if started && due {
+		started := pm.exchangeWithRandomPeer()
+		if started && isDue {
 			unproductive = min(unproductive+1, exchangeDoublingsMax)
-			if k.news.Swap(false) {
+			if pm.learnedAddresses.Swap(false) {
 				unproductive = 0
 			}
-			next = now.Add(periodic.Vary(k.timing.exchange << unproductive))
+			nextExchange = now.Add(periodic.Vary(pm.timing.exchangeInterval << unproductive))
 		}
 		return checkInterval
 	})
 }
 
-func (k *PeerManager) save() (wrote bool) {
-	wrote, err := k.book.Save()
+func (pm *PeerManager) saveAddressBook() (wrote bool) {
+	wrote, err := pm.book.Save()
 	if err != nil {
-		k.cfg.Logger.Warn("failed to save the address book", "error", err)
+		pm.cfg.Logger.Warn("failed to save the address book", "error", err)
 	}
 	return wrote
 }
 
-// startDue starts the dials, handshakes and pings that are due, and returns the time until more may be due.
-func (k *PeerManager) startDue() time.Duration {
+// startDueOperations starts the dials, handshakes and pings that are due, and returns the time until more may be due.
+func (pm *PeerManager) startDueOperations() time.Duration {
 	now := time.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
-	wanted := k.wanted(now)
+	wanted := pm.wantedPeers(now)
 	for id := range wanted {
-		if k.peers[id] == nil {
-			k.peers[id] = &peerState{}
+		if pm.peers[id] == nil {
+			pm.peers[id] = &peerState{}
 		}
 	}
 
-	k.closeSurplus(now)
-	due := now.Add(targetsTTL)
-	for id, state := range k.peers {
-		want := wanted[id]
-		if want != state.protected {
-			state.protected = want
-			k.network.protect(id, want)
+	pm.closeSurplusConns(now)
+	nextDue := now.Add(targetsTTL)
+	for id, state := range pm.peers {
+		isWanted := wanted[id]
+		if isWanted != state.protected {
+			state.protected = isWanted
+			pm.network.setProtected(id, isWanted)
 		}
 
 		switch {
-		case !want && !state.busy && !k.targets.candidate(id):
-			delete(k.peers, id)
+		case !isWanted && !state.busy && !pm.targets.isCandidate(id):
+			delete(pm.peers, id)
 			// Another node is now the neighbor of this read replica and holds the connection.
-			if state.dialed && k.access.Role(id) == ReadReplica && k.network.connected(id) {
-				k.wg.Go(func() { k.network.disconnect(id) })
+			if state.dialed && pm.access.Role(id) == ReadReplica && pm.network.isConnected(id) {
+				pm.wg.Go(func() { pm.network.disconnect(id) })
 			}
-		case !want: // a candidate: keep its dial failures
+		case !isWanted: // a candidate: keep its dial failures
 		case state.busy:
-		case !k.network.connected(id):
-			due = earlier(due, state.nextDial)
+		case !pm.network.isConnected(id):
+			nextDue = earlier(nextDue, state.nextDial)
 			if !now.Before(state.nextDial) {
-				k.start(id, state, k.dials, k.dial)
+				pm.startOperation(id, state, pm.dialSlots, pm.dial)
 			}
-		case !state.ready() && !now.Before(state.nextHandshake):
-			due = now
-			k.start(id, state, k.exchanges, k.handshake)
-		case now.Sub(state.lastPing) >= k.timing.ping:
+		case !state.hasHandshake() && !now.Before(state.nextHandshake):
+			nextDue = now
+			pm.startOperation(id, state, pm.exchangeSlots, pm.handshake)
+		case now.Sub(state.lastPing) >= pm.timing.pingInterval:
 			state.lastPing = now
-			k.start(id, state, k.exchanges, k.ping)
-		case !state.ready():
-			due = earlier(due, state.nextHandshake)
+			pm.startOperation(id, state, pm.exchangeSlots, pm.ping)
+		case !state.hasHandshake():
+			nextDue = earlier(nextDue, state.nextHandshake)
 		default:
-			due = earlier(due, state.lastPing.Add(k.timing.ping))
+			nextDue = earlier(nextDue, state.lastPing.Add(pm.timing.pingInterval))
 		}
 	}
 
-	return max(due.Sub(now), k.timing.tick)
+	return max(nextDue.Sub(now), pm.timing.tick)
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -407,9 +407,9 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// start runs work in a goroutine, if the semaphore has room, and reports whether it does. Work returns a function that
-// stores its result. The caller holds mu.
-func (k *PeerManager) start(
+// startOperation runs work in a goroutine, if the semaphore has room, and reports whether it does. Work returns a
+// function that stores its result. The caller holds mu.
+func (pm *PeerManager) startOperation(
 	id peer.ID, s *peerState, semaphore chan struct{}, work func(peer.ID) func(*peerState),
 ) (started bool) {
 	select {
@@ -419,62 +419,62 @@ func (k *PeerManager) start(
 	}
 
 	s.busy = true
-	k.wg.Go(func() {
-		store := work(id)
+	pm.wg.Go(func() {
+		storeResult := work(id)
 		<-semaphore
-		k.mu.Lock()
+		pm.mu.Lock()
 		s.busy = false
-		wasReady := s.ready()
-		store(s)
-		settled := wasReady && s.ready() // then no new work is due
-		k.mu.Unlock()
+		hadHandshake := s.hasHandshake()
+		storeResult(s)
+		settled := hadHandshake && s.hasHandshake() // then no new work is due
+		pm.mu.Unlock()
 		if !settled {
-			k.wake()
+			pm.wake()
 		}
 	})
 
 	return true
 }
 
-// addresses returns all known addresses of a peer, best first.
-func (k *PeerManager) addresses(p peer.ID) []ma.Multiaddr {
-	addrs := k.book.Addresses(p)
-	for _, a := range slices.Concat(k.bootstrap[p], dialable(k.access.Listed(p))) {
+// knownAddresses returns all known addresses of a peer, best first.
+func (pm *PeerManager) knownAddresses(p peer.ID) []ma.Multiaddr {
+	addrs := pm.book.Addresses(p)
+	for _, a := range slices.Concat(pm.bootstrap[p], parseDialable(pm.access.Listed(p))) {
 		addrs = appendDialable(addrs, a)
 	}
 	return addrs
 }
 
-// dial connects to a peer, and returns the function that stores the result. See [PeerManager.start].
-func (k *PeerManager) dial(p peer.ID) func(*peerState) {
-	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
+// dial connects to a peer, and returns the function that stores the result. See [PeerManager.startOperation].
+func (pm *PeerManager) dial(p peer.ID) func(*peerState) {
+	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.dialTimeout)
 	defer cancel()
 
-	err := k.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: k.addresses(p)})
+	err := pm.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: pm.knownAddresses(p)})
 	if err != nil {
-		k.searchVoters()
+		pm.startVoterSearch()
 	}
 
 	return func(s *peerState) {
 		if err == nil {
 			s.dialed = true
 			// The peer may close the connection before the handshake, and the notification may come late.
-			s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures + 1))
+			s.nextDial = time.Now().Add(pm.timing.redialBackoff(s.dialFailures + 1))
 			s.dialError = ""
 			s.dialErrorHasAddresses = false
 			return
 		}
 		s.dialFailures++
-		s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures))
-		why, namesAddresses := describeDialError(err)
-		s.dialError = truncate(why, reasonBytesMax)
+		s.nextDial = time.Now().Add(pm.timing.redialBackoff(s.dialFailures))
+		reason, namesAddresses := describeDialError(err)
+		s.dialError = truncate(reason, reasonBytesMax)
 		s.dialErrorHasAddresses = namesAddresses
 	}
 }
 
 // handshake runs the first exchange on a connection, and returns the function that stores the result.
-func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
-	err := k.exchange(p)
+func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
+	err := pm.exchangePeers(p)
 	return func(s *peerState) {
 		now := time.Now()
 		if err == nil {
@@ -483,81 +483,81 @@ func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 			s.dialFailures = 0
 			s.nextDial = time.Time{}
 			s.connError = ""
-			s.lastPing = now.Add(-periodic.Jitter(k.timing.ping / 2))
+			s.lastPing = now.Add(-periodic.Jitter(pm.timing.pingInterval / 2))
 			return
 		}
 
 		s.handshakeFailures++
-		s.nextHandshake = now.Add(k.timing.redial(s.handshakeFailures))
+		s.nextHandshake = now.Add(pm.timing.redialBackoff(s.handshakeFailures))
 		s.connError = truncate(err.Error(), reasonBytesMax)
 	}
 }
 
-// exchange sends this node's addresses to a peer and stores the addresses that the peer knows.
-func (k *PeerManager) exchange(id peer.ID) error {
-	ctx, cancel := context.WithTimeout(k.ctx, k.timing.dialTimeout)
+// exchangePeers sends this node's addresses to a peer and stores the addresses that the peer knows.
+func (pm *PeerManager) exchangePeers(id peer.ID) error {
+	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.dialTimeout)
 	defer cancel()
 
 	request := &joinRequest{
-		Region:     k.access.Region(),
-		Addresses:  k.network.addresses(),
+		Region:     pm.access.Region(),
+		Addresses:  pm.network.ownAddresses(),
 		NoDocument: true,
-		History:    k.cfg.Histories.Summary(),
-		Known:      KnownFrom(k.access.Document(), k.access.Region()).tags(k.network.self()),
+		History:    pm.cfg.Histories.Summary(),
+		Known:      KnownFrom(pm.access.Document(), pm.access.Region()).tags(pm.network.self()),
 	}
 
-	response, err := k.network.exchange(ctx, id, request)
+	response, err := pm.network.callJoin(ctx, id, request)
 	if err != nil {
 		return err
 	}
 
 	if len(response.History) > 0 {
-		k.cfg.Histories.Shown(id, response.Region, response.History)
+		pm.cfg.Histories.Shown(id, response.Region, response.History)
 	}
 
-	var own []string // the peer's own addresses
+	var peerAddresses []string // the peer's own addresses
 	others := response.Peers[:0]
 	for _, r := range response.Peers {
 		if string(r.ID) == string(id) {
-			own = r.Addresses
+			peerAddresses = r.Addresses
 		} else {
 			others = append(others, r)
 		}
 	}
 
-	k.Learn(id, others)
-	refusal := response.refusal()
-	role := k.access.Role(id)
+	pm.Learn(id, others)
+	refusal := response.refusalError()
+	role := pm.access.Role(id)
 	if role == Voter {
-		k.keepForLater(others)
-		k.setRefusal(refusal)
+		pm.storePendingReplicas(others)
+		pm.setRefusal(refusal)
 	}
 
 	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
 	// needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
 		reason := cmp.Or(refusal, errors.New("peer is in another federation or has a different federation document"))
-		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
+		pm.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
 	}
 	if refusal != nil {
 		return fmt.Errorf("peer rejected this node: %w", refusal)
 	}
 
-	_ = k.access.meet(id) // a voter needs no grant
-	if k.access.Role(id) >= Foreign && k.book.Confirm(id, k.network.observedFirst(id, own)) {
-		k.wake()
+	_ = pm.access.cacheReplica(id) // a voter needs no grant
+	if pm.access.Role(id) >= Foreign && pm.book.Confirm(id, pm.network.sortObservedFirst(id, peerAddresses)) {
+		pm.wake()
 	}
 	return nil
 }
 
 // exchangeWithRandomPeer starts an exchange with a random idle peer, and reports whether there was one.
-func (k *PeerManager) exchangeWithRandomPeer() (started bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (pm *PeerManager) exchangeWithRandomPeer() (started bool) {
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
 	var idle []peer.ID
-	for id, s := range k.peers {
-		if !s.busy && s.ready() && k.network.connected(id) {
+	for id, s := range pm.peers {
+		if !s.busy && s.hasHandshake() && pm.network.isConnected(id) {
 			idle = append(idle, id)
 		}
 	}
@@ -568,20 +568,20 @@ func (k *PeerManager) exchangeWithRandomPeer() (started bool) {
 
 	slices.Sort(idle)
 	id := idle[rand.IntN(len(idle))] //nolint:gosec // spreads load; nothing secret
-	return k.start(id, k.peers[id], k.exchanges, func(p peer.ID) func(*peerState) {
-		if err := k.exchange(p); err != nil {
-			k.cfg.Logger.Debug("peer exchange failed", "peer", p, "error", err)
+	return pm.startOperation(id, pm.peers[id], pm.exchangeSlots, func(p peer.ID) func(*peerState) {
+		if err := pm.exchangePeers(p); err != nil {
+			pm.cfg.Logger.Debug("peer exchange failed", "peer", p, "error", err)
 		}
 		return func(*peerState) {}
 	})
 }
 
-// ping pings a peer, and returns the function that stores the result. See [PeerManager.start].
-func (k *PeerManager) ping(p peer.ID) func(*peerState) {
-	ctx, cancel := context.WithTimeout(k.ctx, k.timing.pingTimeout)
+// ping pings a peer, and returns the function that stores the result. See [PeerManager.startOperation].
+func (pm *PeerManager) ping(p peer.ID) func(*peerState) {
+	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.pingTimeout)
 	defer cancel()
 
-	err := k.network.ping(ctx, p)
+	err := pm.network.ping(ctx, p)
 	return func(s *peerState) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			s.pingFailures = 0 // any response shows that the peer is alive, even "protocol not supported"
@@ -590,8 +590,8 @@ func (k *PeerManager) ping(p peer.ID) func(*peerState) {
 		s.pingFailures++
 		if s.pingFailures >= pingFailuresMax {
 			s.pingFailures = 0
-			s.connError = fmt.Sprintf("no response to %d pings within %v each", pingFailuresMax, k.timing.pingTimeout)
-			k.wg.Go(func() { k.network.disconnect(p) })
+			s.connError = fmt.Sprintf("no response to %d pings within %v each", pingFailuresMax, pm.timing.pingTimeout)
+			pm.wg.Go(func() { pm.network.disconnect(p) })
 		}
 	}
 }

@@ -35,7 +35,7 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 			r := &regionKit{fed: fed}
 			for i, key := range fed.Nodes["a"] {
 				h := newHost(t, key, listen)
-				cfg := PeerManagerConfig{timing: fastTiming(func(t *timing) { t.ping = time.Second })}
+				cfg := PeerManagerConfig{timing: fastTiming(func(t *timing) { t.pingInterval = time.Second })}
 				if i > 0 {
 					cfg.Bootstrap = []string{multiaddr(r.hosts[0])}
 				}
@@ -75,7 +75,7 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	// Node a is not connected to the node that moves. It learns the new address only from b, in occasional exchanges.
 	ka := newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{
 		Bootstrap: []string{multiaddr(b)},
-		timing:    fastTiming(func(t *timing) { t.exchange = 100 * time.Millisecond }),
+		timing:    fastTiming(func(t *timing) { t.exchangeInterval = 100 * time.Millisecond }),
 	})
 	newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	kc, err := NewPeerManager(c, newAccess(t, "a", fed.Document), PeerManagerConfig{
@@ -135,7 +135,7 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	a := newHost(t, fed.Nodes["a"][0])
 	ka, err := NewPeerManager(a, withMembers(t, fed, m.ID()), PeerManagerConfig{
 		BookPath: path, Bootstrap: []string{multiaddr(b)},
-		timing: fastTiming(func(t *timing) { t.exchange = 50 * time.Millisecond }), Logger: quiet(),
+		timing: fastTiming(func(t *timing) { t.exchangeInterval = 50 * time.Millisecond }), Logger: quiet(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	a := newHost(t, fed.Nodes["a"][0])
 	member := idOf(t, fsmtest.Key("member"))
-	k := newPeerManagerFor(t, a, withMembers(t, fed, member), PeerManagerConfig{})
+	pm := newPeerManagerFor(t, a, withMembers(t, fed, member), PeerManagerConfig{})
 	where := []string{"/ip4/127.0.0.1/tcp/1"}
 	node := fsmtest.Key("node")
 	id := idOf(t, node)
@@ -190,16 +190,16 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 		"itself":      {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
 		"no identity": {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
 	} {
-		k.Learn("", []PeerRecord{r})
-		if got := k.book.Peers(); len(got) != 0 {
+		pm.Learn("", []PeerRecord{r})
+		if got := pm.book.Peers(); len(got) != 0 {
 			t.Errorf("%s was remembered", name)
 		}
 	}
 
-	k.Learn("", []PeerRecord{
+	pm.Learn("", []PeerRecord{
 		{ID: []byte(member), Region: "a", Role: "read-replica", Addresses: where},
 	})
-	if got := k.book.Peers(); len(got) != 1 {
+	if got := pm.book.Peers(); len(got) != 1 {
 		t.Error("a member of the ledger was not remembered")
 	}
 }
@@ -220,7 +220,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 		for n := range AddressesMax {
 			addrs = append(addrs, ma.StringCast(fmt.Sprintf("/dns4/n%d.%s/tcp/%d", i, strings.Repeat("x", 200), n+1)))
 		}
-		book.Confirm(id, texts(addrs))
+		book.Confirm(id, addrStrings(addrs))
 	}
 
 	caller, member := idOf(t, fed.Nodes["a"][1]), idOf(t, fsmtest.Key("member-0"))
@@ -244,9 +244,9 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	}
 
 	response, err = j.handle(t.Context(), member, &joinRequest{Region: "a"})
-	if err != nil || len(response.Peers) > 3+memberSampleSize || len(response.Peers) < memberSampleSize {
+	if err != nil || len(response.Peers) > 3+replicaSampleSize || len(response.Peers) < replicaSampleSize {
 		t.Errorf("a member was told of %d peers (%v), want its region's voters and %d others",
-			len(response.Peers), err, memberSampleSize)
+			len(response.Peers), err, replicaSampleSize)
 	}
 	if _, err := (&joinServer{host: h, access: newAccess(t, "a", nil), book: book}).handle(t.Context(), caller, &joinRequest{Region: "a"}); err == nil {
 		t.Error("answered without a document")
@@ -262,8 +262,8 @@ func TestKeeperConfigRefused(t *testing.T) {
 		"malformed bootstrap": {Bootstrap: []string{"localhost:1"}},
 	} {
 		cfg.Logger = quiet()
-		if k, err := NewPeerManager(h, newAccess(t, "a", fed.Document), cfg); err == nil {
-			_ = k.Close()
+		if pm, err := NewPeerManager(h, newAccess(t, "a", fed.Document), cfg); err == nil {
+			_ = pm.Close()
 			t.Errorf("%s was taken", name)
 		}
 	}
@@ -273,7 +273,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 	refuse := func(w *wire, _ *PeerManager) {
 		w.dial = func(peer.ID) error { return errors.New("connection refused") }
 	}
-	virtual(t, refuse, func(t *testing.T, k *PeerManager, w *wire, other peer.ID) {
+	virtual(t, refuse, func(t *testing.T, pm *PeerManager, w *wire, other peer.ID) {
 		elapse(10 * time.Minute)
 		synctest.Wait() // for a dial that is due now
 		dials := w.dialed(other)
@@ -289,7 +289,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 		}
 
 		// New addresses are tried at once.
-		k.Learn("", []PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		pm.Learn("", []PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		elapse(time.Second)
 		if n := len(w.dialed(other)); n <= len(dials) {
 			t.Errorf("%d dials after news, want %d", n, len(dials)+1)
@@ -298,7 +298,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 }
 
 func TestKeeperDialsALostPeerAtOnce(t *testing.T) {
-	virtual(t, nil, func(t *testing.T, k *PeerManager, w *wire, other peer.ID) {
+	virtual(t, nil, func(t *testing.T, pm *PeerManager, w *wire, other peer.ID) {
 		elapse(time.Minute)
 		if n := len(w.dialed(other)); n != 1 {
 			t.Fatalf("%d dials to a peer that stays", n)
@@ -307,8 +307,8 @@ func TestKeeperDialsALostPeerAtOnce(t *testing.T) {
 		w.disconnect(other)
 		elapse(wakeDelay) // the peer manager may have checked just before
 		synctest.Wait()
-		if n := len(w.dialed(other)); n != 2 || !w.connected(other) {
-			t.Errorf("%d dials after the loss, connected %v", n, w.connected(other))
+		if n := len(w.dialed(other)); n != 2 || !w.isConnected(other) {
+			t.Errorf("%d dials after the loss, connected %v", n, w.isConnected(other))
 		}
 
 		elapse(5 * time.Minute)
@@ -323,10 +323,10 @@ func TestKeeperDialsALostPeerAtOnce(t *testing.T) {
 }
 
 func TestKeeperDoesNotHammerAPeerThatHangsUp(t *testing.T) {
-	hangUp := func(w *wire, k *PeerManager) {
+	hangUp := func(w *wire, pm *PeerManager) {
 		w.talk = func(p peer.ID) (*joinResponse, error) {
 			w.up[p] = false
-			go k.onDisconnect(p)
+			go pm.onDisconnect(p)
 			return nil, errors.New("stream reset")
 		}
 	}
@@ -339,7 +339,7 @@ func TestKeeperDoesNotHammerAPeerThatHangsUp(t *testing.T) {
 }
 
 func TestKeeperDropsADeadConnection(t *testing.T) {
-	virtual(t, nil, func(t *testing.T, k *PeerManager, w *wire, other peer.ID) {
+	virtual(t, nil, func(t *testing.T, pm *PeerManager, w *wire, other peer.ID) {
 		elapse(time.Minute)
 		w.mu.Lock()
 		dead := true
@@ -393,15 +393,15 @@ func TestKeeperTargets(t *testing.T) {
 		voters int
 	}{"a voter": {idOf(t, fed.Nodes["a"][0]), 4}, "a member": {members[at], 1}} {
 		t.Run(name, func(t *testing.T) {
-			k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(c.self))
-			defer k.cancel()
+			pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(c.self))
+			defer pm.cancel()
 
 			for i, id := range members {
-				k.book.Confirm(id, texts([]ma.Multiaddr{addr(i)}))
+				pm.book.Confirm(id, addrStrings([]ma.Multiaddr{addr(i)}))
 			}
 
 			voters, kept := 0, []peer.ID{}
-			for id, wanted := range k.wanted(time.Now()) {
+			for id, wanted := range pm.wantedPeers(time.Now()) {
 				switch {
 				case !wanted:
 				case a.Role(id) == Voter:
@@ -426,10 +426,10 @@ func TestKeeperTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(members[0]))
-	defer k.cancel()
+	pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(members[0]))
+	defer pm.cancel()
 
-	if got := fmt.Sprint(k.addresses(idOf(t, fed.Nodes["a"][1]))); got != "[/ip4/10.9.9.9/tcp/1]" {
+	if got := fmt.Sprint(pm.knownAddresses(idOf(t, fed.Nodes["a"][1]))); got != "[/ip4/10.9.9.9/tcp/1]" {
 		t.Errorf("addresses by the document: %s", got)
 	}
 }
@@ -449,23 +449,23 @@ func TestANeighborIsKeptForAWhile(t *testing.T) {
 
 		slices.Sort(members)
 		w := newWire(members[0])
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
-		w.lost = k.onDisconnect
+		pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
+		w.lost = pm.onDisconnect
 		hear := func(i int) {
-			k.book.Confirm(members[i], texts([]ma.Multiaddr{addr(i)}))
-			k.onNewAddress(members[i])
+			pm.book.Confirm(members[i], addrStrings([]ma.Multiaddr{addr(i)}))
+			pm.onNewAddress(members[i])
 		}
 		holds := func(want int) {
 			t.Helper()
 			for i, id := range members {
-				if w.connected(id) != (i == want) {
+				if w.isConnected(id) != (i == want) {
 					t.Errorf("after %v it is connected to member %d: %v; it is to hold to %d alone",
-						time.Since(w.began), i, w.connected(id), want)
+						time.Since(w.began), i, w.isConnected(id), want)
 				}
 			}
 		}
 
-		k.begin()
+		pm.startTasks()
 		hear(3)
 		elapse(time.Second)
 		hear(2)
@@ -487,7 +487,7 @@ func TestANeighborIsKeptForAWhile(t *testing.T) {
 		w.disconnect(members[2])
 		elapse(2 * targetsTTL)
 		holds(1)
-		if err := k.Close(); err != nil {
+		if err := pm.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -501,9 +501,9 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 	for i := range 100 {
 		wire := newWire(idOf(t, fsmtest.Key(fmt.Sprint("member-", i))))
 		wire.up[through] = true
-		k := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, wire)
+		pm := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, wire)
 		wants := func() (ids []peer.ID) {
-			for id, wanted := range k.wanted(time.Now()) {
+			for id, wanted := range pm.wantedPeers(time.Now()) {
 				if wanted && id != through {
 					ids = append(ids, id)
 				}
@@ -517,16 +517,16 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 		}
 		if len(first) == 0 {
 			turned[through]++
-			k.cancel()
+			pm.cancel()
 			continue
 		}
 
 		turned[first[0]]++
-		k.peers[first[0]] = &peerState{dialFailures: 1, nextDial: time.Now().Add(time.Hour)}
+		pm.peers[first[0]] = &peerState{dialFailures: 1, nextDial: time.Now().Add(time.Hour)}
 		if second := wants(); len(second) > 1 || len(second) == 1 && second[0] == first[0] {
 			t.Errorf("after a failure it wants %v, and before %v", second, first)
 		}
-		k.cancel()
+		pm.cancel()
 	}
 
 	for id, n := range turned {
@@ -549,7 +549,7 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 
 	for _, self := range ids {
 		a := withMembers(t, fed, ids...)
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
+		pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
 		tell := func() {
 			var records []PeerRecord
 			for _, id := range ids {
@@ -561,29 +561,29 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 				})
 			}
 
-			k.Learn("", records)
+			pm.Learn("", records)
 		}
 
 		tell()
-		k.wanted(time.Now())
-		kept := k.book.Peers()
-		if len(kept) != membersRemembered {
-			t.Fatalf("%d members are remembered, want %d", len(kept), membersRemembered)
+		pm.wantedPeers(time.Now())
+		kept := pm.book.Peers()
+		if len(kept) != replicaPeersMax {
+			t.Fatalf("%d members are remembered, want %d", len(kept), replicaPeersMax)
 		}
 
 		for _, id := range ids {
-			if spared := k.wouldForget(id); id != self && spared == slices.Contains(kept, id) {
+			if spared := pm.wouldPruneReplica(id); id != self && spared == slices.Contains(kept, id) {
 				t.Errorf("a member that is remembered, or is not, is passed over: %v", spared)
 			}
 		}
 
-		before := a.admissions
+		before := a.replicaCacheVersion
 		tell()
-		if now := k.book.Peers(); !slices.Equal(now, kept) || a.admissions != before {
+		if now := pm.book.Peers(); !slices.Equal(now, kept) || a.replicaCacheVersion != before {
 			t.Errorf("told again of all, it remembers %d and has changed its mind %d times",
-				len(now), a.admissions-before)
+				len(now), a.replicaCacheVersion-before)
 		}
-		k.cancel()
+		pm.cancel()
 	}
 }
 
@@ -597,13 +597,13 @@ func TestConnectionsAbroadAreMatched(t *testing.T) {
 		a := newAccess(t, r.Name, fed.Document)
 		for _, key := range fed.Nodes[r.Name] {
 			self := idOf(t, key)
-			k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
-			for id, wanted := range k.wanted(time.Now()) {
+			pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
+			for id, wanted := range pm.wantedPeers(time.Now()) {
 				if wanted && a.Role(id) == Foreign {
 					want[[2]peer.ID{self, id}] = true
 				}
 			}
-			k.cancel()
+			pm.cancel()
 		}
 	}
 

@@ -25,18 +25,18 @@ const peersShownMax = 4096
 
 // Peers returns the nodes of this region, on a voter also the voters of other regions, and all connected peers, sorted
 // by ID. It returns at most peersShownMax.
-func (k *PeerManager) Peers() (list []PeerStatus) {
-	ids := slices.Concat(slices.Collect(maps.Keys(k.bootstrap)), k.access.OwnRegion(), k.host.Network().Peers())
-	if k.access.Role(k.host.ID()) == Voter {
-		for _, voters := range k.access.votersOf(k.access.ForeignRegions()...) {
+func (pm *PeerManager) Peers() (list []PeerStatus) {
+	ids := slices.Concat(slices.Collect(maps.Keys(pm.bootstrap)), pm.access.OwnRegion(), pm.host.Network().Peers())
+	if pm.access.Role(pm.host.ID()) == Voter {
+		for _, voters := range pm.access.foreignVotersByRegion(pm.access.ForeignRegions()...) {
 			ids = append(ids, voters...)
 		}
 	}
 
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
-		if id != k.host.ID() && len(list) < peersShownMax {
-			list = append(list, k.Peer(id))
+		if id != pm.host.ID() && len(list) < peersShownMax {
+			list = append(list, pm.Peer(id))
 		}
 	}
 
@@ -44,16 +44,16 @@ func (k *PeerManager) Peers() (list []PeerStatus) {
 }
 
 // Connecting reports whether the first attempt to reach a wanted peer has neither succeeded nor failed yet.
-func (k *PeerManager) Connecting() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (pm *PeerManager) Connecting() bool {
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
-	for _, s := range k.peers {
-		if s.protected && !s.ready() && s.dialFailures == 0 && s.handshakeFailures == 0 {
+	for _, s := range pm.peers {
+		if s.protected && !s.hasHandshake() && s.dialFailures == 0 && s.handshakeFailures == 0 {
 			return true
 		}
 	}
-	return k.targets == nil
+	return pm.targets == nil
 }
 
 // startupTime is how long a voter may need after its handshake until it can serve requests.
@@ -64,90 +64,94 @@ const startupTime = 10 * time.Second
 //
 // It leaves out connected nodes before their first handshake, because they may not have started to serve yet. It
 // leaves out voters without a connection while no handshake is done, and while a connected voter may still be starting.
-func (k *PeerManager) Region() []peer.ID {
-	self := k.network.self()
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (pm *PeerManager) Region() []peer.ID {
+	self := pm.network.self()
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
-	if k.targets == nil {
+	if pm.targets == nil {
 		return nil
 	}
 
-	var up, down, members []peer.ID
-	pending := false
-	starting := false
-	own := k.access.ownRegion()
-	isNew := func(s *peerState) bool {
-		return s != nil && !s.ready() && s.handshakeFailures == 0 && s.dialFailures == 0
+	var connectedVoters, disconnectedVoters, replicas []peer.ID
+	hasPendingHandshake := false
+	hasStartingVoter := false
+	own := pm.access.ownRegionNodes()
+	isFirstAttempt := func(s *peerState) bool {
+		return s != nil && !s.hasHandshake() && s.handshakeFailures == 0 && s.dialFailures == 0
 	}
 	for _, id := range own.voters {
-		switch s := k.peers[id]; {
+		switch s := pm.peers[id]; {
 		case id == self:
-		case isNew(s):
-			pending = true
-		case k.network.connected(id):
-			up = append(up, id)
-			if s != nil && s.ready() && time.Since(s.handshakeAt) < startupTime {
-				starting = true
+		case isFirstAttempt(s):
+			hasPendingHandshake = true
+		case pm.network.isConnected(id):
+			connectedVoters = append(connectedVoters, id)
+			if s != nil && s.hasHandshake() && time.Since(s.handshakeAt) < startupTime {
+				hasStartingVoter = true
 			}
 		default:
-			down = append(down, id)
+			disconnectedVoters = append(disconnectedVoters, id)
 		}
 	}
 
-	for _, id := range own.members {
+	for _, id := range own.replicas {
 		switch {
-		case id == self || !k.network.connected(id):
-		case isNew(k.peers[id]):
-			pending = true
+		case id == self || !pm.network.isConnected(id):
+		case isFirstAttempt(pm.peers[id]):
+			hasPendingHandshake = true
 		default:
-			members = append(members, id)
+			replicas = append(replicas, id)
 		}
 	}
 
-	awaitsFirstHandshake := pending && len(up) == 0
-	if awaitsFirstHandshake || starting {
-		down = nil
+	awaitsFirstHandshake := hasPendingHandshake && len(connectedVoters) == 0
+	if awaitsFirstHandshake || hasStartingVoter {
+		disconnectedVoters = nil
 	}
-	return slices.Concat(rendezvousOrder(self, up), rendezvousOrder(self, down), rendezvousOrder(self, members))
+	return slices.Concat(
+		rendezvousOrder(self, connectedVoters),
+		rendezvousOrder(self, disconnectedVoters),
+		rendezvousOrder(self, replicas),
+	)
 }
 
-// sourceMembersMax limits the read replicas among the sources. The many read replicas of a voter lack what the voter
+// sourceReplicasMax limits the read replicas among the sources. The many read replicas of a voter lack what the voter
 // lacks, so they must not take the turns of the other voters.
-const sourceMembersMax = 2
+const sourceReplicasMax = 2
 
 // Sources returns the connected nodes of this region to ask for what gossip has lost: voters first, then a few read
 // replicas.
-func (k *PeerManager) Sources() []peer.ID {
-	var voters, members []peer.ID
-	for _, id := range k.Region() {
+func (pm *PeerManager) Sources() []peer.ID {
+	var voters, replicas []peer.ID
+	for _, id := range pm.Region() {
 		switch {
-		case !k.network.connected(id):
-		case k.access.Role(id) == Voter:
+		case !pm.network.isConnected(id):
+		case pm.access.Role(id) == Voter:
 			voters = append(voters, id)
-		case len(members) < sourceMembersMax:
-			members = append(members, id)
+		case len(replicas) < sourceReplicasMax:
+			replicas = append(replicas, id)
 		}
 	}
 
-	return append(voters, members...)
+	return append(voters, replicas...)
 }
 
 // Peer returns the status of one peer.
-func (k *PeerManager) Peer(id peer.ID) PeerStatus {
+func (pm *PeerManager) Peer(id peer.ID) PeerStatus {
 	st := PeerStatus{
 		ID:            id.String(),
-		Region:        k.access.RegionOf(id),
-		Role:          k.access.Role(id).String(),
-		Addresses:     texts(k.addresses(id)),
-		Connected:     k.network.connected(id),
-		LatencyMillis: float64(k.host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
+		Region:        pm.access.RegionOf(id),
+		Role:          pm.access.Role(id).String(),
+		Addresses:     addrStrings(pm.knownAddresses(id)),
+		Connected:     pm.network.isConnected(id),
+		LatencyMillis: float64(pm.host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
 
-	if s, ok := k.peers[id]; ok && st.Connected {
+	if s, ok := pm.peers[id]; ok && st.Connected {
 		st.Reason = s.connError
 	} else if ok {
 		st.Reason = s.dialError

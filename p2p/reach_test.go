@@ -19,7 +19,7 @@ func TestReach(t *testing.T) {
 	one := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}})
 	other := newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
 	third := newHostWith(t, Config{Key: fsmtest.Key("third"), Listen: []string{onQUIC}})
-	addresses := func(h host.Host) []string { return texts(h.Addrs()) }
+	addresses := func(h host.Host) []string { return addrStrings(h.Addrs()) }
 	nobody := "/ip4/127.0.0.1/tcp/1"
 	for name, c := range map[string]struct {
 		addresses []string
@@ -32,7 +32,7 @@ func TestReach(t *testing.T) {
 		},
 		"nobody listens":          {[]string{nobody}, "refused", ErrPortClosed},
 		"another node has it now": {addresses(one), "peer id mismatch", ErrWrongPeer},
-		"another node, over QUIC": {texts(third.Addrs()), "peer id mismatch", ErrWrongPeer},
+		"another node, over QUIC": {addrStrings(third.Addrs()), "peer id mismatch", ErrWrongPeer},
 		"no address":              {nil, "peer address is unknown", ErrNoAddress},
 	} {
 		at, err := Probe(t.Context(), other.ID(), c.addresses)
@@ -49,7 +49,7 @@ func TestAnAddressInUseHasItsErrno(t *testing.T) {
 	check.E2E(t)
 
 	first := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP, onQUIC}})
-	for _, address := range texts(first.Addrs()) {
+	for _, address := range addrStrings(first.Addrs()) {
 		_, err := NewHost(Config{Key: fsmtest.Key("other"), Listen: []string{address}})
 		check.ErrorIs(t, err, syscall.EADDRINUSE)
 	}

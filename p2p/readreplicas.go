@@ -15,77 +15,79 @@ import (
 // AdmissionsMax is the most read replicas that a node remembers. For further ones, it asks its ledger each time.
 const AdmissionsMax = 4096
 
-// admit asks the ledger about a peer, and remembers or forgets it. It returns the error of [AccessConfig.ReadReplica].
-func (a *Access) admit(p peer.ID) error {
+// refreshReplica asks the ledger about a peer, and remembers or forgets it. It returns the error of
+// [AccessConfig.ReadReplica].
+func (a *Access) refreshReplica(p peer.ID) error {
 	// Without this lock, a result from before a revocation could be stored after the recheck.
-	a.admitting.Lock()
-	defer a.admitting.Unlock()
+	a.replicaLookupMu.Lock()
+	defer a.replicaLookupMu.Unlock()
 
-	until, err := a.cfg.ReadReplica(p)
+	expiry, err := a.cfg.ReadReplica(p)
 	if err != nil {
-		a.dismiss(p)
+		a.evictReplica(p)
 		return err
 	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if _, known := a.admitted[p]; !known {
-		if len(a.admitted) >= AdmissionsMax {
+	if _, isCached := a.replicaCache[p]; !isCached {
+		if len(a.replicaCache) >= AdmissionsMax {
 			return nil
 		}
-		a.admissions++
+		a.replicaCacheVersion++
 	}
-	a.admitted[p] = until
+	a.replicaCache[p] = expiry
 	return nil
 }
 
-// meet is admit for a peer that may be remembered already.
-func (a *Access) meet(p peer.ID) error {
-	if a.remembers(p) {
+// cacheReplica is admit for a peer that may be remembered already.
+func (a *Access) cacheReplica(p peer.ID) error {
+	if a.isCachedReplica(p) {
 		return nil
 	}
-	return a.admit(p)
+	return a.refreshReplica(p)
 }
 
-// dismiss forgets a read replica, which keeps its role.
-func (a *Access) dismiss(p peer.ID) {
+// evictReplica forgets a read replica, which keeps its role.
+func (a *Access) evictReplica(p peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if _, known := a.admitted[p]; known {
-		delete(a.admitted, p)
-		a.admissions++
+	if _, isCached := a.replicaCache[p]; isCached {
+		delete(a.replicaCache, p)
+		a.replicaCacheVersion++
 	}
 }
 
-// remembers reports whether the peer is a remembered read replica whose time is not over.
-func (a *Access) remembers(p peer.ID) bool {
+// isCachedReplica reports whether the peer is a remembered read replica whose time is not over.
+func (a *Access) isCachedReplica(p peer.ID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	until, known := a.admitted[p]
-	return known && !isOver(until)
+	expiry, isCached := a.replicaCache[p]
+	return isCached && !hasExpired(expiry)
 }
 
 // isKnownNode reports whether the peer is a node of any region, as far as that is known without reading the ledger.
 func (a *Access) isKnownNode(p peer.ID) bool {
 	raft, hasRaft := a.cfg.Raft()
-	isListed := a.roleOf(p, a.listed.Load(), raft, hasRaft) != Unauthorized
-	return isListed || a.remembers(p) || len(a.claims(p)) > 0
+	isListed := a.configuredRole(p, a.directory.Load(), raft, hasRaft) != Unauthorized
+	return isListed || a.isCachedReplica(p) || len(a.claimingRegions(p)) > 0
 }
 
-func isOver(until time.Time) bool { return !until.IsZero() && !time.Now().Before(until) }
+func hasExpired(expiry time.Time) bool { return !expiry.IsZero() && !time.Now().Before(expiry) }
 
-// doubtful returns the remembered read replicas whose time is over, or all of them if the ledger's grants have changed.
-func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
-	a.admitting.Lock()
-	defer a.admitting.Unlock()
+// replicasToRecheck returns the remembered read replicas whose time is over, or all of them if the ledger's grants have
+// changed.
+func (a *Access) replicasToRecheck(grantsChanged bool) (ids []peer.ID) {
+	a.replicaLookupMu.Lock()
+	defer a.replicaLookupMu.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	for id, until := range a.admitted {
-		if grantsChanged || isOver(until) {
+	for id, expiry := range a.replicaCache {
+		if grantsChanged || hasExpired(expiry) {
 			ids = append(ids, id)
 		}
 	}
@@ -95,48 +97,49 @@ func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
 // RecheckReadReplicas asks the ledger about read replicas again, and disconnects those whose access has ended. That
 // ends their streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it
 // soon after each change, and from time to time.
-func (k *PeerManager) RecheckReadReplicas(version int64) {
-	changed := k.grantsVersion.Swap(version) != version
-	ids := k.access.doubtful(changed)
+func (pm *PeerManager) RecheckReadReplicas(version int64) {
+	changed := pm.grantsVersion.Swap(version) != version
+	ids := pm.access.replicasToRecheck(changed)
 	if changed {
 		// The address book is older than the ledger of a node that starts or catches up.
-		ids = slices.Concat(ids, k.book.Peers(), []peer.ID{k.network.self()})
+		ids = slices.Concat(ids, pm.book.Peers(), []peer.ID{pm.network.self()})
 		slices.Sort(ids)
 	}
 
 	for _, id := range slices.Compact(ids) {
-		wasKnown := k.access.remembers(id)
-		switch err := k.access.admit(id); {
-		case err == nil && !wasKnown:
-			k.onNewAddress(id)
+		wasCached := pm.access.isCachedReplica(id)
+		switch err := pm.access.refreshReplica(id); {
+		case err == nil && !wasCached:
+			pm.onNewAddress(id)
 		case err == nil || errors.Is(err, ErrUnauthorized): // the ledger may still be behind
-		case k.access.Role(id) < Foreign && id != k.network.self():
-			k.book.Forget(id)
-			k.network.disconnect(id)
+		case pm.access.Role(id) < Foreign && id != pm.network.self():
+			pm.book.Forget(id)
+			pm.network.disconnect(id)
 		}
 	}
 }
 
-// keepForLater stores the addresses of read replicas that a voter has named, and that this node's ledger does not show
-// yet. They get no role until it does. Call it after [PeerManager.Learn], which has asked the ledger about them.
-func (k *PeerManager) keepForLater(records []PeerRecord) {
+// storePendingReplicas stores the addresses of read replicas that a voter has named, and that this node's ledger does
+// not show yet. They get no role until it does. Call it after [PeerManager.Learn], which has asked the ledger about
+// them.
+func (pm *PeerManager) storePendingReplicas(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
-		if err == nil && r.Role == ReadReplica.String() && !k.wouldForget(id) && !k.access.isKnownNode(id) {
-			k.book.Learn(id, r.Addresses)
+		if err == nil && r.Role == ReadReplica.String() && !pm.wouldPruneReplica(id) && !pm.access.isKnownNode(id) {
+			pm.book.Learn(id, r.Addresses)
 		}
 	}
 }
 
 // Refusal returns why a voter has refused this node in their last exchange, or nil. It may be [ErrOperatorsOnly].
-func (k *PeerManager) Refusal() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.refusal
+func (pm *PeerManager) Refusal() error {
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
+	return pm.refusal
 }
 
-func (k *PeerManager) setRefusal(reason error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.refusal = reason
+func (pm *PeerManager) setRefusal(reason error) {
+	pm.mu.Lock()
+	defer pm.mu.Unlock()
+	pm.refusal = reason
 }

@@ -17,13 +17,13 @@ func TestMembersBeyondTheLimitKeepTheirRole(t *testing.T) {
 	a := newAccessWith(t, AccessConfig{Region: "a", ReadReplica: everybody}, fsmtest.New(1, 1).Document)
 	for i := range AdmissionsMax + 1 {
 		id := peer.ID(fmt.Sprint(i))
-		if err := a.meet(id); err != nil || a.Role(id) != ReadReplica {
+		if err := a.cacheReplica(id); err != nil || a.Role(id) != ReadReplica {
 			t.Fatalf("member %d is a %v: %v", i, a.Role(id), err)
 		}
 	}
 
-	if len(a.admitted) != AdmissionsMax {
-		t.Errorf("%d members are remembered, want %d", len(a.admitted), AdmissionsMax)
+	if len(a.replicaCache) != AdmissionsMax {
+		t.Errorf("%d members are remembered, want %d", len(a.replicaCache), AdmissionsMax)
 	}
 }
 
@@ -36,23 +36,23 @@ func TestOnlyTheLedgerMakesAMember(t *testing.T) {
 		lookups++
 		return time.Time{}, inLedger
 	}}, fsmtest.New(1, 1).Document)
-	k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
-	defer k.cancel()
+	pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
+	defer pm.cancel()
 
-	k.keepForLater([]PeerRecord{{ID: []byte(other), Role: "read-replica", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
-	k.RecheckReadReplicas(1)
+	pm.storePendingReplicas([]PeerRecord{{ID: []byte(other), Role: "read-replica", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+	pm.RecheckReadReplicas(1)
 	if role := a.Role(other); role != Unauthorized {
 		t.Errorf("by a voter's word alone it is a %v, want a stranger", role)
 	}
 
 	inLedger = nil
-	k.RecheckReadReplicas(2)
-	if !k.wanted(time.Now())[other] {
+	pm.RecheckReadReplicas(2)
+	if !pm.wantedPeers(time.Now())[other] {
 		t.Error("the ledger shows the neighbor now, and it is not dialed")
 	}
 
 	lookups = 0
-	k.RecheckReadReplicas(2)
+	pm.RecheckReadReplicas(2)
 	if role := a.Role(other); role != ReadReplica || lookups != 0 {
 		t.Errorf("without a change it is a %v after %d lookups, want a member after none", role, lookups)
 	}
@@ -91,26 +91,26 @@ func TestLearn_LooksUpUnknownReadReplicaOnce(t *testing.T) {
 		lookups++
 		return time.Time{}, ErrUnauthorized
 	}}, fed.Document)
-	k := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
-	defer k.cancel()
+	pm := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
+	defer pm.cancel()
 
 	voter := idOf(t, fed.Nodes["a"][0])
 	learn := func(id peer.ID) []PeerRecord {
 		records := []PeerRecord{
 			{ID: []byte(id), Role: "read-replica", Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}},
 		}
-		k.Learn(voter, records)
+		pm.Learn(voter, records)
 		return records
 	}
 
-	k.keepForLater(learn(idOf(t, fsmtest.Key("other"))))
+	pm.storePendingReplicas(learn(idOf(t, fsmtest.Key("other"))))
 	if lookups != 1 {
 		t.Errorf("a handshake looked up an unknown read replica %d times, want once", lookups)
 	}
 
 	// A bootstrap voter has no grant, whatever another node calls it.
 	learn(voter)
-	if len(k.book.Addresses(voter)) == 0 {
+	if len(pm.book.Addresses(voter)) == 0 {
 		t.Error("the address of a node in the document was dropped, want it stored")
 	}
 }

@@ -76,7 +76,7 @@ func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 		fed, newHost := fsmtest.New(1, 3), hostsInMemory(t)
 		node, thief := newHost(fed.Nodes["a"][0]), newHost(fed.Nodes["a"][1])
 		access := newAccess(t, "a", fed.Document)
-		k := newPeerManagerFor(t, node, access, PeerManagerConfig{Bootstrap: []string{multiaddr(thief)}})
+		pm := newPeerManagerFor(t, node, access, PeerManagerConfig{Bootstrap: []string{multiaddr(thief)}})
 		srv := ServeStream(thief, newAccess(t, "a", fed.Document), ProtocolEntries, Limits{}, func(_ context.Context, _ peer.ID, s network.Stream) error {
 			_, err := s.Read(make([]byte, 1))
 			return err
@@ -90,7 +90,7 @@ func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 		elapse(time.Second)
 		before := srv.Stats().Open
 		access.SetVoterChanges(map[string]VoterChanges{"a": {Retired: []peer.ID{thief.ID()}}})
-		k.DisconnectRetired()
+		pm.DisconnectRetired()
 		elapse(time.Minute)
 		if after := srv.Stats().Open; before != 1 || after != 0 || Connected(node, thief.ID()) {
 			t.Errorf("%d streams before and %d after; connected: %v", before, after, Connected(node, thief.ID()))

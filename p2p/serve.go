@@ -93,20 +93,20 @@ type Server struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // handlers
 
-	mu        sync.Mutex
-	stats     Stats // without Open
-	closed    bool
-	streams   map[network.Stream]context.CancelFunc
-	shared    int                       // open streams that are not reserved
-	reserved  map[peer.ID]int           // open streams that are
-	perPeer   map[peer.ID]int           // open streams
-	perRegion map[string]int            // open streams
-	clientsAt map[string]int            // open streams of clients, by address
-	rates     map[rateKey]*rate.Limiter // recheck removes full ones
-	strangers *rate.Limiter
-	silent    []network.Stream // of unauthorized peers that have not sent their whole request, oldest first
-	isCall    bool             // the server is from [Serve], which reads the requests
-	rechecks  periodic.Task    // idle while there is nothing to check: most nodes serve most protocols rarely
+	mu               sync.Mutex
+	stats            Stats // without Open
+	closed           bool
+	streams          map[network.Stream]context.CancelFunc
+	sharedStreams    int                       // open streams that are not reserved
+	reservedStreams  map[peer.ID]int           // open streams that are
+	streamsByPeer    map[peer.ID]int           // open streams
+	streamsByRegion  map[string]int            // open streams
+	streamsByAddr    map[string]int            // open streams of clients, by address
+	rates            map[rateKey]*rate.Limiter // recheck removes full ones
+	unauthorizedRate *rate.Limiter
+	displaceable     []network.Stream // of unauthorized peers that have not sent their whole request, oldest first
+	isCall           bool             // the server is from [Serve], which reads the requests
+	rechecks         periodic.Task    // idle while there is nothing to check: most nodes serve most protocols rarely
 }
 
 // ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes
@@ -120,7 +120,7 @@ func ServeStream(
 	handle func(ctx context.Context, from peer.ID, s network.Stream) error,
 ) *Server {
 	srv := newServer(h, a, proto, lim)
-	h.SetStreamHandler(proto, func(s network.Stream) { srv.serve(s, handle) })
+	h.SetStreamHandler(proto, func(s network.Stream) { srv.serveStream(s, handle) })
 	return srv
 }
 
@@ -138,12 +138,12 @@ func (srv *Server) allocateTables() {
 	}
 
 	srv.streams = make(map[network.Stream]context.CancelFunc)
-	srv.reserved = make(map[peer.ID]int)
-	srv.perPeer = make(map[peer.ID]int)
-	srv.perRegion = make(map[string]int)
-	srv.clientsAt = make(map[string]int)
+	srv.reservedStreams = make(map[peer.ID]int)
+	srv.streamsByPeer = make(map[peer.ID]int)
+	srv.streamsByRegion = make(map[string]int)
+	srv.streamsByAddr = make(map[string]int)
 	srv.rates = make(map[rateKey]*rate.Limiter)
-	srv.strangers = rate.NewLimiter(rate.Limit(srv.limits.UnauthorizedPerSecond), srv.limits.UnauthorizedBurst)
+	srv.unauthorizedRate = rate.NewLimiter(rate.Limit(srv.limits.UnauthorizedPerSecond), srv.limits.UnauthorizedBurst)
 }
 
 func (srv *Server) logger() *slog.Logger { return srv.access.cfg.Logger.With("protocol", srv.proto) }
@@ -157,8 +157,8 @@ func (srv *Server) Stats() Stats {
 	return st
 }
 
-// count adds one to a field of stats.
-func (srv *Server) count(field *uint64) {
+// incrementStat adds one to a field of stats.
+func (srv *Server) incrementStat(field *uint64) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	*field++
@@ -168,11 +168,11 @@ func (srv *Server) count(field *uint64) {
 // its stream fails.
 func (srv *Server) Close() error {
 	srv.mu.Lock()
-	already := srv.closed
+	wasClosed := srv.closed
 	srv.closed = true
 	open := slices.Collect(maps.Keys(srv.streams))
 	srv.mu.Unlock()
-	if !already {
+	if !wasClosed {
 		srv.host.RemoveStreamHandler(srv.proto)
 	}
 
@@ -186,9 +186,9 @@ func (srv *Server) Close() error {
 	return nil
 }
 
-// serve uses little stack, because a goroutine keeps its stack for as long as the stream is open.
-func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID, network.Stream) error) {
-	ctx, done, ok := srv.enter(s)
+// serveStream uses little stack, because a goroutine keeps its stack for as long as the stream is open.
+func (srv *Server) serveStream(s network.Stream, handle func(context.Context, peer.ID, network.Stream) error) {
+	ctx, done, ok := srv.acceptStream(s)
 	if !ok {
 		return
 	}
@@ -200,22 +200,22 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 		return
 	}
 
-	srv.count(&srv.stats.Served)
+	srv.incrementStat(&srv.stats.Served)
 	_ = s.Close()
 }
 
-// enter checks access and limits. If one fails, it resets the stream and returns ok = false.
-func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok bool) {
+// acceptStream checks access and limits. If one fails, it resets the stream and returns ok = false.
+func (srv *Server) acceptStream(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
 	if err := srv.access.Allow(from, srv.proto); err != nil {
-		srv.count(&srv.stats.Refused)
+		srv.incrementStat(&srv.stats.Refused)
 		_ = s.ResetWithError(srv.access.resetCode(from, srv.proto, err))
 		return nil, nil, false
 	}
 
-	ctx, done, ok = srv.admit(from, s)
+	ctx, done, ok = srv.admitStream(from, s)
 	if !ok {
-		srv.count(&srv.stats.Busy)
+		srv.incrementStat(&srv.stats.Busy)
 		_ = s.ResetWithError(network.StreamRateLimited)
 	}
 	return ctx, done, ok
@@ -224,26 +224,26 @@ func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok
 // recoverPanic must be deferred. After a panic in a handler it resets the stream, and the node keeps running.
 func (srv *Server) recoverPanic(s network.Stream) {
 	if p := recover(); p != nil {
-		srv.count(&srv.stats.Panics)
+		srv.incrementStat(&srv.stats.Panics)
 		srv.logger().Error("handler panicked",
 			"peer", s.Conn().RemotePeer(), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 		_ = s.ResetWithError(network.StreamProtocolViolation)
 	}
 }
 
-// opener is the peer that has opened a stream, with all that the stream counts against.
-type opener struct {
-	id       peer.ID
-	role     Role
-	region   string
-	address  string // only of a client on another machine
-	reserved bool   // see [Server.reservedFor]
+// streamOpener is the peer that has opened a stream, with all that the stream counts against.
+type streamOpener struct {
+	id         peer.ID
+	role       Role
+	region     string
+	address    string // only of a client on another machine
+	isReserved bool   // see [Server.reservedStreamsFor]
 }
 
-// admit counts the stream and returns its context, or ok = false if a limit is reached.
-func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context, done func(), ok bool) {
+// admitStream counts the stream and returns its context, or ok = false if a limit is reached.
+func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(id)
-	from := opener{id: id, role: place.Role}
+	from := streamOpener{id: id, role: place.Role}
 
 	// A flood of strangers must not stop a recovery that an operator has approved.
 	if from.role == Unauthorized && srv.proto == ProtocolRecover && srv.access.cfg.Recovery(id) {
@@ -255,7 +255,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 
 	// A read replica need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
 	if from.role == ReadReplica {
-		_ = srv.access.meet(id) // a Raft non-voter has no grant
+		_ = srv.access.cacheReplica(id) // a Raft non-voter has no grant
 	}
 
 	// A reset may wait for the connection, so it follows the unlock.
@@ -271,9 +271,9 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 
 	srv.allocateTables()
 	from.region = srv.chargedRegion(place)
-	from.reserved = srv.reserved[id] < srv.reservedFor(from.role)
-	isFull := !from.reserved && srv.shared >= srv.capacity(from.role)
-	mayDisplace := from.role == Unauthorized && len(srv.silent) > 0
+	from.isReserved = srv.reservedStreams[id] < srv.reservedStreamsFor(from.role)
+	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedCapacity(from.role)
+	mayDisplace := from.role == Unauthorized && len(srv.displaceable) > 0
 	if srv.closed || (isFull && !mayDisplace) || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
@@ -283,30 +283,30 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 
 	// Anybody can fill the limit with streams that send nothing, so a new stream displaces the oldest of those.
 	if isFull {
-		displaced = srv.silent[0]
-		srv.silent = slices.Delete(srv.silent, 0, 1)
+		displaced = srv.displaceable[0]
+		srv.displaceable = slices.Delete(srv.displaceable, 0, 1)
 	}
 	if srv.isCall && from.role == Unauthorized {
-		srv.silent = append(srv.silent, stream)
+		srv.displaceable = append(srv.displaceable, stream)
 	}
 
 	ctx, cancel := context.WithCancel(srv.ctx)
 	srv.streams[stream] = cancel
-	srv.countStreams(from, 1)
+	srv.addStreamCounts(from, 1)
 	srv.wg.Add(1)
 
-	srv.rechecks.Start(srv.limits.RecheckInterval, srv.recheck) // only the first call has an effect
+	srv.rechecks.Start(srv.limits.RecheckInterval, srv.recheckAccess) // only the first call has an effect
 	srv.rechecks.RunWithin(srv.limits.RecheckInterval)
 
 	done = func() {
 		cancel()
-		srv.release(from, stream)
+		srv.releaseStream(from, stream)
 	}
 	return ctx, done, true
 }
 
-// reservedFor returns how many streams of a peer do not count toward [Limits.ConcurrentMax].
-func (srv *Server) reservedFor(role Role) int {
+// reservedStreamsFor returns how many streams of a peer do not count toward [Limits.ConcurrentMax].
+func (srv *Server) reservedStreamsFor(role Role) int {
 	switch role {
 	case Foreign:
 		return ForeignStreamsReserved
@@ -317,8 +317,8 @@ func (srv *Server) reservedFor(role Role) int {
 	}
 }
 
-// factor returns how many peers an opener counts as.
-func (srv *Server) factor(from opener) int {
+// limitFactor returns how many peers an opener counts as.
+func (srv *Server) limitFactor(from streamOpener) int {
 	if from.role == Client {
 		return srv.limits.ClientFactor
 	}
@@ -326,77 +326,78 @@ func (srv *Server) factor(from opener) int {
 }
 
 // hasRoom reports whether the limits of a peer, its address and its region allow one more stream. The caller holds mu.
-func (srv *Server) hasRoom(from opener) bool {
-	if srv.perPeer[from.id] >= srv.limits.PerPeerMax*srv.factor(from) {
+func (srv *Server) hasRoom(from streamOpener) bool {
+	if srv.streamsByPeer[from.id] >= srv.limits.PerPeerMax*srv.limitFactor(from) {
 		return false
 	}
 
 	// A client may have many keys, so its address must leave room too. The share is large, because all workstations of
 	// an office may have one address.
-	if from.address != "" && srv.clientsAt[from.address] >= max(1, srv.capacity(Client)*3/4) {
+	if from.address != "" && srv.streamsByAddr[from.address] >= max(1, srv.sharedCapacity(Client)*3/4) {
 		return false
 	}
 
-	return srv.limits.PerRegionMax == 0 || srv.perRegion[from.region] < srv.limits.PerRegionMax
+	return srv.limits.PerRegionMax == 0 || srv.streamsByRegion[from.region] < srv.limits.PerRegionMax
 }
 
 // takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
-func (srv *Server) takeToken(from opener) bool {
+func (srv *Server) takeToken(from streamOpener) bool {
 	if from.role == Unauthorized && srv.limits.UnauthorizedRatePerKey {
-		return srv.rate(rateKey{from.id, 1}, srv.limits.UnauthorizedPerSecond, srv.limits.UnauthorizedBurst).Allow()
+		return srv.rateLimiter(rateKey{from.id, 1},
+			srv.limits.UnauthorizedPerSecond, srv.limits.UnauthorizedBurst).Allow()
 	}
 
 	// Strangers can create any number of identities, so they share one rate limiter.
 	if from.role == Unauthorized && !srv.limits.HandlerLimitsUnauthorized {
-		return srv.strangers.Allow()
+		return srv.unauthorizedRate.Allow()
 	}
 	if srv.limits.PerPeerPerSecond == 0 {
 		return true
 	}
 
 	// A container releases its lease when its program ends, so it is an introduced stranger at each start.
-	factor := srv.factor(from)
+	factor := srv.limitFactor(from)
 	if from.role == Unauthorized && srv.access.introduced.Contains(from.id) {
 		factor = srv.limits.ClientFactor
 	}
-	return srv.rate(rateKey{from.id, factor}, srv.limits.PerPeerPerSecond, srv.limits.PerPeerBurst).Allow()
+	return srv.rateLimiter(rateKey{from.id, factor}, srv.limits.PerPeerPerSecond, srv.limits.PerPeerBurst).Allow()
 }
 
-// release undoes [Server.admit] when a stream has ended.
-func (srv *Server) release(from opener, stream network.Stream) {
+// releaseStream undoes [Server.admitStream] when a stream has ended.
+func (srv *Server) releaseStream(from streamOpener, stream network.Stream) {
 	srv.mu.Lock()
 	delete(srv.streams, stream)
-	srv.countStreams(from, -1)
+	srv.addStreamCounts(from, -1)
 	srv.mu.Unlock()
 
 	srv.wg.Done()
 }
 
-// endSilence ends the time in which a stream can be displaced.
-func (srv *Server) endSilence(stream network.Stream) {
+// markRequestRead ends the time in which a stream can be displaced.
+func (srv *Server) markRequestRead(stream network.Stream) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	srv.silent = slices.DeleteFunc(srv.silent, func(s network.Stream) bool { return s == stream })
+	srv.displaceable = slices.DeleteFunc(srv.displaceable, func(s network.Stream) bool { return s == stream })
 }
 
-// countStreams changes the numbers of open streams. The caller holds mu.
-func (srv *Server) countStreams(from opener, change int) {
-	if from.reserved {
-		addCount(srv.reserved, from.id, change)
+// addStreamCounts changes the numbers of open streams. The caller holds mu.
+func (srv *Server) addStreamCounts(from streamOpener, delta int) {
+	if from.isReserved {
+		addCount(srv.reservedStreams, from.id, delta)
 	} else {
-		srv.shared += change
+		srv.sharedStreams += delta
 	}
 
-	addCount(srv.perPeer, from.id, change)
-	addCount(srv.perRegion, from.region, change)
+	addCount(srv.streamsByPeer, from.id, delta)
+	addCount(srv.streamsByRegion, from.region, delta)
 	if from.address != "" {
-		addCount(srv.clientsAt, from.address, change)
+		addCount(srv.streamsByAddr, from.address, delta)
 	}
 }
 
 // addCount changes a count, and removes it when it reaches zero.
-func addCount[K comparable](counts map[K]int, key K, change int) {
-	counts[key] += change
+func addCount[K comparable](counts map[K]int, key K, delta int) {
+	counts[key] += delta
 	if counts[key] <= 0 {
 		delete(counts, key)
 	}
@@ -408,7 +409,7 @@ func addCount[K comparable](counts map[K]int, key K, change int) {
 func (srv *Server) chargedRegion(p Place) string {
 	region := p.Region()
 	for _, other := range p.Regions {
-		if srv.perRegion[other] < srv.perRegion[region] {
+		if srv.streamsByRegion[other] < srv.streamsByRegion[region] {
 			region = other
 		}
 	}
@@ -418,18 +419,18 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// capacity returns how many shared streams may be open when a peer of this role opens one. Peers can hold streams
+// sharedCapacity returns how many shared streams may be open when a peer of this role opens one. Peers can hold streams
 // without using them, so the last ones are reserved for the more important roles.
-func (srv *Server) capacity(role Role) int {
-	above := 0
+func (srv *Server) sharedCapacity(role Role) int {
+	higherRoles := 0
 	for _, r := range srv.access.rules {
-		for _, may := range r.From {
-			if r.Protocol == srv.proto && may > role {
-				above++
+		for _, allowed := range r.From {
+			if r.Protocol == srv.proto && allowed > role {
+				higherRoles++
 			}
 		}
 	}
-	return srv.limits.ConcurrentMax - above*srv.limits.ConcurrentMax/reservedShare
+	return srv.limits.ConcurrentMax - higherRoles*srv.limits.ConcurrentMax/reservedShare
 }
 
 // rateKey identifies a rate limiter. A peer that becomes a client must not keep the lower rate that it had before.
@@ -438,9 +439,9 @@ type rateKey struct {
 	factor int // multiplies the rate and the burst
 }
 
-// rate returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheck] removes it within seconds
-// after its last use. The caller holds mu.
-func (srv *Server) rate(key rateKey, perSecond float64, burst int) *rate.Limiter {
+// rateLimiter returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheckAccess] removes it
+// within seconds after its last use. The caller holds mu.
+func (srv *Server) rateLimiter(key rateKey, perSecond float64, burst int) *rate.Limiter {
 	if l, ok := srv.rates[key]; ok {
 		return l
 	}
@@ -450,9 +451,9 @@ func (srv *Server) rate(key rateKey, perSecond float64, burst int) *rate.Limiter
 	return l
 }
 
-// recheck resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It returns
-// the time until the next call.
-func (srv *Server) recheck() time.Duration {
+// recheckAccess resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It
+// returns the time until the next call.
+func (srv *Server) recheckAccess() time.Duration {
 	srv.mu.Lock()
 	open := maps.Clone(srv.streams)
 	maps.DeleteFunc(srv.rates, func(_ rateKey, l *rate.Limiter) bool {
@@ -463,7 +464,7 @@ func (srv *Server) recheck() time.Duration {
 	for s, cancel := range open {
 		from := s.Conn().RemotePeer()
 		if err := srv.access.Allow(from, srv.proto); err != nil {
-			srv.count(&srv.stats.Refused)
+			srv.incrementStat(&srv.stats.Refused)
 
 			// The reset comes first, because a canceled handler would reset the stream with another code.
 			_ = s.ResetWithError(srv.access.resetCode(from, srv.proto, err))
@@ -487,7 +488,7 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 	call := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		return serveCall(ctx, srv, from, s, handle)
 	}
-	h.SetStreamHandler(proto, func(s network.Stream) { srv.serve(s, call) })
+	h.SetStreamHandler(proto, func(s network.Stream) { srv.serveStream(s, call) })
 	return srv
 }
 
@@ -517,28 +518,28 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 
 	var request Request
 	err := readMessage(body, lim.RequestBytesMax, &request, reserve)
-	srv.endSilence(stream)
+	srv.markRequestRead(stream)
 	if err != nil {
-		return srv.failed(from, "request", err)
+		return srv.recordStreamFailure(from, "request", err)
 	}
 
-	var answer reply
+	var envelope reply
 	response, err := func() (*Response, error) {
 		ctx, cancel := context.WithTimeout(ctx, lim.Timeout)
 		defer cancel()
 		return handle(ctx, from, &request)
 	}()
 	if err == nil {
-		answer.Body, err = Marshal(response)
+		envelope.Body, err = Marshal(response)
 	}
-	if err == nil && len(answer.Body) > lim.ResponseBytesMax {
+	if err == nil && len(envelope.Body) > lim.ResponseBytesMax {
 		err = fmt.Errorf("%w: response is %d bytes (limit %d)",
-			ErrFrameTooLong, len(answer.Body), lim.ResponseBytesMax)
+			ErrFrameTooLong, len(envelope.Body), lim.ResponseBytesMax)
 	}
 	if err != nil {
-		srv.count(&srv.stats.Faults)
-		answer = replyOf(err)
-		if answer.Code == CodeInternal {
+		srv.incrementStat(&srv.stats.Faults)
+		envelope = errorReply(err)
+		if envelope.Code == CodeInternal {
 			srv.logger().Warn("request failed", "peer", from, "error", err)
 		}
 	}
@@ -546,22 +547,22 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	out := progress.Writer(stream, func(allowed time.Duration) {
 		_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout + allowed))
 	})
-	if err := WriteMessage(out, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
-		return srv.failed(from, "response", err)
+	if err := WriteMessage(out, lim.ResponseBytesMax+replyOverheadBytesMax, &envelope); err != nil {
+		return srv.recordStreamFailure(from, "response", err)
 	}
 	return nil
 }
 
-// failed counts a broken stream by its cause.
-func (srv *Server) failed(from peer.ID, what string, err error) error {
+// recordStreamFailure counts a broken stream by its cause.
+func (srv *Server) recordStreamFailure(from peer.ID, phase string, err error) error {
 	var timeout interface{ Timeout() bool }
 	switch {
 	case srv.ctx.Err() != nil:
 	case errors.As(err, &timeout) && timeout.Timeout():
-		srv.count(&srv.stats.TimedOut)
+		srv.incrementStat(&srv.stats.TimedOut)
 	default:
-		srv.count(&srv.stats.Malformed)
+		srv.incrementStat(&srv.stats.Malformed)
 	}
-	srv.logger().Debug("stream failed", "peer", from, "during", what, "error", err)
+	srv.logger().Debug("stream failed", "peer", from, "during", phase, "error", err)
 	return err
 }

@@ -194,7 +194,7 @@ func TestFaults(t *testing.T) {
 			}
 			return f
 		}
-		if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != faultDetailBytesMax {
+		if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != errorDetailBytesMax {
 			t.Errorf("code %q, detail of %d bytes", f.Code, len(f.Detail))
 		}
 		if f := fault("secret"); f.Code != CodeInternal || strings.Contains(f.Error(), "swordfish") {

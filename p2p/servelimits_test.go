@@ -143,7 +143,7 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	var leave []func()
 	got := ""
 	for _, p := range []peer.ID{ofC, ofC, ofC, ofB, ofB, ofB} {
-		_, done, ok := srv.admit(p, &held{})
+		_, done, ok := srv.admitStream(p, &held{})
 		if ok {
 			got += "+"
 			leave = append(leave, done)
@@ -178,7 +178,7 @@ func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 		var leave []func()
 		takesAll := func(keys ...*pci.PrivateKey) (taken int) {
 			for _, key := range slices.Repeat(keys, 4) {
-				if _, done, ok := srv.admit(idOf(t, key), &held{}); ok {
+				if _, done, ok := srv.admitStream(idOf(t, key), &held{}); ok {
 					leave = append(leave, done)
 					taken++
 				}
@@ -209,8 +209,8 @@ func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 		for _, done := range leave {
 			done()
 		}
-		if srv.shared != 0 || len(srv.reserved) != 0 {
-			t.Errorf("%s: in the end, %d shared streams and those of %d voters count", proto, srv.shared, len(srv.reserved))
+		if srv.sharedStreams != 0 || len(srv.reservedStreams) != 0 {
+			t.Errorf("%s: in the end, %d shared streams and those of %d voters count", proto, srv.sharedStreams, len(srv.reservedStreams))
 		}
 	}
 }
@@ -328,7 +328,7 @@ func TestServer_DisplacesSilentUnauthorizedStream(t *testing.T) {
 		s := check.Must(flooder.NewStream(t.Context(), p.server.ID(), ProtocolRecover))
 		_, _ = s.Write([]byte{0}) // the server may have reset it already
 	}
-	capacity := srv.capacity(Unauthorized)
+	capacity := srv.sharedCapacity(Unauthorized)
 	check.Eventually(t, patience, "the flooder to hold all places, and to exceed its rate", func() bool {
 		stats := srv.Stats()
 		return stats.Open == capacity && stats.Busy == 1

@@ -17,13 +17,13 @@ func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 	for name, nodes := range fed.Nodes {
 		for _, key := range nodes {
 			access, standby := newAccess(t, name, fed.Document), true
-			k := newPeerManager(access, PeerManagerConfig{Logger: quiet(), Standby: func() bool { return standby }}, newWire(idOf(t, key)))
-			o := k.currentTargets(time.Now())
-			if len(o.foreign) != standbyRegionsMax || o.foreignWanted() != foreignIfMany {
-				t.Fatalf("it wants %d voters of each of %d regions", o.foreignWanted(), len(o.foreign))
+			pm := newPeerManager(access, PeerManagerConfig{Logger: quiet(), Standby: func() bool { return standby }}, newWire(idOf(t, key)))
+			o := pm.currentTargets(time.Now())
+			if len(o.foreignVoters) != standbyRegionsMax || o.connsPerForeignRegion() != foreignIfMany {
+				t.Fatalf("it wants %d voters of each of %d regions", o.connsPerForeignRegion(), len(o.foreignVoters))
 			}
 
-			for _, ids := range o.foreign {
+			for _, ids := range o.foreignVoters {
 				region := access.RegionOf(ids[0])
 				if region == name {
 					t.Fatal("the own region is no other")
@@ -32,17 +32,17 @@ func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 			}
 
 			standby = false
-			if o = k.currentTargets(time.Now()); len(o.foreign) != regions-1 {
-				t.Fatalf("it reaches %d regions, though it does not stand by any more", len(o.foreign))
+			if o = pm.currentTargets(time.Now()); len(o.foreignVoters) != regions-1 {
+				t.Fatalf("it reaches %d regions, though it does not stand by any more", len(o.foreignVoters))
 			}
 
-			for _, ids := range o.foreign {
+			for _, ids := range o.foreignVoters {
 				if ids[0] != slices.Min(ids) {
 					t.Fatal("it does not turn to the voter that leads a region at first, who would turn to it")
 				}
 			}
 
-			k.cancel()
+			pm.cancel()
 		}
 	}
 

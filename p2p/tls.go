@@ -20,11 +20,11 @@ import (
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 )
 
-// alwaysValid gives a host a certificate that every clock accepts. The key is the identity, so dates protect nothing.
-// libp2p's own certificate begins an hour before the start, which cuts off a host whose clock was ahead then.
+// alwaysValidCertificate gives a host a certificate that every clock accepts. The key is the identity, so dates protect
+// nothing. libp2p's own certificate begins an hour before the start, which cuts off a host whose clock was ahead then.
 //
 // libp2p changes the template, so each transport needs its own.
-func alwaysValid() libp2ptls.IdentityOption {
+func alwaysValidCertificate() libp2ptls.IdentityOption {
 	return libp2ptls.WithCertTemplate(&x509.Certificate{
 		Subject:   pkix.Name{SerialNumber: rand.Text()},
 		NotBefore: time.Date(1950, time.January, 1, 0, 0, 0, 0, time.UTC),
@@ -32,7 +32,7 @@ func alwaysValid() libp2ptls.IdentityOption {
 	})
 }
 
-// tlsTransport is libp2p's TLS over TCP with [alwaysValid], for which libp2p's own transport has no option.
+// tlsTransport is libp2p's TLS over TCP with [alwaysValidCertificate], for which libp2p's own transport has no option.
 // [libp2ptls.Identity] still makes and verifies the certificates.
 type tlsTransport struct {
 	identity *libp2ptls.Identity
@@ -45,7 +45,7 @@ func newTLSTransport(key crypto.PrivKey, muxers []upgrader.StreamMuxer) (*tlsTra
 	if err != nil {
 		return nil, err
 	}
-	identity, err := libp2ptls.NewIdentity(key, alwaysValid())
+	identity, err := libp2ptls.NewIdentity(key, alwaysValidCertificate())
 	if err != nil {
 		return nil, err
 	}

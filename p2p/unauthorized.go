@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	strangerConnsMax     = 64
-	strangerAdmitTimeout = 30 * time.Second
-	strangerSweepDelay   = 10 * time.Millisecond // after an unauthorized peer has connected; more may follow
+	unauthorizedConnsMax     = 64
+	unauthorizedAdmitTimeout = 30 * time.Second
+	unauthorizedSweepDelay   = 10 * time.Millisecond // after an unauthorized peer has connected; more may follow
 
 	// Strangers at one address leave room for the nodes and invitees there, under libp2p's limit of 64.
-	strangerConnsPerSiteMax = 48
-	// sparedPerSiteMax is how many connections of introduced peers at one address are closed last.
-	sparedPerSiteMax = 32
+	unauthorizedPerSubnetMax = 48
+	// protectedPerSubnetMax is how many connections of introduced peers at one address are closed last.
+	protectedPerSubnetMax = 32
 )
 
 // Rates of join requests from unauthorized peers. Introduced peers and the others each have their own.
 const (
-	strangerSitePerSecond  = 16
-	strangerSiteBurst      = 64
-	strangerTotalPerSecond = 2 * strangerSitePerSecond
-	strangerTotalBurst     = 2 * strangerSiteBurst
+	joinSubnetPerSecond = 16
+	joinSubnetBurst     = 64
+	joinTotalPerSecond  = 2 * joinSubnetPerSecond
+	joinTotalBurst      = 2 * joinSubnetBurst
 )
 
 // UnauthorizedLimiter limits inbound connections from unauthorized peers: how many there are, and how long each may
@@ -50,18 +50,18 @@ type UnauthorizedLimiter struct {
 
 // NewUnauthorizedLimiter starts to watch the host's connections, including open ones.
 func NewUnauthorizedLimiter(h host.Host, a *Access) *UnauthorizedLimiter {
-	return newStrangerLimiter(h, a, strangerConnsMax, strangerAdmitTimeout)
+	return newUnauthorizedLimiter(h, a, unauthorizedConnsMax, unauthorizedAdmitTimeout)
 }
 
-func newStrangerLimiter(h host.Host, a *Access, connsMax int, timeout time.Duration) *UnauthorizedLimiter {
+func newUnauthorizedLimiter(h host.Host, a *Access, connsMax int, timeout time.Duration) *UnauthorizedLimiter {
 	l := &UnauthorizedLimiter{host: h, access: a, connsMax: connsMax, timeout: timeout}
 	l.notify = &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
-		if l.isStranger(c) {
-			l.sweeps.RunWithin(strangerSweepDelay)
+		if l.isUnauthorized(c) {
+			l.sweeps.RunWithin(unauthorizedSweepDelay)
 		}
 	}}
 	h.Network().Notify(l.notify)
-	l.sweeps.Start(0, l.sweep)
+	l.sweeps.Start(0, l.closeExcessConns)
 	return l
 }
 
@@ -72,36 +72,36 @@ func (l *UnauthorizedLimiter) Close() error {
 	return nil
 }
 
-func (l *UnauthorizedLimiter) isStranger(c network.Conn) bool {
+func (l *UnauthorizedLimiter) isUnauthorized(c network.Conn) bool {
 	isInbound := c.Stat().Direction == network.DirInbound
 	return isInbound && l.access.Role(c.RemotePeer()) == Unauthorized && !l.access.cfg.Recovery(c.RemotePeer())
 }
 
-// strangers returns the open connections from unauthorized peers, oldest first.
-func (l *UnauthorizedLimiter) strangers() []network.Conn {
-	conns := slices.DeleteFunc(l.host.Network().Conns(), func(c network.Conn) bool { return !l.isStranger(c) })
+// unauthorizedConns returns the open connections from unauthorized peers, oldest first.
+func (l *UnauthorizedLimiter) unauthorizedConns() []network.Conn {
+	conns := slices.DeleteFunc(l.host.Network().Conns(), func(c network.Conn) bool { return !l.isUnauthorized(c) })
 	slices.SortFunc(conns, func(a, b network.Conn) int { return a.Stat().Opened.Compare(b.Stat().Opened) })
 	return conns
 }
 
-// sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer
-// can also become an unauthorized peer after it connected, for example because its access has ended.
-func (l *UnauthorizedLimiter) sweep() time.Duration {
+// closeExcessConns closes connections that are too old or too many, and returns the time until the next one may be too
+// old. A peer can also become an unauthorized peer after it connected, for example because its access has ended.
+func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 	next := l.timeout
-	var open []strangerConn
-	introducedAt := map[netip.Prefix]int{}
-	for _, c := range l.strangers() {
-		left := l.timeout - time.Since(c.Stat().Opened)
-		if left <= 0 {
+	var open []unauthorizedConn
+	introducedPerSubnet := map[netip.Prefix]int{}
+	for _, c := range l.unauthorizedConns() {
+		remaining := l.timeout - time.Since(c.Stat().Opened)
+		if remaining <= 0 {
 			_ = c.CloseWithError(network.ConnGated)
 			continue
 		}
-		next = min(next, left)
+		next = min(next, remaining)
 
-		conn := strangerConn{Conn: c, site: siteOf(c)}
+		conn := unauthorizedConn{Conn: c, subnet: subnetOf(c)}
 		if l.access.introduced.Contains(c.RemotePeer()) {
-			introducedAt[conn.site]++
-			conn.spared = introducedAt[conn.site] <= sparedPerSiteMax
+			introducedPerSubnet[conn.subnet]++
+			conn.isProtected = introducedPerSubnet[conn.subnet] <= protectedPerSubnetMax
 		}
 		open = append(open, conn)
 	}
@@ -113,28 +113,28 @@ func (l *UnauthorizedLimiter) sweep() time.Duration {
 	return next
 }
 
-type strangerConn struct {
+type unauthorizedConn struct {
 	network.Conn
-	site   netip.Prefix // zero for loopback, which has no limit of its own
-	spared bool
+	subnet      netip.Prefix // zero for loopback, which has no limit of its own
+	isProtected bool
 }
 
 // nextToClose returns the index of the connection that must make room, or -1 if there are not too many. That is the
 // oldest one of the address with the most connections, so a flood displaces itself. open has the oldest first.
-func nextToClose(open []strangerConn, connsMax int) int {
-	perSite := map[netip.Prefix]int{}
+func nextToClose(open []unauthorizedConn, connsMax int) int {
+	perSubnet := map[netip.Prefix]int{}
 	for _, c := range open {
-		perSite[c.site]++
+		perSubnet[c.subnet]++
 	}
 
 	isFull := len(open) > connsMax
 	chosen := -1
 	for i, c := range open {
-		siteIsFull := c.site.IsValid() && perSite[c.site] > strangerConnsPerSiteMax
-		if c.spared || (!isFull && !siteIsFull) {
+		subnetIsFull := c.subnet.IsValid() && perSubnet[c.subnet] > unauthorizedPerSubnetMax
+		if c.isProtected || (!isFull && !subnetIsFull) {
 			continue
 		}
-		if chosen < 0 || perSite[c.site] > perSite[open[chosen].site] {
+		if chosen < 0 || perSubnet[c.subnet] > perSubnet[open[chosen].subnet] {
 			chosen = i
 		}
 	}
@@ -146,54 +146,54 @@ func nextToClose(open []strangerConn, connsMax int) int {
 	return chosen
 }
 
-// strangerRates limits the join requests of unauthorized peers. They can create any number of identities, so it counts
-// by address and in total. The zero value is ready for use.
-type strangerRates struct {
+// joinRateLimiter limits the join requests of unauthorized peers. They can create any number of identities, so it
+// counts by address and in total. The zero value is ready for use.
+type joinRateLimiter struct {
 	mu                 sync.Mutex
-	introduced, others siteRates
+	introduced, others subnetRateLimiter
 }
 
 // allow counts a request from an address, and reports whether it is within the limits.
-func (r *strangerRates) allow(site netip.Prefix, introduced bool) bool {
+func (r *joinRateLimiter) allow(subnet netip.Prefix, introduced bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	if introduced {
-		return r.introduced.allow(site)
+		return r.introduced.allow(subnet)
 	}
-	return r.others.allow(site)
+	return r.others.allow(subnet)
 }
 
-type siteRates struct {
-	total  *rate.Limiter
-	bySite map[netip.Prefix]*rate.Limiter // only those that are not full, so total limits their number
+type subnetRateLimiter struct {
+	total    *rate.Limiter
+	bySubnet map[netip.Prefix]*rate.Limiter // only those that are not full, so total limits their number
 }
 
-func (r *siteRates) allow(site netip.Prefix) bool {
+func (r *subnetRateLimiter) allow(subnet netip.Prefix) bool {
 	if r.total == nil {
-		r.total = rate.NewLimiter(strangerTotalPerSecond, strangerTotalBurst)
-		r.bySite = map[netip.Prefix]*rate.Limiter{}
+		r.total = rate.NewLimiter(joinTotalPerSecond, joinTotalBurst)
+		r.bySubnet = map[netip.Prefix]*rate.Limiter{}
 	}
 
-	own := r.bySite[site]
-	if own == nil {
-		own = rate.NewLimiter(strangerSitePerSecond, strangerSiteBurst)
+	subnetLimiter := r.bySubnet[subnet]
+	if subnetLimiter == nil {
+		subnetLimiter = rate.NewLimiter(joinSubnetPerSecond, joinSubnetBurst)
 	}
 
 	// A request that one limit refuses must not count against the other.
-	if own.Tokens() < 1 || !r.total.Allow() {
+	if subnetLimiter.Tokens() < 1 || !r.total.Allow() {
 		return false
 	}
 
-	maps.DeleteFunc(r.bySite, func(_ netip.Prefix, l *rate.Limiter) bool { return l.Tokens() >= strangerSiteBurst })
-	r.bySite[site] = own
-	return own.Allow()
+	maps.DeleteFunc(r.bySubnet, func(_ netip.Prefix, l *rate.Limiter) bool { return l.Tokens() >= joinSubnetBurst })
+	r.bySubnet[subnet] = subnetLimiter
+	return subnetLimiter.Allow()
 }
 
-// siteOfPeer returns the site of a connection to a peer, or zero if there is none.
-func siteOfPeer(h host.Host, id peer.ID) (site netip.Prefix) {
+// subnetOfPeer returns the site of a connection to a peer, or zero if there is none.
+func subnetOfPeer(h host.Host, id peer.ID) (subnet netip.Prefix) {
 	if conns := h.Network().ConnsToPeer(id); len(conns) > 0 {
-		site = siteOf(conns[0])
+		subnet = subnetOf(conns[0])
 	}
-	return site
+	return subnet
 }

@@ -23,12 +23,12 @@ func TestStrangerLimiter(t *testing.T) {
 		server := newHost(fed.Nodes["a"][0])
 		access := newAccess(t, "a", fed.Document)
 		const within = 700 * time.Millisecond
-		limiter := newStrangerLimiter(server, access, 2, within)
+		limiter := newUnauthorizedLimiter(server, access, 2, within)
 		closing(t, limiter)
 		connected := func(h host.Host) bool {
 			return server.Network().Connectedness(h.ID()) == network.Connected || h.Network().Connectedness(server.ID()) == network.Connected
 		}
-		waiting := func() int { return len(limiter.strangers()) }
+		waiting := func() int { return len(limiter.unauthorizedConns()) }
 
 		voter, member := newHost(fed.Nodes["a"][1]), newHost(fsmtest.Key("member"))
 		connect(t, voter, server)
@@ -67,7 +67,7 @@ func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
 		access := newAccess(t, "a", fed.Document)
 		remember(access, member.ID(), time.Second)
 
-		limiter := newStrangerLimiter(server, access, strangerConnsMax, 200*time.Millisecond)
+		limiter := newUnauthorizedLimiter(server, access, unauthorizedConnsMax, 200*time.Millisecond)
 		closing(t, limiter)
 		connect(t, member, server)
 		check.Eventually(t, patience, "the member whose invitation ran out is turned away", func() bool {

@@ -42,17 +42,17 @@ func newWire(self peer.ID) *wire {
 	}
 }
 
-func (w *wire) self() peer.ID         { return w.who }
-func (w *wire) addresses() []string   { return nil }
-func (w *wire) protect(peer.ID, bool) {}
+func (w *wire) self() peer.ID              { return w.who }
+func (w *wire) ownAddresses() []string     { return nil }
+func (w *wire) setProtected(peer.ID, bool) {}
 
-func (w *wire) inUse(peer.ID, ...protocol.ID) bool { return false }
+func (w *wire) isInUse(peer.ID, ...protocol.ID) bool { return false }
 
 func (w *wire) addTempAddresses(peer.ID, func() []ma.Multiaddr) {}
 
 func (w *wire) identify(context.Context, []ma.Multiaddr, func(peer.AddrInfo)) {}
 
-func (w *wire) observedFirst(_ peer.ID, said []string) []string { return said }
+func (w *wire) sortObservedFirst(_ peer.ID, said []string) []string { return said }
 
 func (w *wire) ping(ctx context.Context, p peer.ID) error {
 	w.mu.Lock()
@@ -61,7 +61,7 @@ func (w *wire) ping(ctx context.Context, p peer.ID) error {
 	return pong(ctx, p)
 }
 
-func (w *wire) connected(p peer.ID) bool {
+func (w *wire) isConnected(p peer.ID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.up[p]
@@ -76,7 +76,7 @@ func (w *wire) connect(_ context.Context, target peer.AddrInfo) error {
 	return err
 }
 
-func (w *wire) exchange(_ context.Context, p peer.ID, _ *joinRequest) (*joinResponse, error) {
+func (w *wire) callJoin(_ context.Context, p peer.ID, _ *joinRequest) (*joinResponse, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.asks++
@@ -101,8 +101,8 @@ func (w *wire) dialed(p peer.ID) []time.Duration {
 // to the wire before the peer manager starts.
 func virtual(
 	t *testing.T,
-	prepare func(w *wire, k *PeerManager),
-	test func(t *testing.T, k *PeerManager, w *wire, other peer.ID),
+	prepare func(w *wire, pm *PeerManager),
+	test func(t *testing.T, pm *PeerManager, w *wire, other peer.ID),
 ) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 3)
@@ -113,16 +113,16 @@ func virtual(
 			return NewRaftPeers([]peer.ID{self, other}, nil), true
 		}}, fed.Document)
 		w := newWire(self)
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
-		w.lost = k.onDisconnect
+		pm := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
+		w.lost = pm.onDisconnect
 		_ = third // a member without an address, so it cannot be dialed
 		if prepare != nil {
-			prepare(w, k)
+			prepare(w, pm)
 		}
 
-		k.begin()
-		test(t, k, w, other)
-		if err := k.Close(); err != nil {
+		pm.startTasks()
+		test(t, pm, w, other)
+		if err := pm.Close(); err != nil {
 			t.Error(err)
 		}
 		if n := len(w.dialed(third)) + len(w.dialed(self)); n != 0 {

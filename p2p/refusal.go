@@ -30,18 +30,18 @@ const (
 
 // resetCode returns the code that tells a peer why [Access.Allow] has refused it.
 func (a *Access) resetCode(p peer.ID, proto protocol.ID, refusal error) network.StreamErrorCode {
-	var ended error
+	var endReason error
 	if a.cfg.Ended != nil && a.Role(p) <= Client {
-		ended = a.cfg.Ended(p)
+		endReason = a.cfg.Ended(p)
 	}
 
 	switch {
-	case errors.Is(ended, ErrAccessRevoked):
+	case errors.Is(endReason, ErrAccessRevoked):
 		return streamRevoked
-	case a.unsure(proto, refusal):
+	case a.mayBeUnknownClient(proto, refusal):
 		// This node may lack a registration or a renewal, so the peer should try again.
 		return network.StreamRateLimited
-	case errors.Is(ended, ErrAccessExpired):
+	case errors.Is(endReason, ErrAccessExpired):
 		return streamExpired
 	default:
 		return network.StreamGated

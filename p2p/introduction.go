@@ -57,12 +57,12 @@ func (k Known) tags(self peer.ID) (tags []Tag) {
 	return tags
 }
 
-// introduce reports whether a peer without a role is introduced, by these tags or by earlier ones.
-func (j *joinServer) introduce(caller peer.ID, tags []Tag, document *federation.Document) bool {
+// tryIntroduce reports whether a peer without a role is introduced, by these tags or by earlier ones.
+func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if j.access.introduced.Contains(caller) {
 		return true
 	}
-	if !isFoundingLogin(caller, document, j.access.Region()) && !j.recognizes(caller, tags, document) {
+	if !isBootstrapLogin(caller, document, j.access.Region()) && !j.recognizesAnyTag(caller, tags, document) {
 		return false
 	}
 
@@ -70,19 +70,19 @@ func (j *joinServer) introduce(caller peer.ID, tags []Tag, document *federation.
 	return true
 }
 
-// isFoundingLogin reports whether the document lists a peer as a login of a region. Such a login has bootstrapped the
+// isBootstrapLogin reports whether the document lists a peer as a login of a region. Such a login has bootstrapped the
 // region, and asks for the document before the ledger has an entry.
-func isFoundingLogin(id peer.ID, document *federation.Document, region string) bool {
+func isBootstrapLogin(id peer.ID, document *federation.Document, region string) bool {
 	own, listed := document.Region(region)
 	return listed && slices.ContainsFunc(own.Logins, func(l federation.Login) bool { return PeerID(l.Key) == id })
 }
 
-func (j *joinServer) recognizes(caller peer.ID, tags []Tag, document *federation.Document) bool {
+func (j *joinServer) recognizesAnyTag(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if len(tags) == 0 || len(tags) > knownMax {
 		return false
 	}
 
-	values := slices.Concat(KnownFrom(document, ""), j.documents.get())
+	values := slices.Concat(KnownFrom(document, ""), j.documents.currentDigests())
 	for i := range document.Regions {
 		values = append(values, document.Regions[i].LogKey)
 	}
@@ -98,7 +98,7 @@ type documentCache struct {
 	readAt  time.Time
 }
 
-func (c *documentCache) get() Known {
+func (c *documentCache) currentDigests() Known {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
