@@ -20,12 +20,12 @@ import (
 // Role is the role of a peer, as seen from this node's region.
 type Role uint8
 
-// The roles, from least to most.
+// The roles, in order of increasing privilege.
 const (
 	Unauthorized Role = iota // unknown or retired, or its access has ended
 	Client                   // a registered agent or a login of this region; not a node
 	Foreign                  // a voter of another region, by the federation document or by that region's ledger
-	ReadReplica              // a node of this region without a vote: invited, a Raft non-voter, or only in the document
+	ReadReplica              // a non-voting node of this region: invited, a Raft non-voter, or only in the document
 	Voter                    // a current Raft voter of this region
 )
 
@@ -58,8 +58,9 @@ type Rule struct {
 	Why      string // for docs/reference/protocol.md
 }
 
-// Rules returns the access rules. Protocols without a rule are refused. A rule is about who opens the stream: a Raft
-// non-voter receives RPCs but may not send any, and a voter hands out its region's keys but never on request.
+// Rules returns the access rules. Protocols without a rule are refused. A rule applies to the side that opens the
+// stream: a Raft non-voter receives RPCs but may not send any, and a voter pushes its region's keys but never serves
+// them on request.
 func Rules() []Rule {
 	region := []Role{ReadReplica, Voter}
 	return []Rule{
@@ -144,32 +145,32 @@ type AccessConfig struct {
 	// Raft returns the region's current Raft configuration, or ok = false if the node has none yet. The voters in the
 	// document then count as current. It is called for every stream and every Raft RPC, so it must not block.
 	Raft func() (peers RaftPeers, ok bool)
-	// Client reports whether the key belongs to a registered agent or a login of this region. It is called as often
-	// as Raft. Nil: no key does.
+	// Client reports whether the key belongs to a registered agent or a login of this region. It is called as often as
+	// Raft. If nil, there are no clients.
 	Client func(p peer.ID) bool
 	// Ended returns [ErrAccessRevoked] or [ErrAccessExpired] if a refused peer once had access, and otherwise nil. It
 	// may be nil.
 	Ended func(p peer.ID) error
-	// Behind reports whether the node may lack entries of its region, so that it may not know a peer that has access.
-	// Nil: it never does.
+	// Behind reports whether this node's ledger may be behind, so that it may not yet know a peer that has access. If
+	// nil, the node is never behind.
 	Behind func() bool
 	// Foreign returns the voters of other regions according to this node's mirrors of their ledgers. They count in
-	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
-	// change. Nil: none.
+	// addition to those in the document, which may be older. It is called as often as Raft, and a returned map must not
+	// change afterward. It may be nil.
 	Foreign func() map[peer.ID]ForeignVoter
-	// ReadReplica returns when a peer's membership ends by the ledger; zero means never. The error is [ErrUnauthorized]
-	// if the ledger has no such read replica, and otherwise says why it has ended. It must not block. Nil: there are
-	// none.
+	// ReadReplica looks up a read replica in the ledger, and returns when its access expires; zero means never. The
+	// error is [ErrUnauthorized] if the ledger has no such read replica, and otherwise says why its access has ended.
+	// It must not block. If nil, the ledger has no read replicas.
 	ReadReplica func(p peer.ID) (until time.Time, err error)
-	// Recovery reports whether an operator has approved that a peer reads a mirror. Such a peer stays unauthorized, but
-	// does not share the limits of strangers. It must not block. Nil: there are none.
+	// Recovery reports whether an operator has approved the peer to read a mirror. Such a peer remains [Unauthorized],
+	// but is exempt from the limits that unauthorized peers share. It must not block. It may be nil.
 	Recovery func(p peer.ID) bool
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
-	// NoRaft reports whether this node runs no Raft. It then does not learn whom other regions have removed, and gives
-	// their voters no entries and patterns. Nil: it runs Raft.
+	// NoRaft reports whether this node runs without Raft. Such a node does not learn which voters other regions have
+	// removed, so it serves no entries or patterns to other regions. If nil, the node runs Raft.
 	NoRaft func() bool
-	// Logger receives refusals. Nil: slog.Default().
+	// Logger logs refusals. The default is slog.Default().
 	Logger *slog.Logger
 }
 
@@ -205,19 +206,20 @@ func (c AccessConfig) withDefaults() AccessConfig {
 type Access struct {
 	cfg          AccessConfig
 	rules        []Rule
-	localRegions []string                  // this region
+	localRegions []string                  // only this node's region; shared by the results of Place
 	directory    atomic.Pointer[Directory] // nil before the first document
 
-	replicaLookupMu sync.Mutex // held from reading the ledger until storing the result; before mu
+	// replicaLookupMu is held from a ledger lookup until its result is in replicaCache. Acquire it before mu.
+	replicaLookupMu sync.Mutex
 
 	mu                  sync.Mutex
-	replicaCache        map[peer.ID]time.Time // remembered read replicas, with their ends; at most AdmissionsMax
-	replicaCacheVersion uint64                // counts the changes of admitted
-	nodesCache          *regionNodes          // cache; nil before the first use
+	replicaCache        map[peer.ID]time.Time // when each read replica expires; at most AdmissionsMax entries
+	replicaCacheVersion uint64                // incremented when replicaCache gains or loses an entry
+	nodesCache          *regionNodes          // nil before the first use
 
-	introduced lru.Cache[peer.ID, struct{}] // unauthorized peers that have shown what they know; see [Known]
+	introduced lru.Cache[peer.ID, struct{}] // unauthorized peers that have been introduced; see [Known]
 
-	voterChanges map[string]VoterChanges // by region; under mu
+	voterChanges map[string]VoterChanges // by region; guarded by mu
 	refusals     refusalLog
 }
 
@@ -256,7 +258,8 @@ func (a *Access) Document() *federation.Document {
 	return nil
 }
 
-// Role returns the current role of a peer.
+// Role returns the current role of a peer. The Raft configuration and the document take precedence over the other
+// sources: voter histories, mirrors and this region's ledger.
 func (a *Access) Role(id peer.ID) Role {
 	directory := a.directory.Load()
 
@@ -265,7 +268,8 @@ func (a *Access) Role(id peer.ID) Role {
 		return role
 	}
 
-	// A region retires a key only for itself. If another region lists it, it is still a voter there.
+	// A retired key must not come back as a read replica or client below. But a region retires a key only for itself:
+	// if another region lists it, it is still a voter there.
 	if directory.isRetiredBy(id, a.cfg.Region) && len(a.claimingRegions(id)) == 0 {
 		return Unauthorized
 	}
@@ -277,9 +281,10 @@ func (a *Access) Role(id peer.ID) Role {
 		return Foreign
 	}
 	if _, err := a.cfg.ReadReplica(id); err == nil {
-		// A voter checks the heartbeats of all read replicas, also of those that are connected to other voters.
+		// A voter caches the result, because it checks the heartbeats of all read replicas, including those that are
+		// connected to other voters.
 		if !a.cfg.NoRaft() {
-			_ = a.refreshReplica(id) // it has just been a read replica
+			_ = a.refreshReplica(id) // the same lookup has just succeeded
 		}
 		return ReadReplica
 	}
@@ -289,19 +294,19 @@ func (a *Access) Role(id peer.ID) Role {
 	return Unauthorized
 }
 
-// Place is the role of a peer and its region.
+// Place is the role of a peer, together with the regions that it belongs to.
 type Place struct {
 	Role Role
 
-	// Regions are those that claim the peer as a node: none for clients and unauthorized peers. The caller must not
-	// change them.
+	// Regions lists the regions that claim the peer as one of their nodes. It is empty for clients and unauthorized
+	// peers. The caller must not modify it.
 	Regions []string
 }
 
-// Of reports whether the peer may be a node of this region.
+// Of reports whether region claims the peer as one of its nodes.
 func (p Place) Of(region string) bool { return slices.Contains(p.Regions, region) }
 
-// Region returns the peer's region, or "". If several regions claim the peer, the document's comes first.
+// Region returns the peer's region, or "". If several regions claim the peer, it prefers the one in the document.
 func (p Place) Region() string {
 	if len(p.Regions) == 0 {
 		return ""
@@ -309,7 +314,7 @@ func (p Place) Region() string {
 	return p.Regions[0]
 }
 
-// RegionOf returns the peer's region for display. Use [Place.Of] to decide about access.
+// RegionOf returns the peer's region for display. Use [Place.Of] for access decisions.
 func (a *Access) RegionOf(p peer.ID) string { return a.Place(p).Region() }
 
 // Place returns the role and the regions of a peer. Only voters of other regions can have several regions; see
@@ -325,6 +330,7 @@ func (a *Access) Place(p peer.ID) Place {
 		}
 		for _, region := range a.claimingRegions(p) {
 			if !place.Of(region) {
+				// Clip forces a copy, because the slice may belong to the directory.
 				place.Regions = append(slices.Clip(place.Regions), region)
 			}
 		}
@@ -334,7 +340,8 @@ func (a *Access) Place(p peer.ID) Place {
 }
 
 // Allow returns nil if the peer may open a stream of the protocol, or keep using one. Otherwise the error wraps
-// [ErrRefused] and the reason. Refusals are logged at most once a minute for each peer. [Access.Role] leaves no trace.
+// [ErrRefused] and the reason. Refusals are logged at most once a minute for each peer. To check a peer without
+// logging, use [Access.Role].
 func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 	reason := a.refusalReason(p, proto)
 	if reason == nil {
@@ -349,7 +356,8 @@ func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
 	attrs := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
 
-	// A new node knows only the bootstrap voters until it has the ledger. The others try again.
+	// This is expected, so it is no warning: a new node knows only the bootstrap voters until it has the ledger. The
+	// refused peers will retry.
 	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
 		a.cfg.Logger.Info("peer refused", append(attrs, "this node is not up to date and may not know it yet")...)
 		return
@@ -359,7 +367,7 @@ func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
 
 func (a *Access) isBehind() bool { return a.cfg.Behind != nil && a.cfg.Behind() }
 
-// refusalReason returns the reason why a peer may not use a protocol, or nil.
+// refusalReason returns why a peer may not use a protocol, or nil if it may.
 func (a *Access) refusalReason(p peer.ID, proto protocol.ID) error {
 	i := slices.IndexFunc(a.rules, func(r Rule) bool { return r.Protocol == proto })
 	if i < 0 {
@@ -369,14 +377,16 @@ func (a *Access) refusalReason(p peer.ID, proto protocol.ID) error {
 	role := a.Role(p)
 	switch {
 	case role == Foreign && (proto == ProtocolEntries || proto == ProtocolPatterns) && a.cfg.NoRaft():
+		// A node without Raft does not learn which voters other regions have removed, so it could serve a removed one.
 		return ErrForeignRegion
 	case slices.Contains(a.rules[i].From, role):
 		return nil
 	case proto == ProtocolStatus && a.Removed(p):
-		// A voter that a recovery has left behind must learn that, and stop. The handler tells it nothing else.
+		// A voter that was removed by a recovery must find that out, so that it stops. The status handler tells it
+		// nothing else.
 		return nil
 	case role == Foreign && slices.Contains(a.rules[i].From, Client) && a.cfg.Client(p):
-		// Otherwise another region could lock out an agent by listing its key as a voter.
+		// A client keeps its rights. Otherwise another region could lock it out by listing its key as a voter.
 		return nil
 	case a.isRetired(p):
 		return ErrRetired
@@ -393,7 +403,8 @@ func (a *Access) refusalReason(p peer.ID, proto protocol.ID) error {
 	}
 }
 
-// mayBeUnknownClient reports whether a peer that was refused may be a client that this node does not know yet.
+// mayBeUnknownClient reports whether a refused peer may be a legitimate client whose registration has not reached this
+// node's ledger yet.
 func (a *Access) mayBeUnknownClient(proto protocol.ID, refusal error) bool {
 	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool {
 		return r.Protocol == proto && slices.Contains(r.From, Client)
@@ -401,14 +412,14 @@ func (a *Access) mayBeUnknownClient(proto protocol.ID, refusal error) bool {
 	return forClients && errors.Is(refusal, ErrUnauthorized) && a.isBehind()
 }
 
-// Listed returns the peer's addresses from the document, the histories and the mirrors that can be dialed. The caller
-// must not change them.
+// Listed returns the peer's dialable addresses from the document, the voter histories and the mirrors. The caller must
+// not modify the result.
 func (a *Access) Listed(p peer.ID) []string {
 	added := slices.Concat(a.cfg.Foreign()[p].Addresses, a.directory.Load().votersFromHistories()[p].Addresses)
 	return append(slices.Clip(a.documentAddresses(p)), filterDialable(added, nil)...)
 }
 
-// documentAddresses returns the addresses from the document alone.
+// documentAddresses returns the peer's addresses in the federation document.
 func (a *Access) documentAddresses(p peer.ID) []string {
 	if directory := a.directory.Load(); directory != nil {
 		return directory.peers[p].addresses
@@ -428,6 +439,8 @@ type refusalLog struct {
 	since  time.Time
 }
 
+// shouldLog reports whether this is the peer's first refusal in the current minute, and records it. After
+// refusalLogPeersMax peers, it returns false for the rest of the minute.
 func (r *refusalLog) shouldLog(p peer.ID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -436,6 +449,8 @@ func (r *refusalLog) shouldLog(p peer.ID, now time.Time) bool {
 		r.logged = make(map[peer.ID]bool)
 		r.since = now
 	}
+
+	// Anybody can create keys, so the number of peers must be bounded too.
 	if r.logged[p] || len(r.logged) >= refusalLogPeersMax {
 		return false
 	}

@@ -18,10 +18,10 @@ import (
 // AccessRequest is a request about the caller's own access. An empty one only asks for the caller's [AccessStatus].
 type AccessRequest struct {
 	Proof     []byte `cbor:"1,keyasint,omitempty"` // of access.join, access.renew or access.release
-	Uninvited bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a read replica, and has no invitation
+	Uninvited bool   `cbor:"2,keyasint,omitempty"` // the caller asks to be a read replica, without an invitation
 	Document  bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
-	Pin       *Tag   `cbor:"4,keyasint,omitempty"` // with Uninvited: of the digest that the document must have
-	CallKey   bool   `cbor:"5,keyasint,omitempty"` // an agent wants the secret for the IDs of its calls
+	Pin       *Tag   `cbor:"4,keyasint,omitempty"` // with Uninvited: the tag of the expected document digest
+	CallKey   bool   `cbor:"5,keyasint,omitempty"` // an agent requests the secret from which it derives call IDs
 
 	Known Known `cbor:"-"` // introduces a caller that the ledger may not know
 }
@@ -42,12 +42,13 @@ type AccessStatus struct {
 // AccessResponse is a node's response to an [AccessRequest].
 type AccessResponse struct {
 	Status   AccessStatus `cbor:"1,keyasint"`
-	Refusal  string       `cbor:"2,keyasint,omitempty"` // a sentence for people; Standing then has only the reason
+	Refusal  string       `cbor:"2,keyasint,omitempty"` // human-readable; if set, Status has only its Reason
 	Region   string       `cbor:"3,keyasint,omitempty"`
 	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
 }
 
-// RequestAccess sends an access request to a peer. A refusal is a response. After an error, the caller may ask again.
+// RequestAccess sends an access request to a peer. A refusal is returned in the response, not as an error. After an
+// error, the caller may retry.
 func RequestAccess(ctx context.Context, h host.Host, p peer.ID, accessRequest AccessRequest) (AccessResponse, error) {
 	var response joinResponse
 	request := &joinRequest{AccessRequest: &accessRequest, Known: accessRequest.Known.tags(h.ID())}
@@ -58,6 +59,7 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, accessRequest Ac
 		return AccessResponse{}, fmt.Errorf("%w: %v did not respond to the access request", ErrFrameMalformed, p)
 	}
 
+	// These strings come from the peer, and may be shown in a terminal.
 	result := *response.AccessResponse
 	result.Refusal = replaceUnprintable(truncate(result.Refusal, errorDetailBytesMax))
 	result.Region = replaceUnprintable(truncate(result.Region, errorDetailBytesMax))
@@ -66,21 +68,23 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, accessRequest Ac
 	return result, nil
 }
 
-// AccessRequester is a peer with its access request.
+// AccessRequester is an access request, together with what the server knows about its sender.
 type AccessRequester struct {
 	AccessRequest
 
 	ID         peer.ID
-	Address    netip.Addr // from which it is connected, if that is known
+	Address    netip.Addr // the remote IP address, if known
 	Loopback   bool       // it is connected only through this machine's loopback interface
 	Introduced bool       // it may read the federation document; see [Known]
 }
 
-// handleAccessRequest passes an access request on to the node.
+// handleAccessRequest adds the caller's identity and address to an access request, and passes it to
+// [PeerManagerConfig.AccessRequests].
 func (j *joinServer) handleAccessRequest(
 	ctx context.Context, caller peer.ID, request AccessRequest, introduced bool,
 ) (*joinResponse, error) {
-	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
+	// Check every connection. A remote peer can also use a connection that this node has dialed, so listening only on
+	// loopback does not prove that the caller is local.
 	conns := j.host.Network().ConnsToPeer(caller)
 	hasRemoteConn := slices.ContainsFunc(conns, func(c network.Conn) bool {
 		return !manet.IsIPLoopback(c.RemoteMultiaddr())

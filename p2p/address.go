@@ -59,8 +59,8 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 	return peer.AddrInfo{ID: id, Addrs: []ma.Multiaddr{transport}}, nil
 }
 
-// ParseAddresses parses the addresses of nodes to dial and groups them by node, in the given order. It leaves out the
-// node self.
+// ParseAddresses parses the addresses of nodes to dial and groups them by node, in the given order. It skips the
+// addresses of self.
 func ParseAddresses(self peer.ID, addresses []string) ([]peer.AddrInfo, error) {
 	var nodes []peer.AddrInfo
 	for _, text := range addresses {
@@ -108,8 +108,8 @@ func parseListenAll(addresses []string) (addrs []ma.Multiaddr, err error) {
 	return addrs, nil
 }
 
-// unusableReason returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or
-// QUIC, and nothing else.
+// unusableReason returns why a node can't be reached at an address, or "" if it can. A usable address consists of a
+// host, then TCP or QUIC, and nothing else.
 func unusableReason(m ma.Multiaddr) string {
 	if len(m) > 1 && slices.Contains([]int{ma.P_IP4, ma.P_IP6, ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, m[0].Code()) {
 		tcp := len(m) == 2 && m[1].Code() == ma.P_TCP
@@ -121,7 +121,7 @@ func unusableReason(m ma.Multiaddr) string {
 	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host followed by /tcp/PORT or /udp/PORT/quic-v1"
 }
 
-// parseDialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be
+// parseDialable parses untrusted addresses. It strips the /p2p part, and drops duplicates and addresses that can't be
 // dialed.
 func parseDialable(addresses []string) (addrs []ma.Multiaddr) {
 	for _, t := range addresses {
@@ -140,8 +140,8 @@ func Dialable(addresses []string) []ma.Multiaddr {
 	return parseDialable(filterDialable(addresses, nil))
 }
 
-// filterDialable returns up to [AddressesMax] of the addresses that can be dialed, as [parseDialable] does. It does not
-// parse the known ones again.
+// filterDialable returns up to [AddressesMax] distinct dialable addresses, normalized by [parseDialable]. The addresses
+// in known have been validated before, so it does not parse them again.
 func filterDialable(addresses, known []string) (list []string) {
 	for _, a := range addresses {
 		parsed := []string{a}
@@ -158,6 +158,7 @@ func filterDialable(addresses, known []string) (list []string) {
 	return list
 }
 
+// appendDialable appends m to addrs without its /p2p part, unless it can't be dialed, is too long or is already there.
 func appendDialable(addrs []ma.Multiaddr, m ma.Multiaddr) []ma.Multiaddr {
 	m, _ = peer.SplitAddr(m)
 	if unusableReason(m) != "" || len(m.String()) > AddressBytesMax ||
@@ -221,7 +222,7 @@ func ParseNode(text string) (peer.ID, error) {
 
 const abbreviatedBytes = 120
 
-// abbreviate shortens text from others for an error or a log line.
+// abbreviate shortens untrusted text for an error or a log line.
 func abbreviate(text string) string {
 	if len(text) <= abbreviatedBytes {
 		return text
@@ -233,14 +234,14 @@ func abbreviate(text string) string {
 func AddressRecorder(h host.Host) func(peer.ID, []string) {
 	return func(p peer.ID, addresses []string) {
 		for _, a := range addresses {
-			if m, err := ma.NewMultiaddr(a); err == nil { // checked when the entry was made
+			if m, err := ma.NewMultiaddr(a); err == nil { // validated when the ledger entry was created
 				h.Peerstore().AddAddr(p, m, peerstore.TempAddrTTL)
 			}
 		}
 	}
 }
 
-// FromHostPort returns the TCP multiaddr for a text of the form HOST:PORT, and any other text unchanged.
+// FromHostPort converts HOST:PORT to a TCP multiaddr. It returns any other input unchanged.
 func FromHostPort(text string) string {
 	name, port, err := net.SplitHostPort(text)
 	if err != nil || name == "" || strings.Contains(text, "/") {

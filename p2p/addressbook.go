@@ -22,15 +22,15 @@ import (
 
 // Limits of the address book.
 const (
-	BookPeersMax  = AdmissionsMax + 1024 // a voter remembers all read replicas, and the voters of all regions
+	BookPeersMax  = AdmissionsMax + 1024 // a voter stores all read replicas, and the voters of all regions
 	BookBytesMax  = BookPeersMax * (4 << 10)
 	bookVersion   = 1
 	bookDepthMax  = 5
 	peerIDTextMax = 128
 )
 
-// AddressBook stores the known addresses of nodes. With a file it survives restarts.
-// Its content is a hint: a peer proves its identity when it connects. Its methods are safe for concurrent use.
+// AddressBook stores the known addresses of nodes, and can persist them in a file. The addresses are only hints: a peer
+// proves its identity when it connects. Its methods are safe for concurrent use.
 type AddressBook struct {
 	path string // "" keeps the book in memory
 
@@ -41,7 +41,7 @@ type AddressBook struct {
 
 type bookEntry struct {
 	addresses []string  // best first, at most AddressesMax
-	lastSeen  time.Time // when it was last connected or mentioned by others
+	lastSeen  time.Time // when the peer was last connected, or mentioned by another node
 }
 
 // OpenAddressBook reads the book from a file, or creates one in memory if path is "". If the file is missing or
@@ -84,6 +84,7 @@ func (p *bookPeer) fields(m *pci.Fields) {
 	m.Int("seen_ms", &p.seenMillis)
 }
 
+// bookFields describes the top-level fields of the file, for both encoding and decoding.
 func bookFields(m *pci.Fields, peers *[]bookPeer) {
 	pci.List(m, "peers", peers, BookPeersMax, (*bookPeer).fields)
 	version := int64(bookVersion)
@@ -93,6 +94,7 @@ func bookFields(m *pci.Fields, peers *[]bookPeer) {
 	}
 }
 
+// parse adds the peers in the content of a file to the book.
 func (b *AddressBook) parse(data []byte) error {
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BookBytesMax, DepthMax: bookDepthMax})
 	if err != nil {
@@ -117,6 +119,7 @@ func (b *AddressBook) parse(data []byte) error {
 	return nil
 }
 
+// encode returns the content of the file, and marks the book as saved.
 func (b *AddressBook) encode() []byte {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -129,7 +132,8 @@ func (b *AddressBook) encode() []byte {
 	return pci.AppendObject(nil, func(m *pci.Fields) { bookFields(m, &peers) })
 }
 
-// Save writes the file atomically and syncs it. It does nothing if there is no file or nothing changed.
+// Save writes the file atomically and syncs it. It does nothing if there is no file or nothing has changed. wrote
+// reports whether it attempted a write, even one that failed.
 func (b *AddressBook) Save() (wrote bool, err error) {
 	b.mu.Lock()
 	nothingToWrite := b.path == "" || !b.dirty
@@ -138,6 +142,7 @@ func (b *AddressBook) Save() (wrote bool, err error) {
 		return false, nil
 	}
 	if err := durable.Replace(b.path, b.encode()); err != nil {
+		// encode has cleared the flag. Set it again, so that the next call retries.
 		b.mu.Lock()
 		b.dirty = true
 		b.mu.Unlock()
@@ -147,14 +152,15 @@ func (b *AddressBook) Save() (wrote bool, err error) {
 	return true, nil
 }
 
-// Learn adds addresses that others sent, after the known ones, and reports whether one is new. A full book drops the
-// peer that was not seen for the longest time.
+// Learn appends addresses of p that a third node has reported, and reports whether any of them is new. If the book is
+// full, it evicts the least recently seen peer.
 func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 	return b.updateAddresses(p, func(known []string) []string {
 		unknown := slices.DeleteFunc(filterDialable(addresses, known), func(a string) bool {
 			return slices.Contains(known, a)
 		})
-		// Keep the better half of the known addresses: this node used them, or the peer sent them itself.
+		// Up to half of the slots are reserved for the best known addresses. Otherwise a third node could push out the
+		// addresses that this node has used, or that the peer has sent itself.
 		reserved := min(len(known), AddressesMax/2)
 		added := min(len(unknown), AddressesMax-reserved)
 		kept := min(len(known), AddressesMax-added)
@@ -162,14 +168,16 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 	})
 }
 
-// Confirm puts addresses first that this node used or the peer sent itself, and reports whether one is new.
+// Confirm stores addresses that this node has used or that p has sent itself, ahead of all others. It reports whether
+// any of them is new.
 func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
 	return b.updateAddresses(p, func(known []string) []string {
 		return filterDialable(slices.Concat(addresses, known), known)
 	})
 }
 
-// updateAddresses replaces the addresses of a peer by the result of a function, and reports whether one is new.
+// updateAddresses replaces a peer's addresses with the result of update, and marks the peer as seen. It reports whether
+// any address is new.
 func (b *AddressBook) updateAddresses(p peer.ID, update func(known []string) []string) (hasNew bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -189,7 +197,8 @@ func (b *AddressBook) updateAddresses(p peer.ID, update func(known []string) []s
 	return hasNew
 }
 
-// entryOrMakeRoom returns the entry of a peer, or an empty one after making room for it. The caller holds mu.
+// entryOrMakeRoom returns a peer's entry, or an empty one for a new peer. If the book has no room for a new peer, it
+// evicts the least recently seen one. The caller must hold mu.
 func (b *AddressBook) entryOrMakeRoom(p peer.ID) bookEntry {
 	e, ok := b.peers[p]
 	if ok || len(b.peers) < BookPeersMax {
@@ -214,7 +223,7 @@ func (b *AddressBook) Forget(p peer.ID) {
 // Addresses returns the known addresses of a peer, best first.
 func (b *AddressBook) Addresses(p peer.ID) []ma.Multiaddr { return parseDialable(b.addressStrings(p)) }
 
-// addressStrings returns the same as text. The caller must not change them.
+// addressStrings is like [AddressBook.Addresses], but returns the stored strings. The caller must not modify them.
 func (b *AddressBook) addressStrings(p peer.ID) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

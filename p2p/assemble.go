@@ -33,7 +33,8 @@ import (
 	"github.com/bizra/bizra/internal/closers"
 )
 
-// assembledHost is made of libp2p's parts, because libp2p.New would also link WebRTC, WebTransport and WebSocket.
+// assembledHost is a host built directly from libp2p's components, because libp2p.New would also link WebRTC,
+// WebTransport and WebSocket into the binary.
 type assembledHost struct {
 	*basichost.BasicHost
 	swarm      *swarm.Swarm
@@ -43,8 +44,8 @@ type assembledHost struct {
 
 func (h *assembledHost) Close() error { return h.closeParts() }
 
-// assembleHost starts a host that does not listen yet. If it succeeds, the host closes resources and
-// options.ConnManager.
+// assembleHost starts a host that does not listen yet. On success, the host takes ownership of resources and
+// options.ConnManager, and closes them when it is closed.
 //
 // It follows Config.NewNode in libp2p's package config. Compare the two after each upgrade of libp2p.
 func assembleHost(
@@ -104,8 +105,8 @@ func assembleHost(
 	}
 	basic.Start()
 
-	// The list is closed from its end. Connections go before the UDP sockets, so that peers are notified. The basic
-	// host goes last, because it closes the peerstore and the resource manager, which the other parts use.
+	// The list is closed in reverse order. Connections are closed before the UDP sockets, so that peers are notified.
+	// The basic host is last, because it closes the peerstore and the resource manager, which the other parts use.
 	running := closers.List{basic.Close, sockets.Close, conns.Close, observed.Close}
 	return &assembledHost{
 		BasicHost:  basic,
@@ -148,7 +149,8 @@ func addTransports(conns *swarm.Swarm, key crypto.PrivKey, sockets *quicreuse.Co
 	return errors.Join(conns.AddTransport(overTCP), conns.AddTransport(overQUIC))
 }
 
-// newUDPSockets derives QUIC's secrets from the key, so that a restarted node can reset its old connections.
+// newUDPSockets returns the manager of QUIC's UDP sockets. It derives the stateless reset key and the token key from
+// the node's key, so that a restarted node can reset its old connections.
 func newUDPSockets(key crypto.PrivKey, resources network.ResourceManager) (*quicreuse.ConnManager, error) {
 	raw, err := key.Raw()
 	if err != nil {
@@ -164,7 +166,7 @@ func newUDPSockets(key crypto.PrivKey, resources network.ResourceManager) (*quic
 		return nil, err
 	}
 
-	// A connection counts against the limits before its handshake.
+	// Charge an inbound connection to the resource manager before its handshake starts.
 	reserve := func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 		from, err := quicreuse.ToQuicMultiaddr(client.RemoteAddr, quic.Version1)
 		if err != nil {
@@ -194,7 +196,8 @@ func limitServices(limits *rcmgr.ScalingLimitConfig) {
 		ping.ID)
 }
 
-// limitService limits a service and its protocols. Each GiB of the host's memory limit adds total once more.
+// limitService sets the total and per-peer limits of a service and its protocols. The total grows by the same amount
+// for each GiB of the host's memory limit.
 func limitService(limits *rcmgr.ScalingLimitConfig, name string, total, perPeer rcmgr.BaseLimit, ids ...protocol.ID) {
 	perGiB := rcmgr.BaseLimitIncrease{
 		StreamsInbound:  total.StreamsInbound,

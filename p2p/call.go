@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/progress"
 )
 
-// Fault codes of this package. Protocols may add their own.
+// Values of [RemoteError.Code]. Protocols may add their own.
 const (
 	CodeInternal = "internal" // the handler failed; the reason is in the peer's log
 	CodeTimeout  = "timeout"  // the handler took too long
@@ -33,7 +33,7 @@ const (
 	errorCodeBytesMax     = 64
 	errorDetailBytesMax   = 512
 	replyOverheadBytesMax = 1 << 10 // encoding overhead of a reply
-	// CallTimeout limits a [Call] whose context has no earlier deadline. Long messages get more: see package progress.
+	// CallTimeout limits a [Call] whose context has no earlier deadline. Package progress extends it for long messages.
 	CallTimeout = 15 * time.Second
 	// CallResponseBytesMax is the longest response that [Call] accepts; see [CallLimit].
 	CallResponseBytesMax = 1 << 20
@@ -43,11 +43,11 @@ const (
 var (
 	// ErrCallRefused means that this node may not use the protocol with the peer.
 	ErrCallRefused = errors.New("the peer denied access to the protocol")
-	// ErrBusy means that the peer serves too many calls now. Try again later, or try another peer.
+	// ErrBusy means that the peer is at a concurrency or rate limit. Retry later, or try another peer.
 	ErrBusy = errors.New("the peer is busy")
 )
 
-// RemoteError is an error that a handler sends to its caller. [Call] returns it as a *Fault.
+// RemoteError is an error that a handler sends to its caller. [Call] returns it as a *RemoteError.
 type RemoteError struct {
 	Code   string // for programs
 	Detail string // for people; not trusted
@@ -61,13 +61,14 @@ func (e *RemoteError) Error() string {
 	return "peer: " + e.Code + ": " + e.Detail
 }
 
-// reply holds either a body or a fault.
+// reply is the envelope of a response on the wire. It holds either a body or an error.
 type reply struct {
 	Body   cbor.RawMessage `cbor:"1,keyasint,omitempty"`
 	Code   string          `cbor:"2,keyasint,omitempty"`
 	Detail string          `cbor:"3,keyasint,omitempty"`
 }
 
+// errorReply converts a handler's error to a reply. Only a [RemoteError] reveals its details to the caller.
 func errorReply(err error) reply {
 	var remote *RemoteError
 	switch {
@@ -85,19 +86,19 @@ func errorReply(err error) reply {
 	}
 }
 
-// truncate returns at most bytesMax bytes of a text, without invalid UTF-8.
+// truncate returns at most the first bytesMax bytes of text, and drops invalid UTF-8.
 func truncate(text string, bytesMax int) string {
 	return strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
 }
 
-// Call sends a request to a peer and reads the response. It connects first if necessary. It ends with ctx or after
-// [CallTimeout]. It returns [ErrCallRefused], [ErrBusy], a [*RemoteError] from the handler, an error of [ReadMessage],
-// or a network error.
+// Call sends a request to a peer and reads the response. It connects first if necessary. It gives up when ctx is done,
+// or after [CallTimeout]. It returns [ErrCallRefused], [ErrBusy], a [*RemoteError] from the handler, an error of
+// [ReadMessage], or a network error.
 func Call(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, request, response any) error {
 	return CallLimit(ctx, h, p, proto, CallResponseBytesMax, request, response)
 }
 
-// CallLimit is [Call] with another limit for the length of the response.
+// CallLimit is like [Call], but accepts a response of up to responseBytesMax bytes.
 func CallLimit(
 	parent context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
@@ -110,12 +111,14 @@ func CallLimit(
 	return callOverStream(ctx, s, p, proto, responseBytesMax, request, response)
 }
 
-// CallConn is [CallLimit] over one connection. Several processes with one key are one peer, but each has its own
-// connections.
+// CallConn is like [CallLimit], but reaches the process at the other end of c. Several processes with the same key
+// count as one peer, and differ only in their connections.
 func CallConn(
 	parent context.Context, h host.Host, c network.Conn, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
 	p := c.RemotePeer()
+
+	// If all connections have the same remote address, any of them will do.
 	if !ManyOrigins(h.Network().ConnsToPeer(p)) {
 		return CallLimit(network.WithNoDial(parent, "one connection"), h, p, proto, responseBytesMax, request, response)
 	}
@@ -146,10 +149,11 @@ func ManyOrigins(conns []network.Conn) bool {
 	})
 }
 
+// callOverStream runs one call on an open stream. It closes the stream afterward, or resets it on failure.
 func callOverStream(
 	ctx *progress.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
-	// Reading from a stream ignores the context.
+	// Stream reads ignore the context, so a reset is needed to interrupt them.
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
 	defer stop()
 	if err := roundTrip(ctx, s, responseBytesMax, request, response); err != nil {
@@ -160,12 +164,15 @@ func callOverStream(
 	return nil
 }
 
+// roundTrip writes the request, half-closes the stream, and decodes the reply into response. It converts an error in
+// the reply to [ErrBusy] or a [*RemoteError].
 func roundTrip(ctx *progress.Context, s network.Stream, responseBytesMax int, request, response any) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = s.SetDeadline(deadline)
 	}
 
 	sendErr := WriteMessage(timedWriter{s, ctx.Timer}, messageBytesMax, request)
+	// After these errors nothing has been sent, so there is no reply to wait for.
 	if errors.Is(sendErr, ErrFrameTooLong) || errors.Is(sendErr, errEncode) {
 		return sendErr
 	}
@@ -195,7 +202,7 @@ func roundTrip(ctx *progress.Context, s network.Stream, responseBytesMax int, re
 	return Unmarshal(envelope.Body, response)
 }
 
-// timedWriter gives a timer the time that each write needs on a slow link.
+// timedWriter extends a timeout before each write, by the time that the write may take on a slow link.
 type timedWriter struct {
 	to    io.Writer
 	timer *progress.Timer
@@ -206,7 +213,8 @@ func (w timedWriter) Write(b []byte) (int, error) {
 	return w.to.Write(b)
 }
 
-// replaceUnprintable replaces the characters with which a peer could control the terminal that shows its text.
+// replaceUnprintable replaces unprintable characters with spaces, so that a peer's text cannot control the terminal
+// that displays it.
 func replaceUnprintable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -219,6 +227,7 @@ func replaceUnprintable(text string) string {
 // messageBytesMax limits requests on the sending side. The server has its own, lower limit.
 const messageBytesMax = 16 << 20
 
+// wrapOpenError turns libp2p's error from opening a stream into a readable one.
 func wrapOpenError(ctx context.Context, p peer.ID, proto protocol.ID, err error) error {
 	if _, ok := errors.AsType[*swarm.DialError](err); ok {
 		return &unreachableError{p, err}
@@ -234,7 +243,7 @@ func Connect(ctx context.Context, h host.Host, to peer.AddrInfo) error {
 	return nil
 }
 
-// unreachableError is libp2p's error for a peer that does not respond, with a text for people.
+// unreachableError wraps libp2p's error from a failed dial in a readable, single-line message.
 type unreachableError struct {
 	peer peer.ID
 	err  error
@@ -247,11 +256,12 @@ func (e *unreachableError) Error() string {
 
 func (e *unreachableError) Unwrap() error { return e.err }
 
-// StreamError translates reset codes into the errors of this package.
+// StreamError translates the code with which a peer has reset a stream, or closed its connection, into an error of this
+// package. If ctx is done, it wraps other errors in the context's error.
 func StreamError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamGated, Remote: true}):
-		return ErrCallRefused // libp2p's text has only the code of the reset
+		return ErrCallRefused // libp2p's message has only the numeric code
 	case errors.Is(err, &network.StreamError{ErrorCode: streamRevoked, Remote: true}):
 		return ErrAccessRevoked
 	case errors.Is(err, &network.StreamError{ErrorCode: streamExpired, Remote: true}):

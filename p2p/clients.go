@@ -14,17 +14,19 @@ import (
 )
 
 const (
-	connsReservedForNodes  = 64               // that clients leave free: a node needs one before it can say who it is
-	connsReservedPerSubnet = 16               // the same for each address
-	clientConnsMin         = 16               // that clients get however many nodes are connected
-	clientConnsMax         = 320              // for all clients together, even if nodes leave more free
-	clientGracePeriod      = time.Second      // in which a new client can open its first stream
-	clientTimeSlice        = 30 * time.Second // after which even a client with open streams must make room
+	// Clients must leave some connections free, because a node can prove its identity only after it has connected.
+	connsReservedForNodes  = 64 // in total
+	connsReservedPerSubnet = 16 // for each subnet
+
+	clientConnsMin    = 16               // guaranteed to clients, however many nodes are connected
+	clientConnsMax    = 320              // for all clients together, even if nodes leave more free
+	clientGracePeriod = time.Second      // for a new client to open its first stream, before it counts as idle
+	clientTimeSlice   = 30 * time.Second // after this, even a client with open streams may be evicted
 )
 
 // ClientLimiter lets any number of clients share the connections that nodes leave free. If there are too many, in total
-// or from one address, it closes idle ones, then those that have had their turn, then the latest. It never closes the
-// connection of a node.
+// or from one subnet, it evicts idle clients first, then those past their time slice, then the most recent. It never
+// closes the connection of a node.
 type ClientLimiter struct {
 	host   host.Host
 	access *Access
@@ -38,7 +40,7 @@ type ClientLimiter struct {
 
 type clientConn struct {
 	network.Conn
-	subnet netip.Prefix // the address as libp2p counts it; zero for loopback, which has no limit
+	subnet netip.Prefix // see [Site]; zero for loopback, which has no limit
 }
 
 // NewClientLimiter starts to watch the host's new connections.
@@ -51,6 +53,7 @@ func NewClientLimiter(h host.Host, a *Access) *ClientLimiter {
 		if isClient {
 			l.clients = append(l.clients, clientConn{c, subnetOf(c)})
 		}
+		// A node's new connection can also make it necessary to evict a client.
 		if len(l.clients) > 0 {
 			l.sweeps.RunWithin(0)
 		}
@@ -75,24 +78,27 @@ func remoteIP(c network.Conn) netip.Addr {
 	return address.Unmap()
 }
 
-// Site returns the addresses that count as one for limits: an IPv4 address, or an IPv6 /56. It is zero for loopback.
+// Site returns the subnet that counts as one address for limits: a single IPv4 address, or an IPv6 /56. It returns the
+// zero prefix for loopback.
 func Site(address netip.Addr) (subnet netip.Prefix) {
 	if !address.IsLoopback() {
-		subnet, _ = address.Prefix(min(address.BitLen(), ipv6SubnetBits)) // the length fits the address
+		subnet, _ = address.Prefix(min(address.BitLen(), ipv6SubnetBits)) // the length is valid for the address
 	}
 	return subnet
 }
 
 func subnetOf(c network.Conn) netip.Prefix { return Site(remoteIP(c)) }
 
-// closeExcessConns closes the connections that are too many. It runs after each new connection.
+// closeExcessConns evicts clients until both the total and each subnet are within their limits. It runs after each new
+// connection, and returns the delay until the next periodic run.
 func (l *ClientLimiter) closeExcessConns() time.Duration {
 	l.mu.Lock()
 	l.clients = slices.DeleteFunc(l.clients, clientConn.IsClosed)
 	clients := slices.Clone(l.clients)
 	l.mu.Unlock()
 
-	// Clients make room when the host is nearly full, but keep a minimum. They never get more than their maximum.
+	// When the host is nearly full, evict clients, but keep clientConnsMin. Those above clientConnsMax are
+	// evicted in any case.
 	excess := min(len(l.host.Network().Conns())-l.limits.clientEvictionThreshold(), len(clients)-clientConnsMin)
 	excess = max(excess, len(clients)-clientConnsMax)
 
@@ -115,8 +121,8 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 
 		perSubnet[c.subnet]--
 
-		// With open registration, a read replica is a client until the ledger shows it. After that, it only leaves
-		// the list.
+		// Check the role again. With open registration, a read replica counts as a client until the ledger lists it.
+		// From then on it keeps its connection, and is only dropped from the list.
 		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--
 			_ = c.CloseWithError(network.ConnRateLimited)
@@ -130,7 +136,8 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 	return time.Hour
 }
 
-// evictionOrder takes connections with the oldest first, and returns them in the order in which they must make room.
+// evictionOrder returns client connections in the order in which to close them: idle ones, then those past their time
+// slice, both oldest first, and then the rest, most recent first. conns must be sorted oldest first.
 func evictionOrder(conns []clientConn) []clientConn {
 	var idle, pastTimeSlice, others []clientConn
 	for _, c := range conns {

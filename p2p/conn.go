@@ -16,7 +16,7 @@ import (
 // Conn is a stream as a [net.Conn], for protocols such as HTTP.
 type Conn struct {
 	network.Stream
-	ctx    context.Context // ends when the connection is closed
+	ctx    context.Context // canceled when the connection is closed
 	cancel context.CancelFunc
 }
 
@@ -59,9 +59,10 @@ func (c *Conn) Close() error {
 	return err
 }
 
-// Abort closes the connection and makes the other side stop sending. The reset comes first: after Done, the stream's
-// handler closes the stream in the ordinary way, and a peer that is still sending would then wait forever.
+// Abort resets the stream, so that the other side stops sending, and closes the connection.
 func (c *Conn) Abort() {
+	// The reset must come first. Once Done is closed, the stream's handler closes the stream gracefully, and a peer
+	// that is still sending would block forever.
 	_ = c.ResetWithError(network.StreamShutdown)
 	c.cancel()
 }
@@ -75,6 +76,7 @@ func (c *Conn) LocalAddr() net.Addr { return peerAddr(c.Conn().LocalPeer()) }
 // RemoteAddr implements [net.Conn]. It returns the peer's IP address, because servers use it to tell clients apart.
 func (c *Conn) RemoteAddr() net.Addr { return remoteAddr(c.Conn()) }
 
+// remoteAddr returns the remote IP address of a connection, or the peer's ID if it has none.
 func remoteAddr(c network.Conn) net.Addr {
 	if ip, err := manet.ToIP(c.RemoteMultiaddr()); err == nil {
 		return &net.TCPAddr{IP: ip}

@@ -27,9 +27,9 @@ var (
 	ErrWrongPeer  = errors.New("a different node is using its address")
 )
 
-// Probe opens a new connection to a peer, with a new random key, and returns the address that worked. An existing
-// connection does not show whether the peer still accepts new ones.
-// The error matches [ErrNoAddress], [ErrPortClosed] or [ErrWrongPeer] if the cause is known.
+// Probe checks that a peer accepts new connections, which an existing connection does not prove. It dials from a
+// temporary host with a random key, and returns the address that worked. The error matches [ErrNoAddress],
+// [ErrPortClosed] or [ErrWrongPeer] if the cause is known.
 func Probe(ctx context.Context, id peer.ID, addresses []string) (address string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
@@ -65,7 +65,7 @@ func Probe(ctx context.Context, id peer.ID, addresses []string) (address string,
 	return "", fmt.Errorf("%v closed the connection immediately", id)
 }
 
-// dialError is a failed connection. Its text names each address that was tried.
+// dialError is the error of a failed [Probe]. Its message lists each address that was tried.
 type dialError struct {
 	text  string
 	cause error // one of the errors of [Probe], or nil
@@ -74,7 +74,8 @@ type dialError struct {
 func (e *dialError) Error() string { return e.text }
 func (e *dialError) Unwrap() error { return e.cause }
 
-// causeOfDialError returns the error of [Probe] that explains an error of libp2p, or nil.
+// causeOfDialError maps libp2p's dial error to [ErrPortClosed], [ErrNoAddress] or [ErrWrongPeer], or to nil if the
+// cause is unknown. err combines the failures of all addresses that were tried.
 func causeOfDialError(err error) error {
 	_, wrongPeer := errors.AsType[sec.ErrPeerIDMismatch](err)
 
@@ -83,21 +84,24 @@ func causeOfDialError(err error) error {
 		return ErrPortClosed
 	case errors.Is(err, swarm.ErrNoAddresses):
 		return ErrNoAddress
-	case wrongPeer && !errors.Is(err, syscall.EHOSTUNREACH): // a Docker bridge leads to this node itself
+	case wrongPeer && !errors.Is(err, syscall.EHOSTUNREACH):
+		// The peer's address on a Docker bridge leads to this node itself. So a mismatch proves nothing if another of
+		// its addresses was unreachable.
 		return ErrWrongPeer
 	}
 	return nil
 }
 
-// clearDialBackoff resets libp2p's own backoff for a peer. That one grows to minutes, and the caller decides when to
-// dial.
+// clearDialBackoff resets libp2p's dial backoff for a peer. That backoff grows to minutes, and the callers have their
+// own retry schedule.
 func clearDialBackoff(h host.Host, p peer.ID) {
 	if s, ok := h.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
 		s.Backoff().Clear(p)
 	}
 }
 
-// describeDialError returns one line with every address that was tried and why it failed.
+// describeDialError returns one line with each address that was tried, and why it failed. namesAddresses is false if
+// the line lists no address.
 func describeDialError(err error) (line string, namesAddresses bool) {
 	dial, ok := errors.AsType[*swarm.DialError](err)
 	if !ok {

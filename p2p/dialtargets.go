@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	replicaPeersMax = 12 // read replicas that a read replica remembers; it also remembers those that are connected
+	replicaPeersMax = 12 // other read replicas that a read replica caches, besides the connected ones
 
 	// A voter connects to two voters of each other region. Above manyRegions regions it connects to one.
 	foreignPerRegion  = 2
@@ -20,12 +20,12 @@ const (
 	foreignIfMany     = 1
 	standbyRegionsMax = 4 // other regions that a standby voter connects to, with one connection each
 
-	// neighborTTL limits how long a node stays connected to a read replica after it learns of a nearer one. The minimum
-	// is half of it.
+	// neighborTTL is the longest that a node stays connected to its neighbor after it learns of a nearer read replica.
+	// The shortest is half of it.
 	neighborTTL = 4 * time.Minute
 
-	// surplusTTL is how long a read replica keeps an unused connection to a second voter. It is longer than
-	// startupTime, so the first voter serves by then.
+	// surplusTTL is how long a read replica keeps an unused connection to a second voter. It exceeds startupTime, so
+	// that the preferred voter is serving requests by then.
 	surplusTTL = 30 * time.Second
 
 	targetsTTL = 5 * time.Second
@@ -42,18 +42,18 @@ type dialTargets struct {
 	isVoter       bool        // this node is a voter
 	isStandby     bool        // see PeerManagerConfig.Standby
 	voters        []peer.ID   // other voters of this region, in dial order
-	neighbors     []peer.ID   // the neighbor, or empty
+	neighbors     []peer.ID   // the next read replica in the ring, if there is one
 	foreignVoters [][]peer.ID // the voters of each other region, in dial order
 
-	// Set if this node remembers as many read replicas as it may: the last one of those that follow it in ID order,
-	// and the highest weight of the others.
+	// These fields are set if this read replica caches replicaPeersMax others. lastSuccessor is the last of those that
+	// are kept because they follow it in ID order, and weightMax is the highest rendezvous weight among the rest.
 	isCacheFull   bool
 	lastSuccessor peer.ID
 	weightMax     uint64
 }
 
-// currentTargets returns the targets. It computes them again if they are old or new addresses arrived. The caller holds
-// mu.
+// currentTargets returns the dial targets. It recomputes them after targetsTTL, when new addresses have arrived, or
+// when this node enters or leaves standby. The caller must hold mu.
 func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 	standby := pm.cfg.Standby()
 	if last := pm.targets; last != nil {
@@ -73,7 +73,7 @@ func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 	if targets.isVoter {
 		regions := pm.access.ForeignRegions()
 		if standby && len(regions) > standbyRegionsMax {
-			// Each node picks other regions, so that each region is reached by some standby of every other one.
+			// Each node picks a different subset, so that the connections of standby voters spread over all regions.
 			regions = rendezvousOrder(self, regions)[:standbyRegionsMax]
 		}
 		voters := pm.access.foreignVotersByRegion(regions...)
@@ -83,7 +83,8 @@ func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 	}
 
 	for _, id := range targets.voters {
-		// A read replica is connected to one voter only, but calls whichever leads.
+		// A read replica stays connected to one voter only, but must be able to open a stream to whichever is the
+		// leader.
 		pm.network.addTempAddresses(id, func() []ma.Multiaddr { return pm.knownAddresses(id) })
 	}
 
@@ -91,12 +92,14 @@ func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 	return targets
 }
 
-// ownVoters returns the voters of this region, sorted. The caller must not change them.
+// ownVoters returns the voters of this region, sorted. The caller must not modify the result.
 func (pm *PeerManager) ownVoters() []peer.ID { return pm.access.ownRegionNodes().voters }
 
-// pruneAndListReplicas returns the other read replicas of this region that have an address, sorted. Voters remember all
-// of them. A region may be large, so a read replica remembers only those that follow it in ID order and a few random
-// others. It forgets the rest.
+// pruneAndListReplicas returns the other read replicas of this region that have a known address, sorted by ID.
+//
+// A voter keeps all of them. A region can be large, so a read replica keeps only replicaPeersMax: its successors in ID
+// order, and the others with the lowest rendezvous weights. It removes the rest from the replica cache and the address
+// book, unless they are connected, and records the cutoffs in t.
 func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
 	self := pm.network.self()
 	var replicas []peer.ID
@@ -110,12 +113,13 @@ func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
 		return replicas
 	}
 
+	// Rotate the ring so that this node's successors come first.
 	start, _ := slices.BinarySearch(replicas, self)
 	rotated := slices.Concat(replicas[start:], replicas[:start])
 	others := rendezvousOrder(self, rotated[replicaSuccessors:])
 	const keep = replicaPeersMax - replicaSuccessors
 
-	// With these bounds, wouldPruneReplica can turn down a new read replica before the ledger is asked.
+	// With these cutoffs, wouldPruneReplica can skip a new read replica without a ledger lookup.
 	t.isCacheFull = true
 	t.lastSuccessor = rotated[replicaSuccessors-1]
 	t.weightMax = rendezvousWeight(self, others[keep-1])
@@ -131,7 +135,9 @@ func (pm *PeerManager) pruneAndListReplicas(t *dialTargets) []peer.ID {
 	return replicas
 }
 
-// wouldPruneReplica reports whether pruneAndListReplicas would forget this read replica again.
+// wouldPruneReplica reports whether [PeerManager.pruneAndListReplicas] would drop this read replica right away, so that
+// it is not worth a ledger lookup. That is so if the cache is full, and the replica is neither connected, nor one of
+// this node's successors in ID order, nor within the cutoff for rendezvous weights.
 func (pm *PeerManager) wouldPruneReplica(id peer.ID) bool {
 	pm.mu.Lock()
 	t := pm.targets
@@ -142,19 +148,21 @@ func (pm *PeerManager) wouldPruneReplica(id peer.ID) bool {
 
 	self := pm.network.self()
 	isSuccessor := self < id && id <= t.lastSuccessor
-	if t.lastSuccessor < self { // the order wraps around
+	if t.lastSuccessor < self { // the ring wraps around
 		isSuccessor = self < id || id <= t.lastSuccessor
 	}
 	return !isSuccessor && rendezvousWeight(self, id) > t.weightMax
 }
 
-// chooseNeighbor returns the read replica that follows this node in ID order. A node of a new region learns of nearer
-// read replicas every few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
+// chooseNeighbor returns the read replica that this node should connect to, as a slice of at most one. That is the next
+// one in ID order, so that the read replicas form a ring. replicas must be sorted. The caller must hold mu.
 func (pm *PeerManager) chooseNeighbor(replicas []peer.ID, now time.Time) []peer.ID {
 	if len(replicas) == 0 {
 		return nil
 	}
 
+	// While a region starts, a node learns of a nearer read replica every few seconds. Keep a working neighbor for a
+	// few minutes, instead of connecting to each of them.
 	if pm.targets != nil && len(pm.targets.neighbors) > 0 {
 		current := pm.targets.neighbors[0]
 		if _, known := slices.BinarySearch(replicas, current); known && pm.shouldKeepNeighbor(current, now) {
@@ -166,8 +174,9 @@ func (pm *PeerManager) chooseNeighbor(replicas []peer.ID, now time.Time) []peer.
 	return []peer.ID{replicas[next%len(replicas)]}
 }
 
-// shouldKeepNeighbor reports whether the connection to the current neighbor is being set up, or works and is still
-// young.
+// shouldKeepNeighbor reports whether to keep the current neighbor even if a nearer read replica is known. That is so
+// while the connection is being set up, and for up to neighborTTL after a successful handshake. The caller must hold
+// mu.
 func (pm *PeerManager) shouldKeepNeighbor(id peer.ID, now time.Time) bool {
 	state := pm.peers[id]
 	switch {
@@ -181,7 +190,7 @@ func (pm *PeerManager) shouldKeepNeighbor(id peer.ID, now time.Time) bool {
 		return state.handshakeFailures == 0
 	}
 
-	// The time differs between nodes, because the nodes of a region start together and must not all change at once.
+	// Vary the TTL by a hash, because the nodes of a region start together and must not all switch at once.
 	ttl := neighborTTL/2 + time.Duration(rendezvousWeight(pm.network.self(), id)%uint64(neighborTTL/2))
 	return now.Sub(state.handshakeAt) < ttl
 }
@@ -190,8 +199,8 @@ func (pm *PeerManager) hasAddress(id peer.ID) bool {
 	return len(pm.book.addressStrings(id)) > 0 || len(pm.bootstrap[id]) > 0 || len(pm.access.Listed(id)) > 0
 }
 
-// rendezvousOrder sorts ids by a hash of both ends (rendezvous hashing). The order differs between nodes, and is stable
-// at each.
+// rendezvousOrder sorts ids in place by a hash of each ID and self (rendezvous hashing), and returns them. The order
+// differs between nodes, but is stable on each.
 func rendezvousOrder[T ~string](self peer.ID, ids []T) []T {
 	weights := make(map[T]uint64, len(ids))
 	for _, id := range ids {
@@ -201,32 +210,40 @@ func rendezvousOrder[T ~string](self peer.ID, ids []T) []T {
 	return ids
 }
 
+// rendezvousWeight returns the hash by which node self ranks id. Lower weights come first.
 func rendezvousWeight[T ~string](self peer.ID, id T) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(id))
 	_, _ = h.Write([]byte(self))
 	x := h.Sum64()
-	return (x ^ x>>33) * 0xff51afd7ed558ccd // in FNV, the last bytes hardly change the high bits
+
+	// Mix the result, because the last bytes of the input hardly change the high bits of an FNV hash.
+	return (x ^ x>>33) * 0xff51afd7ed558ccd
 }
 
-// foreignDialOrder returns the voters of another region in the order in which this node dials them. It may change ids.
+// foreignDialOrder returns ids, the voters of another region, in the order in which this node dials them. Both ids and
+// ownVoters must be sorted. It may modify ids.
 //
-// Voters of two regions are paired, so that one connection serves both ends and no node has more of them than others:
-// voter i of one region prefers voter i+offset of the other, and that one prefers voter i. The offset is a hash of the
-// region names. With many regions, only leaders connect to every region, and prefer the voter with the least ID: a new
-// region's leader. Nodes that don't vote use rendezvousOrder.
+// The voters of two regions are paired, so that one connection serves both ends and the load is even: voter i of one
+// region prefers voter i+offset of the other, which in turn prefers voter i.
 func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID) []peer.ID {
 	self := pm.network.self()
 	ownRegionName := pm.access.Region()
 	ids = slices.DeleteFunc(ids, func(p peer.ID) bool { return p == self })
 	position, isVoter := slices.BinarySearch(ownVoters, self)
+
+	// A node that does not vote is not part of the pairing.
 	if !isVoter || len(ids) == 0 {
 		return rendezvousOrder(self, ids)
 	}
+
+	// With many regions, only leaders connect to every region. They prefer the voter with the lowest ID, which is
+	// usually the region's initial leader.
 	if !pm.cfg.Standby() && pm.access.foreignRegionCount() > manyRegions {
 		return ids
 	}
 
+	// Hash the names in sorted order, so that both regions compute the same offset.
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(min(ownRegionName, region)))
 	_, _ = h.Write([]byte{'/'})
@@ -234,7 +251,7 @@ func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID)
 	n := len(ids)
 	offset := int(h.Sum64() % uint64(len(ids))) //nolint:gosec // less than len(ids)
 
-	// The two regions count in opposite directions, so that their choices meet.
+	// The two regions apply the offset in opposite directions, so that their choices match.
 	ordered := make([]peer.ID, 0, n)
 	for i := range n {
 		partner := position + offset + i
@@ -247,7 +264,7 @@ func (pm *PeerManager) foreignDialOrder(region string, ids, ownVoters []peer.ID)
 	return ordered
 }
 
-// connsPerForeignRegion returns the number of connections to each other region.
+// connsPerForeignRegion returns how many voters of each other region this node connects to.
 func (t *dialTargets) connsPerForeignRegion() int {
 	if t.isStandby || len(t.foreignVoters) > manyRegions {
 		return foreignIfMany
@@ -255,7 +272,8 @@ func (t *dialTargets) connsPerForeignRegion() int {
 	return foreignPerRegion
 }
 
-// wantedPeers returns the peers to be connected to now. The caller holds mu.
+// wantedPeers returns the set of peers that this node should be connected to now: voters of other regions and of its
+// own, its neighbor among the read replicas, and the bootstrap peers. The caller must hold mu.
 func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 	t := pm.currentTargets(now)
 	wanted := make(map[peer.ID]bool)
@@ -263,14 +281,14 @@ func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 		pm.addWantedPeers(wanted, ids, t.connsPerForeignRegion(), now)
 	}
 
-	// A read replica connects to the first voter that is not waiting after a failed dial. The order differs between
-	// read replicas, so they spread over the voters.
+	// A read replica connects to the first voter that is not in dial backoff. The order differs between read replicas,
+	// so they spread over the voters.
 	preferred := slices.IndexFunc(t.voters, func(id peer.ID) bool {
 		s := pm.peers[id]
 		return s == nil || s.busy || !now.Before(s.nextDial) || pm.network.isConnected(id)
 	})
 	for i, id := range t.voters {
-		// A connection that was opened to call the leader needs a handshake too.
+		// Connected voters are included, because a connection that was opened to call the leader needs a handshake too.
 		if t.isVoter || i == preferred || pm.network.isConnected(id) {
 			wanted[id] = true
 		}
@@ -282,21 +300,23 @@ func (pm *PeerManager) wantedPeers(now time.Time) map[peer.ID]bool {
 
 	spare := pm.spareVoters()
 	for id := range pm.bootstrap {
-		// All read replicas of a region may have joined through the same voter.
+		// All read replicas of a region may have joined through the same voter, and must not all stay connected to it.
 		if !slices.Contains(spare, id) {
 			wanted[id] = true
 		}
 	}
 
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return pm.access.isRetired(id) })
+
+	// The voters that a recovery has removed are retired too, but if they still run, the region exists twice.
 	for _, id := range pm.lostVoters() {
 		wanted[id] = true
 	}
 	return wanted
 }
 
-// spareVoters returns the voters that a read replica does not need, because one that it prefers has answered its
-// handshake. The caller holds mu.
+// spareVoters returns the voters that this read replica does not need, because a voter earlier in its dial order has
+// completed the handshake and responds to pings. It returns nil on a voter. The caller must hold mu.
 func (pm *PeerManager) spareVoters() []peer.ID {
 	if pm.targets.isVoter {
 		return nil
@@ -311,8 +331,9 @@ func (pm *PeerManager) spareVoters() []peer.ID {
 	return nil
 }
 
-// closeSurplusConns closes a read replica's unused connections to spare voters. Otherwise each voter would in time be
-// connected to all read replicas, and send every message to each. The caller holds mu.
+// closeSurplusConns closes a read replica's connections to spare voters once they have been unused for surplusTTL.
+// Otherwise each voter would eventually be connected to all read replicas, and send every message to each. The caller
+// must hold mu.
 func (pm *PeerManager) closeSurplusConns(now time.Time) {
 	spare := pm.spareVoters()
 	for _, id := range pm.targets.voters {
@@ -336,24 +357,25 @@ func (pm *PeerManager) closeSurplusConns(now time.Time) {
 	}
 }
 
-// isSpareVoterInUse reports whether the connection to a spare voter does something that the preferred voter cannot do.
+// isSpareVoterInUse reports whether a read replica still needs its connection to a spare voter, for something that the
+// preferred voter cannot take over. A gossip stream never counts. The caller must hold mu.
 func (pm *PeerManager) isSpareVoterInUse(voter peer.ID, state *peerState) bool {
-	// This voter only stood in for the preferred one, so the ledger can come from there now. If the follower has
-	// dialed by itself, the preferred voter is full or behind, and the follower would dial again.
+	// If the peer manager dialed this voter, it was only a fallback, and entries can now come from the preferred voter.
+	// If the ledger follower dialed it, the preferred voter is full or behind, and the follower would only dial again.
 	if state.dialed {
 		return pm.network.isInUse(voter, ProtocolGossip, ProtocolEntries)
 	}
 	return pm.network.isInUse(voter, ProtocolGossip)
 }
 
-// isCandidate reports whether the peer is not wanted now but may be later.
+// isCandidate reports whether the peer is a voter that this node may want to connect to, now or later.
 func (t *dialTargets) isCandidate(id peer.ID) bool {
 	hasPeer := func(ids []peer.ID) bool { return slices.Contains(ids, id) }
 	return hasPeer(t.voters) || slices.ContainsFunc(t.foreignVoters, hasPeer)
 }
 
 // addWantedPeers adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those
-// that are not waiting after a failed dial. The caller holds mu.
+// that are not in dial backoff. The caller must hold mu.
 func (pm *PeerManager) addWantedPeers(wanted map[peer.ID]bool, ids []peer.ID, n int, now time.Time) {
 	add := func(eligible func(id peer.ID, s *peerState) bool) {
 		for _, id := range ids {
@@ -367,7 +389,8 @@ func (pm *PeerManager) addWantedPeers(wanted map[peer.ID]bool, ids []peer.ID, n 
 	add(func(_ peer.ID, s *peerState) bool { return s == nil || !now.Before(s.nextDial) })
 }
 
-// hasMissingConns reports whether this node has fewer connections than it wants.
+// hasMissingConns reports whether this node is connected to fewer voters than it wants, in its own region or in
+// another.
 func (pm *PeerManager) hasMissingConns(now time.Time) bool {
 	pm.mu.Lock()
 	defer pm.mu.Unlock()

@@ -13,17 +13,18 @@ import (
 type Directory struct {
 	document *federation.Document
 	peers    map[peer.ID]listedPeer
-	voters   map[string][]peer.ID // by region, sorted; of other regions, also those of their histories
+	voters   map[string][]peer.ID // by region, sorted; for other regions, including those from their histories
 
-	// From the histories of voters; empty in a shared directory.
-	historyVoters map[peer.ID]ForeignVoter // voters; those of this node's region have only addresses
+	// These fields come from the voter histories. They are empty in a shared directory.
+	historyVoters map[peer.ID]ForeignVoter // those of this node's region have addresses, but no Regions
 	retired       map[peer.ID][]string     // the regions that have removed a voter
-	ownChanges    VoterChanges
+	ownChanges    VoterChanges             // of this node's region
 }
 
+// listedPeer is a voter's entry in the federation document.
 type listedPeer struct {
 	regions   []string // one, or none after its removal
-	addresses []string // that can be dialed
+	addresses []string // only dialable ones
 }
 
 // NewDirectory indexes a document. The caller must not change the document afterward.
@@ -60,14 +61,14 @@ func (d *Directory) isRetiredBy(p peer.ID, region string) bool {
 	return d != nil && slices.Contains(d.retired[p], region)
 }
 
-// isRetired reports whether a peer is an unauthorized peer because its key is retired.
+// isRetired reports whether a peer is unauthorized because some region has retired its key.
 func (a *Access) isRetired(p peer.ID) bool {
 	directory := a.directory.Load()
 	return directory != nil && len(directory.retired[p]) > 0 && a.Role(p) == Unauthorized
 }
 
-// claimingRegions returns the other regions whose histories or ledgers make the peer a voter. The caller must not
-// change the result.
+// claimingRegions returns the other regions that list the peer as a voter, in their voter histories or in this node's
+// mirrors of their ledgers. The caller must not modify the result.
 func (a *Access) claimingRegions(p peer.ID) []string {
 	directory := a.directory.Load()
 	regions := directory.votersFromHistories()[p].Regions
@@ -77,7 +78,8 @@ func (a *Access) claimingRegions(p peer.ID) []string {
 			continue
 		}
 
-		// A mirror rarely lists other voters than the directory, so it is rarely searched.
+		// A mirror's claim counts only if the key is not retired and the region has room for another voter. That check
+		// scans all mirrored voters, so skip it in the common case that the directory lists the peer too.
 		inDirectory := slices.Contains(directory.votersOf(region), p)
 		if inDirectory || slices.Contains(directory.votersWithMirrors(mirrored, region)[region], p) {
 			regions = append(slices.Clip(regions), region)
@@ -86,9 +88,9 @@ func (a *Access) claimingRegions(p peer.ID) []string {
 	return regions
 }
 
-// votersWithMirrors returns the voters of other regions, sorted. Those that only a mirror lists get the places that the
-// document and the history leave free. A mirror that is behind, or that a thief has forged, may still list a retired
-// key. The directory may be nil. The caller must not change the lists.
+// votersWithMirrors returns the sorted voters of each given region. Voters that only a mirror lists fill the slots that
+// the document and the history leave free, up to [federation.VotersMax]. The directory may be nil. The caller must not
+// modify the lists.
 func (d *Directory) votersWithMirrors(mirrored map[peer.ID]ForeignVoter, regions ...string) map[string][]peer.ID {
 	voters := make(map[string][]peer.ID, len(regions))
 	for _, region := range regions {
@@ -99,6 +101,7 @@ func (d *Directory) votersWithMirrors(mirrored map[peer.ID]ForeignVoter, regions
 	for id, voter := range mirrored {
 		for _, region := range voter.Regions {
 			known, isRequested := voters[region]
+			// A mirror that is behind, or that was forged with stolen keys, may still list a retired key.
 			if isRequested && !slices.Contains(known, id) && !d.isRetiredBy(id, region) {
 				onlyInMirror[region] = append(onlyInMirror[region], id)
 			}
@@ -124,7 +127,8 @@ type regionNodes struct {
 	replicaCacheVersion uint64
 }
 
-// isCurrent reports whether the inputs are unchanged. The caller holds the mutex of a.
+// isCurrent reports whether n was computed from these inputs and a's current replica cache. n may be nil. The caller
+// must hold a.mu.
 func (n *regionNodes) isCurrent(a *Access, directory *Directory, raft RaftPeers, hasRaft bool) bool {
 	if n == nil || n.directory != directory || n.replicaCacheVersion != a.replicaCacheVersion {
 		return false
@@ -133,11 +137,12 @@ func (n *regionNodes) isCurrent(a *Access, directory *Directory, raft RaftPeers,
 		maps.Equal(n.raft.Voters, raft.Voters) && maps.Equal(n.raft.NonVoters, raft.NonVoters)
 }
 
-// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and
-// admitted read replicas. The caller must not change the result.
+// OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and the
+// cached read replicas. The caller must not modify the result.
 func (a *Access) OwnRegion() []peer.ID { return a.ownRegionNodes().all }
 
-// ownRegionNodes returns the nodes of this region by role. It computes them again only if an input has changed.
+// ownRegionNodes returns the nodes of this region by role. It merges the Raft configuration, the document and the
+// replica cache, and recomputes the result only if one of them has changed. The caller must not modify the result.
 func (a *Access) ownRegionNodes() *regionNodes {
 	raft, hasRaft := a.cfg.Raft()
 	a.mu.Lock()
@@ -158,6 +163,7 @@ func (a *Access) ownRegionNodes() *regionNodes {
 	own.all = slices.AppendSeq(own.all, maps.Keys(raft.Voters))
 	own.all = slices.AppendSeq(own.all, maps.Keys(raft.NonVoters))
 
+	// Drop duplicates, and retired keys unless Raft still needs them.
 	slices.Sort(own.all)
 	own.all = slices.DeleteFunc(slices.Compact(own.all), func(id peer.ID) bool {
 		return directory.isRetiredBy(id, a.cfg.Region) && a.configuredRole(id, directory, raft, hasRaft) < ReadReplica
@@ -166,7 +172,7 @@ func (a *Access) ownRegionNodes() *regionNodes {
 		switch a.configuredRole(id, directory, raft, hasRaft) {
 		case Voter:
 			own.voters = append(own.voters, id)
-		case Foreign: // was invited, and the document now lists it as a voter of another region
+		case Foreign: // an invited replica that the document now lists as a voter of another region
 		default:
 			own.replicas = append(own.replicas, id)
 		}
@@ -176,7 +182,8 @@ func (a *Access) ownRegionNodes() *regionNodes {
 	return own
 }
 
-// configuredRole returns the role according to the Raft configuration and the document, or [Unauthorized].
+// configuredRole returns a peer's role according to the Raft configuration and the document alone, or [Unauthorized] if
+// neither lists it. Without a Raft configuration, the voters in the document count as current.
 func (a *Access) configuredRole(p peer.ID, directory *Directory, raft RaftPeers, hasRaft bool) Role {
 	if hasRaft {
 		if _, ok := raft.Voters[p]; ok {
@@ -198,7 +205,7 @@ func (a *Access) configuredRole(p peer.ID, directory *Directory, raft RaftPeers,
 	case entry.regions[0] != a.cfg.Region:
 		return Foreign
 	case hasRaft:
-		// The document lists it as a voter, but Raft does not, and Raft decides.
+		// The document lists it as a voter, but the Raft configuration does not, and that takes precedence.
 		return ReadReplica
 	default:
 		return Voter
@@ -241,14 +248,14 @@ func (a *Access) ForeignVoters(region string) []peer.ID {
 	return a.foreignVotersByRegion(region)[region]
 }
 
-// foreignVotersByRegion returns the same as ForeignVoters for several regions. It reads the list of all ledgers' voters
-// only once.
+// foreignVotersByRegion is like [Access.ForeignVoters] for several regions, but scans the voters of all mirrors only
+// once.
 func (a *Access) foreignVotersByRegion(regions ...string) map[string][]peer.ID {
 	directory := a.directory.Load()
 	voters := directory.votersWithMirrors(a.cfg.Foreign(), regions...)
 	delete(voters, a.cfg.Region)
 
-	// Another region can also list a node of this one, which keeps its role.
+	// Another region's history or ledger can list a node of this region. That node keeps its own role, so drop it here.
 	for region, ids := range voters {
 		voters[region] = slices.DeleteFunc(slices.Clone(ids), func(id peer.ID) bool {
 			inDocument := directory != nil && slices.Contains(directory.peers[id].regions, region)

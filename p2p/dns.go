@@ -40,7 +40,7 @@ type ipResolver interface {
 }
 
 type dnsFailure struct {
-	count   int // in a row
+	count   int // consecutive failures
 	retryAt time.Time
 	err     error
 }
@@ -56,7 +56,8 @@ func (r *dnsResolver) ResolveDNSAddr(context.Context, peer.ID, ma.Multiaddr, int
 	return nil, nil
 }
 
-// ResolveDNSComponent implements [network.MultiaddrDNSResolver]. It replaces the name at the start of an address.
+// ResolveDNSComponent implements [network.MultiaddrDNSResolver]. It resolves the DNS name at the start of an address,
+// and returns one multiaddr for each IP address, up to limit. It returns an address without a name unchanged.
 func (r *dnsResolver) ResolveDNSComponent(
 	ctx context.Context, address ma.Multiaddr, limit int,
 ) ([]ma.Multiaddr, error) {
@@ -82,6 +83,8 @@ func (r *dnsResolver) ResolveDNSComponent(
 	return resolved, nil
 }
 
+// lookup resolves a name with a short timeout. After a failure, it returns the cached error until a backoff has passed,
+// because libp2p dials none of a peer's addresses while it waits for a name.
 func (r *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.Addr, error) {
 	last, _ := r.failed.Get(name)
 	if time.Now().Before(last.retryAt) {

@@ -17,18 +17,18 @@ import (
 const (
 	FrameVersion       = 1
 	FrameHeaderBytes   = 4
-	frameChunkBytes    = 64 << 10 // first read; later reads double the buffer, so a false length reserves no memory
+	frameChunkBytes    = 64 << 10 // initial read buffer; it doubles as data arrives
 	frameBufferBytes   = 1 << 10  // initial write buffer unless the message is a Sizer; most messages fit
 	messageNestedMax   = 16
 	messageElementsMax = 1 << 16
 	messagePairsMax    = 256
 )
 
-// Errors of frames; test with errors.Is.
+// Framing errors. Test for them with errors.Is.
 var (
 	// ErrFrameTooLong means that a received or sent message is longer than the protocol allows.
 	ErrFrameTooLong = errors.New("message exceeds the protocol's size limit")
-	// ErrFrameMalformed means that a frame is empty or has the wrong CBOR: duplicate keys, unknown fields, tags,
+	// ErrFrameMalformed means that a frame is empty or contains invalid CBOR: duplicate keys, unknown fields, tags,
 	// indefinite lengths, or too much nesting.
 	ErrFrameMalformed = errors.New("malformed message")
 	// ErrFrameVersion means that this program doesn't support the frame's version.
@@ -74,8 +74,8 @@ func Unmarshal(b []byte, message any) error {
 // size from the pool, instead of growing one.
 type Sizer interface{ EncodedBytesMost() int }
 
-// WriteMessage writes one frame with a single call of Write. The message and the version byte may have bytesMax bytes.
-// The caller sets deadlines on the stream.
+// WriteMessage writes one frame with a single call to Write. bytesMax limits the size of the message plus the version
+// byte. The caller sets deadlines on the stream.
 func WriteMessage(w io.Writer, bytesMax int, message any) error {
 	sizeHint := frameBufferBytes
 	if s, ok := message.(Sizer); ok {
@@ -85,6 +85,7 @@ func WriteMessage(w io.Writer, bytesMax int, message any) error {
 	buffer := pool.Get(sizeHint)
 	defer pool.Put(buffer)
 
+	// Leave room for the length, which is known only after encoding.
 	frame := bytes.NewBuffer(append(buffer[:0], 0, 0, 0, 0, FrameVersion))
 	if err := encoding.MarshalToBuffer(message, frame); err != nil {
 		return fmt.Errorf("%w: %w", errEncode, err)
@@ -102,13 +103,14 @@ func WriteMessage(w io.Writer, bytesMax int, message any) error {
 	return nil
 }
 
-// ReadMessage reads one frame. The message and the version byte may have bytesMax bytes. It returns io.EOF if the
-// stream ends before the frame, and wraps io.ErrUnexpectedEOF if it ends within it.
+// ReadMessage reads one frame and decodes it into message. bytesMax limits the size of the message plus the version
+// byte. It returns io.EOF if the stream ends before the frame, and wraps io.ErrUnexpectedEOF if it ends within it.
 func ReadMessage(r io.Reader, bytesMax int, message any) error {
 	return readMessage(r, bytesMax, message, nil)
 }
 
-// readMessage calls reserve, unless nil, before it allocates memory for a frame.
+// readMessage implements [ReadMessage]. If reserve is not nil, it is called with the frame's length before any memory
+// is allocated, and can reject the frame.
 func readMessage(reader io.Reader, bytesMax int, message any, reserve func(bytes int) error) error {
 	var header [FrameHeaderBytes]byte
 	if _, err := io.ReadFull(reader, header[:]); err != nil {
@@ -135,6 +137,8 @@ func readMessage(reader io.Reader, bytesMax int, message any, reserve func(bytes
 	frame := pool.Get(int(min(length, frameChunkBytes)))[:0]
 	defer func() { pool.Put(frame) }()
 
+	// Grow the buffer only as data arrives. Otherwise a peer could make this node allocate bytesMax by sending just a
+	// header.
 	for int64(len(frame)) < length {
 		if len(frame) == cap(frame) {
 			longer := pool.Get(int(min(length, 2*int64(len(frame)))))

@@ -9,17 +9,18 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Histories finds out who votes in each region, from what peers say when they connect. Package discover implements it,
-// and reports to [Access.SetVoterChanges]. Its methods must not block.
+// Histories tracks the voters of each region, based on what peers report when they connect. Package discover implements
+// it, and passes its results to [Access.SetVoterChanges]. Its methods must not block.
 type Histories interface {
-	// Summary identifies the history that this voter can prove. It is nil if the document has its region's voters.
+	// Summary identifies the voter history that this voter can prove. It is nil if its region still has the voters in
+	// the document.
 	Summary() []byte
-	// Shown is called with a peer's summary, and the region that the peer claims.
+	// Shown is called when a peer presents its summary, with the region that the peer claims.
 	Shown(by peer.ID, region string, summary []byte)
 	// Mentioned is called when a peer names a voter that this node does not know.
 	Mentioned(by, voter peer.ID, region string, addresses []string)
-	// Found is called when a read replica reaches no voter, and another node has the address of one. There is at least
-	// one address, and the first is the one that responded.
+	// Found is called when a read replica can reach no voter, and another node responds at a voter's address. There is
+	// at least one address, and the first is the one that responded.
 	Found(id peer.ID, addresses []string)
 }
 
@@ -30,16 +31,16 @@ func (noHistories) Shown(peer.ID, string, []byte)                {}
 func (noHistories) Mentioned(peer.ID, peer.ID, string, []string) {}
 func (noHistories) Found(peer.ID, []string)                      {}
 
-// VoterChanges is the verified result of a region's history of voters.
+// VoterChanges is the verified result of a region's voter history.
 type VoterChanges struct {
 	Generation int64                // of the region
-	Recovered  bool                 // the region has continued from one disk
+	Recovered  bool                 // the region was recovered from a single disk
 	Voters     map[peer.ID][]string // with their addresses
 	Retired    []peer.ID            // the removed voters
 }
 
-// SetVoterChanges replaces what is known about the regions whose voters have changed. The caller must not change it
-// afterward. There must be a document.
+// SetVoterChanges replaces the known voter changes of all regions. The caller must not modify byRegion afterward. A
+// document must have been set.
 func (a *Access) SetVoterChanges(byRegion map[string]VoterChanges) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,7 +48,7 @@ func (a *Access) SetVoterChanges(byRegion map[string]VoterChanges) {
 	a.directory.Store(a.buildDirectory(a.Document()))
 }
 
-// OwnVoterChanges returns what is known about this node's region. The caller must not change it.
+// OwnVoterChanges returns the known voter changes of this node's region. The caller must not modify them.
 func (a *Access) OwnVoterChanges() VoterChanges {
 	if directory := a.directory.Load(); directory != nil {
 		return directory.ownChanges
@@ -55,13 +56,14 @@ func (a *Access) OwnVoterChanges() VoterChanges {
 	return VoterChanges{}
 }
 
-// buildDirectory indexes a document together with the changes of voters. The caller holds mu.
+// buildDirectory indexes a document, and applies the known voter changes to the index. The caller must hold mu.
 func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	shared := a.cfg.Directory(document)
 	if len(a.voterChanges) == 0 {
 		return shared
 	}
 
+	// Copy the index, because other nodes in this process may share it.
 	directory := &Directory{
 		document:      document,
 		peers:         maps.Clone(shared.peers),
@@ -73,7 +75,9 @@ func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	for _, r := range document.Regions {
 		changes := a.voterChanges[r.Name]
 
-		// The other regions have replaced or readmitted the region since, and their document says with which voters.
+		// The history is outdated: the other regions have since replaced or readmitted this region, and the document
+		// lists its new voters. Ignore the history's voters, and keep only the retirements of keys that the document
+		// omits.
 		if changes.Generation < r.Generation && len(document.Regions) > 1 {
 			isBootstrapVoter := func(id peer.ID) bool { return slices.Contains(shared.voters[r.Name], id) }
 			changes.Voters = nil
@@ -84,10 +88,14 @@ func (a *Access) buildDirectory(document *federation.Document) *Directory {
 	return directory
 }
 
+// applyVoterChanges applies the result of a region's voter history to a directory that is being built. It drops the
+// retired voters, and records the current ones with their addresses. Voters of this node's own region get no role here,
+// because the Raft configuration determines those.
 func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwnRegion bool) {
 	for _, id := range changes.Retired {
 		d.retired[id] = append(d.retired[id], region)
 		if i := slices.Index(d.voters[region], id); i >= 0 {
+			// Clone the list, because it still belongs to the shared directory.
 			d.voters[region] = slices.Delete(slices.Clone(d.voters[region]), i, i+1)
 			d.peers[id] = listedPeer{addresses: d.peers[id].addresses}
 		}
@@ -99,6 +107,7 @@ func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwn
 		if !isOwnRegion {
 			d.voters[region] = insertVoterIfRoom(d.voters[region], id)
 		}
+		// A voter that did not fit within the region's limit gets no role.
 		if !isOwnRegion && slices.Contains(d.voters[region], id) {
 			voter.Regions = append(voter.Regions, region)
 		}
@@ -110,9 +119,11 @@ func (d *Directory) applyVoterChanges(region string, changes VoterChanges, isOwn
 	}
 }
 
-// insertVoterIfRoom adds a voter to the sorted voters of another region, unless the region has [federation.VotersMax]
-// already. Every voter that the document does not list gets its role here, because each voter has a share of this
-// node's streams and connections. The argument is not changed.
+// insertVoterIfRoom returns the sorted voters of another region with id added, unless there are already
+// [federation.VotersMax]. It does not modify voters.
+//
+// Every voter that the document does not list passes through here. Each voter has a reserved share of this node's
+// streams and connections, so a region must not be able to name any number of them.
 func insertVoterIfRoom(voters []peer.ID, id peer.ID) []peer.ID {
 	at, listed := slices.BinarySearch(voters, id)
 	if listed || len(voters) >= federation.VotersMax {
@@ -121,7 +132,7 @@ func insertVoterIfRoom(voters []peer.ID, id peer.ID) []peer.ID {
 	return slices.Insert(slices.Clone(voters), at, id)
 }
 
-// votersFromHistories returns the voters according to the histories. The directory may be nil.
+// votersFromHistories returns the voters according to the voter histories. The directory may be nil.
 func (d *Directory) votersFromHistories() map[peer.ID]ForeignVoter {
 	if d == nil {
 		return nil
@@ -129,31 +140,31 @@ func (d *Directory) votersFromHistories() map[peer.ID]ForeignVoter {
 	return d.historyVoters
 }
 
-// Removed reports whether a peer is an unauthorized peer because this node's region has removed it from its voters.
+// Removed reports whether a peer is unauthorized because this node's region has removed it from its voters.
 func (a *Access) Removed(p peer.ID) bool {
 	return a.directory.Load().isRetiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }
 
-// DisconnectRetired closes the connections to keys that were retired since its last call, and with them the streams in
-// both directions. Such a node may connect again, to learn of its removal.
+// DisconnectRetired closes the connections to keys that were retired since its last call, which ends their streams in
+// both directions. It disconnects each key only once, so that the node can reconnect to learn of its removal.
 func (pm *PeerManager) DisconnectRetired() {
 	for id := range pm.access.directory.Load().retired {
 		if !pm.access.isRetired(id) {
-			pm.disconnectedRetired.Delete(id) // Raft still needs it
+			pm.disconnectedRetired.Delete(id) // it still has a role, for example because Raft needs it
 		} else if _, done := pm.disconnectedRetired.LoadOrStore(id, true); !done {
 			pm.network.disconnect(id)
 		}
 	}
 }
 
-// VotersChanged makes the peer manager choose its connections again.
+// VotersChanged makes the peer manager recompute its dial targets soon.
 func (pm *PeerManager) VotersChanged() {
 	pm.targetsStale.Store(true)
 	pm.wake()
 }
 
-// lostVoters returns the removed voters that a voter of a recovered region looks for. If they still run, the region
-// exists twice. The caller holds mu.
+// lostVoters returns the removed voters with a known address, if this node is a voter of a recovered region. The node
+// keeps dialing them, because if they still run, the region exists twice. The caller must hold mu.
 func (pm *PeerManager) lostVoters() []peer.ID {
 	own := pm.access.OwnVoterChanges()
 	if !own.Recovered || !pm.targets.isVoter {
@@ -162,7 +173,8 @@ func (pm *PeerManager) lostVoters() []peer.ID {
 	return slices.DeleteFunc(slices.Clone(own.Retired), func(id peer.ID) bool { return !pm.hasAddress(id) })
 }
 
-// reportUnknownVoter reports a record that calls a peer a voter, although this node does not know it as one.
+// reportUnknownVoter handles a peer record that does not match this node's view of id. If the record lists it as a
+// voter, and its key is not retired, it notifies [Histories], which can then check the region's voter history.
 func (pm *PeerManager) reportUnknownVoter(from, id peer.ID, record *PeerRecord) {
 	if record.Role != Voter.String() && record.Role != Foreign.String() {
 		return

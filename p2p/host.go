@@ -31,15 +31,15 @@ const (
 	protocolFamily = "bizra/1"       // shown by libp2p's identify protocol
 	dialTimeout    = 5 * time.Second // for one address
 	connGrace      = 30 * time.Second
-	ipv6SubnetBits = 56 // of an IPv6 address, which count as one address
+	ipv6SubnetBits = 56 // all addresses in such a prefix count as one address
 	// connsPerAddressPerSec is enough for 14,000 workstations behind one NAT that each connect to one of three voters
 	// every minute.
 	connsPerAddressPerSec = 128
 )
 
-// hostLimits are constants, except in tests.
+// hostLimits are the resource limits of a host. Only tests change the defaults.
 type hostLimits struct {
-	conns           int // at three quarters of it, libp2p closes the least important ones
+	conns           int // above three quarters of this, libp2p closes the least important ones
 	connsPerPeer    int
 	connsPerAddress int // for one IPv4 address or IPv6 /56, except loopback
 	streams         int
@@ -54,7 +54,7 @@ func defaultHostLimits() *hostLimits {
 	const conns = 2048
 	return &hostLimits{
 		conns:           conns,
-		connsPerPeer:    32, // each command of one login has its own
+		connsPerPeer:    32, // concurrent commands of one login share a key, but not a connection
 		connsPerAddress: 64,
 		streams:         8192,
 		streamsPerPeer:  512,
@@ -63,7 +63,8 @@ func defaultHostLimits() *hostLimits {
 	}
 }
 
-// clientEvictionThreshold returns the number of connections above which clients must make room.
+// clientEvictionThreshold returns the number of connections above which [ClientLimiter] evicts clients. It is a little
+// below the limits on inbound connections and file descriptors, so that nodes can still connect.
 func (l *hostLimits) clientEvictionThreshold() int {
 	return min(l.conns*3/4, l.files) - connsReservedForNodes
 }
@@ -72,7 +73,7 @@ func (l *hostLimits) clientEvictionThreshold() int {
 type Config struct {
 	Key      *pci.PrivateKey // the node's identity
 	Listen   []string        // multiaddrs with /tcp/PORT or /udp/PORT/quic-v1; if empty, the node can only dial out
-	Announce []string        // told to others instead of the interfaces' addresses, behind NAT or a load balancer
+	Announce []string        // replaces the interfaces' addresses, behind NAT or a load balancer
 	Version  string          // of the program, for libp2p's identify protocol; "dev" if empty
 
 	limits *hostLimits // set by tests
@@ -121,7 +122,8 @@ func NewHost(cfg Config) (host.Host, error) {
 		EnablePing: true,
 	}
 
-	var started atomic.Value // the host's network
+	// libp2p may call AddrsFactory while the host is still being assembled, before its network is stored here.
+	var started atomic.Value
 	options.AddrsFactory = func(addrs []ma.Multiaddr) []ma.Multiaddr {
 		if len(announce) > 0 {
 			return slices.Clone(announce)
@@ -139,9 +141,10 @@ func NewHost(cfg Config) (host.Host, error) {
 	return listenOrClose(h, listen)
 }
 
-// listenOrClose makes a new host listen on all addresses, or closes it.
+// listenOrClose makes a new host listen on all addresses. If one of them fails, it closes the host.
 func listenOrClose(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
-	// Listen of the interface ignores addresses that fail if one of them works, and keeps only the text of an error.
+	// Network.Listen ignores addresses that fail if another one works, and flattens errors to strings. So use the swarm
+	// to add each address separately.
 	listener, ok := h.Network().(*swarm.Swarm)
 	if !ok {
 		return nil, errors.Join(fmt.Errorf("host: a network of type %T cannot listen", h.Network()), h.Close())
@@ -160,7 +163,8 @@ func listenOrClose(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 // NewResources returns the resource manager of [NewHost], for a host on another network. The caller must close it.
 func NewResources() (network.ResourceManager, error) { return newResourceManager(defaultHostLimits()) }
 
-// newResourceManager sets limits on everything that libp2p counts. For the rest, libp2p's own limits apply.
+// newResourceManager returns a libp2p resource manager that enforces limits on connections, streams, file descriptors
+// and memory. libp2p's defaults apply to everything else.
 func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 	defaults := rcmgr.DefaultLimits
 	limitServices(&defaults)
@@ -193,16 +197,16 @@ func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 		StreamsOutbound: limit(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
 	}
 
-	// Every connected node keeps a gossip stream in each direction, and read replicas and voters of other regions have
-	// reserved streams for entries. By default, a protocol gets only some hundreds.
+	// Every connected node keeps a gossip stream open in each direction, and read replicas and voters of other regions
+	// have reserved streams for entries. By default, libp2p allows only a few hundred streams per protocol.
 	longLived := rcmgr.ResourceLimits{
 		Streams:         limit(2 * limits.conns),
 		StreamsInbound:  limit(limits.conns),
 		StreamsOutbound: limit(limits.conns),
 	}
 
-	// A stream is transient until it names its protocol. By default, there is room for fewer such streams than one
-	// peer may open, so a silent peer could keep all others out.
+	// A stream is transient until its protocol is negotiated. libp2p's default allows fewer transient streams than one
+	// peer may open, so a peer that never negotiates could lock out all others.
 	transient := rcmgr.ResourceLimits{
 		Streams:         total.Streams,
 		StreamsInbound:  total.StreamsInbound,
@@ -257,7 +261,8 @@ func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 // hangs at the first large message.
 const segmentBytesMax = 1220
 
-// newTCPDialer returns a TCP dialer that limits the segment size in both directions, except for loopback.
+// newTCPDialer returns a dialer that limits the TCP segment size in both directions, because some tunnels silently drop
+// full-size packets. Loopback connections have no limit.
 func newTCPDialer(to ma.Multiaddr) (tcp.ContextDialer, error) {
 	if manet.IsIPLoopback(to) {
 		return &net.Dialer{}, nil
@@ -265,8 +270,8 @@ func newTCPDialer(to ma.Multiaddr) (tcp.ContextDialer, error) {
 	return &net.Dialer{Control: limitSegmentSize}, nil
 }
 
-// limitSegmentSize is called before the socket connects. If the system rejects the option, the connection works without
-// it.
+// limitSegmentSize is a [net.Dialer.Control] function that sets the maximum segment size (MSS) to segmentBytesMax. If
+// the system rejects the option, the connection works without it.
 func limitSegmentSize(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, segmentBytesMax)

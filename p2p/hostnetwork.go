@@ -14,17 +14,18 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// peerNetwork contains the functions of a host that a [PeerManager] uses. Tests in virtual time replace it.
+// peerNetwork is the part of a host that a [PeerManager] uses. Tests in virtual time replace it with a fake.
 type peerNetwork interface {
 	self() peer.ID
-	ownAddresses() []string // this node's
+	ownAddresses() []string
 	connect(ctx context.Context, target peer.AddrInfo) error
 	identify(ctx context.Context, addresses []ma.Multiaddr, found func(peer.AddrInfo))
 	isConnected(p peer.ID) bool
 	isInUse(p peer.ID, except ...protocol.ID) bool
 	sortObservedFirst(p peer.ID, addresses []string) []string
 
-	// addTempAddresses does nothing if libp2p knows some addresses. Opening a stream then dials them.
+	// addTempAddresses gives libp2p addresses to dial when a stream to p is opened. It does nothing if libp2p already
+	// knows some.
 	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr)
 	setProtected(p peer.ID, on bool)
 	callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error)
@@ -32,6 +33,7 @@ type peerNetwork interface {
 	disconnect(p peer.ID)
 }
 
+// hostNetwork implements peerNetwork with a libp2p host.
 type hostNetwork struct{ host host.Host }
 
 func (n hostNetwork) self() peer.ID          { return n.host.ID() }
@@ -47,6 +49,7 @@ func (n hostNetwork) addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) {
 	}
 }
 
+// setProtected sets whether libp2p's connection manager must keep the peer's connections when it trims others.
 func (n hostNetwork) setProtected(p peer.ID, on bool) {
 	if on {
 		n.host.ConnManager().Protect(p, protectTag)
@@ -55,6 +58,7 @@ func (n hostNetwork) setProtected(p peer.ID, on bool) {
 	}
 }
 
+// connect dials a peer now, regardless of libp2p's dial backoff.
 func (n hostNetwork) connect(ctx context.Context, target peer.AddrInfo) error {
 	clearDialBackoff(n.host, target.ID)
 	if len(target.Addrs) == 0 && len(n.host.Peerstore().Addrs(target.ID)) == 0 {
@@ -69,7 +73,7 @@ func (n hostNetwork) identify(ctx context.Context, addresses []ma.Multiaddr, fou
 
 func (n hostNetwork) isConnected(p peer.ID) bool { return Connected(n.host, p) }
 
-// isInUse reports whether the peer has opened a connection, or a stream of another protocol than these is open.
+// isInUse reports whether the peer has dialed this node, or a stream is open whose protocol is not in except.
 func (n hostNetwork) isInUse(p peer.ID, except ...protocol.ID) bool {
 	for _, conn := range n.host.Network().ConnsToPeer(p) {
 		if conn.Stat().Direction == network.DirInbound {
@@ -88,6 +92,7 @@ func (n hostNetwork) isInUse(p peer.ID, except ...protocol.ID) bool {
 // Connected reports whether a host has a connection to a peer.
 func Connected(h host.Host, p peer.ID) bool { return h.Network().Connectedness(p) == network.Connected }
 
+// callJoin sends one request of the join protocol, and returns the response.
 func (n hostNetwork) callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error) {
 	var response joinResponse
 	if err := CallLimit(ctx, n.host, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
@@ -96,6 +101,7 @@ func (n hostNetwork) callJoin(ctx context.Context, p peer.ID, request *joinReque
 	return &response, nil
 }
 
+// ping waits for one ping round trip to the peer.
 func (n hostNetwork) ping(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -106,9 +112,10 @@ func (n hostNetwork) ping(ctx context.Context, p peer.ID) error {
 		return ctx.Err()
 	}
 
+	// libp2p keeps pinging until it is canceled. Drain the channel to wait for its goroutine to exit.
 	cancel()
 	for range results {
-		continue // until its goroutine has ended
+		continue
 	}
 	return first.Error
 }

@@ -17,6 +17,7 @@ const httpIdleMax = time.Minute
 // NewHTTPTransport returns a transport over [ProtocolHTTP], for URLs whose host is a peer ID.
 func NewHTTPTransport(h host.Host) *http.Transport {
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		// net/http appends the default port to the URL's host.
 		id, err := peer.Decode(strings.TrimSuffix(address, ":80"))
 		if err != nil {
 			return nil, err

@@ -15,19 +15,20 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Identifier is a host that can find out who listens at an address. Those of [NewHost] and of the simulator can.
+// Identifier is a host that can discover which peer listens at an address. The hosts of [NewHost] and of the simulator
+// implement it.
 type Identifier interface {
 	// Identify is [Identify] for one address.
 	Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo))
 }
 
-// Identify finds out who listens at addresses without /p2p, such as those of voters that have been replaced. It tries
-// every IP address of a DNS name. It calls found for each response as it arrives, possibly concurrently, and returns
-// when all addresses have responded or the context has ended.
+// Identify discovers which peers listen at addresses without /p2p, such as those of voters that have been replaced. It
+// tries every IP address of a DNS name. It calls found for each response as it arrives, possibly concurrently, and
+// returns when all addresses have responded or ctx is done.
 //
-// The first address of a result is the one that responded. If that came from a name, the name follows.
+// The first address of a result is the one that responded. If it was resolved from a DNS name, the name follows.
 //
-// A result is only a hint. [Connect] proves the ID, and the caller must then verify that the node is one it can trust.
+// A result is only a hint. [Connect] proves the ID, and the caller must then verify that it can trust that node.
 func Identify(ctx context.Context, h host.Host, addresses []ma.Multiaddr, found func(peer.AddrInfo)) {
 	identifier, ok := h.(Identifier)
 	if !ok {
@@ -48,10 +49,10 @@ func IsName(address ma.Multiaddr) bool {
 
 // Identify implements [Identifier].
 func (h *assembledHost) Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo)) {
-	// The dial that has failed before this one reports a name that does not resolve.
+	// Ignore the error: the failed dial that led to this call already reports a name that does not resolve.
 	resolved, _ := h.resolver.ResolveDNSComponent(ctx, address, dnsAddressesMax)
 
-	// Each IP address gets its own dial, so that a silent one does not delay the others.
+	// Dial the IP addresses concurrently, so that an unresponsive one does not delay the others.
 	var dialing sync.WaitGroup
 	for _, at := range resolved {
 		dialing.Go(func() {
@@ -64,10 +65,7 @@ func (h *assembledHost) Identify(ctx context.Context, address ma.Multiaddr, foun
 	dialing.Wait()
 }
 
-// peerIDAt returns the ID that the peer at an IP address shows, or "".
-//
-// libp2p only dials a given peer, so this dials one that does not exist, and reads the actual ID from the error. The
-// handshake ends before this host has shown its own key.
+// peerIDAt returns the ID that the peer at a resolved address presents, or "" if none responds.
 func (h *assembledHost) peerIDAt(ctx context.Context, address ma.Multiaddr) peer.ID {
 	for _, conn := range h.Network().Conns() {
 		if conn.RemoteMultiaddr().Equal(address) {
@@ -80,6 +78,8 @@ func (h *assembledHost) peerIDAt(ctx context.Context, address ma.Multiaddr) peer
 		return ""
 	}
 
+	// libp2p can only dial a given peer ID. So dial a random one, and read the actual ID from the mismatch error. The
+	// handshake aborts before this host has revealed its own key.
 	var randomKey federation.Key
 	_, _ = rand.Read(randomKey[:]) // it never fails
 	conn, err := transport.Dial(ctx, address, PeerID(randomKey))
@@ -91,8 +91,9 @@ func (h *assembledHost) peerIDAt(ctx context.Context, address ma.Multiaddr) peer
 	return mismatch.Actual
 }
 
-// startVoterSearch asks who has the addresses of this region's voters now, if this read replica reaches none of them.
-// They may all have been replaced while it was stopped. It returns at once.
+// startVoterSearch starts to identify the nodes that now listen at the addresses of this region's voters, if this node
+// is a read replica that is connected to no voter. They may all have been replaced while it was stopped. Only one
+// search runs at a time, in the background.
 func (pm *PeerManager) startVoterSearch() {
 	voters := pm.ownVoters()
 	if slices.Contains(voters, pm.network.self()) || slices.ContainsFunc(voters, pm.network.isConnected) {
@@ -119,7 +120,8 @@ func (pm *PeerManager) startVoterSearch() {
 	})
 }
 
-// onNodeIdentified handles a node that has the address of a voter.
+// onNodeIdentified handles a node that was found at a voter's address. If it is a known voter, its addresses are
+// stored. Otherwise [Histories] checks whether it has become one. Retired keys are ignored.
 func (pm *PeerManager) onNodeIdentified(node peer.AddrInfo) {
 	switch {
 	case pm.access.isRetired(node.ID):

@@ -13,7 +13,8 @@ import (
 
 // A peer that has only a node's address learns nothing about its federation. But some peers without a role need the
 // document and the voters: an invitee, a client whose lease has lapsed, a new voter of another region. All of them have
-// a federation document or its digest. They show that in their request, and are then *introduced*.
+// a federation document or its digest. They prove that in their request, and are then *introduced*. See
+// "Unauthenticated peers" in docs/reference/protocol.md.
 
 const (
 	knownMax         = 8    // values in one request
@@ -21,12 +22,12 @@ const (
 	documentCacheTTL = time.Second
 )
 
-// Known lists what a caller knows about a federation: digests of its documents, or log keys of its regions. A node
-// that recognizes one of them tells the caller its document and its voters.
+// Known lists the values with which a caller can introduce itself: digests of federation documents, or log keys of
+// regions. A node that recognizes one of them sends the caller its document and its voters.
 type Known [][32]byte
 
-// KnownFrom returns what the holder of a document knows. The node that it asks may have an earlier version, so the
-// result also has the digest of the previous one, and a region's log key. d may be nil.
+// KnownFrom returns the values with which the holder of a document introduces itself. The other node may have an
+// earlier version, so they include the previous document's digest and the region's log key. d may be nil.
 func KnownFrom(d *federation.Document, region string) Known {
 	if d == nil {
 		return nil
@@ -42,14 +43,16 @@ func KnownFrom(d *federation.Document, region string) Known {
 	return known
 }
 
-// Tag shows that a peer knows a value. It does not reveal the value, and is of no use to another peer.
+// Tag proves that a peer knows a value, without revealing it. It is bound to the peer's ID, so no other peer can reuse
+// it.
 type Tag [32]byte
 
-// TagOf returns the tag with which a peer shows that it knows a value.
+// TagOf returns the tag with which a peer proves that it knows a value.
 func TagOf(id peer.ID, value [32]byte) Tag {
 	return sha256.Sum256(slices.Concat([]byte("bizra-known-v1:"), value[:], []byte(id)))
 }
 
+// tags returns the tags with which peer self proves that it knows the values, at most knownMax.
 func (k Known) tags(self peer.ID) (tags []Tag) {
 	for _, value := range k[:min(len(k), knownMax)] {
 		tags = append(tags, TagOf(self, value))
@@ -57,7 +60,9 @@ func (k Known) tags(self peer.ID) (tags []Tag) {
 	return tags
 }
 
-// tryIntroduce reports whether a peer without a role is introduced, by these tags or by earlier ones.
+// tryIntroduce reports whether a peer without a role may read the document and the voters. That is so if one of its
+// tags proves that it knows the federation, or if it is a bootstrap login. The result is remembered, so later requests
+// need no tags.
 func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if j.access.introduced.Contains(caller) {
 		return true
@@ -71,12 +76,14 @@ func (j *joinServer) tryIntroduce(caller peer.ID, tags []Tag, document *federati
 }
 
 // isBootstrapLogin reports whether the document lists a peer as a login of a region. Such a login has bootstrapped the
-// region, and asks for the document before the ledger has an entry.
+// region, and requests the document before the ledger has any entry.
 func isBootstrapLogin(id peer.ID, document *federation.Document, region string) bool {
 	own, listed := document.Region(region)
 	return listed && slices.ContainsFunc(own.Logins, func(l federation.Login) bool { return PeerID(l.Key) == id })
 }
 
+// recognizesAnyTag reports whether one of the caller's tags proves knowledge of the digest of the current or an earlier
+// federation document, or of any region's log key.
 func (j *joinServer) recognizesAnyTag(caller peer.ID, tags []Tag, document *federation.Document) bool {
 	if len(tags) == 0 || len(tags) > knownMax {
 		return false
@@ -89,7 +96,8 @@ func (j *joinServer) recognizesAnyTag(caller peer.ID, tags []Tag, document *fede
 	return slices.ContainsFunc(values, func(value [32]byte) bool { return slices.Contains(tags, TagOf(caller, value)) })
 }
 
-// documentCache keeps the result of [PeerManagerConfig.Documents], so that wrong tags cause few reads of the ledger.
+// documentCache caches the result of [PeerManagerConfig.Documents], so that requests with wrong tags cause few ledger
+// reads.
 type documentCache struct {
 	read func() Known // may be nil
 
@@ -98,6 +106,8 @@ type documentCache struct {
 	readAt  time.Time
 }
 
+// currentDigests returns the digests of the federation documents in the ledger. It reads them at most once per
+// documentCacheTTL.
 func (c *documentCache) currentDigests() Known {
 	c.mu.Lock()
 	defer c.mu.Unlock()

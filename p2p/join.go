@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Errors of joining; test with errors.Is.
+// Errors of [Join]. Test for them with errors.Is.
 var (
 	// ErrPin means that a peer has a different document than the pinned one.
 	ErrPin = errors.New("the federation document doesn't match the pinned digest")
@@ -39,28 +39,28 @@ const (
 // JoinConfig configures [Join].
 type JoinConfig struct {
 	Addresses []string  // of any nodes of the federation, with /p2p/ID
-	Region    string    // this node's region; "" takes the region of the peer that answers
+	Region    string    // this node's region; "" means that of the peer that responds
 	Pin       *[32]byte // digest that the document must have; may be nil
 	Known     Known     // introduces this node, if the peer may not know its key
-	Once      bool      // ask each peer only once, because a person waits
+	Once      bool      // try each peer only once, because a user is waiting
 	Logger    *slog.Logger
 }
 
 // Joined is the result of [Join].
 type Joined struct {
 	Document *federation.Document
-	Region   string       // this node's region, or the answering peer's if JoinConfig.Region was empty
-	Peers    []PeerRecord // of the answering peer's region; hints
-	From     peer.ID      // the peer that answered
+	Region   string       // this node's region, or the responding peer's if JoinConfig.Region was empty
+	Peers    []PeerRecord // unverified addresses in the responding peer's region
+	From     peer.ID      // the peer that responded
 	Role     string       // this node's [Role], as the peer sees it
-	Refusal  string       // why this node is no node of JoinConfig.Region, if the peer is one
+	Refusal  string       // why the peer rejects this node, if it belongs to JoinConfig.Region
 }
 
 // Join fetches the federation document and a list of peers from the first peer that sends a valid document: one that
 // has this node's region and matches the pin, if any.
 //
-// It tries the peers at short intervals, then starts again after growing waits until ctx ends. It gives up early if
-// every peer answered and trying again can't help.
+// It tries the peers at short intervals, and retries with exponential backoff until ctx is done. It gives up early if
+// every peer has failed with a permanent error.
 func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("join: an address is required; --join accepts " + dialFormat)
@@ -81,7 +81,8 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	})
 }
 
-// joinWithRetries does the work of [Join]. Tests replace ask.
+// joinWithRetries runs rounds of [joinRound] with exponential backoff, until one succeeds or ctx is done. It stops
+// after a failed round if cfg.Once is set, or if no error is retryable. tryPeer joins through one peer.
 func joinWithRetries(
 	ctx context.Context,
 	cfg JoinConfig,
@@ -110,19 +111,20 @@ func joinWithRetries(
 	}
 }
 
-// isRetryable reports whether the peer may give another result next time.
+// isRetryable reports whether joining through the same peer may succeed later. A wrong document is permanent.
 func isRetryable(err error) bool {
 	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument)
 }
 
-// joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the
-// error of each peer.
+// joinRound calls tryPeer for each target, with staggered starts: the next attempt starts when one fails, or after
+// joinStagger, so that an unresponsive peer does not delay the others. It returns the first success, or all errors.
 func joinRound(
 	ctx context.Context, targets []peer.AddrInfo, tryPeer func(context.Context, peer.AddrInfo) (*Joined, error),
 ) (_ *Joined, failures []error) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 
+	// The first success cancels the remaining attempts, before the deferred Wait.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -152,12 +154,15 @@ func joinRound(
 	return nil, failures
 }
 
+// joinThroughPeer connects to one peer, requests the federation document and a list of peers, and validates the
+// response against cfg.
 func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target peer.AddrInfo) (*Joined, error) {
 	clearDialBackoff(h, target.ID)
 	if err := Connect(ctx, h, target); err != nil {
 		return nil, err
 	}
 
+	// The pin is a document's digest, so it can also introduce this node.
 	known := cfg.Known
 	if cfg.Pin != nil {
 		known = slices.Concat(Known{*cfg.Pin}, known)
@@ -168,6 +173,7 @@ func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target pe
 	if err := CallLimit(ctx, h, target.ID, ProtocolJoin, JoinResponseBytesMax, &request, &response); err != nil {
 		return nil, err
 	}
+	// A peer withholds the document from a caller that has no role and is not introduced.
 	if len(response.Document) == 0 {
 		return nil, fmt.Errorf("%v: %w", target.ID, ErrUnknownCaller)
 	}
@@ -201,13 +207,13 @@ func joinThroughPeer(ctx context.Context, h host.Host, cfg JoinConfig, target pe
 	}, nil
 }
 
-// VoterSource encodes the history of a region's voters from a position on, or its head for -1. addresses returns those
-// that the node knows of a peer. A caller needs no role, because an invitee must check the voters before it joins. It
-// only has to be introduced: see [Known].
+// VoterSource returns the encoded voter history of this node's region, starting at position from, or its head if from
+// is -1. addresses returns the known addresses of a peer. A remote caller needs no role, because an invitee must verify
+// the voters before it joins. It only has to be introduced; see [Known].
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 
-// FetchVoters decodes the result of a peer's [VoterSource] into response. It leaves response unchanged if the peer
-// recognizes neither this host's key nor any of known.
+// FetchVoters calls a peer's [VoterSource], and decodes the result into response. It leaves response unchanged if the
+// peer recognizes neither this host's key nor any of known.
 func FetchVoters(ctx context.Context, h host.Host, p peer.ID, known Known, from int64, response any) error {
 	var joined joinResponse
 	request := &joinRequest{VotersFrom: &from, NoDocument: true, Known: known.tags(h.ID())}

@@ -33,8 +33,8 @@ func OwnAddresses(h host.Host) []string {
 	return addrStrings(own)
 }
 
-// announcedAddresses returns the addresses that libp2p sends to others. Peers dial all of them, a few at a time, so
-// useless ones cost time. The network is nil while the host starts.
+// announcedAddresses limits the addresses that libp2p advertises to the [AddressesMax] most useful ones. Peers dial all
+// of them, a few at a time, so useless ones delay a connection. n is nil while the host starts.
 func announcedAddresses(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	if len(addrs) <= AddressesMax {
 		return addrs
@@ -42,6 +42,8 @@ func announcedAddresses(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr 
 	return sortByUsefulness(slices.Clone(addrs), n)[:AddressesMax]
 }
 
+// sortByUsefulness sorts this node's own addresses in place, with those first that other machines can most likely dial:
+// the ones in use by n's connections, then public ones, then the rest by interface. n may be nil.
 func sortByUsefulness(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	if len(addrs) < 2 {
 		return addrs
@@ -53,16 +55,17 @@ func sortByUsefulness(addrs []ma.Multiaddr, n network.Network) []ma.Multiaddr {
 	return sortInUseFirst(addrs, n.Conns(), sourceIPFor)
 }
 
-// routeLookupsMax limits the routes that sortInUseFirst looks up. A node may have hundreds of connections.
+// routeLookupsMax limits the route lookups of sortInUseFirst. A node may have hundreds of connections.
 const routeLookupsMax = 16
 
-// sortInUseFirst moves the addresses to the front through which this machine is connected to others. route is
-// [sourceIPFor].
+// sortInUseFirst moves to the front the addresses whose IP is the local end of a connection to another machine. It
+// reorders both addrs and conns. route is [sourceIPFor], except in tests.
 func sortInUseFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
 	// Connections that this node dialed come first, so that unauthorized peers cannot use up the lookups.
 	slices.SortStableFunc(conns, func(a, b network.Conn) int {
 		return int(b.Stat().Direction) - int(a.Stat().Direction)
 	})
+
 	inUse := map[string]bool{}
 	routes := 0
 	for _, c := range conns {
@@ -71,7 +74,9 @@ func sortInUseFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.I
 		if err1 != nil || err2 != nil || remote.IsLoopback() || remote.Equal(local) {
 			continue
 		}
-		if local.IsUnspecified() && routes < routeLookupsMax { // QUIC has one socket for all interfaces
+
+		// QUIC uses one socket for all interfaces, so only the route reveals the local address.
+		if local.IsUnspecified() && routes < routeLookupsMax {
 			local = route(remote)
 			routes++
 		}
@@ -89,7 +94,7 @@ func sortInUseFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.I
 	return addrs
 }
 
-// sourceIPFor returns the address from which this machine reaches another one, or nil.
+// sourceIPFor returns the local IP address that the system would use to reach ip, or nil if there is no route.
 func sourceIPFor(ip net.IP) net.IP {
 	c, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: ip, Port: 9}) // sends nothing; it only selects a route
 	if err != nil {
@@ -102,7 +107,8 @@ func sourceIPFor(ip net.IP) net.IP {
 	return nil
 }
 
-// sortByInterface puts public addresses first, then those of the interfaces in the given order, then loopback.
+// sortByInterface sorts addresses in place: public addresses and DNS names, then the IP addresses in interfaces in that
+// order, then any others, then loopback.
 func sortByInterface(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 	rank := func(a ma.Multiaddr) int {
 		ip, err := manet.ToIP(a)
@@ -124,7 +130,7 @@ func sortByInterface(addrs []ma.Multiaddr, interfaces []net.IP) []ma.Multiaddr {
 }
 
 // interfaceIPs returns the machine's IP addresses: first those of the default routes, then the others by interface. It
-// leaves out bridges.
+// omits the bridges of containers and virtual machines.
 func interfaceIPs() (ips []net.IP) {
 	for _, destination := range []string{"192.0.2.1", "2001:db8::1"} { // reserved for documentation
 		if ip := sourceIPFor(net.ParseIP(destination)); ip != nil {
@@ -157,8 +163,9 @@ func isVirtualBridge(name string) bool {
 	})
 }
 
-// sortObservedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then
-// those with the IP address that its connections come from, then the rest.
+// sortObservedFirst ranks the addresses of a connected peer by how likely they are to work. It returns the addresses
+// that this node has dialed, then those in sent whose IP address matches one of the peer's connections, then the rest
+// of sent, which is the list that the peer has advertised.
 func sortObservedFirst(h host.Host, p peer.ID, sent []string) []string {
 	var dialed, hostPrefixes []string
 	for _, c := range h.Network().ConnsToPeer(p) {
@@ -190,11 +197,13 @@ func sortObservedFirst(h host.Host, p peer.ID, sent []string) []string {
 	return slices.Concat(dialed, observed, rest)
 }
 
-// AddressOf names the process at the other end of a connection for people. listens has the addresses that the process
-// has sent.
+// AddressOf returns an address that identifies the process at the other end of a connection, for display.
+// listenAddresses are those that the process has advertised.
 func AddressOf(c network.Conn, listenAddresses []string) string {
 	remote := c.RemoteMultiaddr()
-	if c.Stat().Direction == network.DirInbound { // its port may be a random one
+
+	// An inbound connection may come from an ephemeral port, so prefer a listen address on the same host.
+	if c.Stat().Direction == network.DirInbound {
 		for _, a := range parseDialable(listenAddresses) {
 			if a[:1].Equal(remote[:1]) {
 				return a.String()

@@ -23,30 +23,30 @@ import (
 const (
 	dialsMax        = 8 // concurrent dials
 	exchangesMax    = 8 // concurrent handshakes, exchanges and pings
-	pingFailuresMax = 2 // in a row, before the connection is closed
+	pingFailuresMax = 2 // consecutive timeouts before the connection is closed
 	protectTag      = "bizra/region"
 	reasonBytesMax  = 256
 
-	// wakeDelay passes between an event and the work that it makes due. When many nodes join at once, many events
-	// arrive together.
+	// wakeDelay is the delay between an event and the work that it triggers. It coalesces the bursts of events that
+	// occur when many nodes join at once.
 	wakeDelay = 50 * time.Millisecond
 	// exchangeDoublingsMax limits how often the exchange interval doubles while exchanges bring nothing new.
 	exchangeDoublingsMax = 3
-	// missingConnSpeedup is how much more often a node exchanges peers while connections are missing. The peers that it
-	// asked before may have learned the addresses since.
+	// missingConnSpeedup is how much more often a node exchanges addresses while it is missing connections. Its peers
+	// may have learned the missing addresses since the last exchange.
 	missingConnSpeedup = 6
 )
 
 // PeerManagerConfig configures a [PeerManager].
 type PeerManagerConfig struct {
-	// Alone says that this node never has peers, so the manager looks for none.
+	// Alone means that this node never has peers, so the manager does not dial or exchange addresses.
 	Alone bool
 
 	BookPath  string   // file of the address book; "" keeps it in memory
-	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a read replica leaves spare voters
-	// AccessRequests answers peers that ask about their own access. It may be nil.
+	Bootstrap []string // addresses with /p2p/ID to stay connected to (--join), except a replica's spare voters
+	// AccessRequests handles a peer's request about its own access. It may be nil.
 	AccessRequests func(context.Context, AccessRequester) (AccessResponse, error)
-	// Voters tells clients who votes. It may be nil.
+	// Voters serves this region's voter history. It may be nil.
 	Voters VoterSource
 	// Documents returns the digests of the federation documents in this node's ledger; see [Known]. It may be nil.
 	Documents func() Known
@@ -61,12 +61,13 @@ type PeerManagerConfig struct {
 	timing *timing // set by tests
 }
 
+// timing holds the intervals and timeouts of a [PeerManager]. Only tests change the defaults.
 type timing struct {
-	tick             time.Duration // least delay before looking for due work again, unless something happens
+	tick             time.Duration // minimum time between two runs of connTask, unless an event wakes it
 	exchangeInterval time.Duration // between two peer exchanges, each with one random connected peer
 	pingInterval     time.Duration
 	pingTimeout      time.Duration
-	saveInterval     time.Duration // least time between two writes of the address book
+	saveInterval     time.Duration // minimum time between two writes of the address book
 	redialMin        time.Duration // after the first failed dial; doubled each time
 	redialMax        time.Duration
 	dialTimeout      time.Duration
@@ -85,7 +86,7 @@ func defaultTiming() *timing {
 	}
 }
 
-// redialBackoff returns the wait after this many failures in a row.
+// redialBackoff returns the delay after this many consecutive failures, with jitter.
 func (t *timing) redialBackoff(failures int) time.Duration {
 	return periodic.Vary(periodic.Backoff(t.redialMin, t.redialMax, failures))
 }
@@ -109,14 +110,14 @@ type PeerManager struct {
 	ctx                 context.Context
 	cancel              context.CancelFunc
 	wg                  sync.WaitGroup // every dial, exchange and ping
-	connTask            periodic.Task  // startDueOperations
-	exchangeTask        periodic.Task
-	dialSlots           chan struct{} // semaphore
-	exchangeSlots       chan struct{} // semaphore
-	disconnectedRetired sync.Map      // the peers that DisconnectRetired has disconnected
-	targetsStale        atomic.Bool   // new addresses arrived since targets was computed
-	learnedAddresses    atomic.Bool   // new addresses arrived since the last exchange was scheduled
-	isSearching         atomic.Bool   // startVoterSearch is at work
+	connTask            periodic.Task  // runs startDueOperations
+	exchangeTask        periodic.Task  // starts the periodic exchanges
+	dialSlots           chan struct{}  // semaphore for dials and disconnects
+	exchangeSlots       chan struct{}  // semaphore for handshakes, exchanges and pings
+	disconnectedRetired sync.Map       // the peers that DisconnectRetired has disconnected
+	targetsStale        atomic.Bool    // new addresses arrived since targets was computed
+	learnedAddresses    atomic.Bool    // new addresses arrived since the last exchange was scheduled
+	isSearching         atomic.Bool    // a search of startVoterSearch is running
 
 	grantsVersion atomic.Int64 // at the last call of RecheckReadReplicas
 
@@ -127,7 +128,7 @@ type PeerManager struct {
 	peers     map[peer.ID]*peerState // wanted peers, and candidates whose failed dials must be remembered
 }
 
-// peerState is guarded by PeerManager.mu.
+// peerState is the state of the connection to one peer. It is guarded by PeerManager.mu.
 type peerState struct {
 	busy      bool // a dial, handshake, exchange or ping is running
 	protected bool // wanted, so libp2p must not close its connection to make room
@@ -135,7 +136,7 @@ type peerState struct {
 
 	surplusSince time.Time // zero while the connection is needed; see closeSurplusConns
 
-	dialFailures          int // in a row
+	dialFailures          int // consecutive
 	nextDial              time.Time
 	dialError             string // why the peer is not connected
 	dialErrorHasAddresses bool
@@ -206,8 +207,9 @@ func (pm *PeerManager) setBootstrap(addresses []string) error {
 	return err
 }
 
-// Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record
-// names: by the document, by Raft's configuration, or by a ledger.
+// Learn stores the addresses in records, which the node from has sent. The records are only hints, so it stores one
+// only if the document, the Raft configuration or a ledger confirms that the peer is a node of the region that the
+// record names.
 func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
@@ -215,11 +217,13 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 			continue
 		}
 		if r.Role == ReadReplica.String() && r.Region == pm.access.Region() {
+			// Skip the ledger lookup for a read replica that this node would not keep anyway.
 			if pm.wouldPruneReplica(id) {
 				continue
 			}
 
-			// If the ledger does not show the peer, Place would only ask it again.
+			// If the ledger does not list the peer, Place would only repeat the lookup. But a node in the document
+			// needs no grant, whatever role the record gives it.
 			if err := pm.access.cacheReplica(id); err != nil && !pm.access.isKnownNode(id) {
 				continue
 			}
@@ -252,10 +256,11 @@ func (pm *PeerManager) Close() error {
 	return errors.Join(err, saveErr)
 }
 
-// wake makes startDueOperations run soon.
+// wake schedules a run of startDueOperations within wakeDelay.
 func (pm *PeerManager) wake() { pm.connTask.RunWithin(wakeDelay) }
 
-// onNewAddress makes the peer due for a dial now.
+// onNewAddress clears the dial backoff of a peer for which a new address is known, so that it is dialed soon if it is
+// wanted.
 func (pm *PeerManager) onNewAddress(p peer.ID) {
 	pm.targetsStale.Store(true)
 	pm.learnedAddresses.Store(true)
@@ -268,9 +273,7 @@ func (pm *PeerManager) onNewAddress(p peer.ID) {
 	pm.wake()
 }
 
-// onDisconnect schedules the next dial. After a handshake that is now, because most lost connections are restarts or
-// address changes. Without one it counts as a failed dial: a peer that closes each new connection must not be dialed in
-// a loop.
+// onDisconnect resets a peer's state after its last connection has closed, and schedules the next dial.
 func (pm *PeerManager) onDisconnect(p peer.ID) {
 	if pm.network.isConnected(p) {
 		return
@@ -285,6 +288,10 @@ func (pm *PeerManager) onDisconnect(p peer.ID) {
 			lastPing:     s.lastPing,
 			dialError:    "connection lost",
 		}
+
+		// A connection that ends before its handshake counts as a failed dial. Otherwise a peer that closes each new
+		// connection would be dialed in a loop. After a handshake, redial immediately, because most lost connections
+		// are due to restarts or address changes.
 		if !s.hasHandshake() {
 			next.dialFailures++
 			next.nextDial = time.Now().Add(pm.timing.redialBackoff(next.dialFailures))
@@ -298,7 +305,9 @@ func (pm *PeerManager) onDisconnect(p peer.ID) {
 	pm.wake()
 }
 
-// startTasks starts the periodic work.
+// startTasks starts the two periodic tasks. connTask maintains the connections and saves the address book. exchangeTask
+// exchanges addresses with a random peer: less often while that yields nothing new, and more often while connections
+// are missing.
 func (pm *PeerManager) startTasks() {
 	if pm.cfg.Alone {
 		return
@@ -317,7 +326,7 @@ func (pm *PeerManager) startTasks() {
 
 	checkInterval := pm.timing.exchangeInterval / missingConnSpeedup
 
-	// The times are random, so that nodes that start together do not stay in step.
+	// Add jitter, so that nodes that start together do not stay synchronized.
 	nextExchange := time.Now().Add(periodic.Vary(pm.timing.exchangeInterval))
 	unproductive := 0 // exchanges in a row without new addresses
 	pm.exchangeTask.Start(periodic.Jitter(checkInterval), func() time.Duration {
@@ -340,6 +349,8 @@ func (pm *PeerManager) startTasks() {
 	})
 }
 
+// saveAddressBook saves the address book if it has changed, and logs a failure. It reports whether it attempted a
+// write.
 func (pm *PeerManager) saveAddressBook() (wrote bool) {
 	wrote, err := pm.book.Save()
 	if err != nil {
@@ -348,7 +359,9 @@ func (pm *PeerManager) saveAddressBook() (wrote bool) {
 	return wrote
 }
 
-// startDueOperations starts the dials, handshakes and pings that are due, and returns the time until more may be due.
+// startDueOperations reconciles the connections with the wanted peers. It starts the dials, handshakes and pings that
+// are due, at most one per peer, and drops the state of peers that are no longer needed. It returns the delay until its
+// next run.
 func (pm *PeerManager) startDueOperations() time.Duration {
 	now := time.Now()
 	pm.mu.Lock()
@@ -373,12 +386,13 @@ func (pm *PeerManager) startDueOperations() time.Duration {
 		switch {
 		case !isWanted && !state.busy && !pm.targets.isCandidate(id):
 			delete(pm.peers, id)
-			// Another node is now the neighbor of this read replica and holds the connection.
+			// This read replica was this node's neighbor in the ring, and is now another node's. Close the connection,
+			// unless the replica opened it.
 			if state.dialed && pm.access.Role(id) == ReadReplica && pm.network.isConnected(id) {
 				pm.wg.Go(func() { pm.network.disconnect(id) })
 			}
-		case !isWanted: // a candidate: keep its dial failures
-		case state.busy:
+		case !isWanted: // a candidate: keep its dial backoff
+		case state.busy: // wait for the running operation
 		case !pm.network.isConnected(id):
 			nextDue = earlier(nextDue, state.nextDial)
 			if !now.Before(state.nextDial) {
@@ -407,8 +421,9 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// startOperation runs work in a goroutine, if the semaphore has room, and reports whether it does. Work returns a
-// function that stores its result. The caller holds mu.
+// startOperation runs work for a peer in a new goroutine, and marks the peer as busy until it finishes. It does nothing
+// and returns false if the semaphore is full. work runs without the lock, and returns a function that stores its result
+// with mu held. The caller must hold mu.
 func (pm *PeerManager) startOperation(
 	id peer.ID, s *peerState, semaphore chan struct{}, work func(peer.ID) func(*peerState),
 ) (started bool) {
@@ -422,11 +437,12 @@ func (pm *PeerManager) startOperation(
 	pm.wg.Go(func() {
 		storeResult := work(id)
 		<-semaphore
+
 		pm.mu.Lock()
 		s.busy = false
 		hadHandshake := s.hasHandshake()
 		storeResult(s)
-		settled := hadHandshake && s.hasHandshake() // then no new work is due
+		settled := hadHandshake && s.hasHandshake() // for example after a ping; no new work is due
 		pm.mu.Unlock()
 		if !settled {
 			pm.wake()
@@ -445,20 +461,23 @@ func (pm *PeerManager) knownAddresses(p peer.ID) []ma.Multiaddr {
 	return addrs
 }
 
-// dial connects to a peer, and returns the function that stores the result. See [PeerManager.startOperation].
+// dial connects to a peer. It returns the function that records the result and the next dial time; see
+// [PeerManager.startOperation].
 func (pm *PeerManager) dial(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.dialTimeout)
 	defer cancel()
 
 	err := pm.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: pm.knownAddresses(p)})
 	if err != nil {
+		// The voters may all have been replaced by nodes with other keys.
 		pm.startVoterSearch()
 	}
 
 	return func(s *peerState) {
 		if err == nil {
 			s.dialed = true
-			// The peer may close the connection before the handshake, and the notification may come late.
+			// Back off until the handshake succeeds: the peer may close the connection before that, and the
+			// notification of the disconnect may arrive late.
 			s.nextDial = time.Now().Add(pm.timing.redialBackoff(s.dialFailures + 1))
 			s.dialError = ""
 			s.dialErrorHasAddresses = false
@@ -472,7 +491,8 @@ func (pm *PeerManager) dial(p peer.ID) func(*peerState) {
 	}
 }
 
-// handshake runs the first exchange on a connection, and returns the function that stores the result.
+// handshake runs the first address exchange on a connection. It returns the function that records the result: success
+// clears the peer's backoff, and failure schedules a retry. See [PeerManager.startOperation].
 func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
 	err := pm.exchangePeers(p)
 	return func(s *peerState) {
@@ -493,7 +513,8 @@ func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
 	}
 }
 
-// exchangePeers sends this node's addresses to a peer and stores the addresses that the peer knows.
+// exchangePeers sends this node's addresses and history summary to a peer, and stores the addresses in the response. It
+// returns an error if the call fails, or if the peer rejects this node.
 func (pm *PeerManager) exchangePeers(id peer.ID) error {
 	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.dialTimeout)
 	defer cancel()
@@ -515,7 +536,8 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 		pm.cfg.Histories.Shown(id, response.Region, response.History)
 	}
 
-	var peerAddresses []string // the peer's own addresses
+	// Separate the peer's own record, which ranks higher in the address book than what it reports about others.
+	var peerAddresses []string
 	others := response.Peers[:0]
 	for _, r := range response.Peers {
 		if string(r.ID) == string(id) {
@@ -533,8 +555,8 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 		pm.setRefusal(refusal)
 	}
 
-	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
-	// needs a moment to verify it.
+	// Don't warn in two expected cases: a read replica that is still catching up knows no other read replica, and a
+	// peer that has just received a history summary needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
 		reason := cmp.Or(refusal, errors.New("peer is in another federation or has a different federation document"))
 		pm.cfg.Logger.Warn("a peer does not recognize this node", "peer", id, "reason", reason)
@@ -543,14 +565,15 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 		return fmt.Errorf("peer rejected this node: %w", refusal)
 	}
 
-	_ = pm.access.cacheReplica(id) // a voter needs no grant
+	_ = pm.access.cacheReplica(id) // fails for a voter, which needs no grant
 	if pm.access.Role(id) >= Foreign && pm.book.Confirm(id, pm.network.sortObservedFirst(id, peerAddresses)) {
 		pm.wake()
 	}
 	return nil
 }
 
-// exchangeWithRandomPeer starts an exchange with a random idle peer, and reports whether there was one.
+// exchangeWithRandomPeer starts an address exchange with a random peer that is connected and idle. It reports whether
+// it has started one.
 func (pm *PeerManager) exchangeWithRandomPeer() (started bool) {
 	pm.mu.Lock()
 	defer pm.mu.Unlock()
@@ -576,7 +599,8 @@ func (pm *PeerManager) exchangeWithRandomPeer() (started bool) {
 	})
 }
 
-// ping pings a peer, and returns the function that stores the result. See [PeerManager.startOperation].
+// ping pings a peer. It returns the function that records the result, and that closes the connection after
+// pingFailuresMax consecutive timeouts. See [PeerManager.startOperation].
 func (pm *PeerManager) ping(p peer.ID) func(*peerState) {
 	ctx, cancel := context.WithTimeout(pm.ctx, pm.timing.pingTimeout)
 	defer cancel()

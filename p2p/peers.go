@@ -8,7 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// PeerStatus is what this node knows about its connection to another one.
+// PeerStatus describes this node's connection to a peer.
 type PeerStatus struct {
 	ID            string
 	Region        string // "" for unauthorized peers
@@ -23,8 +23,8 @@ type PeerStatus struct {
 
 const peersShownMax = 4096
 
-// Peers returns the nodes of this region, on a voter also the voters of other regions, and all connected peers, sorted
-// by ID. It returns at most peersShownMax.
+// Peers returns the status of this region's nodes, the bootstrap peers and all connected peers, sorted by ID. On a
+// voter, it includes the voters of other regions. It returns at most peersShownMax.
 func (pm *PeerManager) Peers() (list []PeerStatus) {
 	ids := slices.Concat(slices.Collect(maps.Keys(pm.bootstrap)), pm.access.OwnRegion(), pm.host.Network().Peers())
 	if pm.access.Role(pm.host.ID()) == Voter {
@@ -43,7 +43,7 @@ func (pm *PeerManager) Peers() (list []PeerStatus) {
 	return list
 }
 
-// Connecting reports whether the first attempt to reach a wanted peer has neither succeeded nor failed yet.
+// Connecting reports whether the first attempt to reach any wanted peer is still pending.
 func (pm *PeerManager) Connecting() bool {
 	pm.mu.Lock()
 	defer pm.mu.Unlock()
@@ -59,11 +59,11 @@ func (pm *PeerManager) Connecting() bool {
 // startupTime is how long a voter may need after its handshake until it can serve requests.
 const startupTime = 10 * time.Second
 
-// Region returns the nodes of this region that this node can send requests to: connected voters, then other voters,
-// then connected read replicas. Each group is in an order that differs between nodes.
+// Region returns the nodes of this region that this node can send requests to: connected voters, then disconnected
+// voters, then connected read replicas. Each group is in an order that differs between nodes, to spread the load.
 //
-// It leaves out connected nodes before their first handshake, because they may not have started to serve yet. It
-// leaves out voters without a connection while no handshake is done, and while a connected voter may still be starting.
+// It omits nodes whose first dial or handshake is pending, because they may not be serving yet. It also omits the
+// disconnected voters while this node waits for its first handshake, and while a connected voter may still be starting.
 func (pm *PeerManager) Region() []peer.ID {
 	self := pm.network.self()
 	pm.mu.Lock()
@@ -116,12 +116,12 @@ func (pm *PeerManager) Region() []peer.ID {
 	)
 }
 
-// sourceReplicasMax limits the read replicas among the sources. The many read replicas of a voter lack what the voter
-// lacks, so they must not take the turns of the other voters.
+// sourceReplicasMax limits the read replicas in [PeerManager.Sources]. A voter's many read replicas lack whatever that
+// voter lacks, so they must not crowd out the other voters.
 const sourceReplicasMax = 2
 
-// Sources returns the connected nodes of this region to ask for what gossip has lost: voters first, then a few read
-// replicas.
+// Sources returns the connected nodes of this region from which to fetch what gossip has lost: the voters, followed by
+// a few read replicas.
 func (pm *PeerManager) Sources() []peer.ID {
 	var voters, replicas []peer.ID
 	for _, id := range pm.Region() {

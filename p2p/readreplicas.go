@@ -8,17 +8,17 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// The ledger says who is a read replica. A node remembers the result for the read replicas that it deals with,
-// because it checks a role for every stream and every message. These are also the read replicas that it dials and tells
-// others of.
+// The ledger determines who is a read replica. A node checks a role for every stream and every message, so it caches
+// the lookups for the read replicas that it deals with. The cached read replicas are also the ones that it dials and
+// reports to other nodes.
 
-// AdmissionsMax is the most read replicas that a node remembers. For further ones, it asks its ledger each time.
+// AdmissionsMax is the most read replicas that a node caches. It looks up any others in its ledger each time.
 const AdmissionsMax = 4096
 
-// refreshReplica asks the ledger about a peer, and remembers or forgets it. It returns the error of
-// [AccessConfig.ReadReplica].
+// refreshReplica looks up a peer in the ledger, and updates the replica cache: it adds a valid read replica if there is
+// room, and evicts any other peer. It returns the error of [AccessConfig.ReadReplica].
 func (a *Access) refreshReplica(p peer.ID) error {
-	// Without this lock, a result from before a revocation could be stored after the recheck.
+	// Without this lock, a result from before a revocation could be cached after RecheckReadReplicas has run.
 	a.replicaLookupMu.Lock()
 	defer a.replicaLookupMu.Unlock()
 
@@ -32,6 +32,7 @@ func (a *Access) refreshReplica(p peer.ID) error {
 	defer a.mu.Unlock()
 
 	if _, isCached := a.replicaCache[p]; !isCached {
+		// The peer keeps its role without being cached.
 		if len(a.replicaCache) >= AdmissionsMax {
 			return nil
 		}
@@ -41,7 +42,8 @@ func (a *Access) refreshReplica(p peer.ID) error {
 	return nil
 }
 
-// cacheReplica is admit for a peer that may be remembered already.
+// cacheReplica is like [Access.refreshReplica], but skips the ledger lookup if the peer is already cached. It returns
+// nil if the peer is a read replica according to the ledger.
 func (a *Access) cacheReplica(p peer.ID) error {
 	if a.isCachedReplica(p) {
 		return nil
@@ -49,7 +51,7 @@ func (a *Access) cacheReplica(p peer.ID) error {
 	return a.refreshReplica(p)
 }
 
-// evictReplica forgets a read replica, which keeps its role.
+// evictReplica removes a read replica from the cache. That does not change its role.
 func (a *Access) evictReplica(p peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -60,7 +62,7 @@ func (a *Access) evictReplica(p peer.ID) {
 	}
 }
 
-// isCachedReplica reports whether the peer is a remembered read replica whose time is not over.
+// isCachedReplica reports whether the peer is a cached read replica whose access has not expired.
 func (a *Access) isCachedReplica(p peer.ID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -76,11 +78,13 @@ func (a *Access) isKnownNode(p peer.ID) bool {
 	return isListed || a.isCachedReplica(p) || len(a.claimingRegions(p)) > 0
 }
 
+// hasExpired reports whether expiry has passed. The zero time never does.
 func hasExpired(expiry time.Time) bool { return !expiry.IsZero() && !time.Now().Before(expiry) }
 
-// replicasToRecheck returns the remembered read replicas whose time is over, or all of them if the ledger's grants have
-// changed.
+// replicasToRecheck returns the cached read replicas that need another ledger lookup: the expired ones, or all of them
+// if the ledger's grants have changed.
 func (a *Access) replicasToRecheck(grantsChanged bool) (ids []peer.ID) {
+	// Wait for a running lookup, which may be about to cache a result from before the change.
 	a.replicaLookupMu.Lock()
 	defer a.replicaLookupMu.Unlock()
 	a.mu.Lock()
@@ -94,14 +98,14 @@ func (a *Access) replicasToRecheck(grantsChanged bool) (ids []peer.ID) {
 	return ids
 }
 
-// RecheckReadReplicas asks the ledger about read replicas again, and disconnects those whose access has ended. That
+// RecheckReadReplicas looks up read replicas in the ledger again, and disconnects those whose access has ended. That
 // ends their streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it
-// soon after each change, and from time to time.
+// soon after each change, and periodically.
 func (pm *PeerManager) RecheckReadReplicas(version int64) {
 	changed := pm.grantsVersion.Swap(version) != version
 	ids := pm.access.replicasToRecheck(changed)
 	if changed {
-		// The address book is older than the ledger of a node that starts or catches up.
+		// While a node starts or catches up, its address book can list read replicas that its ledger shows only now.
 		ids = slices.Concat(ids, pm.book.Peers(), []peer.ID{pm.network.self()})
 		slices.Sort(ids)
 	}
@@ -112,16 +116,15 @@ func (pm *PeerManager) RecheckReadReplicas(version int64) {
 		case err == nil && !wasCached:
 			pm.onNewAddress(id)
 		case err == nil || errors.Is(err, ErrUnauthorized): // the ledger may still be behind
-		case pm.access.Role(id) < Foreign && id != pm.network.self():
+		case pm.access.Role(id) < Foreign && id != pm.network.self(): // its access has ended, and it is not a voter
 			pm.book.Forget(id)
 			pm.network.disconnect(id)
 		}
 	}
 }
 
-// storePendingReplicas stores the addresses of read replicas that a voter has named, and that this node's ledger does
-// not show yet. They get no role until it does. Call it after [PeerManager.Learn], which has asked the ledger about
-// them.
+// storePendingReplicas stores the addresses of read replicas that a voter has reported, but that this node's ledger
+// does not list yet. They get no role until it does. Call it after [PeerManager.Learn], which has looked them up.
 func (pm *PeerManager) storePendingReplicas(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
@@ -131,7 +134,7 @@ func (pm *PeerManager) storePendingReplicas(records []PeerRecord) {
 	}
 }
 
-// Refusal returns why a voter has refused this node in their last exchange, or nil. It may be [ErrOperatorsOnly].
+// Refusal returns why a voter refused this node in the latest exchange with one, or nil. It may be [ErrOperatorsOnly].
 func (pm *PeerManager) Refusal() error {
 	pm.mu.Lock()
 	defer pm.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 )
 
-// Refusals of a key that once had access. Both match [ErrCallRefused]. They are one peer's word.
+// Errors for a key that once had access. Both match [ErrCallRefused]. They reflect a single peer's unverified claim.
 var (
 	ErrAccessRevoked = fmt.Errorf("%w: this key's access was revoked; %s",
 		ErrCallRefused, askForInvitation)
@@ -22,13 +22,14 @@ var ErrOperatorsOnly = errors.New("the region was recovered and is serving only 
 
 const askForInvitation = "ask an operator for a new invitation"
 
-// Reset codes for these errors, outside the range that libp2p reserves.
+// Stream reset codes for [ErrAccessRevoked] and [ErrAccessExpired], outside the range that libp2p reserves.
 const (
 	streamRevoked network.StreamErrorCode = 0xb201
 	streamExpired network.StreamErrorCode = 0xb202
 )
 
-// resetCode returns the code that tells a peer why [Access.Allow] has refused it.
+// resetCode returns the stream reset code that tells a peer why [Access.Allow] has refused it. [StreamError] decodes it
+// on the other side.
 func (a *Access) resetCode(p peer.ID, proto protocol.ID, refusal error) network.StreamErrorCode {
 	var endReason error
 	if a.cfg.Ended != nil && a.Role(p) <= Client {
@@ -39,7 +40,7 @@ func (a *Access) resetCode(p peer.ID, proto protocol.ID, refusal error) network.
 	case errors.Is(endReason, ErrAccessRevoked):
 		return streamRevoked
 	case a.mayBeUnknownClient(proto, refusal):
-		// This node may lack a registration or a renewal, so the peer should try again.
+		// This node may not have applied the client's registration or renewal yet. Report "busy", so that it retries.
 		return network.StreamRateLimited
 	case errors.Is(endReason, ErrAccessExpired):
 		return streamExpired

@@ -30,7 +30,7 @@ type Limits struct {
 	ConcurrentMax         int           // open streams, besides the reserved ones; 256
 	PerPeerMax            int           // open streams of one peer; 32
 	PerRegionMax          int           // open streams of one region; 0: unlimited
-	Timeout               time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
+	Timeout               time.Duration // each for reading, handling and responding; 10 s; not for ServeStream
 	PerPeerPerSecond      float64       // rate of new streams from one peer; 0: unlimited
 	PerPeerBurst          int           // burst for PerPeerPerSecond; 10
 	ClientFactor          int           // multiplies the limits of one peer for a client; 1
@@ -38,13 +38,13 @@ type Limits struct {
 	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
 	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
 
-	// ReadReplicaReserved is how many streams each read replica can open, however many others are open. It is for
-	// streams that every read replica keeps. The host's limit on connections bounds their total. Default: none.
+	// ReadReplicaReserved is how many streams each read replica can open in addition to ConcurrentMax. It is meant for
+	// streams that every read replica keeps open. The host's connection limit bounds their total. The default is 0.
 	ReadReplicaReserved int
 
-	// UnauthorizedRatePerKey gives each unauthorized peer a rate of UnauthorizedPerSecond, so that a flood cannot use
-	// up the rate of a peer that must get through. [UnauthorizedLimiter] bounds their number, and a new key costs its
-	// owner a handshake. It suits handlers that do little work for an unknown caller.
+	// UnauthorizedRatePerKey applies UnauthorizedPerSecond to each unauthorized peer separately, so that a flood cannot
+	// exhaust the rate of a peer that must get through. [UnauthorizedLimiter] bounds the number of such peers, and each
+	// new key costs its owner a handshake. It suits handlers that do little work for an unknown caller.
 	UnauthorizedRatePerKey bool
 
 	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, or of a client if it is introduced,
@@ -67,14 +67,14 @@ func (l Limits) withDefaults() Limits {
 }
 
 // ForeignStreamsReserved is how many streams of each protocol a voter of another region can open, however many others
-// are open. One follows a ledger, and one asks a question or replaces a broken stream. A region has at most
+// are open. One follows a ledger, and the other carries a request or replaces a broken stream. A region has at most
 // five voters, so the total is bounded too.
 const ForeignStreamsReserved = 2
 
 // Stats counts the streams opened to a [Server].
 type Stats struct {
 	Open      int    // now
-	Served    uint64 // answered; raw streams: ended by their handler
+	Served    uint64 // a response was sent; for raw streams, the handler returned nil
 	Refused   uint64 // not allowed, when opened or later
 	Busy      uint64 // above a limit
 	Malformed uint64 // too long, invalid, or incomplete
@@ -89,7 +89,7 @@ type Server struct {
 	access *Access
 	proto  protocol.ID
 	limits Limits
-	ctx    context.Context // ends with Close; parent of every handler's context
+	ctx    context.Context // canceled by Close; parent of every handler's context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // handlers
 
@@ -97,21 +97,21 @@ type Server struct {
 	stats            Stats // without Open
 	closed           bool
 	streams          map[network.Stream]context.CancelFunc
-	sharedStreams    int                       // open streams that are not reserved
-	reservedStreams  map[peer.ID]int           // open streams that are
-	streamsByPeer    map[peer.ID]int           // open streams
-	streamsByRegion  map[string]int            // open streams
-	streamsByAddr    map[string]int            // open streams of clients, by address
-	rates            map[rateKey]*rate.Limiter // recheck removes full ones
-	unauthorizedRate *rate.Limiter
-	displaceable     []network.Stream // of unauthorized peers that have not sent their whole request, oldest first
-	isCall           bool             // the server is from [Serve], which reads the requests
-	rechecks         periodic.Task    // idle while there is nothing to check: most nodes serve most protocols rarely
+	sharedStreams    int             // open streams that count toward ConcurrentMax
+	reservedStreams  map[peer.ID]int // open streams that don't
+	streamsByPeer    map[peer.ID]int
+	streamsByRegion  map[string]int
+	streamsByAddr    map[string]int            // only those of clients
+	rates            map[rateKey]*rate.Limiter // recheckAccess removes those whose bucket is full
+	unauthorizedRate *rate.Limiter             // shared by all unauthorized peers
+	displaceable     []network.Stream          // of unauthorized peers with an incomplete request; oldest first
+	isCall           bool                      // the server is from [Serve], which reads the requests
+	rechecks         periodic.Task             // idle without streams: most nodes serve most protocols rarely
 }
 
 // ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes
-// the stream, or resets it after an error. The handler's context ends when the server closes, or when the peer may no
-// longer use the protocol.
+// the stream, or resets it after an error. The handler's context is canceled when the server closes, or when the peer
+// may no longer use the protocol.
 func ServeStream(
 	h host.Host,
 	a *Access,
@@ -130,8 +130,8 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	return &Server{host: h, access: a, proto: proto, limits: lim, ctx: ctx, cancel: cancel}
 }
 
-// allocateTables makes the tables at the first stream, because most servers of a read replica never get one. The
-// caller holds mu.
+// allocateTables allocates the server's maps when the first stream arrives, because most servers on a read replica
+// never get one. The caller must hold mu.
 func (srv *Server) allocateTables() {
 	if srv.streams != nil {
 		return
@@ -157,7 +157,7 @@ func (srv *Server) Stats() Stats {
 	return st
 }
 
-// incrementStat adds one to a field of stats.
+// incrementStat increments a field of srv.stats. It acquires mu.
 func (srv *Server) incrementStat(field *uint64) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
@@ -186,7 +186,8 @@ func (srv *Server) Close() error {
 	return nil
 }
 
-// serveStream uses little stack, because a goroutine keeps its stack for as long as the stream is open.
+// serveStream runs handle for an inbound stream that passes the access check and the limits. It then closes the stream,
+// or resets it if handle fails or panics. Keep its stack frame small: the goroutine lives as long as the stream.
 func (srv *Server) serveStream(s network.Stream, handle func(context.Context, peer.ID, network.Stream) error) {
 	ctx, done, ok := srv.acceptStream(s)
 	if !ok {
@@ -204,7 +205,9 @@ func (srv *Server) serveStream(s network.Stream, handle func(context.Context, pe
 	_ = s.Close()
 }
 
-// acceptStream checks access and limits. If one fails, it resets the stream and returns ok = false.
+// acceptStream checks that the peer may use the protocol, and that the stream is within the limits. If so, it returns
+// the handler's context, and a function to call when the stream ends. Otherwise it resets the stream with a code that
+// tells the peer why, and returns ok = false.
 func (srv *Server) acceptStream(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
 	if err := srv.access.Allow(from, srv.proto); err != nil {
@@ -221,7 +224,7 @@ func (srv *Server) acceptStream(s network.Stream) (ctx context.Context, done fun
 	return ctx, done, ok
 }
 
-// recoverPanic must be deferred. After a panic in a handler it resets the stream, and the node keeps running.
+// recoverPanic logs a handler's panic and resets its stream, so that the node keeps running. It must be deferred.
 func (srv *Server) recoverPanic(s network.Stream) {
 	if p := recover(); p != nil {
 		srv.incrementStat(&srv.stats.Panics)
@@ -231,7 +234,7 @@ func (srv *Server) recoverPanic(s network.Stream) {
 	}
 }
 
-// streamOpener is the peer that has opened a stream, with all that the stream counts against.
+// streamOpener identifies the peer that has opened a stream, and the limits that the stream counts against.
 type streamOpener struct {
 	id         peer.ID
 	role       Role
@@ -240,12 +243,13 @@ type streamOpener struct {
 	isReserved bool   // see [Server.reservedStreamsFor]
 }
 
-// admitStream counts the stream and returns its context, or ok = false if a limit is reached.
+// admitStream charges a new stream from peer id to the concurrency and rate limits. It returns the handler's context
+// and a function that releases the stream, or ok = false if a limit is reached or the server is closed.
 func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(id)
 	from := streamOpener{id: id, role: place.Role}
 
-	// A flood of strangers must not stop a recovery that an operator has approved.
+	// Treat an approved recovery as a client, so that a flood of unauthorized peers cannot stop it.
 	if from.role == Unauthorized && srv.proto == ProtocolRecover && srv.access.cfg.Recovery(id) {
 		from.role = Client
 	}
@@ -253,12 +257,13 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 		from.address = netutil.RemoteName(remoteAddr(stream.Conn()))
 	}
 
-	// A read replica need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
+	// A read replica can open streams without the peer manager's handshake. Cache it anyway, because only cached
+	// replicas are rechecked and disconnected after a revocation.
 	if from.role == ReadReplica {
-		_ = srv.access.cacheReplica(id) // a Raft non-voter has no grant
+		_ = srv.access.cacheReplica(id) // fails for a Raft non-voter, which has no grant
 	}
 
-	// A reset may wait for the connection, so it follows the unlock.
+	// A reset can block on the connection, so defer it until mu is released.
 	var displaced network.Stream
 	defer func() {
 		if displaced != nil {
@@ -281,7 +286,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 		return nil, nil, false
 	}
 
-	// Anybody can fill the limit with streams that send nothing, so a new stream displaces the oldest of those.
+	// Anybody can fill the limit with streams that never send a request. So a new stream of an unauthorized peer
+	// displaces the oldest of those.
 	if isFull {
 		displaced = srv.displaceable[0]
 		srv.displaceable = slices.Delete(srv.displaceable, 0, 1)
@@ -305,7 +311,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	return ctx, done, true
 }
 
-// reservedStreamsFor returns how many streams of a peer do not count toward [Limits.ConcurrentMax].
+// reservedStreamsFor returns how many streams each peer of this role may open outside [Limits.ConcurrentMax].
 func (srv *Server) reservedStreamsFor(role Role) int {
 	switch role {
 	case Foreign:
@@ -317,7 +323,7 @@ func (srv *Server) reservedStreamsFor(role Role) int {
 	}
 }
 
-// limitFactor returns how many peers an opener counts as.
+// limitFactor returns the multiplier for the per-peer limits: [Limits.ClientFactor] for a client, and otherwise 1.
 func (srv *Server) limitFactor(from streamOpener) int {
 	if from.role == Client {
 		return srv.limits.ClientFactor
@@ -325,14 +331,15 @@ func (srv *Server) limitFactor(from streamOpener) int {
 	return 1
 }
 
-// hasRoom reports whether the limits of a peer, its address and its region allow one more stream. The caller holds mu.
+// hasRoom reports whether the limits per peer, per address and per region allow one more stream. The caller must hold
+// mu.
 func (srv *Server) hasRoom(from streamOpener) bool {
 	if srv.streamsByPeer[from.id] >= srv.limits.PerPeerMax*srv.limitFactor(from) {
 		return false
 	}
 
-	// A client may have many keys, so its address must leave room too. The share is large, because all workstations of
-	// an office may have one address.
+	// A client may have many keys, so limit its address too. The share is large, because all workstations of an office
+	// may be behind one NAT.
 	if from.address != "" && srv.streamsByAddr[from.address] >= max(1, srv.sharedCapacity(Client)*3/4) {
 		return false
 	}
@@ -340,14 +347,15 @@ func (srv *Server) hasRoom(from streamOpener) bool {
 	return srv.limits.PerRegionMax == 0 || srv.streamsByRegion[from.region] < srv.limits.PerRegionMax
 }
 
-// takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
+// takeToken takes a token for a new stream from the rate limiter that applies to the peer, and reports whether one was
+// available. The caller must hold mu.
 func (srv *Server) takeToken(from streamOpener) bool {
 	if from.role == Unauthorized && srv.limits.UnauthorizedRatePerKey {
 		return srv.rateLimiter(rateKey{from.id, 1},
 			srv.limits.UnauthorizedPerSecond, srv.limits.UnauthorizedBurst).Allow()
 	}
 
-	// Strangers can create any number of identities, so they share one rate limiter.
+	// Unauthorized peers can create any number of identities, so they share one rate limiter.
 	if from.role == Unauthorized && !srv.limits.HandlerLimitsUnauthorized {
 		return srv.unauthorizedRate.Allow()
 	}
@@ -355,7 +363,8 @@ func (srv *Server) takeToken(from streamOpener) bool {
 		return true
 	}
 
-	// A container releases its lease when its program ends, so it is an introduced stranger at each start.
+	// An introduced peer gets the rate of a client. A container releases its lease when its program exits, so it is
+	// unauthorized again at each start, and a script may start it many times a second.
 	factor := srv.limitFactor(from)
 	if from.role == Unauthorized && srv.access.introduced.Contains(from.id) {
 		factor = srv.limits.ClientFactor
@@ -373,14 +382,15 @@ func (srv *Server) releaseStream(from streamOpener, stream network.Stream) {
 	srv.wg.Done()
 }
 
-// markRequestRead ends the time in which a stream can be displaced.
+// markRequestRead records that the server is no longer waiting for the stream's request, so that a new stream cannot
+// displace it.
 func (srv *Server) markRequestRead(stream network.Stream) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	srv.displaceable = slices.DeleteFunc(srv.displaceable, func(s network.Stream) bool { return s == stream })
 }
 
-// addStreamCounts changes the numbers of open streams. The caller holds mu.
+// addStreamCounts adds delta to each count of open streams that applies to the opener. The caller must hold mu.
 func (srv *Server) addStreamCounts(from streamOpener, delta int) {
 	if from.isReserved {
 		addCount(srv.reservedStreams, from.id, delta)
@@ -395,7 +405,7 @@ func (srv *Server) addStreamCounts(from streamOpener, delta int) {
 	}
 }
 
-// addCount changes a count, and removes it when it reaches zero.
+// addCount adds delta to counts[key], and deletes the key when its count reaches zero.
 func addCount[K comparable](counts map[K]int, key K, delta int) {
 	counts[key] += delta
 	if counts[key] <= 0 {
@@ -404,8 +414,8 @@ func addCount[K comparable](counts map[K]int, key K, delta int) {
 }
 
 // chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the
-// one with the fewest open streams. A region can therefore not use up another region's limit by claiming its voters.
-// The caller holds mu.
+// one with the fewest open streams. That way, a region that has exhausted its own limit cannot block another region's
+// voters by claiming them too. The caller must hold mu.
 func (srv *Server) chargedRegion(p Place) string {
 	region := p.Region()
 	for _, other := range p.Regions {
@@ -419,8 +429,9 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// sharedCapacity returns how many shared streams may be open when a peer of this role opens one. Peers can hold streams
-// without using them, so the last ones are reserved for the more important roles.
+// sharedCapacity returns the number of open shared streams at which a peer of this role is rejected. Peers can hold
+// streams without using them, so each higher role that may use the protocol has 1/reservedShare of
+// [Limits.ConcurrentMax] set aside.
 func (srv *Server) sharedCapacity(role Role) int {
 	higherRoles := 0
 	for _, r := range srv.access.rules {
@@ -439,8 +450,9 @@ type rateKey struct {
 	factor int // multiplies the rate and the burst
 }
 
-// rateLimiter returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheckAccess] removes it
-// within seconds after its last use. The caller holds mu.
+// rateLimiter returns a peer's rate limiter, and creates it if necessary. The map stays small, because each new key
+// costs a handshake, and [Server.recheckAccess] removes a limiter within seconds of its last use. The caller must hold
+// mu.
 func (srv *Server) rateLimiter(key rateKey, perSecond float64, burst int) *rate.Limiter {
 	if l, ok := srv.rates[key]; ok {
 		return l
@@ -451,16 +463,19 @@ func (srv *Server) rateLimiter(key rateKey, perSecond float64, burst int) *rate.
 	return l
 }
 
-// recheckAccess resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It
-// returns the time until the next call.
+// recheckAccess resets the open streams of peers that may no longer use the protocol, and removes unused rate limiters.
+// It returns the delay until its next run.
 func (srv *Server) recheckAccess() time.Duration {
 	srv.mu.Lock()
 	open := maps.Clone(srv.streams)
+
+	// A limiter with a full bucket is the same as a new one.
 	maps.DeleteFunc(srv.rates, func(_ rateKey, l *rate.Limiter) bool {
 		return l.Tokens() >= float64(l.Burst())
 	})
 	idle := len(open) == 0 && len(srv.rates) == 0
 	srv.mu.Unlock()
+
 	for s, cancel := range open {
 		from := s.Conn().RemotePeer()
 		if err := srv.access.Allow(from, srv.proto); err != nil {
@@ -478,8 +493,8 @@ func (srv *Server) recheckAccess() time.Duration {
 	return srv.limits.RecheckInterval
 }
 
-// Serve serves a protocol with one request and one response for each stream. If the handler returns a [*RemoteError],
-// the caller receives it. The details of other errors stay on this node.
+// Serve serves a protocol with one request and one response per stream. If the handler returns a [*RemoteError], the
+// caller receives it. The details of other errors stay on this node.
 func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim Limits,
 	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
 ) *Server {
@@ -492,8 +507,9 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 	return srv
 }
 
-// serveCall reads one request and writes the handler's response or fault. It returns an error only if the stream fails.
-// The request counts against libp2p's limit on memory until then.
+// serveCall reads one request, runs the handler, and writes its response or error. Each of these steps has its own
+// timeout. It returns an error only if the stream fails. The request counts against libp2p's memory limit until
+// serveCall returns.
 func serveCall[Request, Response any](ctx context.Context, srv *Server, from peer.ID, stream network.Stream,
 	handle func(context.Context, peer.ID, *Request) (*Response, error),
 ) error {
@@ -509,6 +525,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		return nil
 	}
 
+	// Extend the deadline as data arrives, so that a large request also succeeds on a slow link.
 	deadline := time.Now().Add(lim.Timeout)
 	_ = stream.SetReadDeadline(deadline)
 	body := progress.Reader(stream, func(earned time.Duration) {
@@ -539,6 +556,8 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	if err != nil {
 		srv.incrementStat(&srv.stats.Faults)
 		envelope = errorReply(err)
+
+		// The caller does not receive the details of such an error, so log them here.
 		if envelope.Code == CodeInternal {
 			srv.logger().Warn("request failed", "peer", from, "error", err)
 		}
@@ -553,11 +572,12 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	return nil
 }
 
-// recordStreamFailure counts a broken stream by its cause.
+// recordStreamFailure logs a failed read or write, counts it as timed out or malformed, and returns err. phase is
+// "request" or "response".
 func (srv *Server) recordStreamFailure(from peer.ID, phase string, err error) error {
 	var timeout interface{ Timeout() bool }
 	switch {
-	case srv.ctx.Err() != nil:
+	case srv.ctx.Err() != nil: // Close has reset the stream, which is not the peer's fault
 	case errors.As(err, &timeout) && timeout.Timeout():
 		srv.incrementStat(&srv.stats.TimedOut)
 	default:

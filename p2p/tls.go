@@ -20,10 +20,11 @@ import (
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 )
 
-// alwaysValidCertificate gives a host a certificate that every clock accepts. The key is the identity, so dates protect
-// nothing. libp2p's own certificate begins an hour before the start, which cuts off a host whose clock was ahead then.
+// alwaysValidCertificate returns an option for a TLS certificate that is valid by any clock. The key is the identity,
+// so validity dates protect nothing. libp2p's own certificate is valid from one hour before the host starts, so peers
+// would reject a host whose clock was ahead at that time.
 //
-// libp2p changes the template, so each transport needs its own.
+// libp2p modifies the template, so each transport needs its own.
 func alwaysValidCertificate() libp2ptls.IdentityOption {
 	return libp2ptls.WithCertTemplate(&x509.Certificate{
 		Subject:   pkix.Name{SerialNumber: rand.Text()},
@@ -33,7 +34,7 @@ func alwaysValidCertificate() libp2ptls.IdentityOption {
 }
 
 // tlsTransport is libp2p's TLS over TCP with [alwaysValidCertificate], for which libp2p's own transport has no option.
-// [libp2ptls.Identity] still makes and verifies the certificates.
+// [libp2ptls.Identity] still creates and verifies the certificates.
 type tlsTransport struct {
 	identity *libp2ptls.Identity
 	self     peer.ID
@@ -67,7 +68,8 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, plain net.Conn, want 
 	return t.handshake(ctx, tls.Client, plain, want)
 }
 
-// handshake secures a connection, or closes it. If want is empty, it accepts any peer that proves a key.
+// handshake runs the TLS handshake on plain, and authenticates the peer as want. If want is empty, it accepts any peer
+// that proves possession of a key. side is [tls.Client] or [tls.Server]. On failure, it closes plain.
 func (t *tlsTransport) handshake(
 	ctx context.Context, side func(net.Conn, *tls.Config) *tls.Conn, plain net.Conn, want peer.ID,
 ) (_ sec.SecureConn, err error) {
@@ -84,6 +86,7 @@ func (t *tlsTransport) handshake(
 		return nil, err
 	}
 
+	// libp2p's certificate check has sent the peer's key during the handshake, so don't wait for it.
 	select {
 	case conn.remoteKey = <-verified:
 	default:
@@ -95,6 +98,7 @@ func (t *tlsTransport) handshake(
 		return nil, err
 	}
 
+	// If ALPN has selected a stream multiplexer, libp2p can skip a round trip to negotiate one.
 	if chosen := conn.ConnectionState().NegotiatedProtocol; slices.Contains(t.muxers, chosen) {
 		conn.state = network.ConnectionState{StreamMultiplexer: protocol.ID(chosen), UsedEarlyMuxerNegotiation: true}
 	}

@@ -20,13 +20,14 @@ const (
 	unauthorizedAdmitTimeout = 30 * time.Second
 	unauthorizedSweepDelay   = 10 * time.Millisecond // after an unauthorized peer has connected; more may follow
 
-	// Strangers at one address leave room for the nodes and invitees there, under libp2p's limit of 64.
+	// unauthorizedPerSubnetMax is below the host's limit of 64, which leaves room for nodes and invitees in that
+	// subnet.
 	unauthorizedPerSubnetMax = 48
-	// protectedPerSubnetMax is how many connections of introduced peers at one address are closed last.
+	// protectedPerSubnetMax is how many connections of introduced peers in one subnet are closed last.
 	protectedPerSubnetMax = 32
 )
 
-// Rates of join requests from unauthorized peers. Introduced peers and the others each have their own.
+// Rate limits for join requests from unauthorized peers. They apply separately to introduced peers and to the others.
 const (
 	joinSubnetPerSecond = 16
 	joinSubnetBurst     = 64
@@ -34,8 +35,8 @@ const (
 	joinTotalBurst      = 2 * joinSubnetBurst
 )
 
-// UnauthorizedLimiter limits inbound connections from unauthorized peers: how many there are, and how long each may
-// last unless the unauthorized peer is admitted. It ignores connections that this node dialed.
+// UnauthorizedLimiter limits the number of inbound connections from unauthorized peers, and closes each one after a
+// timeout unless the peer has gained a role. It ignores connections that this node has dialed.
 //
 // Anybody can fill the limit, so a new connection displaces an old one instead of being refused. It then has time for
 // its first request, with which an invitee introduces itself.
@@ -72,6 +73,8 @@ func (l *UnauthorizedLimiter) Close() error {
 	return nil
 }
 
+// isUnauthorized reports whether c is an inbound connection from an unauthorized peer. Peers that an operator has
+// approved for a recovery are exempt.
 func (l *UnauthorizedLimiter) isUnauthorized(c network.Conn) bool {
 	isInbound := c.Stat().Direction == network.DirInbound
 	return isInbound && l.access.Role(c.RemotePeer()) == Unauthorized && !l.access.cfg.Recovery(c.RemotePeer())
@@ -84,8 +87,9 @@ func (l *UnauthorizedLimiter) unauthorizedConns() []network.Conn {
 	return conns
 }
 
-// closeExcessConns closes connections that are too old or too many, and returns the time until the next one may be too
-// old. A peer can also become an unauthorized peer after it connected, for example because its access has ended.
+// closeExcessConns closes the connections of unauthorized peers that have timed out or exceed the limits, and returns
+// the delay until the next timeout. It checks all connections, because a peer can also lose its role after it has
+// connected.
 func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 	next := l.timeout
 	var open []unauthorizedConn
@@ -98,6 +102,7 @@ func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 		}
 		next = min(next, remaining)
 
+		// Protect introduced peers, such as invitees, from being displaced by a flood.
 		conn := unauthorizedConn{Conn: c, subnet: subnetOf(c)}
 		if l.access.introduced.Contains(c.RemotePeer()) {
 			introducedPerSubnet[conn.subnet]++
@@ -116,11 +121,12 @@ func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 type unauthorizedConn struct {
 	network.Conn
 	subnet      netip.Prefix // zero for loopback, which has no limit of its own
-	isProtected bool
+	isProtected bool         // of an introduced peer, so it is closed last
 }
 
-// nextToClose returns the index of the connection that must make room, or -1 if there are not too many. That is the
-// oldest one of the address with the most connections, so a flood displaces itself. open has the oldest first.
+// nextToClose returns the index of the connection to close next, or -1 if the total and all subnets are within their
+// limits. It picks the oldest unprotected connection of the subnet with the most connections, so that a flood displaces
+// itself. open must be sorted oldest first.
 func nextToClose(open []unauthorizedConn, connsMax int) int {
 	perSubnet := map[netip.Prefix]int{}
 	for _, c := range open {
@@ -139,7 +145,8 @@ func nextToClose(open []unauthorizedConn, connsMax int) int {
 		}
 	}
 
-	// All are introduced. The older ones may be reading a long history, and must be able to finish.
+	// All connections are protected, so close the most recent. The older ones may be reading a long voter history, and
+	// must be able to finish.
 	if chosen < 0 && isFull {
 		return len(open) - 1
 	}
@@ -147,13 +154,14 @@ func nextToClose(open []unauthorizedConn, connsMax int) int {
 }
 
 // joinRateLimiter limits the join requests of unauthorized peers. They can create any number of identities, so it
-// counts by address and in total. The zero value is ready for use.
+// counts by subnet and in total. The zero value is ready for use.
 type joinRateLimiter struct {
 	mu                 sync.Mutex
 	introduced, others subnetRateLimiter
 }
 
-// allow counts a request from an address, and reports whether it is within the limits.
+// allow counts a request from a subnet, and reports whether it is within the limits. Introduced peers have separate
+// limits, so that a flood from others does not delay an invitee.
 func (r *joinRateLimiter) allow(subnet netip.Prefix, introduced bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,9 +174,10 @@ func (r *joinRateLimiter) allow(subnet netip.Prefix, introduced bool) bool {
 
 type subnetRateLimiter struct {
 	total    *rate.Limiter
-	bySubnet map[netip.Prefix]*rate.Limiter // only those that are not full, so total limits their number
+	bySubnet map[netip.Prefix]*rate.Limiter // only those whose bucket is not full, so total bounds their number
 }
 
+// allow reports whether both the subnet's limit and the total limit allow a request, and if so, charges it to both.
 func (r *subnetRateLimiter) allow(subnet netip.Prefix) bool {
 	if r.total == nil {
 		r.total = rate.NewLimiter(joinTotalPerSecond, joinTotalBurst)
@@ -185,12 +194,13 @@ func (r *subnetRateLimiter) allow(subnet netip.Prefix) bool {
 		return false
 	}
 
+	// A limiter with a full bucket is the same as a new one. Dropping those bounds the map.
 	maps.DeleteFunc(r.bySubnet, func(_ netip.Prefix, l *rate.Limiter) bool { return l.Tokens() >= joinSubnetBurst })
 	r.bySubnet[subnet] = subnetLimiter
 	return subnetLimiter.Allow()
 }
 
-// subnetOfPeer returns the site of a connection to a peer, or zero if there is none.
+// subnetOfPeer returns the subnet from which a peer is connected, or the zero prefix if it is not connected.
 func subnetOfPeer(h host.Host, id peer.ID) (subnet netip.Prefix) {
 	if conns := h.Network().ConnsToPeer(id); len(conns) > 0 {
 		subnet = subnetOf(conns[0])
