@@ -17,27 +17,27 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// cast contains one node of each kind that a node of region a can meet.
-type cast struct {
-	fed   *fsmtest.Federation
-	raft  RaftPeers
-	known bool
-	peers map[string]peer.ID
+// accessFixture has one peer of each kind that a node of region a can encounter.
+type accessFixture struct {
+	fed     *fsmtest.Federation
+	raft    RaftPeers
+	hasRaft bool
+	peers   map[string]peer.ID
 }
 
-func newCast(t *testing.T) *cast {
+func newAccessFixture(t *testing.T) *accessFixture {
 	fed := fsmtest.New(2, 3)
-	c := &cast{fed: fed, peers: map[string]peer.ID{
-		"listed voter":                   idOf(t, fed.Nodes["a"][0]),
-		"listed, removed from Raft":      idOf(t, fed.Nodes["a"][2]),
-		"voter that is not listed":       idOf(t, fsmtest.Key("replacement")),
-		"Raft non-voter, not listed":     idOf(t, fsmtest.Key("catching-up")),
-		"invited member":                 idOf(t, fsmtest.Key("member")),
-		"member, invitation expired":     idOf(t, fsmtest.Key("late")),
-		"listed voter of another region": idOf(t, fed.Nodes["b"][0]),
-		"voter by another's ledger":      idOf(t, fsmtest.Key("b-new")),
-		"registered agent":               idOf(t, fsmtest.Key("agent")),
-		"unknown key":                    idOf(t, fsmtest.Key("stranger")),
+	c := &accessFixture{fed: fed, peers: map[string]peer.ID{
+		"listed voter":                     idOf(t, fed.Nodes["a"][0]),
+		"listed, removed from Raft":        idOf(t, fed.Nodes["a"][2]),
+		"voter that is not listed":         idOf(t, fsmtest.Key("replacement")),
+		"Raft non-voter, not listed":       idOf(t, fsmtest.Key("catching-up")),
+		"invited read replica":             idOf(t, fsmtest.Key("replica")),
+		"read replica, invitation expired": idOf(t, fsmtest.Key("late")),
+		"listed voter of another region":   idOf(t, fed.Nodes["b"][0]),
+		"voter by another's ledger":        idOf(t, fsmtest.Key("b-new")),
+		"registered agent":                 idOf(t, fsmtest.Key("agent")),
+		"unknown key":                      idOf(t, fsmtest.Key("stranger")),
 	}}
 
 	c.raft = NewRaftPeers([]peer.ID{c.peers["listed voter"], idOf(t, fed.Nodes["a"][1]), c.peers["voter that is not listed"]},
@@ -45,9 +45,9 @@ func newCast(t *testing.T) *cast {
 	return c
 }
 
-func (c *cast) access(t *testing.T, logger *slog.Logger) *Access {
+func (c *accessFixture) newAccess(t *testing.T, logger *slog.Logger) *Access {
 	a := newAccessWith(t, AccessConfig{
-		Region: "a", Raft: func() (RaftPeers, bool) { return c.raft, c.known },
+		Region: "a", Raft: func() (RaftPeers, bool) { return c.raft, c.hasRaft },
 		Client: func(p peer.ID) bool { return p == c.peers["registered agent"] }, Logger: logger,
 		Foreign: func() map[peer.ID]ForeignVoter {
 			return map[peer.ID]ForeignVoter{
@@ -60,19 +60,19 @@ func (c *cast) access(t *testing.T, logger *slog.Logger) *Access {
 		},
 	}, c.fed.Document)
 
-	for label, lifetime := range map[string]time.Duration{"member": time.Hour, "late": time.Minute} {
-		remember(a, idOf(t, fsmtest.Key(label)), lifetime)
+	for label, lifetime := range map[string]time.Duration{"replica": time.Hour, "late": time.Minute} {
+		addCachedReplica(a, idOf(t, fsmtest.Key(label)), lifetime)
 	}
 
 	return a
 }
 
-func TestAccessEveryRoleAndProtocol(t *testing.T) {
+func TestAccess_EveryRoleAndProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t)
-		c.known = true
-		a := c.access(t, nil)
-		elapse(2 * time.Minute)
+		c := newAccessFixture(t)
+		c.hasRaft = true
+		a := c.newAccess(t, nil)
+		advanceClock(2 * time.Minute)
 
 		// This list is not derived from Rules, so that the test notices changes of the rules.
 		const all = "raft submit http entries join status keys read gossip certificates patterns anchors mirror pending"
@@ -89,14 +89,14 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			"Raft non-voter, not listed": {
 				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
-			"invited member": {
+			"invited read replica": {
 				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
-			"member, invitation expired":     {Unauthorized, "join", ErrUnauthorized},
-			"listed voter of another region": {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
-			"voter by another's ledger":      {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
-			"registered agent":               {Client, "join http", ErrClient},
-			"unknown key":                    {Unauthorized, "join", ErrUnauthorized},
+			"read replica, invitation expired": {Unauthorized, "join", ErrUnauthorized},
+			"listed voter of another region":   {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
+			"voter by another's ledger":        {Foreign, "join entries attest direct gossip certificates patterns mirror", ErrForeignRegion},
+			"registered agent":                 {Client, "join http", ErrClient},
+			"unknown key":                      {Unauthorized, "join", ErrUnauthorized},
 		}
 		if len(expect) != len(c.peers) {
 			t.Fatalf("%d of %d peers are expected", len(expect), len(c.peers))
@@ -138,17 +138,17 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 	})
 }
 
-func TestAccessBeforeRaftIsKnownTheDocumentsVotersCount(t *testing.T) {
-	c := newCast(t)
-	a := c.access(t, nil)
+func TestAccess_UsesDocumentVotersWithoutRaft(t *testing.T) {
+	c := newAccessFixture(t)
+	a := c.newAccess(t, nil)
 	removed, unlisted := c.peers["listed, removed from Raft"], c.peers["voter that is not listed"]
 	if a.Role(removed) != Voter || a.Role(unlisted) != Unauthorized {
 		t.Errorf("before: listed is %v, unlisted %v; want voter, stranger", a.Role(removed), a.Role(unlisted))
 	}
 
-	c.known = true
+	c.hasRaft = true
 	if a.Role(removed) != ReadReplica || a.Role(unlisted) != Voter {
-		t.Errorf("after: removed is %v, replacement %v; want member, voter", a.Role(removed), a.Role(unlisted))
+		t.Errorf("after: removed is %v, replacement %v; want read replica, voter", a.Role(removed), a.Role(unlisted))
 	}
 
 	for _, name := range []string{"listed voter of another region", "voter by another's ledger"} {
@@ -162,8 +162,8 @@ func TestAccessBeforeRaftIsKnownTheDocumentsVotersCount(t *testing.T) {
 	}
 }
 
-func TestAccessWithoutDocument(t *testing.T) {
-	c := newCast(t)
+func TestAccess_WithoutDocument(t *testing.T) {
+	c := newAccessFixture(t)
 	a := newAccess(t, "a", nil)
 	for name, id := range c.peers {
 		if a.Role(id) != Unauthorized || a.Allow(id, ProtocolJoin) != nil || a.Allow(id, ProtocolRaft) == nil {
@@ -176,11 +176,11 @@ func TestAccessWithoutDocument(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
+func TestAccess_LogsRefusalsOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		c := newCast(t)
-		a := c.access(t, slog.New(slog.NewTextHandler(&log, nil)))
+		c := newAccessFixture(t)
+		a := c.newAccess(t, slog.New(slog.NewTextHandler(&log, nil)))
 		refuse := func(name string, proto protocol.ID) {
 			if a.Allow(c.peers[name], proto) == nil {
 				t.Fatalf("%s may speak %s", name, proto)
@@ -189,7 +189,7 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 
 		for range 5 {
 			refuse("unknown key", ProtocolRaft)
-			refuse("invited member", ProtocolRaft)
+			refuse("invited read replica", ProtocolRaft)
 		}
 
 		refuse("unknown key", "/made/up/1")
@@ -198,7 +198,7 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 			t.Errorf("%d lines for two peers in a minute, want 2:\n%s", n, log.String())
 		}
 
-		elapse(time.Minute)
+		advanceClock(time.Minute)
 		refuse("unknown key", ProtocolRaft)
 		if n := strings.Count(log.String(), "peer refused"); n != 3 {
 			t.Errorf("%d lines after the minute, want 3", n)
@@ -214,11 +214,11 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 	})
 }
 
-func TestANodeThatIsBehindDoesNotWarnOfUnknownPeers(t *testing.T) {
+func TestAccess_DoesNotWarnWhileBehind(t *testing.T) {
 	for _, behind := range []bool{false, true} {
 		var log bytes.Buffer
-		c := newCast(t)
-		a := c.access(t, slog.New(slog.NewTextHandler(&log, nil)))
+		c := newAccessFixture(t)
+		a := c.newAccess(t, slog.New(slog.NewTextHandler(&log, nil)))
 		a.cfg.Behind = func() bool { return behind }
 
 		if a.Allow(c.peers["unknown key"], ProtocolGossip) == nil {
@@ -227,5 +227,23 @@ func TestANodeThatIsBehindDoesNotWarnOfUnknownPeers(t *testing.T) {
 		if text := log.String(); !strings.Contains(text, "peer refused") || strings.Contains(text, "WARN") == behind {
 			t.Errorf("behind: %v; the log has %q", behind, text)
 		}
+	}
+}
+
+// Another region lists the key of one of our agents as its voter. The agent must keep its rights.
+func TestAccess_ForeignRegionCannotLockOutAgent(t *testing.T) {
+	fed, agent := fsmtest.New(2, 1), idOf(t, fsmtest.Key("agent"))
+	a := newAccessWith(t, AccessConfig{
+		Region: "a", Client: func(p peer.ID) bool { return p == agent },
+		Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{agent: {Regions: []string{"b"}}} },
+	}, fed.Document)
+	if a.Role(agent) != Foreign {
+		t.Fatalf("the agent is a %v: nothing was tried", a.Role(agent))
+	}
+	if err := a.Allow(agent, ProtocolHTTP); err != nil {
+		t.Error(err)
+	}
+	if err := a.Allow(agent, ProtocolStatus); !errors.Is(err, ErrForeignRegion) {
+		t.Errorf("status: %v", err)
 	}
 }

@@ -8,26 +8,26 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestApplicationsAreBoundedAndAnswersPrintable(t *testing.T) {
+func TestRequestAccess_LimitsSizeAndSanitizesRefusal(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 1)
-	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, fsmtest.Key("member"))
-	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{
+	voter, replica := newHost(t, fed.Nodes["a"][0]), newHost(t, fsmtest.Key("replica"))
+	startPeerManager(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{
 		AccessRequests: func(_ context.Context, from AccessRequester) (AccessResponse, error) {
-			if from.ID != member.ID() || !from.Loopback {
-				t.Errorf("the application came from %v, loopback %v; want the member, true", from.ID, from.Loopback)
+			if from.ID != replica.ID() || !from.Loopback {
+				t.Errorf("the request came from %v, loopback %v; want the read replica, true", from.ID, from.Loopback)
 			}
 			return AccessResponse{Refusal: "\x1bno\n"}, nil
 		},
 	})
-	connect(t, member, voter)
+	connect(t, replica, voter)
 
-	if _, err := RequestAccess(t.Context(), member, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax)}); err == nil {
+	if _, err := RequestAccess(t.Context(), replica, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax)}); err == nil {
 		t.Error("a request above the size limit was answered")
 	}
-	answer, err := RequestAccess(t.Context(), member, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax-64)})
-	if err != nil || answer.Refusal != " no " {
-		t.Errorf("a request below the size limit: %q, %v; want the refusal without control characters", answer.Refusal, err)
+	response, err := RequestAccess(t.Context(), replica, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax-64)})
+	if err != nil || response.Refusal != " no " {
+		t.Errorf("a request below the size limit: %q, %v; want the refusal without control characters", response.Refusal, err)
 	}
 }

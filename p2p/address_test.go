@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// TestPeerIDIsThatOfLibp2p guards the prefix that PeerID writes by hand.
-func TestPeerIDIsThatOfLibp2p(t *testing.T) {
+// TestPeerID_MatchesLibp2p guards the prefix that PeerID writes by hand.
+func TestPeerID_MatchesLibp2p(t *testing.T) {
 	key := fsmtest.Key("a node")
 	want, err := peer.IDFromPrivateKey(p2p.HostKey(key))
 	if err != nil {

@@ -19,28 +19,24 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-func addr(n int) ma.Multiaddr {
-	return ma.StringCast(fmt.Sprintf("/ip4/10.0.%d.%d/tcp/4001", n/250, n%250+1))
-}
-
-func TestBookRemembers(t *testing.T) {
+func TestAddressBook_PersistsAddresses(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
-	b := OpenAddressBook(path, quiet())
+	b := OpenAddressBook(path, discardLogger())
 	p, q := idOf(t, fsmtest.Key("p")), idOf(t, fsmtest.Key("q"))
-	if !b.Confirm(p, addrStrings([]ma.Multiaddr{addr(1), addr(2)})) || b.Confirm(p, addrStrings([]ma.Multiaddr{addr(2)})) || b.Learn(p, addrStrings([]ma.Multiaddr{addr(1)})) {
+	if !b.Confirm(p, addrStrings([]ma.Multiaddr{testAddr(1), testAddr(2)})) || b.Confirm(p, addrStrings([]ma.Multiaddr{testAddr(2)})) || b.Learn(p, addrStrings([]ma.Multiaddr{testAddr(1)})) {
 		t.Error("news are not told from what is known")
 	}
-	if !b.Learn(p, addrStrings([]ma.Multiaddr{addr(3), ma.StringCast("/ip4/0.0.0.0/tcp/1"), ma.StringCast("/ip4/1.2.3.4/udp/1")})) {
+	if !b.Learn(p, addrStrings([]ma.Multiaddr{testAddr(3), ma.StringCast("/ip4/0.0.0.0/tcp/1"), ma.StringCast("/ip4/1.2.3.4/udp/1")})) {
 		t.Error("hearsay was not taken")
 	}
 
-	b.Confirm(q, addrStrings([]ma.Multiaddr{addr(4)}))
+	b.Confirm(q, addrStrings([]ma.Multiaddr{testAddr(4)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
 
-	again := OpenAddressBook(path, quiet())
-	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{addr(2), addr(1), addr(3)}) {
+	again := OpenAddressBook(path, discardLogger())
+	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{testAddr(2), testAddr(1), testAddr(3)}) {
 		t.Errorf("addresses %s: want what the peer told last, what it told before, hearsay", got)
 	}
 	if !bytes.Equal(again.encode(), b.encode()) {
@@ -59,10 +55,10 @@ func TestBookRemembers(t *testing.T) {
 	}
 }
 
-func TestBookIsBounded(t *testing.T) {
+func TestAddressBook_IsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "peers.json")
-		b := OpenAddressBook(path, quiet())
+		b := OpenAddressBook(path, discardLogger())
 		long := func(i, j int) ma.Multiaddr {
 			const tail = "/udp/65535/quic-v1"
 			host := fmt.Sprintf("n%d-%d.", i, j)
@@ -82,7 +78,7 @@ func TestBookIsBounded(t *testing.T) {
 			}
 
 			b.Confirm(id, addrStrings(addrs))
-			elapse(time.Millisecond)
+			advanceClock(time.Millisecond)
 		}
 
 		if n := len(b.Peers()); n != BookPeersMax {
@@ -96,35 +92,35 @@ func TestBookIsBounded(t *testing.T) {
 			t.Errorf("a full book has %d bytes, more than the %d that are read", n, BookBytesMax)
 		}
 
-		b.Confirm(first, addrStrings([]ma.Multiaddr{addr(1)}))
+		b.Confirm(first, addrStrings([]ma.Multiaddr{testAddr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Fatal(err)
 		}
-		if n := len(OpenAddressBook(path, quiet()).Peers()); n != BookPeersMax {
+		if n := len(OpenAddressBook(path, discardLogger()).Peers()); n != BookPeersMax {
 			t.Errorf("%d of a full book's peers were read", n)
 		}
 
-		b.Learn(first, addrStrings([]ma.Multiaddr{addr(9)}))
-		if got := b.Addresses(first); len(got) != AddressesMax || !got[AddressesMax-1].Equal(addr(9)) || !got[0].Equal(addr(1)) {
+		b.Learn(first, addrStrings([]ma.Multiaddr{testAddr(9)}))
+		if got := b.Addresses(first); len(got) != AddressesMax || !got[AddressesMax-1].Equal(testAddr(9)) || !got[0].Equal(testAddr(1)) {
 			t.Errorf("hearsay in a full entry: %v", got)
 		}
 	})
 }
 
-func TestBookOfNoUse(t *testing.T) {
+func TestAddressBook_UnusableFile(t *testing.T) {
 	id := idOf(t, fsmtest.Key("p"))
-	entry := func(members string) string { return `{"peers":[{` + members + `}],"v":1}` }
-	good := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"seen_ms":1`, id.String())
+	entry := func(fields string) string { return `{"peers":[{` + fields + `}],"v":1}` }
+	validFields := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"seen_ms":1`, id.String())
 	for name, text := range map[string]string{
-		"empty":            "",
-		"cut off":          entry(good)[:40],
-		"another version":  `{"peers":[],"v":2}`,
-		"unknown member":   entry(good + `,"x":1`),
-		"no identity":      entry(`"id":"x","addresses":[],"seen_ms":1`),
-		"twice the member": entry(good + `,"seen_ms":1`),
+		"empty":           "",
+		"cut off":         entry(validFields)[:40],
+		"another version": `{"peers":[],"v":2}`,
+		"unknown field":   entry(validFields + `,"x":1`),
+		"no identity":     entry(`"id":"x","addresses":[],"seen_ms":1`),
+		"duplicate field": entry(validFields + `,"seen_ms":1`),
 		"too many addresses": entry(fmt.Sprintf(`"id":%q,"seen_ms":1,"addresses":[%s"/"]`,
 			id.String(), strings.Repeat(`"/",`, AddressesMax))),
-		"too long": entry(good) + strings.Repeat(" ", BookBytesMax),
+		"too long": entry(validFields) + strings.Repeat(" ", BookBytesMax),
 	} {
 		path := filepath.Join(t.TempDir(), "peers.json")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -137,34 +133,34 @@ func TestBookOfNoUse(t *testing.T) {
 			t.Errorf("%s: %d peers, logged %q", name, len(b.Peers()), log.String())
 		}
 
-		b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
+		b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(1)}))
 		if _, err := b.Save(); err != nil {
 			t.Errorf("%s: it could not be written anew: %v", name, err)
 		}
-		if len(OpenAddressBook(path, quiet()).Peers()) != 1 {
+		if len(OpenAddressBook(path, discardLogger()).Peers()) != 1 {
 			t.Errorf("%s: what was written anew does not read", name)
 		}
 	}
 
-	b := OpenAddressBook(filepath.Join(t.TempDir(), "missing", "peers.json"), quiet())
-	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
+	b := OpenAddressBook(filepath.Join(t.TempDir(), "missing", "peers.json"), discardLogger())
+	b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(1)}))
 	if _, err := b.Save(); err == nil {
 		t.Error("written into a directory that is not there")
 	}
 	if !b.dirty {
 		t.Error("what could not be written counts as written")
 	}
-	if _, err := OpenAddressBook("", quiet()).Save(); err != nil {
+	if _, err := OpenAddressBook("", discardLogger()).Save(); err != nil {
 		t.Errorf("a book without a file: %v", err)
 	}
 }
 
-// TestBookSurvivesAnInterruptedWrite checks that an interrupted write keeps the old book intact.
-func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
+// TestAddressBook_SurvivesInterruptedWrite checks that an interrupted write keeps the old book intact.
+func TestAddressBook_SurvivesInterruptedWrite(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
-	b := OpenAddressBook(path, quiet())
+	b := OpenAddressBook(path, discardLogger())
 	id := idOf(t, fsmtest.Key("p"))
-	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(1)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -172,37 +168,37 @@ func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b = OpenAddressBook(path, quiet())
+	b = OpenAddressBook(path, discardLogger())
 	if len(b.Peers()) != 1 {
 		t.Fatal("the old book is gone")
 	}
 
-	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(2)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(2)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
-	if got := OpenAddressBook(path, quiet()).Addresses(id); len(got) != 2 {
+	if got := OpenAddressBook(path, discardLogger()).Addresses(id); len(got) != 2 {
 		t.Errorf("after the next write: %v", got)
 	}
 }
 
-func TestBookProperties(t *testing.T) {
+func TestAddressBook_Properties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := OpenAddressBook("", quiet())
+		b := OpenAddressBook("", discardLogger())
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			p := peer.ID(fmt.Sprint(rapid.IntRange(0, 3).Draw(t, "peer")))
 			var addrs []ma.Multiaddr
 			for _, n := range rapid.SliceOfN(rapid.IntRange(0, 12), 0, 10).Draw(t, "addresses") {
-				addrs = append(addrs, addr(n))
+				addrs = append(addrs, testAddr(n))
 			}
 
 			before := b.Addresses(p)
-			told := rapid.Bool().Draw(t, "told")
-			var news bool
-			if told {
-				news = b.Confirm(p, addrStrings(addrs))
+			isConfirmed := rapid.Bool().Draw(t, "told")
+			var hasNew bool
+			if isConfirmed {
+				hasNew = b.Confirm(p, addrStrings(addrs))
 			} else {
-				news = b.Learn(p, addrStrings(addrs))
+				hasNew = b.Learn(p, addrStrings(addrs))
 			}
 
 			after := b.Addresses(p)
@@ -221,10 +217,10 @@ func TestBookProperties(t *testing.T) {
 				}
 			}
 
-			if news != grew {
-				t.Fatalf("news %v, grew %v: %v to %v", news, grew, before, after)
+			if hasNew != grew {
+				t.Fatalf("news %v, grew %v: %v to %v", hasNew, grew, before, after)
 			}
-			if told && len(addrs) > 0 && !after[0].Equal(addrs[0]) {
+			if isConfirmed && len(addrs) > 0 && !after[0].Equal(addrs[0]) {
 				t.Fatalf("told %v, first is %v", addrs, after[0])
 			}
 		}
@@ -232,17 +228,17 @@ func TestBookProperties(t *testing.T) {
 }
 
 func FuzzBook(f *testing.F) {
-	b := OpenAddressBook("", quiet())
+	b := OpenAddressBook("", discardLogger())
 	id := PeerID(fsmtest.Key("p").Public())
-	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)}))
+	b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(1)}))
 	f.Add(b.encode())
 	f.Add([]byte(`{"peers":[],"v":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		b := OpenAddressBook("", quiet())
+		b := OpenAddressBook("", discardLogger())
 		if b.parse(text) != nil {
 			return
 		}
-		again := OpenAddressBook("", quiet())
+		again := OpenAddressBook("", discardLogger())
 		if err := again.parse(b.encode()); err != nil || !bytes.Equal(again.encode(), b.encode()) {
 			t.Fatalf("what was read does not read back: %v", err)
 		}
@@ -250,17 +246,17 @@ func FuzzBook(f *testing.F) {
 }
 
 // Addresses that a peer sent itself must not be replaced by those that another peer sent.
-func TestHearsayDoesNotPushOutWhatIsKnown(t *testing.T) {
-	b := OpenAddressBook("", quiet())
+func TestAddressBook_LearnKeepsConfirmedAddresses(t *testing.T) {
+	b := OpenAddressBook("", discardLogger())
 	id := idOf(t, fsmtest.Key("moved"))
-	b.Confirm(id, addrStrings([]ma.Multiaddr{addr(1)})) // sent by the peer itself, or used to reach it
+	b.Confirm(id, addrStrings([]ma.Multiaddr{testAddr(1)})) // sent by the peer itself, or used to reach it
 	lies := make([]ma.Multiaddr, 0, AddressesMax)
 	for i := range AddressesMax {
-		lies = append(lies, addr(100+i))
+		lies = append(lies, testAddr(100+i))
 	}
 
 	b.Learn(id, addrStrings(lies))
-	if got := b.Addresses(id); !slices.ContainsFunc(got, addr(1).Equal) {
+	if got := b.Addresses(id); !slices.ContainsFunc(got, testAddr(1).Equal) {
 		t.Errorf("the peer's own address is gone; left are %v", got)
 	}
 }

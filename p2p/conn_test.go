@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestHTTPOverStreams runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does
+// TestConn_CarriesHTTP runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does
 // not know.
-func TestHTTPOverStreams(t *testing.T) {
+func TestConn_CarriesHTTP(t *testing.T) {
 	check.E2E(t)
 
 	for _, c := range []struct {
@@ -24,8 +24,8 @@ func TestHTTPOverStreams(t *testing.T) {
 			p := newPair(t, c.client, onTCP)
 			l := NewListener(p.server.ID())
 			streams := ServeStream(p.server, p.access, ProtocolHTTP, Limits{}, l.Handle)
-			closing(t, streams)
-			server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(answerBack)}
+			closeOnCleanup(t, streams)
+			server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(echoAddressAndPath)}
 			served := make(chan error, 1)
 			go func() { served <- server.Serve(l) }()
 			dialed := 0
@@ -34,7 +34,7 @@ func TestHTTPOverStreams(t *testing.T) {
 				return DialConn(ctx, p.client, p.server.ID(), ProtocolHTTP)
 			}}
 			for _, want := range []string{"127.0.0.1 asked for /first", "127.0.0.1 asked for /second"} {
-				got, err := get(t, transport, "http://region/"+want[len("127.0.0.1 asked for /"):])
+				got, err := httpGet(t, transport, "http://region/"+want[len("127.0.0.1 asked for /"):])
 				if c.refused && !errors.Is(err, ErrCallRefused) {
 					t.Errorf("a stranger got %q and the error %v, want %v", got, err, ErrCallRefused)
 				}
@@ -58,12 +58,12 @@ func TestHTTPOverStreams(t *testing.T) {
 	}
 }
 
-func answerBack(w http.ResponseWriter, r *http.Request) {
+func echoAddressAndPath(w http.ResponseWriter, r *http.Request) {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	_, _ = io.WriteString(w, host+" asked for "+r.URL.Path)
 }
 
-func get(t *testing.T, transport http.RoundTripper, url string) (string, error) {
+func httpGet(t *testing.T, transport http.RoundTripper, url string) (string, error) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 )
 
 // fakeDNS knows a single name. For other names, it does not answer.
-type fakeDNS struct{ asked int }
+type fakeDNS struct{ lookups int }
 
 func (f *fakeDNS) LookupNetIP(ctx context.Context, family, name string) ([]netip.Addr, error) {
-	f.asked++
+	f.lookups++
 	if name != "up.example" {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -27,15 +27,16 @@ func (f *fakeDNS) LookupNetIP(ctx context.Context, family, name string) ([]netip
 	return []netip.Addr{netip.MustParseAddr("203.0.114.7"), netip.MustParseAddr("::ffff:203.0.114.8")}, nil
 }
 
-// TestNamesDoNotHoldUpADial: libp2p resolves a peer's names before it dials the IP addresses that it knows.
-func TestNamesDoNotHoldUpADial(t *testing.T) {
+// libp2p resolves a peer's names before it dials the IP addresses that it knows, so a slow lookup must not block for
+// long.
+func TestDNSResolver_TimesOutAndBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := &fakeDNS{}
 		n := newDNSResolver(dns)
 		resolve := func(address string) (string, time.Duration, error) {
-			began := time.Now()
+			start := time.Now()
 			found, err := n.ResolveDNSComponent(t.Context(), ma.StringCast(address), 10)
-			return fmt.Sprint(addrStrings(found)), time.Since(began), err
+			return fmt.Sprint(addrStrings(found)), time.Since(start), err
 		}
 		if got, _, err := resolve("/dns4/up.example/tcp/4420"); err != nil || got != "[/ip4/203.0.114.7/tcp/4420 /ip4/203.0.114.8/tcp/4420]" {
 			t.Errorf("a name that is known: %s, %v", got, err)
@@ -52,12 +53,12 @@ func TestNamesDoNotHoldUpADial(t *testing.T) {
 			t.Errorf("without an answer it took %v: %v", took, err)
 		}
 
-		asked := dns.asked
-		if _, took, err := resolve("/dns4/down.example/udp/4420/quic-v1"); err == nil || took != 0 || dns.asked != asked {
+		lookups := dns.lookups
+		if _, took, err := resolve("/dns4/down.example/udp/4420/quic-v1"); err == nil || took != 0 || dns.lookups != lookups {
 			t.Errorf("the same name again took %v: %v", took, err)
 		}
 
-		elapse(2 * dnsRetryMin)
+		advanceClock(2 * dnsRetryMin)
 		if _, took, err := resolve("/dns4/down.example/tcp/4420"); err == nil || took != 2*dnsTimeoutMin {
 			t.Errorf("a slow server was given %v: %v", took, err)
 		}

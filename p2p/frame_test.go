@@ -13,20 +13,20 @@ import (
 	"pgregory.net/rapid"
 )
 
-type sample struct {
-	Text  string   `cbor:"1,keyasint"`
-	Bytes []byte   `cbor:"2,keyasint,omitempty"`
-	List  []uint64 `cbor:"3,keyasint,omitempty"`
-	Inner *sample  `cbor:"4,keyasint,omitempty"`
+type sampleMessage struct {
+	Text  string         `cbor:"1,keyasint"`
+	Bytes []byte         `cbor:"2,keyasint,omitempty"`
+	List  []uint64       `cbor:"3,keyasint,omitempty"`
+	Inner *sampleMessage `cbor:"4,keyasint,omitempty"`
 }
 
-func frame(body ...byte) []byte {
+func rawFrame(body ...byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)
 }
 
-func TestFrameRoundTrip(t *testing.T) {
+func TestFrame_RoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		in := sample{
+		in := sampleMessage{
 			Text:  rapid.String().Draw(t, "text"),
 			Bytes: rapid.SliceOf(rapid.Byte()).Draw(t, "bytes"),
 			List:  rapid.SliceOf(rapid.Uint64()).Draw(t, "list"),
@@ -38,7 +38,7 @@ func TestFrameRoundTrip(t *testing.T) {
 		}
 
 		first := bytes.Clone(wire.Bytes())
-		var out sample
+		var out sampleMessage
 		if err := ReadMessage(iotest.OneByteReader(&wire), 1<<20, &out); err != nil {
 			t.Fatal(err)
 		}
@@ -50,8 +50,8 @@ func TestFrameRoundTrip(t *testing.T) {
 	})
 }
 
-func TestFrameAtItsLimit(t *testing.T) {
-	in := sample{Text: strings.Repeat("x", 1000)}
+func TestFrame_SizeLimit(t *testing.T) {
+	in := sampleMessage{Text: strings.Repeat("x", 1000)}
 	body, err := Marshal(&in)
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestFrameAtItsLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var out sample
+	var out sampleMessage
 	if err := ReadMessage(bytes.NewReader(wire.Bytes()), exact-1, &out); !errors.Is(err, ErrFrameTooLong) {
 		t.Errorf("one byte too long was read: %v", err)
 	}
@@ -75,7 +75,7 @@ func TestFrameAtItsLimit(t *testing.T) {
 	}
 }
 
-func TestFrameBroken(t *testing.T) {
+func TestFrame_RejectsMalformed(t *testing.T) {
 	deep := bytes.Repeat([]byte{0x81}, messageNestedMax+1)
 	cases := []struct {
 		name string
@@ -84,41 +84,41 @@ func TestFrameBroken(t *testing.T) {
 	}{
 		{"nothing", nil, io.EOF},
 		{"half a header", []byte{0, 0}, io.ErrUnexpectedEOF},
-		{"header only", frame(1, 0xa0)[:4], io.ErrUnexpectedEOF},
-		{"one byte short", frame(1, 0xa1, 0x01, 0x61, 'x')[:8], io.ErrUnexpectedEOF},
-		{"no bytes", frame(), ErrFrameMalformed},
-		{"version 0", frame(0, 0xa0), ErrFrameVersion},
-		{"version 2", frame(2, 0xa0), ErrFrameVersion},
-		{"version and nothing", frame(1), ErrFrameMalformed},
+		{"header only", rawFrame(1, 0xa0)[:4], io.ErrUnexpectedEOF},
+		{"one byte short", rawFrame(1, 0xa1, 0x01, 0x61, 'x')[:8], io.ErrUnexpectedEOF},
+		{"no bytes", rawFrame(), ErrFrameMalformed},
+		{"version 0", rawFrame(0, 0xa0), ErrFrameVersion},
+		{"version 2", rawFrame(2, 0xa0), ErrFrameVersion},
+		{"version and nothing", rawFrame(1), ErrFrameMalformed},
 		{"huge length", []byte{0xff, 0xff, 0xff, 0xff, 1}, ErrFrameTooLong},
-		{"not CBOR", frame(1, 0xff, 0xfe), ErrFrameMalformed},
-		{"an array", frame(1, 0x80), ErrFrameMalformed},
-		{"trailing byte", frame(1, 0xa0, 0x00), ErrFrameMalformed},
-		{"unknown field", frame(1, 0xa1, 0x09, 0x00), ErrFrameMalformed},
-		{"key twice", frame(1, 0xa2, 0x01, 0x61, 'x', 0x01, 0x61, 'y'), ErrFrameMalformed},
-		{"indefinite map", frame(1, 0xbf, 0x01, 0x61, 'x', 0xff), ErrFrameMalformed},
-		{"indefinite text", frame(1, 0xa1, 0x01, 0x7f, 0x61, 'x', 0xff), ErrFrameMalformed},
-		{"a tag", frame(1, 0xa1, 0x01, 0xc0, 0x61, 'x'), ErrFrameMalformed},
-		{"text that is not UTF-8", frame(1, 0xa1, 0x01, 0x61, 0xff), ErrFrameMalformed},
-		{"array longer than any", frame(1, 0xa1, 0x03, 0x9a, 0xff, 0xff, 0xff, 0xff), ErrFrameMalformed},
-		{"nested too deep", frame(append([]byte{1, 0xa1, 0x03}, append(deep, 0x00)...)...), ErrFrameMalformed},
+		{"not CBOR", rawFrame(1, 0xff, 0xfe), ErrFrameMalformed},
+		{"an array", rawFrame(1, 0x80), ErrFrameMalformed},
+		{"trailing byte", rawFrame(1, 0xa0, 0x00), ErrFrameMalformed},
+		{"unknown field", rawFrame(1, 0xa1, 0x09, 0x00), ErrFrameMalformed},
+		{"key twice", rawFrame(1, 0xa2, 0x01, 0x61, 'x', 0x01, 0x61, 'y'), ErrFrameMalformed},
+		{"indefinite map", rawFrame(1, 0xbf, 0x01, 0x61, 'x', 0xff), ErrFrameMalformed},
+		{"indefinite text", rawFrame(1, 0xa1, 0x01, 0x7f, 0x61, 'x', 0xff), ErrFrameMalformed},
+		{"a tag", rawFrame(1, 0xa1, 0x01, 0xc0, 0x61, 'x'), ErrFrameMalformed},
+		{"text that is not UTF-8", rawFrame(1, 0xa1, 0x01, 0x61, 0xff), ErrFrameMalformed},
+		{"array longer than any", rawFrame(1, 0xa1, 0x03, 0x9a, 0xff, 0xff, 0xff, 0xff), ErrFrameMalformed},
+		{"nested too deep", rawFrame(append([]byte{1, 0xa1, 0x03}, append(deep, 0x00)...)...), ErrFrameMalformed},
 	}
 
 	for _, c := range cases {
-		var out sample
+		var out sampleMessage
 		if err := ReadMessage(bytes.NewReader(c.wire), 1<<16, &out); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}
 }
 
-func TestFrameLengthReservesNothing(t *testing.T) {
+func TestFrame_FalseLengthAllocatesLittle(t *testing.T) {
 	const claimed = 256 << 20
 	wire := binary.BigEndian.AppendUint32(nil, claimed)
 	wire = append(wire, 1, 0xa1)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	var out sample
+	var out sampleMessage
 	err := ReadMessage(bytes.NewReader(wire), claimed, &out)
 	runtime.ReadMemStats(&after)
 	if !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -130,10 +130,10 @@ func TestFrameLengthReservesNothing(t *testing.T) {
 }
 
 func FuzzReadMessage(f *testing.F) {
-	for _, s := range []sample{
+	for _, s := range []sampleMessage{
 		{},
 		{Text: "x", Bytes: []byte{1}, List: []uint64{1, 1 << 40}},
-		{Inner: &sample{Text: "y"}},
+		{Inner: &sampleMessage{Text: "y"}},
 	} {
 		var wire bytes.Buffer
 		if err := WriteMessage(&wire, 1<<16, &s); err != nil {
@@ -142,10 +142,10 @@ func FuzzReadMessage(f *testing.F) {
 		f.Add(wire.Bytes())
 	}
 
-	f.Add(frame(1, 0xbf, 0xff))
+	f.Add(rawFrame(1, 0xbf, 0xff))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		var out sample
+		var out sampleMessage
 		if ReadMessage(bytes.NewReader(wire), 1<<16, &out) != nil {
 			return
 		}
@@ -155,7 +155,7 @@ func FuzzReadMessage(f *testing.F) {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
 
-		var back sample
+		var back sampleMessage
 		if err := ReadMessage(&again, 1<<17, &back); err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}

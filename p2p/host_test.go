@@ -4,54 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestIdentity(t *testing.T) {
+func TestHost_ServesTCPAndQUIC(t *testing.T) {
 	check.E2E(t)
 
-	key := fsmtest.Key("node")
-	h := newHost(t, key)
-	id := idOf(t, key)
-	if h.ID() != id {
-		t.Errorf("the host is %v, its key says %v", h.ID(), id)
-	}
-
-	back, err := NodeKey(id)
-	if err != nil || back != key.Public() {
-		t.Errorf("key from ID: %v, %v", back, err)
-	}
-
-	for _, text := range []string{id.String(), back.String()} {
-		if got, err := ParseNode(text); err != nil || got != id {
-			t.Errorf("ParseNode(%q) = %v, %v", text, got, err)
-		}
-	}
-
-	for _, bad := range []string{
-		"", "node", strings.ToUpper(back.String()), back.String()[1:], "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
-		strings.Repeat("1", 500),
-	} {
-		if got, err := ParseNode(bad); err == nil {
-			t.Errorf("ParseNode(%q) = %v", bad, got)
-		}
-	}
-}
-
-func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
-	check.E2E(t)
-
-	noLeaks(t, "github.com/libp2p/go-libp2p")
+	checkGoroutineLeaks(t, "github.com/libp2p/go-libp2p")
 	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Version: "1.2.3", Listen: []string{onTCP, onQUIC}})
 	for _, want := range []string{"tcp", "quic-v1"} {
 		i := slices.IndexFunc(server.Addrs(), func(a maddr) bool { return strings.Contains(a.String(), "/"+want) })
@@ -80,7 +54,7 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 	}
 }
 
-func TestHostAnnounces(t *testing.T) {
+func TestHost_AnnouncesConfiguredAddress(t *testing.T) {
 	check.E2E(t)
 
 	const public = "/ip4/203.0.113.7/tcp/4420"
@@ -99,7 +73,7 @@ func TestHostAnnounces(t *testing.T) {
 	})
 }
 
-func TestHostConfigRefused(t *testing.T) {
+func TestHost_RejectsInvalidConfig(t *testing.T) {
 	check.E2E(t)
 
 	key := fsmtest.Key("node")
@@ -128,10 +102,10 @@ func TestHostConfigRefused(t *testing.T) {
 	}
 }
 
-func TestHostFailsOnATakenPort(t *testing.T) {
+func TestHost_FailsOnPortInUse(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t, "github.com/libp2p/go-libp2p")
+	checkGoroutineLeaks(t, "github.com/libp2p/go-libp2p")
 	first := newHostWith(t, Config{Key: fsmtest.Key("first"), Listen: []string{onTCP, onQUIC}})
 	for _, a := range first.Network().ListenAddresses() {
 		h, err := NewHost(Config{Key: fsmtest.Key("second"), Listen: []string{onTCP, a.String()}})
@@ -144,7 +118,7 @@ func TestHostFailsOnATakenPort(t *testing.T) {
 	}
 }
 
-func TestHostLimitsConnections(t *testing.T) {
+func TestHost_LimitsConnections(t *testing.T) {
 	check.E2E(t)
 
 	limits := defaultHostLimits()
@@ -178,7 +152,7 @@ func TestHostLimitsConnections(t *testing.T) {
 	})
 }
 
-func TestHostLimitsStreams(t *testing.T) {
+func TestHost_LimitsStreams(t *testing.T) {
 	check.E2E(t)
 
 	limits := defaultHostLimits()
@@ -211,50 +185,149 @@ func TestHostLimitsStreams(t *testing.T) {
 	}
 }
 
-func TestParseAddress(t *testing.T) {
-	id := idOf(t, fsmtest.Key("node")).String()
-	for _, good := range []string{
-		"/ip4/127.0.0.1/tcp/1", "/ip6/::1/udp/1/quic-v1", "/dns4/node.example.org/tcp/4420", "/dns/x/udp/2/quic-v1",
-	} {
-		got, err := ParseAddress(good + "/p2p/" + id)
-		if err != nil || got.ID.String() != id || len(got.Addrs) != 1 || got.Addrs[0].String() != good {
-			t.Errorf("ParseAddress of %s returned %v, %v; want that address and the ID", good, got, err)
-		}
-	}
+type maddr = ma.Multiaddr
 
-	for name, bad := range map[string]string{
-		"empty":           "",
-		"host and port":   "127.0.0.1:4001",
-		"URL":             "http://127.0.0.1:8080",
-		"no identity":     onTCP,
-		"identity only":   "/p2p/" + id,
-		"no transport":    "/ip4/127.0.0.1/p2p/" + id,
-		"broken identity": onTCP + "/p2p/12D3Koo",
-		"hashed key":      onTCP + "/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
-		"relayed":         onTCP + "/p2p/" + id + "/p2p-circuit/p2p/" + id,
-		"too long":        "/dns4/" + strings.Repeat("x", 300) + "/tcp/1/p2p/" + id,
-		"webtransport":    onQUIC + "/webtransport/p2p/" + id,
-	} {
-		got, err := ParseAddress(bad)
-		if err == nil || !strings.Contains(err.Error(), "/p2p/12D3KooW") {
-			t.Errorf("%s: %v, %v: want an error that shows the form", name, got, err)
+func TestHost_PreservesListenErrno(t *testing.T) {
+	check.E2E(t)
+
+	first := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP, onQUIC}})
+	for _, address := range addrStrings(first.Addrs()) {
+		_, err := NewHost(Config{Key: fsmtest.Key("other"), Listen: []string{address}})
+		check.ErrorIs(t, err, syscall.EADDRINUSE)
+	}
+}
+
+func TestResources_FitLargeRegion(t *testing.T) {
+	const replicas, streamWindow = 1400, 256 << 10
+	resources, err := NewResources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	closeOnCleanup(t, resources)
+
+	for i := range replicas {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatalf("read replica %d of %d was refused: %v", i+1, replicas, err)
+			}
+		}
+		id := peer.ID(fmt.Sprint(i))
+		address := ma.StringCast(fmt.Sprintf("/ip4/10.0.%d.%d/tcp/1", i/256, i%256))
+		conn, err := resources.OpenConnection(network.DirInbound, false, address)
+		must(err)
+		must(conn.SetPeer(id))
+
+		for _, direction := range []network.Direction{network.DirInbound, network.DirOutbound} {
+			stream, err := resources.OpenStream(id, direction)
+			must(err)
+			must(stream.SetProtocol(ProtocolGossip))
+			must(conn.ReserveMemory(streamWindow, network.ReservationPriorityAlways))
 		}
 	}
 }
 
-func FuzzParseAddress(f *testing.F) {
-	for _, s := range []string{
-		"", onTCP, "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN", "/p2p-circuit",
-		"/ip6zone/x/ip6/::1/tcp/1",
-	} {
-		f.Add(s)
+func TestResources_LimitConnectionRatePerAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limits, err := NewResources()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		closeOnCleanup(t, limits)
+		accepted := 0
+		for range 1000 { // one second
+			if scope, err := limits.OpenConnection(network.DirInbound, true, ma.StringCast("/ip4/192.0.2.1/tcp/1")); err == nil {
+				accepted++
+				scope.Done()
+			}
+			advanceClock(time.Millisecond)
+		}
+
+		if want := defaultHostLimits().connsPerAddress + connsPerAddressPerSec - 1; accepted != want {
+			t.Errorf("%d connections were accepted in a second, want %d", accepted, want)
+		}
+	})
+}
+
+// The voters of one region open all the streams that they may, and never name a protocol.
+func TestResources_TransientStreamsDoNotBlockOthers(t *testing.T) {
+	resources, err := NewResources()
+	if err != nil {
+		t.Fatal(err)
 	}
-	f.Fuzz(func(t *testing.T, text string) {
-		if info, err := ParseAddress(text); err == nil {
-			if again, err := ParseAddress(info.Addrs[0].String() + "/p2p/" + info.ID.String()); err != nil || again.ID != info.ID {
-				t.Fatalf("%q does not read back: %v", text, err)
+	closeOnCleanup(t, resources)
+
+	for voter := range federation.VotersMax {
+		for range defaultHostLimits().streamsPerPeer {
+			if scope, err := resources.OpenStream(peer.ID(fmt.Sprint("liar", voter)), network.DirInbound); err == nil {
+				t.Cleanup(scope.Done)
 			}
 		}
-		_ = parseDialable([]string{text})
-	})
+	}
+
+	scope, err := resources.OpenStream("honest", network.DirInbound)
+	if err != nil {
+		t.Fatalf("another peer gets no stream: %v", err)
+	}
+	scope.Done()
+}
+
+// TestTCPDialer_LimitsSegmentSizeBothWays: a tunnel that silently drops packets of the usual size must not stop a region.
+func TestTCPDialer_LimitsSegmentSizeBothWays(t *testing.T) {
+	check.E2E(t)
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
+	for _, c := range []struct {
+		to      string
+		limited bool
+	}{{"/ip4/192.0.2.1/tcp/4420", true}, {"/ip4/127.0.0.1/tcp/4420", false}} {
+		to, err := ma.NewMultiaddr(c.to)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		dialer, err := newTCPDialer(to)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		out, err := dialer.DialContext(t.Context(), "tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		in, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for side, conn := range map[string]net.Conn{"dialed": out, "accepted": in} {
+			if size := maxSegmentSize(t, conn); (size <= segmentBytesMax) != c.limited {
+				t.Errorf("to %s: the %s side sends segments of %d bytes; limited to %d: want %v",
+					c.to, side, size, segmentBytesMax, c.limited)
+			}
+			_ = conn.Close()
+		}
+	}
+}
+
+func maxSegmentSize(t *testing.T, c net.Conn) (size int) {
+	t.Helper()
+	raw, err := c.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if cerr := raw.Control(func(fd uintptr) {
+		size, err = syscall.GetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG)
+	}); cerr != nil || err != nil {
+		t.Fatal(cerr, err)
+	}
+
+	return size
 }

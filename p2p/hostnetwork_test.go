@@ -11,13 +11,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that
+// TestReadReplica_DialsDisconnectedVoter: the read replica is connected to one voter, and calls another one that
 // leads.
-func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
+func TestReadReplica_DialsDisconnectedVoter(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 3)
-	member, leader := newHost(t, fsmtest.Key("member")), newHost(t, fed.Nodes["a"][1])
+	replica, leader := newHost(t, fsmtest.Key("replica")), newHost(t, fed.Nodes["a"][1])
 	const echo = "/test/echo"
 	leader.SetStreamHandler(echo, func(s network.Stream) { _ = s.Close() })
 	var voters []peer.ID
@@ -26,10 +26,10 @@ func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 	}
 
 	access := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers(voters, nil), true }}, fed.Document)
-	pm := newPeerManager(access, PeerManagerConfig{Logger: quiet()}, hostNetwork{member})
+	pm := newPeerManager(access, PeerManagerConfig{Logger: discardLogger()}, hostNetwork{replica})
 	defer pm.cancel()
 
-	if _, err := member.NewStream(t.Context(), leader.ID(), echo); err == nil {
+	if _, err := replica.NewStream(t.Context(), leader.ID(), echo); err == nil {
 		t.Fatal("it knew where the leader is")
 	}
 
@@ -37,7 +37,7 @@ func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 	pm.mu.Lock()
 	pm.currentTargets(time.Now())
 	pm.mu.Unlock()
-	s, err := member.NewStream(t.Context(), leader.ID(), echo)
+	s, err := replica.NewStream(t.Context(), leader.ID(), echo)
 	if err != nil {
 		t.Fatal(err)
 	}

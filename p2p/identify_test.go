@@ -14,17 +14,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// records resolves every name to the same IP addresses.
-type records []string
+// staticResolver resolves every name to the same IP addresses.
+type staticResolver []string
 
-func (r records) LookupNetIP(context.Context, string, string) (ips []netip.Addr, _ error) {
+func (r staticResolver) LookupNetIP(context.Context, string, string) (ips []netip.Addr, _ error) {
 	for _, text := range r {
 		ips = append(ips, netip.MustParseAddr(text))
 	}
 	return ips, nil
 }
 
-func TestIdentifyNamesTheListener(t *testing.T) {
+func TestIdentify_FindsListenerWithoutRevealingID(t *testing.T) {
 	check.E2E(t)
 
 	for _, listen := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"} {
@@ -42,7 +42,7 @@ func TestIdentifyNamesTheListener(t *testing.T) {
 }
 
 // The first record of the name accepts a connection, and then stays silent.
-func TestIdentifyTriesEveryRecordOfAName(t *testing.T) {
+func TestIdentify_TriesEveryDNSRecord(t *testing.T) {
 	check.E2E(t)
 
 	server := newHost(t, fsmtest.Key("server"), "/ip4/127.0.0.1/tcp/0")
@@ -53,7 +53,7 @@ func TestIdentifyTriesEveryRecordOfAName(t *testing.T) {
 	}
 
 	client := newHostWith(t, Config{Key: fsmtest.Key("client")})
-	client.(*assembledHost).resolver.resolver = records{"::1", "127.0.0.1"}
+	client.(*assembledHost).resolver.resolver = staticResolver{"::1", "127.0.0.1"}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -12,55 +12,38 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// region starts the voters of a region, each with a keeper, and connects none.
-type regionKit struct {
-	fed      *fsmtest.Federation
-	hosts    []host.Host
-	accesses []*Access
-	keepers  []*PeerManager
+// testRegion holds the voters of a region, each with a peer manager.
+type testRegion struct {
+	fed          *fsmtest.Federation
+	hosts        []host.Host
+	accesses     []*Access
+	peerManagers []*PeerManager
 }
 
-func newRegion(t *testing.T, name string, fed *fsmtest.Federation, listen string) *regionKit {
+// newRegion starts the voters of a region without connecting them.
+func newRegion(t *testing.T, name string, fed *fsmtest.Federation, listen string) *testRegion {
 	t.Helper()
-	r := &regionKit{fed: fed}
+	r := &testRegion{fed: fed}
 	for _, key := range fed.Nodes[name] {
 		h := newHost(t, key, listen)
 		a := newAccess(t, name, fed.Document)
 		r.hosts, r.accesses = append(r.hosts, h), append(r.accesses, a)
-		r.keepers = append(r.keepers, newPeerManagerFor(t, h, a, PeerManagerConfig{}))
+		r.peerManagers = append(r.peerManagers, startPeerManager(t, h, a, PeerManagerConfig{}))
 	}
 	return r
-}
-
-func newPeerManagerFor(t *testing.T, h host.Host, a *Access, cfg PeerManagerConfig) *PeerManager {
-	t.Helper()
-	cfg.Logger = quiet()
-	if cfg.timing == nil {
-		cfg.timing = fastTiming()
-	}
-
-	pm, err := NewPeerManager(h, a, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	closing(t, pm)
-	return pm
 }
 
 // deadAddress returns an address with a valid identity on which nothing listens.
 func deadAddress(t *testing.T) string {
 	t.Helper()
 	h := newHost(t, fsmtest.Key("dead"))
-	address := multiaddr(h)
+	address := joinAddress(h)
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -97,25 +80,25 @@ func silentAddress(t *testing.T, accepted *atomic.Int32) string {
 	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", port, idOf(t, fsmtest.Key("silent")))
 }
 
-func TestJoinWithTheFirstPeersDown(t *testing.T) {
+func TestJoin_SkipsUnreachablePeers(t *testing.T) {
 	check.E2E(t)
 
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
-			noLeaks(t)
+			checkGoroutineLeaks(t)
 			fed := fsmtest.New(2, 3)
 			r := newRegion(t, "a", fed, listen)
-			r.keepers[0].Learn("", []PeerRecord{
+			r.peerManagers[0].Learn("", []PeerRecord{
 				{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])},
 			})
 			var silent atomic.Int32
-			member := newHostWith(t, Config{Key: fsmtest.Key("member"), Listen: []string{onTCP, onQUIC}})
-			remember(r.accesses[0], member.ID(), time.Hour)
+			replica := newHostWith(t, Config{Key: fsmtest.Key("replica"), Listen: []string{onTCP, onQUIC}})
+			addCachedReplica(r.accesses[0], replica.ID(), time.Hour)
 			pin := fed.Document.Digest()
-			began := time.Now()
-			joined, err := Join(t.Context(), member, JoinConfig{
-				Addresses: []string{deadAddress(t), silentAddress(t, &silent), multiaddr(r.hosts[0])},
-				Region:    "a", Pin: &pin, Logger: quiet(),
+			start := time.Now()
+			joined, err := Join(t.Context(), replica, JoinConfig{
+				Addresses: []string{deadAddress(t), silentAddress(t, &silent), joinAddress(r.hosts[0])},
+				Region:    "a", Pin: &pin, Logger: discardLogger(),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -123,7 +106,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			if silent.Load() == 0 {
 				t.Error("the silent peer was never tried: the test shows nothing")
 			}
-			if d := time.Since(began); check.TooSlow(d, 4*time.Second) {
+			if d := time.Since(start); check.TooSlow(d, 4*time.Second) {
 				t.Errorf("took %v: one silent peer held up the others", d)
 			}
 			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "read-replica" {
@@ -141,27 +124,27 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 				}
 			}
 
-			if got := r.keepers[0].book.Addresses(member.ID()); len(got) == 0 {
+			if got := r.peerManagers[0].book.Addresses(replica.ID()); len(got) == 0 {
 				t.Error("the joiner's addresses were not remembered")
 			}
 		})
 	}
 }
 
-func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
+func TestJoin_RetriesUntilPeerStarts(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	fed := fsmtest.New(1, 1)
 	key := fed.Nodes["a"][0]
 	first := newHost(t, key)
-	address := multiaddr(first)
+	address := joinAddress(first)
 	listen := first.Network().ListenAddresses()[0].String()
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
 
-	member := newHost(t, fsmtest.Key("member"))
+	replica := newHost(t, fsmtest.Key("replica"))
 	type result struct {
 		joined *Joined
 		err    error
@@ -171,27 +154,27 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	defer cancel()
 
 	go func() {
-		joined, err := Join(ctx, member, JoinConfig{Addresses: []string{address}, Known: KnownFrom(fed.Document, "a"), Logger: quiet()})
+		joined, err := Join(ctx, replica, JoinConfig{Addresses: []string{address}, Known: KnownFrom(fed.Document, "a"), Logger: discardLogger()})
 		done <- result{joined, err}
 	}()
-	stays(t, "joining goes on while the peer is down", 400*time.Millisecond, func() bool { return len(done) == 0 })
+	assertConsistently(t, "joining goes on while the peer is down", 400*time.Millisecond, func() bool { return len(done) == 0 })
 	up := newHost(t, key, listen)
-	newPeerManagerFor(t, up, newAccess(t, "a", fed.Document), PeerManagerConfig{})
+	startPeerManager(t, up, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	if r := <-done; r.err != nil || r.joined.Role != "stranger" || len(r.joined.Peers) != 0 {
 		t.Errorf("%+v, %v: an introduced stranger must get the document and no peers", r.joined, r.err)
 	}
 }
 
-func TestJoinGivesUpWithItsContext(t *testing.T) {
+func TestJoin_StopsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dead := "/ip4/127.0.0.1/tcp/1/p2p/" + PeerID(fsmtest.Key("dead").Public()).String()
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 
-		_, err := Join(ctx, hostsInMemory(t)(fsmtest.Key("member")), JoinConfig{
+		_, err := Join(ctx, hostsInMemory(t)(fsmtest.Key("replica")), JoinConfig{
 			Addresses: []string{dead},
 			Region:    "a",
-			Logger:    quiet(),
+			Logger:    discardLogger(),
 		})
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
 			t.Errorf("Join through a dead peer returned %v, want the deadline after one round", err)
@@ -199,14 +182,14 @@ func TestJoinGivesUpWithItsContext(t *testing.T) {
 	})
 }
 
-func TestJoinRefused(t *testing.T) {
+func TestJoin_RejectsWrongDocument(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	fed := fsmtest.New(2, 1)
 	r := newRegion(t, "a", fed, onTCP)
-	memberKey := fsmtest.Key("member")
-	member := newHost(t, memberKey)
+	replicaKey := fsmtest.Key("replica")
+	replica := newHost(t, replicaKey)
 	wrong := [32]byte{1}
 
 	cases := map[string]struct {
@@ -220,30 +203,30 @@ func TestJoinRefused(t *testing.T) {
 
 	for name, c := range cases {
 		c.cfg.Known = KnownFrom(fed.Document, "a")
-		c.cfg.Addresses, c.cfg.Logger = []string{multiaddr(r.hosts[0])}, quiet()
+		c.cfg.Addresses, c.cfg.Logger = []string{joinAddress(r.hosts[0])}, discardLogger()
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		_, err := Join(ctx, member, c.cfg)
+		_, err := Join(ctx, replica, c.cfg)
 		cancel()
 		if err == nil || errors.Is(err, context.DeadlineExceeded) || c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an end at once that says %q", name, err, c.says)
 		}
-		if r.accesses[0].Role(member.ID()) != Unauthorized {
+		if r.accesses[0].Role(replica.ID()) != Unauthorized {
 			t.Errorf("%s: it was admitted", name)
 		}
 	}
 }
 
-func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
+func TestJoin_ThroughForeignRegion(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	fed := fsmtest.New(2, 1)
 	r := newRegion(t, "b", fed, onTCP)
 
-	// A member invited by region a joins through region b. It gets the document, but no more than any stranger.
-	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("member")), JoinConfig{
-		Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
-		Known: KnownFrom(fed.Document, "a"), Logger: quiet(),
+	// A read replica invited by region a joins through region b. It gets the document, but no more than any stranger.
+	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("replica")), JoinConfig{
+		Addresses: []string{joinAddress(r.hosts[0])}, Region: "a",
+		Known: KnownFrom(fed.Document, "a"), Logger: discardLogger(),
 	})
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
 		t.Errorf("joining returned %+v, %v; want a stranger without peers", joined, err)
@@ -251,70 +234,28 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 
 	// A listed voter of region a that joins through region b gets b's voters.
 	joined, err = Join(t.Context(), newHost(t, fed.Nodes["a"][0]), JoinConfig{
-		Addresses: []string{multiaddr(r.hosts[0])},
+		Addresses: []string{joinAddress(r.hosts[0])},
 		Region:    "a",
-		Logger:    quiet(),
+		Logger:    discardLogger(),
 	})
 	if err != nil || joined.Role != "foreign" || len(joined.Peers) != 1 || peer.ID(joined.Peers[0].ID) != r.hosts[0].ID() {
 		t.Errorf("joining returned %+v, %v; want a foreign voter that knows b's voter", joined, err)
 	}
 }
 
-// One address is enough for a whole federation. The node at this address tells other voters how to reach each other, in
-// the same region and in different ones.
-func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
+func TestJoin_ValidatesAddresses(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
-	fed := fsmtest.New(3, 3)
-	regions := map[string][]host.Host{}
-	var known string
-	for _, name := range []string{"a", "b", "c"} {
-		for _, key := range fed.Nodes[name] {
-			h := newHost(t, key, onTCP)
-			cfg := PeerManagerConfig{}
-			if known == "" {
-				known = multiaddr(h)
-			} else {
-				cfg.Bootstrap = []string{known}
-			}
-			newPeerManagerFor(t, h, newAccess(t, name, fed.Document), cfg)
-			regions[name] = append(regions[name], h)
-		}
-	}
-
-	connected := func(from host.Host, region string) (n int) {
-		for _, to := range regions[region] {
-			if from.Network().Connectedness(to.ID()) == network.Connected {
-				n++
-			}
-		}
-		return n
-	}
-
-	for i, h := range regions["b"] {
-		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to the others of b", i), func() bool {
-			return connected(h, "b") == 2
-		})
-		check.Eventually(t, patience, fmt.Sprintf("voter %d of b is connected to two of c", i), func() bool {
-			return connected(h, "c") >= foreignPerRegion
-		})
-	}
-}
-
-func TestJoinAddressesAreChecked(t *testing.T) {
-	check.E2E(t)
-
-	h := newHost(t, fsmtest.Key("member"))
+	h := newHost(t, fsmtest.Key("replica"))
 	for name, c := range map[string]struct {
 		addresses []string
 		says      string
 	}{
 		"none":        {nil, "/p2p/12D3KooW"},
-		"malformed":   {[]string{multiaddr(h), "node.example.org:4001"}, "/p2p/12D3KooW"},
-		"only itself": {[]string{multiaddr(h)}, "belong to this node"},
+		"malformed":   {[]string{joinAddress(h), "node.example.org:4001"}, "/p2p/12D3KooW"},
+		"only itself": {[]string{joinAddress(h)}, "belong to this node"},
 	} {
-		if _, err := Join(t.Context(), h, JoinConfig{Addresses: c.addresses, Region: "a", Logger: quiet()}); err == nil || !strings.Contains(err.Error(), c.says) {
+		if _, err := Join(t.Context(), h, JoinConfig{Addresses: c.addresses, Region: "a", Logger: discardLogger()}); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
 	}
@@ -328,25 +269,25 @@ func fakeTargets(n int) []peer.AddrInfo {
 	return targets
 }
 
-func TestJoinRoundsInVirtualTime(t *testing.T) {
+func TestJoin_BacksOffBetweenRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		var asked []time.Duration
-		cfg := JoinConfig{Region: "a", Logger: quiet()}
-		ask := func(context.Context, peer.AddrInfo) (*Joined, error) {
-			asked = append(asked, time.Since(began))
-			if len(asked) == 8 {
+		start := time.Now()
+		var attempts []time.Duration
+		cfg := JoinConfig{Region: "a", Logger: discardLogger()}
+		tryPeer := func(context.Context, peer.AddrInfo) (*Joined, error) {
+			attempts = append(attempts, time.Since(start))
+			if len(attempts) == 8 {
 				return &Joined{Role: "voter"}, nil
 			}
 			return nil, errors.New("connection refused")
 		}
-		if _, err := joinWithRetries(t.Context(), cfg, fakeTargets(1), ask); err != nil {
+		if _, err := joinWithRetries(t.Context(), cfg, fakeTargets(1), tryPeer); err != nil {
 			t.Fatal(err)
 		}
 
 		want := 500 * time.Millisecond
-		for i := 1; i < len(asked); i++ {
-			pause := asked[i] - asked[i-1]
+		for i := 1; i < len(attempts); i++ {
+			pause := attempts[i] - attempts[i-1]
 			if pause < want*3/4 || pause > want*5/4 {
 				t.Errorf("pause %d is %v, want %v give or take a quarter", i, pause, want)
 			}
@@ -355,14 +296,14 @@ func TestJoinRoundsInVirtualTime(t *testing.T) {
 	})
 }
 
-func TestJoinStaggersInVirtualTime(t *testing.T) {
+func TestJoin_StaggersAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		cfg := JoinConfig{Region: "a", Logger: quiet()}
+		start := time.Now()
+		cfg := JoinConfig{Region: "a", Logger: discardLogger()}
 		started := make(chan string, 10)
 		ended := make(chan string, 10)
-		ask := func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
-			started <- fmt.Sprint(string(target.ID), " ", time.Since(began))
+		tryPeer := func(ctx context.Context, target peer.AddrInfo) (*Joined, error) {
+			started <- fmt.Sprint(string(target.ID), " ", time.Since(start))
 			defer func() { ended <- string(target.ID) }()
 			if target.ID == "peer-3" {
 				return &Joined{From: target.ID}, nil
@@ -371,7 +312,7 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 			return nil, ctx.Err()
 		}
 
-		joined, err := joinWithRetries(t.Context(), cfg, fakeTargets(6), ask)
+		joined, err := joinWithRetries(t.Context(), cfg, fakeTargets(6), tryPeer)
 		if err != nil || joined.From != "peer-3" {
 			t.Fatalf("joining returned %+v, %v; want the answer of peer-3", joined, err)
 		}
@@ -391,53 +332,32 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 	})
 }
 
-func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
+func TestJoin_GivesUpOnlyIfAllErrorsArePermanent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := JoinConfig{Region: "a", Logger: quiet()}
+		cfg := JoinConfig{Region: "a", Logger: discardLogger()}
 		final := fmt.Errorf("call: %w", ErrPin)
-		var asked atomic.Int32
+		var attempts atomic.Int32
 		_, err := joinWithRetries(t.Context(), cfg, fakeTargets(2), func(context.Context, peer.AddrInfo) (*Joined, error) {
-			asked.Add(1)
+			attempts.Add(1)
 			return nil, final
 		})
-		if err == nil || asked.Load() != 2 {
-			t.Errorf("%v after %d attempts, want an end after 2", err, asked.Load())
+		if err == nil || attempts.Load() != 2 {
+			t.Errorf("%v after %d attempts, want an end after 2", err, attempts.Load())
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 
-		asked.Store(0)
+		attempts.Store(0)
 		_, err = joinWithRetries(ctx, cfg, fakeTargets(2), func(_ context.Context, target peer.AddrInfo) (*Joined, error) {
-			asked.Add(1)
+			attempts.Add(1)
 			if target.ID == "peer-0" {
 				return nil, final
 			}
 			return nil, errors.New("connection refused") // the peer may start later, with another document
 		})
-		if !errors.Is(err, context.DeadlineExceeded) || asked.Load() < 8 {
-			t.Errorf("%v after %d attempts, want to go on for the minute", err, asked.Load())
-		}
-	})
-}
-
-func TestBackoff(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		b := timing{
-			redialMin: time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "base")),
-			redialMax: time.Duration(rapid.Int64Range(1, 1e12).Draw(t, "max")),
-		}
-		n := rapid.IntRange(1, 1000).Draw(t, "failures")
-		want := b.redialMin
-		for range n - 1 {
-			if want < b.redialMax {
-				want *= 2
-			}
-		}
-
-		want = min(want, b.redialMax)
-		if got := b.redialBackoff(n); got < want*3/4 || got > want*5/4+1 {
-			t.Fatalf("wait %v after %d failures, want %v give or take a quarter", got, n, want)
+		if !errors.Is(err, context.DeadlineExceeded) || attempts.Load() < 8 {
+			t.Errorf("%v after %d attempts, want to go on for the minute", err, attempts.Load())
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -15,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// onDockerHost returns the addresses of a machine with one network card and six Docker networks, which sort before it.
-func onDockerHost(card string) (addresses []string) {
+// dockerHostAddresses returns the addresses of a machine with one network card and six Docker networks, which sort before it.
+func dockerHostAddresses(card string) (addresses []string) {
 	for n := 17; n < 23; n++ {
 		addresses = append(addresses, fmt.Sprintf("/ip4/172.%d.0.1/tcp/4420", n), fmt.Sprintf("/ip4/172.%d.0.1/udp/4420/quic-v1",
 			n))
@@ -24,7 +23,7 @@ func onDockerHost(card string) (addresses []string) {
 	return append(addresses, card)
 }
 
-func TestOwnAddressesAreSortedByUse(t *testing.T) {
+func TestSortByInterface(t *testing.T) {
 	const lan, second, public, loopback = "/ip4/192.168.1.7/tcp/4420", "/ip4/192.168.2.7/tcp/4420", "/ip4/203.0.114.7/tcp/4420", "/ip4/127.0.0.1/tcp/4420"
 	interfaces := []net.IP{net.ParseIP("192.168.1.7"), net.ParseIP("127.0.0.1"), net.ParseIP("192.168.2.7")}
 	for n := 17; n < 23; n++ {
@@ -32,7 +31,7 @@ func TestOwnAddressesAreSortedByUse(t *testing.T) {
 	}
 
 	var addrs []ma.Multiaddr
-	for _, a := range append([]string{loopback, second, lan, public}, onDockerHost("/dns4/eu1.example.org/tcp/4420")...) {
+	for _, a := range append([]string{loopback, second, lan, public}, dockerHostAddresses("/dns4/eu1.example.org/tcp/4420")...) {
 		addrs = append(addrs, ma.StringCast(a))
 	}
 
@@ -42,37 +41,37 @@ func TestOwnAddressesAreSortedByUse(t *testing.T) {
 	}
 }
 
-type connBetween struct {
+type fakeConn struct {
 	network.Conn
 	local, remote string
 }
 
-func (c connBetween) LocalMultiaddr() ma.Multiaddr  { return ma.StringCast(c.local) }
-func (c connBetween) RemoteMultiaddr() ma.Multiaddr { return ma.StringCast(c.remote) }
-func (c connBetween) Stat() network.ConnStats       { return network.ConnStats{} }
+func (c fakeConn) LocalMultiaddr() ma.Multiaddr  { return ma.StringCast(c.local) }
+func (c fakeConn) RemoteMultiaddr() ma.Multiaddr { return ma.StringCast(c.remote) }
+func (c fakeConn) Stat() network.ConnStats       { return network.ConnStats{} }
 
-// TestTheAddressThatWorksComesFirst: the public address and the bridges would fill the list, but only the LAN connects
+// TestSortInUseFirst: the public address and the bridges would fill the list, but only the LAN connects
 // the nodes.
-func TestTheAddressThatWorksComesFirst(t *testing.T) {
+func TestSortInUseFirst(t *testing.T) {
 	const public, lan = "/ip4/203.0.114.7/tcp/4420", "/ip4/192.168.1.12/tcp/4420"
-	quic, routes := connBetween{local: "/ip4/0.0.0.0/udp/4420/quic-v1", remote: "/ip4/192.168.1.11/udp/4420/quic-v1"}, 0
+	quic, routes := fakeConn{local: "/ip4/0.0.0.0/udp/4420/quic-v1", remote: "/ip4/192.168.1.11/udp/4420/quic-v1"}, 0
 	for name, c := range map[string]struct {
 		conns []network.Conn
 		want  string
 	}{
 		"no connection": {nil, public},
 		"TCP": {
-			[]network.Conn{connBetween{local: "/ip4/192.168.1.12/tcp/50000", remote: "/ip4/192.168.1.11/tcp/4420"}},
+			[]network.Conn{fakeConn{local: "/ip4/192.168.1.12/tcp/50000", remote: "/ip4/192.168.1.11/tcp/4420"}},
 			lan,
 		},
 		"QUIC": {slices.Repeat([]network.Conn{quic}, routeLookupsMax+1), lan},
 		"this machine": {
-			[]network.Conn{connBetween{local: "/ip4/172.17.0.1/tcp/4420", remote: "/ip4/172.17.0.1/tcp/50000"}},
+			[]network.Conn{fakeConn{local: "/ip4/172.17.0.1/tcp/4420", remote: "/ip4/172.17.0.1/tcp/50000"}},
 			public,
 		},
 	} {
 		var addrs []ma.Multiaddr
-		for _, a := range append([]string{public}, onDockerHost(lan)...) {
+		for _, a := range append([]string{public}, dockerHostAddresses(lan)...) {
 			addrs = append(addrs, ma.StringCast(a))
 		}
 
@@ -90,32 +89,31 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 	}
 }
 
-// TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialed from
-// other machines.
-func TestANodeBehindManyBridgesIsFound(t *testing.T) {
+// Node c advertises more addresses than b stores, and only the last one can be dialed from other machines.
+func TestPeerManager_FindsNodeWithManyBridges(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	fed := fsmtest.New(1, 3)
 	a := newHost(t, fed.Nodes["a"][0])
 	b := newHost(t, fed.Nodes["a"][1])
 	c := newHost(t, fed.Nodes["a"][2])
-	kb := newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
+	pmB := startPeerManager(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	connect(t, c, b)
-	said := onDockerHost(c.Addrs()[0].String())
+	advertised := dockerHostAddresses(c.Addrs()[0].String())
 	var response joinResponse
-	if err := Call(t.Context(), c, b.ID(), ProtocolJoin, &joinRequest{Region: "a", Addresses: said, NoDocument: true}, &response); err != nil {
+	if err := Call(t.Context(), c, b.ID(), ProtocolJoin, &joinRequest{Region: "a", Addresses: advertised, NoDocument: true}, &response); err != nil {
 		t.Fatal(err)
 	}
-	if known := kb.book.Addresses(c.ID()); len(known) != AddressesMax || !known[0].Equal(c.Addrs()[0]) {
+	if known := pmB.book.Addresses(c.ID()); len(known) != AddressesMax || !known[0].Equal(c.Addrs()[0]) {
 		t.Errorf("b knows %v, want %v first", known, c.Addrs()[0])
 	}
 
-	newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}})
-	check.Eventually(t, patience, "a finds c by what b knows", func() bool { return linked(a, c) })
+	startPeerManager(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{joinAddress(b)}})
+	check.Eventually(t, patience, "a finds c by what b knows", func() bool { return areConnected(a, c) })
 }
 
-func TestSeenFirst(t *testing.T) {
+func TestSortObservedFirst(t *testing.T) {
 	check.E2E(t)
 
 	server, client := newHost(t, fsmtest.Key("server")), newHost(t, fsmtest.Key("client"))
@@ -138,24 +136,5 @@ func TestSeenFirst(t *testing.T) {
 		if !slices.Equal(c.got, c.want) {
 			t.Errorf("%s: %v, want %v", name, c.got, c.want)
 		}
-	}
-}
-
-// TestEveryNodeIsStartedWithTheSameJoin: even the node that --join names.
-func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
-	check.E2E(t)
-
-	noLeaks(t)
-	fed := fsmtest.New(1, 3)
-	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
-	for _, h := range []host.Host{a, b} {
-		newPeerManagerFor(t, h, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(a)}})
-	}
-
-	check.Eventually(t, patience, "they are connected", func() bool { return linked(a, b) })
-
-	// A node without a document cannot join through itself.
-	if _, err := Join(t.Context(), a, JoinConfig{Addresses: []string{multiaddr(a)}}); err == nil || !strings.Contains(err.Error(), "pass the address of another node") {
-		t.Errorf("Join by itself: %v", err)
 	}
 }

@@ -10,36 +10,34 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// pair is a voter of region a that serves a protocol, and another node that calls it.
-type pair struct {
+// hostPair is a voter of region a that serves a protocol, and another node that calls it.
+type hostPair struct {
 	fed            *fsmtest.Federation
 	server, client host.Host
 	access         *Access
 }
 
-func newPair(t *testing.T, client string, listen string) *pair {
+func newPair(t *testing.T, client string, listen string) *hostPair {
 	t.Helper()
-	noLeaks(t)
-	return pairOf(t, client, func(key *pci.PrivateKey) host.Host { return newHost(t, key, listen) })
+	checkGoroutineLeaks(t)
+	return newPairWithHosts(t, client, func(key *pci.PrivateKey) host.Host { return newHost(t, key, listen) })
 }
 
-func pairOf(t *testing.T, client string, hostOf func(*pci.PrivateKey) host.Host) *pair {
+func newPairWithHosts(t *testing.T, client string, hostOf func(*pci.PrivateKey) host.Host) *hostPair {
 	t.Helper()
 	fed := fsmtest.New(2, 3)
-	p := &pair{
+	p := &hostPair{
 		fed:    fed,
 		access: newAccess(t, "a", fed.Document),
 		server: hostOf(fed.Nodes["a"][0]),
@@ -53,99 +51,34 @@ type echo struct {
 	Text string `cbor:"1,keyasint"`
 }
 
-func (p *pair) serve(t *testing.T, lim Limits, handle func(context.Context, peer.ID, *echo) (*echo, error)) *Server {
+func (p *hostPair) serve(t *testing.T, lim Limits, handle func(context.Context, peer.ID, *echo) (*echo, error)) *Server {
 	t.Helper()
 	srv := Serve(p.server, p.access, ProtocolSubmit, lim, handle)
-	closing(t, srv)
+	closeOnCleanup(t, srv)
 	return srv
 }
 
-func (p *pair) call(t *testing.T, text string) (string, error) {
+func (p *hostPair) call(t *testing.T, text string) (string, error) {
 	t.Helper()
 	var out echo
 	err := Call(t.Context(), p.client, p.server.ID(), ProtocolSubmit, &echo{text}, &out)
 	return out.Text, err
 }
 
-func sameAgain(_ context.Context, _ peer.ID, in *echo) (*echo, error) { return in, nil }
+func echoHandler(_ context.Context, _ peer.ID, in *echo) (*echo, error) { return in, nil }
 
-func TestCall(t *testing.T) {
+func TestServer_RefusesRaftFromReadReplica(t *testing.T) {
 	check.E2E(t)
 
-	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
-		t.Run(name, func(t *testing.T) {
-			p := newPair(t, "a-2", listen)
-			from := make(chan peer.ID, 1)
-			srv := p.serve(t, Limits{}, func(_ context.Context, who peer.ID, in *echo) (*echo, error) {
-				from <- who
-				return &echo{strings.ToUpper(in.Text)}, nil
-			})
-			got, err := p.call(t, "proof")
-			if err != nil || got != "PROOF" {
-				t.Fatalf("the call returned %q, %v; want PROOF", got, err)
-			}
-			if who := <-from; who != p.client.ID() {
-				t.Errorf("the handler was told that %v calls", who)
-			}
-
-			check.Eventually(t, patience, "it is counted", func() bool { return srv.Stats().Served == 1 })
-			if got := p.client.Network().ConnsToPeer(p.server.ID())[0].ConnState().Transport; !strings.HasPrefix(got, name) {
-				t.Errorf("went over %s", got)
-			}
-		})
-	}
-}
-
-func TestCallRefused(t *testing.T) {
-	check.E2E(t)
-
-	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
-		for who, key := range map[string]string{"stranger": "mallory", "another region's voter": "b-1"} {
-			t.Run(name+" "+who, func(t *testing.T) {
-				p := newPair(t, key, listen)
-				var handled atomic.Int32
-				srv := p.serve(t, Limits{}, func(_ context.Context, _ peer.ID, in *echo) (*echo, error) {
-					handled.Add(1)
-					return in, nil
-				})
-				if _, err := p.call(t, "let me in"); !errors.Is(err, ErrCallRefused) {
-					t.Errorf("%v, want ErrCallRefused", err)
-				}
-				if st := srv.Stats(); st.Refused != 1 || handled.Load() != 0 {
-					t.Errorf("refused %d, handled %d", st.Refused, handled.Load())
-				}
-			})
-		}
-	}
-}
-
-func TestWrongProtocolIsRefused(t *testing.T) {
-	check.E2E(t)
-
-	p := newPair(t, "a-2", onTCP)
-	p.serve(t, Limits{}, sameAgain)
-	for _, proto := range []protocol.ID{
-		"/bizra/submit/2.0.0", "/bizra/keys/1.0.0", "/ipfs/kad/1.0.0", "/bizra/other/1.0.0",
-	} {
-		var out echo
-		if err := Call(t.Context(), p.client, p.server.ID(), proto, &echo{"x"}, &out); err == nil {
-			t.Errorf("%s was answered", proto)
-		}
-	}
-}
-
-func TestMemberSendingRaftIsRefused(t *testing.T) {
-	check.E2E(t)
-
-	p := newPair(t, "member", onTCP)
-	remember(p.access, p.client.ID(), time.Hour)
+	p := newPair(t, "replica", onTCP)
+	addCachedReplica(p.access, p.client.ID(), time.Hour)
 
 	var handled atomic.Int32
 	srv := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(context.Context, peer.ID, network.Stream) error {
 		handled.Add(1)
 		return nil
 	})
-	closing(t, srv)
+	closeOnCleanup(t, srv)
 
 	// The refusal arrives during protocol negotiation or at the first read.
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolRaft)
@@ -156,7 +89,7 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 	}
 
 	if !errors.Is(StreamError(t.Context(), err), ErrCallRefused) {
-		t.Errorf("the member's stream: %v", err)
+		t.Errorf("the read replica's stream: %v", err)
 	}
 	if n := srv.Stats().Refused; handled.Load() != 0 || n != 1 {
 		t.Errorf("handled %d, refused %d", handled.Load(), n)
@@ -166,62 +99,9 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 	}
 }
 
-func TestFaults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := pairOf(t, "a-2", hostsInMemory(t))
-		srv := p.serve(t, Limits{Timeout: 300 * time.Millisecond}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
-			switch in.Text {
-			case "fault":
-				return nil, &RemoteError{Code: "not-leader", Detail: strings.Repeat("ä", 1000)}
-			case "secret":
-				return nil, errors.New("the password is swordfish")
-			case "panic":
-				panic("boom")
-			case "long":
-				return &echo{strings.Repeat("x", 2<<20)}, nil
-			case "slow":
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			return in, nil
-		})
-
-		fault := func(text string) *RemoteError {
-			_, err := p.call(t, text)
-			var f *RemoteError
-			if !errors.As(err, &f) {
-				t.Fatalf("%s: %v, want a fault", text, err)
-			}
-			return f
-		}
-		if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != errorDetailBytesMax {
-			t.Errorf("code %q, detail of %d bytes", f.Code, len(f.Detail))
-		}
-		if f := fault("secret"); f.Code != CodeInternal || strings.Contains(f.Error(), "swordfish") {
-			t.Errorf("an internal error went out: %v", f)
-		}
-		if f := fault("long"); f.Code != CodeInternal {
-			t.Errorf("a response above the limit: %v", f)
-		}
-		if f := fault("slow"); f.Code != CodeTimeout {
-			t.Errorf("a handler out of time: %v", f)
-		}
-		if _, err := p.call(t, "panic"); err == nil {
-			t.Error("a panic was answered")
-		}
-		if got, err := p.call(t, "still there"); err != nil || got != "still there" {
-			t.Errorf("after all that: %q, %v", got, err)
-		}
-		check.Eventually(t, patience, "1 panic, 4 faults, 5 served", func() bool {
-			st := srv.Stats()
-			return st.Panics == 1 && st.Faults == 4 && st.Served == 5
-		})
-	})
-}
-
-// raw opens a stream and writes arbitrary bytes. The server may reset the stream before all of them are sent. Its Stats
+// writeRaw opens a stream and writes arbitrary bytes. The server may reset the stream before all of them are sent. Its Stats
 // show how it handled them.
-func (p *pair) raw(t *testing.T, b []byte, closeWrite bool) network.Stream {
+func (p *hostPair) writeRaw(t *testing.T, b []byte, closeWrite bool) network.Stream {
 	t.Helper()
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolSubmit)
 	if err != nil {
@@ -234,7 +114,7 @@ func (p *pair) raw(t *testing.T, b []byte, closeWrite bool) network.Stream {
 	return s
 }
 
-func TestHostileBytes(t *testing.T) {
+func TestServer_ResetsMalformedRequests(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "a-2", onTCP)
@@ -248,13 +128,13 @@ func TestHostileBytes(t *testing.T) {
 		"just too long":   binary.BigEndian.AppendUint32(nil, 1001),
 		"garbage":         bytes.Repeat([]byte{0x5a}, 500),
 		"HTTP":            []byte("GET / HTTP/1.1\r\n\r\n"),
-		"unknown field":   frame(1, 0xa1, 0x09, 0x00),
-		"another version": frame(7, 0xa0),
-		"ends early":      frame(1, 0xa1, 0x01)[:6],
+		"unknown field":   rawFrame(1, 0xa1, 0x09, 0x00),
+		"another version": rawFrame(7, 0xa0),
+		"ends early":      rawFrame(1, 0xa1, 0x01)[:6],
 	}
 
 	for name, b := range cases {
-		s := p.raw(t, b, true)
+		s := p.writeRaw(t, b, true)
 		_ = s.SetReadDeadline(time.Now().Add(patience))
 		got, err := io.ReadAll(s)
 		if err == nil || len(got) > 0 || errors.Is(err, context.DeadlineExceeded) {
@@ -276,7 +156,7 @@ func TestHostileBytes(t *testing.T) {
 	}
 }
 
-func TestSlowPeersAreCutOff(t *testing.T) {
+func TestServer_TimesOutSlowPeers(t *testing.T) {
 	check.E2E(t)
 
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
@@ -292,10 +172,10 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			whole := frame(append([]byte{1}, request...)...)
-			p.raw(t, whole[:2], false)            // half a header, then nothing
-			p.raw(t, whole[:len(whole)-1], false) // all but a byte
-			reader := p.raw(t, whole, true)       // asks for 4 MiB and reads nothing
+			whole := rawFrame(append([]byte{1}, request...)...)
+			p.writeRaw(t, whole[:2], false)            // half a header, then nothing
+			p.writeRaw(t, whole[:len(whole)-1], false) // all but a byte
+			reader := p.writeRaw(t, whole, true)       // asks for 4 MiB and reads nothing
 			defer func() { _ = reader.Reset() }()
 			check.Eventually(t, patience, "three slow peers are cut off", func() bool {
 				st := srv.Stats()
@@ -305,31 +185,7 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 	}
 }
 
-func TestCallEndsWithItsContext(t *testing.T) {
-	check.E2E(t)
-
-	p := newPair(t, "a-2", onTCP)
-	inside := make(chan struct{})
-	p.serve(t, Limits{}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
-		close(inside)
-		<-ctx.Done()
-		return in, nil
-	})
-
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		<-inside
-		cancel()
-	}()
-	var out echo
-	began := time.Now()
-	err := Call(ctx, p.client, p.server.ID(), ProtocolSubmit, &echo{"x"}, &out)
-	if !errors.Is(err, context.Canceled) || check.TooSlow(time.Since(began), 10*time.Second) {
-		t.Errorf("after %v: %v", time.Since(began), err)
-	}
-}
-
-func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
+func TestServer_CloseWaitsForHandlers(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "a-2", onTCP)
@@ -367,10 +223,10 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 	}
 }
 
-func TestStreamEndsWithTheRightToIt(t *testing.T) {
+func TestServer_ResetsStreamAfterAccessEnds(t *testing.T) {
 	check.E2E(t)
 
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	fed := fsmtest.New(1, 3)
 	server, client := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
 	connect(t, client, server)
@@ -390,7 +246,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 		return err
 	})
 
-	closing(t, srv)
+	closeOnCleanup(t, srv)
 	s, err := client.NewStream(t.Context(), server.ID(), ProtocolRaft)
 	if err != nil {
 		t.Fatal(err)
@@ -400,7 +256,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 	}
 
 	<-inside
-	stays(t, "the voter's stream is open", 300*time.Millisecond, func() bool { return len(ended) == 0 })
+	assertConsistently(t, "the voter's stream is open", 300*time.Millisecond, func() bool { return len(ended) == 0 })
 	removed.Store(true)
 	check.Eventually(t, patience, "the removed voter's stream is reset", func() bool {
 		return len(ended) == 1 && srv.Stats().Refused >= 1
@@ -408,12 +264,12 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 }
 
 // Strangers that open streams of the join protocol and send nothing must not keep voters from using it.
-func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
+func TestServer_IdleUnauthorizedPeersDoNotBlockNodes(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "mallory-0", onTCP)
-	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)
-	closing(t, srv)
+	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), echoHandler)
+	closeOnCleanup(t, srv)
 	for i := range 16 {
 		h := newHost(t, fsmtest.Key(fmt.Sprint("silent-", i)))
 		connect(t, h, p.server)

@@ -20,7 +20,7 @@ import (
 const otherHostListens = "BIZRA_TEST_OTHER_HOST"
 
 // Another process starts a host with a wrong clock. Each side dials the other, before and after the correction.
-func TestHandshakesIgnoreClocks(t *testing.T) {
+func TestTLS_IgnoresClockSkew(t *testing.T) {
 	check.E2E(t)
 
 	if listen := os.Getenv(otherHostListens); listen != "" {
@@ -31,7 +31,7 @@ func TestHandshakesIgnoreClocks(t *testing.T) {
 	for _, ahead := range []time.Duration{3 * time.Hour, -50 * 365 * 24 * time.Hour} {
 		self := wrongclock.Copy(t, os.Args[0], ahead)
 		for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
-			t.Run(fmt.Sprint(name, " ", ahead), func(t *testing.T) { meetWrongClock(t, self, listen, ahead) })
+			t.Run(fmt.Sprint(name, " ", ahead), func(t *testing.T) { connectToSkewedHost(t, self, listen, ahead) })
 		}
 	}
 }
@@ -52,12 +52,12 @@ func dialOnRequest(t *testing.T, listen string) {
 	}
 }
 
-func meetWrongClock(t *testing.T, self *wrongclock.Program, listen string, atStart time.Duration) {
-	other := exec.Command(self.Path, "-test.run=^TestHandshakesIgnoreClocks$")
+func connectToSkewedHost(t *testing.T, self *wrongclock.Program, listen string, atStart time.Duration) {
+	other := exec.Command(self.Path, "-test.run=^TestTLS_IgnoresClockSkew$")
 	other.Env = append(os.Environ(), otherHostListens+"="+listen)
 	other.Stderr = os.Stderr
 	requests, err1 := other.StdinPipe()
-	answers, err2 := other.StdoutPipe()
+	responses, err2 := other.StdoutPipe()
 	if err := errors.Join(err1, err2, other.Start()); err != nil {
 		t.Fatal(err)
 	}
@@ -67,11 +67,11 @@ func meetWrongClock(t *testing.T, self *wrongclock.Program, listen string, atSta
 	}()
 
 	for _, ahead := range []time.Duration{atStart, 0} {
-		fmt.Fprintln(requests, multiaddr(newHost(t, fsmtest.Key(ahead.String()), listen)))
+		fmt.Fprintln(requests, joinAddress(newHost(t, fsmtest.Key(ahead.String()), listen)))
 
 		var address string
 		var seconds int64
-		if _, err := fmt.Fscanln(answers, &address, &seconds); err != nil {
+		if _, err := fmt.Fscanln(responses, &address, &seconds); err != nil {
 			t.Fatalf("a host that is %v ahead could not dial: %v", ahead, err)
 		}
 		if got := time.Until(time.Unix(seconds, 0)); (got - ahead).Abs() > time.Hour {

@@ -2,21 +2,19 @@ package p2p
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
-	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-type maddr = ma.Multiaddr
-
-func TestStrangerLimiter(t *testing.T) {
+func TestUnauthorizedLimiter_LimitsCountAndAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHost := hostsInMemory(t)
 		fed := fsmtest.New(1, 3)
@@ -24,19 +22,19 @@ func TestStrangerLimiter(t *testing.T) {
 		access := newAccess(t, "a", fed.Document)
 		const within = 700 * time.Millisecond
 		limiter := newUnauthorizedLimiter(server, access, 2, within)
-		closing(t, limiter)
+		closeOnCleanup(t, limiter)
 		connected := func(h host.Host) bool {
 			return server.Network().Connectedness(h.ID()) == network.Connected || h.Network().Connectedness(server.ID()) == network.Connected
 		}
 		waiting := func() int { return len(limiter.unauthorizedConns()) }
 
-		voter, member := newHost(fed.Nodes["a"][1]), newHost(fsmtest.Key("member"))
+		voter, replica := newHost(fed.Nodes["a"][1]), newHost(fsmtest.Key("replica"))
 		connect(t, voter, server)
-		connect(t, member, server)
-		check.Eventually(t, patience, "the member to be is a stranger", func() bool { return waiting() == 1 })
-		remember(access, member.ID(), time.Hour)
+		connect(t, replica, server)
+		check.Eventually(t, patience, "the read replica to be is a stranger", func() bool { return waiting() == 1 })
+		addCachedReplica(access, replica.ID(), time.Hour)
 		var strangers []host.Host
-		began := time.Now()
+		start := time.Now()
 		for i := range 2 {
 			h := newHost(fsmtest.Key(fmt.Sprint("stranger-", i)))
 			connect(t, h, server)
@@ -46,32 +44,83 @@ func TestStrangerLimiter(t *testing.T) {
 		third := newHost(fsmtest.Key("stranger-2"))
 		connect(t, third, server)
 		check.Eventually(t, patience, "the oldest stranger makes room", func() bool { return !connected(strangers[0]) })
-		if d := time.Since(began); d >= within || !connected(strangers[1]) || !connected(third) {
+		if d := time.Since(start); d >= within || !connected(strangers[1]) || !connected(third) {
 			t.Errorf("after %v, the newer strangers are not the two that are connected", d)
 		}
 		check.Eventually(t, patience, "strangers are turned away when their time is over", func() bool {
 			return !connected(third) && !connected(strangers[1])
 		})
-		if d := time.Since(began); d < within {
+		if d := time.Since(start); d < within {
 			t.Errorf("they were turned away after %v, before %v", d, within)
 		}
-		stays(t, "voter and member are connected", within, func() bool { return connected(voter) && connected(member) })
+		assertConsistently(t, "voter and read replica are connected", within, func() bool { return connected(voter) && connected(replica) })
 	})
 }
 
-func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
+func TestUnauthorizedLimiter_ClosesPeerThatLosesRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHost := hostsInMemory(t)
 		fed := fsmtest.New(1, 1)
-		server, member := newHost(fed.Nodes["a"][0]), newHost(fsmtest.Key("member"))
+		server, replica := newHost(fed.Nodes["a"][0]), newHost(fsmtest.Key("replica"))
 		access := newAccess(t, "a", fed.Document)
-		remember(access, member.ID(), time.Second)
+		addCachedReplica(access, replica.ID(), time.Second)
 
 		limiter := newUnauthorizedLimiter(server, access, unauthorizedConnsMax, 200*time.Millisecond)
-		closing(t, limiter)
-		connect(t, member, server)
-		check.Eventually(t, patience, "the member whose invitation ran out is turned away", func() bool {
-			return server.Network().Connectedness(member.ID()) != network.Connected && member.Network().Connectedness(server.ID()) != network.Connected
+		closeOnCleanup(t, limiter)
+		connect(t, replica, server)
+		check.Eventually(t, patience, "the read replica whose invitation ran out is turned away", func() bool {
+			return server.Network().Connectedness(replica.ID()) != network.Connected && replica.Network().Connectedness(server.ID()) != network.Connected
 		})
+	})
+}
+
+func TestNextToClose(t *testing.T) {
+	subnet := func(last byte) netip.Prefix { return Site(netip.AddrFrom4([4]byte{10, 0, 0, last})) }
+	quiet, busy, protected := unauthorizedConn{subnet: subnet(1)}, unauthorizedConn{subnet: subnet(2)}, unauthorizedConn{isProtected: true}
+	withBusyConns := func(count int) []unauthorizedConn {
+		conns := []unauthorizedConn{quiet}
+		for range count {
+			conns = append(conns, busy)
+		}
+		return conns
+	}
+
+	for name, c := range map[string]struct {
+		open           []unauthorizedConn
+		connsMax, want int
+	}{
+		"there is room":           {withBusyConns(2), 3, -1},
+		"too many":                {withBusyConns(3), 3, 1},
+		"an address at its limit": {withBusyConns(unauthorizedPerSubnetMax), unauthorizedConnsMax, -1},
+		"an address above it":     {withBusyConns(unauthorizedPerSubnetMax + 1), unauthorizedConnsMax, 1},
+		"some are introduced":     {[]unauthorizedConn{protected, protected, quiet}, 2, 2},
+		"all are introduced":      {[]unauthorizedConn{protected, protected, protected, protected}, 2, 3},
+	} {
+		if got := nextToClose(c.open, c.connsMax); got != c.want {
+			t.Errorf("%s: connection %d is closed, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestJoinRateLimiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var rates joinRateLimiter
+		allowed := func(last byte, introduced bool) (count int) {
+			for range joinTotalBurst {
+				if rates.allow(Site(netip.AddrFrom4([4]byte{10, 0, 0, last})), introduced) {
+					count++
+				}
+			}
+			return count
+		}
+
+		got := []int{allowed(1, false), allowed(2, false), allowed(3, false), allowed(1, true)}
+		<-time.After(time.Second)
+		got = append(got, allowed(1, false))
+
+		want := []int{joinSubnetBurst, joinSubnetBurst, 0, joinSubnetBurst, joinSubnetPerSecond}
+		if fmt.Sprint(got) != fmt.Sprint(want) {
+			t.Errorf("the requests that were allowed are %v, want %v", got, want)
+		}
 	})
 }

@@ -25,10 +25,10 @@ const (
 	clientStreams  = 192 // the share of streamsMax that clients may hold
 )
 
-// behindOneAddress is a host that sees all its peers at clientAddress.
-type behindOneAddress struct{ host.Host }
+// singleAddressHost is a host that sees all its peers at clientAddress.
+type singleAddressHost struct{ host.Host }
 
-func (h behindOneAddress) SetStreamHandler(id protocol.ID, handle network.StreamHandler) {
+func (h singleAddressHost) SetStreamHandler(id protocol.ID, handle network.StreamHandler) {
 	h.Host.SetStreamHandler(id, func(s network.Stream) { handle(clientStream{s}) })
 }
 
@@ -83,10 +83,10 @@ func holdStreams(t *testing.T, region *testhosts.Region, clients int) {
 	<-time.After(time.Second)
 }
 
-func TestTheKeysOfOneAddressLeaveStreamsForOthers(t *testing.T) {
+func TestServer_LimitsClientStreamsPerAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		region := testhosts.InMemory(t, 3, 1)
-		server := serveClients(t, region, behindOneAddress{region.Nodes[0].Host})
+		server := serveClients(t, region, singleAddressHost{region.Nodes[0].Host})
 		holdStreams(t, region, clientStreams/streamsPerPeer)
 
 		if open := server.Stats().Open; open != clientStreams*3/4 {
@@ -96,7 +96,7 @@ func TestTheKeysOfOneAddressLeaveStreamsForOthers(t *testing.T) {
 }
 
 // Clients that open streams and send nothing must not block the region's own nodes.
-func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
+func TestServer_IdleClientsDoNotBlockNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		region := testhosts.InMemory(t, 3, 1)
 		server := serveClients(t, region, region.Nodes[0].Host)

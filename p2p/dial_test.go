@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -13,7 +12,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestReach(t *testing.T) {
+func TestProbe(t *testing.T) {
 	check.E2E(t)
 
 	one := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}})
@@ -42,15 +41,5 @@ func TestReach(t *testing.T) {
 		if !errors.Is(err, c.cause) {
 			t.Errorf("%s: %v, want an error that matches %v", name, err, c.cause)
 		}
-	}
-}
-
-func TestAnAddressInUseHasItsErrno(t *testing.T) {
-	check.E2E(t)
-
-	first := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP, onQUIC}})
-	for _, address := range addrStrings(first.Addrs()) {
-		_, err := NewHost(Config{Key: fsmtest.Key("other"), Listen: []string{address}})
-		check.ErrorIs(t, err, syscall.EADDRINUSE)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestLimitsOfStreams(t *testing.T) {
+func TestServer_LimitsConcurrentStreams(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "a-2", onTCP)
@@ -72,9 +72,9 @@ func TestLimitsOfStreams(t *testing.T) {
 	}
 }
 
-// TestLimitsOfRegions: the nodes of one region use all streams that a region may have. A node of another region can
+// TestServer_LimitsStreamsPerRegion: the nodes of one region use all streams that a region may have. A node of another region can
 // still open one.
-func TestLimitsOfRegions(t *testing.T) {
+func TestServer_LimitsStreamsPerRegion(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "b-1", onTCP)
@@ -120,15 +120,15 @@ func TestLimitsOfRegions(t *testing.T) {
 	}
 }
 
-// held is a stream that only counts as open.
-type held struct {
+// fakeStream is a stream that only counts as open.
+type fakeStream struct {
 	network.Stream
 	_ byte // gives each value its own address
 }
 
-// TestNamingAnothersVotersTakesNoPlaces: region c also lists the voter of region b, and then opens as many streams as
+// TestServer_ChargesClaimedVoterToLeastBusyRegion: region c also lists the voter of region b, and then opens as many streams as
 // it can.
-func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
+func TestServer_ChargesClaimedVoterToLeastBusyRegion(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(3, 1)
@@ -140,19 +140,19 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	}}, fed.Document)
 
 	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
-	var leave []func()
+	var releases []func()
 	got := ""
 	for _, p := range []peer.ID{ofC, ofC, ofC, ofB, ofB, ofB} {
-		_, done, ok := srv.admitStream(p, &held{})
+		_, done, ok := srv.admitStream(p, &fakeStream{})
 		if ok {
 			got += "+"
-			leave = append(leave, done)
+			releases = append(releases, done)
 		} else {
 			got += "-"
 		}
 	}
 
-	for _, done := range leave {
+	for _, done := range releases {
 		done()
 	}
 
@@ -164,10 +164,10 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	}
 }
 
-// TestEachForeignVoterHasItsOwnStreams: a third of all regions and the node's own region open as many streams as they
+// TestServer_ReservesStreamsForForeignVoters: a third of all regions and the node's own region open as many streams as they
 // can. Each voter of the other regions can still open its share.
-func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
-	const regions, lying = 100, 33
+func TestServer_ReservesStreamsForForeignVoters(t *testing.T) {
+	const regions, byzantine = 100, 33
 	fed, names := fsmtest.New(regions, federation.VotersMax), fsmtest.RegionNames(regions)
 	access := newAccessWith(t, AccessConfig{Region: names[0], ReadReplica: func(peer.ID) (time.Time, error) {
 		return time.Time{}, nil
@@ -175,38 +175,38 @@ func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 
 	for _, proto := range []protocol.ID{ProtocolEntries, ProtocolJoin, ProtocolPatterns, ProtocolGossip} {
 		srv := newServer(nil, access, proto, Limits{ConcurrentMax: 64, PerPeerMax: 4})
-		var leave []func()
-		takesAll := func(keys ...*pci.PrivateKey) (taken int) {
+		var releases []func()
+		openAll := func(keys ...*pci.PrivateKey) (taken int) {
 			for _, key := range slices.Repeat(keys, 4) {
-				if _, done, ok := srv.admitStream(idOf(t, key), &held{}); ok {
-					leave = append(leave, done)
+				if _, done, ok := srv.admitStream(idOf(t, key), &fakeStream{}); ok {
+					releases = append(releases, done)
 					taken++
 				}
 			}
 			return taken
 		}
 
-		for _, region := range names[1 : 1+lying] {
-			takesAll(fed.Nodes[region]...)
+		for _, region := range names[1 : 1+byzantine] {
+			openAll(fed.Nodes[region]...)
 		}
-		ofMembers := 0
+		ofReplicas := 0
 		for i := range 64 {
-			ofMembers += takesAll(fsmtest.Key(fmt.Sprint("member", i)))
+			ofReplicas += openAll(fsmtest.Key(fmt.Sprint("replica", i)))
 		}
-		if ofVoters := takesAll(fed.Nodes[names[0]]...); ofMembers != 8 || ofVoters != 8 {
-			t.Errorf("%s: own members got %d streams and own voters %d, want 8 each", proto, ofMembers, ofVoters)
+		if ofVoters := openAll(fed.Nodes[names[0]]...); ofReplicas != 8 || ofVoters != 8 {
+			t.Errorf("%s: own read replicas got %d streams and own voters %d, want 8 each", proto, ofReplicas, ofVoters)
 		}
 
-		for _, region := range names[1+lying:] {
+		for _, region := range names[1+byzantine:] {
 			for _, voter := range fed.Nodes[region] {
-				if got := takesAll(voter); got != ForeignStreamsReserved {
+				if got := openAll(voter); got != ForeignStreamsReserved {
 					t.Fatalf("%s: a voter of %s got %d streams, want %d", proto, region, got, ForeignStreamsReserved)
 				}
 			}
 		}
 
 		srv.rechecks.Stop()
-		for _, done := range leave {
+		for _, done := range releases {
 			done()
 		}
 		if srv.sharedStreams != 0 || len(srv.reservedStreams) != 0 {
@@ -215,63 +215,11 @@ func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 	}
 }
 
-// The voters of one region open all the streams that they may, and never name a protocol.
-func TestSilentStreamsLeaveRoomForOtherPeers(t *testing.T) {
-	resources, err := NewResources()
-	if err != nil {
-		t.Fatal(err)
-	}
-	closing(t, resources)
-
-	for voter := range federation.VotersMax {
-		for range defaultHostLimits().streamsPerPeer {
-			if scope, err := resources.OpenStream(peer.ID(fmt.Sprint("liar", voter)), network.DirInbound); err == nil {
-				t.Cleanup(scope.Done)
-			}
-		}
-	}
-
-	scope, err := resources.OpenStream("honest", network.DirInbound)
-	if err != nil {
-		t.Fatalf("another peer gets no stream: %v", err)
-	}
-	scope.Done()
-}
-
-// The document, the history and the mirror of a region each list other voters.
-func TestARegionHasAtMostFiveVoters(t *testing.T) {
-	for inHistory := range federation.VotersMax + 1 {
-		fed := fsmtest.New(2, 1)
-		all := []peer.ID{idOf(t, fed.Nodes["b"][0])}
-		history := map[peer.ID][]string{}
-		mirror := map[peer.ID]ForeignVoter{}
-		for i := range federation.VotersMax {
-			mirrored, signed := idOf(t, fsmtest.Key(fmt.Sprint("mirror", i))), idOf(t, fsmtest.Key(fmt.Sprint("history", i)))
-			all = append(all, mirrored, signed)
-			mirror[mirrored] = ForeignVoter{Regions: []string{"b"}}
-			if i < inHistory {
-				history[signed] = nil
-			}
-		}
-
-		cfg := AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return mirror }}
-		access := newAccessWith(t, cfg, fed.Document)
-		access.SetVoterChanges(map[string]VoterChanges{"b": {Generation: fed.Document.Regions[1].Generation, Voters: history}})
-
-		admitted := slices.DeleteFunc(all, func(id peer.ID) bool { return access.Role(id) != Foreign })
-		slices.Sort(admitted)
-		if listed := access.ForeignVoters("b"); len(admitted) != federation.VotersMax || !slices.Equal(listed, admitted) {
-			t.Errorf("with %d voters in the history, %d are admitted and %d listed, want the same %d",
-				inHistory, len(admitted), len(listed), federation.VotersMax)
-		}
-	}
-}
-
-func TestLimitsOfRate(t *testing.T) {
+func TestServer_LimitsRatePerPeer(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "a-2", onTCP)
-	srv := p.serve(t, Limits{PerPeerPerSecond: 0.001, PerPeerBurst: 3}, sameAgain)
+	srv := p.serve(t, Limits{PerPeerPerSecond: 0.001, PerPeerBurst: 3}, echoHandler)
 	for i := range 3 {
 		if _, err := p.call(t, "x"); err != nil {
 			t.Fatalf("call %d of the burst: %v", i, err)
@@ -286,12 +234,12 @@ func TestLimitsOfRate(t *testing.T) {
 	}
 }
 
-func TestStrangersShareOneRate(t *testing.T) {
+func TestServer_UnauthorizedPeersShareRate(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "mallory-0", onTCP)
-	srv := Serve(p.server, p.access, ProtocolJoin, Limits{UnauthorizedPerSecond: 0.001, UnauthorizedBurst: 2}, sameAgain)
-	closing(t, srv)
+	srv := Serve(p.server, p.access, ProtocolJoin, Limits{UnauthorizedPerSecond: 0.001, UnauthorizedBurst: 2}, echoHandler)
+	closeOnCleanup(t, srv)
 	busy := 0
 	for _, name := range []string{"mallory-1", "mallory-2", "mallory-3"} {
 		h := newHost(t, fsmtest.Key(name))
@@ -318,8 +266,8 @@ func TestServer_DisplacesSilentUnauthorizedStream(t *testing.T) {
 	p := newPair(t, "mallory-0", onTCP)
 	limits := Limits{ConcurrentMax: 8, UnauthorizedPerSecond: 0.001, UnauthorizedBurst: 8, UnauthorizedRatePerKey: true}
 	limits.Timeout = time.Hour
-	srv := Serve(p.server, p.access, ProtocolRecover, limits, sameAgain)
-	closing(t, srv)
+	srv := Serve(p.server, p.access, ProtocolRecover, limits, echoHandler)
+	closeOnCleanup(t, srv)
 
 	// One key uses up its rate, and has more streams than unauthorized peers may have together.
 	flooder := newHost(t, fsmtest.Key("flooder"))

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -28,10 +30,10 @@ const (
 	patience = check.Patience
 )
 
-func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
+func discardLogger() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
-// stays polls for a while and fails if the condition becomes false.
-func stays(t *testing.T, what string, during time.Duration, condition func() bool) {
+// assertConsistently polls for a while and fails if the condition becomes false.
+func assertConsistently(t *testing.T, what string, during time.Duration, condition func() bool) {
 	t.Helper()
 	deadline := time.After(during)
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -49,9 +51,9 @@ func stays(t *testing.T, what string, during time.Duration, condition func() boo
 	}
 }
 
-// noLeaks fails the test if goroutines of this package, or of the packages in others, still run after it. Call it
+// checkGoroutineLeaks fails the test if goroutines of this package, or of the packages in others, still run after it. Call it
 // first, because cleanups run in reverse order.
-func noLeaks(t *testing.T, others ...string) {
+func checkGoroutineLeaks(t *testing.T, others ...string) {
 	t.Helper()
 	owners := append([]string{"github.com/bizra/bizra/p2p."}, others...)
 	leaked := func() string {
@@ -123,8 +125,8 @@ func newHostWith(t *testing.T, cfg Config) host.Host {
 
 func addrInfo(h host.Host) peer.AddrInfo { return peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()} }
 
-// multiaddr returns a host's address as --join expects it.
-func multiaddr(h host.Host) string { return fmt.Sprintf("%s/p2p/%s", h.Addrs()[0], h.ID()) }
+// joinAddress returns a host's address as --join expects it.
+func joinAddress(h host.Host) string { return fmt.Sprintf("%s/p2p/%s", h.Addrs()[0], h.ID()) }
 
 func connect(t *testing.T, from, to host.Host) {
 	t.Helper()
@@ -143,7 +145,7 @@ func newAccess(t *testing.T, region string, d *federation.Document) *Access {
 func newAccessWith(t *testing.T, cfg AccessConfig, d *federation.Document) *Access {
 	t.Helper()
 	if cfg.Logger == nil {
-		cfg.Logger = quiet()
+		cfg.Logger = discardLogger()
 	}
 
 	a := NewAccess(cfg)
@@ -162,7 +164,7 @@ func idOf(t *testing.T, key *pci.PrivateKey) peer.ID {
 	return id
 }
 
-func closing(t *testing.T, c io.Closer) {
+func closeOnCleanup(t *testing.T, c io.Closer) {
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Errorf("close: %v", err)
@@ -182,11 +184,11 @@ func fastTiming(change ...func(*timing)) *timing {
 	return fast
 }
 
-// elapse advances virtual time. It works only inside a synctest bubble.
-func elapse(d time.Duration) { <-time.After(d) }
+// advanceClock advances virtual time. It works only inside a synctest bubble.
+func advanceClock(d time.Duration) { <-time.After(d) }
 
-// membersOf returns an [AccessConfig.ReadReplica] for a ledger that has these members.
-func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
+// replicaLookup returns an [AccessConfig.ReadReplica] for a ledger that has these read replicas.
+func replicaLookup(ids ...peer.ID) func(peer.ID) (time.Time, error) {
 	return func(id peer.ID) (time.Time, error) {
 		if !slices.Contains(ids, id) {
 			return time.Time{}, ErrUnauthorized
@@ -195,16 +197,40 @@ func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
 	}
 }
 
-// withMembers returns the access rules of region a, whose ledger has these members.
-func withMembers(t *testing.T, fed *fsmtest.Federation, ids ...peer.ID) *Access {
+// newAccessWithReplicas returns the [Access] of a node in region a, whose ledger lists these read replicas.
+func newAccessWithReplicas(t *testing.T, fed *fsmtest.Federation, ids ...peer.ID) *Access {
 	t.Helper()
-	return newAccessWith(t, AccessConfig{Region: "a", ReadReplica: membersOf(ids...)}, fed.Document)
+	return newAccessWith(t, AccessConfig{Region: "a", ReadReplica: replicaLookup(ids...)}, fed.Document)
 }
 
-// remember makes a peer a member for some time, as if the ledger had said so.
-func remember(a *Access, id peer.ID, lifetime time.Duration) {
+// addCachedReplica makes a peer a read replica for lifetime, as if a ledger lookup had been cached.
+func addCachedReplica(a *Access, id peer.ID, lifetime time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.replicaCache[id] = time.Now().Add(lifetime)
 	a.replicaCacheVersion++
+}
+
+func startPeerManager(t *testing.T, h host.Host, a *Access, cfg PeerManagerConfig) *PeerManager {
+	t.Helper()
+	cfg.Logger = discardLogger()
+	if cfg.timing == nil {
+		cfg.timing = fastTiming()
+	}
+
+	pm, err := NewPeerManager(h, a, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	closeOnCleanup(t, pm)
+	return pm
+}
+
+func areConnected(a, b host.Host) bool {
+	return a.Network().Connectedness(b.ID()) == network.Connected && b.Network().Connectedness(a.ID()) == network.Connected
+}
+
+func testAddr(n int) ma.Multiaddr {
+	return ma.StringCast(fmt.Sprintf("/ip4/10.0.%d.%d/tcp/4001", n/250, n%250+1))
 }
