@@ -143,7 +143,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 			false, false,
 		},
 	} {
-		h := newHistory(c.trusted.Document, "a").with(c.changes)
+		h := newHistory(c.trusted.Document, "a").withChanges(c.changes)
 		if h.isVoter(founder) != c.founder || h.isVoter(node) != c.node {
 			t.Errorf("%s: the bootstrap voter votes: %v, the node votes: %v; want %v and %v",
 				name, h.isVoter(founder), h.isVoter(node), c.founder, c.node)
@@ -164,7 +164,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		answer := func(n *testhosts.Node, res response, voters ...*testhosts.Node) {
 			for _, v := range voters {
 				key := v.Key.Public()
-				res.Voters = append(res.Voters, hint{key[:], p2p.OwnAddresses(v.Host)})
+				res.Voters = append(res.Voters, addressHint{key[:], p2p.OwnAddresses(v.Host)})
 			}
 
 			m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
@@ -212,7 +212,7 @@ func FuzzChanges(f *testing.F) {
 		Changes: []change{
 			adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), action.VoterAdd, node),
 		},
-		Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}},
+		Voters: []addressHint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}},
 	}
 
 	testhosts.Seed(f, res)
@@ -223,11 +223,11 @@ func FuzzChanges(f *testing.F) {
 		finder := NewFinder(nil, fed.Document, "a", nil, text)
 		var res response
 		if p2p.Unmarshal(text, &res) == nil {
-			finder.learn(res.Voters)
+			finder.learnAddresses(res.Voters)
 			finder.history.firstUnseen(&res.Head)
 			res.Head.isSigned("a")
 		}
-		if finder.history.with(res.Changes).isVoter(node) {
+		if finder.history.withChanges(res.Changes).isVoter(node) {
 			t.Error("the node has become a voter")
 		}
 	})

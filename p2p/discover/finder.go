@@ -24,12 +24,12 @@ import (
 )
 
 const (
-	connectTimeout = 3 * time.Second
-	askInterval    = 15 * time.Second // between two rounds, while the client is active
-	askEveryIdle   = 10 * time.Minute
-	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
+	connectTimeout      = 3 * time.Second
+	roundIntervalActive = 15 * time.Second // between two rounds, while the client is active
+	roundIntervalIdle   = 10 * time.Minute
+	roundRetryDelay     = 500 * time.Millisecond // after a round in which no voter answered
 	// After this long without an answer, the voters may have changed, so the client begins with a round.
-	awayAfter = 150 * time.Second
+	votersStaleAfter = 150 * time.Second
 	// A request waits this long for a connection to the other voters, once most have answered.
 	dialGrace = 200 * time.Millisecond
 	hintsMax  = 8 // from one node
@@ -44,66 +44,66 @@ var ErrNotVoter = errors.New("is not a voter of the region")
 // the finder outlives all voters that it knew, as long as one address or DNS name leads to the region. It returns no
 // node before it has verified that the node votes. Its methods are safe for concurrent use.
 type Finder struct {
-	host   host.Host
-	named  []peer.AddrInfo // nodes that the user named; they may be members
-	met    peer.ID         // the node that the user names in a call of Meet
-	book   *p2p.AddressBook
-	loaded string        // the summary at the start
-	wake   chan struct{} // of Run
-	turn   chan struct{} // held during a round
-	up     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
+	host           host.Host
+	seeds          []peer.AddrInfo // nodes that the user named; they may be members
+	vouchedPeer    peer.ID         // the node that the user names in a call of Meet
+	book           *p2p.AddressBook
+	initialSummary string        // the summary at the start
+	wake           chan struct{} // of Run
+	queryLock      chan struct{} // held during a round
+	liveVoters     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
 
-	searched time.Time // when a round last asked who has the DNS names and the addresses of removed voters; under turn
+	lastSearch time.Time // when a round last asked who has the DNS names and the addresses of removed voters; under turn
 
-	mu      sync.Mutex
-	history *history // replaced under turn, never changed
-	using   peer.ID  // the voter for requests; "" after it failed
-	down    error    // why the other nodes of the last round are not in up
-	rounds  int
-	asked   time.Time // end of the last round
-	heard   time.Time // last answer of a voter, by the wall clock, which also runs while a workstation sleeps
-	due     bool      // Run must begin a round
-	holds   map[peer.ID]*hold
+	mu           sync.Mutex
+	history      *history // replaced under turn, never changed
+	currentVoter peer.ID  // the voter for requests; "" after it failed
+	roundErr     error    // why the other nodes of the last round are not in up
+	rounds       int
+	lastRound    time.Time // end of the last round
+	lastResponse time.Time // last answer of a voter, by the wall clock, which also runs while a workstation sleeps
+	roundDue     bool      // Run must begin a round
+	holds        map[peer.ID]*connHold
 }
 
-// saved is what a client keeps between its runs. The operators' proofs are verified again.
-type saved struct {
-	Changes []change `json:"changes"`
-	Voters  []hint   `json:"voters"`
+// savedState is what a client keeps between its runs. The operators' proofs are verified again.
+type savedState struct {
+	Changes []change      `json:"changes"`
+	Voters  []addressHint `json:"voters"`
 }
 
 // NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
 // is empty or damaged, the finder begins with the named nodes.
-func NewFinder(h host.Host, trusted *federation.Document, region string, named []peer.AddrInfo, state []byte) *Finder {
-	return newFinder(h, newHistory(trusted, region), named, state)
+func NewFinder(h host.Host, trusted *federation.Document, region string, seeds []peer.AddrInfo, state []byte) *Finder {
+	return newFinder(h, newHistory(trusted, region), seeds, state)
 }
 
 // NewPinnedFinder returns a finder for a client that has only an invitation. It gets the document from the named nodes.
-func NewPinnedFinder(h host.Host, pin Pin, region string, named []peer.AddrInfo) *Finder {
-	return newFinder(h, pinnedHistory(pin, region), named, nil)
+func NewPinnedFinder(h host.Host, pin Pin, region string, seeds []peer.AddrInfo) *Finder {
+	return newFinder(h, newPinnedHistory(pin, region), seeds, nil)
 }
 
-func newFinder(h host.Host, trusted *history, named []peer.AddrInfo, state []byte) *Finder {
-	var s saved
+func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byte) *Finder {
+	var s savedState
 	if json.Unmarshal(state, &s) != nil {
-		s = saved{}
+		s = savedState{}
 	}
 
 	f := &Finder{
-		host:    h,
-		named:   named,
-		book:    p2p.OpenAddressBook("", nil),
-		wake:    make(chan struct{}, 1),
-		turn:    make(chan struct{}, 1),
-		holds:   map[peer.ID]*hold{},
-		history: trusted,
+		host:      h,
+		seeds:     seeds,
+		book:      p2p.OpenAddressBook("", nil),
+		wake:      make(chan struct{}, 1),
+		queryLock: make(chan struct{}, 1),
+		holds:     map[peer.ID]*connHold{},
+		history:   trusted,
 	}
-	if known := f.history.with(s.Changes); known.anchored {
-		f.history = known
+	if restored := f.history.withChanges(s.Changes); restored.reachesTrusted {
+		f.history = restored
 	}
 
-	f.learn(s.Voters)
-	f.loaded = f.summary()
+	f.learnAddresses(s.Voters)
+	f.initialSummary = f.stateSummary()
 	return f
 }
 
@@ -112,7 +112,7 @@ func newFinder(h host.Host, trusted *history, named []peer.AddrInfo, state []byt
 func (f *Finder) Document() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return cmp.Or(f.history.document, f.history.approved)
+	return cmp.Or(f.history.document, f.history.signedDocument)
 }
 
 // SignedDocument is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
@@ -120,7 +120,7 @@ func (f *Finder) Document() *federation.Document {
 func (f *Finder) SignedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.history.approved
+	return f.history.signedDocument
 }
 
 // PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter.
@@ -130,7 +130,7 @@ func (f *Finder) PinnedDocument() *federation.Document {
 	defer f.mu.Unlock()
 
 	for _, c := range f.history.changes {
-		if c.id() == f.history.trusted {
+		if c.id() == f.history.trustedDigest {
 			doc, _ := federation.Parse(c.Document) // the history has parsed it before
 			return doc
 		}
@@ -140,95 +140,95 @@ func (f *Finder) PinnedDocument() *federation.Document {
 
 // State returns what the finder has learned.
 func (f *Finder) State() []byte {
-	text, _ := json.Marshal(f.learned()) // it has only bytes and texts
-	return text
+	data, _ := json.Marshal(f.currentState()) // it has only bytes and texts
+	return data
 }
 
-func (f *Finder) learned() saved {
+func (f *Finder) currentState() savedState {
 	f.mu.Lock()
-	s := saved{Changes: f.history.changes}
+	s := savedState{Changes: f.history.changes}
 	f.mu.Unlock()
 	for _, id := range f.book.Peers() {
 		if key, err := p2p.NodeKey(id); err == nil && f.isVoter(id) {
-			at := hint{Node: key[:]}
+			voter := addressHint{Node: key[:]}
 			for _, a := range f.book.Addresses(id) {
-				at.Addresses = append(at.Addresses, a.String())
+				voter.Addresses = append(voter.Addresses, a.String())
 			}
-			s.Voters = append(s.Voters, at)
+			s.Voters = append(s.Voters, voter)
 		}
 	}
 
 	return s
 }
 
-// summary changes whenever the state does. It is much shorter, because changes are only appended.
-func (f *Finder) summary() string {
-	s := f.learned()
+// stateSummary changes whenever the state does. It is much shorter, because changes are only appended.
+func (f *Finder) stateSummary() string {
+	s := f.currentState()
 	return fmt.Sprint(len(s.Changes), s.Voters)
 }
 
 // Run does the rounds that [Finder.Use] asks for, until the context ends. It calls save with each new [Finder.State].
 func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Logger) {
-	for was := f.loaded; ctx.Err() == nil; {
+	for savedSummary := f.initialSummary; ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
 		case <-f.wake:
 		}
 
-		f.inTurn(ctx, func() {
-			if f.isDue() {
-				f.round(ctx, f.known(), connectTimeout)
+		f.withQueryLock(ctx, func() {
+			if f.isRoundDue() {
+				f.runRound(ctx, f.knownNodes(), connectTimeout)
 			}
 		})
 
-		if now := f.summary(); now != was {
+		if summary := f.stateSummary(); summary != savedSummary {
 			if err := save(f.State()); err != nil {
 				log.Warn("failed to save the region's voters", "error", err)
 			} else {
-				was = now
+				savedSummary = summary
 			}
 		}
 	}
 }
 
-func (f *Finder) isDue() bool {
+func (f *Finder) isRoundDue() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.due
+	return f.roundDue
 }
 
 // Meet asks only one node, whoever has its address, and the voters that these name. It fails unless one of them is a
 // voter. Call it before any other method. The user vouches for the node with that ID, so it may show a new log key or
 // none, as after a recovery.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
-	f.met = node.ID
-	f.round(ctx, []peer.AddrInfo{node}, connectTimeout)
-	f.met = ""
+	f.vouchedPeer = node.ID
+	f.runRound(ctx, []peer.AddrInfo{node}, connectTimeout)
+	f.vouchedPeer = ""
 
-	_, err := f.chosen()
+	_, err := f.selectedVoter()
 	return err
 }
 
 // Voter returns a voter that has just answered. It returns the same one until that fails, or the connection is closed.
 // Call [Finder.Use] for each request to it.
 func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
-	id, rounds := f.connected()
+	id, rounds := f.connectedVoter()
 	if id != "" {
 		return id, nil
 	}
 
 	var err error
-	if !f.inTurn(ctx, func() {
-		id, _ = f.connected()
+	if !f.withQueryLock(ctx, func() {
+		id, _ = f.connectedVoter()
 		if id != "" {
 			return // another call has connected meanwhile
 		}
-		failed := len(f.up) == 0 && (f.rounds != rounds || time.Since(f.asked) < askAgain)
-		if !failed && (time.Since(f.heard).Abs() >= awayAfter || !f.connectNext(ctx)) {
-			f.round(ctx, f.known(), dialGrace)
+		hasJustFailed := len(f.liveVoters) == 0 && (f.rounds != rounds || time.Since(f.lastRound) < roundRetryDelay)
+		if !hasJustFailed && (time.Since(f.lastResponse).Abs() >= votersStaleAfter || !f.connectToNextVoter(ctx)) {
+			f.runRound(ctx, f.knownNodes(), dialGrace)
 		}
 		periodic.Wake(f.wake) // to save what is new
-		id, err = f.chosen()
+		id, err = f.selectedVoter()
 	}) || ctx.Err() != nil {
 		return "", ctx.Err()
 	}
@@ -236,35 +236,35 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 	return id, err
 }
 
-// connected returns the voter in use, or "" if there is no connection to it, and the number of rounds so far.
-func (f *Finder) connected() (id peer.ID, rounds int) {
+// connectedVoter returns the voter in use, or "" if there is no connection to it, and the number of rounds so far.
+func (f *Finder) connectedVoter() (id peer.ID, rounds int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if p2p.Connected(f.host, f.using) {
-		id = f.using
+	if p2p.Connected(f.host, f.currentVoter) {
+		id = f.currentVoter
 	}
 	return id, f.rounds
 }
 
-// connectNext connects to the next voter that answers. It returns false if there is none, or if the voters have
+// connectToNextVoter connects to the next voter that answers. It returns false if there is none, or if the voters have
 // changed.
-func (f *Finder) connectNext(ctx context.Context) bool {
+func (f *Finder) connectToNextVoter(ctx context.Context) bool {
 	changes := len(f.history.changes)
-	for range len(f.up) {
-		id := f.up[0]
+	for range len(f.liveVoters) {
+		id := f.liveVoters[0]
 		var err error
 		if !p2p.Connected(f.host, id) {
-			err = f.askOne(ctx, id)
+			err = f.queryVoter(ctx, id)
 		}
 		if ctx.Err() != nil || len(f.history.changes) != changes {
 			return false
 		}
 
-		f.up = f.up[1:]
+		f.liveVoters = f.liveVoters[1:]
 		if err == nil {
 			f.mu.Lock()
-			f.up = append(f.up, id)
-			f.using = id
+			f.liveVoters = append(f.liveVoters, id)
+			f.currentVoter = id
 			f.mu.Unlock()
 			return true
 		}
@@ -273,33 +273,33 @@ func (f *Finder) connectNext(ctx context.Context) bool {
 	return false
 }
 
-// askOne connects to a known voter, and takes its answer.
-func (f *Finder) askOne(ctx context.Context, id peer.ID) error {
-	alone := &round{finder: f, known: ctx}
-	got, err := alone.ask(ctx, peer.AddrInfo{ID: id, Addrs: f.book.Addresses(id)}, leadKnown)
+// queryVoter connects to a known voter, and takes its answer.
+func (f *Finder) queryVoter(ctx context.Context, id peer.ID) error {
+	single := &round{finder: f, dialCtx: ctx}
+	got, err := single.queryNode(ctx, peer.AddrInfo{ID: id, Addrs: f.book.Addresses(id)}, viaKnown)
 	if err == nil {
-		f.takeAll([]*answer{got})
+		f.applyResponses([]*nodeResponse{got})
 	}
 	return err
 }
 
-// chosen returns the voter that connectNext or a round has chosen. The caller has the turn.
-func (f *Finder) chosen() (peer.ID, error) {
-	if len(f.up) > 0 {
-		return f.up[len(f.up)-1], nil
+// selectedVoter returns the voter that connectToNextVoter or a round has chosen. The caller has the turn.
+func (f *Finder) selectedVoter() (peer.ID, error) {
+	if len(f.liveVoters) > 0 {
+		return f.liveVoters[len(f.liveVoters)-1], nil
 	}
-	if f.down == nil {
+	if f.roundErr == nil {
 		return "", errors.New("not connected to any voter")
 	}
-	return "", f.down
+	return "", f.roundErr
 }
 
 // Failed makes the finder prefer the other voters to this one.
 func (f *Finder) Failed(id peer.ID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.using == id {
-		f.using = ""
+	if f.currentVoter == id {
+		f.currentVoter = ""
 	}
 }
 
@@ -310,25 +310,25 @@ func (f *Finder) isVoter(id peer.ID) bool {
 	return err == nil && f.history.isVoter(key)
 }
 
-// inTurn calls ask while no other call asks nodes. It returns false if the context ends first.
-func (f *Finder) inTurn(ctx context.Context, ask func()) bool {
+// withQueryLock calls ask while no other call asks nodes. It returns false if the context ends first.
+func (f *Finder) withQueryLock(ctx context.Context, query func()) bool {
 	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
-		ask()
+	case f.queryLock <- struct{}{}:
+		defer func() { <-f.queryLock }()
+		query()
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// known returns the nodes that the user has named, and those that the finder has learned of, each once.
-func (f *Finder) known() (nodes []peer.AddrInfo) {
+// knownNodes returns the nodes that the user has named, and those that the finder has learned of, each once.
+func (f *Finder) knownNodes() (nodes []peer.AddrInfo) {
 	addresses := map[peer.ID][]ma.Multiaddr{}
 	for _, id := range f.book.Peers() {
 		addresses[id] = f.book.Addresses(id)
 	}
-	for _, node := range f.named {
+	for _, node := range f.seeds {
 		addresses[node.ID] = append(addresses[node.ID], node.Addrs...)
 	}
 
@@ -338,20 +338,20 @@ func (f *Finder) known() (nodes []peer.AddrInfo) {
 	return nodes
 }
 
-// round asks nodes, takes their answers, and chooses a voter. It waits for all answers, because one may say that
+// runRound asks nodes, takes their answers, and chooses a voter. It waits for all answers, because one may say that
 // another's sender was removed. But it stops dialing when the time grace has passed since most voters answered.
-func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
+func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
 	// A search costs a handshake for each address, so it is rare while the voters answer.
-	searches := len(f.up) == 0 || time.Since(f.searched).Abs() >= askEveryIdle
-	contacts := f.askAll(ctx, nodes, grace, searches)
+	shouldSearch := len(f.liveVoters) == 0 || time.Since(f.lastSearch).Abs() >= roundIntervalIdle
+	contacts := f.queryAll(ctx, nodes, grace, shouldSearch)
 
 	// The answers count even if the caller has given up, so that the next round need not download them again.
-	f.takeAll(answersOf(contacts))
+	f.applyResponses(responsesOf(contacts))
 	if ctx.Err() != nil {
 		return
 	}
-	if searches {
-		f.searched = time.Now().Round(0)
+	if shouldSearch {
+		f.lastSearch = time.Now().Round(0)
 	}
 
 	for _, id := range f.book.Peers() {
@@ -361,8 +361,8 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Du
 		}
 	}
 
-	var up []peer.ID
-	var down reasons
+	var live []peer.ID
+	var errs nodeErrors
 	for _, id := range slices.Sorted(maps.Keys(contacts)) {
 		err := contacts[id].err
 		if !f.isVoter(id) {
@@ -373,40 +373,40 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Du
 		}
 
 		if err == nil {
-			up = append(up, id)
+			live = append(live, id)
 		} else {
-			down = append(down, err)
+			errs = append(errs, err)
 		}
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	rand.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] }) //nolint:gosec // spreads the clients over the voters
+	rand.Shuffle(len(live), func(i, j int) { live[i], live[j] = live[j], live[i] }) //nolint:gosec // spreads the clients over the voters
 
 	// The last of the list is used, so the voter in use goes there if it still answers.
-	if i := slices.Index(up, f.using); i >= 0 {
-		up = append(slices.Delete(up, i, i+1), f.using)
+	if i := slices.Index(live, f.currentVoter); i >= 0 {
+		live = append(slices.Delete(live, i, i+1), f.currentVoter)
 	}
 
-	f.up = up
-	f.using = ""
-	if len(up) > 0 {
-		f.using = up[len(up)-1]
+	f.liveVoters = live
+	f.currentVoter = ""
+	if len(live) > 0 {
+		f.currentVoter = live[len(live)-1]
 	}
 
-	f.down = nil
-	if len(down) > 0 {
-		f.down = down
+	f.roundErr = nil
+	if len(errs) > 0 {
+		f.roundErr = errs
 	}
 
 	f.rounds++
-	f.asked = time.Now()
-	f.due = false
+	f.lastRound = time.Now()
+	f.roundDue = false
 }
 
-// learn stores the addresses of those nodes that are known to vote.
-func (f *Finder) learn(hints []hint) {
+// learnAddresses stores the addresses of those nodes that are known to vote.
+func (f *Finder) learnAddresses(hints []addressHint) {
 	for _, h := range hints[:min(len(hints), hintsMax)] {
 		if len(h.Node) != len(federation.Key{}) {
 			continue
@@ -417,11 +417,11 @@ func (f *Finder) learn(hints []hint) {
 	}
 }
 
-// reasons are the errors of several nodes, in one line.
-type reasons []error
+// nodeErrors are the errors of several nodes, in one line.
+type nodeErrors []error
 
-func (r reasons) Error() string   { return strings.ReplaceAll(errors.Join(r...).Error(), "\n", "; ") }
-func (r reasons) Unwrap() []error { return r }
+func (r nodeErrors) Error() string   { return strings.ReplaceAll(errors.Join(r...).Error(), "\n", "; ") }
+func (r nodeErrors) Unwrap() []error { return r }
 
 // DocumentOf returns a version of the document that the region's voters have shown, or nil.
 func (f *Finder) DocumentOf(version int64) *federation.Document {

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	askTimeout = 5 * time.Second // for the head
-	askPause   = 2 * time.Second // before a page is asked for again
+	headTimeout    = 5 * time.Second // for the head
+	pageRetryDelay = 2 * time.Second // before a page is asked for again
 	// A page can have a whole document, and must also arrive over a slow link.
 	pageTimeout = time.Minute
 
@@ -35,13 +35,13 @@ const (
 
 // response has the head and the voters, or one page of changes.
 type response struct {
-	Changes []change `cbor:"1,keyasint,omitempty"`
-	Head    head     `cbor:"2,keyasint"`
-	Voters  []hint   `cbor:"3,keyasint,omitempty"`
+	Changes []change      `cbor:"1,keyasint,omitempty"`
+	Head    head          `cbor:"2,keyasint"`
+	Voters  []addressHint `cbor:"3,keyasint,omitempty"`
 }
 
-// hint says where a voter listens.
-type hint struct {
+// addressHint says where a voter listens.
+type addressHint struct {
 	Node      []byte   `cbor:"1,keyasint" json:"node"` // its key
 	Addresses []string `cbor:"2,keyasint" json:"addresses"`
 }
@@ -64,15 +64,15 @@ func headOf(changes []change) head {
 
 func (h *head) len() int { return len(h.Digests) / sha256.Size }
 
-func (h *head) at(position int) [32]byte { return [32]byte(h.Digests[position*sha256.Size:]) }
+func (h *head) digestAt(position int) [32]byte { return [32]byte(h.Digests[position*sha256.Size:]) }
 
-// text returns what the log key signs. It is one line, so it cannot pass for a checkpoint.
-func (h *head) text(region string) []byte {
+// signedMessage returns what the log key signs. It is one line, so it cannot pass for a checkpoint.
+func (h *head) signedMessage(region string) []byte {
 	return fmt.Appendf(nil, "bizra-voters/v1 %s %x\n", region, sha256.Sum256(h.Digests))
 }
 
 func (h *head) sign(region string, logKey pci.Signer) error {
-	signature, err := logKey.Sign(h.text(region))
+	signature, err := logKey.Sign(h.signedMessage(region))
 	if err != nil {
 		return fmt.Errorf("sign the voter history: %w", err)
 	}
@@ -84,12 +84,13 @@ func (h *head) sign(region string, logKey pci.Signer) error {
 
 // isSigned reports whether the key that the head names has signed it. The caller decides whether that key counts.
 func (h *head) isSigned(region string) bool {
-	return ed25519.Verify(h.LogKey[:], h.text(region), h.Signature)
+	return ed25519.Verify(h.LogKey[:], h.signedMessage(region), h.Signature)
 }
 
-// askHead asks a node for its head, and for the addresses of the voters. known introduces the host, also for the pages.
-func askHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*response, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// fetchHead asks a node for its head, and for the addresses of the voters. known introduces the host, also for the
+// pages.
+func fetchHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*response, error) {
+	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
 
 	var res response
@@ -99,23 +100,25 @@ func askHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
 }
 
-// askPages passes the changes that a head names to take, from a position on and one page at a time. It fails if the
+// fetchPages passes the changes that a head names to take, from a position on and one page at a time. It fails if the
 // node sends other ones.
-func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from int, take func([]change) error) error {
+func fetchPages(
+	ctx context.Context, h host.Host, node peer.ID, peerHead *head, from int, handlePage func([]change) error,
+) error {
 	size := 0
-	for pages := 0; from < named.len(); pages++ {
+	for pages := 0; from < peerHead.len(); pages++ {
 		if pages == pagesMax || size > historyBytesMax {
 			return fmt.Errorf("%v sent more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
 		}
 
-		page, err := askPage(ctx, h, node, from)
+		page, err := fetchPage(ctx, h, node, from)
 		if err != nil {
 			return err
 		}
 
 		// The region may have committed further changes since the head.
-		got := page[:min(len(page), named.len()-from)]
-		want := named.Digests[from*sha256.Size:][:len(got)*sha256.Size]
+		got := page[:min(len(page), peerHead.len()-from)]
+		want := peerHead.Digests[from*sha256.Size:][:len(got)*sha256.Size]
 		if len(got) == 0 || !slices.Equal(headOf(got).Digests, want) {
 			return fmt.Errorf("%v sent voter changes that differ from the ones it announced", node)
 		}
@@ -123,7 +126,7 @@ func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from 
 		for _, c := range got {
 			size += c.size()
 		}
-		if err := take(got); err != nil {
+		if err := handlePage(got); err != nil {
 			return err
 		}
 		from += len(got)
@@ -132,15 +135,15 @@ func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from 
 	return nil
 }
 
-// askPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
-func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
+// fetchPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
+func fetchPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
 	ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 
 	for tries := 1; ; tries++ {
 		var page response
 		err := p2p.FetchVoters(ctx, h, node, nil, int64(from), &page)
-		if err == nil || tries == pageTries || periodic.Sleep(ctx, askPause) != nil {
+		if err == nil || tries == pageTries || periodic.Sleep(ctx, pageRetryDelay) != nil {
 			return page.Changes, err
 		}
 	}

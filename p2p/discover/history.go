@@ -72,62 +72,62 @@ type Pin struct {
 // history has the changes that were verified, and their result. It only grows: a restored region has lost entries, and
 // a client must not forget with it whom the operators have removed.
 type history struct {
-	region  string
-	trusted [32]byte   // digest of the trusted document
-	earlier [][32]byte // digests of its known predecessors, for a region that has not adopted it yet
-	awaited [32]byte   // Pin.History, until removals has had that value
-	changes []change
-	size    int // of changes, in bytes
+	region         string
+	trustedDigest  [32]byte   // digest of the trusted document
+	earlierDigests [][32]byte // digests of its known predecessors, for a region that has not adopted it yet
+	pinnedRemovals [32]byte   // Pin.History, until removals has had that value
+	changes        []change
+	size           int // of changes, in bytes
 
-	seen      map[[32]byte]bool       // the ids and the digests of changes
-	anchored  bool                    // the documents have led to a known one
-	document  *federation.Document    // the newest; nil before the first
-	approved  *federation.Document    // the trusted one, or a later one that the region's operators have signed
-	logKeys   []federation.Key        // of the trusted document and the later ones, oldest first
-	doubted   int                     // index in logKeys of the latest document that the light client refuses, or 0
-	votes     map[federation.Key]bool // false for a removed voter
-	removals  [32]byte                // hash chain of the proofs that removed voters
-	recovered time.Time               // when the region was last recovered
+	seen             map[[32]byte]bool       // the ids and the digests of changes
+	reachesTrusted   bool                    // the documents have led to a known one
+	document         *federation.Document    // the newest; nil before the first
+	signedDocument   *federation.Document    // the trusted one, or a later one that the region's operators have signed
+	logKeys          []federation.Key        // of the trusted document and the later ones, oldest first
+	rejectedKeyIndex int                     // index in logKeys of the latest document that the light client refuses, or 0
+	voters           map[federation.Key]bool // false for a removed voter
+	removalsDigest   [32]byte                // hash chain of the proofs that removed voters
+	recoveredAt      time.Time               // when the region was last recovered
 }
 
-func pinnedHistory(pin Pin, region string) *history {
+func newPinnedHistory(pin Pin, region string) *history {
 	return &history{
-		region:  region,
-		trusted: pin.Document,
-		awaited: pin.History,
-		seen:    map[[32]byte]bool{},
-		votes:   map[federation.Key]bool{},
+		region:         region,
+		trustedDigest:  pin.Document,
+		pinnedRemovals: pin.History,
+		seen:           map[[32]byte]bool{},
+		voters:         map[federation.Key]bool{},
 	}
 }
 
 func newHistory(trusted *federation.Document, region string) *history {
-	h := pinnedHistory(Pin{Document: trusted.Digest()}, region)
-	h.approved = trusted
+	h := newPinnedHistory(Pin{Document: trusted.Digest()}, region)
+	h.signedDocument = trusted
 	if r, ok := trusted.Region(region); ok {
 		h.logKeys = []federation.Key{r.LogKey}
 	}
 	if trusted.Version == 1 {
-		h.apply(change{Document: trusted.Canonical()})
+		h.applyChange(change{Document: trusted.Canonical()})
 	}
 	return h
 }
 
-// with returns a copy that also has those of the changes that are new, and that the operators have signed.
-func (h *history) with(changes []change) *history {
+// withChanges returns a copy that also has those of the changes that are new, and that the operators have signed.
+func (h *history) withChanges(changes []change) *history {
 	next := *h
 	next.changes = slices.Clone(h.changes)
 	next.logKeys = slices.Clone(h.logKeys)
 	next.seen = maps.Clone(h.seen)
-	next.votes = maps.Clone(h.votes)
+	next.voters = maps.Clone(h.voters)
 	for _, c := range changes {
-		next.apply(c)
+		next.applyChange(c)
 	}
 	return &next
 }
 
-// known returns what introduces the holder of this history to a node.
-func (h *history) known() p2p.Known {
-	known := append(p2p.Known{h.trusted}, p2p.KnownFrom(h.approved, h.region)...)
+// introduction returns what introduces the holder of this history to a node.
+func (h *history) introduction() p2p.Known {
+	known := append(p2p.Known{h.trustedDigest}, p2p.KnownFrom(h.signedDocument, h.region)...)
 
 	// A restored region may have lost the later documents, but never the one with which its ledger begins.
 	if len(h.changes) > 0 {
@@ -138,19 +138,19 @@ func (h *history) known() p2p.Known {
 
 // isVoter reports whether a node votes. Nothing counts before the changes have led to what is trusted.
 func (h *history) isVoter(node federation.Key) bool {
-	return h.anchored && h.awaited == [32]byte{} && h.votes[node]
+	return h.reachesTrusted && h.pinnedRemovals == [32]byte{} && h.voters[node]
 }
 
 // isRemoved reports whether the operators have removed a node from the voters.
 func (h *history) isRemoved(id peer.ID) bool {
 	key, err := p2p.NodeKey(id)
-	votes, known := h.votes[key]
-	return err == nil && known && !votes
+	isVoter, known := h.voters[key]
+	return err == nil && known && !isVoter
 }
 
 func (h *history) voterCount() (count int) {
-	for _, votes := range h.votes {
-		if votes {
+	for _, isVoter := range h.voters {
+		if isVoter {
 			count++
 		}
 	}
@@ -158,8 +158,8 @@ func (h *history) voterCount() (count int) {
 }
 
 // firstUnseen returns the position of the first change of a head that is new, or else their number.
-func (h *history) firstUnseen(named *head) (position int) {
-	for position < named.len() && h.seen[named.at(position)] {
+func (h *history) firstUnseen(peerHead *head) (position int) {
+	for position < peerHead.len() && h.seen[peerHead.digestAt(position)] {
 		position++
 	}
 	return position
@@ -170,8 +170,8 @@ func (h *history) firstUnseen(named *head) (position int) {
 // The operators alone can sign a document with a new log key. So that key counts only if the sender is vouched for in
 // another way: it is known to vote, or the user has named it. A key from before the trusted document never counts.
 // For other senders, see [history.leadsToKey].
-func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bool {
-	if vouched {
+func (h *history) acceptsKey(key federation.Key, next *history, isVouchedFor bool) bool {
+	if isVouchedFor {
 		return slices.Contains(next.logKeys, key)
 	}
 
@@ -186,32 +186,32 @@ func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bo
 func (h *history) leadsToKey(key federation.Key, next *history) bool {
 	current := max(len(h.logKeys)-1, 0)
 	latest := len(next.logKeys) - 1
-	return latest > current && next.logKeys[latest] == key && next.doubted <= current
+	return latest > current && next.logKeys[latest] == key && next.rejectedKeyIndex <= current
 }
 
-func (h *history) apply(next change) {
+func (h *history) applyChange(next change) {
 	if h.seen[next.id()] {
 		return
 	}
 
 	var proofs []*pci.Envelope
-	for _, text := range next.Proofs {
-		p, err := pci.Decode(text)
+	for _, encoded := range next.Proofs {
+		p, err := pci.Decode(encoded)
 		if err != nil || p.Verify() != nil {
 			return
 		}
 		proofs = append(proofs, p)
 	}
 
-	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
-	if len(next.Document) > 0 && !h.adopt(next, proofs) {
+	changesVoters := len(proofs) == 1 && h.isSignedByOperators(proofs) // by the operators before the change
+	if len(next.Document) > 0 && !h.adoptDocument(next, proofs) {
 		return
 	}
 	if len(next.Document) == 0 && !changesVoters {
 		return
 	}
 	if changesVoters {
-		h.changeVoters(proofs[0])
+		h.applyVoterProof(proofs[0])
 	}
 
 	h.seen[next.id()] = true
@@ -220,49 +220,51 @@ func (h *history) apply(next change) {
 	h.size += next.size()
 }
 
-// adopt makes a document the newest, if it is valid. The documents before a known one must lead to it by their
+// adoptDocument makes a document the newest, if it is valid. The documents before a known one must lead to it by their
 // digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
 // a restored region may have lost.
-func (h *history) adopt(offered change, proofs []*pci.Envelope) bool {
+func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	next, err := federation.Parse(offered.Document)
 	if err != nil || !next.Is(offered.Document) {
 		return false
 	}
 
-	now, ok := next.Region(h.region)
+	nextRegion, ok := next.Region(h.region)
 	if !ok {
 		return false
 	}
 
 	digest := next.Digest()
-	forOther := func(p *pci.Envelope) bool { return p.Payload.Data.At("digest").String() != fmt.Sprintf("%x", digest) }
-	known := digest == h.trusted || slices.Contains(h.earlier, digest)
+	isForOtherDocument := func(p *pci.Envelope) bool {
+		return p.Payload.Data.At("digest").String() != fmt.Sprintf("%x", digest)
+	}
+	isKnown := digest == h.trustedDigest || slices.Contains(h.earlierDigests, digest)
 	switch {
 	case h.document == nil:
-		h.found(now)
-	case (known || !h.anchored) && next.Previous == h.document.Digest():
-		if h.beginsLedger(now, proofs) {
-			h.found(now)
+		h.resetToBootstrapVoters(nextRegion)
+	case (isKnown || !h.reachesTrusted) && next.Previous == h.document.Digest():
+		if h.startsNewLedger(nextRegion, proofs) {
+			h.resetToBootstrapVoters(nextRegion)
 		}
-	case !h.anchored:
+	case !h.reachesTrusted:
 		return false
-	case h.signed(slices.DeleteFunc(slices.Clone(proofs), forOther)):
-		h.approved = next
+	case h.isSignedByOperators(slices.DeleteFunc(slices.Clone(proofs), isForOtherDocument)):
+		h.signedDocument = next
 	case !h.keepsOperators(next) || h.size > historyBytesMax:
 		return false
 	}
 
-	if h.seen[h.trusted] && !h.isSuccessor(offered, proofs) {
-		h.doubted = len(h.logKeys)
+	if h.seen[h.trustedDigest] && !h.isSuccessor(offered, proofs) {
+		h.rejectedKeyIndex = len(h.logKeys)
 	}
 
 	h.document = next
-	h.anchored = h.anchored || known
-	if digest == h.trusted {
-		h.approved = next
+	h.reachesTrusted = h.reachesTrusted || isKnown
+	if digest == h.trustedDigest {
+		h.signedDocument = next
 	}
-	if digest == h.trusted || h.seen[h.trusted] {
-		h.logKeys = append(h.logKeys, now.LogKey)
+	if digest == h.trustedDigest || h.seen[h.trustedDigest] {
+		h.logKeys = append(h.logKeys, nextRegion.LogKey)
 	}
 	return true
 }
@@ -282,33 +284,34 @@ func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
 	return certificate.NewClient(h.document).Adopt(adoption) == nil
 }
 
-// found makes the bootstrap voters of a region its only voters.
-func (h *history) found(r *federation.Region) {
-	clear(h.votes)
+// resetToBootstrapVoters makes the bootstrap voters of a region its only voters.
+func (h *history) resetToBootstrapVoters(r *federation.Region) {
+	clear(h.voters)
 	for _, v := range r.Voters {
-		h.votes[v.NodeKey] = true
+		h.voters[v.NodeKey] = true
 	}
 }
 
-// beginsLedger reports whether the next document replaces the region by another one of the same name.
-func (h *history) beginsLedger(now *federation.Region, proofs []*pci.Envelope) bool {
-	was, _ := h.document.Region(h.region)
-	recovers := len(proofs) == 1 && proofs[0].Payload.Action == action.RegionRecover && h.signed(proofs)
-	return now.Generation != was.Generation && now.Keeps.Entries == 0 && !recovers
+// startsNewLedger reports whether the next document replaces the region by another one of the same name.
+func (h *history) startsNewLedger(newRegion *federation.Region, proofs []*pci.Envelope) bool {
+	oldRegion, _ := h.document.Region(h.region)
+	isRecovery := len(proofs) == 1 && proofs[0].Payload.Action == action.RegionRecover && h.isSignedByOperators(proofs)
+	return newRegion.Generation != oldRegion.Generation && newRegion.Keeps.Entries == 0 && !isRecovery
 }
 
 // keepsOperators reports whether a document is a later one with the same operators for the region. The other regions
 // can choose such a document without them.
 func (h *history) keepsOperators(next *federation.Document) bool {
-	was, _ := h.document.Region(h.region)
-	now, _ := next.Region(h.region)
-	later := next.Name == h.document.Name && next.Version > h.document.Version
-	sameKeys := slices.Equal(was.Operators, now.Operators) && was.RecoveryKey == now.RecoveryKey
-	return later && sameKeys && was.OperatorsNeeded == now.OperatorsNeeded
+	oldRegion, _ := h.document.Region(h.region)
+	newRegion, _ := next.Region(h.region)
+	isLater := next.Name == h.document.Name && next.Version > h.document.Version
+	sameKeys := slices.Equal(oldRegion.Operators, newRegion.Operators) && oldRegion.RecoveryKey == newRegion.RecoveryKey
+	return isLater && sameKeys && oldRegion.OperatorsNeeded == newRegion.OperatorsNeeded
 }
 
-// signed reports whether the proofs together have the signatures of enough operators, or that of the recovery key.
-func (h *history) signed(proofs []*pci.Envelope) bool {
+// isSignedByOperators reports whether the proofs together have the signatures of enough operators, or that of the
+// recovery key.
+func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 	if h.document == nil {
 		return false
 	}
@@ -335,41 +338,41 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 	return int64(len(operators)) >= max(r.OperatorsNeeded, 1)
 }
 
-func (h *history) changeVoters(p *pci.Envelope) {
-	key := func(name string) federation.Key {
+func (h *history) applyVoterProof(p *pci.Envelope) {
+	keyField := func(name string) federation.Key {
 		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
 		return k
 	}
-	at := time.UnixMicro(p.TimestampMicros())
+	signedAt := time.UnixMicro(p.TimestampMicros())
 	op := p.Payload.Data.At("op").String()
 	switch {
-	case at.Before(h.recovered.Add(-clockSkew)): // the region has lost this entry
+	case signedAt.Before(h.recoveredAt.Add(-clockSkew)): // the region has lost this entry
 	case p.Payload.Action == action.RegionRecover:
-		for node := range h.votes {
-			h.votes[node] = false
+		for node := range h.voters {
+			h.voters[node] = false
 		}
-		h.votes[key("survivor")] = true
-		h.recovered = at
-		h.countRemoval(p)
+		h.voters[keyField("survivor")] = true
+		h.recoveredAt = signedAt
+		h.recordRemoval(p)
 	case p.Payload.Action != action.RegionVoter:
 	case op == action.VoterRemove:
-		h.votes[key("node")] = false
-		h.countRemoval(p)
+		h.voters[keyField("node")] = false
+		h.recordRemoval(p)
 	case op == action.VoterReplace:
-		h.votes[key("replaces")] = false
-		h.countRemoval(p)
+		h.voters[keyField("replaces")] = false
+		h.recordRemoval(p)
 		fallthrough
 	case op == action.VoterAdd:
-		if _, known := h.votes[key("node")]; !known { // a removed voter never returns
-			h.votes[key("node")] = true
+		if _, known := h.voters[keyField("node")]; !known { // a removed voter never returns
+			h.voters[keyField("node")] = true
 		}
 	}
 }
 
-func (h *history) countRemoval(p *pci.Envelope) {
+func (h *history) recordRemoval(p *pci.Envelope) {
 	digest := p.Digest()
-	h.removals = sha256.Sum256(slices.Concat(h.removals[:], digest[:]))
-	if h.removals == h.awaited {
-		h.awaited = [32]byte{}
+	h.removalsDigest = sha256.Sum256(slices.Concat(h.removalsDigest[:], digest[:]))
+	if h.removalsDigest == h.pinnedRemovals {
+		h.pinnedRemovals = [32]byte{}
 	}
 }

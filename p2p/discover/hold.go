@@ -15,8 +15,8 @@ const (
 	lingerIdle   = 250 * time.Millisecond // long enough for a request that follows at once
 )
 
-// hold says how long the connection to a node is needed.
-type hold struct {
+// connHold says how long the connection to a node is needed.
+type connHold struct {
 	requests int // under way
 	until    time.Time
 	timer    *time.Timer
@@ -27,31 +27,31 @@ type hold struct {
 // one.
 func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 	linger := lingerIdle
-	every := periodic.Vary(askEveryIdle)
+	roundInterval := periodic.Vary(roundIntervalIdle)
 	if active {
 		linger = lingerActive
-		every = askInterval
+		roundInterval = roundIntervalActive
 	}
 
-	done = f.hold(voter, linger)
+	done = f.holdConn(voter, linger)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if time.Since(f.asked) >= every {
-		f.due = true
+	if time.Since(f.lastRound) >= roundInterval {
+		f.roundDue = true
 		periodic.Wake(f.wake)
 	}
 	return done
 }
 
-// hold closes the connection to a node when it has had no request for the time linger.
-func (f *Finder) hold(id peer.ID, linger time.Duration) (done func()) {
+// holdConn closes the connection to a node when it has had no request for the time linger.
+func (f *Finder) holdConn(id peer.ID, linger time.Duration) (done func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	h := f.holds[id]
 	if h == nil {
-		h = &hold{}
+		h = &connHold{}
 		h.timer = time.AfterFunc(linger, func() {
 			f.mu.Lock()
 			defer f.mu.Unlock()

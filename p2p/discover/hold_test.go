@@ -120,7 +120,7 @@ func TestARemovedVoterIsLeft(t *testing.T) {
 		wait     time.Duration
 		requests int
 	}{
-		"while active": {true, time.Second, int(askInterval/time.Second) + 1},
+		"while active": {true, time.Second, int(roundIntervalActive/time.Second) + 1},
 		"while idle":   {false, time.Minute, 1},
 	} {
 		t.Run(name, func(t *testing.T) {

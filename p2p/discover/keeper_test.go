@@ -203,7 +203,7 @@ func TestAnInvitationPinsTheRemovals(t *testing.T) {
 	removed, honest, logKey := f.Nodes["a"][0], f.Nodes["a"][1], f.LogKeys["a"]
 	removal := voterChange(f.Operator("a", hour), action.VoterRemove, removed.Public())
 	later := voterChange(f.Operator("a", hour), action.VoterRemove, f.Nodes["a"][2].Public())
-	pin := Pin{f.Document.Digest(), newHistory(f.Document, "a").with([]change{removal}).removals}
+	pin := Pin{f.Document.Digest(), newHistory(f.Document, "a").withChanges([]change{removal}).removalsDigest}
 
 	onStage(t, f, func(t *testing.T, s *stage) {
 		finder := NewPinnedFinder(s.cfg.Host, pin, "a", nil)
@@ -242,27 +242,27 @@ func TestHistoriesAreLimited(t *testing.T) {
 			id := s.serve(fsmtest.Key(name), func(int64) ([]byte, error) { return page, err })
 			digest := c.named.digest()
 			named := &head{Digests: slices.Repeat(digest[:], c.count)}
-			got := askPages(t.Context(), s.cfg.Host, id, named, 0, func([]change) error { return nil })
+			got := fetchPages(t.Context(), s.cfg.Host, id, named, 0, func([]change) error { return nil })
 			if !strings.Contains(fmt.Sprint(got), c.want) {
 				t.Errorf("%s: got %v, want %q", name, got, c.want)
 			}
 		}
 
-		crowd := &roll{}
+		crowd := &voterSet{}
 		for i := range keysMax {
 			crowd.Retired = append(crowd.Retired, fmt.Sprintf("%064x", i))
 		}
-		if err := s.merge(&f.Document.Regions[0], crowd, nil); err == nil {
+		if err := s.mergeVoterSet(&f.Document.Regions[0], crowd, nil); err == nil {
 			t.Errorf("a region has more than %d keys", keysMax)
 		}
 
-		for i := range questionsMax + 1 {
+		for i := range sharedRequestsMax + 1 {
 			s.Shown(peer.ID(fmt.Sprint(i)), "a", []byte("news"))
 		}
 		s.Shown(p2p.PeerID(f.Nodes["a"][0].Public()), "a", []byte("news"))
 		synctest.Wait()
-		if strangers, known := len(s.strangers.open), len(s.voters.open); strangers != questionsMax || known != 1 {
-			t.Errorf("it asks %d strangers and %d voters, want %d and 1", strangers, known, questionsMax)
+		if strangers, known := len(s.unauthorizedClass.inFlight), len(s.voterClass.inFlight); strangers != sharedRequestsMax || known != 1 {
+			t.Errorf("it asks %d strangers and %d voters, want %d and 1", strangers, known, sharedRequestsMax)
 		}
 	})
 }
@@ -349,15 +349,15 @@ func TestOneRegionDoesNotDelayTheHistoryOfAnother(t *testing.T) {
 		}
 
 		liar := p2p.PeerID(f.Nodes["c"][0].Public())
-		for i := range questionsPerVoterMax + 1 {
+		for i := range requestsPerVoterMax + 1 {
 			s.Mentioned(liar, s.serve(fsmtest.Key(fmt.Sprint("silent", i)), stall), "a", nil)
 		}
 		<-time.After(time.Second)
 		s.mu.Lock()
-		open := len(s.voters.open)
+		open := len(s.voterClass.inFlight)
 		s.mu.Unlock()
-		if open != questionsPerVoterMax {
-			t.Errorf("one voter has caused %d questions, want %d", open, questionsPerVoterMax)
+		if open != requestsPerVoterMax {
+			t.Errorf("one voter has caused %d questions, want %d", open, requestsPerVoterMax)
 		}
 
 		id := s.serve(added, func(from int64) ([]byte, error) { return answerWith(history, logKey, from) })

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// strangerGrace is how long a round waits for each unknown node once a voter has answered. It may know that this
+	// unverifiedGrace is how long a round waits for each unknown node once a voter has answered. It may know that this
 	// voter was removed, but one that only stalls must not keep the client from its region.
-	strangerGrace = 2 * time.Second
+	unverifiedGrace = 2 * time.Second
 
 	// searchDelay is how long a known node may take before the round asks who has its addresses. A dial under the wrong
 	// ID fails only when its last address has timed out.
@@ -30,14 +30,14 @@ const (
 	searchGrace = 500 * time.Millisecond
 )
 
-// lead says how a round has learned of a node.
-type lead int
+// provenance says how a round has learned of a node.
+type provenance int
 
 const (
-	leadKnown    lead = iota // the user has named it, or it is known to vote
-	leadVoter                // a verified voter has named it
-	leadAddress              // it has an address that the client knows
-	leadStranger             // a node that is no voter has named it
+	viaKnown    provenance = iota // the user has named it, or it is known to vote
+	viaVoter                      // a verified voter has named it
+	viaAddress                    // it has an address that the client knows
+	viaNonVoter                   // a node that is no voter has named it
 )
 
 // round asks the known nodes who votes, whoever has their addresses now, and the voters that all these name. It asks
@@ -49,106 +49,106 @@ type round struct {
 	// searchGrace is 0 if the last search was recent, so that a silent voter does not delay every round.
 	searchGrace time.Duration
 
-	known     context.Context // of the dials to known nodes
-	stopKnown context.CancelFunc
-	unheard   context.Context // ends when a voter has answered
-	heard     context.CancelFunc
-	working   sync.WaitGroup
-	downloads atomic.Int64 // of histories from strangers, under way
+	dialCtx              context.Context // of the dials to known nodes
+	cancelDials          context.CancelFunc
+	noVoterYet           context.Context // ends when a voter has answered
+	signalVoterResponded context.CancelFunc
+	workers              sync.WaitGroup
+	unverifiedDownloads  atomic.Int64 // of histories from strangers, under way
 
-	standing []ma.Multiaddr // addresses that belong to no particular voter; set before the first node is asked
+	standingAddrs []ma.Multiaddr // addresses that belong to no particular voter; set before the first node is asked
 
-	mu       sync.Mutex
-	contacts map[peer.ID]*contact
-	searched []ma.Multiaddr
-	voters   int // that have answered
+	mu             sync.Mutex
+	contacts       map[peer.ID]*contact
+	searchedAddrs  []ma.Multiaddr
+	voterResponses int // that have answered
 }
 
 // contact is a node that a round asks. Its fields are guarded by round.mu.
 type contact struct {
-	lead    lead
-	offered []ma.Multiaddr   // all addresses that the round has learned for it
-	untried [][]ma.Multiaddr // by source, so that the addresses from a liar do not crowd out those from others
-	asking  bool
+	provenance   provenance
+	knownAddrs   []ma.Multiaddr   // all addresses that the round has learned for it
+	untriedAddrs [][]ma.Multiaddr // by source, so that the addresses from a liar do not crowd out those from others
+	isQuerying   bool
 
-	answer *answer // nil until the node has answered
-	err    error   // of the last attempt
+	response *nodeResponse // nil until the node has answered
+	err      error         // of the last attempt
 }
 
-// answer is a node's response.
-type answer struct {
+// nodeResponse is a node's response.
+type nodeResponse struct {
 	*response
-	verdict
+	evaluation
 
 	id        peer.ID
 	addresses []ma.Multiaddr // at which it was asked
 }
 
-// askAll runs a round, and returns its contacts. If searches is set, it asks who has the standing addresses even if all
-// nodes answer: a removed voter may still answer at its IP address, while the DNS name leads to its successors.
-func (f *Finder) askAll(
-	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, searches bool,
+// queryAll runs a round, and returns its contacts. If searches is set, it asks who has the standing addresses even if
+// all nodes answer: a removed voter may still answer at its IP address, while the DNS name leads to its successors.
+func (f *Finder) queryAll(
+	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, shouldSearch bool,
 ) map[peer.ID]*contact {
 	current := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
-	current.known, current.stopKnown = context.WithCancel(ctx)
-	defer current.stopKnown()
-	current.unheard, current.heard = context.WithCancel(ctx)
-	defer current.heard()
+	current.dialCtx, current.cancelDials = context.WithCancel(ctx)
+	defer current.cancelDials()
+	current.noVoterYet, current.signalVoterResponded = context.WithCancel(ctx)
+	defer current.signalVoterResponded()
 
-	if searches {
+	if shouldSearch {
 		current.searchGrace = searchGrace
 	}
 
-	var asked []peer.AddrInfo
+	var toQuery []peer.AddrInfo
 	for _, node := range nodes {
-		isRemoved := f.history.isRemoved(node.ID) && node.ID != f.met
+		isRemoved := f.history.isRemoved(node.ID) && node.ID != f.vouchedPeer
 		if !isRemoved {
-			asked = append(asked, node)
+			toQuery = append(toQuery, node)
 		}
 		for _, address := range node.Addrs {
 			if isRemoved || p2p.IsName(address) {
-				current.standing = append(current.standing, address)
+				current.standingAddrs = append(current.standingAddrs, address)
 			}
 		}
 	}
 
-	for _, node := range asked {
-		current.add(ctx, node, leadKnown)
+	for _, node := range toQuery {
+		current.addNode(ctx, node, viaKnown)
 	}
-	if searches {
-		current.search(ctx, current.standing)
+	if shouldSearch {
+		current.searchAddresses(ctx, current.standingAddrs)
 	}
 
-	current.working.Wait()
+	current.workers.Wait()
 	return current.contacts
 }
 
-// add asks a node, unless it has answered, or has failed at these addresses.
-func (r *round) add(ctx context.Context, node peer.AddrInfo, from lead) {
+// addNode asks a node, unless it has answered, or has failed at these addresses.
+func (r *round) addNode(ctx context.Context, node peer.AddrInfo, via provenance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	c, isOld := r.contacts[node.ID]
-	if !isOld {
-		c = &contact{lead: from}
+	c, exists := r.contacts[node.ID]
+	if !exists {
+		c = &contact{provenance: via}
 		r.contacts[node.ID] = c
 	}
 
-	news := without(node.Addrs, c.offered)
-	if c.answer != nil || (isOld && len(news) == 0) {
+	newAddrs := subtractAddrs(node.Addrs, c.knownAddrs)
+	if c.response != nil || (exists && len(newAddrs) == 0) {
 		return
 	}
 
-	c.offered = append(c.offered, news...)
-	c.untried = append(c.untried, news)
-	if !c.asking {
-		c.asking = true
-		r.working.Go(func() { r.pursue(ctx, node.ID, c) })
+	c.knownAddrs = append(c.knownAddrs, newAddrs...)
+	c.untriedAddrs = append(c.untriedAddrs, newAddrs)
+	if !c.isQuerying {
+		c.isQuerying = true
+		r.workers.Go(func() { r.queryContact(ctx, node.ID, c) })
 	}
 }
 
-// without returns the addresses that are not among some others, each once.
-func without(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
+// subtractAddrs returns the addresses that are not among some others, each once.
+func subtractAddrs(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
 	for _, address := range addresses {
 		if !ma.Contains(others, address) && !ma.Contains(rest, address) {
 			rest = append(rest, address)
@@ -157,17 +157,17 @@ func without(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
 	return rest
 }
 
-// search asks whoever has some addresses now.
-func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
+// searchAddresses asks whoever has some addresses now.
+func (r *round) searchAddresses(ctx context.Context, addresses []ma.Multiaddr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	news := without(addresses, r.searched)
-	r.searched = append(r.searched, news...)
-	r.working.Go(func() {
-		dial, cancel := withGrace(ctx, r.known, connectTimeout, r.searchGrace)
+	newAddrs := subtractAddrs(addresses, r.searchedAddrs)
+	r.searchedAddrs = append(r.searchedAddrs, newAddrs...)
+	r.workers.Go(func() {
+		searchCtx, cancel := withGrace(ctx, r.dialCtx, connectTimeout, r.searchGrace)
 		defer cancel()
-		p2p.Identify(dial, r.finder.host, news, func(node peer.AddrInfo) { r.add(ctx, node, leadAddress) })
+		p2p.Identify(searchCtx, r.finder.host, newAddrs, func(node peer.AddrInfo) { r.addNode(ctx, node, viaAddress) })
 	})
 }
 
@@ -184,33 +184,33 @@ func withGrace(
 	}
 }
 
-// pursue tries the addresses of a node until it answers.
-func (r *round) pursue(ctx context.Context, id peer.ID, c *contact) {
+// queryContact tries the addresses of a node until it answers.
+func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 	for first := true; ; first = false {
-		addresses, ok := r.nextAddresses(c)
+		addresses, ok := r.popAddresses(c)
 		if !ok {
 			return
 		}
 
 		// Later addresses are hints, and nobody vouches for those.
-		attempted := func(error) {}
-		if first && c.lead == leadKnown {
-			attempted = r.searchUnlessQuick(ctx, slices.Concat(addresses, r.standing))
+		reportResult := func(error) {}
+		if first && c.provenance == viaKnown {
+			reportResult = r.searchIfSlow(ctx, slices.Concat(addresses, r.standingAddrs))
 		}
 
-		got, err := r.ask(ctx, peer.AddrInfo{ID: id, Addrs: addresses}, c.lead)
-		r.record(c, got, err)
-		attempted(err)
+		got, err := r.queryNode(ctx, peer.AddrInfo{ID: id, Addrs: addresses}, c.provenance)
+		r.recordAttempt(c, got, err)
+		reportResult(err)
 		if err == nil {
-			r.followHints(ctx, got, c.lead)
+			r.followHints(ctx, got, c.provenance)
 		}
 	}
 }
 
-// searchUnlessQuick searches at addresses, unless attempted is called without an error within searchDelay.
-func (r *round) searchUnlessQuick(ctx context.Context, addresses []ma.Multiaddr) (attempted func(error)) {
+// searchIfSlow searches at addresses, unless attempted is called without an error within searchDelay.
+func (r *round) searchIfSlow(ctx context.Context, addresses []ma.Multiaddr) (reportResult func(error)) {
 	result := make(chan error, 1)
-	r.working.Go(func() {
+	r.workers.Go(func() {
 		select {
 		case err := <-result:
 			if err == nil {
@@ -218,38 +218,38 @@ func (r *round) searchUnlessQuick(ctx context.Context, addresses []ma.Multiaddr)
 			}
 		case <-time.After(searchDelay):
 		}
-		r.search(ctx, addresses)
+		r.searchAddresses(ctx, addresses)
 	})
 	return func(err error) { result <- err }
 }
 
-// nextAddresses returns those for the next attempt. If there is none, the caller must end.
-func (r *round) nextAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
+// popAddresses returns those for the next attempt. If there is none, the caller must end.
+func (r *round) popAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	c.asking = c.answer == nil && len(c.untried) > 0
-	if !c.asking {
+	c.isQuerying = c.response == nil && len(c.untriedAddrs) > 0
+	if !c.isQuerying {
 		return nil, false
 	}
 
-	addresses = c.untried[0]
-	c.untried = c.untried[1:]
+	addresses = c.untriedAddrs[0]
+	c.untriedAddrs = c.untriedAddrs[1:]
 	return addresses, true
 }
 
-// record stores the result of an attempt. The answers of voters limit how long the round waits for other nodes.
-func (r *round) record(c *contact, got *answer, err error) {
+// recordAttempt stores the result of an attempt. The answers of voters limit how long the round waits for other nodes.
+func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	c.answer = got
+	c.response = got
 	c.err = err
 	if got == nil || got.next == nil {
 		return
 	}
 
-	r.heard()
+	r.signalVoterResponded()
 
 	// The voters that the client knows must get their time to contradict a new key.
 	if got.hasNewKey {
@@ -257,63 +257,63 @@ func (r *round) record(c *contact, got *answer, err error) {
 	}
 
 	// Without a majority, a silent address would otherwise cost one timeout for each dial, search and hint.
-	time.AfterFunc(connectTimeout, r.stopKnown)
+	time.AfterFunc(connectTimeout, r.cancelDials)
 
-	r.voters++
-	if 2*r.voters > got.next.voterCount() {
-		time.AfterFunc(r.grace, r.stopKnown)
+	r.voterResponses++
+	if 2*r.voterResponses > got.next.voterCount() {
+		time.AfterFunc(r.grace, r.cancelDials)
 	}
 }
 
 // followHints asks the voters that a response names. A read replica leads to its voters in this way. One stranger
 // cannot lead to another's hints, or a round might never end.
-func (r *round) followHints(ctx context.Context, got *answer, sender lead) {
-	from := leadStranger
+func (r *round) followHints(ctx context.Context, got *nodeResponse, sender provenance) {
+	via := viaNonVoter
 	if got.next != nil {
-		from = leadVoter
-	} else if sender == leadStranger {
+		via = viaVoter
+	} else if sender == viaNonVoter {
 		return
 	}
 
 	for _, h := range got.Voters {
 		if len(h.Node) == len(federation.Key{}) {
-			r.add(ctx, peer.AddrInfo{ID: p2p.PeerID(federation.Key(h.Node)), Addrs: p2p.Dialable(h.Addresses)}, from)
+			r.addNode(ctx, peer.AddrInfo{ID: p2p.PeerID(federation.Key(h.Node)), Addrs: p2p.Dialable(h.Addresses)}, via)
 		}
 	}
 }
 
-// ask connects to a node, and reads the changes that the client lacks.
-func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer, error) {
+// queryNode connects to a node, and reads the changes that the client lacks.
+func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenance) (*nodeResponse, error) {
 	finder := r.finder
-	defer finder.hold(node.ID, lingerIdle)()
+	defer finder.holdConn(node.ID, lingerIdle)()
 
-	isStranger := from == leadAddress || from == leadStranger
-	if isStranger {
+	isUnverified := via == viaAddress || via == viaNonVoter
+	if isUnverified {
 		var cancel context.CancelFunc
-		ctx, cancel = withGrace(ctx, r.unheard, downloadTimeout, strangerGrace)
+		ctx, cancel = withGrace(ctx, r.noVoterYet, downloadTimeout, unverifiedGrace)
 		defer cancel()
 	}
 
-	dial := ctx
-	if from == leadKnown {
-		dial = r.known
+	dialCtx := ctx
+	if via == viaKnown {
+		dialCtx = r.dialCtx
 	}
-	if err := finder.dial(dial, node); err != nil {
+	if err := finder.dial(dialCtx, node); err != nil {
 		return nil, err
 	}
 
-	res, err := askHead(ctx, finder.host, node.ID, finder.history.known())
+	res, err := fetchHead(ctx, finder.host, node.ID, finder.history.introduction())
 	if err != nil {
 		return nil, err
 	}
-	if res.Head.isSigned(finder.history.region) || finder.isExemptFromKey(finder.history, node.ID, &res.Head) {
-		if res.Changes, err = r.download(ctx, node.ID, &res.Head, isStranger); err != nil {
+	if res.Head.isSigned(finder.history.region) || finder.allowsUnsignedHead(finder.history, node.ID, &res.Head) {
+		if res.Changes, err = r.downloadChanges(ctx, node.ID, &res.Head, isUnverified); err != nil {
 			return nil, err
 		}
 	}
 
-	verdict := finder.evaluate(finder.history, node.ID, res)
-	got := &answer{response: res, verdict: verdict, id: node.ID, addresses: node.Addrs}
+	result := finder.evaluateResponse(finder.history, node.ID, res)
+	got := &nodeResponse{response: res, evaluation: result, id: node.ID, addresses: node.Addrs}
 	if got.next == nil {
 		res.Changes = nil // they prove nothing, and may be large
 	}
@@ -335,26 +335,28 @@ func (f *Finder) dial(ctx context.Context, node peer.AddrInfo) error {
 	return err
 }
 
-// download returns the changes of a head, from the first one that the client lacks.
-func (r *round) download(ctx context.Context, id peer.ID, named *head, isStranger bool) (changes []change, err error) {
+// downloadChanges returns the changes of a head, from the first one that the client lacks.
+func (r *round) downloadChanges(
+	ctx context.Context, id peer.ID, peerHead *head, isUnverified bool,
+) (changes []change, err error) {
 	// A round waits for all nodes, so one that only trickles must not hold it for long.
-	moving, cancel := progress.WithTimeout(ctx, pageTimeout)
+	downloadCtx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 
-	if isStranger {
-		r.downloads.Add(1)
-		defer r.downloads.Add(-1)
+	if isUnverified {
+		r.unverifiedDownloads.Add(1)
+		defer r.unverifiedDownloads.Add(-1)
 	}
 
 	size := 0
-	err = askPages(moving, r.finder.host, id, named, r.finder.history.firstUnseen(named), func(page []change) error {
+	err = fetchPages(downloadCtx, r.finder.host, id, peerHead, r.finder.history.firstUnseen(peerHead), func(page []change) error {
 		changes = append(changes, page...)
 		for _, c := range page {
 			size += c.size()
 		}
 
 		// Anybody can sign a head, so strangers share the memory for one history, in equal parts.
-		if isStranger && int64(size) > historyBytesMax/r.downloads.Load() {
+		if isUnverified && int64(size) > historyBytesMax/r.unverifiedDownloads.Load() {
 			return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)
 		}
 		return nil
@@ -362,12 +364,12 @@ func (r *round) download(ctx context.Context, id peer.ID, named *head, isStrange
 	return changes, err
 }
 
-// answersOf returns the answers of a round, in a fixed order.
-func answersOf(contacts map[peer.ID]*contact) (answers []*answer) {
+// responsesOf returns the answers of a round, in a fixed order.
+func responsesOf(contacts map[peer.ID]*contact) (responses []*nodeResponse) {
 	for _, id := range slices.Sorted(maps.Keys(contacts)) {
-		if got := contacts[id].answer; got != nil {
-			answers = append(answers, got)
+		if got := contacts[id].response; got != nil {
+			responses = append(responses, got)
 		}
 	}
-	return answers
+	return responses
 }

@@ -185,7 +185,7 @@ func TestAStrangerDoesNotHoldUpAClient(t *testing.T) {
 
 		const falseAddress = "/ip4/192.0.2.66/tcp/1"
 		public := heir.Public()
-		lie := response{Changes: history, Voters: []hint{{public[:], []string{falseAddress}}}}
+		lie := response{Changes: history, Voters: []addressHint{{public[:], []string{falseAddress}}}}
 		stalls := s.serve(fsmtest.Key("stalls"), func(from int64) ([]byte, error) {
 			if from != headOnly {
 				<-release
@@ -198,8 +198,8 @@ func TestAStrangerDoesNotHoldUpAClient(t *testing.T) {
 
 		began := time.Now()
 		finder := NewFinder(s.cfg.Host, f.Document, "a", atName(f), nil)
-		if got, err := finder.Voter(t.Context()); got != voter || time.Since(began) > strangerGrace+time.Second {
-			t.Errorf("after %v the client uses %q (%v), want %v after %v", time.Since(began), got, err, voter, strangerGrace)
+		if got, err := finder.Voter(t.Context()); got != voter || time.Since(began) > unverifiedGrace+time.Second {
+			t.Errorf("after %v the client uses %q (%v), want %v after %v", time.Since(began), got, err, voter, unverifiedGrace)
 		}
 		if strings.Contains(string(finder.State()), falseAddress) {
 			t.Error("the client has stored an address from a stranger")
@@ -230,12 +230,12 @@ func TestSilentVotersCostOneTimeout(t *testing.T) {
 	f := fsmtest.New(1, 3)
 	onStage(t, fsmtest.New(2, 1), func(t *testing.T, s *stage) {
 		var known []peer.AddrInfo
-		var hints []hint
+		var hints []addressHint
 		for i, node := range f.Nodes["a"] {
 			public := node.Public()
 			old := ma.StringCast(fmt.Sprintf("/ip4/192.0.2.%d/tcp/1", i+1))
 			known = append(known, peer.AddrInfo{ID: p2p.PeerID(public), Addrs: []ma.Multiaddr{old}})
-			hints = append(hints, hint{public[:], []string{fmt.Sprintf("/ip4/198.51.100.%d/tcp/1", i+1)}})
+			hints = append(hints, addressHint{public[:], []string{fmt.Sprintf("/ip4/198.51.100.%d/tcp/1", i+1)}})
 		}
 		voter := s.serve(f.Nodes["a"][0], func(from int64) ([]byte, error) {
 			return answerWith(response{Voters: hints}, f.LogKeys["a"], from)
@@ -329,7 +329,7 @@ func TestStrangersShareTheLimitOfOneHistory(t *testing.T) {
 
 		stopped := 0
 		finder := NewFinder(s.cfg.Host, f.Document, "a", nil, nil)
-		for _, c := range finder.askAll(t.Context(), atName(f), dialGrace, true) {
+		for _, c := range finder.queryAll(t.Context(), atName(f), dialGrace, true) {
 			if strings.Contains(fmt.Sprint(c.err), "exceeded its share") {
 				stopped++
 			}

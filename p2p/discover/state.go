@@ -8,19 +8,19 @@ import (
 
 // Refresh asks the voters for changes now. A short command calls it after it has changed the region.
 func (f *Finder) Refresh(ctx context.Context) {
-	f.inTurn(ctx, func() { f.round(ctx, f.known(), dialGrace) })
+	f.withQueryLock(ctx, func() { f.runRound(ctx, f.knownNodes(), dialGrace) })
 }
 
 // Covers reports whether one result of [Finder.State] has all changes of another, so that it can replace that one. A
 // damaged state has no changes.
 func Covers(state, other []byte) bool {
-	var next, was saved
+	var next, prev savedState
 	_ = json.Unmarshal(state, &next)
-	_ = json.Unmarshal(other, &was)
+	_ = json.Unmarshal(other, &prev)
 
 	has := map[[32]byte]bool{}
 	for _, c := range next.Changes {
 		has[c.id()] = true
 	}
-	return !slices.ContainsFunc(was.Changes, func(c change) bool { return !has[c.id()] })
+	return !slices.ContainsFunc(prev.Changes, func(c change) bool { return !has[c.id()] })
 }

@@ -19,8 +19,8 @@ import (
 // keysMax limits the retired keys of one region, with its voters. A dishonest region can sign any number.
 const keysMax = 4096
 
-// roll is the result of all histories of one region that a node has verified. It is never changed.
-type roll struct {
+// voterSet is the result of all histories of one region that a node has verified. It is never changed.
+type voterSet struct {
 	Voters  map[string][]string `json:"voters"`  // addresses by node key
 	Retired []string            `json:"retired"` // node keys, sorted
 
@@ -31,25 +31,25 @@ type roll struct {
 	RecoveredMicros int64 `json:"recovered_us,omitempty"` // when its last recovery was signed
 }
 
-// foundersOf returns the roll of a region whose voters have never changed.
-func foundersOf(r *federation.Region) *roll {
-	founders := &roll{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
+// bootstrapVoterSet returns the roll of a region whose voters have never changed.
+func bootstrapVoterSet(r *federation.Region) *voterSet {
+	set := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
 	for _, v := range r.Voters {
-		founders.Voters[v.NodeKey.String()] = nil
+		set.Voters[v.NodeKey.String()] = nil
 	}
-	return founders
+	return set
 }
 
-// rollOf returns the result of one history. r is the region in the node's document.
-func rollOf(h *history, r *federation.Region, hints []hint) *roll {
-	result := &roll{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
-	if !h.recovered.IsZero() {
-		result.RecoveredMicros = h.recovered.UnixMicro()
+// voterSetOf returns the result of one history. r is the region in the node's document.
+func voterSetOf(h *history, r *federation.Region, hints []addressHint) *voterSet {
+	result := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
+	if !h.recoveredAt.IsZero() {
+		result.RecoveredMicros = h.recoveredAt.UnixMicro()
 	}
 
-	for key, votes := range h.votes {
-		if votes {
-			result.Voters[key.String()] = addressesOf(key, hints)
+	for key, isVoter := range h.voters {
+		if isVoter {
+			result.Voters[key.String()] = hintedAddresses(key, hints)
 		} else {
 			result.Retired = append(result.Retired, key.String())
 		}
@@ -57,7 +57,7 @@ func rollOf(h *history, r *federation.Region, hints []hint) *roll {
 	return result
 }
 
-func addressesOf(node federation.Key, hints []hint) (addresses []string) {
+func hintedAddresses(node federation.Key, hints []addressHint) (addresses []string) {
 	for _, h := range hints {
 		if !slices.Equal(h.Node, node[:]) {
 			continue
@@ -77,23 +77,23 @@ func addressesOf(node federation.Key, hints []hint) (addresses []string) {
 // Histories have no order that a node could trust, because a removed voter can sign one that leaves changes out. So
 // both voters and removals add up, and an old history takes nothing back. Only new keys or a recovery begin anew: the
 // former end what a thief has signed, and the latter may have lost changes.
-func (r *roll) merge(other *roll) *roll {
-	renewed := other.KeysSince > r.KeysSince || other.RecoveredMicros > r.RecoveredMicros
-	if !renewed && (other.RecoveredMicros < r.RecoveredMicros || other.KeysSince < r.KeysSince) {
-		return r
+func (s *voterSet) merge(other *voterSet) *voterSet {
+	supersedes := other.KeysSince > s.KeysSince || other.RecoveredMicros > s.RecoveredMicros
+	if !supersedes && (other.RecoveredMicros < s.RecoveredMicros || other.KeysSince < s.KeysSince) {
+		return s
 	}
 
 	next := *other
-	next.Retired = slices.Concat(r.Retired, other.Retired)
+	next.Retired = slices.Concat(s.Retired, other.Retired)
 	slices.Sort(next.Retired)
 	next.Retired = slices.Compact(next.Retired)
-	if renewed {
-		next.Retired = slices.DeleteFunc(next.Retired, other.votes)
+	if supersedes {
+		next.Retired = slices.DeleteFunc(next.Retired, other.hasVoter)
 		return &next
 	}
 
 	next.Voters = map[string][]string{}
-	maps.Copy(next.Voters, r.Voters)
+	maps.Copy(next.Voters, s.Voters)
 	maps.Copy(next.Voters, other.Voters)
 	for _, key := range next.Retired {
 		delete(next.Voters, key)
@@ -102,38 +102,38 @@ func (r *roll) merge(other *roll) *roll {
 	// The histories of one ledger never add up to too many voters, so one of them is forged. Refusing the later one
 	// would let a forged history keep the true one out, with its removals.
 	if len(next.Voters) > federation.VotersMax {
-		maps.DeleteFunc(next.Voters, func(key string, _ []string) bool { return !other.votes(key) })
+		maps.DeleteFunc(next.Voters, func(key string, _ []string) bool { return !other.hasVoter(key) })
 	}
 	return &next
 }
 
-func (r *roll) votes(key string) bool {
-	_, votes := r.Voters[key]
-	return votes
+func (s *voterSet) hasVoter(key string) bool {
+	_, ok := s.Voters[key]
+	return ok
 }
 
 // summary is equal for two rolls that have nothing to tell each other.
-func (r *roll) summary() []byte {
-	sum := sha256.Sum256(fmt.Append(nil, r.KeysSince, r.RecoveredMicros, slices.Sorted(maps.Keys(r.Voters))))
+func (s *voterSet) summary() []byte {
+	sum := sha256.Sum256(fmt.Append(nil, s.KeysSince, s.RecoveredMicros, slices.Sorted(maps.Keys(s.Voters))))
 	return sum[:]
 }
 
-// forAccess converts the roll for the access rules.
-func (r *roll) forAccess() (p2p.VoterChanges, error) {
+// toVoterChanges converts the roll for the access rules.
+func (s *voterSet) toVoterChanges() (p2p.VoterChanges, error) {
 	changes := p2p.VoterChanges{
-		Generation: r.Generation,
-		Recovered:  r.RecoveredMicros != 0,
+		Generation: s.Generation,
+		Recovered:  s.RecoveredMicros != 0,
 		Voters:     map[peer.ID][]string{},
 	}
 
-	for _, text := range slices.AppendSeq(slices.Clone(r.Retired), maps.Keys(r.Voters)) {
-		key, err := federation.ParseKey(text)
+	for _, hexKey := range slices.AppendSeq(slices.Clone(s.Retired), maps.Keys(s.Voters)) {
+		key, err := federation.ParseKey(hexKey)
 		if err != nil {
 			return changes, err
 		}
 
-		if r.votes(text) {
-			changes.Voters[p2p.PeerID(key)] = r.Voters[text]
+		if s.hasVoter(hexKey) {
+			changes.Voters[p2p.PeerID(key)] = s.Voters[hexKey]
 		} else {
 			changes.Retired = append(changes.Retired, p2p.PeerID(key))
 		}
@@ -143,15 +143,15 @@ func (r *roll) forAccess() (p2p.VoterChanges, error) {
 
 // ReadChanges returns what the [Keeper] of a stopped node has stored in a file, by region.
 func ReadChanges(path string) (map[string]p2p.VoterChanges, error) {
-	rolls, err := readRolls(path)
+	voterSets, err := readVoterSets(path)
 	if err != nil {
 		return nil, err
 	}
-	return changesOf(rolls)
+	return voterChangesByRegion(voterSets)
 }
 
-func readRolls(path string) (map[string]roll, error) {
-	text, err := os.ReadFile(path) //nolint:gosec // a file in the node's data directory
+func readVoterSets(path string) (map[string]voterSet, error) {
+	data, err := os.ReadFile(path) //nolint:gosec // a file in the node's data directory
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -159,21 +159,21 @@ func readRolls(path string) (map[string]roll, error) {
 		return nil, err
 	}
 
-	var rolls map[string]roll
-	if err = json.Unmarshal(text, &rolls); err == nil {
-		_, err = changesOf(rolls)
+	var voterSets map[string]voterSet
+	if err = json.Unmarshal(data, &voterSets); err == nil {
+		_, err = voterChangesByRegion(voterSets)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: delete it and start the node with --join and a voter's address: %w",
 			path, err)
 	}
-	return rolls, nil
+	return voterSets, nil
 }
 
-func changesOf(rolls map[string]roll) (_ map[string]p2p.VoterChanges, err error) {
-	changes := make(map[string]p2p.VoterChanges, len(rolls))
-	for region, r := range rolls {
-		if changes[region], err = r.forAccess(); err != nil {
+func voterChangesByRegion(voterSets map[string]voterSet) (_ map[string]p2p.VoterChanges, err error) {
+	changes := make(map[string]p2p.VoterChanges, len(voterSets))
+	for region, set := range voterSets {
+		if changes[region], err = set.toVoterChanges(); err != nil {
 			return nil, err
 		}
 	}

@@ -47,13 +47,13 @@ type Source struct {
 	// LogKey returns the region's log key. It must fail on a member, whose ledger may come from a liar.
 	LogKey func() (pci.Signer, error)
 
-	mu   sync.Mutex
-	last *committed
+	mu     sync.Mutex
+	cached *ledgerHistory
 }
 
-// committed is the history in a ledger at one moment.
-type committed struct {
-	state    string // differs if the changes do
+// ledgerHistory is the history in a ledger at one moment.
+type ledgerHistory struct {
+	version  string // differs if the changes do
 	region   string
 	document *federation.Document // in force
 	voters   []federation.Voter
@@ -66,19 +66,19 @@ type committed struct {
 
 // Respond implements [p2p.VoterSource].
 func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, error) {
-	c, err := s.current()
+	h, err := s.currentHistory()
 	if err != nil {
 		return nil, err
 	}
 
 	var res response
 	switch {
-	case c == nil: // the bootstrap voters of a new region are in the document
+	case h == nil: // the bootstrap voters of a new region are in the document
 	case from < 0:
-		res.Head = s.signed(c)
-		res.Voters = c.hints(addresses)
+		res.Head = s.signedHead(h)
+		res.Voters = h.addressHints(addresses)
 	default:
-		res.Changes = pageOf(c.changes, from)
+		res.Changes = pageOf(h.changes, from)
 	}
 	return cbor.Marshal(res)
 }
@@ -92,19 +92,19 @@ func pageOf(changes []change, from int64) []change {
 	return rest[:count]
 }
 
-func (c *committed) hints(addresses func(peer.ID) []string) (hints []hint) {
-	for _, v := range c.voters {
-		hints = append(hints, hint{v.NodeKey[:], slices.Concat(addresses(p2p.PeerID(v.NodeKey)), v.Addresses)})
+func (h *ledgerHistory) addressHints(addresses func(peer.ID) []string) (hints []addressHint) {
+	for _, v := range h.voters {
+		hints = append(hints, addressHint{v.NodeKey[:], slices.Concat(addresses(p2p.PeerID(v.NodeKey)), v.Addresses)})
 	}
 	return hints
 }
 
-// documents returns the digests of the documents that have been in force. c may be nil.
-func (c *committed) documents() (digests [][32]byte) {
-	if c == nil {
+// documentDigests returns the digests of the documents that have been in force. c may be nil.
+func (h *ledgerHistory) documentDigests() (digests [][32]byte) {
+	if h == nil {
 		return nil
 	}
-	for _, change := range c.changes {
+	for _, change := range h.changes {
 		if len(change.Document) > 0 {
 			digests = append(digests, change.id())
 		}
@@ -114,90 +114,91 @@ func (c *committed) documents() (digests [][32]byte) {
 
 // Documents implements [p2p.PeerManagerConfig.Documents].
 func (s *Source) Documents() p2p.Known {
-	c, _ := s.current() // without a ledger, a node recognizes only its current document
-	return c.documents()
+	h, _ := s.currentHistory() // without a ledger, a node recognizes only its current document
+	return h.documentDigests()
 }
 
 // Digest returns [Pin.History] in hexadecimal digits, or "" if the region has never removed a voter.
 func (s *Source) Digest() (string, error) {
-	c, err := s.current()
-	if c == nil || len(c.changes) == 1 || c.verified().removals == [32]byte{} {
+	h, err := s.currentHistory()
+	if h == nil || len(h.changes) == 1 || h.verified().removalsDigest == [32]byte{} {
 		return "", err
 	}
-	return fmt.Sprintf("%x", c.verified().removals), nil
+	return fmt.Sprintf("%x", h.verified().removalsDigest), nil
 }
 
-// signed returns the head, with a signature if this node can make one. Without one, the caller learns only addresses.
-func (s *Source) signed(c *committed) head {
+// signedHead returns the head, with a signature if this node can make one. Without one, the caller learns only
+// addresses.
+func (s *Source) signedHead(h *ledgerHistory) head {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.head.Signature != nil {
-		return c.head
+	if h.head.Signature != nil {
+		return h.head
 	}
 
 	// While a voter replays its log, it has a newer key than its ledger. That key must not sign an old history.
-	own, listed := c.document.Region(c.region)
+	own, listed := h.document.Region(h.region)
 	if key, err := s.LogKey(); err == nil && listed && key.Public() == own.LogKey {
-		_ = c.head.sign(c.region, key) // the node's status reports a key that does not sign
+		_ = h.head.sign(h.region, key) // the node's status reports a key that does not sign
 	}
-	return c.head
+	return h.head
 }
 
-// current returns the history in the node's ledger, or nil if it has no entries.
-func (s *Source) current() (*committed, error) {
+// currentHistory returns the history in the node's ledger, or nil if it has no entries.
+func (s *Source) currentHistory() (*ledgerHistory, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	err := s.Read(s.update)
+	err := s.Read(s.refreshCache)
 	if errors.Is(err, ErrNoLedger) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the voter history: %w", err)
 	}
-	return s.last, nil
+	return s.cached, nil
 }
 
-func (s *Source) update(v Ledger) error {
-	voters, err := v.Voters()
+func (s *Source) refreshCache(ledger Ledger) error {
+	voters, err := ledger.Voters()
 	if err != nil || len(voters) == 0 {
-		s.last = nil
+		s.cached = nil
 		return err
 	}
 
-	document, err1 := v.Document()
-	indexes, err2 := v.VoterChanges()
-	generation, err3 := v.GenerationID()
+	document, err1 := ledger.Document()
+	indexes, err2 := ledger.VoterChanges()
+	generation, err3 := ledger.GenerationID()
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
-	state := fmt.Sprint(document.Digest(), indexes, generation)
-	if s.last != nil && s.last.state == state {
+	version := fmt.Sprint(document.Digest(), indexes, generation)
+	if s.cached != nil && s.cached.version == version {
 		return nil
 	}
 
-	changes, err := changesIn(v, indexes)
+	changes, err := readChanges(ledger, indexes)
 	if err != nil {
 		return err
 	}
 
-	region := v.Region()
-	s.last = &committed{
-		state:    state,
+	region := ledger.Region()
+	s.cached = &ledgerHistory{
+		version:  version,
 		region:   region,
 		document: document,
 		voters:   voters,
 		changes:  changes,
 		head:     headOf(changes),
-		verified: sync.OnceValue(func() *history { return newHistory(document, region).with(changes) }),
+		verified: sync.OnceValue(func() *history { return newHistory(document, region).withChanges(changes) }),
 	}
 	return nil
 }
 
-// changesIn returns the documents of a ledger and its proofs at some indexes, in the ledger's order.
-func changesIn(v Ledger, indexes []int64) (changes []change, err error) {
-	byIndex, err := documentsIn(v)
+// readChanges returns the documents of a ledger and its proofs at some indexes, in the ledger's order.
+func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
+	byIndex, err := readDocumentChanges(ledger)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +207,7 @@ func changesIn(v Ledger, indexes []int64) (changes []change, err error) {
 		if _, has := byIndex[index]; has {
 			continue
 		}
-		e, err := v.Entry(index)
+		e, err := ledger.Entry(index)
 		if err != nil {
 			return nil, err
 		}
@@ -221,42 +222,42 @@ func changesIn(v Ledger, indexes []int64) (changes []change, err error) {
 	return changes, nil
 }
 
-// documentsIn returns the documents that came in force, by index, with the operators' proofs that name them.
-func documentsIn(v Ledger) (map[int64]change, error) {
+// readDocumentChanges returns the documents that came in force, by index, with the operators' proofs that name them.
+func readDocumentChanges(ledger Ledger) (map[int64]change, error) {
 	changes := map[int64]change{}
 	proofs := map[[32]byte][][]byte{}
 	for next := int64(0); ; {
-		index, digest, found, err := v.NextDocument(next)
+		index, digest, found, err := ledger.NextDocument(next)
 		if err != nil || !found {
 			return changes, err
 		}
 
 		next = index + 1
-		e, err := v.Entry(index)
+		e, err := ledger.Entry(index)
 		if err != nil {
 			return nil, err
 		}
 		if e.Envelope != nil && len(proofs[digest]) < federation.OperatorsMax {
 			proofs[digest] = append(proofs[digest], e.Envelope.Canonical())
 		}
-		if _, inForce := e.Activates(); inForce {
-			if changes[index], err = activation(v, e, digest, proofs[digest]); err != nil {
+		if _, activates := e.Activates(); activates {
+			if changes[index], err = activationChange(ledger, e, digest, proofs[digest]); err != nil {
 				return nil, err
 			}
 		}
 	}
 }
 
-// activation returns the change for an entry that activates a document.
-func activation(v Ledger, e *entry.Entry, digest [32]byte, proofs [][]byte) (change, error) {
-	text, err := v.DocumentText(digest)
+// activationChange returns the change for an entry that activates a document.
+func activationChange(ledger Ledger, e *entry.Entry, digest [32]byte, proofs [][]byte) (change, error) {
+	document, err := ledger.DocumentText(digest)
 	if err != nil {
 		return change{}, err
 	}
 
-	c := change{Proofs: proofs, Document: slices.Clone(text)}
+	c := change{Proofs: proofs, Document: slices.Clone(document)}
 	if e.Kind == entry.KindDocument {
-		c.Decision, err = p2p.Marshal(e.Adoption(text).Decision)
+		c.Decision, err = p2p.Marshal(e.Adoption(document).Decision)
 	}
 	return c, err
 }
