@@ -9,16 +9,19 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// evaluation is what a response proves.
+// evaluation is what a node's response proves.
 type evaluation struct {
-	// next is the history with the response's changes. It is nil unless the sender votes before or after them, because
-	// a removed voter still has the log key, and could send proofs that the region has refused.
+	// next is the history with the response's changes. It is nil unless the sender is a voter before or after them.
 	next *history
-	// hasNewKey says that nobody vouches for the sender, and that only later documents vouch for its log key.
+	// hasNewKey means that nobody vouches for the sender, and that its log key is backed only by later documents.
 	hasNewKey bool
 }
 
-// evaluateResponse returns what a node's response adds to a history.
+// evaluateResponse returns the history that results from adding the response of node id to was. It ignores the
+// response's changes unless their head is signed with an acceptable log key, or may be unsigned. It returns the zero
+// evaluation if the sender is not a voter.
+//
+// It does not verify the head's signature: [round.queryNode] downloads changes only after it has done that.
 func (f *Finder) evaluateResponse(was *history, id peer.ID, res *response) (v evaluation) {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
@@ -31,37 +34,41 @@ func (f *Finder) evaluateResponse(was *history, id peer.ID, res *response) (v ev
 	case was.acceptsKey(res.Head.LogKey, v.next, was.isVoter(key) || f.isVouchedByUser(was, id)):
 	case was.leadsToKey(res.Head.LogKey, v.next):
 		v.hasNewKey = true
-	default:
+	default: // the key is not acceptable, so ignore the changes
 		v.next = was
 	}
 
+	// Only a voter may serve a history. A removed voter still has the log key, and could send proofs that the region
+	// has rejected.
 	if !was.isVoter(key) && !v.next.isVoter(key) {
 		return evaluation{}
 	}
 	return v
 }
 
-// isVouchedByUser reports whether the user has just named a node by its ID, or the invitation that the client begins
-// with.
+// isVouchedByUser reports whether the user has vouched for a node by its ID: in the current call of [Finder.Meet], or
+// as a seed while the history has not reached the trusted document yet, as with a new invitation.
 func (f *Finder) isVouchedByUser(was *history, id peer.ID) bool {
 	hasID := func(node peer.AddrInfo) bool { return node.ID == id }
 	return id == f.vouchedPeer || (!was.reachesTrusted && slices.ContainsFunc(f.seeds, hasID))
 }
 
-// allowsUnsignedHead reports whether a head counts without a signature. A recovered region has no log key until it is
-// readmitted, but its operators must log in before that. The exemption gives a named node nothing that it did not
-// have: it could show a new log key of its own.
+// allowsUnsignedHead reports whether peerHead has no signature, but is acceptable because the user vouches for its
+// sender. A recovered region has no log key until it is readmitted, but its operators must log in before that. The
+// exemption gives such a node no extra power, because it could also present a new log key of its own.
 func (f *Finder) allowsUnsignedHead(was *history, id peer.ID, peerHead *head) bool {
 	return len(peerHead.Signature) == 0 && f.isVouchedByUser(was, id)
 }
 
-// applyResponses takes the answers of a round, last those of nodes that an answer removes. A history only grows, so a
-// document that such a node has invented would otherwise stay.
+// applyResponses merges the responses of a round into the finder's history, except those that another response
+// contradicts. It then stores the addresses that verified voters have reported. The caller must hold queryLock.
 func (f *Finder) applyResponses(responses []*nodeResponse) {
 	credible := slices.DeleteFunc(slices.Clone(responses), func(res *nodeResponse) bool {
 		return res.isContradicted(responses)
 	})
 
+	// Apply the responses of removed voters last, so that their removal is known by then. A history only grows, so a
+	// document that one of them has forged would otherwise stay.
 	isRemoved := func(id peer.ID) bool {
 		return slices.ContainsFunc(credible, func(res *nodeResponse) bool {
 			return res.next != nil && res.next.isRemoved(id)
@@ -75,7 +82,7 @@ func (f *Finder) applyResponses(responses []*nodeResponse) {
 		}
 	}
 
-	// Only addresses from voters are stored, so that a stranger cannot displace them.
+	// Store only addresses that come from voters, so that other nodes cannot displace them.
 	for _, res := range responses {
 		if f.isVoter(res.id) {
 			f.learnAddresses(res.Voters)
@@ -83,9 +90,9 @@ func (f *Finder) applyResponses(responses []*nodeResponse) {
 	}
 }
 
-// isContradicted reports whether an answer rests on a new key, and its sender would not vote after another answer. In a
-// federation of one region, a former operator can sign a document with a new key. Any voter that knows of that
-// operator's removal exposes it.
+// isContradicted reports whether a response relies on a new log key, and its sender would not be a voter if its changes
+// were applied after those of another response. In a federation of one region, a former operator can sign a document
+// with a new key. Any voter that knows of that operator's removal exposes the forgery.
 func (r *nodeResponse) isContradicted(others []*nodeResponse) bool {
 	if !r.hasNewKey {
 		return false
@@ -97,8 +104,10 @@ func (r *nodeResponse) isContradicted(others []*nodeResponse) bool {
 	})
 }
 
-// applyResponse adds the changes of an answer, if they still count after those that were taken before.
+// applyResponse adds a response's changes to the finder's history, and stores the sender's addresses, provided that the
+// sender is a voter. The caller must hold queryLock.
 func (f *Finder) applyResponse(res *nodeResponse) {
+	// Evaluate it again, because an earlier response of this round may have removed the sender.
 	next := f.evaluateResponse(f.history, res.id, res.response).next
 	if next == nil {
 		return
@@ -114,5 +123,5 @@ func (f *Finder) applyResponse(res *nodeResponse) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.history = next
-	f.lastResponse = time.Now().Round(0)
+	f.lastResponse = time.Now().Round(0) // wall clock only
 }

@@ -27,58 +27,65 @@ const (
 	connectTimeout      = 3 * time.Second
 	roundIntervalActive = 15 * time.Second // between two rounds, while the client is active
 	roundIntervalIdle   = 10 * time.Minute
-	roundRetryDelay     = 500 * time.Millisecond // after a round in which no voter answered
-	// After this long without an answer, the voters may have changed, so the client begins with a round.
+	roundRetryDelay     = 500 * time.Millisecond // after a round in which no voter responded
+	// votersStaleAfter is how long after the last response the voters may have changed, so that the next request starts
+	// with a full round.
 	votersStaleAfter = 150 * time.Second
-	// A request waits this long for a connection to the other voters, once most have answered.
+	// dialGrace is how long a request waits for the dials to the remaining voters, once a majority has responded.
 	dialGrace = 200 * time.Millisecond
-	hintsMax  = 8 // from one node
+	hintsMax  = 8 // accepted from one node
 )
 
-// ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
+// ErrNotVoter means that a node responded, but did not prove that it is a voter of the client's region.
 var ErrNotVoter = errors.New("is not a voter of the region")
 
-// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its
-// connections afterward, because a region has far more clients than connections. Each new connection goes to the next
-// voter and begins with the question who votes. A round asks all known nodes, and whoever has their addresses now. So
-// the finder outlives all voters that it knew, as long as one address or DNS name leads to the region. It returns no
-// node before it has verified that the node votes. Its methods are safe for concurrent use.
+// Finder tracks the voters of one region for a client. It never returns a node before it has verified that the node is
+// a voter. Its methods are safe for concurrent use.
+//
+// It connects only when the client has a request, and disconnects afterward, because a region has far more clients than
+// connections. Each new connection goes to the next voter, and starts with a query for the voter history.
+//
+// A round queries all known nodes, and any other nodes that now listen at their addresses. So the finder keeps working
+// after all voters that it knew have been replaced, as long as one address or DNS name still leads to the region. See
+// docs/design/decisions/0042-clients-ask-whoever-has-the-address.md.
 type Finder struct {
 	host           host.Host
-	seeds          []peer.AddrInfo // nodes that the user named; they may be members
-	vouchedPeer    peer.ID         // the node that the user names in a call of Meet
+	seeds          []peer.AddrInfo // from the user or the invitation; they may be read replicas
+	vouchedPeer    peer.ID         // the node passed to Meet, during that call
 	book           *p2p.AddressBook
-	initialSummary string        // the summary at the start
-	wake           chan struct{} // of Run
-	queryLock      chan struct{} // held during a round
-	liveVoters     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
+	initialSummary string        // the stateSummary at the start
+	wake           chan struct{} // wakes Run
 
-	lastSearch time.Time // when a round last asked who has the DNS names and the addresses of removed voters; under turn
+	// queryLock is a mutex that can be awaited with a context. It is held while nodes are queried, and guards the next
+	// two fields.
+	queryLock  chan struct{}
+	liveVoters []peer.ID // those that responded to their last query; the next one to use is first
+	lastSearch time.Time // when a round last searched DNS names and the addresses of removed voters
 
 	mu           sync.Mutex
-	history      *history // replaced under turn, never changed
+	history      *history // immutable; replaced while queryLock is held too
 	currentVoter peer.ID  // the voter for requests; "" after it failed
-	roundErr     error    // why the other nodes of the last round are not in up
+	roundErr     error    // why the other nodes of the last round are not in liveVoters
 	rounds       int
 	lastRound    time.Time // end of the last round
-	lastResponse time.Time // last answer of a voter, by the wall clock, which also runs while a workstation sleeps
-	roundDue     bool      // Run must begin a round
+	lastResponse time.Time // from a voter, by the wall clock, which also advances while a workstation sleeps
+	roundDue     bool      // Run must start a round
 	holds        map[peer.ID]*connHold
 }
 
-// savedState is what a client keeps between its runs. The operators' proofs are verified again.
+// savedState is what a client persists between runs. The operators' proofs are verified again when it is loaded.
 type savedState struct {
 	Changes []change      `json:"changes"`
 	Voters  []addressHint `json:"voters"`
 }
 
 // NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
-// is empty or damaged, the finder begins with the named nodes.
+// is empty or damaged, the finder starts from the seeds.
 func NewFinder(h host.Host, trusted *federation.Document, region string, seeds []peer.AddrInfo, state []byte) *Finder {
 	return newFinder(h, newHistory(trusted, region), seeds, state)
 }
 
-// NewPinnedFinder returns a finder for a client that has only an invitation. It gets the document from the named nodes.
+// NewPinnedFinder returns a finder for a client that has only an invitation. It fetches the document from the seeds.
 func NewPinnedFinder(h host.Host, pin Pin, region string, seeds []peer.AddrInfo) *Finder {
 	return newFinder(h, newPinnedHistory(pin, region), seeds, nil)
 }
@@ -98,6 +105,8 @@ func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byt
 		holds:     map[peer.ID]*connHold{},
 		history:   trusted,
 	}
+
+	// Use the saved changes only if they lead to the trusted document.
 	if restored := f.history.withChanges(s.Changes); restored.reachesTrusted {
 		f.history = restored
 	}
@@ -107,16 +116,16 @@ func newFinder(h host.Host, trusted *history, seeds []peer.AddrInfo, state []byt
 	return f
 }
 
-// Document returns the newest federation document that the region's voters have shown, or else the trusted one. A
-// pinned finder has none until it has found a voter.
+// Document returns the latest federation document in the verified history, or else the trusted one. A pinned finder has
+// none until it has found a voter.
 func (f *Finder) Document() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return cmp.Or(f.history.document, f.history.signedDocument)
 }
 
-// SignedDocument is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
-// cannot forge it.
+// SignedDocument is like [Finder.Document], but skips the documents that the region's operators have not signed. A
+// voter alone cannot forge it.
 func (f *Finder) SignedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -124,7 +133,7 @@ func (f *Finder) SignedDocument() *federation.Document {
 }
 
 // PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter.
-// Unlike the later ones, it does not rest on the word of the region, so a light client begins with it.
+// Unlike the later ones, it requires no trust in the region, so a light client starts from it.
 func (f *Finder) PinnedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,12 +147,13 @@ func (f *Finder) PinnedDocument() *federation.Document {
 	return nil
 }
 
-// State returns what the finder has learned.
+// State returns the verified changes and the voters' addresses, encoded for a later call of [NewFinder].
 func (f *Finder) State() []byte {
-	data, _ := json.Marshal(f.currentState()) // it has only bytes and texts
+	data, _ := json.Marshal(f.currentState()) // bytes and strings always encode
 	return data
 }
 
+// currentState returns the verified changes, and the addresses of the current voters.
 func (f *Finder) currentState() savedState {
 	f.mu.Lock()
 	s := savedState{Changes: f.history.changes}
@@ -161,13 +171,14 @@ func (f *Finder) currentState() savedState {
 	return s
 }
 
-// stateSummary changes whenever the state does. It is much shorter, because changes are only appended.
+// stateSummary returns a short string that changes whenever [Finder.State] does. The number of changes is enough to
+// identify them, because they are only appended.
 func (f *Finder) stateSummary() string {
 	s := f.currentState()
 	return fmt.Sprint(len(s.Changes), s.Voters)
 }
 
-// Run does the rounds that [Finder.Use] asks for, until the context ends. It calls save with each new [Finder.State].
+// Run runs the rounds that [Finder.Use] requests, until ctx is done. It calls save whenever [Finder.State] has changed.
 func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Logger) {
 	for savedSummary := f.initialSummary; ctx.Err() == nil; {
 		select {
@@ -197,9 +208,10 @@ func (f *Finder) isRoundDue() bool {
 	return f.roundDue
 }
 
-// Meet asks only one node, whoever has its address, and the voters that these name. It fails unless one of them is a
-// voter. Call it before any other method. The user vouches for the node with that ID, so it may show a new log key or
-// none, as after a recovery.
+// Meet runs a round that starts from a single node. It queries that node, any other node at its addresses, and the
+// voters that they report, and fails unless one of them is a voter. Call it before any other method.
+//
+// The user vouches for the node with that ID, so it may present a new log key, or none, as it does after a recovery.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
 	f.vouchedPeer = node.ID
 	f.runRound(ctx, []peer.AddrInfo{node}, connectTimeout)
@@ -209,8 +221,8 @@ func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
 	return err
 }
 
-// Voter returns a voter that has just answered. It returns the same one until that fails, or the connection is closed.
-// Call [Finder.Use] for each request to it.
+// Voter returns a verified voter, and connects to one if necessary. It returns the same one until that fails, or its
+// connection is closed. Call [Finder.Use] for each request to it.
 func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 	id, rounds := f.connectedVoter()
 	if id != "" {
@@ -223,11 +235,16 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 		if id != "" {
 			return // another call has connected meanwhile
 		}
+
+		// If a round has just found no voter, possibly while this call waited for the lock, return its error instead of
+		// starting another.
 		hasJustFailed := len(f.liveVoters) == 0 && (f.rounds != rounds || time.Since(f.lastRound) < roundRetryDelay)
+
+		// Connecting to one known voter is enough, unless none responds or the list of voters may be stale.
 		if !hasJustFailed && (time.Since(f.lastResponse).Abs() >= votersStaleAfter || !f.connectToNextVoter(ctx)) {
 			f.runRound(ctx, f.knownNodes(), dialGrace)
 		}
-		periodic.Wake(f.wake) // to save what is new
+		periodic.Wake(f.wake) // so that Run saves the new state
 		id, err = f.selectedVoter()
 	}) || ctx.Err() != nil {
 		return "", ctx.Err()
@@ -236,7 +253,8 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 	return id, err
 }
 
-// connectedVoter returns the voter in use, or "" if there is no connection to it, and the number of rounds so far.
+// connectedVoter returns the current voter, or "" if it is not connected. It also returns the number of completed
+// rounds.
 func (f *Finder) connectedVoter() (id peer.ID, rounds int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -246,8 +264,9 @@ func (f *Finder) connectedVoter() (id peer.ID, rounds int) {
 	return id, f.rounds
 }
 
-// connectToNextVoter connects to the next voter that answers. It returns false if there is none, or if the voters have
-// changed.
+// connectToNextVoter rotates through liveVoters until one responds, and makes it the current voter. It drops those that
+// fail. It returns false if a full round is needed, because none has responded or a response had new changes. The
+// caller must hold queryLock.
 func (f *Finder) connectToNextVoter(ctx context.Context) bool {
 	changes := len(f.history.changes)
 	for range len(f.liveVoters) {
@@ -273,7 +292,7 @@ func (f *Finder) connectToNextVoter(ctx context.Context) bool {
 	return false
 }
 
-// queryVoter connects to a known voter, and takes its answer.
+// queryVoter connects to one known voter, fetches its history, and applies it. The caller must hold queryLock.
 func (f *Finder) queryVoter(ctx context.Context, id peer.ID) error {
 	single := &round{finder: f, dialCtx: ctx}
 	got, err := single.queryNode(ctx, peer.AddrInfo{ID: id, Addrs: f.book.Addresses(id)}, viaKnown)
@@ -283,7 +302,8 @@ func (f *Finder) queryVoter(ctx context.Context, id peer.ID) error {
 	return err
 }
 
-// selectedVoter returns the voter that connectToNextVoter or a round has chosen. The caller has the turn.
+// selectedVoter returns the voter that connectToNextVoter or a round has selected, or else the errors of the last
+// round. The caller must hold queryLock.
 func (f *Finder) selectedVoter() (peer.ID, error) {
 	if len(f.liveVoters) > 0 {
 		return f.liveVoters[len(f.liveVoters)-1], nil
@@ -294,7 +314,7 @@ func (f *Finder) selectedVoter() (peer.ID, error) {
 	return "", f.roundErr
 }
 
-// Failed makes the finder prefer the other voters to this one.
+// Failed reports that a request to a voter has failed, so that the next call of [Finder.Voter] prefers another one.
 func (f *Finder) Failed(id peer.ID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -310,7 +330,7 @@ func (f *Finder) isVoter(id peer.ID) bool {
 	return err == nil && f.history.isVoter(key)
 }
 
-// withQueryLock calls ask while no other call asks nodes. It returns false if the context ends first.
+// withQueryLock calls query with queryLock held. It returns false if ctx is done before it gets the lock.
 func (f *Finder) withQueryLock(ctx context.Context, query func()) bool {
 	select {
 	case f.queryLock <- struct{}{}:
@@ -322,7 +342,7 @@ func (f *Finder) withQueryLock(ctx context.Context, query func()) bool {
 	}
 }
 
-// knownNodes returns the nodes that the user has named, and those that the finder has learned of, each once.
+// knownNodes returns the seeds and the nodes in the address book, each once, with all their addresses.
 func (f *Finder) knownNodes() (nodes []peer.AddrInfo) {
 	addresses := map[peer.ID][]ma.Multiaddr{}
 	for _, id := range f.book.Peers() {
@@ -338,26 +358,30 @@ func (f *Finder) knownNodes() (nodes []peer.AddrInfo) {
 	return nodes
 }
 
-// runRound asks nodes, takes their answers, and chooses a voter. It waits for all answers, because one may say that
-// another's sender was removed. But it stops dialing when the time grace has passed since most voters answered.
+// runRound queries nodes for the voter history, applies their responses, disconnects from those that are not voters,
+// and selects the current voter. The caller must hold queryLock.
+//
+// It waits for all pending responses, because one may prove that the sender of another was removed. But once a majority
+// of the voters has responded, it gives the remaining dials only the time grace.
 func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
-	// A search costs a handshake for each address, so it is rare while the voters answer.
+	// A search for new nodes at the known addresses costs a handshake for each address, so do it rarely while the
+	// voters respond.
 	shouldSearch := len(f.liveVoters) == 0 || time.Since(f.lastSearch).Abs() >= roundIntervalIdle
 	contacts := f.queryAll(ctx, nodes, grace, shouldSearch)
 
-	// The answers count even if the caller has given up, so that the next round need not download them again.
+	// Apply the responses even if the caller has given up, so that the next round need not download them again.
 	f.applyResponses(responsesOf(contacts))
 	if ctx.Err() != nil {
 		return
 	}
 	if shouldSearch {
-		f.lastSearch = time.Now().Round(0)
+		f.lastSearch = time.Now().Round(0) // wall clock only
 	}
 
 	for _, id := range f.book.Peers() {
 		if !f.isVoter(id) {
 			f.book.Forget(id)
-			_ = f.host.Network().ClosePeer(id) // which ends the requests to it
+			_ = f.host.Network().ClosePeer(id) // this aborts pending requests to it
 		}
 	}
 
@@ -384,7 +408,7 @@ func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time
 
 	rand.Shuffle(len(live), func(i, j int) { live[i], live[j] = live[j], live[i] }) //nolint:gosec // spreads the clients over the voters
 
-	// The last of the list is used, so the voter in use goes there if it still answers.
+	// The last one in the list is selected, so move the current voter there if it still responds.
 	if i := slices.Index(live, f.currentVoter); i >= 0 {
 		live = append(slices.Delete(live, i, i+1), f.currentVoter)
 	}
@@ -405,7 +429,7 @@ func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time
 	f.roundDue = false
 }
 
-// learnAddresses stores the addresses of those nodes that are known to vote.
+// learnAddresses stores the addresses in hints, but only those of verified voters.
 func (f *Finder) learnAddresses(hints []addressHint) {
 	for _, h := range hints[:min(len(hints), hintsMax)] {
 		if len(h.Node) != len(federation.Key{}) {
@@ -417,13 +441,13 @@ func (f *Finder) learnAddresses(hints []addressHint) {
 	}
 }
 
-// nodeErrors are the errors of several nodes, in one line.
+// nodeErrors combines the errors of several nodes into one line.
 type nodeErrors []error
 
 func (r nodeErrors) Error() string   { return strings.ReplaceAll(errors.Join(r...).Error(), "\n", "; ") }
 func (r nodeErrors) Unwrap() []error { return r }
 
-// DocumentOf returns a version of the document that the region's voters have shown, or nil.
+// DocumentOf returns the given version of the federation document from the verified history, or nil.
 func (f *Finder) DocumentOf(version int64) *federation.Document {
 	f.mu.Lock()
 	changes := f.history.changes

@@ -19,40 +19,41 @@ import (
 )
 
 const (
-	headTimeout    = 5 * time.Second // for the head
-	pageRetryDelay = 2 * time.Second // before a page is asked for again
-	// A page can have a whole document, and must also arrive over a slow link.
+	headTimeout    = 5 * time.Second
+	pageRetryDelay = 2 * time.Second
+	// pageTimeout is long because a page can contain a whole document, and must also arrive over a slow link.
 	pageTimeout = time.Minute
 
-	pageBytes       = 256 << 10 // the size at which a page takes no further change
+	pageBytes       = 256 << 10 // a page is complete once it has reached this size
 	pagesMax        = 512       // of one history
 	pageTries       = 3
 	historyBytesMax = 64 << 20
 
-	// headOnly, as the position in a request, asks for the head instead of a page.
+	// headOnly, as the position in a request, requests the head instead of a page.
 	headOnly = -1
 )
 
-// response has the head and the voters, or one page of changes.
+// response is what a [Source] sends: either the head and the voters' addresses, or one page of changes.
 type response struct {
 	Changes []change      `cbor:"1,keyasint,omitempty"`
 	Head    head          `cbor:"2,keyasint"`
 	Voters  []addressHint `cbor:"3,keyasint,omitempty"`
 }
 
-// addressHint says where a voter listens.
+// addressHint lists the addresses of a voter, as reported by some node.
 type addressHint struct {
 	Node      []byte   `cbor:"1,keyasint" json:"node"` // its key
 	Addresses []string `cbor:"2,keyasint" json:"addresses"`
 }
 
-// head names the changes that a region has committed. A voter signs it with the region's log key.
+// head lists the digests of all changes that a region has committed. A voter signs it with the region's log key.
 type head struct {
-	Digests   []byte         `cbor:"1,keyasint,omitempty"` // of the changes, one after the other
+	Digests   []byte         `cbor:"1,keyasint,omitempty"` // the SHA-256 digests of the changes, concatenated
 	LogKey    federation.Key `cbor:"2,keyasint"`
 	Signature []byte         `cbor:"3,keyasint,omitempty"`
 }
 
+// headOf returns an unsigned head for changes.
 func headOf(changes []change) head {
 	var h head
 	for _, c := range changes {
@@ -62,11 +63,13 @@ func headOf(changes []change) head {
 	return h
 }
 
+// len returns the number of changes.
 func (h *head) len() int { return len(h.Digests) / sha256.Size }
 
 func (h *head) digestAt(position int) [32]byte { return [32]byte(h.Digests[position*sha256.Size:]) }
 
-// signedMessage returns what the log key signs. It is one line, so it cannot pass for a checkpoint.
+// signedMessage returns the message that the log key signs. It is a single line, so it cannot be mistaken for a
+// checkpoint, which the same key signs.
 func (h *head) signedMessage(region string) []byte {
 	return fmt.Appendf(nil, "bizra-voters/v1 %s %x\n", region, sha256.Sum256(h.Digests))
 }
@@ -82,13 +85,14 @@ func (h *head) sign(region string, logKey pci.Signer) error {
 	return nil
 }
 
-// isSigned reports whether the key that the head names has signed it. The caller decides whether that key counts.
+// isSigned reports whether the head has a valid signature by h.LogKey. The caller must decide whether to trust that
+// key.
 func (h *head) isSigned(region string) bool {
 	return ed25519.Verify(h.LogKey[:], h.signedMessage(region), h.Signature)
 }
 
-// fetchHead asks a node for its head, and for the addresses of the voters. known introduces the host, also for the
-// pages.
+// fetchHead fetches a node's head and the addresses of the voters. known introduces this host, also for later page
+// requests. It does not verify the head's signature.
 func fetchHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
@@ -97,11 +101,13 @@ func fetchHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) 
 	if err := p2p.FetchVoters(ctx, h, node, known, headOnly, &res); err != nil {
 		return nil, err
 	}
+
+	// Drop any changes that the node has included. Only fetchPages checks changes against the head.
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
 }
 
-// fetchPages passes the changes that a head names to take, from a position on and one page at a time. It fails if the
-// node sends other ones.
+// fetchPages downloads the changes that peerHead lists, starting at position from, and passes each page to handlePage.
+// It fails if the changes don't match the head's digests, or exceed the limits for one history.
 func fetchPages(
 	ctx context.Context, h host.Host, node peer.ID, peerHead *head, from int, handlePage func([]change) error,
 ) error {
@@ -135,7 +141,8 @@ func fetchPages(
 	return nil
 }
 
-// fetchPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
+// fetchPage fetches the page of changes that starts at position from. It retries, because nodes limit the request rate,
+// and close an unauthorized peer's connection after a while.
 func fetchPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
 	ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()

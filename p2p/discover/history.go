@@ -28,16 +28,16 @@ import (
 // clockSkew is how much the timestamps of two proofs may contradict their order in the ledger.
 const clockSkew = 5 * time.Minute
 
-// change is an entry of the ledger that changed the voters, the document, or both.
+// change is a ledger entry that changed the voters, the federation document, or both.
 type change struct {
-	// Operators may approve a document in separate proofs.
+	// Proofs can be several, because operators may approve a document in separate proofs.
 	Proofs   [][]byte `cbor:"1,keyasint,omitempty" json:"proofs,omitempty"`
-	Document []byte   `cbor:"2,keyasint,omitempty" json:"document,omitempty"` // that came in force
+	Document []byte   `cbor:"2,keyasint,omitempty" json:"document,omitempty"` // the one that became active
 	// Decision is a [federation.Decision] in CBOR, if the regions have chosen the document.
 	Decision []byte `cbor:"3,keyasint,omitempty" json:"decision,omitempty"`
 }
 
-// id identifies a change. A document counts once, whichever proofs come with it.
+// id identifies a change for deduplication. A document has the same ID whichever proofs come with it.
 func (c change) id() [32]byte {
 	if len(c.Document) > 0 {
 		return federation.DigestOf(c.Document)
@@ -53,7 +53,8 @@ func (c change) size() int {
 	return n
 }
 
-// digest covers all bytes of a change, so that nobody can attach other proofs to a document that a head names.
+// digest returns the hash by which a head lists the change. It covers all parts, so that nobody can attach other proofs
+// to a document in a signed head.
 func (c change) digest() [32]byte {
 	var parts []byte
 	for _, part := range append([][]byte{c.Document, c.Decision}, c.Proofs...) {
@@ -63,33 +64,35 @@ func (c change) digest() [32]byte {
 	return sha256.Sum256(parts)
 }
 
-// Pin is what an invitation says about a region.
+// Pin is what an invitation states about a region, and so what an invitee can trust.
 type Pin struct {
 	Document [32]byte // digest of a federation document; its successors count too
 	History  [32]byte // digest of the removals with which the history must begin; zero for none
 }
 
-// history has the changes that were verified, and their result. It only grows: a restored region has lost entries, and
-// a client must not forget with it whom the operators have removed.
+// history holds the verified changes of a region, and the voters and documents that result from them. It only grows: a
+// region that is restored from a backup loses entries, but a client must not forget which voters the operators have
+// removed.
 type history struct {
 	region         string
-	trustedDigest  [32]byte   // digest of the trusted document
-	earlierDigests [][32]byte // digests of its known predecessors, for a region that has not adopted it yet
-	pinnedRemovals [32]byte   // Pin.History, until removals has had that value
+	trustedDigest  [32]byte   // of the trusted document
+	earlierDigests [][32]byte // of its known predecessors, for a region that has not adopted it yet
+	pinnedRemovals [32]byte   // Pin.History; zeroed once removalsDigest has had that value
 	changes        []change
 	size           int // of changes, in bytes
 
 	seen             map[[32]byte]bool       // the ids and the digests of changes
-	reachesTrusted   bool                    // the documents have led to a known one
-	document         *federation.Document    // the newest; nil before the first
-	signedDocument   *federation.Document    // the trusted one, or a later one that the region's operators have signed
+	reachesTrusted   bool                    // the documents lead to the trusted one or a known predecessor
+	document         *federation.Document    // the latest; nil before the first
+	signedDocument   *federation.Document    // the trusted one, or a later one signed by the region's operators
 	logKeys          []federation.Key        // of the trusted document and the later ones, oldest first
-	rejectedKeyIndex int                     // index in logKeys of the latest document that the light client refuses, or 0
-	voters           map[federation.Key]bool // false for a removed voter
+	rejectedKeyIndex int                     // in logKeys, of the last document that the light client rejects, or 0
+	voters           map[federation.Key]bool // true for a current voter, false for a removed one
 	removalsDigest   [32]byte                // hash chain of the proofs that removed voters
 	recoveredAt      time.Time               // when the region was last recovered
 }
 
+// newPinnedHistory returns an empty history that trusts only the digests in pin.
 func newPinnedHistory(pin Pin, region string) *history {
 	return &history{
 		region:         region,
@@ -100,19 +103,23 @@ func newPinnedHistory(pin Pin, region string) *history {
 	}
 }
 
+// newHistory returns a history that starts from a trusted document.
 func newHistory(trusted *federation.Document, region string) *history {
 	h := newPinnedHistory(Pin{Document: trusted.Digest()}, region)
 	h.signedDocument = trusted
 	if r, ok := trusted.Region(region); ok {
 		h.logKeys = []federation.Key{r.LogKey}
 	}
+
+	// Version 1 has no predecessors, so its bootstrap voters count at once. A later version needs the changes that lead
+	// to it.
 	if trusted.Version == 1 {
 		h.applyChange(change{Document: trusted.Canonical()})
 	}
 	return h
 }
 
-// withChanges returns a copy that also has those of the changes that are new, and that the operators have signed.
+// withChanges returns a copy of h with changes applied. It skips those that are duplicates or fail verification.
 func (h *history) withChanges(changes []change) *history {
 	next := *h
 	next.changes = slices.Clone(h.changes)
@@ -125,7 +132,7 @@ func (h *history) withChanges(changes []change) *history {
 	return &next
 }
 
-// introduction returns what introduces the holder of this history to a node.
+// introduction returns the values with which a client that has this history introduces itself to a node.
 func (h *history) introduction() p2p.Known {
 	known := append(p2p.Known{h.trustedDigest}, p2p.KnownFrom(h.signedDocument, h.region)...)
 
@@ -136,7 +143,8 @@ func (h *history) introduction() p2p.Known {
 	return known
 }
 
-// isVoter reports whether a node votes. Nothing counts before the changes have led to what is trusted.
+// isVoter reports whether a node is a current voter. It returns false for all nodes until the history has reached the
+// trusted document and contains the pinned removals.
 func (h *history) isVoter(node federation.Key) bool {
 	return h.reachesTrusted && h.pinnedRemovals == [32]byte{} && h.voters[node]
 }
@@ -157,7 +165,8 @@ func (h *history) voterCount() (count int) {
 	return count
 }
 
-// firstUnseen returns the position of the first change of a head that is new, or else their number.
+// firstUnseen returns the position of the first change in peerHead that this history lacks, or peerHead.len() if it has
+// all of them.
 func (h *history) firstUnseen(peerHead *head) (position int) {
 	for position < peerHead.len() && h.seen[peerHead.digestAt(position)] {
 		position++
@@ -165,11 +174,12 @@ func (h *history) firstUnseen(peerHead *head) (position int) {
 	return position
 }
 
-// acceptsKey reports whether a head that is signed with a key may extend this history to next.
+// acceptsKey reports whether a head that is signed with key may extend this history to next.
 //
-// The operators alone can sign a document with a new log key. So that key counts only if the sender is vouched for in
-// another way: it is known to vote, or the user has named it. A key from before the trusted document never counts.
-// For other senders, see [history.leadsToKey].
+// Normally, key must be the log key of this history's latest document. A later key is not enough, because the operators
+// alone can sign a document that introduces one. It is accepted only if isVouchedFor is set, which means that the
+// sender is a known voter, or that the user has named it. A key from before the trusted document is never accepted. For
+// other senders with a later key, see [history.leadsToKey].
 func (h *history) acceptsKey(key federation.Key, next *history, isVouchedFor bool) bool {
 	if isVouchedFor {
 		return slices.Contains(next.logKeys, key)
@@ -180,15 +190,17 @@ func (h *history) acceptsKey(key federation.Key, next *history, isVouchedFor boo
 	return current < len(next.logKeys) && next.logKeys[current] == key
 }
 
-// leadsToKey reports whether a key is the latest log key of next, and the light client accepts every document since
-// this history's. In a federation, a quorum of the regions has then chosen the key. A single region's operators choose
-// it alone, so the caller must believe only a sender at an address that it knows.
+// leadsToKey reports whether key is the latest log key of next, and the light client accepts every document that next
+// adds to this history. In a federation, that proves that a quorum of the regions has chosen the key. A single region's
+// operators choose it alone, so the caller must accept it only from a sender at a known address.
 func (h *history) leadsToKey(key federation.Key, next *history) bool {
 	current := max(len(h.logKeys)-1, 0)
 	latest := len(next.logKeys) - 1
 	return latest > current && next.logKeys[latest] == key && next.rejectedKeyIndex <= current
 }
 
+// applyChange verifies a change and appends it to the history. It silently skips a change that is already known, has an
+// invalid proof, or is not authorized.
 func (h *history) applyChange(next change) {
 	if h.seen[next.id()] {
 		return
@@ -203,7 +215,8 @@ func (h *history) applyChange(next change) {
 		proofs = append(proofs, p)
 	}
 
-	changesVoters := len(proofs) == 1 && h.isSignedByOperators(proofs) // by the operators before the change
+	// Check this before adopting a document, so that it is the operators from before the change who must have signed.
+	changesVoters := len(proofs) == 1 && h.isSignedByOperators(proofs)
 	if len(next.Document) > 0 && !h.adoptDocument(next, proofs) {
 		return
 	}
@@ -220,9 +233,12 @@ func (h *history) applyChange(next change) {
 	h.size += next.size()
 }
 
-// adoptDocument makes a document the newest, if it is valid. The documents before a known one must lead to it by their
-// digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
-// a restored region may have lost.
+// adoptDocument makes the document of a change the latest one, and records its log key. It reports whether the document
+// was accepted.
+//
+// The documents before a known one must lead to it by their digests. A later one needs the operators' signatures if it
+// changes the region's operators. It need not be the direct successor of the latest one, which a restored region may
+// have lost.
 func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	next, err := federation.Parse(offered.Document)
 	if err != nil || !next.Is(offered.Document) {
@@ -241,19 +257,23 @@ func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	isKnown := digest == h.trustedDigest || slices.Contains(h.earlierDigests, digest)
 	switch {
 	case h.document == nil:
+		// The first document lists the bootstrap voters. They don't count until the chain reaches a known document.
 		h.resetToBootstrapVoters(nextRegion)
 	case (isKnown || !h.reachesTrusted) && next.Previous == h.document.Digest():
+		// Up to a known document, the chain of digests takes the place of signatures.
 		if h.startsNewLedger(nextRegion, proofs) {
 			h.resetToBootstrapVoters(nextRegion)
 		}
-	case !h.reachesTrusted:
+	case !h.reachesTrusted: // the chain is broken
 		return false
 	case h.isSignedByOperators(slices.DeleteFunc(slices.Clone(proofs), isForOtherDocument)):
 		h.signedDocument = next
 	case !h.keepsOperators(next) || h.size > historyBytesMax:
+		// The other regions can adopt a document without this region's operators, but it must not replace them.
 		return false
 	}
 
+	// If the light client rejects the document, it cannot prove a new log key; see leadsToKey.
 	if h.seen[h.trustedDigest] && !h.isSuccessor(offered, proofs) {
 		h.rejectedKeyIndex = len(h.logKeys)
 	}
@@ -269,7 +289,7 @@ func (h *history) adoptDocument(offered change, proofs []*pci.Envelope) bool {
 	return true
 }
 
-// isSuccessor reports whether the light client accepts the document of a change after the newest one.
+// isSuccessor reports whether the light client accepts the document of a change as the successor of the latest one.
 func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
 	adoption := &entry.Adoption{Document: c.Document}
 	if len(c.Decision) > 0 {
@@ -284,7 +304,7 @@ func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
 	return certificate.NewClient(h.document).Adopt(adoption) == nil
 }
 
-// resetToBootstrapVoters makes the bootstrap voters of a region its only voters.
+// resetToBootstrapVoters makes the voters that a document lists for a region its only voters, and forgets all removals.
 func (h *history) resetToBootstrapVoters(r *federation.Region) {
 	clear(h.voters)
 	for _, v := range r.Voters {
@@ -292,15 +312,16 @@ func (h *history) resetToBootstrapVoters(r *federation.Region) {
 	}
 }
 
-// startsNewLedger reports whether the next document replaces the region by another one of the same name.
+// startsNewLedger reports whether the next document, which contains newRegion, replaces the region with an empty one of
+// the same name. That is a new generation that keeps no entries, and is not the result of a signed recovery.
 func (h *history) startsNewLedger(newRegion *federation.Region, proofs []*pci.Envelope) bool {
 	oldRegion, _ := h.document.Region(h.region)
 	isRecovery := len(proofs) == 1 && proofs[0].Payload.Action == action.RegionRecover && h.isSignedByOperators(proofs)
 	return newRegion.Generation != oldRegion.Generation && newRegion.Keeps.Entries == 0 && !isRecovery
 }
 
-// keepsOperators reports whether a document is a later one with the same operators for the region. The other regions
-// can choose such a document without them.
+// keepsOperators reports whether next is a later version of the latest document, and leaves the region's operators,
+// their threshold and the recovery key unchanged. The other regions can adopt such a document without those operators.
 func (h *history) keepsOperators(next *federation.Document) bool {
 	oldRegion, _ := h.document.Region(h.region)
 	newRegion, _ := next.Region(h.region)
@@ -309,8 +330,8 @@ func (h *history) keepsOperators(next *federation.Document) bool {
 	return isLater && sameKeys && oldRegion.OperatorsNeeded == newRegion.OperatorsNeeded
 }
 
-// isSignedByOperators reports whether the proofs together have the signatures of enough operators, or that of the
-// recovery key.
+// isSignedByOperators reports whether the proofs for this region are together signed or cosigned by enough of the
+// operators in the latest document, or by its recovery key. The caller must have verified each proof's own signature.
 func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 	if h.document == nil {
 		return false
@@ -338,6 +359,8 @@ func (h *history) isSignedByOperators(proofs []*pci.Envelope) bool {
 	return int64(len(operators)) >= max(r.OperatorsNeeded, 1)
 }
 
+// applyVoterProof updates the voters according to an authorized proof that adds, removes or replaces a voter, or that
+// recovers the region with a single survivor. It ignores other actions.
 func (h *history) applyVoterProof(p *pci.Envelope) {
 	keyField := func(name string) federation.Key {
 		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
@@ -346,7 +369,7 @@ func (h *history) applyVoterProof(p *pci.Envelope) {
 	signedAt := time.UnixMicro(p.TimestampMicros())
 	op := p.Payload.Data.At("op").String()
 	switch {
-	case signedAt.Before(h.recoveredAt.Add(-clockSkew)): // the region has lost this entry
+	case signedAt.Before(h.recoveredAt.Add(-clockSkew)): // signed before the last recovery, which has lost it
 	case p.Payload.Action == action.RegionRecover:
 		for node := range h.voters {
 			h.voters[node] = false
@@ -361,7 +384,7 @@ func (h *history) applyVoterProof(p *pci.Envelope) {
 	case op == action.VoterReplace:
 		h.voters[keyField("replaces")] = false
 		h.recordRemoval(p)
-		fallthrough
+		fallthrough // to add the replacement
 	case op == action.VoterAdd:
 		if _, known := h.voters[keyField("node")]; !known { // a removed voter never returns
 			h.voters[keyField("node")] = true
@@ -369,6 +392,8 @@ func (h *history) applyVoterProof(p *pci.Envelope) {
 	}
 }
 
+// recordRemoval extends the hash chain of removals with a proof. Once the chain reaches the digest in the invitation,
+// the history is known to contain all removals up to that invitation.
 func (h *history) recordRemoval(p *pci.Envelope) {
 	digest := p.Digest()
 	h.removalsDigest = sha256.Sum256(slices.Concat(h.removalsDigest[:], digest[:]))

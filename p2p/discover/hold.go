@@ -11,20 +11,20 @@ import (
 
 // How long a connection stays open after a request.
 const (
-	lingerActive = 15 * time.Second       // a user who works does not wait for a handshake
+	lingerActive = 15 * time.Second       // so that an active user does not wait for a handshake
 	lingerIdle   = 250 * time.Millisecond // long enough for a request that follows at once
 )
 
-// connHold says how long the connection to a node is needed.
+// connHold keeps the connection to a node open while it is needed.
 type connHold struct {
-	requests int // under way
-	until    time.Time
+	requests int       // in flight
+	until    time.Time // the earliest time to close the connection
 	timer    *time.Timer
 }
 
-// Use keeps the connection to a voter open until done is called, and a little longer. active is false for the requests
-// that a client also sends while its user does nothing. If the last round was too long ago, Use asks [Finder.Run] for
-// one.
+// Use keeps the connection to a voter open until done is called, and a little longer. active is false for the
+// background requests that a client sends while its user is idle. If the last round was too long ago, Use makes
+// [Finder.Run] start another.
 func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 	linger := lingerIdle
 	roundInterval := periodic.Vary(roundIntervalIdle)
@@ -44,7 +44,8 @@ func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 	return done
 }
 
-// holdConn closes the connection to a node when it has had no request for the time linger.
+// holdConn keeps the connection to a node open until done is called, and for at least linger after that. The connection
+// is closed when all holds on it have expired.
 func (f *Finder) holdConn(id peer.ID, linger time.Duration) (done func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -68,6 +69,8 @@ func (f *Finder) holdConn(id peer.ID, linger time.Duration) (done func()) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		h.requests--
+
+		// A short linger must not cut short a longer one from an earlier request.
 		wait := max(linger, time.Until(h.until))
 		h.until = time.Now().Add(wait)
 		h.timer.Reset(wait)

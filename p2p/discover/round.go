@@ -19,73 +19,80 @@ import (
 )
 
 const (
-	// unverifiedGrace is how long a round waits for each unknown node once a voter has answered. It may know that this
-	// voter was removed, but one that only stalls must not keep the client from its region.
+	// unverifiedGrace is how long a round waits for each unverified node once a voter has responded. Such a node may
+	// know that this voter was removed, but one that only stalls must not keep the client from its region.
 	unverifiedGrace = 2 * time.Second
 
-	// searchDelay is how long a known node may take before the round asks who has its addresses. A dial under the wrong
-	// ID fails only when its last address has timed out.
+	// searchDelay is how long a known node may take before the round searches its addresses for other nodes. Waiting
+	// for the dial to fail is too slow: with the wrong ID, it fails only when its last address has timed out.
 	searchDelay = 200 * time.Millisecond
-	// searchGrace is how long searches go on after the dials. The majority that ended those may be of removed voters.
+	// searchGrace is how long searches continue after the dials are canceled. The majority whose responses canceled
+	// them may consist of removed voters.
 	searchGrace = 500 * time.Millisecond
 )
 
-// provenance says how a round has learned of a node.
+// provenance is how a round has learned of a node.
 type provenance int
 
 const (
-	viaKnown    provenance = iota // the user has named it, or it is known to vote
-	viaVoter                      // a verified voter has named it
-	viaAddress                    // it has an address that the client knows
-	viaNonVoter                   // a node that is no voter has named it
+	viaKnown    provenance = iota // it is a seed or a known voter
+	viaVoter                      // a verified voter has reported it
+	viaAddress                    // it listens at an address that the client knows
+	viaNonVoter                   // a node that is not a voter has reported it
 )
 
-// round asks the known nodes who votes, whoever has their addresses now, and the voters that all these name. It asks
-// each node as soon as it learns of it, so none can delay another. It sends only that question, and changes nothing:
-// the finder decides what counts when all responses are in.
+// round requests the voter history from the known nodes, from any other nodes at their addresses, and from the voters
+// that all of these report. It queries each node as soon as it learns of it, so none can delay another. It sends no
+// other request, and changes no state: the finder applies the responses at the end, so that their order of arrival does
+// not matter.
 type round struct {
 	finder *Finder       // whose history does not change during the round
-	grace  time.Duration // for the remaining dials, once most voters have answered
+	grace  time.Duration // for the remaining dials, once a majority of the voters has responded
 	// searchGrace is 0 if the last search was recent, so that a silent voter does not delay every round.
 	searchGrace time.Duration
 
 	dialCtx              context.Context // of the dials to known nodes
 	cancelDials          context.CancelFunc
-	noVoterYet           context.Context // ends when a voter has answered
+	noVoterYet           context.Context // canceled when the first voter has responded
 	signalVoterResponded context.CancelFunc
 	workers              sync.WaitGroup
-	unverifiedDownloads  atomic.Int64 // of histories from strangers, under way
+	unverifiedDownloads  atomic.Int64 // in flight
 
-	standingAddrs []ma.Multiaddr // addresses that belong to no particular voter; set before the first node is asked
+	// standingAddrs belong to no particular voter: DNS names, and the addresses of removed voters. They are set before
+	// the first query.
+	standingAddrs []ma.Multiaddr
 
 	mu             sync.Mutex
 	contacts       map[peer.ID]*contact
 	searchedAddrs  []ma.Multiaddr
-	voterResponses int // that have answered
+	voterResponses int
 }
 
-// contact is a node that a round asks. Its fields are guarded by round.mu.
+// contact is the state of one node in a round. Its fields are guarded by round.mu.
 type contact struct {
 	provenance   provenance
 	knownAddrs   []ma.Multiaddr   // all addresses that the round has learned for it
-	untriedAddrs [][]ma.Multiaddr // by source, so that the addresses from a liar do not crowd out those from others
-	isQuerying   bool
+	untriedAddrs [][]ma.Multiaddr // grouped by source, so that false addresses do not crowd out the others
+	isQuerying   bool             // queryContact is running
 
-	response *nodeResponse // nil until the node has answered
+	response *nodeResponse // nil until the node has responded
 	err      error         // of the last attempt
 }
 
-// nodeResponse is a node's response.
+// nodeResponse is a node's response, together with what it proves.
 type nodeResponse struct {
 	*response
 	evaluation
 
 	id        peer.ID
-	addresses []ma.Multiaddr // at which it was asked
+	addresses []ma.Multiaddr // at which it was queried
 }
 
-// queryAll runs a round, and returns its contacts. If searches is set, it asks who has the standing addresses even if
-// all nodes answer: a removed voter may still answer at its IP address, while the DNS name leads to its successors.
+// queryAll runs a [round] that starts from nodes, and returns the result for each node that it has queried. The caller
+// must hold queryLock.
+//
+// If shouldSearch is set, it also searches DNS names and the addresses of removed voters, even if all nodes respond. A
+// removed voter may still respond at its IP address, while the DNS name leads to its successors.
 func (f *Finder) queryAll(
 	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, shouldSearch bool,
 ) map[peer.ID]*contact {
@@ -101,6 +108,7 @@ func (f *Finder) queryAll(
 
 	var toQuery []peer.AddrInfo
 	for _, node := range nodes {
+		// Don't query a removed voter, unless the user vouches for it. But its successor may have its addresses.
 		isRemoved := f.history.isRemoved(node.ID) && node.ID != f.vouchedPeer
 		if !isRemoved {
 			toQuery = append(toQuery, node)
@@ -123,7 +131,8 @@ func (f *Finder) queryAll(
 	return current.contacts
 }
 
-// addNode asks a node, unless it has answered, or has failed at these addresses.
+// addNode adds a node's new addresses to the round, and starts to query it unless that is already under way. It does
+// nothing if the node has responded, or if all these addresses are already known.
 func (r *round) addNode(ctx context.Context, node peer.AddrInfo, via provenance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -147,7 +156,7 @@ func (r *round) addNode(ctx context.Context, node peer.AddrInfo, via provenance)
 	}
 }
 
-// subtractAddrs returns the addresses that are not among some others, each once.
+// subtractAddrs returns the addresses that are not in others, without duplicates.
 func subtractAddrs(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
 	for _, address := range addresses {
 		if !ma.Contains(others, address) && !ma.Contains(rest, address) {
@@ -157,7 +166,8 @@ func subtractAddrs(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
 	return rest
 }
 
-// searchAddresses asks whoever has some addresses now.
+// searchAddresses identifies the nodes that listen at addresses, in the background, and adds them to the round. It
+// searches each address at most once per round.
 func (r *round) searchAddresses(ctx context.Context, addresses []ma.Multiaddr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,8 +181,7 @@ func (r *round) searchAddresses(ctx context.Context, addresses []ma.Multiaddr) {
 	})
 }
 
-// withGrace returns a context that ends after a timeout. It ends earlier if it has had the time grace since trigger
-// ended.
+// withGrace returns a context that is canceled after timeout, or grace after trigger is done, whichever comes first.
 func withGrace(
 	parent, trigger context.Context, timeout, grace time.Duration,
 ) (context.Context, context.CancelFunc) {
@@ -184,7 +193,8 @@ func withGrace(
 	}
 }
 
-// queryContact tries the addresses of a node until it answers.
+// queryContact queries a node at each group of its addresses in turn, until it responds or none are left. After a
+// response, it adds the voters that the node reports to the round.
 func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 	for first := true; ; first = false {
 		addresses, ok := r.popAddresses(c)
@@ -192,7 +202,8 @@ func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 			return
 		}
 
-		// Later addresses are hints, and nobody vouches for those.
+		// If a known node is slow or fails, another node may have taken over its addresses. Search only those of the
+		// first attempt: later ones are hints from other nodes, and nobody vouches for them.
 		reportResult := func(error) {}
 		if first && c.provenance == viaKnown {
 			reportResult = r.searchIfSlow(ctx, slices.Concat(addresses, r.standingAddrs))
@@ -207,7 +218,8 @@ func (r *round) queryContact(ctx context.Context, id peer.ID, c *contact) {
 	}
 }
 
-// searchIfSlow searches at addresses, unless attempted is called without an error within searchDelay.
+// searchIfSlow searches addresses for other nodes if the caller's query fails, or takes longer than searchDelay. The
+// caller passes the query's result to the returned function.
 func (r *round) searchIfSlow(ctx context.Context, addresses []ma.Multiaddr) (reportResult func(error)) {
 	result := make(chan error, 1)
 	r.workers.Go(func() {
@@ -223,7 +235,9 @@ func (r *round) searchIfSlow(ctx context.Context, addresses []ma.Multiaddr) (rep
 	return func(err error) { result <- err }
 }
 
-// popAddresses returns those for the next attempt. If there is none, the caller must end.
+// popAddresses removes and returns the contact's next group of untried addresses. If none is left, or the node has
+// responded, it clears isQuerying and returns false. The caller must then exit, because [round.addNode] starts a new
+// goroutine for any further addresses.
 func (r *round) popAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +252,8 @@ func (r *round) popAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
 	return addresses, true
 }
 
-// recordAttempt stores the result of an attempt. The answers of voters limit how long the round waits for other nodes.
+// recordAttempt stores the result of a query. A response from a verified voter also starts the timers that limit how
+// long the round waits for the other nodes.
 func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -251,12 +266,13 @@ func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 
 	r.signalVoterResponded()
 
-	// The voters that the client knows must get their time to contradict a new key.
+	// Don't shorten the round for a response with a new log key. The known voters need their time to contradict it.
 	if got.hasNewKey {
 		return
 	}
 
-	// Without a majority, a silent address would otherwise cost one timeout for each dial, search and hint.
+	// Limit the wait even if no majority responds. Otherwise an unresponsive address would cost one timeout each for
+	// the dial, the search and the hint.
 	time.AfterFunc(connectTimeout, r.cancelDials)
 
 	r.voterResponses++
@@ -265,13 +281,14 @@ func (r *round) recordAttempt(c *contact, got *nodeResponse, err error) {
 	}
 }
 
-// followHints asks the voters that a response names. A read replica leads to its voters in this way. One stranger
-// cannot lead to another's hints, or a round might never end.
+// followHints adds the voters that a response lists to the round. This is how a read replica leads a client to its
+// voters. sender is how the round has learned of the responding node.
 func (r *round) followHints(ctx context.Context, got *nodeResponse, sender provenance) {
 	via := viaNonVoter
 	if got.next != nil {
 		via = viaVoter
 	} else if sender == viaNonVoter {
+		// Non-voters could keep referring to each other, and the round would never end.
 		return
 	}
 
@@ -282,11 +299,13 @@ func (r *round) followHints(ctx context.Context, got *nodeResponse, sender prove
 	}
 }
 
-// queryNode connects to a node, and reads the changes that the client lacks.
+// queryNode connects to a node, fetches its head and the changes that the client lacks, and evaluates them against the
+// finder's history. It does not modify that history.
 func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenance) (*nodeResponse, error) {
 	finder := r.finder
 	defer finder.holdConn(node.ID, lingerIdle)()
 
+	// Neither the user nor a voter vouches for such a node, so it must not stall the round after a voter has responded.
 	isUnverified := via == viaAddress || via == viaNonVoter
 	if isUnverified {
 		var cancel context.CancelFunc
@@ -306,6 +325,8 @@ func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenanc
 	if err != nil {
 		return nil, err
 	}
+
+	// The changes of an unsigned head would be ignored, so don't download them. Its address hints are still useful.
 	if res.Head.isSigned(finder.history.region) || finder.allowsUnsignedHead(finder.history, node.ID, &res.Head) {
 		if res.Changes, err = r.downloadChanges(ctx, node.ID, &res.Head, isUnverified); err != nil {
 			return nil, err
@@ -320,9 +341,9 @@ func (r *round) queryNode(ctx context.Context, node peer.AddrInfo, via provenanc
 	return got, nil
 }
 
-// dial connects to a node, which proves its ID.
+// dial connects to a node at the given addresses. The handshake proves its ID.
 func (f *Finder) dial(ctx context.Context, node peer.AddrInfo) error {
-	// libp2p would not dial an address again for minutes after it failed.
+	// Bypass libp2p's backoff, which would not dial a failed address again for minutes.
 	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
 	defer cancel()
 
@@ -335,11 +356,12 @@ func (f *Finder) dial(ctx context.Context, node peer.AddrInfo) error {
 	return err
 }
 
-// downloadChanges returns the changes of a head, from the first one that the client lacks.
+// downloadChanges downloads the changes that peerHead lists, starting at the first one that the client lacks.
+// isUnverified means that neither the user nor a voter vouches for the node.
 func (r *round) downloadChanges(
 	ctx context.Context, id peer.ID, peerHead *head, isUnverified bool,
 ) (changes []change, err error) {
-	// A round waits for all nodes, so one that only trickles must not hold it for long.
+	// A round waits for all nodes, so one that sends very slowly must not hold it up for long.
 	downloadCtx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 
@@ -349,22 +371,24 @@ func (r *round) downloadChanges(
 	}
 
 	size := 0
-	err = fetchPages(downloadCtx, r.finder.host, id, peerHead, r.finder.history.firstUnseen(peerHead), func(page []change) error {
-		changes = append(changes, page...)
-		for _, c := range page {
-			size += c.size()
-		}
+	err = fetchPages(downloadCtx, r.finder.host, id, peerHead, r.finder.history.firstUnseen(peerHead),
+		func(page []change) error {
+			changes = append(changes, page...)
+			for _, c := range page {
+				size += c.size()
+			}
 
-		// Anybody can sign a head, so strangers share the memory for one history, in equal parts.
-		if isUnverified && int64(size) > historyBytesMax/r.unverifiedDownloads.Load() {
-			return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)
-		}
-		return nil
-	})
+			// Anybody can sign a head with a key of their own, so unverified nodes share the memory limit of one history
+			// equally.
+			if isUnverified && int64(size) > historyBytesMax/r.unverifiedDownloads.Load() {
+				return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)
+			}
+			return nil
+		})
 	return changes, err
 }
 
-// responsesOf returns the answers of a round, in a fixed order.
+// responsesOf returns the responses of a round, sorted by peer ID.
 func responsesOf(contacts map[peer.ID]*contact) (responses []*nodeResponse) {
 	for _, id := range slices.Sorted(maps.Keys(contacts)) {
 		if got := contacts[id].response; got != nil {

@@ -19,7 +19,7 @@ import (
 // ErrNoLedger means that a node has no ledger to read at the moment.
 var ErrNoLedger = errors.New("the node currently has no ledger")
 
-// Ledger is a node's ledger at one moment, as far as a [Source] reads it.
+// Ledger is the part of a consistent view of a node's ledger that a [Source] reads.
 type Ledger interface {
 	// Region returns the name of the ledger's region.
 	Region() string
@@ -39,32 +39,34 @@ type Ledger interface {
 	DocumentText(digest [32]byte) ([]byte, error)
 }
 
-// Source serves the history in a node's ledger. It reads and signs it once for each change, however often it is asked.
-// It is safe for concurrent use.
+// Source serves the voter history in a node's ledger. It reads and signs the history once per change, however often it
+// is requested. It is safe for concurrent use.
 type Source struct {
 	// Read calls a function with the node's ledger, or returns [ErrNoLedger].
 	Read func(func(Ledger) error) error
-	// LogKey returns the region's log key. It must fail on a member, whose ledger may come from a liar.
+	// LogKey returns the region's log key. It must fail on a read replica, whose ledger may come from an untrusted
+	// peer.
 	LogKey func() (pci.Signer, error)
 
 	mu     sync.Mutex
 	cached *ledgerHistory
 }
 
-// ledgerHistory is the history in a ledger at one moment.
+// ledgerHistory is a snapshot of the voter history in a node's own ledger.
 type ledgerHistory struct {
-	version  string // differs if the changes do
+	version  string // differs whenever the changes do
 	region   string
-	document *federation.Document // in force
+	document *federation.Document // the active one
 	voters   []federation.Voter
 	changes  []change
-	head     head // under Source.mu
+	head     head // guarded by Source.mu, because it is signed lazily
 
-	// verified returns the result of the changes. Most nodes never need it.
+	// verified applies the changes on first use, and returns the result. Most nodes never need it.
 	verified func() *history
 }
 
-// Respond implements [p2p.VoterSource].
+// Respond implements [p2p.VoterSource]. If from is negative, it returns the head and the voters' addresses, and
+// otherwise the page of changes that starts at from.
 func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, error) {
 	h, err := s.currentHistory()
 	if err != nil {
@@ -73,7 +75,7 @@ func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, 
 
 	var res response
 	switch {
-	case h == nil: // the bootstrap voters of a new region are in the document
+	case h == nil: // no ledger yet; the bootstrap voters are in the document
 	case from < 0:
 		res.Head = s.signedHead(h)
 		res.Voters = h.addressHints(addresses)
@@ -83,6 +85,8 @@ func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, 
 	return cbor.Marshal(res)
 }
 
+// pageOf returns the changes from position from on, up to and including the one with which their size reaches
+// pageBytes.
 func pageOf(changes []change, from int64) []change {
 	rest := changes[min(from, int64(len(changes))):]
 	count := 0
@@ -92,6 +96,7 @@ func pageOf(changes []change, from int64) []change {
 	return rest[:count]
 }
 
+// addressHints returns the addresses of each current voter: those that this node knows, then those in the ledger.
 func (h *ledgerHistory) addressHints(addresses func(peer.ID) []string) (hints []addressHint) {
 	for _, v := range h.voters {
 		hints = append(hints, addressHint{v.NodeKey[:], slices.Concat(addresses(p2p.PeerID(v.NodeKey)), v.Addresses)})
@@ -99,7 +104,7 @@ func (h *ledgerHistory) addressHints(addresses func(peer.ID) []string) (hints []
 	return hints
 }
 
-// documentDigests returns the digests of the documents that have been in force. c may be nil.
+// documentDigests returns the digests of all documents that have been active. h may be nil.
 func (h *ledgerHistory) documentDigests() (digests [][32]byte) {
 	if h == nil {
 		return nil
@@ -118,7 +123,7 @@ func (s *Source) Documents() p2p.Known {
 	return h.documentDigests()
 }
 
-// Digest returns [Pin.History] in hexadecimal digits, or "" if the region has never removed a voter.
+// Digest returns the value for [Pin.History] in hexadecimal, or "" if the region has never removed a voter.
 func (s *Source) Digest() (string, error) {
 	h, err := s.currentHistory()
 	if h == nil || len(h.changes) == 1 || h.verified().removalsDigest == [32]byte{} {
@@ -127,8 +132,8 @@ func (s *Source) Digest() (string, error) {
 	return fmt.Sprintf("%x", h.verified().removalsDigest), nil
 }
 
-// signedHead returns the head, with a signature if this node can make one. Without one, the caller learns only
-// addresses.
+// signedHead returns the head of h, which it signs on first use if this node has the region's log key. Otherwise the
+// head is unsigned, and its receiver can use only the addresses that come with it.
 func (s *Source) signedHead(h *ledgerHistory) head {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,15 +141,15 @@ func (s *Source) signedHead(h *ledgerHistory) head {
 		return h.head
 	}
 
-	// While a voter replays its log, it has a newer key than its ledger. That key must not sign an old history.
+	// While a voter replays its Raft log, its key may be newer than its ledger. That key must not sign an old history.
 	own, listed := h.document.Region(h.region)
 	if key, err := s.LogKey(); err == nil && listed && key.Public() == own.LogKey {
-		_ = h.head.sign(h.region, key) // the node's status reports a key that does not sign
+		_ = h.head.sign(h.region, key) // the node's status reports a key that fails to sign
 	}
 	return h.head
 }
 
-// currentHistory returns the history in the node's ledger, or nil if it has no entries.
+// currentHistory returns the voter history in the node's ledger, or nil if the ledger is missing or empty.
 func (s *Source) currentHistory() (*ledgerHistory, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,6 +164,8 @@ func (s *Source) currentHistory() (*ledgerHistory, error) {
 	return s.cached, nil
 }
 
+// refreshCache rereads the voter history from the ledger, unless the document, the voter changes and the generation are
+// the same as in the cached one. The caller must hold mu.
 func (s *Source) refreshCache(ledger Ledger) error {
 	voters, err := ledger.Voters()
 	if err != nil || len(voters) == 0 {
@@ -196,7 +203,8 @@ func (s *Source) refreshCache(ledger Ledger) error {
 	return nil
 }
 
-// readChanges returns the documents of a ledger and its proofs at some indexes, in the ledger's order.
+// readChanges returns the changes of a ledger in order: its document activations, and the proofs at indexes, which
+// changed the voters.
 func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
 	byIndex, err := readDocumentChanges(ledger)
 	if err != nil {
@@ -204,6 +212,7 @@ func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
 	}
 
 	for _, index := range indexes {
+		// One entry can change both the document and the voters.
 		if _, has := byIndex[index]; has {
 			continue
 		}
@@ -222,7 +231,8 @@ func readChanges(ledger Ledger, indexes []int64) (changes []change, err error) {
 	return changes, nil
 }
 
-// readDocumentChanges returns the documents that came in force, by index, with the operators' proofs that name them.
+// readDocumentChanges returns a change for each entry that has activated a document, by the entry's index. Each
+// includes the operators' proofs that have named that document so far.
 func readDocumentChanges(ledger Ledger) (map[int64]change, error) {
 	changes := map[int64]change{}
 	proofs := map[[32]byte][][]byte{}
@@ -248,7 +258,8 @@ func readDocumentChanges(ledger Ledger) (map[int64]change, error) {
 	}
 }
 
-// activationChange returns the change for an entry that activates a document.
+// activationChange returns the change for an entry that activates a document. If the regions have chosen the document,
+// it includes their decision, which the light client needs.
 func activationChange(ledger Ledger, e *entry.Entry, digest [32]byte, proofs [][]byte) (change, error) {
 	document, err := ledger.DocumentText(digest)
 	if err != nil {

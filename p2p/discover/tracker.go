@@ -25,17 +25,18 @@ import (
 )
 
 const (
-	// A question is counted against the peer that caused it. All strangers share these limits, and so do all members.
-	sharedRequestsMax = 256 // peers that are being asked, or wait for that
-	downloadsMax      = 2   // histories that are read at once
+	// A history request counts against the peer that has triggered it. All unauthorized peers share these limits, and
+	// separately, so do all read replicas.
+	sharedRequestsMax = 256 // running or waiting
+	downloadsMax      = 2   // concurrent downloads
 
-	// requestsPerVoterMax is the only limit on the questions that a voter causes. They wait for no other question, so
-	// no region can keep this node from learning who votes in another one.
+	// requestsPerVoterMax is the only limit on the requests that a voter triggers. They never wait for other requests,
+	// so no region can keep this node from learning the voters of another.
 	requestsPerVoterMax = 8
 
 	downloadTimeout = 10 * time.Minute
 
-	triesMax   = 5 // for a peer that has shown another history
+	triesMax   = 5 // for a peer that has presented a different history
 	retryFirst = 500 * time.Millisecond
 	retryMax   = time.Minute
 )
@@ -48,38 +49,38 @@ var (
 // KeeperConfig configures a [Keeper]. All fields but Named are required.
 type KeeperConfig struct {
 	Host     host.Host
-	Access   *p2p.Access // gets the results; it must have a document
-	Source   *Source     // of this node
+	Access   *p2p.Access // receives the results; it must have a document
+	Source   *Source     // this node's own history
 	Path     string      // of the file with the results
-	Votes    func() bool // whether this node runs Raft, so that its ledger is committed
-	Named    []peer.ID   // by --join; a member believes them that its region has a new log key
+	Votes    func() bool // whether this node runs Raft, so that its ledger is authoritative
+	Named    []peer.ID   // from --join; a read replica accepts a new log key for its region from them
 	OnChange func()      // called after Access has changed; it must not block
 	Log      *slog.Logger
 }
 
-// Keeper tells a node's access rules who votes in each region, and who was removed. It reads a history when a peer
-// shows another one, or when a ledger lists other voters. It stores the results beside the ledgers, because a node
-// needs them to get a ledger again. While no voters change, it sends, stores and starts nothing. It is safe for
-// concurrent use.
+// Keeper tracks the current and removed voters of each region for a node's access rules. It downloads a voter history
+// when a peer presents a different one, or when a ledger lists different voters. It stores the results outside the
+// ledgers, because a node needs them to download a ledger again. While no voters change, it sends, stores and starts
+// nothing. It is safe for concurrent use.
 type Keeper struct {
 	cfg     KeeperConfig
 	ctx     context.Context
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
-	mergeMu sync.Mutex // held from reading a roll until its successor is in force
+	mergeMu sync.Mutex // held from reading a voter set until its successor is published
 
-	verifyMu sync.Mutex // held for one page, so that all histories together take one processor
+	verifyMu sync.Mutex // held while verifying a page, so that all downloads together use one CPU
 
 	mu         sync.Mutex
-	voterSets  map[string]voterSet           // by region; replaced, never changed
-	expected   map[string][]federation.Voter // by a ledger that differs from the roll; each has a worker
-	lastMerged map[string]string             // identifies the head that was last merged for a region
-	probing    map[string]bool               // addresses whose listener is being asked; see Found
+	voterSets  map[string]voterSet           // by region; copy-on-write
+	expected   map[string][]federation.Voter // by region, from a ledger that disagrees; each has a worker
+	lastMerged map[string]string             // identifies the head that was last merged for each region
+	probing    map[string]bool               // addresses with a request in flight; see Found
 
 	unauthorizedClass, replicaClass, voterClass requestClass
 }
 
-// historyRequest asks a peer for the history of a region.
+// historyRequest is a request to a peer for the voter history of a region.
 type historyRequest struct {
 	peer   peer.ID
 	region string
@@ -87,9 +88,10 @@ type historyRequest struct {
 	atVotersAddress bool // see [Keeper.Found]
 }
 
-// requestClass are those that one class of peers has caused.
+// requestClass limits the history requests that are triggered by one class of peers: unauthorized peers, read replicas
+// or voters.
 type requestClass struct {
-	inFlight      map[historyRequest]peer.ID // with the peer that caused each; under Keeper.mu
+	inFlight      map[historyRequest]peer.ID // with the peer that has triggered each; guarded by the tracker's mu
 	downloadSlots chan struct{}              // semaphore; nil for voters, who share no limit
 }
 
@@ -97,7 +99,8 @@ func newSharedClass() requestClass {
 	return requestClass{inFlight: map[historyRequest]peer.ID{}, downloadSlots: make(chan struct{}, downloadsMax)}
 }
 
-// hasRoom reports whether a peer may cause one more question.
+// hasRoom reports whether a peer may trigger one more history request. Voters each have their own limit, while the
+// peers of any other class share one. The caller must hold the tracker's mu.
 func (c *requestClass) hasRoom(by peer.ID) bool {
 	if c.downloadSlots != nil {
 		return len(c.inFlight) < sharedRequestsMax
@@ -112,7 +115,7 @@ func (c *requestClass) hasRoom(by peer.ID) bool {
 	return caused < requestsPerVoterMax
 }
 
-// OpenKeeper gives the stored results to the access rules. It fails if their file is damaged.
+// OpenKeeper loads the stored voter sets and passes them to the access rules. It fails if their file is damaged.
 func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 	voterSets, err := readVoterSets(cfg.Path)
 	if err != nil {
@@ -136,7 +139,7 @@ func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 	return t, nil
 }
 
-// Close ends all questions, and waits for them.
+// Close cancels all history requests, and waits for them.
 func (t *Keeper) Close() error {
 	t.mu.Lock()
 	t.cancel() // under mu, so that no worker starts afterward
@@ -145,7 +148,8 @@ func (t *Keeper) Close() error {
 	return nil
 }
 
-// Summary implements [p2p.Histories].
+// Summary implements [p2p.Histories]. It returns a digest of this region's voter set, or nil if the voters have never
+// changed or this node is not a voter.
 func (t *Keeper) Summary() []byte {
 	t.mu.Lock()
 	own, hasHistory := t.voterSets[t.cfg.Access.Region()]
@@ -156,7 +160,8 @@ func (t *Keeper) Summary() []byte {
 	return own.summary()
 }
 
-// Shown implements [p2p.Histories].
+// Shown implements [p2p.Histories]. If a peer's summary differs from the known voter set of its region, it requests
+// that peer's history in the background.
 func (t *Keeper) Shown(by peer.ID, region string, summary []byte) {
 	r, listed := t.cfg.Access.Document().Region(region)
 	if !listed || bytes.Equal(summary, t.knownVoterSet(r).summary()) {
@@ -166,15 +171,19 @@ func (t *Keeper) Shown(by peer.ID, region string, summary []byte) {
 	t.startRequest(by, historyRequest{peer: by, region: region}, nil)
 }
 
-// Mentioned implements [p2p.Histories].
+// Mentioned implements [p2p.Histories]. It requests the history from the alleged voter in the background, and charges
+// the request to the peer that has mentioned it.
 func (t *Keeper) Mentioned(by, voter peer.ID, region string, addresses []string) {
 	if _, listed := t.cfg.Access.Document().Region(region); listed {
 		t.startRequest(by, historyRequest{peer: voter, region: region}, addresses)
 	}
 }
 
-// Found implements [p2p.Histories]. Each address has one question at a time, which waits for no other. So whoever has
-// one address cannot keep this node from the voters at the others.
+// Found implements [p2p.Histories]. On a read replica, it requests the history from a node that was found at a voter's
+// address, in case that node has replaced the voter.
+//
+// Each address has one request at a time, which never waits for another. So a node that has taken over one address
+// cannot keep this node from the voters at the others.
 func (t *Keeper) Found(id peer.ID, addresses []string) {
 	if t.cfg.Votes() {
 		return
@@ -208,7 +217,8 @@ func (t *Keeper) Found(id peer.ID, addresses []string) {
 	})
 }
 
-// classOf returns the questions that a peer's own count against.
+// classOf returns the class whose limits apply to the history requests that a peer triggers. The nodes passed to --join
+// count as voters.
 func (t *Keeper) classOf(id peer.ID) *requestClass {
 	switch role := t.cfg.Access.Role(id); {
 	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(t.cfg.Named, id):
@@ -220,7 +230,8 @@ func (t *Keeper) classOf(id peer.ID) *requestClass {
 	}
 }
 
-// startRequest asks a question in the background, unless the peer that caused it has reached its limit.
+// startRequest runs a history request in the background. It does nothing if by, the peer that has triggered it, is at
+// its limit, or if the same request is already in flight. addresses are hints for dialing request.peer.
 func (t *Keeper) startRequest(by peer.ID, request historyRequest, addresses []string) {
 	class := t.classOf(by)
 
@@ -247,7 +258,8 @@ func (t *Keeper) startRequest(by peer.ID, request historyRequest, addresses []st
 	})
 }
 
-// syncWithRetries tries several times, because the peer may still be starting.
+// syncWithRetries calls [Keeper.syncFromPeer] up to triesMax times, because the peer may still be starting. It gives up
+// early if the peer is not connected.
 func (t *Keeper) syncWithRetries(class *requestClass, request historyRequest) {
 	for tries := 1; ; tries++ {
 		err := t.syncFromPeer(class, request)
@@ -263,13 +275,14 @@ func (t *Keeper) syncWithRetries(class *requestClass, request historyRequest) {
 	}
 }
 
-// waitBackoff waits after some failures. It returns false if the keeper is closed.
+// waitBackoff sleeps for the backoff after this many failures. It returns false if the tracker is closed meanwhile.
 func (t *Keeper) waitBackoff(failures int) bool {
 	return periodic.Sleep(t.ctx, periodic.Vary(periodic.Backoff(retryFirst, retryMax, failures))) == nil
 }
 
-// Expect tells the keeper which voters this node's copy of a ledger lists. If it knows other ones, it asks these for
-// their history until both agree. The copy itself retires nobody, because it may be forged.
+// Expect reports which voters this node's copy of a region's ledger lists. If they differ from the verified ones, a
+// background worker requests the history from them until both match. The ledger copy alone retires nobody, because it
+// may be forged.
 func (t *Keeper) Expect(region string, voters []federation.Voter) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -285,7 +298,8 @@ func (t *Keeper) Expect(region string, voters []federation.Voter) {
 	}
 }
 
-// matchesKnownVoters reports whether the voters in a ledger are no news. The caller holds mu.
+// matchesKnownVoters reports whether a ledger lists the voters that this node has already verified for the region,
+// under the region's current keys. It also returns true if there is nothing to compare. The caller must hold mu.
 func (t *Keeper) matchesKnownVoters(region string, voters []federation.Voter) bool {
 	r, listed := t.cfg.Access.Document().Region(region)
 	if !listed || len(voters) == 0 {
@@ -294,6 +308,7 @@ func (t *Keeper) matchesKnownVoters(region string, voters []federation.Voter) bo
 
 	known, hasHistory := t.voterSets[region]
 	if !hasHistory {
+		// No membership change is known, so compare with the bootstrap voters.
 		same := func(v, bootstrap federation.Voter) bool { return v.NodeKey == bootstrap.NodeKey }
 		return slices.EqualFunc(voters, r.Voters, same)
 	}
@@ -302,7 +317,9 @@ func (t *Keeper) matchesKnownVoters(region string, voters []federation.Voter) bo
 	return known.KeysSince == r.KeysSince() && len(known.Voters) == len(voters) && !slices.ContainsFunc(voters, isNew)
 }
 
-// pollExpectedVoters returns the voters that are expected for a region. If there are none, the caller's work has ended.
+// pollExpectedVoters returns the voters that a ledger lists for a region, as long as they differ from the verified
+// ones. Once they match, it clears the expectation and returns nil. The region's worker must then exit, because
+// [Keeper.Expect] starts a new one for the next difference.
 func (t *Keeper) pollExpectedVoters(region string) []federation.Voter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -312,6 +329,8 @@ func (t *Keeper) pollExpectedVoters(region string) []federation.Voter {
 	return t.expected[region]
 }
 
+// syncUntilMatching is the worker that [Keeper.Expect] starts. It requests a region's history, with backoff, until the
+// verified voters match those in the ledger, or the tracker is closed.
 func (t *Keeper) syncUntilMatching(region string) {
 	for failures := 0; failures == 0 || t.waitBackoff(failures); failures++ {
 		voters := t.pollExpectedVoters(region)
@@ -328,7 +347,8 @@ func (t *Keeper) syncUntilMatching(region string) {
 	}
 }
 
-// syncFromAnyVoter asks voters in a random order, until one has a valid history. A voter reads its own ledger instead.
+// syncFromAnyVoter tries voters in random order, until one serves a valid history. For its own region, a voter reads
+// its own ledger instead.
 func (t *Keeper) syncFromAnyVoter(region string, voters []federation.Voter) (errs error) {
 	if region == t.cfg.Access.Region() && t.cfg.Votes() {
 		return t.mergeOwnHistory()
@@ -350,7 +370,8 @@ func (t *Keeper) syncFromAnyVoter(region string, voters []federation.Voter) (err
 	return errs
 }
 
-// mergeOwnHistory merges the history in this voter's ledger, which needs no signature.
+// mergeOwnHistory merges the history in this voter's own ledger, which needs no signed head. It does nothing if there
+// is no ledger.
 func (t *Keeper) mergeOwnHistory() error {
 	own, err := t.cfg.Source.currentHistory()
 	if own == nil {
@@ -364,7 +385,9 @@ func (t *Keeper) mergeOwnHistory() error {
 	return t.mergeVoterSet(r, voterSetOf(own.verified(), r, own.addressHints(t.cfg.Access.Listed)), nil)
 }
 
-// syncFromPeer reads, verifies and merges a peer's history.
+// syncFromPeer downloads a region's voter history from a peer, verifies it, and merges the result into the known voter
+// set. The head must be signed by the region's log key in this node's document, or by a later key under the conditions
+// below.
 func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error {
 	id, region := request.peer, request.region
 	document := t.cfg.Access.Document()
@@ -379,6 +402,9 @@ func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error
 		return err
 	}
 
+	// A read replica accepts a newer log key for its own region from a node passed to --join. It also accepts one from
+	// a node at a voter's address, but only if the light client confirms the key after the download. See "Voter
+	// history" in docs/reference/protocol.md.
 	isVouchedFor := region == t.cfg.Access.Region() && !t.cfg.Votes() && slices.Contains(t.cfg.Named, id)
 	isKeyTrusted := isVouchedFor || res.Head.LogKey == trusted.LogKey
 	if mayTrustKey := isKeyTrusted || request.atVotersAddress; !mayTrustKey || !res.Head.isSigned(region) {
@@ -394,6 +420,7 @@ func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error
 		}
 	}
 
+	// Skip a head that was already merged under this version of the document, for example from another peer.
 	headID := fmt.Sprintf("%d %x", document.Version, res.Head.Signature)
 	t.mu.Lock()
 	isMerged := t.lastMerged[region] == headID
@@ -420,17 +447,20 @@ func (t *Keeper) syncFromPeer(class *requestClass, request historyRequest) error
 	return nil
 }
 
-// downloadHistory returns the result of the changes that a head names. base has only the node's document.
+// downloadHistory downloads the changes that peerHead lists, and returns the history that results from applying them to
+// base, which has only this node's document. It fails unless the result reaches a known document, and the head's log
+// key is that of the trusted document or a later one.
 func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*history, error) {
 	own, err := t.cfg.Source.currentHistory()
 	if err != nil {
 		return nil, err
 	}
 
+	// The region may not have adopted this node's document yet, so accept its known predecessors too.
 	base.earlierDigests = append(own.documentDigests(), base.signedDocument.Previous)
 
-	// The result decides whose Raft entries a voter accepts. So a voter continues its own ledger, where the signatures
-	// of former operators no longer count.
+	// The result decides whose Raft entries a voter accepts. So for its own region, a voter extends the history in its
+	// own ledger, where the signatures of former operators no longer count.
 	continuesOwn := base.region == t.cfg.Access.Region() && t.cfg.Votes()
 	if continuesOwn {
 		if own == nil {
@@ -450,7 +480,7 @@ func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*hi
 		for _, c := range page {
 			next.applyChange(c)
 		}
-		next.changes = nil // only the result is needed, and many histories may be read at once
+		next.changes = nil // only the result is needed, and many downloads may run at once
 		return nil
 	})
 	if err != nil {
@@ -468,7 +498,7 @@ func (t *Keeper) downloadHistory(id peer.ID, base *history, peerHead *head) (*hi
 	return next, nil
 }
 
-// knownVoterSet returns what is known about a region.
+// knownVoterSet returns the verified voter set of a region, or its bootstrap voters if no change is known.
 func (t *Keeper) knownVoterSet(r *federation.Region) *voterSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -478,7 +508,8 @@ func (t *Keeper) knownVoterSet(r *federation.Region) *voterSet {
 	return bootstrapVoterSet(r)
 }
 
-// mergeVoterSet stores a verified result, and puts it in force. sender is nil for this node's own ledger.
+// mergeVoterSet merges the result of a verified history into a region's voter set, saves it, and passes it to the
+// access rules. sender is the node that has served the history, or nil for this node's own ledger.
 func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *federation.Key) error {
 	t.mergeMu.Lock()
 	defer t.mergeMu.Unlock()
@@ -487,7 +518,8 @@ func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *f
 	next := prev.merge(result)
 	switch {
 	case sender != nil && !prev.hasVoter(sender.String()) && !next.hasVoter(sender.String()):
-		// A removed voter still has the log key, and could send proofs that the region has refused.
+		// The sender must be a voter before or after the changes. A removed voter still has the log key, and could
+		// send proofs that the region has rejected.
 		return fmt.Errorf("the sender %w", ErrNotVoter)
 	case sender != nil && len(result.Voters) > federation.VotersMax:
 		return fmt.Errorf("the history has %d voters (limit %d per region)",
@@ -502,8 +534,8 @@ func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *f
 	maps.Copy(voterSets, t.voterSets)
 	voterSets[r.Name] = *next
 
-	// A full disk must not keep a removed voter in.
-	data, _ := json.Marshal(voterSets) // it has only numbers and texts
+	// Publish even if saving fails: a full disk must not preserve a removed voter's access.
+	data, _ := json.Marshal(voterSets) // numbers and strings always encode
 	if err := durable.Replace(t.cfg.Path, data); err != nil {
 		t.cfg.Log.Warn("failed to save the regions' voters", "error", err)
 	}
@@ -512,6 +544,8 @@ func (t *Keeper) mergeVoterSet(r *federation.Region, result *voterSet, sender *f
 	return t.publishVoterSets(voterSets)
 }
 
+// publishVoterSets makes voterSets the current ones, and passes them to the access rules. It does nothing if there are
+// none.
 func (t *Keeper) publishVoterSets(voterSets map[string]voterSet) error {
 	changes, err := voterChangesByRegion(voterSets)
 	if err != nil || len(voterSets) == 0 {

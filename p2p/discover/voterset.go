@@ -16,22 +16,22 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// keysMax limits the retired keys of one region, with its voters. A dishonest region can sign any number.
+// keysMax limits the current and retired keys of one region, because a Byzantine region can sign any number of changes.
 const keysMax = 4096
 
-// voterSet is the result of all histories of one region that a node has verified. It is never changed.
+// voterSet is the merged result of all histories that a node has verified for one region. It is immutable.
 type voterSet struct {
 	Voters  map[string][]string `json:"voters"`  // addresses by node key
 	Retired []string            `json:"retired"` // node keys, sorted
 
-	// The region's generation and keys, by the node's document at that time.
+	// The region's generation and the version of its keys, from the node's document at the time of verification.
 	Generation int64 `json:"generation"`
 	KeysSince  int64 `json:"keys_since"`
 
 	RecoveredMicros int64 `json:"recovered_us,omitempty"` // when its last recovery was signed
 }
 
-// bootstrapVoterSet returns the roll of a region whose voters have never changed.
+// bootstrapVoterSet returns the voter set of a region whose voters have never changed.
 func bootstrapVoterSet(r *federation.Region) *voterSet {
 	set := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
 	for _, v := range r.Voters {
@@ -40,7 +40,8 @@ func bootstrapVoterSet(r *federation.Region) *voterSet {
 	return set
 }
 
-// voterSetOf returns the result of one history. r is the region in the node's document.
+// voterSetOf returns the current and removed voters of one history, with their addresses from hints. r is the region in
+// the node's document.
 func voterSetOf(h *history, r *federation.Region, hints []addressHint) *voterSet {
 	result := &voterSet{Voters: map[string][]string{}, Generation: r.Generation, KeysSince: r.KeysSince()}
 	if !h.recoveredAt.IsZero() {
@@ -57,6 +58,8 @@ func voterSetOf(h *history, r *federation.Region, hints []addressHint) *voterSet
 	return result
 }
 
+// hintedAddresses returns the distinct addresses that hints list for a node, within the limits on their number and
+// length.
 func hintedAddresses(node federation.Key, hints []addressHint) (addresses []string) {
 	for _, h := range hints {
 		if !slices.Equal(h.Node, node[:]) {
@@ -72,13 +75,16 @@ func hintedAddresses(node federation.Key, hints []addressHint) (addresses []stri
 	return addresses
 }
 
-// merge adds the result of another history.
+// merge returns the voter set that results from adding other, the result of another history, to s.
 //
-// Histories have no order that a node could trust, because a removed voter can sign one that leaves changes out. So
-// both voters and removals add up, and an old history takes nothing back. Only new keys or a recovery begin anew: the
-// former end what a thief has signed, and the latter may have lost changes.
+// A node cannot tell which of two histories is later, because a removed voter can sign one that omits changes. So it
+// takes the union of both the voters and the removals, and an old history undoes nothing. Only new keys or a later
+// recovery replace the voters: new keys invalidate what was signed with stolen ones, and a recovery may have lost
+// changes.
 func (s *voterSet) merge(other *voterSet) *voterSet {
 	supersedes := other.KeysSince > s.KeysSince || other.RecoveredMicros > s.RecoveredMicros
+
+	// Ignore a history from before the known recovery or key rotation.
 	if !supersedes && (other.RecoveredMicros < s.RecoveredMicros || other.KeysSince < s.KeysSince) {
 		return s
 	}
@@ -99,8 +105,8 @@ func (s *voterSet) merge(other *voterSet) *voterSet {
 		delete(next.Voters, key)
 	}
 
-	// The histories of one ledger never add up to too many voters, so one of them is forged. Refusing the later one
-	// would let a forged history keep the true one out, with its removals.
+	// Genuine histories of one ledger never add up to too many voters, so one of them is forged. Prefer the later
+	// arrival: otherwise a forged history could block the true one, along with its removals.
 	if len(next.Voters) > federation.VotersMax {
 		maps.DeleteFunc(next.Voters, func(key string, _ []string) bool { return !other.hasVoter(key) })
 	}
@@ -112,13 +118,14 @@ func (s *voterSet) hasVoter(key string) bool {
 	return ok
 }
 
-// summary is equal for two rolls that have nothing to tell each other.
+// summary returns a digest of the voters, the key version and the last recovery. Nodes with equal summaries need not
+// exchange histories.
 func (s *voterSet) summary() []byte {
 	sum := sha256.Sum256(fmt.Append(nil, s.KeysSince, s.RecoveredMicros, slices.Sorted(maps.Keys(s.Voters))))
 	return sum[:]
 }
 
-// toVoterChanges converts the roll for the access rules.
+// toVoterChanges converts the voter set to the form that [p2p.Access] uses. It fails if a key is malformed.
 func (s *voterSet) toVoterChanges() (p2p.VoterChanges, error) {
 	changes := p2p.VoterChanges{
 		Generation: s.Generation,
@@ -141,7 +148,7 @@ func (s *voterSet) toVoterChanges() (p2p.VoterChanges, error) {
 	return changes, nil
 }
 
-// ReadChanges returns what the [Keeper] of a stopped node has stored in a file, by region.
+// ReadChanges returns the voter changes that a stopped node's [Keeper] has stored in a file, by region.
 func ReadChanges(path string) (map[string]p2p.VoterChanges, error) {
 	voterSets, err := readVoterSets(path)
 	if err != nil {
@@ -150,6 +157,7 @@ func ReadChanges(path string) (map[string]p2p.VoterChanges, error) {
 	return voterChangesByRegion(voterSets)
 }
 
+// readVoterSets reads and validates the stored voter sets, by region. A missing file means that there are none.
 func readVoterSets(path string) (map[string]voterSet, error) {
 	data, err := os.ReadFile(path) //nolint:gosec // a file in the node's data directory
 	if errors.Is(err, fs.ErrNotExist) {
