@@ -22,7 +22,7 @@ import (
 type workstation struct {
 	*Finder
 	t         *testing.T
-	asks      atomic.Int64
+	queries   atomic.Int64
 	byzantine atomic.Pointer[testhosts.Node] // it was removed, and does not say so
 	nodes     []*testhosts.Node
 }
@@ -30,19 +30,19 @@ type workstation struct {
 func newWorkstation(t *testing.T) *workstation {
 	t.Helper()
 	r, log := testhosts.InMemory(t, 3, 0), slog.New(slog.DiscardHandler)
-	l := &workstation{t: t, nodes: r.Nodes}
+	ws := &workstation{t: t, nodes: r.Nodes}
 	var named []peer.AddrInfo
 	for _, n := range r.Nodes {
 		named = append(named, peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()})
 		m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
 			Logger: log,
 			Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
-				l.asks.Add(1)
+				ws.queries.Add(1)
 				var res response
-				if liar := l.byzantine.Load(); liar != nil && liar != n {
+				if liar := ws.byzantine.Load(); liar != nil && liar != n {
 					res.Changes = []change{voterChange(r.Fed.Operator("a", hour), action.VoterRemove, liar.Key.Public())}
 				}
-				return answerWith(res, r.Fed.LogKeys["a"], from)
+				return encodeResponse(res, r.Fed.LogKeys["a"], from)
 			},
 		})
 		if err != nil {
@@ -51,52 +51,52 @@ func newWorkstation(t *testing.T) *workstation {
 		t.Cleanup(func() { _ = m.Close() })
 	}
 
-	l.Finder = NewFinder(r.NewHost(t, fsmtest.Key("workstation")), r.Fed.Document, "a", named, nil)
+	ws.Finder = NewFinder(r.NewHost(t, fsmtest.Key("workstation")), r.Fed.Document, "a", named, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { l.Run(ctx, func([]byte) error { return nil }, log) })
+	running.Go(func() { ws.Run(ctx, func([]byte) error { return nil }, log) })
 	t.Cleanup(func() { cancel(); running.Wait() })
-	return l
+	return ws
 }
 
-// request returns the voter that a request goes to, and then waits.
-func (l *workstation) request(active bool, wait time.Duration) peer.ID {
-	l.t.Helper()
-	id, err := l.Voter(l.t.Context())
+// sendRequest simulates one request, waits, and returns the voter that the request went to.
+func (w *workstation) sendRequest(active bool, wait time.Duration) peer.ID {
+	w.t.Helper()
+	id, err := w.Voter(w.t.Context())
 	if err != nil {
-		l.t.Fatal(err)
+		w.t.Fatal(err)
 	}
-	l.Use(id, active)()
+	w.Use(id, active)()
 	<-time.After(wait)
 	synctest.Wait()
 	return id
 }
 
-func (l *workstation) expect(when string, conns int, asks int64) {
-	l.t.Helper()
-	if c, a := len(l.host.Network().Conns()), l.asks.Swap(0); c != conns || a != asks {
-		l.t.Errorf("%s: %d connections and %d questions, want %d and %d", when, c, a, conns, asks)
+func (w *workstation) assertCounts(when string, conns int, queries int64) {
+	w.t.Helper()
+	if c, a := len(w.host.Network().Conns()), w.queries.Swap(0); c != conns || a != queries {
+		w.t.Errorf("%s: %d connections and %d requests, want %d and %d", when, c, a, conns, queries)
 	}
 }
 
-func TestConnectionsOnlyWhileNeeded(t *testing.T) {
+func TestFinder_ConnectsOnlyWhileNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newWorkstation(t)
+		ws := newWorkstation(t)
 		<-time.After(time.Hour)
-		l.expect("without a request", 0, 0)
-		first := l.request(true, time.Second)
-		l.expect("after the first record", 1, 3)
-		if l.request(false, lingerActive-2*time.Second) != first {
+		ws.assertCounts("without a request", 0, 0)
+		first := ws.sendRequest(true, time.Second)
+		ws.assertCounts("after the first record", 1, 3)
+		if ws.sendRequest(false, lingerActive-2*time.Second) != first {
 			t.Error("an active client has changed its voter")
 		}
 
-		l.expect("after a poll of an active client", 1, 0)
+		ws.assertCounts("after a poll of an active client", 1, 0)
 		<-time.After(time.Minute)
-		l.expect("after the work", 0, 0)
+		ws.assertCounts("after the work", 0, 0)
 		var used []peer.ID
 		for range 3 {
-			used = append(used, l.request(false, time.Minute))
-			l.expect("after a poll", 0, 1)
+			used = append(used, ws.sendRequest(false, time.Minute))
+			ws.assertCounts("after a poll", 0, 1)
 		}
 
 		slices.Sort(used)
@@ -104,17 +104,17 @@ func TestConnectionsOnlyWhileNeeded(t *testing.T) {
 			t.Errorf("three polls went to %v, want each voter", used)
 		}
 
-		done := l.Use(l.request(false, 0), false)
+		done := ws.Use(ws.sendRequest(false, 0), false)
 		<-time.After(time.Hour)
-		l.expect("during a long response", 1, 1)
+		ws.assertCounts("during a long response", 1, 1)
 		done()
 		<-time.After(time.Second)
-		l.request(false, time.Second)
-		l.expect("after a long absence", 0, 3)
+		ws.sendRequest(false, time.Second)
+		ws.assertCounts("after a long absence", 0, 3)
 	})
 }
 
-func TestARemovedVoterIsLeft(t *testing.T) {
+func TestFinder_LeavesRemovedVoter(t *testing.T) {
 	for name, c := range map[string]struct {
 		active   bool
 		wait     time.Duration
@@ -125,11 +125,11 @@ func TestARemovedVoterIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newWorkstation(t)
-				liar := l.request(c.active, c.wait)
-				l.byzantine.Store(l.nodes[slices.IndexFunc(l.nodes, func(n *testhosts.Node) bool { return n.ID() == liar })])
+				ws := newWorkstation(t)
+				liar := ws.sendRequest(c.active, c.wait)
+				ws.byzantine.Store(ws.nodes[slices.IndexFunc(ws.nodes, func(n *testhosts.Node) bool { return n.ID() == liar })])
 				for i := range c.requests + 5 {
-					if l.request(c.active, c.wait) == liar && i >= c.requests {
+					if ws.sendRequest(c.active, c.wait) == liar && i >= c.requests {
 						t.Fatalf("request %d after its removal still goes to the voter", i+1)
 					}
 				}

@@ -378,8 +378,8 @@ func (r *round) downloadChanges(
 				size += c.size()
 			}
 
-			// Anybody can sign a head with a key of their own, so unverified nodes share the memory limit of one history
-			// equally.
+			// Anybody can sign a head with a key of their own, so unverified nodes share the memory limit of one
+			// history equally.
 			if isUnverified && int64(size) > historyBytesMax/r.unverifiedDownloads.Load() {
 				return fmt.Errorf("%v exceeded its share of %d MiB", id, historyBytesMax>>20)
 			}
