@@ -83,7 +83,7 @@ func TestAttacks(t *testing.T) {
 	const many = 3000
 	for name, a := range map[string]attack{
 		"spam": {
-			defense: func(c *Config) { c.off.rates = true },
+			defense: func(c *Config) { c.disabled.rates = true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range many {
 					r.publish(certificates, fmt.Sprintf("ok:a:spam %d", i))
@@ -102,7 +102,7 @@ func TestAttacks(t *testing.T) {
 			held: "over its rate limit",
 		},
 		"invalid messages": {
-			defense: func(c *Config) { c.off.scoring, c.off.breaker = true, true },
+			defense: func(c *Config) { c.disabled.scoring, c.disabled.breaker = true, true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 100 {
 					r.publish(certificates, fmt.Sprintf("bad:a:invalid %d", i))
@@ -121,7 +121,7 @@ func TestAttacks(t *testing.T) {
 			held: "invalid messages",
 		},
 		"replay of one message": {
-			defense: func(c *Config) { c.off.breaker = true },
+			defense: func(c *Config) { c.disabled.breaker = true },
 			attack: func(t *testing.T, r *rogue) {
 				for range 200 {
 					r.publish(certificates, "ok:a:once", "ok:a:once", "ok:a:once")
@@ -143,7 +143,7 @@ func TestAttacks(t *testing.T) {
 			held: "repeated about",
 		},
 		"replay under new names": {
-			defense: func(c *Config) { c.off.results = true },
+			defense: func(c *Config) { c.disabled.resultCache = true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 256 {
 					r.send(&pb.RPC{Publish: []*pb.Message{r.message(certificates, uint8(i), "ok:a:same")}})
@@ -162,7 +162,7 @@ func TestAttacks(t *testing.T) {
 			held: "repeated about",
 		},
 		"trespass": {
-			defense: func(c *Config) { c.off.breaker, c.off.scoring = true, true },
+			defense: func(c *Config) { c.disabled.breaker, c.disabled.scoring = true, true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 300 {
 					r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:not mine %d", i))
@@ -182,9 +182,9 @@ func TestAttacks(t *testing.T) {
 		},
 		"IHAVE flood": {
 			defense: func(c *Config) {
-				c.off.rates = true
-				c.off.scoring = true
-				c.off.breaker = true
+				c.disabled.rates = true
+				c.disabled.scoring = true
+				c.disabled.breaker = true
 			},
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 400 {
@@ -223,9 +223,9 @@ func TestAttacks(t *testing.T) {
 		},
 		"IWANT flood": {
 			defense: func(c *Config) {
-				c.off.rates = true
-				c.off.scoring = true
-				c.off.breaker = true
+				c.disabled.rates = true
+				c.disabled.scoring = true
+				c.disabled.breaker = true
 			},
 			attack: func(t *testing.T, r *rogue) {
 				var ids []string
@@ -267,9 +267,9 @@ func TestAttacks(t *testing.T) {
 		},
 		"graft flood": {
 			defense: func(c *Config) {
-				c.off.rates = true
-				c.off.scoring = true
-				c.off.breaker = true
+				c.disabled.rates = true
+				c.disabled.scoring = true
+				c.disabled.breaker = true
 			},
 			attack: func(t *testing.T, r *rogue) {
 				graft := []*pb.ControlGraft{{TopicID: proto.String(r.name(certificates))}}

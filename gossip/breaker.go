@@ -9,11 +9,11 @@ import (
 // The weights of the breaker's NTU give steadiness less and memory more weight than a session's NTU. With them, two bad
 // intervals in a row trip the breaker, and so does every second interval; a single one or every third does not.
 const (
-	breakerAlpha  = 0.1
-	breakerBeta   = 0.3
-	breakerGamma  = 0.6
-	breakerTrips  = 0.55 // belief
-	breakerWindow = 5
+	breakerAlpha      = 0.1
+	breakerBeta       = 0.3
+	breakerGamma      = 0.6
+	breakerTripBelief = 0.55 // belief
+	breakerWindow     = 5
 
 	offensesMin     = 3    // fewer offenses in an interval count as none
 	probationBadMin = 0.33 // share of offenses in an interval that ends a probation
@@ -32,12 +32,12 @@ const (
 // breaker mutes a peer whose behavior becomes abnormal and readmits it on probation. Its input is the share of offenses
 // in everything that the peer did in an interval; an NTU decides when they add up.
 type breaker struct {
-	unit    ntu.Unit
-	state   breakerState
-	until   time.Time // end of the mute or probation
-	strikes int       // mutes that still count; each doubles the next one
-	struck  time.Time // when strikes last changed
-	share   float64   // of offenses in the interval that tripped the breaker
+	unit             ntu.Unit
+	state            breakerState
+	until            time.Time // end of the mute or probation
+	strikes          int       // mutes that still count; each doubles the next one
+	strikesChangedAt time.Time // when strikes last changed
+	tripShare        float64   // of offenses in the interval that tripped the breaker
 }
 
 func newBreaker() breaker {
@@ -68,11 +68,11 @@ func offenseShare(bad, good float64) float64 {
 	return bad / (bad + good)
 }
 
-// step adds an interval and reports whether the breaker's state changed.
-func (b *breaker) step(now time.Time, share float64) (changed bool) {
-	if b.strikes > 0 && now.Sub(b.struck) >= strikeTTL {
+// endInterval adds an interval and reports whether the breaker's state changed.
+func (b *breaker) endInterval(now time.Time, share float64) (changed bool) {
+	if b.strikes > 0 && now.Sub(b.strikesChangedAt) >= strikeTTL {
 		b.strikes--
-		b.struck = now
+		b.strikesChangedAt = now
 	}
 	if b.state == breakerOpen {
 		if now.Before(b.until) {
@@ -82,19 +82,19 @@ func (b *breaker) step(now time.Time, share float64) (changed bool) {
 		// The probation begins with a clean record.
 		b.unit = newBreaker().unit
 		b.state = breakerHalfOpen
-		b.until = now.Add(probation)
+		b.until = now.Add(probationDuration)
 		return true
 	}
 
 	belief := b.observe(share)
 	failsProbation := b.state == breakerHalfOpen && share >= probationBadMin
 	switch {
-	case belief >= breakerTrips || failsProbation:
+	case belief >= breakerTripBelief || failsProbation:
 		b.state = breakerOpen
 		b.until = now.Add(min(muteMin<<b.strikes, muteMax))
-		b.share = share
+		b.tripShare = share
 		b.strikes = min(b.strikes+1, strikesMax)
-		b.struck = now
+		b.strikesChangedAt = now
 		return true
 	case b.state == breakerHalfOpen && !now.Before(b.until):
 		b.state = breakerClosed
@@ -104,4 +104,4 @@ func (b *breaker) step(now time.Time, share float64) (changed bool) {
 	return false
 }
 
-func (b *breaker) muted(now time.Time) bool { return b.state == breakerOpen && now.Before(b.until) }
+func (b *breaker) isMuted(now time.Time) bool { return b.state == breakerOpen && now.Before(b.until) }

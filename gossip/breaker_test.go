@@ -25,7 +25,7 @@ func TestBreakerTrips(t *testing.T) {
 			now, tripped := time.Now(), 0
 			for i, digit := range c.shares {
 				now = now.Add(sampleInterval)
-				if b.step(now, map[rune]float64{'0': 0, '3': 0.3, '5': 0.5, '9': 0.97}[digit]) {
+				if b.endInterval(now, map[rune]float64{'0': 0, '3': 0.3, '5': 0.5, '9': 0.97}[digit]) {
 					tripped = i + 1
 					break
 				}
@@ -43,15 +43,15 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 	now := time.Now()
 	step := func(share float64) bool {
 		now = now.Add(sampleInterval)
-		return b.step(now, share)
+		return b.endInterval(now, share)
 	}
 	trip := func() time.Duration {
-		for !b.muted(now) {
+		for !b.isMuted(now) {
 			step(1)
 		}
 
 		start := now
-		for b.muted(now) {
+		for b.isMuted(now) {
 			step(0)
 		}
 
@@ -63,7 +63,7 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 	if took := trip(); took != muteMin {
 		t.Errorf("muted for %v, want %v", took, muteMin)
 	}
-	if !step(0.5) || !b.muted(now) {
+	if !step(0.5) || !b.isMuted(now) {
 		t.Error("half of an interval bad does not end a probation")
 	}
 	if took := trip(); took != 2*muteMin {
@@ -83,8 +83,8 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 		continue
 	}
 
-	if took := now.Sub(start); b.state != breakerClosed || took != probation {
-		t.Errorf("a clean probation ended after %v in state %d, want %v", took, b.state, probation)
+	if took := now.Sub(start); b.state != breakerClosed || took != probationDuration {
+		t.Errorf("a clean probation ended after %v in state %d, want %v", took, b.state, probationDuration)
 	}
 
 	strikes := b.strikes

@@ -29,7 +29,7 @@ const (
 	outboundQueueMax     = 4096 // messages to one peer
 	deliverQueueMax      = 4096
 	voterValidateQueue   = 1024
-	memberValidateQueue  = 2 * federation.RegionsMax // two certificates of each region; free places take memory, too
+	replicaValidateQueue = 2 * federation.RegionsMax // two certificates of each region; free places take memory, too
 	rateMargin           = 4                         // a peer may send this many times the expected rate
 	ratePerSecondMin     = 16                        // messages on one topic from one peer
 	burstSeconds         = 8                         // a burst may be this many seconds' worth
@@ -39,22 +39,22 @@ const (
 	controlBurstSeconds  = 4
 	ihaveLengthMax       = 1024
 	ihaveMessagesMax     = 10
-	knownPerSecondMax    = 2 * repeatsPerSecond // messages with a known payload from one peer
-	sampleInterval       = 2 * time.Second      // between two samples of peer behavior
-	scoreInterval        = 10 * time.Second     // between two copies of GossipSub's scores
-	muteMin              = time.Minute          // the first mute; each further one lasts twice as long
+	knownPerSecondMax    = 2 * retransmitsPerSecond // messages with a known payload from one peer
+	sampleInterval       = 2 * time.Second          // between two samples of peer behavior
+	scoreInterval        = 10 * time.Second         // between two copies of GossipSub's scores
+	muteMin              = time.Minute              // the first mute; each further one lasts twice as long
 	muteMax              = time.Hour
-	probation            = 2 * time.Minute
+	probationDuration    = 2 * time.Minute
 	outboxEntriesMax     = 1024
 	outboxBytesMax       = 8 << 20
 	voterHeartbeat       = time.Second
-	memberHeartbeat      = 5 * time.Second // saves traffic; a read replica asks later for what its voter did not relay
+	replicaHeartbeat     = 5 * time.Second // saves traffic; a read replica asks later for what its voter did not relay
 	aloneInterval        = time.Minute     // between heartbeats and between samples; see Config.Alone
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
 	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
-	memberMeshDegree     = 2               // neighbors that a read replica adds to its mesh if that is empty
+	replicaMeshDegree    = 2               // neighbors that a read replica adds to its mesh if that is empty
 	silenceMin           = 90 * time.Second
-	silenceWithLinkTimes = 3 // a node with a connection to another region waits this many times longer
+	linkedSilenceFactor  = 3 // a node with a connection to another region waits this many times longer
 )
 
 // The load that rates and scores are derived from.
@@ -64,11 +64,11 @@ const (
 	// RosterInterval is the interval between a region's rosters.
 	RosterInterval = 30 * time.Second
 
-	digestIntervalMin  = 30 * time.Second
-	fullRateRegions    = 25 // up to this many regions publish digests every digestIntervalMin
-	checkpointInterval = time.Second
-	regionNodes        = 2000 // they send at the full rate until a roster tells them the size of their region
-	patternsPerSecond  = 4    // in the whole federation
+	digestIntervalMin   = 30 * time.Second
+	fullRateRegions     = 25 // up to this many regions publish digests every digestIntervalMin
+	checkpointInterval  = time.Second
+	regionNodesExpected = 2000 // they send at the full rate until a roster tells them the size of their region
+	patternsPerSecond   = 4    // in the whole federation
 )
 
 // DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it
@@ -135,12 +135,12 @@ type Config struct {
 	Metrics prometheus.Registerer // nil: no metrics
 
 	// Set by tests only.
-	off       defenses
+	disabled  defenses
 	heartbeat time.Duration
 }
 
 // defenses names the defenses that a test can switch off, to show that an attack then succeeds.
-type defenses struct{ scoring, breaker, rates, peerFilter, results, relayLimits bool }
+type defenses struct{ scoring, breaker, rates, peerFilter, resultCache, relayLimits bool }
 
 func (c Config) withDefaults() Config {
 	if c.Share == nil {
@@ -152,7 +152,7 @@ func (c Config) withDefaults() Config {
 		c.heartbeat = aloneInterval
 	}
 	if c.heartbeat == 0 {
-		c.heartbeat = memberHeartbeat
+		c.heartbeat = replicaHeartbeat
 		if c.Voter {
 			c.heartbeat = voterHeartbeat
 		}
@@ -166,22 +166,22 @@ func (c *Config) deliveryShares() int {
 	if c.Voter {
 		return voterDeliveryShares
 	}
-	return memberMeshDegree
+	return replicaMeshDegree
 }
 
-// validation returns how many messages are validated at once, and how many may wait for it.
-func (c *Config) validation() (workers, queue int) {
+// validationLimits returns how many messages are validated at once, and how many may wait for it.
+func (c *Config) validationLimits() (workers, queue int) {
 	if c.Voter {
 		return runtime.GOMAXPROCS(0), voterValidateQueue
 	}
-	return 1, memberValidateQueue
+	return 1, replicaValidateQueue
 }
 
 // silenceLimit returns how long a node may receive nothing from other regions before it counts as isolated.
-func (c *Config) silenceLimit(linked bool) time.Duration {
+func (c *Config) silenceLimit(hasForeignConn bool) time.Duration {
 	limit := max(silenceMin, 3*DigestInterval(c.Regions)/2)
-	if linked {
-		limit *= silenceWithLinkTimes
+	if hasForeignConn {
+		limit *= linkedSilenceFactor
 	}
 	return limit
 }

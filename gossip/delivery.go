@@ -12,10 +12,10 @@ import (
 type deliveryQueue struct {
 	max int
 
-	mu      sync.Mutex
-	waiting []Message
-	working bool
-	closed  bool
+	mu        sync.Mutex
+	pending   []Message
+	hasWorker bool
+	closed    bool
 }
 
 func (q *deliveryQueue) close() {
@@ -27,11 +27,11 @@ func (q *deliveryQueue) close() {
 func (q *deliveryQueue) size() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting)
+	return len(q.pending)
 }
 
-// enqueue reports whether the message will be delivered or has no handler that wants it.
-func (r *Router) enqueue(m Message) bool {
+// enqueueDelivery reports whether the message will be delivered or has no handler that wants it.
+func (r *Router) enqueueDelivery(m Message) bool {
 	if r.handlers[m.Topic.Kind].Deliver == nil {
 		return true
 	}
@@ -40,36 +40,36 @@ func (r *Router) enqueue(m Message) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if len(q.waiting) >= q.max {
+	if len(q.pending) >= q.max {
 		r.metrics.dropped.WithLabelValues("deliver_queue").Inc()
 		return false
 	}
 
-	q.waiting = append(q.waiting, m)
-	if !q.working && !q.closed {
-		q.working = true
-		r.wg.Go(r.deliver)
+	q.pending = append(q.pending, m)
+	if !q.hasWorker && !q.closed {
+		q.hasWorker = true
+		r.wg.Go(r.deliverMessages)
 	}
 	return true
 }
 
-// deliver is the worker: it calls the handlers until no message waits.
-func (r *Router) deliver() {
+// deliverMessages is the worker: it calls the handlers until no message waits.
+func (r *Router) deliverMessages() {
 	periodic.GrowStack()
 
 	q := &r.deliveries
 	for r.ctx.Err() == nil {
 		q.mu.Lock()
-		if len(q.waiting) == 0 {
-			q.waiting = nil
-			q.working = false
+		if len(q.pending) == 0 {
+			q.pending = nil
+			q.hasWorker = false
 			q.mu.Unlock()
 			return
 		}
 
-		m := q.waiting[0]
-		q.waiting[0] = Message{}
-		q.waiting = q.waiting[1:]
+		m := q.pending[0]
+		q.pending[0] = Message{}
+		q.pending = q.pending[1:]
 		q.mu.Unlock()
 		r.handlers[m.Topic.Kind].Deliver(m)
 	}

@@ -14,7 +14,7 @@ func topicsTable() string {
 	cfg := Config{Regions: 100}
 	var b strings.Builder
 	b.WriteString("| topic | content | subscribers | mesh | largest payload | expected messages a second | accepted from one peer a second, burst |\n|---|---|---|---|---|---|---|\n")
-	for k := range kinds {
+	for k := range numKinds {
 		rule := k.rule()
 		name, mesh := rule.name, "all subscribers"
 		if rule.perRegion {
@@ -26,7 +26,7 @@ func topicsTable() string {
 
 		perSecond, burst := cfg.rateLimit(int(k))
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %d KiB | %.4g | %.0f, %d |\n",
-			name, rule.carries, rule.subscribers, mesh, rule.bytesMax>>10, cfg.expected(k), perSecond, burst)
+			name, rule.content, rule.subscribers, mesh, rule.bytesMax>>10, cfg.expectedRate(k), perSecond, burst)
 	}
 
 	return b.String()
@@ -76,9 +76,9 @@ func gossipLimitsTable() string {
 		{
 			"announcements in the outbox",
 			fmt.Sprintf("%d, %d MiB; %d repetitions a second, %d of each",
-				outboxEntriesMax, outboxBytesMax>>20, repeatsPerSecond, attemptMax),
+				outboxEntriesMax, outboxBytesMax>>20, retransmitsPerSecond, attemptMax),
 		},
-		{"mute", fmt.Sprintf("%v, doubled each time up to %v; then %v of probation", muteMin, muteMax, probation)},
+		{"mute", fmt.Sprintf("%v, doubled each time up to %v; then %v of probation", muteMin, muteMax, probationDuration)},
 		{
 			"silence before a node enters local-only mode",
 			fmt.Sprintf("%v; with a connection to another region %v", c.silenceLimit(false), c.silenceLimit(true)),
@@ -92,7 +92,7 @@ func gossipLimitsTable() string {
 
 func scoreTable() string {
 	cfg := Config{Regions: 100}
-	p := cfg.topicScore(Certificates)
+	p := cfg.topicScoreParams(Certificates)
 	var b strings.Builder
 	b.WriteString("| behavior | score |\n|---|---|\n")
 	for _, row := range [][2]string{
@@ -112,17 +112,17 @@ func scoreTable() string {
 		{"peers with the same address (P6)", "0"},
 		{
 			"broken promises and early grafts (P7)",
-			fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviorWeight, behaviorFree, behaviorTTL),
+			fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviorWeight, behaviorThreshold, behaviorTTL),
 		},
 	} {
 		fmt.Fprintf(&b, "| %s | %s |\n", row[0], row[1])
 	}
 
-	for o := range offenses {
+	for o := range numOffenses {
 		if o.penalty() > 0 {
 			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offense]string{
-				spam: "messages above the rate", replay: "replayed messages", trespass: "messages on topics that the peer may not use",
-				ihaveFlood: "message IDs offered above the rate", iwantFlood: "message IDs requested above the rate", graftFlood: "grafts, prunes and subscription changes above the rate",
+				offenseSpam: "messages above the rate", offenseReplay: "replayed messages", offenseTrespass: "messages on topics that the peer may not use",
+				offenseIHaveFlood: "message IDs offered above the rate", offenseIWantFlood: "message IDs requested above the rate", offenseGraftFlood: "grafts, prunes and subscription changes above the rate",
 			}[o], o.penalty(), penaltyHalfLife)
 		}
 	}
@@ -160,8 +160,8 @@ func TestScoresMatchTheDocument(t *testing.T) {
 
 	for _, regions := range []int{1, 4, 100, 149} {
 		cfg := Config{Regions: regions}
-		for k := range kinds {
-			p := cfg.topicScore(k)
+		for k := range numKinds {
+			p := cfg.topicScoreParams(k)
 			if p.MeshMessageDeliveriesWeight != 0 || p.MeshFailurePenaltyWeight != 0 {
 				t.Errorf("%v: missing deliveries are penalized", k)
 			}
@@ -169,15 +169,15 @@ func TestScoresMatchTheDocument(t *testing.T) {
 			// A peer that constantly delivers its share of the expected messages.
 			counter := 0.0
 			for range 1000 {
-				counter = min(p.FirstMessageDeliveriesCap, counter*p.FirstMessageDeliveriesDecay+cfg.expected(k)*decayInterval.Seconds()/float64(cfg.deliveryShares()))
+				counter = min(p.FirstMessageDeliveriesCap, counter*p.FirstMessageDeliveriesDecay+cfg.expectedRate(k)*decayInterval.Seconds()/float64(cfg.deliveryShares()))
 			}
 
-			if worth := counter * p.FirstMessageDeliveriesWeight; worth > firstDeliveriesWorth || cfg.expected(k) > 1 && worth < 0.9*firstDeliveriesWorth {
+			if worth := counter * p.FirstMessageDeliveriesWeight; worth > firstDeliveriesWorth || cfg.expectedRate(k) > 1 && worth < 0.9*firstDeliveriesWorth {
 				t.Errorf("%d regions, %v: a share is worth %.2f, want %v", regions, k, worth, firstDeliveriesWorth)
 			}
-			if perSecond, _ := cfg.rateLimit(int(k)); perSecond < rateMargin*cfg.expected(k) {
+			if perSecond, _ := cfg.rateLimit(int(k)); perSecond < rateMargin*cfg.expectedRate(k) {
 				t.Errorf("%d regions, %v: the rate of %v is below the expected %v",
-					regions, k, perSecond, cfg.expected(k))
+					regions, k, perSecond, cfg.expectedRate(k))
 			}
 		}
 	}

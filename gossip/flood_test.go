@@ -38,7 +38,7 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 		}
 
 		for _, n := range w.nodes["a"] {
-			n.start(func(c *Config) { c.off.relayLimits = off })
+			n.start(func(c *Config) { c.disabled.relayLimits = off })
 		}
 
 		w.ConnectAll(out...)
@@ -84,7 +84,7 @@ func TestUnusedRelayLimitsAreRemoved(t *testing.T) {
 		n := w.nodes["a"][0]
 		n.start()
 		for i := range 100 {
-			if !n.router.mayRelay(Certificates, fmt.Sprint("region ", i), time.Now()) {
+			if !n.router.takeRelayToken(Certificates, fmt.Sprint("region ", i), time.Now()) {
 				t.Fatal("the first message of a region is not relayed")
 			}
 			testnet.Advance(10 * time.Second)
@@ -94,14 +94,14 @@ func TestUnusedRelayLimitsAreRemoved(t *testing.T) {
 			t.Errorf("%d relay limits are stored, although at most one is in use", kept)
 		}
 
-		for n.router.mayRelay(Certificates, "greedy", time.Now()) {
+		for n.router.takeRelayToken(Certificates, "greedy", time.Now()) {
 		}
 
 		for i := range 2 * relayLimitsSweepMin {
-			n.router.mayRelay(Certificates, fmt.Sprint("region ", i), time.Now())
+			n.router.takeRelayToken(Certificates, fmt.Sprint("region ", i), time.Now())
 		}
 
-		if n.router.mayRelay(Certificates, "greedy", time.Now()) {
+		if n.router.takeRelayToken(Certificates, "greedy", time.Now()) {
 			t.Error("the limit of a region that exhausted it was removed")
 		}
 	})

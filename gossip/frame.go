@@ -22,11 +22,11 @@ var (
 	errFrameVersion = errors.New("unsupported message version")
 )
 
-func frame(attempt uint8, payload []byte) []byte {
+func encodeFrame(attempt uint8, payload []byte) []byte {
 	return append([]byte{frameVersion, attempt}, payload...)
 }
 
-func unframe(data []byte) (payload []byte, err error) {
+func decodeFrame(data []byte) (payload []byte, err error) {
 	if len(data) <= frameHeaderBytes {
 		return nil, errFrameShort
 	}
@@ -56,6 +56,6 @@ func contentHash(topic string, content []byte) [sha256.Size]byte {
 
 // Wire returns a message as routers of the federation send it. The simulator's attackers use it.
 func Wire(federation string, t Topic, attempt uint8, payload []byte) *pb.Message {
-	name := t.name(federation)
-	return &pb.Message{Topic: &name, Data: frame(attempt, payload)}
+	name := t.fullName(federation)
+	return &pb.Message{Topic: &name, Data: encodeFrame(attempt, payload)}
 }

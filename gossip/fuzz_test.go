@@ -12,36 +12,36 @@ import (
 )
 
 func FuzzFrame(f *testing.F) {
-	f.Add(frame(0, []byte("x")))
+	f.Add(encodeFrame(0, []byte("x")))
 	f.Add([]byte{frameVersion, 255})
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		payload, err := unframe(data)
-		if err == nil && (len(payload) == 0 || !bytes.Equal(frame(data[1], payload), data)) {
+		payload, err := decodeFrame(data)
+		if err == nil && (len(payload) == 0 || !bytes.Equal(encodeFrame(data[1], payload), data)) {
 			t.Errorf("%x was read as %x", data, payload)
 		}
 	})
 }
 
 func FuzzTopic(f *testing.F) {
-	for k := range kinds {
-		f.Add(Topic{Kind: k, Region: "a"}.name("test"))
+	for k := range numKinds {
+		f.Add(Topic{Kind: k, Region: "a"}.fullName("test"))
 	}
 
 	f.Add("/bizra/test/votes/")
 	f.Add("/bizra/other/evidence")
 	f.Fuzz(func(t *testing.T, name string) {
 		topic, ok := parseTopic("test", name)
-		if ok && (topic.name("test") != name || len(topic.Region) > regionBytesMax || topic.Kind >= kinds) {
+		if ok && (topic.fullName("test") != name || len(topic.Region) > regionBytesMax || topic.Kind >= numKinds) {
 			t.Errorf("%q was read as %+v", name, topic)
 		}
 	})
 }
 
 func FuzzInspect(f *testing.F) {
-	topic := proto.String(certificates.name("test"))
+	topic := proto.String(certificates.fullName("test"))
 	for _, rpc := range []*pb.RPC{
-		{Publish: []*pb.Message{{Topic: topic, Data: frame(0, []byte("x"))}, {}}},
+		{Publish: []*pb.Message{{Topic: topic, Data: encodeFrame(0, []byte("x"))}, {}}},
 		{Subscriptions: []*pb.RPC_SubOpts{{Subscribe: proto.Bool(true), Topicid: topic}}},
 		{
 			Control: &pb.ControlMessage{
@@ -73,10 +73,10 @@ func FuzzInspect(f *testing.F) {
 		}
 
 		before := len(rpc.Publish)
-		_ = r.inspect(other, rpc)
+		_ = r.inspectRPC(other, rpc)
 		_, _ = subscriptionFilter{r}.FilterIncomingSubscriptions(other, rpc.Subscriptions)
 		for _, m := range rpc.Publish {
-			if topic, ok := parseTopic("test", m.GetTopic()); !ok || !r.affiliation(other).maySend(topic) {
+			if topic, ok := parseTopic("test", m.GetTopic()); !ok || !r.affiliationOf(other).maySend(topic) {
 				t.Errorf("a message of topic %q was left", m.GetTopic())
 			}
 		}

@@ -20,22 +20,22 @@ var (
 	errTooManyPeers = errors.New("too many peers to track")
 )
 
-// inspect removes from an RPC what the peer may not send or sends too often, before GossipSub processes it. A message
-// dropped any later would already count as seen, and the same message from an honest peer would then be dropped as a
-// duplicate: a muted peer could suppress messages by sending them first.
-func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
+// inspectRPC removes from an RPC what the peer may not send or sends too often, before GossipSub processes it. A
+// message dropped any later would already count as seen, and the same message from an honest peer would then be dropped
+// as a duplicate: a muted peer could suppress messages by sending them first.
+func (r *Router) inspectRPC(from peer.ID, rpc *pubsub.RPC) error {
 	now := time.Now()
-	sender := r.affiliation(from)
+	sender := r.affiliationOf(from)
 	joinsMesh := len(rpc.Subscriptions) > 0 && r.isVoterLink(sender)
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
 
-	p := r.recordFor(from, now)
+	p := r.touchRecord(from, now)
 	switch {
 	case p == nil:
 		r.metrics.dropped.WithLabelValues("unknown_peer").Add(float64(len(rpc.Publish)))
 		return errTooManyPeers
-	case p.muted(now):
+	case p.isMuted(now):
 		r.metrics.dropped.WithLabelValues("muted").Add(float64(len(rpc.Publish)))
 		return errMuted
 	}
@@ -50,7 +50,7 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 
 // isVoterLink reports whether this node and the peer are a voter and a read replica of one region, in either order.
 func (r *Router) isVoterLink(other affiliation) bool {
-	return other.Role >= p2p.ReadReplica && other.voter != r.affiliation(r.host.ID()).voter
+	return other.Role >= p2p.ReadReplica && other.isVoter != r.affiliationOf(r.host.ID()).isVoter
 }
 
 // graftSubscriptions makes each subscription count as a request to join the topic's mesh. GossipSub still checks the
@@ -73,7 +73,7 @@ func graftSubscriptions(rpc *pubsub.RPC) {
 // messageBucket returns the rate limit that a message counts against.
 func messageBucket(kind Kind, sender affiliation) int {
 	// A voter relays the heartbeats of a whole region. At that rate, one read replica could displace all others.
-	if kind == Members && !sender.voter {
+	if kind == Members && !sender.isVoter {
 		return ownHeartbeatBucket
 	}
 	return int(kind)
@@ -85,10 +85,10 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 		topic, ok := parseTopic(r.cfg.Federation, m.GetTopic())
 		switch {
 		case !ok || !sender.maySend(topic):
-			p.offend(trespass, 1)
+			p.addOffense(offenseTrespass, 1)
 			r.metrics.dropped.WithLabelValues("trespass").Inc()
-		case !r.allow(p, messageBucket(topic.Kind, sender), now, 1):
-			p.offend(spam, 1)
+		case !r.takeTokens(p, messageBucket(topic.Kind, sender), now, 1):
+			p.addOffense(offenseSpam, 1)
 			r.metrics.dropped.WithLabelValues("rate").Inc()
 		default:
 			keep = append(keep, m)
@@ -104,18 +104,18 @@ func (r *Router) inspectControl(p *peerRecord, rpc *pubsub.RPC, now time.Time) {
 	changes := len(rpc.Subscriptions)
 	if c := rpc.GetControl(); c != nil {
 		changes += len(c.GetGraft()) + len(c.GetPrune())
-		if n := countIDs(c.GetIhave()); n > 0 && !r.allow(p, ihaveBucket, now, n) {
-			p.offend(ihaveFlood, float64(n))
+		if n := countIDs(c.GetIhave()); n > 0 && !r.takeTokens(p, ihaveBucket, now, n) {
+			p.addOffense(offenseIHaveFlood, float64(n))
 			c.Ihave = nil
 		}
-		if n := countIDs(c.GetIwant()); n > 0 && !r.allow(p, iwantBucket, now, n) {
-			p.offend(iwantFlood, float64(n))
+		if n := countIDs(c.GetIwant()); n > 0 && !r.takeTokens(p, iwantBucket, now, n) {
+			p.addOffense(offenseIWantFlood, float64(n))
 			c.Iwant = nil
 		}
 	}
 
-	if changes > 0 && !r.allow(p, graftBucket, now, changes) {
-		p.offend(graftFlood, float64(changes))
+	if changes > 0 && !r.takeTokens(p, graftBucket, now, changes) {
+		p.addOffense(offenseGraftFlood, float64(changes))
 		rpc.Subscriptions = nil
 		if c := rpc.GetControl(); c != nil {
 			c.Graft = nil
@@ -132,9 +132,9 @@ func countIDs[M interface{ GetMessageIDs() []string }](list []M) (n int) {
 	return n
 }
 
-// allow takes n tokens from one of the peer's buckets if it holds that many.
-func (r *Router) allow(p *peerRecord, bucket int, now time.Time, n int) bool {
-	if r.cfg.off.rates {
+// takeTokens takes n tokens from one of the peer's buckets if it holds that many.
+func (r *Router) takeTokens(p *peerRecord, bucket int, now time.Time, n int) bool {
+	if r.cfg.disabled.rates {
 		return true
 	}
 	if p.buckets[bucket] == nil {
@@ -156,7 +156,7 @@ func (c *Config) rateLimit(bucket int) (perSecond float64, burst int) {
 	case ownHeartbeatBucket:
 		return ratePerSecondMin, burstSeconds * ratePerSecondMin
 	default:
-		perSecond = max(ratePerSecondMin, rateMargin*c.expected(Kind(bucket))) //nolint:gosec // the first buckets are the kinds
+		perSecond = max(ratePerSecondMin, rateMargin*c.expectedRate(Kind(bucket))) //nolint:gosec // the first buckets are the kinds
 		return perSecond, int(burstSeconds * perSecond)
 	}
 }
@@ -171,15 +171,15 @@ type relayLimits struct {
 }
 
 type relayKey struct {
-	kind Kind
-	of   string // region; empty for messages of no region
+	kind   Kind
+	origin string // region; empty for messages of no region
 }
 
 const relayLimitsSweepMin = 8
 
-// mayRelay takes a token from the relay limit of a kind and a region, and reports whether there was one.
-func (r *Router) mayRelay(kind Kind, of string, now time.Time) bool {
-	if r.cfg.off.relayLimits {
+// takeRelayToken takes a token from the relay limit of a kind and a region, and reports whether there was one.
+func (r *Router) takeRelayToken(kind Kind, origin string, now time.Time) bool {
+	if r.cfg.disabled.relayLimits {
 		return true
 	}
 
@@ -187,7 +187,7 @@ func (r *Router) mayRelay(kind Kind, of string, now time.Time) bool {
 	relays.mu.Lock()
 	defer relays.mu.Unlock()
 
-	key := relayKey{kind, of}
+	key := relayKey{kind, origin}
 	if relays.limits[key] == nil {
 		if len(relays.limits) >= relays.sweepAt {
 			// A full limiter is as good as a new one.
@@ -197,7 +197,7 @@ func (r *Router) mayRelay(kind Kind, of string, now time.Time) bool {
 			relays.sweepAt = max(relayLimitsSweepMin, 2*len(relays.limits))
 		}
 
-		if len(relays.limits) >= int(kinds)*regionsSeenMax {
+		if len(relays.limits) >= int(numKinds)*regionsSeenMax {
 			return false
 		}
 
@@ -232,34 +232,34 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(
 		return nil, pubsub.ErrTooManySubscriptions
 	}
 
-	subscriber := f.r.affiliation(from)
+	subscriber := f.r.affiliationOf(from)
 	var refused []Topic
 	kept := pubsub.FilterSubscriptions(subs, func(name string) bool {
 		topic, ok := parseTopic(f.r.cfg.Federation, name)
-		may := ok && subscriber.maySubscribe(topic)
-		if ok && !may {
+		isAllowed := ok && subscriber.maySubscribe(topic)
+		if ok && !isAllowed {
 			refused = append(refused, topic)
 		}
-		return may
+		return isAllowed
 	})
 
-	f.r.streams.refused(from, refused)
+	f.r.inbound.recordRefused(from, refused)
 	if slices.ContainsFunc(kept, (*pb.RPC_SubOpts).GetSubscribe) {
-		f.r.missed.Add(1)
+		f.r.lossEvents.Add(1)
 	}
 	return kept, nil
 }
 
-// inMesh is GossipSub's peer filter. If a topic's mesh is regional, this node neither relays to peers of other regions
-// nor exchanges message IDs with them.
-func (r *Router) inMesh(p peer.ID, name string) bool {
+// isMeshCandidate is GossipSub's peer filter. If a topic's mesh is regional, this node neither relays to peers of other
+// regions nor exchanges message IDs with them.
+func (r *Router) isMeshCandidate(p peer.ID, name string) bool {
 	topic, ok := parseTopic(r.cfg.Federation, name)
 	if !ok {
 		return false
 	}
-	a := r.affiliation(p)
+	a := r.affiliationOf(p)
 	if !a.maySubscribe(topic) {
 		return false
 	}
-	return r.cfg.off.peerFilter || !topic.Kind.rule().regionalMesh || a.Of(r.access.Region())
+	return r.cfg.disabled.peerFilter || !topic.Kind.rule().regionalMesh || a.Of(r.access.Region())
 }

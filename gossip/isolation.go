@@ -35,39 +35,39 @@ type RegionContact struct {
 
 // isolation decides from connections and received messages whether a node is isolated.
 type isolation struct {
-	mu    sync.Mutex
-	local bool
-	since time.Time
-	seen  map[string]time.Time // last message by region
-	last  time.Time            // last message from any other region
-	links map[string]int       // connections by region
+	mu                  sync.Mutex
+	isIsolated          bool
+	since               time.Time
+	lastContactByRegion map[string]time.Time // last message by region
+	lastContact         time.Time            // last message from any other region
+	connsByRegion       map[string]int       // connections by region
 }
 
-func (i *isolation) seenRegion(region string, at time.Time) {
+func (i *isolation) recordContact(region string, at time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if at.After(i.last) {
-		i.last = at
+	if at.After(i.lastContact) {
+		i.lastContact = at
 	}
 
-	last, known := i.seen[region]
-	if !known && len(i.seen) >= regionsSeenMax {
+	last, known := i.lastContactByRegion[region]
+	if !known && len(i.lastContactByRegion) >= regionsSeenMax {
 		return
 	}
 	if !known || at.After(last) {
-		i.seen[region] = at
+		i.lastContactByRegion[region] = at
 	}
 }
 
 // SeenRegion records that another region was active at a time, as reported by a source that this node trusts.
 func (r *Router) SeenRegion(region string, at time.Time) {
 	if region != "" && region != r.access.Region() && !at.After(time.Now()) {
-		r.isolation.seenRegion(region, at)
+		r.isolation.recordContact(region, at)
 	}
 }
 
-// seenMessage records the region that signed an accepted message, or else the region of the peer that sent it.
-func (r *Router) seenMessage(from peer.ID, origin string, now time.Time) {
+// recordMessageOrigin records the region that signed an accepted message, or else the region of the peer that sent it.
+func (r *Router) recordMessageOrigin(from peer.ID, origin string, now time.Time) {
 	if origin == "" {
 		origin = r.access.RegionOf(from)
 	}
@@ -76,18 +76,18 @@ func (r *Router) seenMessage(from peer.ID, origin string, now time.Time) {
 
 // update decides again and reports whether the decision changed. The node is isolated after silenceMax without
 // messages.
-func (i *isolation) update(now time.Time, links map[string]int, silenceMax time.Duration) (changed bool) {
+func (i *isolation) update(now time.Time, connsByRegion map[string]int, silenceMax time.Duration) (changed bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.links = links
-	local := now.Sub(i.last) >= silenceMax
-	if local == i.local {
+	i.connsByRegion = connsByRegion
+	isIsolated := now.Sub(i.lastContact) >= silenceMax
+	if isIsolated == i.isIsolated {
 		return false
 	}
-	i.local = local
+	i.isIsolated = isIsolated
 	i.since = now
-	if local {
-		i.since = i.last
+	if isIsolated {
+		i.since = i.lastContact
 	}
 	return true
 }
@@ -97,32 +97,36 @@ func (r *Router) LocalOnly() LocalStatus {
 	i := &r.isolation
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	st := LocalStatus{Local: i.local, Since: i.since}
-	regions := slices.AppendSeq(slices.Collect(maps.Keys(i.links)), maps.Keys(i.seen))
+	st := LocalStatus{Local: i.isIsolated, Since: i.since}
+	regions := slices.AppendSeq(slices.Collect(maps.Keys(i.connsByRegion)), maps.Keys(i.lastContactByRegion))
 	slices.Sort(regions)
 	for _, region := range slices.Compact(regions) {
-		contact := RegionContact{Region: region, Heard: i.seen[region], Connected: i.links[region]}
+		contact := RegionContact{
+			Region:    region,
+			Heard:     i.lastContactByRegion[region],
+			Connected: i.connsByRegion[region],
+		}
 		st.Regions = append(st.Regions, contact)
 	}
 	return st
 }
 
 func (r *Router) checkIsolation(now time.Time) {
-	links := make(map[string]int)
+	connsByRegion := make(map[string]int)
 	for _, p := range r.host.Network().Peers() {
 		for _, region := range r.access.Place(p).Regions {
 			if region != r.access.Region() {
-				links[region]++
+				connsByRegion[region]++
 			}
 		}
 	}
 
-	silenceMax := r.cfg.silenceLimit(len(links) > 0)
+	silenceMax := r.cfg.silenceLimit(len(connsByRegion) > 0)
 	if doc := r.access.Document(); doc == nil || len(doc.Regions) < 2 {
 		silenceMax = math.MaxInt64 // there are no other regions
 	}
 
-	changed := r.isolation.update(now, links, silenceMax)
+	changed := r.isolation.update(now, connsByRegion, silenceMax)
 	if !changed {
 		return
 	}

@@ -93,7 +93,7 @@ func (w *world) see(from, to peer.ID, proto protocol.ID, data []byte) {
 	defer w.mu.Unlock()
 
 	for _, m := range rpc.Publish {
-		if payload, err := unframe(m.GetData()); err == nil {
+		if payload, err := decodeFrame(m.GetData()); err == nil {
 			l := link{from, to}
 			if w.copies[l] == nil {
 				w.copies[l] = make(map[string]int)
@@ -178,7 +178,7 @@ func (n *node) start(change ...func(*Config)) *Router {
 		n.w.t.Fatal(err)
 	}
 
-	for k := range kinds {
+	for k := range numKinds {
 		r.Handle(k, Handler{Validate: n.validate, Deliver: n.take})
 	}
 
@@ -276,7 +276,7 @@ func (r *rogue) subscribe(topics ...Topic) {
 	r.send(rpc)
 }
 
-func (r *rogue) name(t Topic) string { return t.name(r.n.w.Fed.Document.Name) }
+func (r *rogue) name(t Topic) string { return t.fullName(r.n.w.Fed.Document.Name) }
 
 func (r *rogue) message(t Topic, attempt uint8, payload string) *pb.Message {
 	return Wire(r.n.w.Fed.Document.Name, t, attempt, []byte(payload))

@@ -14,8 +14,8 @@ import (
 // updateTopicsEvery is the number of samples between two calls of updateTopics.
 const updateTopicsEvery = 5
 
-// maintain runs every sampleInterval.
-func (r *Router) maintain() time.Duration {
+// runMaintenance runs every sampleInterval.
+func (r *Router) runMaintenance() time.Duration {
 	now := time.Now()
 	r.samplePeers(now)
 	r.samples++
@@ -23,10 +23,10 @@ func (r *Router) maintain() time.Duration {
 		r.updateTopics()
 	}
 
-	r.reconnectGossip()
+	r.retryGossipStreams()
 	r.checkIsolation(now)
-	r.outbox.expire(now)
-	r.scheduleRepeats()
+	r.outbox.removeExpired(now)
+	r.scheduleRetransmits()
 	if r.cfg.Alone {
 		return aloneInterval
 	}
@@ -35,7 +35,7 @@ func (r *Router) maintain() time.Duration {
 
 // samplePeers ends an interval for the breaker of each peer, and forgets the peers that have long been silent.
 func (r *Router) samplePeers(now time.Time) {
-	distinct := r.distinct.Load()
+	distinct := r.distinctMessages.Load()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
 
@@ -44,21 +44,21 @@ func (r *Router) samplePeers(now time.Time) {
 	r.peers.distinctBefore = r.peers.distinctLast
 	r.peers.distinctLast = distinct
 	for id, p := range r.peers.records {
-		changed := p.sample(now, float64(recent), r.metrics.offenses, r.cfg.off.breaker)
+		changed := p.endInterval(now, float64(recent), r.metrics.offenses, r.cfg.disabled.breaker)
 		if changed {
-			r.logBreaker(id, p, now)
+			r.logBreakerChange(id, p, now)
 		}
-		if now.Sub(p.lastSeen) >= peerRecordTTL && !p.muted(now) {
+		if now.Sub(p.lastSeen) >= peerRecordTTL && !p.isMuted(now) {
 			delete(r.peers.records, id)
 		}
 	}
 }
 
-func (r *Router) logBreaker(id peer.ID, p *peerRecord, now time.Time) {
-	switch b := &p.faults.breaker; b.state {
+func (r *Router) logBreakerChange(id peer.ID, p *peerRecord, now time.Time) {
+	switch b := &p.offenses.breaker; b.state {
 	case breakerOpen:
 		r.metrics.mutes.Inc()
-		r.cfg.Logger.Warn("peer muted", "peer", id, "until", b.until, "why", p.why(now))
+		r.cfg.Logger.Warn("peer muted", "peer", id, "until", b.until, "why", p.lowScoreReasons(now))
 	case breakerHalfOpen:
 		r.cfg.Logger.Info("peer is on probation after being muted", "peer", id)
 	case breakerClosed:
@@ -68,25 +68,27 @@ func (r *Router) logBreaker(id peer.ID, p *peerRecord, now time.Time) {
 
 // updateTopics applies changed rights, of this node and of its peers, to subscriptions and streams.
 func (r *Router) updateTopics() {
-	self := r.affiliation(r.host.ID())
-	for k := range kinds {
+	self := r.affiliationOf(r.host.ID())
+	for k := range numKinds {
 		t := Topic{Kind: k}
 		if k.rule().perRegion {
 			t.Region = r.access.Region()
 		}
 		if r.handlers[k].Validate != nil {
-			r.subscribe(t, self.maySubscribe(t))
+			r.setSubscribed(t, self.maySubscribe(t))
 		}
 	}
 
-	for _, p := range r.streams.nowAllowed(func(p peer.ID, t Topic) bool { return r.affiliation(p).maySubscribe(t) }) {
+	for _, p := range r.inbound.peersNowAllowed(func(p peer.ID, t Topic) bool {
+		return r.affiliationOf(p).maySubscribe(t)
+	}) {
 		r.resetStreams(p)
 	}
-	r.resetTrespassers()
+	r.resetUnauthorizedSubscribers()
 }
 
-// resetTrespassers resets the streams of peers that subscribe to a topic which they may no longer receive.
-func (r *Router) resetTrespassers() {
+// resetUnauthorizedSubscribers resets the streams of peers that subscribe to a topic which they may no longer receive.
+func (r *Router) resetUnauthorizedSubscribers() {
 	r.topics.mu.Lock()
 	joined := maps.Clone(r.topics.joined)
 	r.topics.mu.Unlock()
@@ -95,18 +97,18 @@ func (r *Router) resetTrespassers() {
 			continue
 		}
 		for _, p := range j.topic.ListPeers() {
-			if !r.affiliation(p).maySubscribe(t) {
+			if !r.affiliationOf(p).maySubscribe(t) {
 				r.resetStreams(p)
 			}
 		}
 	}
 }
 
-// reconnectGossip makes GossipSub try again to open streams to connected peers. It gives up on a peer that refuses four
-// times, which happens when this node connects before the peer's ledger shows it.
-func (r *Router) reconnectGossip() {
+// retryGossipStreams makes GossipSub try again to open streams to connected peers. It gives up on a peer that refuses
+// four times, which happens when this node connects before the peer's ledger shows it.
+func (r *Router) retryGossipStreams() {
 	for _, p := range r.host.Network().Peers() {
-		if r.outbound.of(p) != nil || r.access.Role(p) < p2p.Foreign {
+		if r.outbound.streamTo(p) != nil || r.access.Role(p) < p2p.Foreign {
 			continue
 		}
 

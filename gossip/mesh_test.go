@@ -88,7 +88,7 @@ func TestAMemberOffersToAllNeighbors(t *testing.T) {
 		testnet.Advance(3 * time.Second)
 
 		w.Net.Net.Partition(func(from, _ peer.ID) bool { return from == cutOff.Host.ID() })
-		if lost := author.missing(neighbors, memberHeartbeat); lost > 0 {
+		if lost := author.missing(neighbors, replicaHeartbeat); lost > 0 {
 			t.Errorf("%d members whose voter is silent lack a certificate that their neighbor has", lost)
 		}
 	})

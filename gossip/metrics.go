@@ -15,30 +15,31 @@ import (
 
 // metrics holds the router's counters. Gauges are computed when they are read.
 type metrics struct {
-	results    *prometheus.CounterVec // kind, verdict
-	published  *prometheus.CounterVec // kind
-	repeated   *prometheus.CounterVec // kind
-	unheard    *prometheus.CounterVec // kind
-	dropped    *prometheus.CounterVec // reason
-	offenses   *prometheus.CounterVec // offense
-	duplicates prometheus.Counter
-	sent       prometheus.Counter
-	received   prometheus.Counter
-	grafts     prometheus.Counter
-	prunes     prometheus.Counter
-	mutes      prometheus.Counter
+	results       *prometheus.CounterVec // kind, verdict
+	published     *prometheus.CounterVec // kind
+	retransmitted *prometheus.CounterVec // kind
+	noSubscribers *prometheus.CounterVec // kind
+	dropped       *prometheus.CounterVec // reason
+	offenses      *prometheus.CounterVec // offense
+	duplicates    prometheus.Counter
+	sent          prometheus.Counter
+	received      prometheus.Counter
+	grafts        prometheus.Counter
+	prunes        prometheus.Counter
+	mutes         prometheus.Counter
 }
 
 func newMetrics(r *Router) *metrics {
 	s := instrument.New(r.cfg.Metrics, "bizra_gossip", nil)
-	r.gauges(s)
+	r.registerGauges(s)
 	counters := &metrics{
 		results: s.Counters("messages_total",
 			"Distinct messages received, by topic kind and verdict. "+
 				"The verdict \"known\" means that the payload was already validated.", "kind", "verdict"),
-		published: s.Counters("published_total", "Messages published by this node, including reannouncements.", "kind"),
-		repeated:  s.Counters("reannounced_total", "Messages reannounced by this node.", "kind"),
-		unheard: s.Counters("published_to_nobody_total",
+		published: s.Counters("published_total",
+			"Messages published by this node, including reannouncements.", "kind"),
+		retransmitted: s.Counters("reannounced_total", "Messages reannounced by this node.", "kind"),
+		noSubscribers: s.Counters("published_to_nobody_total",
 			"Messages published while no connected peer was subscribed to the topic.", "kind"),
 		dropped: s.Counters("dropped_total",
 			"Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, validate_queue, "+
@@ -63,7 +64,7 @@ func newMetrics(r *Router) *metrics {
 	return counters
 }
 
-func (r *Router) gauges(s *instrument.Set) {
+func (r *Router) registerGauges(s *instrument.Set) {
 	s.GaugeFunc("outbox_entries", "Number of unexpired announcements in the outbox.", func() float64 {
 		n, _, _ := r.outbox.size()
 		return float64(n)
@@ -123,14 +124,14 @@ func (t tracer) RejectMessage(m *pubsub.Message, reason string) {
 		// counted by Router.result
 	default:
 		t.r.metrics.dropped.WithLabelValues("signed").Inc()
-		t.r.offend(m.ReceivedFrom, reason)
+		t.r.recordInvalidMessage(m.ReceivedFrom, reason)
 	}
 }
 
 // DropRPC is called when the queue to a peer was full. The messages in it must be repeated.
 func (t tracer) DropRPC(*pubsub.RPC, peer.ID) {
 	t.r.metrics.dropped.WithLabelValues("outbound_queue").Inc()
-	t.r.missed.Add(1)
+	t.r.lossEvents.Add(1)
 }
 
 func (t tracer) SendRPC(rpc *pubsub.RPC, _ peer.ID) {
@@ -160,9 +161,9 @@ func (t tracer) Prune(p peer.ID, topic string) {
 
 // OnClosedOutboundStream is called when GossipSub removes a peer from all meshes, which it does without calling Prune.
 func (t tracer) OnClosedOutboundStream(p peer.ID) {
-	for k := range kinds {
+	for k := range numKinds {
 		topic := Topic{Kind: k, Region: t.r.access.Region()}
-		t.r.host.ConnManager().Unprotect(p, topic.name(t.r.cfg.Federation))
+		t.r.host.ConnManager().Unprotect(p, topic.fullName(t.r.cfg.Federation))
 	}
 }
 
@@ -175,21 +176,21 @@ func (t tracer) Leave(string)                                         {}
 func (t tracer) OnNewOutboundStream(peer.ID, protocol.ID)             {}
 func (t tracer) SendRPCCompleted(*pubsub.RPC, peer.ID, time.Duration) {}
 
-// untilClosed drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the last line
-// of a node's log should be the reason for its exit.
-type untilClosed struct {
+// closableLogHandler drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the
+// last line of a node's log should be the reason for its exit.
+type closableLogHandler struct {
 	slog.Handler
 	ctx context.Context
 }
 
-func (h untilClosed) Enabled(ctx context.Context, l slog.Level) bool {
+func (h closableLogHandler) Enabled(ctx context.Context, l slog.Level) bool {
 	return h.ctx.Err() == nil && h.Handler.Enabled(ctx, l)
 }
 
-func (h untilClosed) WithAttrs(a []slog.Attr) slog.Handler {
-	return untilClosed{h.Handler.WithAttrs(a), h.ctx}
+func (h closableLogHandler) WithAttrs(a []slog.Attr) slog.Handler {
+	return closableLogHandler{h.Handler.WithAttrs(a), h.ctx}
 }
 
-func (h untilClosed) WithGroup(name string) slog.Handler {
-	return untilClosed{h.Handler.WithGroup(name), h.ctx}
+func (h closableLogHandler) WithGroup(name string) slog.Handler {
+	return closableLogHandler{h.Handler.WithGroup(name), h.ctx}
 }

@@ -51,7 +51,7 @@ func TestTracer_ProtectsMeshPeersOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 		own.router = router
-		for k := range kinds {
+		for k := range numKinds {
 			router.Handle(k, Handler{Validate: own.validate})
 		}
 		router.Start()
@@ -66,10 +66,10 @@ func TestTracer_ProtectsMeshPeersOnly(t *testing.T) {
 
 		other.start()
 		w.connectTo(own, other)
-		expect("connecting", int(kinds))
+		expect("connecting", int(numKinds))
 
-		router.subscribe(certificates, false)
-		expect("leaving a topic", int(kinds)-1)
+		router.setSubscribed(certificates, false)
+		expect("leaving a topic", int(numKinds)-1)
 
 		if err := own.Host.Network().ClosePeer(other.Host.ID()); err != nil {
 			t.Fatal(err)

@@ -8,13 +8,13 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A repetition starts repeatDelayMin to repeatDelayMax after the reason for it was noticed, at random, so that the
-// neighbors of a new node do not all send at once.
+// A repetition starts retransmitDelayMin to retransmitDelayMax after the reason for it was noticed, at random, so that
+// the neighbors of a new node do not all send at once.
 const (
-	repeatDelayMin   = 1500 * time.Millisecond
-	repeatDelayMax   = 2500 * time.Millisecond
-	repeatsPerSecond = 16
-	repeaterIdle     = time.Hour // until woken
+	retransmitDelayMin   = 1500 * time.Millisecond
+	retransmitDelayMax   = 2500 * time.Millisecond
+	retransmitsPerSecond = 16
+	retransmitIdle       = time.Hour // until woken
 )
 
 // outbox holds the announcements of this node until they expire.
@@ -26,22 +26,22 @@ type outbox struct {
 }
 
 type announcement struct {
-	topic   Topic
-	payload []byte
-	until   time.Time
-	attempt uint8
-	missed  uint64 // the router's counter when this was last published
+	topic      Topic
+	payload    []byte
+	expiry     time.Time
+	attempt    uint8
+	lossEvents uint64 // the router's counter when this was last published
 }
 
 // Announce publishes a payload, and publishes it again whenever a peer may have missed it: when a peer subscribes, or
 // after a full queue dropped messages. It stops at the given time, or earlier if the outbox is full and this is the
 // oldest entry. The caller must not change the payload. Its errors are those of [Router.Publish].
 func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
-	missed := r.missed.Load()
+	lossEvents := r.lossEvents.Load()
 	if err := r.publish(t, 0, payload); err != nil {
 		return err
 	}
-	r.outbox.add(&announcement{topic: t, payload: payload, until: until, missed: missed})
+	r.outbox.add(&announcement{topic: t, payload: payload, expiry: until, lossEvents: lossEvents})
 	return nil
 }
 
@@ -64,11 +64,11 @@ func (o *outbox) size() (entries, bytes int, evicted uint64) {
 	return len(o.entries), o.bytes, o.evicted
 }
 
-func (o *outbox) expire(now time.Time) {
+func (o *outbox) removeExpired(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.entries = slices.DeleteFunc(o.entries, func(a *announcement) bool {
-		if now.Before(a.until) {
+		if now.Before(a.expiry) {
 			return false
 		}
 		o.bytes -= len(a.payload)
@@ -76,13 +76,14 @@ func (o *outbox) expire(now time.Time) {
 	})
 }
 
-// next returns the oldest announcement that was last published before the counter reached missed, for publishing again.
-func (o *outbox) next(missed uint64) (a announcement, ok bool) {
+// nextRetransmit returns the oldest announcement that was last published before the counter reached missed, for
+// publishing again.
+func (o *outbox) nextRetransmit(lossEvents uint64) (a announcement, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, a := range o.entries {
-		if a.missed < missed && a.attempt < attemptMax {
-			a.missed = missed
+		if a.lossEvents < lossEvents && a.attempt < attemptMax {
+			a.lossEvents = lossEvents
 			a.attempt++
 			return *a, true
 		}
@@ -90,23 +91,23 @@ func (o *outbox) next(missed uint64) (a announcement, ok bool) {
 	return announcement{}, false
 }
 
-// scheduleRepeats starts repeating announcements if a peer may have missed messages since the last call.
-func (r *Router) scheduleRepeats() {
-	if missed := r.missed.Load(); missed != r.repeatFor.Load() {
-		r.repeatFor.Store(missed)
-		r.repeating.RunWithin(repeatDelayMin + periodic.Jitter(repeatDelayMax-repeatDelayMin))
+// scheduleRetransmits starts repeating announcements if a peer may have missed messages since the last call.
+func (r *Router) scheduleRetransmits() {
+	if lossEvents := r.lossEvents.Load(); lossEvents != r.retransmitUpTo.Load() {
+		r.retransmitUpTo.Store(lossEvents)
+		r.retransmitTask.RunWithin(retransmitDelayMin + periodic.Jitter(retransmitDelayMax-retransmitDelayMin))
 	}
 }
 
-// repeat publishes one announcement again and returns the time until the next.
-func (r *Router) repeat() time.Duration {
-	a, ok := r.outbox.next(r.repeatFor.Load())
+// retransmitNext publishes one announcement again and returns the time until the next.
+func (r *Router) retransmitNext() time.Duration {
+	a, ok := r.outbox.nextRetransmit(r.retransmitUpTo.Load())
 	if !ok {
-		return repeaterIdle
+		return retransmitIdle
 	}
 	if err := r.publish(a.topic, a.attempt, a.payload); err != nil && r.ctx.Err() == nil {
 		r.cfg.Logger.Debug("failed to repeat an announcement", "topic", a.topic.String(), "error", err)
 	}
-	r.metrics.repeated.WithLabelValues(a.topic.Kind.String()).Inc()
-	return time.Second / repeatsPerSecond
+	r.metrics.retransmitted.WithLabelValues(a.topic.Kind.String()).Inc()
+	return time.Second / retransmitsPerSecond
 }

@@ -90,7 +90,7 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 		}
 
 		for range repetitions {
-			author.router.missed.Add(1)
+			author.router.lossEvents.Add(1)
 			testnet.Advance(10 * time.Second)
 		}
 
@@ -123,7 +123,7 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 func TestTheOutboxIsBounded(t *testing.T) {
 	box, until := outbox{}, time.Now().Add(time.Hour)
 	for i := range outboxEntriesMax + 1 {
-		box.add(&announcement{payload: fmt.Append(nil, i), until: until})
+		box.add(&announcement{payload: fmt.Append(nil, i), expiry: until})
 	}
 
 	entries, _, evicted := box.size()
@@ -133,14 +133,14 @@ func TestTheOutboxIsBounded(t *testing.T) {
 
 	longest := make([]byte, Patterns.rule().bytesMax)
 	for range outboxEntriesMax {
-		box.add(&announcement{payload: longest, until: until})
+		box.add(&announcement{payload: longest, expiry: until})
 	}
 
 	if entries, bytes, _ := box.size(); bytes > outboxBytesMax || entries != outboxBytesMax/len(longest) {
 		t.Errorf("%d entries with %d bytes", entries, bytes)
 	}
 
-	box.expire(until)
+	box.removeExpired(until)
 	if entries, bytes, _ := box.size(); entries != 0 || bytes != 0 {
 		t.Errorf("%d entries with %d bytes have expired and are still there", entries, bytes)
 	}

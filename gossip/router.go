@@ -40,29 +40,29 @@ type Router struct {
 	server   *p2p.Server
 	emitter  event.Emitter
 	metrics  *metrics
-	handlers [kinds]Handler // set before Start
+	handlers [numKinds]Handler // set before Start
 
-	ctx         context.Context // ends with Close
-	cancel      context.CancelFunc
-	wg          sync.WaitGroup // the delivery worker
-	deliveries  deliveryQueue
-	maintenance periodic.Task
-	samples     int // taken by maintenance
-	repeating   periodic.Task
+	ctx            context.Context // ends with Close
+	cancel         context.CancelFunc
+	wg             sync.WaitGroup // the delivery worker
+	deliveries     deliveryQueue
+	maintenance    periodic.Task
+	samples        int // taken by maintenance
+	retransmitTask periodic.Task
 
-	streams   inboundStreams
+	inbound   inboundStreams
 	outbound  outboundStreams
 	results   resultCache
 	relays    relayLimits
 	outbox    outbox
 	isolation isolation
 
-	missed    atomic.Uint64 // events after which announcements must be repeated: a new subscriber, a full queue
-	repeatFor atomic.Uint64 // value of missed up to which announcements are being repeated
+	lossEvents     atomic.Uint64 // events after which announcements must be repeated: a new subscriber, a full queue
+	retransmitUpTo atomic.Uint64 // value of missed up to which announcements are being repeated
 
-	distinct     atomic.Uint64 // messages received, without duplicates
-	scores       atomic.Pointer[map[peer.ID]peerScore]
-	certificates struct {
+	distinctMessages atomic.Uint64 // messages received, without duplicates
+	scores           atomic.Pointer[map[peer.ID]peerScore]
+	certificates     struct {
 		topic                string
 		received, duplicates atomic.Uint64
 	}
@@ -93,16 +93,16 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	r := &Router{
 		cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
 		deliveries: deliveryQueue{max: deliverQueueMax},
-		streams:    inboundStreams{open: make(map[peer.ID]*refusedTopics)},
+		inbound:    inboundStreams{open: make(map[peer.ID]*refusedTopics)},
 		outbound:   outboundStreams{open: make(map[peer.ID]*outboundStream)},
 		relays:     relayLimits{limits: make(map[relayKey]*rate.Limiter)},
-		isolation:  isolation{since: now, last: now, seen: make(map[string]time.Time)},
+		isolation:  isolation{since: now, lastContact: now, lastContactByRegion: make(map[string]time.Time)},
 	}
 
 	r.topics.joined = make(map[Topic]*joinedTopic)
 	r.peers.records = make(map[peer.ID]*peerRecord)
-	r.certificates.topic = Topic{Kind: Certificates}.name(cfg.Federation)
-	if err := r.open(); err != nil {
+	r.certificates.topic = Topic{Kind: Certificates}.fullName(cfg.Federation)
+	if err := r.startGossipSub(); err != nil {
 		cancel()
 		if r.server != nil {
 			_ = r.server.Close()
@@ -113,7 +113,7 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	return r, nil
 }
 
-func (r *Router) open() error {
+func (r *Router) startGossipSub() error {
 	var err error
 	if r.emitter, err = r.host.EventBus().Emitter(new(event.EvtPeerProtocolsUpdated)); err != nil {
 		return err
@@ -122,12 +122,12 @@ func (r *Router) open() error {
 
 	// NewGossipSub would add a tracer that tags a connection for every message. Ours only protects mesh peers.
 	h := gossipHost{r.host, r}
-	r.pubsub, err = pubsub.NewGossipSubWithRouter(r.ctx, h, pubsub.DefaultGossipSubRouter(h), r.options()...)
+	r.pubsub, err = pubsub.NewGossipSubWithRouter(r.ctx, h, pubsub.DefaultGossipSubRouter(h), r.pubsubOptions()...)
 	return err
 }
 
-func (r *Router) options() []pubsub.Option {
-	workers, queue := r.cfg.validation()
+func (r *Router) pubsubOptions() []pubsub.Option {
+	workers, queue := r.cfg.validationLimits()
 	supports := func(feature pubsub.GossipSubFeature, proto protocol.ID) bool {
 		return proto == p2p.ProtocolGossip && feature != pubsub.GossipSubFeatureExtensions
 	}
@@ -140,18 +140,18 @@ func (r *Router) options() []pubsub.Option {
 		pubsub.WithNoAuthor(),
 		pubsub.WithMessageIdFn(MessageID),
 		pubsub.WithFloodPublish(true),
-		pubsub.WithPeerFilter(r.inMesh),
+		pubsub.WithPeerFilter(r.isMeshCandidate),
 		pubsub.WithSubscriptionFilter(subscriptionFilter{r}),
-		pubsub.WithAppSpecificRpcInspector(r.inspect),
+		pubsub.WithAppSpecificRpcInspector(r.inspectRPC),
 		pubsub.WithPeerOutboundQueueSize(outboundQueueMax),
 		pubsub.WithValidateQueueSize(queue),
 		pubsub.WithValidateWorkers(workers),
 		pubsub.WithMaxMessageSize(rpcBytesMax),
 		pubsub.WithMaxControlMessageSize(controlBytesMax),
 		pubsub.WithRawTracer(tracer{r}),
-		pubsub.WithLogger(slog.New(untilClosed{r.cfg.Logger.Handler(), r.ctx}).With("part", "gossipsub")),
+		pubsub.WithLogger(slog.New(closableLogHandler{r.cfg.Logger.Handler(), r.ctx}).With("part", "gossipsub")),
 	}
-	if !r.cfg.off.scoring && !r.cfg.Alone {
+	if !r.cfg.disabled.scoring && !r.cfg.Alone {
 		opts = append(opts, pubsub.WithPeerScore(r.scoreParams(), scoreThresholds()),
 			pubsub.WithPeerScoreInspect(r.copyScores, scoreInterval))
 	}
@@ -164,8 +164,8 @@ func (r *Router) Handle(k Kind, h Handler) { r.handlers[k] = h }
 // Start subscribes to the topics that have a handler and that this node may receive, and starts to deliver messages.
 func (r *Router) Start() {
 	r.updateTopics()
-	r.maintenance.Start(sampleInterval, r.maintain)
-	r.repeating.Start(repeaterIdle, r.repeat)
+	r.maintenance.Start(sampleInterval, r.runMaintenance)
+	r.retransmitTask.Start(retransmitIdle, r.retransmitNext)
 }
 
 // Close stops the router and waits for its goroutines. GossipSub's own goroutines end soon after.
@@ -174,7 +174,7 @@ func (r *Router) Close() error {
 	err := r.server.Close()
 	r.deliveries.close()
 	r.maintenance.Stop()
-	r.repeating.Stop()
+	r.retransmitTask.Stop()
 	r.wg.Wait()
 	return errors.Join(err, r.emitter.Close())
 }
@@ -185,7 +185,7 @@ func (r *Router) Publish(t Topic, payload []byte) error { return r.publish(t, 0,
 
 // HasSubscribers reports whether a connected peer subscribes to a topic.
 func (r *Router) HasSubscribers(t Topic) bool {
-	j, err := r.join(t)
+	j, err := r.joinTopic(t)
 	return err == nil && len(j.topic.ListPeers()) > 0
 }
 
@@ -194,7 +194,7 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 		return err
 	}
 
-	j, err := r.join(t)
+	j, err := r.joinTopic(t)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	message := Wire(r.cfg.Federation, t, attempt, payload)
 	r.results.put(payloadKeyOf(MessageID(message)), true, time.Now())
 	if len(j.topic.ListPeers()) == 0 {
-		r.metrics.unheard.WithLabelValues(t.Kind.String()).Inc()
+		r.metrics.noSubscribers.WithLabelValues(t.Kind.String()).Inc()
 	}
 	if err := j.topic.Publish(r.ctx, message.GetData()); err != nil {
 		if r.ctx.Err() != nil {
@@ -217,8 +217,8 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 
 func (r *Router) checkPublish(t Topic, payload []byte) error {
 	rule := t.Kind.rule()
-	wellFormed := t.Kind < kinds && rule.perRegion == (t.Region != "") && len(t.Region) <= regionBytesMax
-	if !wellFormed || !r.affiliation(r.host.ID()).maySend(t) {
+	wellFormed := t.Kind < numKinds && rule.perRegion == (t.Region != "") && len(t.Region) <= regionBytesMax
+	if !wellFormed || !r.affiliationOf(r.host.ID()).maySend(t) {
 		return fmt.Errorf("%w: %v", ErrTopic, t)
 	}
 	if len(payload) == 0 || len(payload) > rule.bytesMax {
@@ -227,8 +227,8 @@ func (r *Router) checkPublish(t Topic, payload []byte) error {
 	return nil
 }
 
-// join prepares a topic for publishing, without subscribing to it.
-func (r *Router) join(t Topic) (*joinedTopic, error) {
+// joinTopic prepares a topic for publishing, without subscribing to it.
+func (r *Router) joinTopic(t Topic) (*joinedTopic, error) {
 	r.topics.mu.Lock()
 	defer r.topics.mu.Unlock()
 
@@ -239,9 +239,9 @@ func (r *Router) join(t Topic) (*joinedTopic, error) {
 		return nil, fmt.Errorf("%w: %v: reached the limit of %d topics", ErrTopic, t, topicsMax)
 	}
 
-	name := t.name(r.cfg.Federation)
+	name := t.fullName(r.cfg.Federation)
 	err := r.pubsub.RegisterTopicValidator(name, func(ctx context.Context, from peer.ID, m *pubsub.Message) Result {
-		return r.validate(ctx, t, from, m)
+		return r.validateMessage(ctx, t, from, m)
 	}, pubsub.WithValidatorInline(true))
 	if err != nil {
 		return nil, fmt.Errorf("gossip: join %v: %w", t, err)
@@ -257,9 +257,9 @@ func (r *Router) join(t Topic) (*joinedTopic, error) {
 	return j, nil
 }
 
-// subscribe subscribes to a topic or unsubscribes from it.
-func (r *Router) subscribe(t Topic, on bool) {
-	j, err := r.join(t)
+// setSubscribed subscribes to a topic or unsubscribes from it.
+func (r *Router) setSubscribed(t Topic, on bool) {
+	j, err := r.joinTopic(t)
 	switch {
 	case err != nil:
 	case on && j.unsubscribe == nil:
@@ -276,28 +276,28 @@ func (r *Router) subscribe(t Topic, on bool) {
 	}
 }
 
-// validate decides about a message. GossipSub calls it once for each message ID.
-func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.Message) Result {
+// validateMessage decides about a message. GossipSub calls it once for each message ID.
+func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *pubsub.Message) Result {
 	if from == r.host.ID() {
 		return Accept
 	}
 
-	r.distinct.Add(1)
+	r.distinctMessages.Add(1)
 	now := time.Now()
 	m.Data = r.cfg.Share(m.ID, m.Data)
-	payload, err := unframe(m.Data)
+	payload, err := decodeFrame(m.Data)
 	switch {
 	case errors.Is(err, errFrameVersion):
-		return r.result(t, from, Validation{Result: Ignore})
+		return r.recordResult(t, from, Validation{Result: Ignore})
 	case err != nil:
-		return r.result(t, from, Validation{Result: Reject, Why: err.Error()})
+		return r.recordResult(t, from, Validation{Result: Reject, Why: err.Error()})
 	case len(payload) > t.Kind.rule().bytesMax:
-		return r.result(t, from, Validation{Result: Reject, Why: ErrTooLong.Error()})
+		return r.recordResult(t, from, Validation{Result: Reject, Why: ErrTooLong.Error()})
 	}
 
 	key := payloadKeyOf(m.ID)
-	if accepted, ok := r.results.get(key); ok && !r.cfg.off.results {
-		return r.knownResult(t, from, accepted)
+	if accepted, ok := r.results.get(key); ok && !r.cfg.disabled.resultCache {
+		return r.handleKnownPayload(t, from, accepted)
 	}
 
 	validation := Validation{Result: Ignore}
@@ -309,43 +309,43 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 	case Reject:
 		r.results.put(key, false, now)
 	case Accept:
-		r.seenMessage(from, validation.Origin, now)
+		r.recordMessageOrigin(from, validation.Origin, now)
 
 		// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
 		// delivered.
-		if validation.Delivered || r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
+		if validation.Delivered || r.enqueueDelivery(Message{Topic: t, Payload: payload, Received: now}) {
 			r.results.put(key, true, now)
 		}
 	}
 
 	// Above the relay limit, the message is delivered here, but GossipSub is told to drop it.
-	result := r.result(t, from, validation)
-	if validation.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(validation.RelayLimit, validation.Origin), now) {
+	result := r.recordResult(t, from, validation)
+	if validation.Result == Accept && !r.takeRelayToken(t.Kind, cmp.Or(validation.RelayLimit, validation.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()
 		return Ignore
 	}
 	return result
 }
 
-// knownResult handles a message whose payload was validated before.
-func (r *Router) knownResult(t Topic, from peer.ID, accepted bool) Result {
+// handleKnownPayload handles a message whose payload was validated before.
+func (r *Router) handleKnownPayload(t Topic, from peer.ID, accepted bool) Result {
 	if !accepted {
-		return r.result(t, from, Validation{Result: Reject, Why: "previously rejected"})
+		return r.recordResult(t, from, Validation{Result: Reject, Why: "previously rejected"})
 	}
-	r.withRecord(from, func(p *peerRecord) { p.known++ })
+	r.withRecord(from, func(p *peerRecord) { p.knownPayloads++ })
 	r.metrics.results.WithLabelValues(t.Kind.String(), "known").Inc()
 	return Ignore
 }
 
-// result records a validation.
-func (r *Router) result(t Topic, from peer.ID, v Validation) Result {
+// recordResult records a validation.
+func (r *Router) recordResult(t Topic, from peer.ID, v Validation) Result {
 	verdict := [...]string{Accept: "accepted", Ignore: "ignored", Reject: "rejected"}[v.Result]
 	r.metrics.results.WithLabelValues(t.Kind.String(), verdict).Inc()
 	switch v.Result {
 	case Accept:
-		r.withRecord(from, func(p *peerRecord) { p.good++ })
+		r.withRecord(from, func(p *peerRecord) { p.accepted++ })
 	case Reject:
-		r.offend(from, t.Kind.String()+": "+v.Why)
+		r.recordInvalidMessage(from, t.Kind.String()+": "+v.Why)
 	}
 	return v.Result
 }

@@ -56,7 +56,7 @@ func TestWhoReceivesWhat(t *testing.T) {
 			{topic: Topic{Kind: Checkpoints}, from: w.nodes["a"][4], refused: true},
 			{topic: Topic{Kind: Votes, Region: "a"}, from: w.nodes["a"][4], refused: true},
 			{topic: Topic{Kind: Votes}, from: w.nodes["a"][0], refused: true},
-			{topic: Topic{Kind: kinds}, from: w.nodes["a"][0], refused: true},
+			{topic: Topic{Kind: numKinds}, from: w.nodes["a"][0], refused: true},
 		} {
 			payload := fmt.Sprintf("ok:%s:%v", c.from.Region, c.topic)
 			err := c.from.router.Publish(c.topic, []byte(payload))
@@ -90,7 +90,7 @@ func TestSizesAtTheirLimits(t *testing.T) {
 	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
 		w.startAll()
 		from, to := w.nodes["a"][0], w.nodes["b"][1]
-		for k := range kinds {
+		for k := range numKinds {
 			topic := Topic{Kind: k}
 			if k.rule().perRegion {
 				topic.Region = "a"
@@ -125,7 +125,7 @@ func TestOversizedMessagesAreInvalid(t *testing.T) {
 			{},
 			{frameVersion},
 			{frameVersion, 0},
-			frame(0, bytes.Repeat([]byte("x"), Certificates.rule().bytesMax+1)),
+			encodeFrame(0, bytes.Repeat([]byte("x"), Certificates.rule().bytesMax+1)),
 		} {
 			r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(certificates)), Data: data}}})
 		}
@@ -338,7 +338,7 @@ func TestBytesFromAPeerAreLimited(t *testing.T) {
 		bad := w.nodes["a"][2]
 		for _, n := range w.all() {
 			if n != bad {
-				n.start(func(c *Config) { c.off.breaker = true })
+				n.start(func(c *Config) { c.disabled.breaker = true })
 			}
 		}
 
@@ -401,7 +401,7 @@ func TestMessagesDroppedByAFullDeliveryQueueAreRepeated(t *testing.T) {
 		}
 
 		close(blocked)
-		author.missed.Add(1) // as when a peer subscribes
+		author.lossEvents.Add(1) // as when a peer subscribes
 		testnet.Advance(10 * time.Second)
 		for i := range 6 {
 			if got := slow.received(fmt.Sprintf("ok:a:%d", i)); got != 1 {

@@ -29,19 +29,19 @@ const (
 	firstDeliveriesTTL       = 100 * time.Second
 	decayInterval            = 10 * time.Second
 
-	invalidWeight    = -4
-	invalidTTL       = 30 * time.Minute
-	behaviorWeight   = -10
-	behaviorFree     = 6 // offenses of GossipSub's protocol that cost nothing
-	behaviorTTL      = 10 * time.Minute
-	retainScore      = time.Hour
-	lazyPeersPerBeat = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
+	invalidWeight     = -4
+	invalidTTL        = 30 * time.Minute
+	behaviorWeight    = -10
+	behaviorThreshold = 6 // offenses of GossipSub's protocol that cost nothing
+	behaviorTTL       = 10 * time.Minute
+	retainScore       = time.Hour
+	lazyPeersPerBeat  = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
 )
 
 func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 	topics := make(map[string]*pubsub.TopicScoreParams)
-	for k := range kinds {
-		topics[Topic{Kind: k, Region: r.access.Region()}.name(r.cfg.Federation)] = r.cfg.topicScore(k)
+	for k := range numKinds {
+		topics[Topic{Kind: k, Region: r.access.Region()}.fullName(r.cfg.Federation)] = r.cfg.topicScoreParams(k)
 	}
 
 	return &pubsub.PeerScoreParams{
@@ -56,8 +56,8 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 		IPColocationFactorWeight:    0,
 		IPColocationFactorThreshold: 1,
 		BehaviourPenaltyWeight:      behaviorWeight,
-		BehaviourPenaltyThreshold:   behaviorFree,
-		BehaviourPenaltyDecay:       decayIn(behaviorTTL),
+		BehaviourPenaltyThreshold:   behaviorThreshold,
+		BehaviourPenaltyDecay:       decayFactor(behaviorTTL),
 		DecayInterval:               decayInterval,
 		DecayToZero:                 0.01,
 		RetainScore:                 retainScore,
@@ -71,18 +71,18 @@ func scoreThresholds() *pubsub.PeerScoreThresholds {
 	}
 }
 
-// decayIn returns the factor per decayInterval with which a counter reaches zero after d.
-func decayIn(d time.Duration) float64 {
+// decayFactor returns the factor per decayInterval with which a counter reaches zero after d.
+func decayFactor(d time.Duration) float64 {
 	return pubsub.ScoreParameterDecayWithBase(d, decayInterval, pubsub.DefaultDecayToZero)
 }
 
-// topicScore rewards time in the mesh and new messages, and penalizes invalid ones. Missing deliveries (P3, P3b) cost
-// nothing: in an idle or partitioned federation, nobody delivers anything.
-func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
-	decay := decayIn(firstDeliveriesTTL)
+// topicScoreParams rewards time in the mesh and new messages, and penalizes invalid ones. Missing deliveries (P3, P3b)
+// cost nothing: in an idle or partitioned federation, nobody delivers anything.
+func (c *Config) topicScoreParams(k Kind) *pubsub.TopicScoreParams {
+	decay := decayFactor(firstDeliveriesTTL)
 
 	// A counter that grows by n before each decay converges to n/(1−decay).
-	share := max(1, c.expected(k)*decayInterval.Seconds()/float64(c.deliveryShares())/(1-decay))
+	share := max(1, c.expectedRate(k)*decayInterval.Seconds()/float64(c.deliveryShares())/(1-decay))
 	return &pubsub.TopicScoreParams{
 		TopicWeight:                    1,
 		TimeInMeshWeight:               timeInMeshWeight,
@@ -92,7 +92,7 @@ func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
 		FirstMessageDeliveriesDecay:    decay,
 		FirstMessageDeliveriesCap:      firstDeliveriesSharesMax * share,
 		InvalidMessageDeliveriesWeight: invalidWeight,
-		InvalidMessageDeliveriesDecay:  decayIn(invalidTTL),
+		InvalidMessageDeliveriesDecay:  decayFactor(invalidTTL),
 	}
 }
 
@@ -107,10 +107,10 @@ func (c *Config) meshParams() pubsub.GossipSubParams {
 	params.GossipFactor = 0
 	if c.Voter {
 		params.D = voterMeshDegree
-		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (inMesh).
+		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (isMeshCandidate).
 		params.Dlazy = lazyPeersPerBeat
 	} else {
-		params.D = memberMeshDegree
+		params.D = replicaMeshDegree
 		// A message is offered only once, and any neighbor may be the one whose voter has failed.
 		params.Dlazy = peersMax
 	}
@@ -146,12 +146,17 @@ func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 	now := time.Now()
 	var st PeerStatus
 	r.withRecord(id, func(p *peerRecord) {
-		st = PeerStatus{Score: p.score(now), Muted: p.muted(now), Probation: p.onProbation(), Why: p.why(now)}
+		st = PeerStatus{
+			Score:     p.score(now),
+			Muted:     p.isMuted(now),
+			Probation: p.isOnProbation(),
+			Why:       p.lowScoreReasons(now),
+		}
 	})
 	if all := r.scores.Load(); all != nil {
 		if s, ok := (*all)[id]; ok {
 			st.Score += s.total - s.application
-			st.Why = append(st.Why, s.why...)
+			st.Why = append(st.Why, s.reasons...)
 		}
 	}
 
@@ -162,19 +167,19 @@ func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 type peerScore struct {
 	total       float64
 	application float64 // the part that peerRecord.score contributed
-	why         []string
+	reasons     []string
 }
 
 func (r *Router) copyScores(all map[peer.ID]*pubsub.PeerScoreSnapshot) {
 	scores := make(map[peer.ID]peerScore, len(all))
 	for p, s := range all {
-		scores[p] = peerScore{total: s.Score, application: s.AppSpecificScore, why: r.whyLow(s)}
+		scores[p] = peerScore{total: s.Score, application: s.AppSpecificScore, reasons: r.penaltyReasons(s)}
 	}
 	r.scores.Store(&scores)
 }
 
-// whyLow returns the reasons for GossipSub's own penalties.
-func (r *Router) whyLow(s *pubsub.PeerScoreSnapshot) []string {
+// penaltyReasons returns the reasons for GossipSub's own penalties.
+func (r *Router) penaltyReasons(s *pubsub.PeerScoreSnapshot) []string {
 	var reasons []string
 	for name, t := range s.Topics {
 		if n := t.InvalidMessageDeliveries; n >= 0.1 {
@@ -185,7 +190,7 @@ func (r *Router) whyLow(s *pubsub.PeerScoreSnapshot) []string {
 	}
 
 	slices.Sort(reasons)
-	if over := s.BehaviourPenalty - behaviorFree; over > 0 {
+	if over := s.BehaviourPenalty - behaviorThreshold; over > 0 {
 		reasons = append(reasons, fmt.Sprintf(
 			"offered messages that it did not send, or rejoined meshes too soon: %.1f after decay, score −%.0f",
 			s.BehaviourPenalty, math.Abs(behaviorWeight)*over*over))
@@ -201,9 +206,9 @@ func (r *Router) countRestrained() (counts [2]int) {
 
 	for _, p := range r.peers.records {
 		switch {
-		case p.muted(now):
+		case p.isMuted(now):
 			counts[0]++
-		case p.onProbation():
+		case p.isOnProbation():
 			counts[1]++
 		}
 	}

@@ -58,7 +58,7 @@ func TestACertificateCrossesEachLongLinkOnce(t *testing.T) {
 func TestWithoutThePeerFilterItCrossesMoreOften(t *testing.T) {
 	bubble(t, 4, 3, 7, func(t *testing.T, w *world) {
 		for _, n := range w.all() {
-			n.start(func(c *Config) { c.off.peerFilter = true })
+			n.start(func(c *Config) { c.disabled.peerFilter = true })
 		}
 
 		w.ConnectAll()

@@ -24,12 +24,12 @@ type gossipHost struct {
 
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
 	serve := func(ctx context.Context, from peer.ID, s network.Stream) error {
-		remove := h.r.streams.add(from)
+		remove := h.r.inbound.add(from)
 		defer remove()
 
-		var repeating sync.WaitGroup
-		defer repeating.Wait()
-		repeating.Go(func() { h.r.repeatSubscriptions(ctx, from) })
+		var resending sync.WaitGroup
+		defer resending.Wait()
+		resending.Go(func() { h.r.resendSubscriptions(ctx, from) })
 
 		handle(&limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)})
 		return nil
@@ -90,7 +90,7 @@ func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	}
 }
 
-func (s *inboundStreams) refused(p peer.ID, topics []Topic) {
+func (s *inboundStreams) recordRefused(p peer.ID, topics []Topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stream := s.open[p]
@@ -101,13 +101,13 @@ func (s *inboundStreams) refused(p peer.ID, topics []Topic) {
 	}
 }
 
-// nowAllowed returns the peers that were refused a topic which they may subscribe to by now.
-func (s *inboundStreams) nowAllowed(may func(peer.ID, Topic) bool) []peer.ID {
+// peersNowAllowed returns the peers that were refused a topic which they may subscribe to by now.
+func (s *inboundStreams) peersNowAllowed(maySubscribe func(peer.ID, Topic) bool) []peer.ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var list []peer.ID
 	for p, stream := range s.open {
-		if slices.ContainsFunc(stream.topics, func(t Topic) bool { return may(p, t) }) {
+		if slices.ContainsFunc(stream.topics, func(t Topic) bool { return maySubscribe(p, t) }) {
 			list = append(list, p)
 		}
 	}

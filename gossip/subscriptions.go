@@ -15,14 +15,14 @@ import (
 // writeTimeout is GossipSub's own limit for one write.
 const writeTimeout = 30 * time.Second
 
-// repeatSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
+// resendSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
 //
 // Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's
 // subscriptions, and the peer does not repeat them while its own stream stays open. A voter ends a read replica's first
 // stream if it is too busy to admit the read replica in time. That read replica would never again send to the voter, or
 // add it to a mesh.
-func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
-	stream := r.outbound.of(to)
+func (r *Router) resendSubscriptions(ctx context.Context, to peer.ID) {
+	stream := r.outbound.streamTo(to)
 	if stream == nil {
 		return // a new stream begins with the subscriptions
 	}
@@ -41,7 +41,7 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 		if j.subscribed.Load() {
 			rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{
 				Subscribe: new(true),
-				Topicid:   new(t.name(r.cfg.Federation)),
+				Topicid:   new(t.fullName(r.cfg.Federation)),
 			})
 		}
 	}
@@ -64,14 +64,14 @@ type outboundStreams struct {
 }
 
 func (o *outboundStreams) add(p peer.ID, stream network.Stream) *outboundStream {
-	s := &outboundStream{Stream: stream, all: o, peer: p, writing: make(chan struct{}, 1)}
+	s := &outboundStream{Stream: stream, registry: o, peer: p, writeLock: make(chan struct{}, 1)}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.open[p] = s
 	return s
 }
 
-func (o *outboundStreams) of(p peer.ID) *outboundStream {
+func (o *outboundStreams) streamTo(p peer.ID) *outboundStream {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.open[p]
@@ -80,14 +80,14 @@ func (o *outboundStreams) of(p peer.ID) *outboundStream {
 // outboundStream lets the router write beside GossipSub. Both write one whole RPC at a time.
 type outboundStream struct {
 	network.Stream
-	all     *outboundStreams
-	peer    peer.ID
-	writing chan struct{} // a lock; waiting for a mutex would stop the simulator's virtual time
+	registry  *outboundStreams
+	peer      peer.ID
+	writeLock chan struct{} // a lock; waiting for a mutex would stop the simulator's virtual time
 }
 
 func (s *outboundStream) lock() (unlock func()) {
-	s.writing <- struct{}{}
-	return func() { <-s.writing }
+	s.writeLock <- struct{}{}
+	return func() { <-s.writeLock }
 }
 
 // Write resets the stream after an error, so that nothing follows half an RPC.
@@ -102,10 +102,10 @@ func (s *outboundStream) Write(b []byte) (int, error) {
 
 // Reset also forgets the stream. GossipSub calls it for every stream that has ended.
 func (s *outboundStream) Reset() error {
-	s.all.mu.Lock()
-	if s.all.open[s.peer] == s {
-		delete(s.all.open, s.peer)
+	s.registry.mu.Lock()
+	if s.registry.open[s.peer] == s {
+		delete(s.registry.open, s.peer)
 	}
-	s.all.mu.Unlock()
+	s.registry.mu.Unlock()
 	return s.Stream.Reset()
 }

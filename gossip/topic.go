@@ -12,7 +12,7 @@ import (
 // Kind is the kind of a topic. Votes, Members and Roster have one topic for each region.
 type Kind uint8
 
-// The kinds of topics.
+// The numKinds of topics.
 const (
 	Checkpoints  Kind = iota // signed checkpoints, between voters
 	Votes                    // cosignatures for one region, to its voters
@@ -22,14 +22,14 @@ const (
 	Roster                   // the liveness of all nodes, from a region's leader to its other nodes
 	Digests                  // the liveness of a region's nodes, to the voters of other regions
 	Evidence                 // contradicting statements of one region, to every node
-	kinds
+	numKinds
 )
 
 // PatternBytesMax limits a payload of [Patterns].
 const PatternBytesMax = 48 << 10
 
-// rule describes a kind of topics.
-type rule struct {
+// topicRule describes a kind of topics.
+type topicRule struct {
 	name      string
 	perRegion bool
 	bytesMax  int // limit for a payload, well above the longest valid one
@@ -37,18 +37,18 @@ type rule struct {
 	// crosses each link between regions once.
 	regionalMesh bool
 
-	subscribers, carries string // for docs/reference/protocol.md
+	subscribers, content string // for docs/reference/protocol.md
 }
 
 //nolint:gochecknoglobals // constant
-var rules = [kinds]rule{
+var topicRules = [numKinds]topicRule{
 	// A note of six lines with a signature.
 	Checkpoints: {
 		name:         "checkpoints",
 		bytesMax:     4 << 10,
 		regionalMesh: true,
 		subscribers:  "voters of all regions",
-		carries:      "checkpoints to be cosigned",
+		content:      "checkpoints to be cosigned",
 	},
 	// One cosignature and its subject.
 	Votes: {
@@ -56,7 +56,7 @@ var rules = [kinds]rule{
 		perRegion:   true,
 		bytesMax:    4 << 10,
 		subscribers: "voters of that region; voters of all regions may publish",
-		carries:     "cosignatures for that region",
+		content:     "cosignatures for that region",
 	},
 	// A note with 149 signature lines of at most 200 bytes.
 	Certificates: {
@@ -64,7 +64,7 @@ var rules = [kinds]rule{
 		bytesMax:     32 << 10,
 		regionalMesh: true,
 		subscribers:  "every node",
-		carries:      "checkpoints with a quorum of cosignatures",
+		content:      "checkpoints with a quorum of cosignatures",
 	},
 	// An envelope.
 	Patterns: {
@@ -72,43 +72,43 @@ var rules = [kinds]rule{
 		bytesMax:     PatternBytesMax,
 		regionalMesh: true,
 		subscribers:  "every node",
-		carries:      "committed patterns, and summaries of them",
+		content:      "committed patterns, and summaries of them",
 	},
 	Members: {
 		name:        "members",
 		perRegion:   true,
 		bytesMax:    1 << 10,
 		subscribers: "voters of that region; its nodes may publish",
-		carries:     "heartbeats",
+		content:     "heartbeats",
 	},
 	Roster: {
 		name:        "roster",
 		perRegion:   true,
 		bytesMax:    48 << 10,
 		subscribers: "nodes of that region",
-		carries:     "liveness of the region's nodes, and a summary of the other regions",
+		content:     "liveness of the region's nodes, and a summary of the other regions",
 	},
 	Digests: {
 		name:         "digests",
 		bytesMax:     32 << 10,
 		regionalMesh: true,
 		subscribers:  "voters of all regions",
-		carries:      "liveness of a region's nodes",
+		content:      "liveness of a region's nodes",
 	},
 	// Two notes and a consistency proof.
 	Evidence: {
 		name:        "evidence",
 		bytesMax:    16 << 10,
 		subscribers: "every node",
-		carries:     "conflicting statements from one region",
+		content:     "conflicting statements from one region",
 	},
 }
 
-func (k Kind) rule() rule {
-	if k >= kinds {
-		return rule{name: "unknown"}
+func (k Kind) rule() topicRule {
+	if k >= numKinds {
+		return topicRule{name: "unknown"}
 	}
-	return rules[k]
+	return topicRules[k]
 }
 
 // String returns the kind's name in topics, metrics and docs/reference/protocol.md.
@@ -133,7 +133,7 @@ const (
 	regionBytesMax = 63
 )
 
-func (t Topic) name(federation string) string { return topicPrefix + federation + "/" + t.String() }
+func (t Topic) fullName(federation string) string { return topicPrefix + federation + "/" + t.String() }
 
 // parseTopic parses a topic's full name. It does not check whether the region exists.
 func parseTopic(federation, name string) (Topic, bool) {
@@ -142,9 +142,9 @@ func parseTopic(federation, name string) (Topic, bool) {
 		return Topic{}, false
 	}
 
-	kind, region, split := strings.Cut(rest, "/")
-	for k := range kinds {
-		if r := k.rule(); r.name == kind && r.perRegion == split {
+	kind, region, hasRegion := strings.Cut(rest, "/")
+	for k := range numKinds {
+		if r := k.rule(); r.name == kind && r.perRegion == hasRegion {
 			validRegion := region != "" && len(region) <= regionBytesMax
 			return Topic{Kind: k, Region: region}, validRegion || !r.perRegion
 		}
@@ -156,16 +156,16 @@ func parseTopic(federation, name string) (Topic, bool) {
 // affiliation determines a node's rights on topics.
 type affiliation struct {
 	p2p.Place
-	voter bool
+	isVoter bool
 }
 
-func (r *Router) affiliation(p peer.ID) affiliation {
-	at := r.access.Place(p)
+func (r *Router) affiliationOf(p peer.ID) affiliation {
+	place := r.access.Place(p)
 	if p == r.host.ID() {
-		at.Regions = []string{r.access.Region()} // a new read replica's ledger does not show it yet
+		place.Regions = []string{r.access.Region()} // a new read replica's ledger does not show it yet
 	}
 	// The only nodes of other regions that this node knows are voters in the federation document.
-	return affiliation{at, at.Role == p2p.Voter || at.Role == p2p.Foreign}
+	return affiliation{place, place.Role == p2p.Voter || place.Role == p2p.Foreign}
 }
 
 func (a affiliation) maySubscribe(t Topic) bool {
@@ -173,9 +173,9 @@ func (a affiliation) maySubscribe(t Topic) bool {
 	case len(a.Regions) == 0:
 		return false
 	case t.Kind == Checkpoints || t.Kind == Digests:
-		return a.voter
+		return a.isVoter
 	case t.Kind == Votes || t.Kind == Members:
-		return a.voter && a.Of(t.Region)
+		return a.isVoter && a.Of(t.Region)
 	case t.Kind == Roster:
 		return a.Of(t.Region)
 	default:
@@ -187,7 +187,7 @@ func (a affiliation) maySubscribe(t Topic) bool {
 func (a affiliation) maySend(t Topic) bool {
 	switch t.Kind {
 	case Votes:
-		return a.voter
+		return a.isVoter
 	case Members:
 		return a.Of(t.Region)
 	default:
@@ -195,9 +195,9 @@ func (a affiliation) maySend(t Topic) bool {
 	}
 }
 
-// expected returns how many distinct messages per second a kind of topics carries in a federation under full load.
+// expectedRate returns how many distinct messages per second a kind of topics carries in a federation under full load.
 // Rates and scores are derived from it.
-func (c *Config) expected(k Kind) float64 {
+func (c *Config) expectedRate(k Kind) float64 {
 	perSecond := func(senders int, interval time.Duration) float64 { return float64(senders) / interval.Seconds() }
 	switch k {
 	case Checkpoints, Certificates:
@@ -207,7 +207,7 @@ func (c *Config) expected(k Kind) float64 {
 	case Patterns:
 		return patternsPerSecond
 	case Members:
-		return perSecond(regionNodes, HeartbeatInterval)
+		return perSecond(regionNodesExpected, HeartbeatInterval)
 	case Digests:
 		return perSecond(c.Regions, DigestInterval(c.Regions))
 	case Roster:
