@@ -6,17 +6,18 @@ import (
 	"github.com/bizra/bizra/governance/ntu"
 )
 
-// The weights of the breaker's NTU give steadiness less and memory more weight than a session's NTU. With them, two bad
-// intervals in a row trip the breaker, and so does every second interval; a single one or every third does not.
+// The breaker's NTU (see package governance/ntu) gives steadiness less weight than a session's, and memory more. As a
+// result, two consecutive bad intervals trip the breaker, and so does every second interval. A single bad interval, or
+// every third, does not.
 const (
 	breakerAlpha      = 0.1
 	breakerBeta       = 0.3
 	breakerGamma      = 0.6
-	breakerTripBelief = 0.55 // belief
+	breakerTripBelief = 0.55
 	breakerWindow     = 5
 
 	offensesMin     = 3    // fewer offenses in an interval count as none
-	probationBadMin = 0.33 // share of offenses in an interval that ends a probation
+	probationBadMin = 0.33 // share of offenses in one interval that fails a probation
 	strikesMax      = 16
 	strikeTTL       = time.Hour // after this time without a mute, one strike is removed
 )
@@ -29,15 +30,16 @@ const (
 	breakerHalfOpen              // on probation
 )
 
-// breaker mutes a peer whose behavior becomes abnormal and readmits it on probation. Its input is the share of offenses
-// in everything that the peer did in an interval; an NTU decides when they add up.
+// breaker is a circuit breaker that mutes a misbehaving peer, and later readmits it on probation. Its input is the
+// share of the peer's actions in each interval that were offenses. An NTU smooths these shares into a belief that the
+// peer is misbehaving.
 type breaker struct {
 	unit             ntu.Unit
 	state            breakerState
 	until            time.Time // end of the mute or probation
-	strikes          int       // mutes that still count; each doubles the next one
-	strikesChangedAt time.Time // when strikes last changed
-	tripShare        float64   // of offenses in the interval that tripped the breaker
+	strikes          int       // recent mutes; each doubles the next one
+	strikesChangedAt time.Time
+	tripShare        float64 // of offenses in the interval that tripped the breaker
 }
 
 func newBreaker() breaker {
@@ -52,6 +54,8 @@ func newBreaker() breaker {
 	return b
 }
 
+// observe feeds one interval's share of offenses to the NTU, and returns its belief, from 0 to 1, that the peer is
+// misbehaving.
 func (b *breaker) observe(share float64) (belief float64) {
 	s, err := b.unit.Observe(share)
 	if err != nil {
@@ -60,7 +64,8 @@ func (b *breaker) observe(share float64) (belief float64) {
 	return s.Belief
 }
 
-// offenseShare returns the share of offenses in everything that a peer did in an interval.
+// offenseShare returns the share of a peer's actions in an interval that were offenses, or 0 if there were fewer than
+// offensesMin.
 func offenseShare(bad, good float64) float64 {
 	if bad < offensesMin {
 		return 0
@@ -68,7 +73,9 @@ func offenseShare(bad, good float64) float64 {
 	return bad / (bad + good)
 }
 
-// endInterval adds an interval and reports whether the breaker's state changed.
+// endInterval advances the breaker by one interval with the given share of offenses, and reports whether its state has
+// changed. It opens (mutes the peer) when the belief reaches breakerTripBelief, or after one bad interval on probation.
+// When the mute ends, it becomes half-open, and after a clean probation it closes.
 func (b *breaker) endInterval(now time.Time, share float64) (changed bool) {
 	if b.strikes > 0 && now.Sub(b.strikesChangedAt) >= strikeTTL {
 		b.strikes--

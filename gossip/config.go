@@ -29,7 +29,7 @@ const (
 	outboundQueueMax     = 4096 // messages to one peer
 	deliverQueueMax      = 4096
 	voterValidateQueue   = 1024
-	replicaValidateQueue = 2 * federation.RegionsMax // two certificates of each region; free places take memory, too
+	replicaValidateQueue = 2 * federation.RegionsMax // two certificates per region; empty slots take memory too
 	rateMargin           = 4                         // a peer may send this many times the expected rate
 	ratePerSecondMin     = 16                        // messages on one topic from one peer
 	burstSeconds         = 8                         // a burst may be this many seconds' worth
@@ -39,7 +39,7 @@ const (
 	controlBurstSeconds  = 4
 	ihaveLengthMax       = 1024
 	ihaveMessagesMax     = 10
-	knownPerSecondMax    = 2 * retransmitsPerSecond // messages with a known payload from one peer
+	knownPerSecondMax    = 2 * retransmitsPerSecond // messages from one peer whose payload was validated before
 	sampleInterval       = 2 * time.Second          // between two samples of peer behavior
 	scoreInterval        = 10 * time.Second         // between two copies of GossipSub's scores
 	muteMin              = time.Minute              // the first mute; each further one lasts twice as long
@@ -48,16 +48,16 @@ const (
 	outboxEntriesMax     = 1024
 	outboxBytesMax       = 8 << 20
 	voterHeartbeat       = time.Second
-	replicaHeartbeat     = 5 * time.Second // saves traffic; a read replica asks later for what its voter did not relay
+	replicaHeartbeat     = 5 * time.Second // saves traffic, but delays the recovery of what a voter did not relay
 	aloneInterval        = time.Minute     // between heartbeats and between samples; see Config.Alone
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
 	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
 	replicaMeshDegree    = 2               // neighbors that a read replica adds to its mesh if that is empty
 	silenceMin           = 90 * time.Second
-	linkedSilenceFactor  = 3 // a node with a connection to another region waits this many times longer
+	linkedSilenceFactor  = 3 // extends the silence limit while a node is connected to another region
 )
 
-// The load that rates and scores are derived from.
+// The expected load, from which rate limits and scores are derived.
 const (
 	// HeartbeatInterval is the interval between heartbeats of one node in a small region.
 	HeartbeatInterval = 10 * time.Second
@@ -67,17 +67,17 @@ const (
 	digestIntervalMin   = 30 * time.Second
 	fullRateRegions     = 25 // up to this many regions publish digests every digestIntervalMin
 	checkpointInterval  = time.Second
-	regionNodesExpected = 2000 // they send at the full rate until a roster tells them the size of their region
+	regionNodesExpected = 2000 // all send at the full rate until a roster tells them their region's size
 	patternsPerSecond   = 4    // in the whole federation
 )
 
 // DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it
-// grows with n, so that a voter's incoming traffic does not.
+// grows with n, so that a voter's incoming traffic stays constant.
 func DigestInterval(n int) time.Duration {
 	return digestIntervalMin * time.Duration((max(n, 1)+fullRateRegions-1)/fullRateRegions)
 }
 
-// Result is the decision about a message.
+// Result is the outcome of validating a message.
 type Result = pubsub.ValidationResult
 
 // The values of Result. Reject lowers the sender's score. It is only for messages that no version of the software, no
@@ -94,8 +94,8 @@ type Validation struct {
 	// Origin is the region that signed the message, or empty. An accepted message from another region shows that this
 	// node is not isolated.
 	Origin string
-	// RelayLimit names the relay limit that the message counts against; Origin if empty. Messages that others than the
-	// region itself can produce without end need a limit of their own, or they would use up the region's.
+	// RelayLimit names the relay limit that the message counts against. If it is empty, Origin is used. Messages that
+	// others can produce in any number in a region's name need a separate limit, or they could exhaust the region's.
 	RelayLimit string
 	// Why says what is wrong with a rejected message.
 	Why string
@@ -112,23 +112,23 @@ type Message struct {
 
 // Handler interprets the messages of one kind.
 type Handler struct {
-	// Validate decides about a payload. The result is reused for every sender, so it must not depend on who sent it.
-	// Validate is called concurrently and must return within a few milliseconds.
+	// Validate validates a payload. The result is cached and reused for every sender, so it must not depend on the
+	// sender. Validate is called concurrently, and must return within a few milliseconds.
 	Validate func(ctx context.Context, t Topic, payload []byte) Validation
-	// Deliver receives accepted messages. One goroutine calls the Deliver functions of all kinds in turn, so it must
-	// return soon. If it is nil, accepted messages are only relayed.
+	// Deliver receives accepted messages. A single goroutine calls the Deliver functions of all kinds, so it must not
+	// block for long. If it is nil, accepted messages are only relayed.
 	Deliver func(m Message)
 }
 
 // Config configures a [Router].
 type Config struct {
 	Federation string // its name in the federation document
-	Regions    int    // how many regions it has; rates and scores follow from it
-	Voter      bool   // this node votes: it relays to many peers. Other nodes save memory and traffic.
+	Regions    int    // the number of its regions, from which rate limits and scores are derived
+	Voter      bool   // a voter relays to many peers, while other nodes save memory and traffic
 	Alone      bool   // this node never has peers, so it keeps no mesh and no scores
 
-	// Share returns bytes that are equal to data, the message with this ID. With it, nodes in one process can share the
-	// memory of a message. The result is read-only. May be nil.
+	// Share interns data, the message with this ID, so that nodes in one process can share its memory. It returns equal
+	// bytes, which are read-only. It may be nil.
 	Share func(id string, data []byte) []byte
 
 	Logger  *slog.Logger          // default: slog.Default()
@@ -161,7 +161,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// deliveryShares returns the number of peers that are expected to share the first deliveries to this node.
+// deliveryShares returns among how many peers the first deliveries of messages to this node are expected to be split.
 func (c *Config) deliveryShares() int {
 	if c.Voter {
 		return voterDeliveryShares
@@ -169,7 +169,7 @@ func (c *Config) deliveryShares() int {
 	return replicaMeshDegree
 }
 
-// validationLimits returns how many messages are validated at once, and how many may wait for it.
+// validationLimits returns the number of validation workers, and the size of their queue.
 func (c *Config) validationLimits() (workers, queue int) {
 	if c.Voter {
 		return runtime.GOMAXPROCS(0), voterValidateQueue
@@ -177,7 +177,8 @@ func (c *Config) validationLimits() (workers, queue int) {
 	return 1, replicaValidateQueue
 }
 
-// silenceLimit returns how long a node may receive nothing from other regions before it counts as isolated.
+// silenceLimit returns how long a node may receive nothing from other regions before it counts as isolated. The limit
+// is at least one and a half digest intervals, and longer while the node is still connected to another region.
 func (c *Config) silenceLimit(hasForeignConn bool) time.Duration {
 	limit := max(silenceMin, 3*DigestInterval(c.Regions)/2)
 	if hasForeignConn {

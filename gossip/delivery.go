@@ -6,9 +6,9 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// deliveryQueue holds accepted messages until their handler has time. It is a slice because a channel of this capacity
-// takes its memory even while it is empty. Its worker runs only while messages wait: the simulator runs ten thousand
-// routers.
+// deliveryQueue buffers accepted messages for their handlers. It is a slice, because a channel of this capacity would
+// take its memory even while empty. Its worker runs only while messages are pending, because the simulator runs ten
+// thousand routers in one process.
 type deliveryQueue struct {
 	max int
 
@@ -30,7 +30,8 @@ func (q *deliveryQueue) size() int {
 	return len(q.pending)
 }
 
-// enqueueDelivery reports whether the message will be delivered or has no handler that wants it.
+// enqueueDelivery queues a message for its handler, and starts the worker if necessary. It returns false if the message
+// is dropped because the queue is full. A kind without a Deliver function counts as delivered.
 func (r *Router) enqueueDelivery(m Message) bool {
 	if r.handlers[m.Topic.Kind].Deliver == nil {
 		return true
@@ -53,7 +54,8 @@ func (r *Router) enqueueDelivery(m Message) bool {
 	return true
 }
 
-// deliverMessages is the worker: it calls the handlers until no message waits.
+// deliverMessages is the delivery worker. It passes the queued messages to their handlers in order, and exits when the
+// queue is empty or the router is closed.
 func (r *Router) deliverMessages() {
 	periodic.GrowStack()
 
@@ -68,7 +70,7 @@ func (r *Router) deliverMessages() {
 		}
 
 		m := q.pending[0]
-		q.pending[0] = Message{}
+		q.pending[0] = Message{} // so that the payload can be garbage collected
 		q.pending = q.pending[1:]
 		q.mu.Unlock()
 		r.handlers[m.Topic.Kind].Deliver(m)

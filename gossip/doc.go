@@ -2,7 +2,7 @@
 // evidence, patterns and liveness. It runs GossipSub (go-libp2p-pubsub) with its own limits.
 //
 // Delivery is best effort: a message may be lost, duplicated or hours late. Nodes can also fetch everything important
-// over a stream. [Router.Announce] rebroadcasts a message when a peer may have missed it.
+// over a stream. [Router.Announce] retransmits a message when a peer may have missed it.
 //
 // The package guarantees:
 //   - A [Handler] validates each payload before it is delivered or relayed. The result depends on the payload, not on

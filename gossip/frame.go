@@ -8,8 +8,8 @@ import (
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 )
 
-// A message is a version byte, an attempt byte and the payload. GossipSub drops a message that it has seen, so a
-// repeated one has another attempt number.
+// A message is a version byte, an attempt byte and the payload. GossipSub drops a message that it has seen, so each
+// retransmission has a new attempt number.
 const (
 	frameVersion     = 1
 	frameHeaderBytes = 2
@@ -26,6 +26,7 @@ func encodeFrame(attempt uint8, payload []byte) []byte {
 	return append([]byte{frameVersion, attempt}, payload...)
 }
 
+// decodeFrame checks a message's header, and returns its payload.
 func decodeFrame(data []byte) (payload []byte, err error) {
 	if len(data) <= frameHeaderBytes {
 		return nil, errFrameShort
@@ -37,7 +38,7 @@ func decodeFrame(data []byte) (payload []byte, err error) {
 }
 
 // MessageID returns the ID by which routers offer and request a message: the hash of its topic and payload, followed by
-// its header. The topic is included because GossipSub drops IDs that it knows. A peer could otherwise suppress a
+// its header. The topic is included because GossipSub drops IDs that it has seen. A peer could otherwise suppress a
 // message by first sending it on a topic where it is invalid.
 func MessageID(m *pb.Message) string {
 	data := m.GetData()
@@ -46,6 +47,7 @@ func MessageID(m *pb.Message) string {
 	return string(append(sum[:idHashBytes:idHashBytes], header...))
 }
 
+// contentHash returns the SHA-256 of the length-prefixed topic, followed by content.
 func contentHash(topic string, content []byte) [sha256.Size]byte {
 	h := sha256.New()
 	b := make([]byte, 0, binary.MaxVarintLen64+2*sha256.Size)
@@ -54,7 +56,8 @@ func contentHash(topic string, content []byte) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(b))
 }
 
-// Wire returns a message as routers of the federation send it. The simulator's attackers use it.
+// Wire returns the GossipSub message with which a router of the federation publishes a payload. It is exported for the
+// simulator's attackers.
 func Wire(federation string, t Topic, attempt uint8, payload []byte) *pb.Message {
 	name := t.fullName(federation)
 	return &pb.Message{Topic: &name, Data: encodeFrame(attempt, payload)}

@@ -20,9 +20,12 @@ var (
 	errTooManyPeers = errors.New("too many peers to track")
 )
 
-// inspectRPC removes from an RPC what the peer may not send or sends too often, before GossipSub processes it. A
-// message dropped any later would already count as seen, and the same message from an honest peer would then be dropped
-// as a duplicate: a muted peer could suppress messages by sending them first.
+// inspectRPC filters an incoming RPC before GossipSub processes it. It removes what the peer may not send, or sends
+// above its rate limits, and records those offenses. It returns an error, which drops the whole RPC, if the peer is
+// muted or cannot be tracked.
+//
+// This cannot wait until validation. By then GossipSub has marked a message as seen, and would drop an honest peer's
+// copy as a duplicate. A muted peer could thus suppress messages by sending them first.
 func (r *Router) inspectRPC(from peer.ID, rpc *pubsub.RPC) error {
 	now := time.Now()
 	sender := r.affiliationOf(from)
@@ -42,6 +45,8 @@ func (r *Router) inspectRPC(from peer.ID, rpc *pubsub.RPC) error {
 
 	r.inspectMessages(p, sender, rpc, now)
 	r.inspectControl(p, rpc, now)
+
+	// A voter and its read replicas join each other's meshes as soon as they subscribe.
 	if joinsMesh {
 		graftSubscriptions(rpc)
 	}
@@ -53,11 +58,11 @@ func (r *Router) isVoterLink(other affiliation) bool {
 	return other.Role >= p2p.ReadReplica && other.isVoter != r.affiliationOf(r.host.ID()).isVoter
 }
 
-// graftSubscriptions makes each subscription count as a request to join the topic's mesh. GossipSub still checks the
-// peer's rights and score.
+// graftSubscriptions adds a GRAFT to an incoming RPC for each of its subscriptions, as if the peer had asked to join
+// that topic's mesh. GossipSub still checks the peer's permissions and score.
 //
-// By itself, GossipSub adds peers only at a heartbeat and only to a mesh that is too small, whatever their roles. The
-// size is fixed at the start, so a read replica that has become a voter would not add its own read replicas.
+// By itself, GossipSub adds peers only at a heartbeat, and only to a mesh that is too small, regardless of their roles.
+// The mesh size is fixed at startup, so a read replica that has become a voter would not add its own read replicas.
 func graftSubscriptions(rpc *pubsub.RPC) {
 	if rpc.Control == nil {
 		rpc.Control = &pb.ControlMessage{}
@@ -70,15 +75,18 @@ func graftSubscriptions(rpc *pubsub.RPC) {
 	}
 }
 
-// messageBucket returns the rate limit that a message counts against.
+// messageBucket returns the index of the sender's token bucket that a message of this kind is charged to.
 func messageBucket(kind Kind, sender affiliation) int {
-	// A voter relays the heartbeats of a whole region. At that rate, one read replica could displace all others.
+	// The regular rate lets a voter relay the heartbeats of a whole region. A read replica sends only its own, and at
+	// that rate could crowd out all others.
 	if kind == Members && !sender.isVoter {
 		return ownHeartbeatBucket
 	}
 	return int(kind)
 }
 
+// inspectMessages removes the messages that the sender may not publish, or that exceed its rate limit, and records each
+// as an offense. The caller must hold r.peers.mu.
 func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.RPC, now time.Time) {
 	keep := rpc.Publish[:0]
 	for _, m := range rpc.Publish {
@@ -99,7 +107,9 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 	rpc.Publish = keep
 }
 
-// inspectControl removes each group of control messages that exceeds the peer's rate, and records the offense.
+// inspectControl applies the peer's rate limits to three groups of control messages: IHAVE, IWANT, and mesh or
+// subscription changes. It removes a whole group if that exceeds its limit, and records the offense. The caller must
+// hold r.peers.mu.
 func (r *Router) inspectControl(p *peerRecord, rpc *pubsub.RPC, now time.Time) {
 	changes := len(rpc.Subscriptions)
 	if c := rpc.GetControl(); c != nil {
@@ -124,7 +134,8 @@ func (r *Router) inspectControl(p *peerRecord, rpc *pubsub.RPC, now time.Time) {
 	}
 }
 
-// countIDs also counts each control message as one, so that empty ones are limited, too.
+// countIDs returns the number of message IDs in a list of IHAVE or IWANT messages, plus one for each message, so that
+// empty ones are rate limited too.
 func countIDs[M interface{ GetMessageIDs() []string }](list []M) (n int) {
 	for _, m := range list {
 		n += 1 + len(m.GetMessageIDs())
@@ -132,7 +143,8 @@ func countIDs[M interface{ GetMessageIDs() []string }](list []M) (n int) {
 	return n
 }
 
-// takeTokens takes n tokens from one of the peer's buckets if it holds that many.
+// takeTokens takes n tokens from one of the peer's token buckets, and reports whether there were enough. The caller
+// must hold r.peers.mu.
 func (r *Router) takeTokens(p *peerRecord, bucket int, now time.Time, n int) bool {
 	if r.cfg.disabled.rates {
 		return true
@@ -144,7 +156,8 @@ func (r *Router) takeTokens(p *peerRecord, bucket int, now time.Time, n int) boo
 	return p.buckets[bucket].AllowN(now, n)
 }
 
-// rateLimit returns the rate and the burst of a peer's bucket.
+// rateLimit returns the rate and the burst of one of a peer's token buckets. bucket is a [Kind], or a constant
+// such as ihaveBucket.
 func (c *Config) rateLimit(bucket int) (perSecond float64, burst int) {
 	switch bucket {
 	case ihaveBucket:
@@ -172,12 +185,14 @@ type relayLimits struct {
 
 type relayKey struct {
 	kind   Kind
-	origin string // region; empty for messages of no region
+	origin string // a region or a Validation.RelayLimit; empty for messages of no region
 }
 
 const relayLimitsSweepMin = 8
 
-// takeRelayToken takes a token from the relay limit of a kind and a region, and reports whether there was one.
+// takeRelayToken reports whether this node may relay another message of a kind and an origin, and if so, takes a token
+// from their limit. Peers charge relayed messages to this node, so without the limit, a flood from one region could get
+// it muted.
 func (r *Router) takeRelayToken(kind Kind, origin string, now time.Time) bool {
 	if r.cfg.disabled.relayLimits {
 		return true
@@ -190,7 +205,7 @@ func (r *Router) takeRelayToken(kind Kind, origin string, now time.Time) bool {
 	key := relayKey{kind, origin}
 	if relays.limits[key] == nil {
 		if len(relays.limits) >= relays.sweepAt {
-			// A full limiter is as good as a new one.
+			// A limiter with a full bucket is the same as a new one.
 			maps.DeleteFunc(relays.limits, func(_ relayKey, l *rate.Limiter) bool {
 				return l.TokensAt(now) >= float64(l.Burst())
 			})
@@ -201,8 +216,8 @@ func (r *Router) takeRelayToken(kind Kind, origin string, now time.Time) bool {
 			return false
 		}
 
-		// The rate that a peer grants this node is shared equally by all regions, messages of no region, and this
-		// node's own.
+		// Split the rate that a peer grants this node into equal shares: one for each region, one for messages of no
+		// region, and one for this node's own.
 		shares := r.cfg.Regions + 2
 		if kind == Members || kind == Roster {
 			shares = 3 // these topics belong to one region
@@ -225,6 +240,8 @@ func (f subscriptionFilter) CanSubscribe(topic string) bool {
 	return ok
 }
 
+// FilterIncomingSubscriptions implements [pubsub.SubscriptionFilter]. It keeps the subscriptions that the peer is
+// allowed to have.
 func (f subscriptionFilter) FilterIncomingSubscriptions(
 	from peer.ID, subs []*pb.RPC_SubOpts,
 ) ([]*pb.RPC_SubOpts, error) {
@@ -243,15 +260,19 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(
 		return isAllowed
 	})
 
+	// The peer may gain the permission later, and will not resend its subscription then.
 	f.r.inbound.recordRefused(from, refused)
+
+	// A new subscriber has missed this node's announcements, so retransmit them.
 	if slices.ContainsFunc(kept, (*pb.RPC_SubOpts).GetSubscribe) {
 		f.r.lossEvents.Add(1)
 	}
 	return kept, nil
 }
 
-// isMeshCandidate is GossipSub's peer filter. If a topic's mesh is regional, this node neither relays to peers of other
-// regions nor exchanges message IDs with them.
+// isMeshCandidate is GossipSub's peer filter. It reports whether this node may relay a topic's messages to a peer, and
+// exchange message IDs with it. The peer must be allowed to subscribe. If the topic's mesh is regional, the peer must
+// also be in this region, so that a message crosses each link between regions only once.
 func (r *Router) isMeshCandidate(p peer.ID, name string) bool {
 	topic, ok := parseTopic(r.cfg.Federation, name)
 	if !ok {

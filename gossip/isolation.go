@@ -18,7 +18,8 @@ type LocalStatus struct {
 	// Local is true while the node hears from no other region. Its own region continues: commits stay valid and are
 	// attested later.
 	Local bool
-	// Since is the time of the last contact if Local is true, and otherwise when the contact began.
+	// Since is the time of the last contact if Local is true, and otherwise the time since which there has been
+	// contact.
 	Since time.Time
 	// Regions lists the other regions that this node has heard from or is connected to, sorted by name.
 	Regions []RegionContact
@@ -33,16 +34,18 @@ type RegionContact struct {
 	Connected int
 }
 
-// isolation decides from connections and received messages whether a node is isolated.
+// isolation tracks a node's contact with other regions, and whether it is in local-only mode.
 type isolation struct {
 	mu                  sync.Mutex
 	isIsolated          bool
 	since               time.Time
-	lastContactByRegion map[string]time.Time // last message by region
-	lastContact         time.Time            // last message from any other region
-	connsByRegion       map[string]int       // connections by region
+	lastContactByRegion map[string]time.Time
+	lastContact         time.Time // with any other region
+	connsByRegion       map[string]int
 }
 
+// recordContact records that another region was active at a given time. Once the table is full, a new region updates
+// only lastContact.
 func (i *isolation) recordContact(region string, at time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -59,14 +62,16 @@ func (i *isolation) recordContact(region string, at time.Time) {
 	}
 }
 
-// SeenRegion records that another region was active at a time, as reported by a source that this node trusts.
+// SeenRegion records that another region was active at a given time, as reported by a source that this node trusts. It
+// ignores this node's own region, and times in the future.
 func (r *Router) SeenRegion(region string, at time.Time) {
 	if region != "" && region != r.access.Region() && !at.After(time.Now()) {
 		r.isolation.recordContact(region, at)
 	}
 }
 
-// recordMessageOrigin records the region that signed an accepted message, or else the region of the peer that sent it.
+// recordMessageOrigin records an accepted message as contact with the region that signed it or, if there is none, with
+// the region of the peer that sent it.
 func (r *Router) recordMessageOrigin(from peer.ID, origin string, now time.Time) {
 	if origin == "" {
 		origin = r.access.RegionOf(from)
@@ -74,8 +79,8 @@ func (r *Router) recordMessageOrigin(from peer.ID, origin string, now time.Time)
 	r.SeenRegion(origin, now)
 }
 
-// update decides again and reports whether the decision changed. The node is isolated after silenceMax without
-// messages.
+// update stores the connection counts, and marks the node as isolated if its last contact with another region was
+// silenceMax or longer ago. It reports whether the node has entered or left that state.
 func (i *isolation) update(now time.Time, connsByRegion map[string]int, silenceMax time.Duration) (changed bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -111,6 +116,8 @@ func (r *Router) LocalOnly() LocalStatus {
 	return st
 }
 
+// checkIsolation enters or leaves local-only mode, depending on how long other regions have been silent, and logs the
+// change.
 func (r *Router) checkIsolation(now time.Time) {
 	connsByRegion := make(map[string]int)
 	for _, p := range r.host.Network().Peers() {

@@ -14,7 +14,7 @@ import (
 // updateTopicsEvery is the number of samples between two calls of updateTopics.
 const updateTopicsEvery = 5
 
-// runMaintenance runs every sampleInterval.
+// runMaintenance does the router's periodic work, and returns the delay until its next run.
 func (r *Router) runMaintenance() time.Duration {
 	now := time.Now()
 	r.samplePeers(now)
@@ -33,13 +33,14 @@ func (r *Router) runMaintenance() time.Duration {
 	return sampleInterval
 }
 
-// samplePeers ends an interval for the breaker of each peer, and forgets the peers that have long been silent.
+// samplePeers ends the current interval for each peer, which may mute or readmit it. It deletes the records of peers
+// that have been silent for peerRecordTTL.
 func (r *Router) samplePeers(now time.Time) {
 	distinct := r.distinctMessages.Load()
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
 
-	// Include the previous interval: a duplicate may arrive later than the first copy.
+	// Count the distinct messages of the last two intervals, because a duplicate may arrive later than the first copy.
 	recent := distinct - r.peers.distinctBefore
 	r.peers.distinctBefore = r.peers.distinctLast
 	r.peers.distinctLast = distinct
@@ -54,6 +55,7 @@ func (r *Router) samplePeers(now time.Time) {
 	}
 }
 
+// logBreakerChange logs the new state of a peer's circuit breaker, and counts a mute. The caller must hold r.peers.mu.
 func (r *Router) logBreakerChange(id peer.ID, p *peerRecord, now time.Time) {
 	switch b := &p.offenses.breaker; b.state {
 	case breakerOpen:
@@ -66,7 +68,8 @@ func (r *Router) logBreakerChange(id peer.ID, p *peerRecord, now time.Time) {
 	}
 }
 
-// updateTopics applies changed rights, of this node and of its peers, to subscriptions and streams.
+// updateTopics applies changes of permissions. It subscribes this node to exactly those topics with a handler that it
+// may receive, and resets the streams of peers whose subscriptions no longer match their permissions.
 func (r *Router) updateTopics() {
 	self := r.affiliationOf(r.host.ID())
 	for k := range numKinds {
@@ -79,6 +82,7 @@ func (r *Router) updateTopics() {
 		}
 	}
 
+	// A peer does not resend a refused subscription, except on a new stream.
 	for _, p := range r.inbound.peersNowAllowed(func(p peer.ID, t Topic) bool {
 		return r.affiliationOf(p).maySubscribe(t)
 	}) {
@@ -87,7 +91,8 @@ func (r *Router) updateTopics() {
 	r.resetUnauthorizedSubscribers()
 }
 
-// resetUnauthorizedSubscribers resets the streams of peers that subscribe to a topic which they may no longer receive.
+// resetUnauthorizedSubscribers resets the streams of peers that are subscribed to checkpoints, or to a per-region
+// topic, although they have lost that permission. On the new streams, their subscriptions are filtered again.
 func (r *Router) resetUnauthorizedSubscribers() {
 	r.topics.mu.Lock()
 	joined := maps.Clone(r.topics.joined)
@@ -104,8 +109,8 @@ func (r *Router) resetUnauthorizedSubscribers() {
 	}
 }
 
-// retryGossipStreams makes GossipSub try again to open streams to connected peers. It gives up on a peer that refuses
-// four times, which happens when this node connects before the peer's ledger shows it.
+// retryGossipStreams makes GossipSub retry connected nodes to which it has no stream. GossipSub gives up on a peer
+// after four refusals, which happens when this node connects before the peer's ledger lists it.
 func (r *Router) retryGossipStreams() {
 	for _, p := range r.host.Network().Peers() {
 		if r.outbound.streamTo(p) != nil || r.access.Role(p) < p2p.Foreign {
@@ -114,6 +119,7 @@ func (r *Router) retryGossipStreams() {
 
 		supported, err := r.host.Peerstore().SupportsProtocols(p, p2p.ProtocolGossip)
 		if err == nil && len(supported) > 0 {
+			// GossipSub opens a stream when it learns that a peer supports its protocol.
 			_ = r.emitter.Emit(event.EvtPeerProtocolsUpdated{Peer: p, Added: []protocol.ID{p2p.ProtocolGossip}})
 		}
 	}

@@ -108,6 +108,7 @@ func (r *Router) Certificates() CertificateCounts {
 	return CertificateCounts{Received: r.certificates.received.Load(), Duplicates: r.certificates.duplicates.Load()}
 }
 
+// DuplicateMessage counts a message that was already seen, and charges it to its sender, to detect replays.
 func (t tracer) DuplicateMessage(m *pubsub.Message) {
 	t.r.metrics.duplicates.Inc()
 	if m.GetTopic() == t.r.certificates.topic {
@@ -116,19 +117,22 @@ func (t tracer) DuplicateMessage(m *pubsub.Message) {
 	t.r.withRecord(m.ReceivedFrom, func(p *peerRecord) { p.duplicates++ })
 }
 
+// RejectMessage counts a message that GossipSub has dropped. Any reason other than a full queue or the validator's
+// result counts as an invalid message from its sender.
 func (t tracer) RejectMessage(m *pubsub.Message, reason string) {
 	switch reason {
 	case pubsub.RejectValidationQueueFull, pubsub.RejectValidationThrottled:
 		t.r.metrics.dropped.WithLabelValues("validate_queue").Inc()
 	case pubsub.RejectValidationFailed, pubsub.RejectValidationIgnored:
-		// counted by Router.result
+		// already counted by recordResult
 	default:
 		t.r.metrics.dropped.WithLabelValues("signed").Inc()
 		t.r.recordInvalidMessage(m.ReceivedFrom, reason)
 	}
 }
 
-// DropRPC is called when the queue to a peer was full. The messages in it must be repeated.
+// DropRPC is called when the queue to a peer was full. The dropped RPC may contain announcements, so it triggers their
+// retransmission.
 func (t tracer) DropRPC(*pubsub.RPC, peer.ID) {
 	t.r.metrics.dropped.WithLabelValues("outbound_queue").Inc()
 	t.r.lossEvents.Add(1)
@@ -147,19 +151,20 @@ func (t tracer) RecvRPC(rpc *pubsub.RPC) {
 	}
 }
 
-// Graft keeps libp2p from closing the connection to a mesh peer to make room for others.
+// Graft protects the connection to a new mesh peer, so that libp2p does not close it to make room for others.
 func (t tracer) Graft(p peer.ID, topic string) {
 	t.r.metrics.grafts.Inc()
 	t.r.host.ConnManager().Protect(p, topic)
 }
 
-// Prune is also called for each mesh peer when this node leaves a topic.
+// Prune undoes [tracer.Graft]. It is also called for each mesh peer when this node leaves a topic.
 func (t tracer) Prune(p peer.ID, topic string) {
 	t.r.metrics.prunes.Inc()
 	t.r.host.ConnManager().Unprotect(p, topic)
 }
 
-// OnClosedOutboundStream is called when GossipSub removes a peer from all meshes, which it does without calling Prune.
+// OnClosedOutboundStream removes the protections of [tracer.Graft] for all topics. When a stream closes, GossipSub
+// removes the peer from all meshes without calling Prune.
 func (t tracer) OnClosedOutboundStream(p peer.ID) {
 	for k := range numKinds {
 		topic := Topic{Kind: k, Region: t.r.access.Region()}
@@ -176,7 +181,7 @@ func (t tracer) Leave(string)                                         {}
 func (t tracer) OnNewOutboundStream(peer.ID, protocol.ID)             {}
 func (t tracer) SendRPCCompleted(*pubsub.RPC, peer.ID, time.Duration) {}
 
-// closableLogHandler drops log lines after ctx has ended. GossipSub's goroutines may outlive [Router.Close], and the
+// closableLogHandler drops log records once ctx is done. GossipSub's goroutines may outlive [Router.Close], and the
 // last line of a node's log should be the reason for its exit.
 type closableLogHandler struct {
 	slog.Handler

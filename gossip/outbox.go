@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A repetition starts retransmitDelayMin to retransmitDelayMax after the reason for it was noticed, at random, so that
-// the neighbors of a new node do not all send at once.
+// Retransmission starts retransmitDelayMin to retransmitDelayMax after the reason for it was noticed, at random, so
+// that the neighbors of a new node do not all send at once.
 const (
 	retransmitDelayMin   = 1500 * time.Millisecond
 	retransmitDelayMax   = 2500 * time.Millisecond
@@ -17,7 +17,7 @@ const (
 	retransmitIdle       = time.Hour // until woken
 )
 
-// outbox holds the announcements of this node until they expire.
+// outbox holds this node's announcements for retransmission, until they expire.
 type outbox struct {
 	mu      sync.Mutex
 	entries []*announcement // oldest first
@@ -30,13 +30,14 @@ type announcement struct {
 	payload    []byte
 	expiry     time.Time
 	attempt    uint8
-	lossEvents uint64 // the router's counter when this was last published
+	lossEvents uint64 // Router.lossEvents when this was last published
 }
 
-// Announce publishes a payload, and publishes it again whenever a peer may have missed it: when a peer subscribes, or
-// after a full queue dropped messages. It stops at the given time, or earlier if the outbox is full and this is the
-// oldest entry. The caller must not change the payload. Its errors are those of [Router.Publish].
+// Announce publishes a payload, and retransmits it whenever a peer may have missed it: when a peer subscribes, or after
+// a full queue has dropped messages. It stops at the given time, or earlier if the outbox is full and this is the
+// oldest entry. The caller must not modify the payload. Its errors are those of [Router.Publish].
 func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
+	// Read the counter first, so that a loss during this publication triggers a retransmission.
 	lossEvents := r.lossEvents.Load()
 	if err := r.publish(t, 0, payload); err != nil {
 		return err
@@ -45,6 +46,7 @@ func (r *Router) Announce(t Topic, payload []byte, until time.Time) error {
 	return nil
 }
 
+// add appends an announcement, and evicts the oldest ones while the outbox exceeds its limits.
 func (o *outbox) add(a *announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -76,8 +78,9 @@ func (o *outbox) removeExpired(now time.Time) {
 	})
 }
 
-// nextRetransmit returns the oldest announcement that was last published before the counter reached missed, for
-// publishing again.
+// nextRetransmit returns the oldest announcement that was last published before the router's counter reached
+// lossEvents, and that has attempts left. It marks the announcement as published, and increments its attempt number, so
+// that GossipSub treats it as a new message.
 func (o *outbox) nextRetransmit(lossEvents uint64) (a announcement, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -91,7 +94,8 @@ func (o *outbox) nextRetransmit(lossEvents uint64) (a announcement, ok bool) {
 	return announcement{}, false
 }
 
-// scheduleRetransmits starts repeating announcements if a peer may have missed messages since the last call.
+// scheduleRetransmits schedules the retransmission of the outbox if a peer may have missed messages since the last
+// call. The delay is random, so that the neighbors of a new node do not all send at once.
 func (r *Router) scheduleRetransmits() {
 	if lossEvents := r.lossEvents.Load(); lossEvents != r.retransmitUpTo.Load() {
 		r.retransmitUpTo.Store(lossEvents)
@@ -99,7 +103,7 @@ func (r *Router) scheduleRetransmits() {
 	}
 }
 
-// retransmitNext publishes one announcement again and returns the time until the next.
+// retransmitNext retransmits one announcement, and returns the delay until its next run.
 func (r *Router) retransmitNext() time.Duration {
 	a, ok := r.outbox.nextRetransmit(r.retransmitUpTo.Load())
 	if !ok {

@@ -26,8 +26,8 @@ const (
 	numOffenses
 )
 
-// penalty is what one offense takes off the peer's score; docs/reference/protocol.md explains the numbers. GossipSub
-// itself penalizes invalid messages (P4).
+// penalty returns what one offense subtracts from the peer's score; docs/reference/protocol.md explains the numbers. It
+// is 0 for an invalid message, because GossipSub itself penalizes those (P4).
 func (o offense) penalty() float64 {
 	penalties := [...]float64{
 		offenseSpam:       0.1,
@@ -41,7 +41,7 @@ func (o offense) penalty() float64 {
 	return penalties[o]
 }
 
-// breakerWeight is how much one offense counts for the circuit breaker. A good message counts 1.
+// breakerWeight returns how much one offense counts for the circuit breaker, where an accepted message counts 1.
 func (o offense) breakerWeight() float64 {
 	if o == offenseIHaveFlood || o == offenseIWantFlood {
 		return 0.05
@@ -54,6 +54,7 @@ func (o offense) String() string {
 	return [...]string{"spam", "invalid", "replay", "trespass", "ihave_flood", "iwant_flood", "graft_flood"}[o]
 }
 
+// describe returns a phrase about a peer that has committed this offense count times, for [PeerStatus.Why].
 func (o offense) describe(count float64) string {
 	return fmt.Sprintf([...]string{ //nolint:gosec // these are no credentials
 		offenseSpam:       "sent about %.0f messages over its rate limit",
@@ -71,7 +72,7 @@ const (
 	mutedScore      = -1000 // below every threshold
 )
 
-// A peer has one rate limit for each kind of topic and one for each of these groups of control messages.
+// A peer has one token bucket for each kind of topic, indexed by [Kind], followed by these.
 const (
 	ihaveBucket = int(numKinds) + iota
 	iwantBucket
@@ -80,26 +81,28 @@ const (
 	numBuckets
 )
 
-// peerRecord is what the router remembers about a peer's behavior. It is protected by the mutex of Router.peers.
+// peerRecord tracks a peer's rate limits and behavior. It is guarded by Router.peers.mu.
 type peerRecord struct {
 	lastSeen time.Time
 	buckets  [numBuckets]*rate.Limiter // created on first use
 	offenses *offenseHistory           // nil until the first offense; most peers never commit one
 
 	// Counts since the last sample.
-	accepted      float64 // accepted messages
+	accepted      float64
 	duplicates    float64 // messages that another peer had sent before
 	knownPayloads float64 // messages with a payload that was validated before
 }
 
+// offenseHistory holds the offenses and the circuit breaker of a peer that has committed at least one offense.
 type offenseHistory struct {
 	breaker       breaker
 	recent        [numOffenses]float64 // since the last sample
 	total         [numOffenses]float64 // decays with penaltyHalfLife
 	decayedAt     time.Time            // when total was last decayed; zero before the first time
-	lastRejection string               // reason for the last rejection
+	lastRejection string               // why its last invalid message was rejected
 }
 
+// addOffense adds count offenses to the current interval, and returns the peer's offense history.
 func (p *peerRecord) addOffense(o offense, count float64) *offenseHistory {
 	if p.offenses == nil {
 		p.offenses = &offenseHistory{breaker: newBreaker()}
@@ -116,6 +119,7 @@ func (p *peerRecord) isOnProbation() bool {
 	return p.offenses != nil && p.offenses.breaker.state == breakerHalfOpen
 }
 
+// decay reduces the totals exponentially, by the time since its last call.
 func (h *offenseHistory) decay(now time.Time) {
 	if !h.decayedAt.IsZero() {
 		factor := math.Exp2(-now.Sub(h.decayedAt).Seconds() / penaltyHalfLife.Seconds())
@@ -126,16 +130,19 @@ func (h *offenseHistory) decay(now time.Time) {
 	h.decayedAt = now
 }
 
-// endInterval ends an interval in which the router received the given number of distinct messages. It reports whether
-// the breaker's state changed. An honest peer sends a message once, and once more if asked; further duplicates are
-// replays.
+// endInterval ends a sampling interval for the peer. It turns excessive duplicates into replay offenses, adds the
+// interval's offenses to the decaying totals and to counters, and advances the circuit breaker. distinct is the number
+// of distinct messages that the router has recently received. It reports whether the breaker's state has changed.
 func (p *peerRecord) endInterval(
 	now time.Time, distinct float64, counters *prometheus.CounterVec, breakerOff bool,
 ) (changed bool) {
+	// An honest peer sends a message once, and once more on request. Further duplicates are replays.
 	if excess := p.duplicates - (2*distinct + offensesMin); excess > 0 {
 		p.addOffense(offenseReplay, excess)
 		p.duplicates -= excess
 	}
+
+	// An honest peer retransmits payloads only at the rate of its outbox. More than twice that are replays.
 	if excess := p.knownPayloads - knownPerSecondMax*sampleInterval.Seconds(); excess > 0 {
 		p.addOffense(offenseReplay, excess)
 		p.knownPayloads -= excess
@@ -169,7 +176,8 @@ func (p *peerRecord) endInterval(
 	return history.breaker.endInterval(now, offenseShare(bad, good))
 }
 
-// score is the application's part of the peer's score (P5). It is never positive.
+// score returns the application-specific part of the peer's GossipSub score (P5): the negated sum of its penalties, or
+// mutedScore while it is muted.
 func (p *peerRecord) score(now time.Time) float64 {
 	switch {
 	case p.offenses == nil:
@@ -185,7 +193,8 @@ func (p *peerRecord) score(now time.Time) float64 {
 	return max(total, mutedScore)
 }
 
-// lowScoreReasons returns the reasons for a low score, worst first.
+// lowScoreReasons explains a low score for display: the state of the circuit breaker, then the peer's offenses, worst
+// first.
 func (p *peerRecord) lowScoreReasons(now time.Time) []string {
 	history := p.offenses
 	if history == nil {
@@ -223,8 +232,8 @@ func (p *peerRecord) lowScoreReasons(now time.Time) []string {
 	return reasons
 }
 
-// touchRecord returns the peer's record, which it creates if necessary. It returns nil if there are too many. The
-// caller holds the mutex of r.peers.
+// touchRecord returns the peer's record, which it creates if necessary, and marks the peer as seen. It returns nil if
+// the table is full. The caller must hold r.peers.mu.
 func (r *Router) touchRecord(id peer.ID, now time.Time) *peerRecord {
 	if p := r.peers.records[id]; p != nil {
 		p.lastSeen = now
@@ -238,7 +247,7 @@ func (r *Router) touchRecord(id peer.ID, now time.Time) *peerRecord {
 	return p
 }
 
-// withRecord calls f with the peer's record, if there is one.
+// withRecord calls f with the peer's record, if there is one. It holds r.peers.mu during the call.
 func (r *Router) withRecord(id peer.ID, f func(*peerRecord)) {
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
@@ -247,7 +256,8 @@ func (r *Router) withRecord(id peer.ID, f func(*peerRecord)) {
 	}
 }
 
-// recordInvalidMessage records an invalid message.
+// recordInvalidMessage records an invalid message as an offense of its sender, and keeps the reason for
+// [Router.PeerStatus].
 func (r *Router) recordInvalidMessage(id peer.ID, reason string) {
 	r.withRecord(id, func(p *peerRecord) {
 		p.addOffense(offenseInvalid, 1).lastRejection = reason[:min(len(reason), reasonBytesMax)]

@@ -11,8 +11,9 @@ const (
 	cachedResultTTL  = 10 * time.Minute
 )
 
-// resultCache remembers which payloads were accepted or rejected, so that a repeated or replayed payload is neither
-// validated nor relayed again. When the newer of its two generations is full or old, the older one is dropped.
+// resultCache remembers which payloads were accepted or rejected, so that a retransmitted or replayed payload is
+// neither validated nor relayed again. It has two generations, and drops the older one when the newer one is full or
+// has expired.
 type resultCache struct {
 	mu         sync.Mutex
 	newer      map[payloadKey]bool // whether the payload was accepted
@@ -38,6 +39,7 @@ func (c *resultCache) get(key payloadKey) (accepted, ok bool) {
 	return accepted, ok
 }
 
+// put caches a result in the newer generation. If that is full or has expired, it first rotates the generations.
 func (c *resultCache) put(key payloadKey, accepted bool, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

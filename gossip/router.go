@@ -30,8 +30,8 @@ var (
 	ErrClosed = errors.New("gossip: router is closed")
 )
 
-// Router runs GossipSub for one node. Periodic work (samples, subscriptions, isolation; repeated announcements) and
-// deliveries each run on at most one goroutine. Its methods are safe for concurrent use.
+// Router runs GossipSub for one node. Maintenance, retransmission and delivery each run on at most one goroutine. Its
+// methods are safe for concurrent use.
 type Router struct {
 	cfg      Config
 	host     host.Host
@@ -42,7 +42,7 @@ type Router struct {
 	metrics  *metrics
 	handlers [numKinds]Handler // set before Start
 
-	ctx            context.Context // ends with Close
+	ctx            context.Context // canceled by Close
 	cancel         context.CancelFunc
 	wg             sync.WaitGroup // the delivery worker
 	deliveries     deliveryQueue
@@ -57,8 +57,8 @@ type Router struct {
 	outbox    outbox
 	isolation isolation
 
-	lossEvents     atomic.Uint64 // events after which announcements must be repeated: a new subscriber, a full queue
-	retransmitUpTo atomic.Uint64 // value of missed up to which announcements are being repeated
+	lossEvents     atomic.Uint64 // counts reasons to retransmit: a new subscriber, a full queue
+	retransmitUpTo atomic.Uint64 // the value of lossEvents that retransmitTask is catching up to
 
 	distinctMessages atomic.Uint64 // messages received, without duplicates
 	scores           atomic.Pointer[map[peer.ID]peerScore]
@@ -74,7 +74,7 @@ type Router struct {
 	peers struct {
 		mu             sync.Mutex
 		records        map[peer.ID]*peerRecord
-		distinctLast   uint64 // value of distinct at the last sample
+		distinctLast   uint64 // value of distinctMessages at the last sample
 		distinctBefore uint64 // and at the one before
 	}
 }
@@ -113,12 +113,13 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	return r, nil
 }
 
+// startGossipSub creates the metrics and the GossipSub instance, which starts to serve its protocol immediately.
 func (r *Router) startGossipSub() error {
 	var err error
 	if r.emitter, err = r.host.EventBus().Emitter(new(event.EvtPeerProtocolsUpdated)); err != nil {
 		return err
 	}
-	r.metrics = newMetrics(r) // GossipSub counts from its first message on
+	r.metrics = newMetrics(r) // the tracer needs them for the first message
 
 	// NewGossipSub would add a tracer that tags a connection for every message. Ours only protects mesh peers.
 	h := gossipHost{r.host, r}
@@ -139,6 +140,7 @@ func (r *Router) pubsubOptions() []pubsub.Option {
 		pubsub.WithMessageSignaturePolicy(pubsub.StrictNoSign),
 		pubsub.WithNoAuthor(),
 		pubsub.WithMessageIdFn(MessageID),
+		// Send this node's own messages to all subscribers, because regional meshes don't reach other regions.
 		pubsub.WithFloodPublish(true),
 		pubsub.WithPeerFilter(r.isMeshCandidate),
 		pubsub.WithSubscriptionFilter(subscriptionFilter{r}),
@@ -158,7 +160,7 @@ func (r *Router) pubsubOptions() []pubsub.Option {
 	return opts
 }
 
-// Handle sets the handler of a kind of topics. Call it before [Router.Start].
+// Handle sets the handler for a kind of topic. Call it before [Router.Start].
 func (r *Router) Handle(k Kind, h Handler) { r.handlers[k] = h }
 
 // Start subscribes to the topics that have a handler and that this node may receive, and starts to deliver messages.
@@ -189,6 +191,7 @@ func (r *Router) HasSubscribers(t Topic) bool {
 	return err == nil && len(j.topic.ListPeers()) > 0
 }
 
+// publish checks a payload, and publishes it with an attempt number.
 func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	if err := r.checkPublish(t, payload); err != nil {
 		return err
@@ -200,6 +203,8 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	}
 
 	message := Wire(r.cfg.Federation, t, attempt, payload)
+
+	// Cache the payload as accepted, so that a peer's copy of it is neither delivered here nor relayed.
 	r.results.put(payloadKeyOf(MessageID(message)), true, time.Now())
 	if len(j.topic.ListPeers()) == 0 {
 		r.metrics.noSubscribers.WithLabelValues(t.Kind.String()).Inc()
@@ -215,6 +220,8 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 	return nil
 }
 
+// checkPublish returns an error unless the topic is well formed, this node may publish to it, and the payload's size is
+// within its limit.
 func (r *Router) checkPublish(t Topic, payload []byte) error {
 	rule := t.Kind.rule()
 	wellFormed := t.Kind < numKinds && rule.perRegion == (t.Region != "") && len(t.Region) <= regionBytesMax
@@ -227,7 +234,8 @@ func (r *Router) checkPublish(t Topic, payload []byte) error {
 	return nil
 }
 
-// joinTopic prepares a topic for publishing, without subscribing to it.
+// joinTopic returns the handle for a topic. On first use, it registers the topic's validator and joins it, without
+// subscribing.
 func (r *Router) joinTopic(t Topic) (*joinedTopic, error) {
 	r.topics.mu.Lock()
 	defer r.topics.mu.Unlock()
@@ -257,12 +265,14 @@ func (r *Router) joinTopic(t Topic) (*joinedTopic, error) {
 	return j, nil
 }
 
-// setSubscribed subscribes to a topic or unsubscribes from it.
+// setSubscribed subscribes to a topic or unsubscribes from it, if necessary. It only logs a failure, because
+// [Router.updateTopics] calls it again.
 func (r *Router) setSubscribed(t Topic, on bool) {
 	j, err := r.joinTopic(t)
 	switch {
 	case err != nil:
 	case on && j.unsubscribe == nil:
+		// A relay is enough, because validateMessage delivers the messages itself.
 		j.unsubscribe, err = j.topic.Relay()
 		j.subscribed.Store(err == nil)
 	case !on && j.unsubscribe != nil:
@@ -276,7 +286,9 @@ func (r *Router) setSubscribed(t Topic, on bool) {
 	}
 }
 
-// validateMessage decides about a message. GossipSub calls it once for each message ID.
+// validateMessage is GossipSub's validator, which it calls once for each message ID. It checks the frame, and passes
+// the payload to the topic's handler unless the result is cached. It also queues an accepted message for delivery. Its
+// result tells GossipSub whether to relay the message, and whether to penalize the sender.
 func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *pubsub.Message) Result {
 	if from == r.host.ID() {
 		return Accept
@@ -288,6 +300,7 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 	payload, err := decodeFrame(m.Data)
 	switch {
 	case errors.Is(err, errFrameVersion):
+		// It may be valid in a later version, so don't penalize the sender.
 		return r.recordResult(t, from, Validation{Result: Ignore})
 	case err != nil:
 		return r.recordResult(t, from, Validation{Result: Reject, Why: err.Error()})
@@ -295,6 +308,7 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 		return r.recordResult(t, from, Validation{Result: Reject, Why: ErrTooLong.Error()})
 	}
 
+	// A retransmission or a replay has a new message ID, but the same payload.
 	key := payloadKeyOf(m.ID)
 	if accepted, ok := r.results.get(key); ok && !r.cfg.disabled.resultCache {
 		return r.handleKnownPayload(t, from, accepted)
@@ -311,14 +325,14 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 	case Accept:
 		r.recordMessageOrigin(from, validation.Origin, now)
 
-		// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be
+		// If the delivery queue is full, relay the message but don't cache it, so that a retransmission can still be
 		// delivered.
 		if validation.Delivered || r.enqueueDelivery(Message{Topic: t, Payload: payload, Received: now}) {
 			r.results.put(key, true, now)
 		}
 	}
 
-	// Above the relay limit, the message is delivered here, but GossipSub is told to drop it.
+	// Above the relay limit, the message is still delivered here, but Ignore keeps GossipSub from relaying it.
 	result := r.recordResult(t, from, validation)
 	if validation.Result == Accept && !r.takeRelayToken(t.Kind, cmp.Or(validation.RelayLimit, validation.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()
@@ -327,7 +341,9 @@ func (r *Router) validateMessage(ctx context.Context, t Topic, from peer.ID, m *
 	return result
 }
 
-// handleKnownPayload handles a message whose payload was validated before.
+// handleKnownPayload returns the result for a message whose payload was validated before. A rejected payload is
+// rejected again. An accepted one is ignored, so that it is not delivered or relayed twice, and counts toward the
+// sender's replay limit.
 func (r *Router) handleKnownPayload(t Topic, from peer.ID, accepted bool) Result {
 	if !accepted {
 		return r.recordResult(t, from, Validation{Result: Reject, Why: "previously rejected"})
@@ -337,7 +353,7 @@ func (r *Router) handleKnownPayload(t Topic, from peer.ID, accepted bool) Result
 	return Ignore
 }
 
-// recordResult records a validation.
+// recordResult counts the result of a validation in the metrics and in the sender's record, and returns it.
 func (r *Router) recordResult(t Topic, from peer.ID, v Validation) Result {
 	verdict := [...]string{Accept: "accepted", Ignore: "ignored", Reject: "rejected"}[v.Result]
 	r.metrics.results.WithLabelValues(t.Kind.String(), verdict).Inc()

@@ -32,12 +32,13 @@ const (
 	invalidWeight     = -4
 	invalidTTL        = 30 * time.Minute
 	behaviorWeight    = -10
-	behaviorThreshold = 6 // offenses of GossipSub's protocol that cost nothing
+	behaviorThreshold = 6 // violations of GossipSub's protocol that are not penalized
 	behaviorTTL       = 10 * time.Minute
 	retainScore       = time.Hour
 	lazyPeersPerBeat  = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
 )
 
+// scoreParams returns the parameters of GossipSub's peer scoring. See "Peer scores" in docs/reference/protocol.md.
 func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 	topics := make(map[string]*pubsub.TopicScoreParams)
 	for k := range numKinds {
@@ -52,7 +53,7 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 			return score
 		},
 		AppSpecificWeight: 1,
-		// A whole region may share one address, and keys decide who may connect.
+		// A whole region may share one IP address, and access is controlled by key anyway.
 		IPColocationFactorWeight:    0,
 		IPColocationFactorThreshold: 1,
 		BehaviourPenaltyWeight:      behaviorWeight,
@@ -71,17 +72,19 @@ func scoreThresholds() *pubsub.PeerScoreThresholds {
 	}
 }
 
-// decayFactor returns the factor per decayInterval with which a counter reaches zero after d.
+// decayFactor returns the factor per decayInterval with which a counter decays to zero within d.
 func decayFactor(d time.Duration) float64 {
 	return pubsub.ScoreParameterDecayWithBase(d, decayInterval, pubsub.DefaultDecayToZero)
 }
 
-// topicScoreParams rewards time in the mesh and new messages, and penalizes invalid ones. Missing deliveries (P3, P3b)
-// cost nothing: in an idle or partitioned federation, nobody delivers anything.
+// topicScoreParams returns the scoring parameters for a kind of topic. They reward time in the mesh and first
+// deliveries, and penalize invalid messages. Missing deliveries (P3, P3b) are not penalized, because in an idle or
+// partitioned federation nobody delivers anything.
 func (c *Config) topicScoreParams(k Kind) *pubsub.TopicScoreParams {
 	decay := decayFactor(firstDeliveriesTTL)
 
-	// A counter that grows by n before each decay converges to n/(1−decay).
+	// share is the steady-state counter of a peer that delivers its share of the expected messages first: a counter
+	// that grows by n before each decay converges to n/(1−decay).
 	share := max(1, c.expectedRate(k)*decayInterval.Seconds()/float64(c.deliveryShares())/(1-decay))
 	return &pubsub.TopicScoreParams{
 		TopicWeight:                    1,
@@ -100,27 +103,29 @@ func (c *Config) topicScoreParams(k Kind) *pubsub.TopicScoreParams {
 func (c *Config) meshParams() pubsub.GossipSubParams {
 	params := pubsub.DefaultGossipSubParams()
 
-	// No mesh is ever too large, because package p2p limits the connections. GossipSub would shrink a mesh at
-	// random, and so could part a read replica from its voter for a minute.
+	// Never prune a mesh for its size; package p2p limits the connections. GossipSub would prune at random, and so
+	// could separate a read replica from its voter for a minute.
 	params.Dhi = peersMax + 1
 	params.Dout = 0
 	params.GossipFactor = 0
 	if c.Voter {
 		params.D = voterMeshDegree
-		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (isMeshCandidate).
+		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore IHAVE (see
+		// isMeshCandidate).
 		params.Dlazy = lazyPeersPerBeat
 	} else {
 		params.D = replicaMeshDegree
-		// A message is offered only once, and any neighbor may be the one whose voter has failed.
+		// Send IHAVE to all neighbors: a message is offered only once, and any of them may have lost its voter.
 		params.Dlazy = peersMax
 	}
 	params.Dlo = params.D - 1
 
-	// A node receives few copies of a certificate, and telling every peer to send no more takes as many messages.
+	// Don't send IDONTWANT for certificates. A node receives few copies of each, and telling every peer not to send
+	// more takes as many messages.
 	params.IDontWantMessageThreshold = Certificates.rule().bytesMax
 	params.HeartbeatInterval = c.heartbeat
 	params.HistoryLength = max(2, int((historyTime+c.heartbeat-1)/c.heartbeat))
-	params.HistoryGossip = 1 // streams lose nothing, so one offer is enough
+	params.HistoryGossip = 1 // streams are reliable, so one offer is enough
 	params.MaxIHaveLength = ihaveLengthMax
 	params.MaxIHaveMessages = ihaveMessagesMax
 	params.Connectors = 0
@@ -141,7 +146,7 @@ type PeerStatus struct {
 	Why []string
 }
 
-// PeerStatus returns this node's assessment of a peer; the zero value for an unknown one.
+// PeerStatus returns this node's assessment of a peer, or the zero value for an unknown one.
 func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 	now := time.Now()
 	var st PeerStatus
@@ -155,6 +160,7 @@ func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 	})
 	if all := r.scores.Load(); all != nil {
 		if s, ok := (*all)[id]; ok {
+			// GossipSub's copy includes an older application score, which the current one above replaces.
 			st.Score += s.total - s.application
 			st.Why = append(st.Why, s.reasons...)
 		}
@@ -170,6 +176,8 @@ type peerScore struct {
 	reasons     []string
 }
 
+// copyScores stores a snapshot of GossipSub's scores for [Router.PeerStatus] and the metrics. GossipSub calls it every
+// scoreInterval.
 func (r *Router) copyScores(all map[peer.ID]*pubsub.PeerScoreSnapshot) {
 	scores := make(map[peer.ID]peerScore, len(all))
 	for p, s := range all {
@@ -178,7 +186,7 @@ func (r *Router) copyScores(all map[peer.ID]*pubsub.PeerScoreSnapshot) {
 	r.scores.Store(&scores)
 }
 
-// penaltyReasons returns the reasons for GossipSub's own penalties.
+// penaltyReasons explains GossipSub's own penalties for display: invalid messages (P4) and protocol violations (P7).
 func (r *Router) penaltyReasons(s *pubsub.PeerScoreSnapshot) []string {
 	var reasons []string
 	for name, t := range s.Topics {
@@ -216,7 +224,8 @@ func (r *Router) countRestrained() (counts [2]int) {
 	return counts
 }
 
-// countScores returns how many peers have a score of at least 0, and of at least each threshold below, and the rest.
+// countScores returns a histogram of the peers' scores. Its buckets are: at least 0, at least gossipThreshold, at least
+// publishThreshold, at least graylistThreshold, and below that.
 func (r *Router) countScores() (counts [5]int) {
 	all := r.scores.Load()
 	if all == nil {

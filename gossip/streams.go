@@ -22,11 +22,14 @@ type gossipHost struct {
 	r *Router
 }
 
+// SetStreamHandler serves GossipSub's protocol through [p2p.ServeStream], which checks access, and limits the byte rate
+// of each inbound stream.
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
 	serve := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		remove := h.r.inbound.add(from)
 		defer remove()
 
+		// A peer that opens a new stream may have forgotten this node's subscriptions.
 		var resending sync.WaitGroup
 		defer resending.Wait()
 		resending.Go(func() { h.r.resendSubscriptions(ctx, from) })
@@ -39,8 +42,8 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, limits, serve)
 }
 
-// NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that
-// p2p has just disconnected.
+// NewStream opens a stream on an existing connection, and registers it in the router. It never dials, because GossipSub
+// would otherwise reconnect to peers that package p2p has just disconnected.
 func (h gossipHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) (network.Stream, error) {
 	s, err := h.Host.NewStream(network.WithNoDial(ctx, "gossip uses existing connections only"), p, protos...)
 	if err != nil {
@@ -66,8 +69,8 @@ func (s *limitedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// inboundStreams remembers the subscriptions that were refused on each peer's current stream. A peer does not repeat
-// them when it gains the right.
+// inboundStreams records the subscriptions that were refused on each peer's current stream, because a peer does not
+// resend them when it gains the permission.
 type inboundStreams struct {
 	mu   sync.Mutex
 	open map[peer.ID]*refusedTopics
@@ -75,6 +78,7 @@ type inboundStreams struct {
 
 type refusedTopics struct{ topics []Topic }
 
+// add registers a peer's new stream, which replaces the previous one. Call remove when the stream ends.
 func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,12 +88,15 @@ func (s *inboundStreams) add(p peer.ID) (remove func()) {
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
+		// A newer stream may have replaced this one.
 		if s.open[p] == stream {
 			delete(s.open, p)
 		}
 	}
 }
 
+// recordRefused adds topics to those that were refused on the peer's current stream, up to subscriptionsMax.
 func (s *inboundStreams) recordRefused(p peer.ID, topics []Topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +108,7 @@ func (s *inboundStreams) recordRefused(p peer.ID, topics []Topic) {
 	}
 }
 
-// peersNowAllowed returns the peers that were refused a topic which they may subscribe to by now.
+// peersNowAllowed returns the peers that were refused a topic to which they may now subscribe.
 func (s *inboundStreams) peersNowAllowed(maySubscribe func(peer.ID, Topic) bool) []peer.ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,8 +121,8 @@ func (s *inboundStreams) peersNowAllowed(maySubscribe func(peer.ID, Topic) bool)
 	return list
 }
 
-// resetStreams resets the gossip streams to and from a peer whose rights have changed. GossipSub then removes the peer
-// from its meshes and opens new streams, on which both sides subscribe again.
+// resetStreams resets the gossip streams to and from a peer whose permissions have changed. GossipSub then removes the
+// peer from its meshes and opens new streams, on which both sides subscribe again.
 func (r *Router) resetStreams(p peer.ID) {
 	for _, c := range r.host.Network().ConnsToPeer(p) {
 		for _, s := range c.GetStreams() {

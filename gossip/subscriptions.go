@@ -15,23 +15,24 @@ import (
 // writeTimeout is GossipSub's own limit for one write.
 const writeTimeout = 30 * time.Second
 
-// resendSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
+// resendSubscriptions sends this node's subscriptions to a peer that has opened a new stream. It writes the RPC
+// directly to the outbound stream, bypassing GossipSub.
 //
-// Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's
-// subscriptions, and the peer does not repeat them while its own stream stays open. A voter ends a read replica's first
-// stream if it is too busy to admit the read replica in time. That read replica would never again send to the voter, or
-// add it to a mesh.
+// Two peers have one stream in each direction. When a node's outbound stream ends, GossipSub forgets the other side's
+// subscriptions, but that side does not resend them while its own stream stays open. For example, a busy voter may
+// reset a new read replica's first stream before it has admitted the replica. Without this function, that replica would
+// never again send to the voter, or add it to a mesh.
 func (r *Router) resendSubscriptions(ctx context.Context, to peer.ID) {
 	stream := r.outbound.streamTo(to)
 	if stream == nil {
-		return // a new stream begins with the subscriptions
+		return // GossipSub sends the subscriptions when it opens one
 	}
 
-	// Only a reset ends a write that is blocked.
+	// Only a reset can interrupt a blocked write.
 	stop := context.AfterFunc(ctx, func() { _ = stream.Reset() })
 	defer stop()
 
-	// Lock before the subscriptions are read, so that a later change of them is also sent later.
+	// Lock the stream before reading the subscriptions, so that a later change is also written later.
 	unlock := stream.lock()
 	defer unlock()
 
@@ -46,6 +47,7 @@ func (r *Router) resendSubscriptions(ctx context.Context, to peer.ID) {
 		}
 	}
 	r.topics.mu.Unlock()
+
 	body, err := proto.Marshal(&rpc)
 	if err != nil || len(body) == 0 {
 		return
@@ -63,6 +65,7 @@ type outboundStreams struct {
 	open map[peer.ID]*outboundStream
 }
 
+// add wraps a new stream to a peer, and registers it in place of the previous one.
 func (o *outboundStreams) add(p peer.ID, stream network.Stream) *outboundStream {
 	s := &outboundStream{Stream: stream, registry: o, peer: p, writeLock: make(chan struct{}, 1)}
 	o.mu.Lock()
@@ -77,12 +80,13 @@ func (o *outboundStreams) streamTo(p peer.ID) *outboundStream {
 	return o.open[p]
 }
 
-// outboundStream lets the router write beside GossipSub. Both write one whole RPC at a time.
+// outboundStream is a stream that both GossipSub and the router write to. Each writes one whole RPC at a time, under
+// writeLock.
 type outboundStream struct {
 	network.Stream
 	registry  *outboundStreams
 	peer      peer.ID
-	writeLock chan struct{} // a lock; waiting for a mutex would stop the simulator's virtual time
+	writeLock chan struct{} // not a mutex, because waiting for one would stop the simulator's virtual time
 }
 
 func (s *outboundStream) lock() (unlock func()) {
@@ -90,7 +94,7 @@ func (s *outboundStream) lock() (unlock func()) {
 	return func() { <-s.writeLock }
 }
 
-// Write resets the stream after an error, so that nothing follows half an RPC.
+// Write writes one RPC. It resets the stream after an error, so that nothing can follow a partial RPC.
 func (s *outboundStream) Write(b []byte) (int, error) {
 	defer s.lock()()
 	n, err := s.Stream.Write(b)
@@ -100,7 +104,7 @@ func (s *outboundStream) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Reset also forgets the stream. GossipSub calls it for every stream that has ended.
+// Reset resets the stream and unregisters it. GossipSub calls it for every stream that has ended.
 func (s *outboundStream) Reset() error {
 	s.registry.mu.Lock()
 	if s.registry.open[s.peer] == s {

@@ -28,7 +28,7 @@ const (
 // PatternBytesMax limits a payload of [Patterns].
 const PatternBytesMax = 48 << 10
 
-// topicRule describes a kind of topics.
+// topicRule describes a kind of topic.
 type topicRule struct {
 	name      string
 	perRegion bool
@@ -153,21 +153,24 @@ func parseTopic(federation, name string) (Topic, bool) {
 	return Topic{}, false
 }
 
-// affiliation determines a node's rights on topics.
+// affiliation is a node's role and regions, which determine its permissions on topics.
 type affiliation struct {
 	p2p.Place
-	isVoter bool
+	isVoter bool // of any region
 }
 
+// affiliationOf returns the affiliation of a peer, or of this node itself.
 func (r *Router) affiliationOf(p peer.ID) affiliation {
 	place := r.access.Place(p)
 	if p == r.host.ID() {
-		place.Regions = []string{r.access.Region()} // a new read replica's ledger does not show it yet
+		place.Regions = []string{r.access.Region()} // a new read replica's own ledger does not list it yet
 	}
-	// The only nodes of other regions that this node knows are voters in the federation document.
+	// The only nodes of other regions that this node knows are their voters.
 	return affiliation{place, place.Role == p2p.Voter || place.Role == p2p.Foreign}
 }
 
+// maySubscribe reports whether the node may receive a topic. Clients and unauthorized peers, which have no region, may
+// receive none.
 func (a affiliation) maySubscribe(t Topic) bool {
 	switch {
 	case len(a.Regions) == 0:
@@ -183,7 +186,8 @@ func (a affiliation) maySubscribe(t Topic) bool {
 	}
 }
 
-// maySend reports whether the node may publish and relay messages on the topic.
+// maySend reports whether the node may publish and relay messages on a topic. Two kinds have more senders than
+// subscribers: any voter may send cosignatures to a region, and any node of a region may send it heartbeats.
 func (a affiliation) maySend(t Topic) bool {
 	switch t.Kind {
 	case Votes:
@@ -195,8 +199,8 @@ func (a affiliation) maySend(t Topic) bool {
 	}
 }
 
-// expectedRate returns how many distinct messages per second a kind of topics carries in a federation under full load.
-// Rates and scores are derived from it.
+// expectedRate returns how many distinct messages per second a kind of topic carries in a federation under full load.
+// Rate limits and scores are derived from it.
 func (c *Config) expectedRate(k Kind) float64 {
 	perSecond := func(senders int, interval time.Duration) float64 { return float64(senders) / interval.Seconds() }
 	switch k {
