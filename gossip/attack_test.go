@@ -15,34 +15,32 @@ import (
 // In an attack, a voter of region a attacks the first node of its region. The attack must take place and do no harm.
 // With the defense off, it must do harm, or the test would show nothing.
 type attack struct {
-	defense func(*Config) // switches the defense off
-	attack  func(t *testing.T, r *rogue)
-	harmed  func(t *testing.T, r *rogue) string // describes the harm; empty for none
-	held    string                              // expected in the reasons for the attacker's score
+	disableDefense func(*Config) // switches the defense off
+	attack         func(t *testing.T, r *attacker)
+	describeHarm   func(t *testing.T, r *attacker) string // describes the harm; empty for none
+	wantReason     string                                 // expected in the reasons for the attacker's score
 }
 
-var certificates = Topic{Kind: Certificates}
-
-func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
-	bubble(t, 2, 3, 2, func(t *testing.T, w *world) {
+func (a attack) run(t *testing.T, isUndefended bool) (harm string, status PeerStatus) {
+	runFederation(t, 2, 3, 2, func(t *testing.T, w *testFederation) {
 		bad := w.nodes["a"][2]
 		for _, n := range w.all() {
 			if n != bad {
 				n.start(func(c *Config) {
-					if off {
-						a.defense(c)
+					if isUndefended {
+						a.disableDefense(c)
 					}
 				})
 			}
 		}
 		w.ConnectAll(bad.Node)
 		testnet.Advance(5 * time.Second)
-		r := bad.attack(w.nodes["a"][0])
+		r := bad.startAttack(w.nodes["a"][0])
 		r.subscribe(certificates, Topic{Kind: Patterns})
 		a.attack(t, r)
-		harm = a.harmed(t, r)
+		harm = a.describeHarm(t, r)
 		testnet.Advance(11 * time.Second) // until scores are copied
-		standing = r.status()
+		status = r.status()
 
 		// Honest messages must still reach every node.
 		const honest = "ok:b:after the attack"
@@ -51,88 +49,76 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
 		}
 		testnet.Advance(5 * time.Second)
 		for _, n := range w.all() {
-			if n != bad && n != w.nodes["b"][0] && n.received(honest) != 1 && !off {
-				t.Errorf("a node of region %s received the honest message %d times", n.Region, n.received(honest))
+			if n != bad && n != w.nodes["b"][0] && n.receivedCount(honest) != 1 && !isUndefended {
+				t.Errorf("a node of region %s received the honest message %d times", n.Region, n.receivedCount(honest))
 			}
 		}
 		for _, n := range w.all() {
 			if n == bad || n == r.victim || n.Region != "a" {
 				continue
 			}
-			if st := r.victim.router.PeerStatus(n.Host.ID()); !off && (st.Score < 0 || st.Muted || len(st.Why) > 0) {
+			if st := r.victim.router.PeerStatus(n.Host.ID()); !isUndefended && (st.Score < 0 || st.Muted || len(st.Why) > 0) {
 				t.Errorf("an honest peer is penalized: %+v", st)
 			}
 		}
 	})
-	return harm, standing
+	return harm, status
 }
 
-func validatedBy(n *node, prefix string) (distinct, times int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for payload, count := range n.validated {
-		if strings.HasPrefix(payload, prefix) {
-			distinct++
-			times += count
-		}
-	}
-	return distinct, times
-}
-
-func TestAttacks(t *testing.T) {
+func TestRouter_WithstandsAttacks(t *testing.T) {
 	const many = 3000
 	for name, a := range map[string]attack{
 		"spam": {
-			defense: func(c *Config) { c.disabled.rates = true },
-			attack: func(t *testing.T, r *rogue) {
+			disableDefense: func(c *Config) { c.disabled.rates = true },
+			attack: func(t *testing.T, r *attacker) {
 				for i := range many {
 					r.publish(certificates, fmt.Sprintf("ok:a:spam %d", i))
 				}
 				testnet.Advance(3 * time.Second)
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				if r.sent != many {
 					t.Fatalf("%d messages were sent", r.sent)
 				}
-				if distinct, _ := validatedBy(r.victim, "ok:a:spam"); distinct > 200 {
+				if distinct, _ := countValidated(r.victim, "ok:a:spam"); distinct > 200 {
 					return fmt.Sprintf("%d messages from one peer were validated and relayed at once", distinct)
 				}
 				return ""
 			},
-			held: "over its rate limit",
+			wantReason: "over its rate limit",
 		},
 		"invalid messages": {
-			defense: func(c *Config) { c.disabled.scoring, c.disabled.breaker = true, true },
-			attack: func(t *testing.T, r *rogue) {
+			disableDefense: func(c *Config) { c.disabled.scoring, c.disabled.breaker = true, true },
+			attack: func(t *testing.T, r *attacker) {
 				for i := range 100 {
 					r.publish(certificates, fmt.Sprintf("bad:a:invalid %d", i))
 					testnet.Advance(500 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				if r.sent != 100 {
 					t.Fatalf("%d messages were sent", r.sent)
 				}
-				if distinct, _ := validatedBy(r.victim, "bad:a:invalid"); distinct > 10 {
+				if distinct, _ := countValidated(r.victim, "bad:a:invalid"); distinct > 10 {
 					return fmt.Sprintf("%d invalid messages had to be validated", distinct)
 				}
 				return ""
 			},
-			held: "invalid messages",
+			wantReason: "invalid messages",
 		},
 		"replay of one message": {
-			defense: func(c *Config) { c.disabled.breaker = true },
-			attack: func(t *testing.T, r *rogue) {
+			disableDefense: func(c *Config) { c.disabled.breaker = true },
+			attack: func(t *testing.T, r *attacker) {
 				for range 200 {
 					r.publish(certificates, "ok:a:once", "ok:a:once", "ok:a:once")
 					testnet.Advance(100 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				if r.sent != 600 {
 					t.Fatalf("%d messages were sent", r.sent)
 				}
-				if _, times := validatedBy(r.victim, "ok:a:once"); times != 1 {
+				if _, times := countValidated(r.victim, "ok:a:once"); times != 1 {
 					t.Errorf("it was validated %d times", times)
 				}
 				if !r.status().Muted {
@@ -140,37 +126,37 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "repeated about",
+			wantReason: "repeated about",
 		},
 		"replay under new names": {
-			defense: func(c *Config) { c.disabled.resultCache = true },
-			attack: func(t *testing.T, r *rogue) {
+			disableDefense: func(c *Config) { c.disabled.resultCache = true },
+			attack: func(t *testing.T, r *attacker) {
 				for i := range 256 {
 					r.send(&pb.RPC{Publish: []*pb.Message{r.message(certificates, uint8(i), "ok:a:same")}})
 					testnet.Advance(20 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				if r.sent != 256 {
 					t.Fatalf("%d messages were sent", r.sent)
 				}
-				if _, times := validatedBy(r.victim, "ok:a:same"); times > 1 {
+				if _, times := countValidated(r.victim, "ok:a:same"); times > 1 {
 					return fmt.Sprintf("it was validated %d times", times)
 				}
 				return ""
 			},
-			held: "repeated about",
+			wantReason: "repeated about",
 		},
 		"trespass": {
-			defense: func(c *Config) { c.disabled.breaker, c.disabled.scoring = true, true },
-			attack: func(t *testing.T, r *rogue) {
+			disableDefense: func(c *Config) { c.disabled.breaker, c.disabled.scoring = true, true },
+			attack: func(t *testing.T, r *attacker) {
 				for i := range 300 {
 					r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:not mine %d", i))
 					testnet.Advance(20 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
-				if distinct, _ := validatedBy(r.victim, "ok:b:not mine"); distinct > 0 {
+			describeHarm: func(t *testing.T, r *attacker) string {
+				if distinct, _ := countValidated(r.victim, "ok:b:not mine"); distinct > 0 {
 					t.Errorf("%d messages on a topic that the peer may not use were validated", distinct)
 				}
 				if !r.status().Muted {
@@ -178,15 +164,15 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "not authorized to use",
+			wantReason: "not authorized to use",
 		},
 		"IHAVE flood": {
-			defense: func(c *Config) {
+			disableDefense: func(c *Config) {
 				c.disabled.rates = true
 				c.disabled.scoring = true
 				c.disabled.breaker = true
 			},
-			attack: func(t *testing.T, r *rogue) {
+			attack: func(t *testing.T, r *attacker) {
 				for i := range 400 {
 					ids := make([]string, 500)
 					for k := range ids {
@@ -194,18 +180,18 @@ func TestAttacks(t *testing.T) {
 					}
 					r.send(&pb.RPC{
 						Control: &pb.ControlMessage{
-							Ihave: []*pb.ControlIHave{{TopicID: proto.String(r.name(certificates)), MessageIDs: ids}},
+							Ihave: []*pb.ControlIHave{{TopicID: proto.String(r.topicName(certificates)), MessageIDs: ids}},
 						},
 					})
 					testnet.Advance(50 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				asked := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
 
-				for _, rpc := range r.got {
+				for _, rpc := range r.receivedRPCs {
 					for _, w := range rpc.GetControl().GetIwant() {
 						asked += len(w.MessageIDs)
 					}
@@ -219,15 +205,15 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "offered",
+			wantReason: "offered",
 		},
 		"IWANT flood": {
-			defense: func(c *Config) {
+			disableDefense: func(c *Config) {
 				c.disabled.rates = true
 				c.disabled.scoring = true
 				c.disabled.breaker = true
 			},
-			attack: func(t *testing.T, r *rogue) {
+			attack: func(t *testing.T, r *attacker) {
 				var ids []string
 				for i := range 100 {
 					payload := fmt.Sprintf("ok:a:%d %s", i, strings.Repeat("x", 1000))
@@ -239,19 +225,19 @@ func TestAttacks(t *testing.T) {
 
 				testnet.Advance(100 * time.Millisecond)
 				r.mu.Lock()
-				r.got = nil
+				r.receivedRPCs = nil
 				r.mu.Unlock()
 				for range 40 {
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Iwant: []*pb.ControlIWant{{MessageIDs: ids}}}})
 					testnet.Advance(50 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				served := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
 
-				for _, rpc := range r.got {
+				for _, rpc := range r.receivedRPCs {
 					served += len(rpc.Publish)
 				}
 
@@ -263,29 +249,29 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "requested",
+			wantReason: "requested",
 		},
 		"graft flood": {
-			defense: func(c *Config) {
+			disableDefense: func(c *Config) {
 				c.disabled.rates = true
 				c.disabled.scoring = true
 				c.disabled.breaker = true
 			},
-			attack: func(t *testing.T, r *rogue) {
-				graft := []*pb.ControlGraft{{TopicID: proto.String(r.name(certificates))}}
-				prune := []*pb.ControlPrune{{TopicID: proto.String(r.name(certificates))}}
+			attack: func(t *testing.T, r *attacker) {
+				graft := []*pb.ControlGraft{{TopicID: proto.String(r.topicName(certificates))}}
+				prune := []*pb.ControlPrune{{TopicID: proto.String(r.topicName(certificates))}}
 				for range 1000 {
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Graft: graft}})
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Prune: prune}})
 					testnet.Advance(10 * time.Millisecond)
 				}
 			},
-			harmed: func(t *testing.T, r *rogue) string {
+			describeHarm: func(t *testing.T, r *attacker) string {
 				answers := 0
 				r.mu.Lock()
 				defer r.mu.Unlock()
 
-				for _, rpc := range r.got {
+				for _, rpc := range r.receivedRPCs {
 					answers += len(rpc.GetControl().GetPrune())
 				}
 
@@ -297,21 +283,21 @@ func TestAttacks(t *testing.T) {
 				}
 				return ""
 			},
-			held: "joined",
+			wantReason: "joined",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			harm, standing := a.run(t, false)
+			harm, status := a.run(t, false)
 			if harm != "" {
 				t.Errorf("harm: %s", harm)
 			}
-			if standing.Score >= 0 && !standing.Muted {
-				t.Errorf("the attacker is not penalized: %+v", standing)
+			if status.Score >= 0 && !status.Muted {
+				t.Errorf("the attacker is not penalized: %+v", status)
 			}
-			if !strings.Contains(strings.Join(standing.Why, "; "), a.held) {
-				t.Errorf("reasons for the score are %q, want one that contains %q", standing.Why, a.held)
+			if !strings.Contains(strings.Join(status.Why, "; "), a.wantReason) {
+				t.Errorf("reasons for the score are %q, want one that contains %q", status.Why, a.wantReason)
 			}
-			t.Logf("score %.1f, muted %v: %q", standing.Score, standing.Muted, standing.Why)
+			t.Logf("score %.1f, muted %v: %q", status.Score, status.Muted, status.Why)
 		})
 		t.Run(name+", undefended", func(t *testing.T) {
 			if harm, _ := a.run(t, true); harm == "" {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestBreakerTrips(t *testing.T) {
+func TestBreaker_Trips(t *testing.T) {
 	for name, c := range map[string]struct {
 		shares string // share of offenses in each interval: 0 none, 3 a third, 5 half, 9 nearly all
 		after  int    // intervals until it trips, 0 for never
@@ -38,7 +38,7 @@ func TestBreakerTrips(t *testing.T) {
 	}
 }
 
-func TestBreakerLetsBackOnProbation(t *testing.T) {
+func TestBreaker_ReadmitsOnProbation(t *testing.T) {
 	b := newBreaker()
 	now := time.Now()
 	step := func(share float64) bool {
@@ -97,7 +97,7 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 	}
 }
 
-func TestBreakerIsFedWithShares(t *testing.T) {
+func TestOffenseShare(t *testing.T) {
 	for _, c := range []struct{ bad, good, share float64 }{
 		{0, 0, 0},
 		{offensesMin - 1, 0, 0},

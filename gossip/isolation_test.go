@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// chatter imitates digests and rosters: every 30 seconds, each region's leader sends a message to the voters of other
-// regions and tells its own members which regions it has heard from.
-func (w *world) chatter(d time.Duration) {
+// exchangeDigests imitates digests and rosters for some time: every 30 seconds, each region's leader sends a message to
+// the voters of other regions, and tells its own read replicas which regions it has heard from.
+func (w *testFederation) exchangeDigests(d time.Duration) {
 	for i := range int(d / (30 * time.Second)) {
 		for region, nodes := range w.nodes {
 			payload := fmt.Sprintf("ok:%s:%d at %v", region, i, time.Now())
@@ -33,13 +33,13 @@ func (w *world) chatter(d time.Duration) {
 	}
 }
 
-func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
+func TestLocalOnly_EntersAndLeaves(t *testing.T) {
 	check.E2E(t)
 
 	for name, hangUp := range map[string]bool{"connections end": true, "connections hang": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, 3, 2, func(t *testing.T, w *world) {
-				member := w.nodes["a"][4]
+			runFederation(t, 3, 3, 2, func(t *testing.T, w *testFederation) {
+				replica := w.nodes["a"][4]
 				for _, n := range w.all() {
 					n.start()
 				}
@@ -55,13 +55,13 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 					return count
 				}
 
-				w.chatter(10 * time.Minute)
+				w.exchangeDigests(10 * time.Minute)
 				if isolated("a")+isolated("b")+isolated("c") != 0 {
 					t.Fatal("a node of a working federation is isolated")
 				}
 
 				w.CutOff("a", true, hangUp)
-				w.chatter(2 * time.Minute)
+				w.exchangeDigests(2 * time.Minute)
 				linked := 0
 				for _, n := range w.nodes["a"] {
 					for _, r := range n.router.LocalOnly().Regions {
@@ -76,13 +76,13 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 					t.Errorf("%d nodes of the partitioned region are isolated after two minutes", got)
 				}
 
-				w.chatter(4 * time.Minute)
+				w.exchangeDigests(4 * time.Minute)
 				if isolated("a") != 5 || isolated("b")+isolated("c") != 0 {
 					t.Errorf("isolated: %d of a, %d of b and %d of c, want 5, 0 and 0",
 						isolated("a"), isolated("b"), isolated("c"))
 				}
 
-				since := member.router.LocalOnly().Since
+				since := replica.router.LocalOnly().Since
 
 				// The region itself continues.
 				if err := w.nodes["a"][0].router.Announce(certificates, []byte("ok:a:meanwhile"), time.Now().Add(time.Hour)); err != nil {
@@ -90,20 +90,20 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 				}
 
 				testnet.Advance(5 * time.Second)
-				if member.received("ok:a:meanwhile") != 1 || w.nodes["b"][0].received("ok:a:meanwhile") != 0 {
+				if replica.receivedCount("ok:a:meanwhile") != 1 || w.nodes["b"][0].receivedCount("ok:a:meanwhile") != 0 {
 					t.Error("messages inside the partitioned region are not delivered, or leave it")
 				}
-				if now := member.router.LocalOnly(); !now.Local || !now.Since.Equal(since) {
-					t.Error("the member changed its mind while its region was cut off")
+				if now := replica.router.LocalOnly(); !now.Local || !now.Since.Equal(since) {
+					t.Error("the read replica changed its mind while its region was cut off")
 				}
 
 				w.CutOff("a", false, false)
 				w.ConnectAll()
-				w.chatter(2 * time.Minute)
+				w.exchangeDigests(2 * time.Minute)
 				if n := isolated("a") + isolated("b") + isolated("c"); n != 0 {
 					t.Errorf("%d nodes are still isolated", n)
 				}
-				if w.nodes["b"][4].received("ok:a:meanwhile") != 1 {
+				if w.nodes["b"][4].receivedCount("ok:a:meanwhile") != 1 {
 					t.Error("an announcement from the time of the partition was not delivered afterward")
 				}
 			})
@@ -111,8 +111,8 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 	}
 }
 
-func TestAFederationOfOneRegionIsNotIsolated(t *testing.T) {
-	bubble(t, 1, 3, 0, func(t *testing.T, w *world) {
+func TestLocalOnly_NeverInSingleRegion(t *testing.T) {
+	runFederation(t, 1, 3, 0, func(t *testing.T, w *testFederation) {
 		n := w.nodes["a"][0]
 		n.start()
 		testnet.Advance(time.Hour)

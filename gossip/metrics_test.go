@@ -12,20 +12,20 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// protections is a connection manager that records the tags that protect any peer.
-type protections struct {
+// recordingConnManager is a connection manager that records the tags that protect any peer.
+type recordingConnManager struct {
 	connmgr.NullConnMgr
 	tags sync.Map
 }
 
-func (p *protections) Protect(_ peer.ID, tag string) { p.tags.Store(tag, true) }
+func (p *recordingConnManager) Protect(_ peer.ID, tag string) { p.tags.Store(tag, true) }
 
-func (p *protections) Unprotect(_ peer.ID, tag string) bool {
+func (p *recordingConnManager) Unprotect(_ peer.ID, tag string) bool {
 	p.tags.Delete(tag)
 	return false
 }
 
-func (p *protections) count() (n int) {
+func (p *recordingConnManager) count() (n int) {
 	for range p.tags.Range {
 		n++
 	}
@@ -34,16 +34,16 @@ func (p *protections) count() (n int) {
 
 type protectingHost struct {
 	host.Host
-	protections *protections
+	protections *recordingConnManager
 }
 
 func (h protectingHost) ConnManager() connmgr.ConnManager { return h.protections }
 
 func TestTracer_ProtectsMeshPeersOnly(t *testing.T) {
-	bubble(t, 1, 3, 0, func(t *testing.T, w *world) {
+	runFederation(t, 1, 3, 0, func(t *testing.T, w *testFederation) {
 		own := w.nodes["a"][0]
 		other := w.nodes["a"][1]
-		protected := &protections{}
+		protected := &recordingConnManager{}
 
 		cfg := Config{Federation: w.Fed.Document.Name, Regions: 1, Voter: true, Logger: testnet.Quiet()}
 		router, err := New(protectingHost{own.Host, protected}, own.Access, cfg)

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -12,7 +11,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-func (w *world) publications(n *node, payload string) (times int) {
+// maxCopiesFrom returns the most copies of a payload that a node has sent over any one link.
+func (w *testFederation) maxCopiesFrom(n *node, payload string) (times int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for l, byPayload := range w.copies {
@@ -23,10 +23,10 @@ func (w *world) publications(n *node, payload string) (times int) {
 	return times
 }
 
-func TestAnnouncementsReachLatePeers(t *testing.T) {
+func TestAnnounce_ReachesLatePeers(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
+	runFederation(t, 2, 3, 0, func(t *testing.T, w *testFederation) {
 		registry := prometheus.NewRegistry()
 		for _, n := range w.all() {
 			if n != w.nodes["a"][0] {
@@ -43,7 +43,7 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 		if err := author.router.Announce(certificates, []byte(again), time.Now().Add(time.Hour)); err != nil {
 			t.Error(err)
 		}
-		if got := gathered(t, registry, "bizra_gossip_published_to_nobody_total", "certificates"); got != 2 {
+		if got := sumMetric(t, registry, "bizra_gossip_published_to_nobody_total", "certificates"); got != 2 {
 			t.Errorf("%v messages were counted as published to nobody, want 2", got)
 		}
 
@@ -54,34 +54,34 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 			if n == author {
 				continue
 			}
-			if n.received(once) != 0 {
+			if n.receivedCount(once) != 0 {
 				t.Error("a message that was published once arrived late: the test shows nothing")
 			}
-			if got := n.received(again); got != 1 {
+			if got := n.receivedCount(again); got != 1 {
 				t.Errorf("a node of %s received the announcement %d times", n.Region, got)
 			}
 		}
 
-		before := w.publications(author, again)
+		before := w.maxCopiesFrom(author, again)
 		testnet.Advance(30 * time.Minute)
-		if after := w.publications(author, again); before == 0 || after > before+1 {
+		if after := w.maxCopiesFrom(author, again); before == 0 || after > before+1 {
 			t.Errorf("it was sent %d times over one link and later %d times, although no peer subscribed",
 				before, after)
 		}
-		if got := gathered(t, registry, "bizra_gossip_outbox_entries", ""); got != 1 {
+		if got := sumMetric(t, registry, "bizra_gossip_outbox_entries", ""); got != 1 {
 			t.Errorf("%v entries in the outbox, want 1", got)
 		}
 
 		testnet.Advance(time.Hour)
-		if got := gathered(t, registry, "bizra_gossip_outbox_entries", ""); got != 0 {
+		if got := sumMetric(t, registry, "bizra_gossip_outbox_entries", ""); got != 0 {
 			t.Errorf("%v expired entries in the outbox", got)
 		}
 	})
 }
 
 // A node that has the message ignores repetitions, does not relay them and does not hold them against the author.
-func TestRepetitionsAreHarmless(t *testing.T) {
-	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
+func TestAnnounce_RetransmissionsAreHarmless(t *testing.T) {
+	runFederation(t, 2, 3, 0, func(t *testing.T, w *testFederation) {
 		w.startAll()
 		author := w.nodes["a"][0]
 		const payload, repetitions = "ok:a:x", 4
@@ -94,13 +94,13 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 			testnet.Advance(10 * time.Second)
 		}
 
-		if times := w.publications(author, payload); times != 1+repetitions {
+		if times := w.maxCopiesFrom(author, payload); times != 1+repetitions {
 			t.Errorf("it was published %d times, want %d", times, 1+repetitions)
 		}
 
 		for _, n := range w.all() {
-			if n != author && n.received(payload) != 1 {
-				t.Errorf("a node of %s received it %d times", n.Region, n.received(payload))
+			if n != author && n.receivedCount(payload) != 1 {
+				t.Errorf("a node of %s received it %d times", n.Region, n.receivedCount(payload))
 			}
 			for _, m := range w.all() {
 				if st := n.router.PeerStatus(m.Host.ID()); n != m && (len(st.Why) > 0 || st.Score < 0) {
@@ -120,7 +120,7 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 	})
 }
 
-func TestTheOutboxIsBounded(t *testing.T) {
+func TestOutbox_IsBounded(t *testing.T) {
 	box, until := outbox{}, time.Now().Add(time.Hour)
 	for i := range outboxEntriesMax + 1 {
 		box.add(&announcement{payload: fmt.Append(nil, i), expiry: until})
@@ -144,16 +144,4 @@ func TestTheOutboxIsBounded(t *testing.T) {
 	if entries, bytes, _ := box.size(); entries != 0 || bytes != 0 {
 		t.Errorf("%d entries with %d bytes have expired and are still there", entries, bytes)
 	}
-}
-
-func TestPublishAfterClose(t *testing.T) {
-	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
-		r := w.nodes["a"][0].start()
-		if err := r.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if err := r.Publish(certificates, []byte("ok:a:x")); !errors.Is(err, ErrClosed) {
-			t.Errorf("%v, want ErrClosed", err)
-		}
-	})
 }

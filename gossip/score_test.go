@@ -1,10 +1,12 @@
 package gossip
 
-import "testing"
+import (
+	"testing"
+)
 
 // A peer may request a message up to one heartbeat after it was last offered, so messages are kept for longer than they
 // are offered.
-func TestOfferedMessagesAreKept(t *testing.T) {
+func TestMeshParams_KeepOfferedMessages(t *testing.T) {
 	for voter, want := range map[bool]int{true: 5, false: 2} {
 		cfg := Config{Voter: voter}.withDefaults()
 		if p := cfg.meshParams(); p.HistoryLength != want || p.HistoryGossip >= want {

@@ -25,8 +25,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// world is a federation on a network in memory.
-type world struct {
+// testFederation is a federation on a network in memory.
+type testFederation struct {
 	*testnet.Net
 	t     *testing.T
 	nodes map[string][]*node // by region; voters first
@@ -39,26 +39,26 @@ type link struct{ from, to peer.ID }
 
 type node struct {
 	*testnet.Node
-	w      *world
-	router *Router // nil for a rogue
+	w      *testFederation
+	router *Router // nil for an attacker
 
 	mu        sync.Mutex
-	got       []Message
+	delivered []Message
 	validated map[string]int // by payload
 }
 
-// bubble runs a test in virtual time.
-func bubble(t *testing.T, regions, voters, members int, test func(t *testing.T, w *world)) {
+// runFederation runs a test in virtual time, with a federation whose nodes are neither started nor connected.
+func runFederation(t *testing.T, regions, voters, replicas int, test func(t *testing.T, w *testFederation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{
-			Net:    testnet.New(regions, voters, members),
+		w := &testFederation{
+			Net:    testnet.New(regions, voters, replicas),
 			t:      t,
 			nodes:  make(map[string][]*node),
 			copies: make(map[link]map[string]int),
 		}
 
-		w.Tap = w.see
+		w.Tap = w.countCopies
 		for region, nodes := range w.Nodes {
 			for _, n := range nodes {
 				w.nodes[region] = append(w.nodes[region], &node{Node: n, w: w, validated: make(map[string]int)})
@@ -69,7 +69,7 @@ func bubble(t *testing.T, regions, voters, members int, test func(t *testing.T, 
 	})
 }
 
-func (w *world) close() {
+func (w *testFederation) close() {
 	for _, n := range w.all() {
 		if n.router != nil {
 			_ = n.router.Close()
@@ -78,8 +78,8 @@ func (w *world) close() {
 	w.Close()
 }
 
-// see counts the copies of each payload on each link.
-func (w *world) see(from, to peer.ID, proto protocol.ID, data []byte) {
+// countCopies counts the copies of each payload on each link.
+func (w *testFederation) countCopies(from, to peer.ID, proto protocol.ID, data []byte) {
 	if proto != p2p.ProtocolGossip {
 		return
 	}
@@ -103,8 +103,8 @@ func (w *world) see(from, to peer.ID, proto protocol.ID, data []byte) {
 	}
 }
 
-// sent counts the copies of a payload between two regions: in total, and the most on one link.
-func (w *world) sent(payload, from, to string) (total int, most int) {
+// copiesBetween counts the copies of a payload between two regions: in total, and the most on one link.
+func (w *testFederation) copiesBetween(payload, from, to string) (total int, most int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for l, byPayload := range w.copies {
@@ -116,7 +116,7 @@ func (w *world) sent(payload, from, to string) (total int, most int) {
 	return total, most
 }
 
-// validate does what payloads of the form result:origin:text ask for.
+// validate returns the result that a payload of the form result:origin:text specifies, and counts the call.
 func (n *node) validate(_ context.Context, _ Topic, payload []byte) Validation {
 	n.mu.Lock()
 	n.validated[string(payload)]++
@@ -138,19 +138,19 @@ func (n *node) validate(_ context.Context, _ Topic, payload []byte) Validation {
 	}
 }
 
-func (n *node) take(m Message) {
+func (n *node) recordDelivery(m Message) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.got = append(n.got, m)
+	n.delivered = append(n.delivered, m)
 }
 
 func (n *node) messages() []Message {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.Clone(n.got)
+	return slices.Clone(n.delivered)
 }
 
-func (n *node) received(payload string) (count int) {
+func (n *node) receivedCount(payload string) (count int) {
 	for _, m := range n.messages() {
 		if string(m.Payload) == payload {
 			count++
@@ -179,7 +179,7 @@ func (n *node) start(change ...func(*Config)) *Router {
 	}
 
 	for k := range numKinds {
-		r.Handle(k, Handler{Validate: n.validate, Deliver: n.take})
+		r.Handle(k, Handler{Validate: n.validate, Deliver: n.recordDelivery})
 	}
 
 	r.Start()
@@ -188,7 +188,7 @@ func (n *node) start(change ...func(*Config)) *Router {
 }
 
 // startAll starts and connects all nodes except those left out.
-func (w *world) startAll(leaveOut ...*node) {
+func (w *testFederation) startAll(leaveOut ...*node) {
 	var out []*testnet.Node
 	for _, n := range w.all() {
 		if slices.Contains(leaveOut, n) {
@@ -201,30 +201,30 @@ func (w *world) startAll(leaveOut ...*node) {
 	testnet.Advance(5 * time.Second)
 }
 
-func (w *world) all() (list []*node) {
+func (w *testFederation) all() (list []*node) {
 	for _, nodes := range w.nodes {
 		list = append(list, nodes...)
 	}
 	return list
 }
 
-// rogue is a node without a router, which sends arbitrary RPCs.
-type rogue struct {
+// attacker is a node without a router, which sends arbitrary RPCs.
+type attacker struct {
 	t      *testing.T
 	n      *node
 	victim *node
 	stream network.Stream
 	sent   int // messages
 
-	mu  sync.Mutex
-	got []*pb.RPC
+	mu           sync.Mutex
+	receivedRPCs []*pb.RPC
 }
 
-// attack connects this node to a victim and opens a gossip stream.
-func (n *node) attack(victim *node) *rogue {
+// startAttack connects this node to a victim and opens a gossip stream.
+func (n *node) startAttack(victim *node) *attacker {
 	n.w.t.Helper()
-	r := &rogue{t: n.w.t, n: n, victim: victim}
-	n.Host.SetStreamHandler(p2p.ProtocolGossip, r.read)
+	r := &attacker{t: n.w.t, n: n, victim: victim}
+	n.Host.SetStreamHandler(p2p.ProtocolGossip, r.readRPCs)
 	n.w.Connect(n.Node, victim.Node)
 	s, err := n.Host.NewStream(n.w.t.Context(), victim.Host.ID(), p2p.ProtocolGossip)
 	if err != nil {
@@ -236,7 +236,7 @@ func (n *node) attack(victim *node) *rogue {
 	return r
 }
 
-func (r *rogue) read(s network.Stream) {
+func (r *attacker) readRPCs(s network.Stream) {
 	in := bufio.NewReader(s)
 	for {
 		size, err := binary.ReadUvarint(in)
@@ -250,12 +250,12 @@ func (r *rogue) read(s network.Stream) {
 		}
 
 		r.mu.Lock()
-		r.got = append(r.got, rpc)
+		r.receivedRPCs = append(r.receivedRPCs, rpc)
 		r.mu.Unlock()
 	}
 }
 
-func (r *rogue) send(rpc *pb.RPC) {
+func (r *attacker) send(rpc *pb.RPC) {
 	r.t.Helper()
 	write := rpcwire.Encode(rpc)
 	_ = r.stream.SetWriteDeadline(time.Now().Add(time.Minute))
@@ -265,24 +265,24 @@ func (r *rogue) send(rpc *pb.RPC) {
 	r.sent += len(rpc.Publish)
 }
 
-func (r *rogue) subscribe(topics ...Topic) {
+func (r *attacker) subscribe(topics ...Topic) {
 	rpc := &pb.RPC{}
 	for _, t := range topics {
 		rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{
 			Subscribe: proto.Bool(true),
-			Topicid:   proto.String(r.name(t)),
+			Topicid:   proto.String(r.topicName(t)),
 		})
 	}
 	r.send(rpc)
 }
 
-func (r *rogue) name(t Topic) string { return t.fullName(r.n.w.Fed.Document.Name) }
+func (r *attacker) topicName(t Topic) string { return t.fullName(r.n.w.Fed.Document.Name) }
 
-func (r *rogue) message(t Topic, attempt uint8, payload string) *pb.Message {
+func (r *attacker) message(t Topic, attempt uint8, payload string) *pb.Message {
 	return Wire(r.n.w.Fed.Document.Name, t, attempt, []byte(payload))
 }
 
-func (r *rogue) publish(t Topic, payloads ...string) {
+func (r *attacker) publish(t Topic, payloads ...string) {
 	rpc := &pb.RPC{}
 	for _, p := range payloads {
 		rpc.Publish = append(rpc.Publish, r.message(t, 0, p))
@@ -290,10 +290,10 @@ func (r *rogue) publish(t Topic, payloads ...string) {
 	r.send(rpc)
 }
 
-// status returns the victim's assessment of the rogue.
-func (r *rogue) status() PeerStatus { return r.victim.router.PeerStatus(r.n.Host.ID()) }
+// status returns the victim's assessment of the attacker.
+func (r *attacker) status() PeerStatus { return r.victim.router.PeerStatus(r.n.Host.ID()) }
 
-func mustKey(t *testing.T) *pci.PrivateKey {
+func mustGenerateKey(t *testing.T) *pci.PrivateKey {
 	t.Helper()
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -302,8 +302,8 @@ func mustKey(t *testing.T) *pci.PrivateKey {
 	return key
 }
 
-// gathered sums the samples of a metric. If label is set, only samples with that label value count.
-func gathered(t *testing.T, reg *prometheus.Registry, name, label string) (sum float64) {
+// sumMetric sums the samples of a metric. If label is set, only samples with that label value count.
+func sumMetric(t *testing.T, reg *prometheus.Registry, name, label string) (sum float64) {
 	t.Helper()
 	families, err := reg.Gather()
 	if err != nil {
@@ -327,4 +327,24 @@ func gathered(t *testing.T, reg *prometheus.Registry, name, label string) (sum f
 	}
 
 	return sum
+}
+
+var certificates = Topic{Kind: Certificates}
+
+func countValidated(n *node, prefix string) (distinct, times int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for payload, count := range n.validated {
+		if strings.HasPrefix(payload, prefix) {
+			distinct++
+			times += count
+		}
+	}
+	return distinct, times
+}
+
+func (w *testFederation) connectTo(hub *node, others ...*node) {
+	for _, other := range others {
+		w.Connect(other.Node, hub.Node)
+	}
 }

@@ -1,0 +1,65 @@
+package gossip
+
+import (
+	"testing"
+	"time"
+
+	pb "github.com/libp2p/go-libp2p-pubsub/pb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/testnet"
+)
+
+func TestStreams_RefuseUnauthorizedPeer(t *testing.T) {
+	runFederation(t, 2, 3, 0, func(t *testing.T, w *testFederation) {
+		w.startAll()
+		victim := w.nodes["a"][0]
+		stranger := &node{Node: &testnet.Node{Region: "a", Host: w.NewHost("a", mustGenerateKey(t))}, w: w}
+		defer stranger.Host.Close()
+
+		w.Connect(stranger.Node, victim.Node)
+		s, err := stranger.Host.NewStream(t.Context(), victim.Host.ID(), p2p.ProtocolGossip)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		r := &attacker{t: t, n: stranger, victim: victim, stream: s}
+		r.publish(certificates, "ok:a:from a stranger")
+		testnet.Advance(time.Second)
+		if _, err := s.Read(make([]byte, 1)); err == nil {
+			t.Error("a stranger's stream stays open")
+		}
+		if distinct, _ := countValidated(victim, "ok:a:from"); distinct != 0 {
+			t.Error("a stranger's message was validated")
+		}
+	})
+}
+
+// A peer that sends more than its rate is slowed down.
+func TestStreams_LimitByteRate(t *testing.T) {
+	runFederation(t, 2, 3, 0, func(t *testing.T, w *testFederation) {
+		bad := w.nodes["a"][2]
+		for _, n := range w.all() {
+			if n != bad {
+				n.start(func(c *Config) { c.disabled.breaker = true })
+			}
+		}
+
+		r := bad.startAttack(w.nodes["a"][0])
+		start := time.Now()
+		const total, message = 64 << 20, 200 << 10
+		for range total / message {
+			r.send(&pb.RPC{
+				Publish: []*pb.Message{
+					{Topic: proto.String(r.topicName(Topic{Kind: Members, Region: "b"})), Data: make([]byte, message)},
+				},
+			})
+		}
+
+		const window = 16 << 20 // size of the stream's window
+		if took, want := time.Since(start), time.Duration((total-window-peerBytesBurst)/peerBytesPerSecond)*time.Second; took < want-time.Second {
+			t.Errorf("%d MiB were accepted in %v, want about %v", total>>20, took, want)
+		}
+	})
+}
