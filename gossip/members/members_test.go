@@ -282,7 +282,7 @@ func TestBeatsThatAreNotTaken(t *testing.T) {
 				change(&b)
 			}
 
-			payload, err := seal(&b, n.service.key)
+			payload, err := encodeAndSign(&b, n.service.key)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -388,7 +388,7 @@ func TestDigestsThatAreNotTaken(t *testing.T) {
 			}
 
 			change(&d)
-			payload, err := seal(&d, n.service.key)
+			payload, err := encodeAndSign(&d, n.service.key)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -459,7 +459,7 @@ func TestRostersThatAreNotTaken(t *testing.T) {
 			}
 
 			change(&r)
-			payload, err := seal(&r, n.service.key)
+			payload, err := encodeAndSign(&r, n.service.key)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -469,7 +469,7 @@ func TestRostersThatAreNotTaken(t *testing.T) {
 		regions := func(n int) func(*roster) {
 			return func(r *roster) {
 				for i := range n {
-					r.World = append(r.World, worldRegion{
+					r.OtherRegions = append(r.OtherRegions, regionCounts{
 						Name: strings.Repeat("r", nameBytesMax-3) + fmt.Sprint(100+i),
 					})
 				}
@@ -487,7 +487,7 @@ func TestRostersThatAreNotTaken(t *testing.T) {
 			"the most regions allowed": {mine(voter, regions(federation.RegionsMax)), gossip.Accept},
 			"one region more":          {mine(voter, regions(federation.RegionsMax+1)), gossip.Reject},
 			"a region without a name": {
-				mine(voter, func(r *roster) { r.World = []worldRegion{{}} }), gossip.Reject,
+				mine(voter, func(r *roster) { r.OtherRegions = []regionCounts{{}} }), gossip.Reject,
 			},
 			"of another region":               {mine(voter, func(r *roster) { r.Region = "b" }), gossip.Reject},
 			"from a node that is not a voter": {mine(member, func(*roster) {}), gossip.Ignore},
@@ -552,7 +552,7 @@ func TestTablesAreBounded(t *testing.T) {
 		}
 	}
 
-	if d := table.summarize(now, func(peer.ID) bool { return false }); len(d.Members) != DigestMembersMax || d.Alive != MembersMax {
+	if d := table.buildDigest(now, func(peer.ID) bool { return false }); len(d.Members) != DigestMembersMax || d.Alive != MembersMax {
 		t.Errorf("the digest names %d nodes and counts %d", len(d.Members), d.Alive)
 	}
 }
@@ -568,12 +568,12 @@ func FuzzMessages(f *testing.F) {
 	for _, m := range []message{
 		&heartbeat{Federation: "test", Region: "a", Node: node, Seq: 9, EveryMillis: 10000},
 		&roster{
-			digest: digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{}},
-			World:  []worldRegion{{Name: "b", Alive: 3}},
+			digest:       digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{}},
+			OtherRegions: []regionCounts{{Name: "b", Alive: 3}},
 		},
 		&digest{Federation: "test", Region: "a", Node: node, Members: []digestMember{{Node: node, State: Suspect}}},
 	} {
-		payload, err := seal(m, key)
+		payload, err := encodeAndSign(m, key)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -584,17 +584,17 @@ func FuzzMessages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		v := Config{}.withDefaults().Verify
 		var h heartbeat
-		if id, err := v.open(payload, &h, "test", "a"); err == nil && (h.Region != "a" || id == "") {
+		if id, err := v.decodeAndVerify(payload, &h, "test", "a"); err == nil && (h.Region != "a" || id == "") {
 			t.Errorf("taken: %+v from %v", h, id)
 		}
 
 		var d digest
-		if id, err := v.open(payload, &d, "test", ""); err == nil && (len(d.Members) > DigestMembersMax || id == "") {
+		if id, err := v.decodeAndVerify(payload, &d, "test", ""); err == nil && (len(d.Members) > DigestMembersMax || id == "") {
 			t.Errorf("taken: %+v from %v", d, id)
 		}
 
 		var r roster
-		if id, err := v.open(payload, &r, "test", "a"); err == nil && (len(r.Members) > DigestMembersMax || len(r.World) > federation.RegionsMax || id == "") {
+		if id, err := v.decodeAndVerify(payload, &r, "test", "a"); err == nil && (len(r.Members) > DigestMembersMax || len(r.OtherRegions) > federation.RegionsMax || id == "") {
 			t.Errorf("taken: %+v from %v", r, id)
 		}
 	})

@@ -47,12 +47,12 @@ type Region struct {
 // Regions returns this node's region and all regions that sent a digest, sorted by name.
 func (s *Service) Regions() []Region {
 	now := time.Now()
-	voter := s.isVoter()
+	isVoter := s.isVoter()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.forgetStrangers()
-	counts := s.table.count(now, voter)
+	s.dropFormerMembers()
+	counts := s.table.countByState(now, isVoter)
 	own := Region{Name: s.cfg.Access.Region(), Alive: counts[Alive], Suspect: counts[Suspect], Left: counts[Left]}
 	if r := s.table.currentRoster(now); r != nil {
 		own.StateVersion = r.roster.StateVersion
@@ -70,11 +70,11 @@ func (s *Service) Regions() []Region {
 		})
 	}
 
-	if r := s.table.currentRoster(now); r != nil && !voter {
-		for _, w := range r.roster.World {
+	if r := s.table.currentRoster(now); r != nil && !isVoter {
+		for _, other := range r.roster.OtherRegions {
 			list = append(list, Region{
-				Name: w.Name, Alive: int(w.Alive), Suspect: int(w.Suspect), Left: int(w.Left),
-				SeenMillis: r.received.Add(-time.Duration(w.AgeSeconds) * time.Second).UnixMilli(),
+				Name: other.Name, Alive: int(other.Alive), Suspect: int(other.Suspect), Left: int(other.Left),
+				SeenMillis: r.received.Add(-time.Duration(other.AgeSeconds) * time.Second).UnixMilli(),
 			})
 		}
 	}
@@ -126,14 +126,14 @@ func (s *Service) Summaries() map[string]Summary {
 func (s *Service) Neighbors() (list []Peer) {
 	for _, id := range s.cfg.Access.OwnRegion() {
 		if id != s.cfg.Host.ID() {
-			list = append(list, s.peer(id, ""))
+			list = append(list, s.describePeer(id, ""))
 		}
 	}
 	return list
 }
 
 // Neighbor describes a node of this region, which need not be connected to this one.
-func (s *Service) Neighbor(id peer.ID) Peer { return s.peer(id, s.cfg.Access.Region()) }
+func (s *Service) Neighbor(id peer.ID) Peer { return s.describePeer(id, s.cfg.Access.Region()) }
 
 // Peers returns the other nodes of this region, all connected peers, and the nodes that digests list.
 func (s *Service) Peers() []Peer {
@@ -143,17 +143,18 @@ func (s *Service) Peers() []Peer {
 	}
 
 	addListed := func(d *digest) {
-		_, known := s.cfg.Access.Document().Region(d.Region)
+		_, isKnownRegion := s.cfg.Access.Document().Region(d.Region)
 		room := max(0, PeersMax-len(listedIn))
 		for _, m := range d.Members[:min(len(d.Members), room)] {
-			if id := p2p.PeerID(m.Node); known && !s.cfg.Access.Removed(id) { // the digest may be older than a removal
+			// The digest may be older than a voter's removal.
+			if id := p2p.PeerID(m.Node); isKnownRegion && !s.cfg.Access.Removed(id) {
 				listedIn[id] = d.Region
 			}
 		}
 	}
 
 	s.mu.Lock()
-	s.forgetStrangers()
+	s.dropFormerMembers()
 	for id := range s.table.members {
 		listedIn[id] = ""
 	}
@@ -169,13 +170,13 @@ func (s *Service) Peers() []Peer {
 	delete(listedIn, s.cfg.Host.ID())
 	var list []Peer
 	for _, id := range slices.Sorted(maps.Keys(listedIn)) {
-		list = append(list, s.peer(id, listedIn[id]))
+		list = append(list, s.describePeer(id, listedIn[id]))
 	}
 	return list
 }
 
-// peer describes one node. listedIn is the region whose digest lists it, or empty.
-func (s *Service) peer(id peer.ID, listedIn string) Peer {
+// describePeer describes one node. listedIn is the region whose digest lists it, or empty.
+func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 	info := Peer{
 		ID:            id.String(),
 		Region:        s.cfg.Access.RegionOf(id),
@@ -192,7 +193,7 @@ func (s *Service) peer(id peer.ID, listedIn string) Peer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	state, at := s.table.state(id, info.Region, info.Region == s.cfg.Access.Region(), time.Now())
+	state, at := s.table.lookupState(id, info.Region, info.Region == s.cfg.Access.Region(), time.Now())
 	info.State = state.String()
 	if !at.IsZero() {
 		info.SeenMillis = at.UnixMilli()
@@ -214,10 +215,10 @@ func (s *Service) registerMetrics() {
 	m := instrument.New(s.cfg.Metrics, "bizra_gossip", nil)
 	states := []string{Alive.String(), Suspect.String(), Left.String()}
 	m.GaugeFuncs("members", "Number of nodes in this region, by state.", "state", states, func(state int) float64 {
-		voter := s.isVoter()
+		isVoter := s.isVoter()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return float64(s.table.count(time.Now(), voter)[state])
+		return float64(s.table.countByState(time.Now(), isVoter)[state])
 	})
 
 	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -234,7 +235,7 @@ func (s *Service) registerMetrics() {
 // observeLatency records how long another node's summary took to arrive. Its sequence number is the sender's clock.
 // Heartbeats are not measured, because any member could falsify them.
 func (s *Service) observeLatency(latency prometheus.Observer, d *digest, received time.Time) {
-	if d.Node != s.node {
+	if d.Node != s.nodeKey {
 		latency.Observe(max(0, received.Sub(time.UnixMilli(int64(d.Seq)))).Seconds()) //nolint:gosec // close to this node's clock
 	}
 }

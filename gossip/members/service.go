@@ -66,12 +66,12 @@ func (c Config) withDefaults() Config {
 // Service sends this node's heartbeats, and its region's digests and rosters while it leads. It stores what other nodes
 // send. Its methods are safe for concurrent use.
 type Service struct {
-	cfg        Config
-	key        crypto.PrivKey
-	node       federation.Key // public half of key
-	heartbeats periodic.Task
-	digests    periodic.Task
-	rosters    periodic.Task
+	cfg           Config
+	key           crypto.PrivKey
+	nodeKey       federation.Key // public half of key
+	heartbeatTask periodic.Task
+	digestTask    periodic.Task
+	rosterTask    periodic.Task
 
 	rosterLatency, digestLatency prometheus.Observer
 
@@ -93,7 +93,7 @@ func New(cfg Config) (*Service, error) {
 		return nil, fmt.Errorf("members: %w", err)
 	}
 
-	s := &Service{cfg: cfg, key: key, node: node, table: newTable(cfg.digestInterval)}
+	s := &Service{cfg: cfg, key: key, nodeKey: node, table: newTable(cfg.digestInterval)}
 	s.registerMetrics()
 	cfg.Gossip.Handle(gossip.Members, gossip.Handler{Validate: s.validateHeartbeat, Deliver: s.deliverHeartbeat})
 	cfg.Gossip.Handle(gossip.Roster, gossip.Handler{Validate: s.validateRoster, Deliver: s.deliverRoster})
@@ -105,7 +105,7 @@ func New(cfg Config) (*Service, error) {
 func (s *Service) Start() {
 	first := true
 	started := time.Now()
-	s.heartbeats.Start(periodic.Jitter(time.Second), func() time.Duration {
+	s.heartbeatTask.Start(periodic.Jitter(time.Second), func() time.Duration {
 		// A new member waits a while for a voter to subscribe. Otherwise nobody would receive its first heartbeat, and
 		// it would have no name until the next one.
 		mayWait := first && !s.isVoter() && time.Since(started) < gossip.HeartbeatInterval
@@ -124,7 +124,7 @@ func (s *Service) Start() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 
-		s.table.expire(time.Now())
+		s.table.removeExpired(time.Now())
 		return next
 	})
 
@@ -137,13 +137,13 @@ func (s *Service) Start() {
 		})
 	}
 
-	startWhileLeading(&s.digests, s.cfg.digestInterval, func() {
-		d, _ := s.summarize()
-		s.send(gossip.Topic{Kind: gossip.Digests}, &d)
+	startWhileLeading(&s.digestTask, s.cfg.digestInterval, func() {
+		d, _ := s.buildDigest()
+		s.signAndPublish(gossip.Topic{Kind: gossip.Digests}, &d)
 	})
-	startWhileLeading(&s.rosters, gossip.RosterInterval, func() {
-		d, others := s.summarize()
-		s.send(gossip.Topic{Kind: gossip.Roster, Region: d.Region}, &roster{digest: d, World: others})
+	startWhileLeading(&s.rosterTask, gossip.RosterInterval, func() {
+		d, others := s.buildDigest()
+		s.signAndPublish(gossip.Topic{Kind: gossip.Roster, Region: d.Region}, &roster{digest: d, OtherRegions: others})
 	})
 }
 
@@ -152,9 +152,9 @@ const leaveDelay = 200 * time.Millisecond
 
 // Close announces that this node leaves, and stops sending. Close the router afterward.
 func (s *Service) Close() error {
-	s.heartbeats.Stop()
-	s.digests.Stop()
-	s.rosters.Stop()
+	s.heartbeatTask.Stop()
+	s.digestTask.Stop()
+	s.rosterTask.Stop()
 	s.sendHeartbeat(true)
 	_ = periodic.Sleep(context.Background(), leaveDelay)
 	return nil
@@ -184,7 +184,7 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 		EveryMillis: uint32(interval / time.Millisecond), // at most heartbeatIntervalMax
 		Federation:  s.cfg.Federation,
 		Region:      s.cfg.Access.Region(),
-		Node:        s.node,
+		Node:        s.nodeKey,
 		Seq:         s.nextSeq(),
 		Leaving:     leaving,
 		Name:        s.cfg.Name,
@@ -193,36 +193,36 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	}
 	s.table.addHeartbeat(s.cfg.Host.ID(), &h, now)
 	s.mu.Unlock()
-	s.send(gossip.Topic{Kind: gossip.Members, Region: h.Region}, &h)
+	s.signAndPublish(gossip.Topic{Kind: gossip.Members, Region: h.Region}, &h)
 	return interval
 }
 
-// summarize returns the digest of this region and the node counts of the others.
-func (s *Service) summarize() (digest, []worldRegion) {
+// buildDigest returns the digest of this region and the node counts of the others.
+func (s *Service) buildDigest() (digest, []regionCounts) {
 	now := time.Now()
 	version := s.cfg.StateVersion()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forgetStrangers()
-	d := s.table.summarize(now, func(id peer.ID) bool { return s.cfg.Access.Role(id) == p2p.Voter })
+	s.dropFormerMembers()
+	d := s.table.buildDigest(now, func(id peer.ID) bool { return s.cfg.Access.Role(id) == p2p.Voter })
 	d.Federation = s.cfg.Federation
 	d.Region = s.cfg.Access.Region()
-	d.Node = s.node
+	d.Node = s.nodeKey
 	d.Seq = s.nextSeq()
 	d.StateVersion = version
 	return d, s.table.otherRegions(now)
 }
 
-// forgetStrangers drops the heartbeats of nodes whose key is retired or whose access has ended. The caller holds
+// dropFormerMembers drops the heartbeats of nodes whose key is retired or whose access has ended. The caller holds
 // mu.
-func (s *Service) forgetStrangers() {
+func (s *Service) dropFormerMembers() {
 	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {
 		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.ReadReplica
 	})
 }
 
-func (s *Service) send(t gossip.Topic, m message) {
-	payload, err := seal(m, s.key)
+func (s *Service) signAndPublish(t gossip.Topic, m message) {
+	payload, err := encodeAndSign(m, s.key)
 	if err == nil {
 		err = s.cfg.Gossip.Publish(t, payload)
 	}
@@ -231,13 +231,13 @@ func (s *Service) send(t gossip.Topic, m message) {
 	}
 }
 
-// validate decodes a message into m. It rejects invalid messages and ignores those of a later version. It accepts the
-// others if their sequence number is close to this node's clock, and if wanted returns true: the number is new, and the
-// sender may send the message.
-func (s *Service) validate(
-	t gossip.Topic, payload []byte, m message, wanted func(sender peer.ID, now time.Time) bool,
+// validateMessage decodes a message into m. It rejects invalid messages and ignores those of a later version. It
+// accepts the others if their sequence number is close to this node's clock, and if wanted returns true: the number is
+// new, and the sender may send the message.
+func (s *Service) validateMessage(
+	t gossip.Topic, payload []byte, m message, isAcceptable func(sender peer.ID, now time.Time) bool,
 ) gossip.Validation {
-	id, err := s.cfg.Verify.open(payload, m, s.cfg.Federation, t.Region)
+	id, err := s.cfg.Verify.decodeAndVerify(payload, m, s.cfg.Federation, t.Region)
 	if errors.Is(err, errInvalid) {
 		return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
 	}
@@ -249,7 +249,7 @@ func (s *Service) validate(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if now := time.Now(); wanted(id, now) && fresh(seq, now) {
+	if now := time.Now(); isAcceptable(id, now) && isFresh(seq, now) {
 		return gossip.Validation{Result: gossip.Accept, Origin: region}
 	}
 	return gossip.Validation{Result: gossip.Ignore, Origin: region}
@@ -257,8 +257,8 @@ func (s *Service) validate(
 
 func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var h heartbeat
-	return s.validate(t, payload, &h, func(sender peer.ID, now time.Time) bool {
-		if !s.table.newerHeartbeat(sender, h.Seq, now) {
+	return s.validateMessage(t, payload, &h, func(sender peer.ID, now time.Time) bool {
+		if !s.table.isNewerHeartbeat(sender, h.Seq, now) {
 			return false
 		}
 		return s.cfg.Access.Role(sender) >= p2p.ReadReplica && h.Region == s.cfg.Access.Region()
@@ -267,24 +267,24 @@ func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload [
 
 func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var d digest
-	return s.validate(t, payload, &d, func(sender peer.ID, now time.Time) bool {
+	return s.validateMessage(t, payload, &d, func(sender peer.ID, now time.Time) bool {
 		from := s.cfg.Access.Place(sender)
-		votesThere := (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.Of(d.Region)
-		return votesThere && s.table.newerDigest(d.Region, d.Seq, now)
+		isVoterOfRegion := (from.Role == p2p.Voter || from.Role == p2p.Foreign) && from.Of(d.Region)
+		return isVoterOfRegion && s.table.isNewerDigest(d.Region, d.Seq, now)
 	})
 }
 
 func (s *Service) validateRoster(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var r roster
-	return s.validate(t, payload, &r, func(sender peer.ID, now time.Time) bool {
-		return s.table.newerRoster(r.Seq, now) && s.cfg.Access.Role(sender) == p2p.Voter
+	return s.validateMessage(t, payload, &r, func(sender peer.ID, now time.Time) bool {
+		return s.table.isNewerRoster(r.Seq, now) && s.cfg.Access.Role(sender) == p2p.Voter
 	})
 }
 
-// deliver calls store with the sender of a message, once it is decoded into message again.
-func (s *Service) deliver(m gossip.Message, into message, store func(sender peer.ID)) {
+// deliverMessage calls store with the sender of a message, once it is decoded into message again.
+func (s *Service) deliverMessage(m gossip.Message, into message, store func(sender peer.ID)) {
 	// The router delivers only messages that validate has accepted, so the signature needs no second check.
-	if _, err := decode(m.Payload, into); err != nil {
+	if _, err := decodeMessage(m.Payload, into); err != nil {
 		return
 	}
 
@@ -295,12 +295,12 @@ func (s *Service) deliver(m gossip.Message, into message, store func(sender peer
 
 func (s *Service) deliverHeartbeat(m gossip.Message) {
 	var h heartbeat
-	s.deliver(m, &h, func(sender peer.ID) { s.table.addHeartbeat(sender, &h, m.Received) })
+	s.deliverMessage(m, &h, func(sender peer.ID) { s.table.addHeartbeat(sender, &h, m.Received) })
 }
 
 func (s *Service) deliverDigest(m gossip.Message) {
 	var d digest
-	s.deliver(m, &d, func(peer.ID) {
+	s.deliverMessage(m, &d, func(peer.ID) {
 		if d.Region != s.cfg.Access.Region() { // heartbeats say more about this node's own region
 			s.table.addDigest(&d, m.Received)
 			s.observeLatency(s.digestLatency, &d, m.Received)
@@ -310,7 +310,7 @@ func (s *Service) deliverDigest(m gossip.Message) {
 
 func (s *Service) deliverRoster(m gossip.Message) {
 	var r roster
-	s.deliver(m, &r, func(peer.ID) {
+	s.deliverMessage(m, &r, func(peer.ID) {
 		s.table.addRoster(&r, m.Received)
 		s.observeLatency(s.rosterLatency, &r.digest, m.Received)
 	})
@@ -318,8 +318,8 @@ func (s *Service) deliverRoster(m gossip.Message) {
 		return
 	}
 
-	for _, w := range r.World {
-		s.cfg.Gossip.SeenRegion(w.Name, m.Received.Add(-time.Duration(w.AgeSeconds)*time.Second))
+	for _, other := range r.OtherRegions {
+		s.cfg.Gossip.SeenRegion(other.Name, m.Received.Add(-time.Duration(other.AgeSeconds)*time.Second))
 	}
 }
 

@@ -67,10 +67,10 @@ type digest struct {
 // other regions.
 type roster struct {
 	digest
-	World []worldRegion `cbor:"world"`
+	OtherRegions []regionCounts `cbor:"world"`
 }
 
-type worldRegion struct {
+type regionCounts struct {
 	_          struct{} `cbor:",toarray"`
 	Name       string
 	Alive      uint32
@@ -86,7 +86,7 @@ type digestMember struct {
 	State State
 }
 
-type signed struct {
+type signedMessage struct {
 	_         struct{} `cbor:",toarray"`
 	Body      []byte
 	Signature []byte
@@ -97,9 +97,9 @@ type message interface {
 	domain() string // signed with the body, so that one message cannot pass for another
 	sender() federation.Key
 	origin() (region string, seq uint64)
-	// check returns an error unless the message is valid on the topic of a region. Digests have a topic for all
-	// regions.
-	check(fed, region string) error
+	// validateFields returns an error unless the message is valid on the topic of a region. Digests have a topic for
+	// all regions.
+	validateFields(fed, region string) error
 }
 
 func (h *heartbeat) domain() string { return heartbeatDomain }
@@ -112,7 +112,7 @@ func (d *digest) sender() federation.Key    { return d.Node }
 func (h *heartbeat) origin() (region string, seq uint64) { return h.Region, h.Seq }
 func (d *digest) origin() (region string, seq uint64)    { return d.Region, d.Seq }
 
-func seal(m message, key crypto.PrivKey) ([]byte, error) {
+func encodeAndSign(m message, key crypto.PrivKey) ([]byte, error) {
 	b, err := p2p.Marshal(m)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func seal(m message, key crypto.PrivKey) ([]byte, error) {
 		return nil, fmt.Errorf("sign: %w", err)
 	}
 
-	outer, err := p2p.Marshal(signed{Body: b, Signature: signature})
+	outer, err := p2p.Marshal(signedMessage{Body: b, Signature: signature})
 	if err != nil {
 		return nil, err
 	}
@@ -133,9 +133,9 @@ func seal(m message, key crypto.PrivKey) ([]byte, error) {
 // Verify checks an Ed25519 signature.
 type Verify func(public [32]byte, message, signature []byte) bool
 
-// open decodes a message, and checks its signature and content. It returns the sender.
-func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, error) {
-	outer, err := decode(payload, m)
+// decodeAndVerify decodes a message, and checks its signature and content. It returns the sender.
+func (v Verify) decodeAndVerify(payload []byte, m message, fed, region string) (peer.ID, error) {
+	outer, err := decodeMessage(payload, m)
 	if err != nil {
 		return "", err
 	}
@@ -144,14 +144,14 @@ func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, er
 	if !v(m.sender(), append([]byte(m.domain()), outer.Body...), outer.Signature) {
 		return "", fmt.Errorf("%w: the signature does not match the node in the message", errInvalid)
 	}
-	if err := m.check(fed, region); err != nil {
+	if err := m.validateFields(fed, region); err != nil {
 		return "", fmt.Errorf("%w: %w", errInvalid, err)
 	}
 	return id, nil
 }
 
-// decode decodes a message into m, and checks neither its signature nor its content.
-func decode(payload []byte, m message) (outer signed, err error) {
+// decodeMessage decodes a message into m, and checks neither its signature nor its content.
+func decodeMessage(payload []byte, m message) (outer signedMessage, err error) {
 	if len(payload) == 0 {
 		return outer, errInvalid
 	}
@@ -168,7 +168,7 @@ func decode(payload []byte, m message) (outer signed, err error) {
 	return outer, nil
 }
 
-func (h *heartbeat) check(fed, region string) error {
+func (h *heartbeat) validateFields(fed, region string) error {
 	switch {
 	case h.Federation != fed || h.Region != region:
 		return errors.New("message is for another region or federation")
@@ -182,19 +182,21 @@ func (h *heartbeat) check(fed, region string) error {
 	return nil
 }
 
-func (r *roster) check(fed, region string) error {
+func (r *roster) validateFields(fed, region string) error {
 	switch {
 	case r.Region != region:
 		return errors.New("message is for another region")
-	case len(r.World) > federation.RegionsMax:
-		return fmt.Errorf("message lists %d regions (limit %d)", len(r.World), federation.RegionsMax)
-	case slices.ContainsFunc(r.World, func(w worldRegion) bool { return w.Name == "" || len(w.Name) > nameBytesMax }):
+	case len(r.OtherRegions) > federation.RegionsMax:
+		return fmt.Errorf("message lists %d regions (limit %d)", len(r.OtherRegions), federation.RegionsMax)
+	case slices.ContainsFunc(r.OtherRegions, func(c regionCounts) bool {
+		return c.Name == "" || len(c.Name) > nameBytesMax
+	}):
 		return fmt.Errorf("a region name is empty or longer than %d bytes", nameBytesMax)
 	}
-	return r.digest.check(fed, region)
+	return r.digest.validateFields(fed, region)
 }
 
-func (d *digest) check(fed, _ string) error {
+func (d *digest) validateFields(fed, _ string) error {
 	switch {
 	case d.Federation != fed || d.Region == "" || len(d.Region) > nameBytesMax:
 		return errors.New("message is for another federation, or its region is missing")
@@ -208,7 +210,7 @@ func (d *digest) check(fed, _ string) error {
 
 const clockDifferenceMax = 2 * time.Minute
 
-// fresh reports whether a sequence number, which is the sender's clock, is close to this node's.
-func fresh(seq uint64, now time.Time) bool {
+// isFresh reports whether a sequence number, which is the sender's clock, is close to this node's.
+func isFresh(seq uint64, now time.Time) bool {
 	return time.UnixMilli(int64(min(seq, 1<<50))).Sub(now).Abs() <= clockDifferenceMax
 }

@@ -25,9 +25,9 @@ const (
 	fetchTimeout     = 10 * time.Second // for one peer; the next fetch continues with what is still missing
 
 	// A peer may keep offering a pattern that this node does not keep, for example that of a revoked agent.
-	triesMax    = 3       // downloads of one pattern from one peer
-	triedMax    = 4 * Max // counts that a fetcher remembers
-	forgetEvery = 20      // fetches, after which it tries everything again
+	attemptsMax        = 3       // downloads of one pattern from one peer
+	attemptEntriesMax  = 4 * Max // counts that a fetcher remembers
+	resetAttemptsEvery = 20      // fetches, after which it tries everything again
 )
 
 var errResponse = errors.New("invalid response")
@@ -54,10 +54,10 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 		PerPeerPerSecond: 1,
 		PerPeerBurst:     1 + Max/wantedMax, // a whole store
 	}
-	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.answer)
+	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.handleRequest)
 }
 
-func (s *Store) answer(_ context.Context, _ peer.ID, req *request) (*response, error) {
+func (s *Store) handleRequest(_ context.Context, _ peer.ID, req *request) (*response, error) {
 	if len(req.Wanted) > wantedMax {
 		detail := fmt.Sprintf("request at most %d patterns at a time", wantedMax)
 		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
@@ -112,12 +112,12 @@ type Fetcher struct {
 	Host   host.Host
 	Access *p2p.Access
 
-	turn  int
-	tried map[offered]int // downloads so far
+	fetchCount int
+	attempts   map[offerKey]int // downloads so far
 }
 
-// offered is a pattern at a peer.
-type offered struct {
+// offerKey is a pattern at a peer.
+type offerKey struct {
 	source peer.ID
 	digest [32]byte
 }
@@ -125,8 +125,8 @@ type offered struct {
 // Fetch asks one of the voters among these nodes of the region, the next one each time. A voter also asks a voter of
 // another region, because its whole region may have been cut off. Fetch opens no connection.
 func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
-	if f.turn%forgetEvery == 0 || len(f.tried) > triedMax {
-		f.tried = map[offered]int{}
+	if f.fetchCount%resetAttemptsEvery == 0 || len(f.attempts) > attemptEntriesMax {
+		f.attempts = map[offerKey]int{}
 	}
 
 	// A read replica cannot check the agents of other regions. If it asked other read replicas, one of them could
@@ -135,9 +135,9 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 
 	var sources []peer.ID
 	if len(voters) > 0 {
-		sources = append(sources, voters[f.turn%len(voters)])
+		sources = append(sources, voters[f.fetchCount%len(voters)])
 	}
-	f.turn++
+	f.fetchCount++
 
 	foreign := slices.DeleteFunc(f.Host.Network().Peers(), func(id peer.ID) bool {
 		return f.Access.Role(id) != p2p.Foreign
@@ -160,25 +160,25 @@ func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 	defer cancel()
 
 	have := f.Store.digests()
-	offer, err := f.call(ctx, source, &request{Fingerprint: fingerprint(have)})
+	offer, err := f.sendRequest(ctx, source, &request{Fingerprint: fingerprint(have)})
 	if err != nil {
 		return err
 	}
 
 	missing := slices.DeleteFunc(offer.Digests, func(digest [32]byte) bool {
-		return slices.Contains(have, digest) || f.tried[offered{source, digest}] >= triesMax
+		return slices.Contains(have, digest) || f.attempts[offerKey{source, digest}] >= attemptsMax
 	})
 	for wanted := range slices.Chunk(missing, wantedMax) {
-		res, err := f.call(ctx, source, &request{Wanted: wanted})
+		res, err := f.sendRequest(ctx, source, &request{Wanted: wanted})
 		if err != nil {
 			return err
 		}
 
 		for _, digest := range wanted {
-			f.tried[offered{source, digest}]++
+			f.attempts[offerKey{source, digest}]++
 		}
 		for _, payload := range res.Envelopes {
-			if err := f.Store.receive(ctx, payload); err != nil {
+			if err := f.Store.applyFetched(ctx, payload); err != nil {
 				return err
 			}
 		}
@@ -186,7 +186,7 @@ func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 	return nil
 }
 
-func (f *Fetcher) call(ctx context.Context, source peer.ID, req *request) (*response, error) {
+func (f *Fetcher) sendRequest(ctx context.Context, source peer.ID, req *request) (*response, error) {
 	var res response
 	if err := p2p.CallLimit(ctx, f.Host, source, p2p.ProtocolPatterns, responseBytesMax, req, &res); err != nil {
 		return nil, err
@@ -198,19 +198,19 @@ func (f *Fetcher) call(ctx context.Context, source peer.ID, req *request) (*resp
 	return &res, nil
 }
 
-// receive treats a fetched payload as the router treats a message.
-func (s *Store) receive(ctx context.Context, payload []byte) error {
+// applyFetched treats a fetched payload as the router treats a message.
+func (s *Store) applyFetched(ctx context.Context, payload []byte) error {
 	if len(payload) > gossip.PatternBytesMax {
 		return fmt.Errorf("%w: %w", errResponse, gossip.ErrTooLong)
 	}
 
 	topic := gossip.Topic{Kind: gossip.Patterns}
-	validation := s.validate(ctx, topic, payload)
+	validation := s.validateMessage(ctx, topic, payload)
 	switch validation.Result {
 	case gossip.Reject:
 		return fmt.Errorf("%w: %s", errResponse, validation.Why)
 	case gossip.Accept:
-		s.deliver(gossip.Message{Topic: topic, Payload: payload, Received: time.Now()})
+		s.deliverMessage(gossip.Message{Topic: topic, Payload: payload, Received: time.Now()})
 	}
 	return nil
 }

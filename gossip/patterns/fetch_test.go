@@ -57,11 +57,11 @@ func TestWhoMayFetchAFullStore(t *testing.T) {
 		}
 	})
 
-	res, err := full.answer(t.Context(), "", &request{Fingerprint: fingerprint(full.digests())})
+	res, err := full.handleRequest(t.Context(), "", &request{Fingerprint: fingerprint(full.digests())})
 	if err != nil || len(res.Digests) > 0 {
 		t.Errorf("a caller with an equal store got %v and %v, want nothing", res, err)
 	}
-	if _, err := full.answer(t.Context(), "", &request{Wanted: full.digests()[:wantedMax+1]}); err == nil {
+	if _, err := full.handleRequest(t.Context(), "", &request{Wanted: full.digests()[:wantedMax+1]}); err == nil {
 		t.Errorf("a request for %d patterns was answered", wantedMax+1)
 	}
 }
@@ -117,7 +117,7 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 // TestUnwantedPatternsCostLittle counts the downloads of a pattern that the fetcher never keeps.
 func TestUnwantedPatternsCostLittle(t *testing.T) {
 	for name, c := range map[string]struct{ source, want int }{
-		"a voter":  {0, triesMax + 1},
+		"a voter":  {0, attemptsMax + 1},
 		"a member": {1, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -142,13 +142,13 @@ func TestUnwantedPatternsCostLittle(t *testing.T) {
 			})
 
 			fetcher := &Fetcher{Store: own, Host: member.Host, Access: member.Access}
-			for range forgetEvery + 1 {
+			for range resetAttemptsEvery + 1 {
 				if err := fetcher.Fetch(t.Context(), []peer.ID{source.Host.ID()}); err != nil {
 					t.Fatalf("fetch from %s: %v", name, err)
 				}
 			}
 			if downloads != c.want {
-				t.Errorf("%d fetches from %s made %d downloads, want %d", forgetEvery+1, name, downloads, c.want)
+				t.Errorf("%d fetches from %s made %d downloads, want %d", resetAttemptsEvery+1, name, downloads, c.want)
 			}
 		})
 	}
@@ -174,7 +174,7 @@ func FuzzFetch(f *testing.F) {
 
 		var req request
 		if p2p.Unmarshal(encoded, &req) == nil {
-			res, err := own.answer(t.Context(), "", &req)
+			res, err := own.handleRequest(t.Context(), "", &req)
 			if err == nil && len(res.Envelopes) > wantedMax {
 				t.Fatalf("the answer has %d patterns", len(res.Envelopes))
 			}
@@ -183,7 +183,7 @@ func FuzzFetch(f *testing.F) {
 		var res response
 		if p2p.Unmarshal(encoded, &res) == nil {
 			for _, payload := range res.Envelopes {
-				_ = own.receive(t.Context(), payload)
+				_ = own.applyFetched(t.Context(), payload)
 			}
 		}
 		if own.Len() != 1 {

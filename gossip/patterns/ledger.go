@@ -29,7 +29,7 @@ func Registered(
 		}
 
 		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
-		look := func(v *fsm.View) error {
+		checkAgent := func(v *fsm.View) error {
 			a, err := v.Registry().Agent(env.Sender.AgentID)
 			if err != nil || !a.ActsWith(env.Sender.PublicKey, time.Now().UnixMilli()) {
 				result = gossip.Validation{
@@ -40,7 +40,7 @@ func Registered(
 			return nil
 		}
 
-		_ = read(p.Region, look) // without the ledger, the signature is enough
+		_ = read(p.Region, checkAgent) // without the ledger, the signature is enough
 		return result
 	}
 }
@@ -49,7 +49,7 @@ func Registered(
 func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 	for i := range res.Receipts {
 		if r := &res.Receipts[i]; r.Action == action.PatternElevate && r.Accepted() && !r.Repeated {
-			s.shareLater(ctx, r.Index)
+			s.shareInBackground(ctx, r.Index)
 		}
 	}
 }
@@ -58,20 +58,20 @@ func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	for _, e := range entries {
 		if e.Envelope != nil && e.Envelope.Payload.Action == action.PatternElevate && e.Outcome.Code == pci.Success {
-			s.shareLater(ctx, e.Index)
+			s.shareInBackground(ctx, e.Index)
 		}
 	}
 }
 
-// shareLater shares a committed pattern. If too many are being shared, the pattern is only in the ledger.
-func (s *Store) shareLater(ctx context.Context, index int64) {
+// shareInBackground shares a committed pattern. If too many are being shared, the pattern is only in the ledger.
+func (s *Store) shareInBackground(ctx context.Context, index int64) {
 	select {
-	case s.sharing <- struct{}{}:
+	case s.shareSlots <- struct{}{}:
 	default:
 		return
 	}
 	s.cfg.Go(func() {
-		defer func() { <-s.sharing }()
+		defer func() { <-s.shareSlots }()
 		if err := s.shareEntry(index); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Warn("failed to share a pattern", "entry", index, "error", err)
 		}

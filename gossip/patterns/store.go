@@ -71,13 +71,13 @@ type Config struct {
 }
 
 type storedPattern struct {
-	env    *pci.Envelope
-	p      pattern.Pattern
-	impact float64
+	env     *pci.Envelope
+	pattern pattern.Pattern
+	impact  float64
 }
 
-// compare orders patterns by impact, greatest first, then by digest.
-func compare(a, b *storedPattern) int {
+// compareByImpact orders patterns by impact, greatest first, then by digest.
+func compareByImpact(a, b *storedPattern) int {
 	x := a.env.Digest()
 	y := b.env.Digest()
 	return cmp.Or(cmp.Compare(b.impact, a.impact), bytes.Compare(x[:], y[:]))
@@ -85,12 +85,12 @@ func compare(a, b *storedPattern) int {
 
 // Store keeps patterns. Its methods are safe for concurrent use.
 type Store struct {
-	cfg              Config
-	max, perAgentMax int
-	evicted          prometheus.Counter
-	sharing          chan struct{} // one slot for each committed pattern that is being shared
-	summarizing      periodic.Task
-	received         atomic.Pointer[[]outcome.ListedPattern] // from the parent, and not shared yet
+	cfg               Config
+	max, perAgentMax  int
+	evicted           prometheus.Counter
+	shareSlots        chan struct{} // one slot for each committed pattern that is being shared
+	summaryTask       periodic.Task
+	pendingParentList atomic.Pointer[[]outcome.ListedPattern] // from the parent, and not shared yet
 
 	mu        sync.RWMutex
 	ordered   []*storedPattern   // by compare
@@ -103,7 +103,7 @@ func New(cfg Config) *Store {
 		cfg:         cfg,
 		max:         Max,
 		perAgentMax: PerAgentMax,
-		sharing:     make(chan struct{}, sharingMax),
+		shareSlots:  make(chan struct{}, sharingMax),
 		summaries:   map[string]summary{},
 	}
 
@@ -111,11 +111,11 @@ func New(cfg Config) *Store {
 	s.evicted = m.Counter("patterns_not_kept_total",
 		"Patterns dropped or evicted in favor of newer or higher-impact patterns.")
 	m.GaugeFunc("patterns", "Number of patterns in the store.", func() float64 { return float64(s.Len()) })
-	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validate, Deliver: s.deliver})
+	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validateMessage, Deliver: s.deliverMessage})
 	return s
 }
 
-func parse(env *pci.Envelope) (*storedPattern, error) {
+func parsePattern(env *pci.Envelope) (*storedPattern, error) {
 	if env.Payload.Action != action.PatternElevate {
 		return nil, fmt.Errorf("%w: the action is %q", ErrNotPattern, env.Payload.Action)
 	}
@@ -123,7 +123,7 @@ func parse(env *pci.Envelope) (*storedPattern, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotPattern, err)
 	}
-	return &storedPattern{env: env, p: p, impact: p.Impact()}, nil
+	return &storedPattern{env: env, pattern: p, impact: p.Impact()}, nil
 }
 
 // Open decodes a message and verifies its signature.
@@ -138,16 +138,16 @@ func Open(payload []byte) (*pci.Envelope, error) {
 	return env, nil
 }
 
-// openWith calls open, unless there is a cache. With that, all nodes of a process hold the same envelope.
-func (s *Store) openWith(open func([]byte) (*pci.Envelope, error), payload []byte) (*pci.Envelope, error) {
+// decodeEnvelope calls open, unless there is a cache. With that, all nodes of a process hold the same envelope.
+func (s *Store) decodeEnvelope(open func([]byte) (*pci.Envelope, error), payload []byte) (*pci.Envelope, error) {
 	if s.cfg.Open != nil {
 		return s.cfg.Open(payload)
 	}
 	return open(payload)
 }
 
-func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
-	env, err := s.openWith(Open, payload)
+func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
+	env, err := s.decodeEnvelope(Open, payload)
 	if err != nil {
 		return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
 	}
@@ -158,23 +158,24 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 		return gossip.Validation{Result: gossip.Reject, Why: ErrNotPattern.Error()}
 	}
 
-	k, err := parse(env)
+	parsed, err := parsePattern(env)
 	if err != nil {
 		// Another region may use a newer state version, with another format.
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 
 	// A finder has a relay limit of its own, so that agents cannot use it up.
-	result := s.cfg.Validate(ctx, env, &k.p)
-	if result.Result == gossip.Accept && s.isOfFinder(k) {
-		result.RelayLimit = "finder/" + k.p.Region
+	result := s.cfg.Validate(ctx, env, &parsed.pattern)
+	if result.Result == gossip.Accept && s.isFromFinder(parsed) {
+		result.RelayLimit = "finder/" + parsed.pattern.Region
 	}
 	return result
 }
 
-// deliver stores a message. It ignores errors, because validate has parsed the message and verified its signature.
-func (s *Store) deliver(m gossip.Message) {
-	env, err := s.openWith(pci.DecodeCanonical, m.Payload)
+// deliverMessage stores a message. It ignores errors, because validate has parsed the message and verified its
+// signature.
+func (s *Store) deliverMessage(m gossip.Message) {
+	env, err := s.decodeEnvelope(pci.DecodeCanonical, m.Payload)
 	if err != nil {
 		return
 	}
@@ -200,7 +201,7 @@ func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 // Add stores a pattern if its impact is great enough, and reports whether it did. The caller must have checked the
 // signature and the agent.
 func (s *Store) Add(env *pci.Envelope) (bool, error) {
-	added, err := parse(env)
+	added, err := parsePattern(env)
 	if err != nil {
 		return false, err
 	}
@@ -208,32 +209,32 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	i, stored := slices.BinarySearchFunc(s.ordered, added, compare)
-	if stored {
+	i, isStored := slices.BinarySearchFunc(s.ordered, added, compareByImpact)
+	if isStored {
 		return true, nil
 	}
 
 	s.ordered = slices.Insert(s.ordered, i, added)
-	own := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool {
-		return !sameAgent(added, other)
+	ofAgent := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool {
+		return !isSameAgent(added, other)
 	})
-	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool {
-		return other.p.Name != added.p.Name
+	sameName := slices.DeleteFunc(slices.Clone(ofAgent), func(other *storedPattern) bool {
+		return other.pattern.Name != added.pattern.Name
 	})
 
 	// At most one pattern has to go, and it may be the new one: the older of two with one name, or the one with the
 	// least impact of its agent or of all.
 	var dropped *storedPattern
 	switch {
-	case len(namesakes) > 1:
-		dropped = slices.MinFunc(namesakes, compareTimes)
-	case len(own) > s.perAgentMax && s.isOfFinder(added):
+	case len(sameName) > 1:
+		dropped = slices.MinFunc(sameName, compareByTime)
+	case len(ofAgent) > s.perAgentMax && s.isFromFinder(added):
 		// A finder repeats its current passages, so the oldest is one that has ended, whatever its impact.
-		dropped = slices.MinFunc(own, compareTimes)
-	case len(own) > s.perAgentMax:
-		dropped = own[len(own)-1]
+		dropped = slices.MinFunc(ofAgent, compareByTime)
+	case len(ofAgent) > s.perAgentMax:
+		dropped = ofAgent[len(ofAgent)-1]
 	case len(s.ordered) > s.max:
-		dropped = s.weakest()
+		dropped = s.evictionCandidate()
 	default:
 		if s.cfg.OnAdded != nil {
 			s.cfg.OnAdded()
@@ -246,30 +247,31 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	return dropped != added, nil
 }
 
-// weakest returns the pattern with the least impact. It spares those of finders, because anybody can claim an impact.
-func (s *Store) weakest() *storedPattern {
+// evictionCandidate returns the pattern with the least impact. It spares those of finders, because anybody can claim an
+// impact.
+func (s *Store) evictionCandidate() *storedPattern {
 	for _, stored := range slices.Backward(s.ordered) {
-		if !s.isOfFinder(stored) {
+		if !s.isFromFinder(stored) {
 			return stored
 		}
 	}
 	return s.ordered[len(s.ordered)-1]
 }
 
-func (s *Store) isOfFinder(stored *storedPattern) bool {
+func (s *Store) isFromFinder(stored *storedPattern) bool {
 	if s.cfg.Document == nil || s.cfg.Document() == nil {
 		return false
 	}
 	return slices.Contains(s.cfg.Document().Constitution.Finders, hex.EncodeToString(stored.env.Sender.PublicKey[:]))
 }
 
-func sameAgent(a, b *storedPattern) bool {
+func isSameAgent(a, b *storedPattern) bool {
 	sameSender := a.env.Sender.PublicKey == b.env.Sender.PublicKey && a.env.Sender.AgentID == b.env.Sender.AgentID
-	return sameSender && a.p.Region == b.p.Region
+	return sameSender && a.pattern.Region == b.pattern.Region
 }
 
-// compareTimes orders patterns by when they were elevated, according to the agent's clock.
-func compareTimes(a, b *storedPattern) int {
+// compareByTime orders patterns by when they were elevated, according to the agent's clock.
+func compareByTime(a, b *storedPattern) int {
 	x := a.env.Digest()
 	y := b.env.Digest()
 	return cmp.Or(cmp.Compare(a.env.TimestampMicros(), b.env.TimestampMicros()), bytes.Compare(x[:], y[:]))
@@ -292,22 +294,22 @@ type Filter struct {
 // never more than [ListMax].
 func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	type content struct{ name, statement string }
-	rows := s.summarized("")
+	rows := s.mergeSummaries("")
 	isStored := map[content]bool{}
 
 	s.mu.RLock()
 	for _, stored := range s.ordered {
-		if f.Name == "" || f.Name == stored.p.Name {
-			rows = append(rows, stored.item())
-			isStored[content{stored.p.Name, stored.p.Statement}] = true
+		if f.Name == "" || f.Name == stored.pattern.Name {
+			rows = append(rows, stored.toOutcome())
+			isStored[content{stored.pattern.Name, stored.pattern.Statement}] = true
 		}
 	}
 	s.mu.RUnlock()
 
 	// An agent's pattern can also be in its region's summary, without a digest. The stored one says more.
 	rows = slices.DeleteFunc(rows, func(p outcome.Pattern) bool {
-		double := p.From == outcome.FromAgent && p.Digest == "" && isStored[content{p.Name, p.Statement}]
-		return double || !f.matches(&p)
+		isDuplicate := p.From == outcome.FromAgent && p.Digest == "" && isStored[content{p.Name, p.Statement}]
+		return isDuplicate || !f.matches(&p)
 	})
 	slices.SortStableFunc(rows, func(a, b outcome.Pattern) int {
 		return cmp.Or(cmp.Compare(b.Children, a.Children), cmp.Compare(b.Impact, a.Impact))
@@ -327,30 +329,30 @@ func (f Filter) matches(p *outcome.Pattern) bool {
 func (s *Store) Get(digest [32]byte) (outcome.Pattern, *pci.Envelope, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, k := range s.ordered {
-		if k.env.Digest() == digest {
-			return k.item(), k.env, true
+	for _, stored := range s.ordered {
+		if stored.env.Digest() == digest {
+			return stored.toOutcome(), stored.env, true
 		}
 	}
 	return outcome.Pattern{}, nil, false
 }
 
-func (k *storedPattern) item() outcome.Pattern {
-	digest := k.env.Digest()
+func (sp *storedPattern) toOutcome() outcome.Pattern {
+	digest := sp.env.Digest()
 	return outcome.Pattern{
 		From:         outcome.FromAgent,
 		Digest:       hex.EncodeToString(digest[:]),
-		Region:       k.p.Region,
-		Agent:        k.env.Sender.AgentID,
-		Key:          hex.EncodeToString(k.env.Sender.PublicKey[:]),
-		Name:         k.p.Name,
-		Statement:    k.p.Statement,
-		Session:      k.p.Session,
-		Belief:       k.p.Belief,
-		Entropy:      k.p.Entropy,
-		Potential:    k.p.Potential,
-		Observations: k.p.Observations,
-		Impact:       k.impact,
-		Elevated:     k.env.Timestamp,
+		Region:       sp.pattern.Region,
+		Agent:        sp.env.Sender.AgentID,
+		Key:          hex.EncodeToString(sp.env.Sender.PublicKey[:]),
+		Name:         sp.pattern.Name,
+		Statement:    sp.pattern.Statement,
+		Session:      sp.pattern.Session,
+		Belief:       sp.pattern.Belief,
+		Entropy:      sp.pattern.Entropy,
+		Potential:    sp.pattern.Potential,
+		Observations: sp.pattern.Observations,
+		Impact:       sp.impact,
+		Elevated:     sp.env.Timestamp,
 	}
 }

@@ -69,8 +69,8 @@ func (r *treeRig) Announce(_ gossip.Topic, payload []byte, _ time.Time) error {
 
 func (r *treeRig) gossip(payload []byte) {
 	for _, s := range r.stores {
-		if s.validate(r.t.Context(), gossip.Topic{}, payload).Result == gossip.Accept {
-			s.deliver(gossip.Message{Payload: payload})
+		if s.validateMessage(r.t.Context(), gossip.Topic{}, payload).Result == gossip.Accept {
+			s.deliverMessage(gossip.Message{Payload: payload})
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (r *treeRig) pass(d time.Duration) {
 	r.t.Helper()
 	r.now = r.now.Add(d)
 	for _, name := range []string{"a", "b"} {
-		if err := r.stores[name].summarize(); err != nil {
+		if err := r.stores[name].shareSummaryIfDue(); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -24,25 +24,25 @@ const (
 
 // summary is what a region tells its federation about patterns. Its leader signs it with the region's cosign key.
 type summary struct {
-	region string
-	signed time.Time
-	own    []outcome.ListedPattern // of its children and its agents; see [fsm.View.Patterns]
-	parent []outcome.ListedPattern
+	region   string
+	signedAt time.Time
+	own      []outcome.ListedPattern // of its children and its agents; see [fsm.View.Patterns]
+	parent   []outcome.ListedPattern
 }
 
 func readSummary(env *pci.Envelope) (summary, error) {
 	data := pci.ReadObject(env.Payload.Data)
-	read := summary{
-		region: data.Text("region", pattern.RegionBytesMax),
-		signed: time.UnixMicro(env.TimestampMicros()),
-		own:    pattern.ReadList(data, "own"),
-		parent: pattern.ReadList(data, "parent"),
+	parsed := summary{
+		region:   data.Text("region", pattern.RegionBytesMax),
+		signedAt: time.UnixMicro(env.TimestampMicros()),
+		own:      pattern.ReadList(data, "own"),
+		parent:   pattern.ReadList(data, "parent"),
 	}
-	return read, data.Done()
+	return parsed, data.Done()
 }
 
-func (s *Store) current(u *summary) bool {
-	age := s.cfg.Wall().Sub(u.signed)
+func (s *Store) isCurrent(sum *summary) bool {
+	age := s.cfg.Wall().Sub(sum.signedAt)
 	return age >= -summaryAheadMax && age <= summaryTTL
 }
 
@@ -51,7 +51,7 @@ func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	received, err := readSummary(env)
 	region, known := s.cfg.Document().Region(received.region)
 	signedByRegion := known && region.CosignKey == env.Sender.PublicKey
-	if err != nil || !signedByRegion || !s.current(&received) {
+	if err != nil || !signedByRegion || !s.isCurrent(&received) {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 	// Summaries have a relay limit of their own, so that agents cannot use it up.
@@ -63,16 +63,17 @@ func (s *Store) addSummary(env *pci.Envelope) error {
 	received, err := readSummary(env)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.summaries, func(_ string, old summary) bool { return !s.current(&old) })
-	if err == nil && received.signed.After(s.summaries[received.region].signed) {
+	maps.DeleteFunc(s.summaries, func(_ string, old summary) bool { return !s.isCurrent(&old) })
+	if err == nil && received.signedAt.After(s.summaries[received.region].signedAt) {
 		s.summaries[received.region] = received
 	}
 	return err
 }
 
-// summarized returns the patterns of all current summaries, those with the most children first. A child is registered
-// in one region, so the counts of the regions add up. All regions get the parent's count, so that is taken once.
-func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
+// mergeSummaries returns the patterns of all current summaries, those with the most children first. A child is
+// registered in one region, so the counts of the regions add up. All regions get the parent's count, so that is taken
+// once.
+func (s *Store) mergeSummaries(exceptRegion string) (rows []outcome.Pattern) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 
@@ -80,37 +81,37 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 		return nil
 	}
 
-	at := map[outcome.Pattern]int{}
-	add := func(x outcome.ListedPattern, from string) *outcome.Pattern {
-		row := outcome.Pattern{From: from, Name: x.Name, Statement: x.Statement}
-		if _, ok := at[row]; !ok {
-			at[row] = len(rows)
+	rowIndex := map[outcome.Pattern]int{}
+	rowFor := func(item outcome.ListedPattern, from string) *outcome.Pattern {
+		row := outcome.Pattern{From: from, Name: item.Name, Statement: item.Statement}
+		if _, ok := rowIndex[row]; !ok {
+			rowIndex[row] = len(rows)
 			rows = append(rows, row)
 		}
-		return &rows[at[row]]
+		return &rows[rowIndex[row]]
 	}
 
 	regions := slices.Sorted(maps.Keys(s.summaries))
 
 	// The regions take turns, which decides between equal counts.
-	for turn := range pattern.ListMax {
+	for rank := range pattern.ListMax {
 		for _, region := range regions {
 			latest := s.summaries[region]
-			if region == exceptRegion || !s.current(&latest) {
+			if region == exceptRegion || !s.isCurrent(&latest) {
 				continue
 			}
 
 			// An item that no child reports comes from an agent of the region.
-			if turn < len(latest.own) && latest.own[turn].Children == 0 {
-				add(latest.own[turn], outcome.FromAgent).Region = region
-			} else if turn < len(latest.own) {
-				row := add(latest.own[turn], outcome.FromChildren)
-				row.Children = min(row.Children+latest.own[turn].Children, pattern.ChildrenMax)
+			if rank < len(latest.own) && latest.own[rank].Children == 0 {
+				rowFor(latest.own[rank], outcome.FromAgent).Region = region
+			} else if rank < len(latest.own) {
+				row := rowFor(latest.own[rank], outcome.FromChildren)
+				row.Children = min(row.Children+latest.own[rank].Children, pattern.ChildrenMax)
 			}
 
-			if turn < len(latest.parent) {
-				row := add(latest.parent[turn], outcome.FromParent)
-				row.Children = max(row.Children, latest.parent[turn].Children)
+			if rank < len(latest.parent) {
+				row := rowFor(latest.parent[rank], outcome.FromParent)
+				row.Children = max(row.Children, latest.parent[rank].Children)
 			}
 		}
 	}
@@ -121,7 +122,7 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 
 // ForChildren returns the list that this federation sends to its children.
 func (s *Store) ForChildren() (list []outcome.ListedPattern) {
-	for _, row := range s.summarized("") {
+	for _, row := range s.mergeSummaries("") {
 		list = append(list, outcome.ListedPattern{Name: row.Name, Statement: row.Statement, Children: row.Children})
 	}
 	return pattern.Fit(list)
@@ -130,14 +131,14 @@ func (s *Store) ForChildren() (list []outcome.ListedPattern) {
 // ForParent returns the region's own list. It comes from the region's state, which has nothing from the parent. So
 // there is no echo.
 func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
-	elsewhere := map[string]int64{}
-	for _, row := range s.summarized(s.cfg.Region) {
+	childrenElsewhere := map[string]int64{}
+	for _, row := range s.mergeSummaries(s.cfg.Region) {
 		if row.From == outcome.FromChildren {
-			elsewhere[pattern.ID(row.Name, row.Statement)] = row.Children
+			childrenElsewhere[pattern.ID(row.Name, row.Statement)] = row.Children
 		}
 	}
 	return fsm.Query(s.cfg.State, func(v *fsm.View) ([]outcome.ListedPattern, error) {
-		return v.Patterns().List(elsewhere)
+		return v.Patterns().List(childrenElsewhere)
 	})
 }
 
@@ -145,8 +146,8 @@ func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 func (s *Store) FromParent(list []outcome.ListedPattern) {
 	list = pattern.Fit(list)
 	if !slices.Equal(list, s.lastSummary().parent) {
-		s.received.Store(&list)
-		s.summarizing.RunWithin(0)
+		s.pendingParentList.Store(&list)
+		s.summaryTask.RunWithin(0)
 	}
 }
 
@@ -158,8 +159,8 @@ func (s *Store) lastSummary() summary {
 
 // Start makes this node share its region's summary while it leads.
 func (s *Store) Start() {
-	s.summarizing.Start(periodic.Vary(summaryInterval), func() time.Duration {
-		if err := s.summarize(); err != nil && s.cfg.Leading() {
+	s.summaryTask.Start(periodic.Vary(summaryInterval), func() time.Duration {
+		if err := s.shareSummaryIfDue(); err != nil && s.cfg.Leading() {
 			s.cfg.Logger.Warn("failed to share the region's pattern summary", "error", err)
 		}
 		return periodic.Vary(summaryInterval)
@@ -168,14 +169,15 @@ func (s *Store) Start() {
 
 // Close ends what [Store.Start] began.
 func (s *Store) Close() error {
-	s.summarizing.Stop()
+	s.summaryTask.Stop()
 	return nil
 }
 
-// summarize shares the region's summary if it has changed, and now and then for nodes that have restarted or missed it.
-func (s *Store) summarize() error {
+// shareSummaryIfDue shares the region's summary if it has changed, and now and then for nodes that have restarted or
+// missed it.
+func (s *Store) shareSummaryIfDue() error {
 	last := s.lastSummary()
-	parent := s.received.Swap(nil)
+	parent := s.pendingParentList.Swap(nil)
 	if !s.cfg.Leading() {
 		return nil
 	}
@@ -193,7 +195,7 @@ func (s *Store) summarize() error {
 	}
 
 	interval := gossip.DigestInterval(len(s.cfg.Document().Regions))
-	due := !last.signed.IsZero() && s.cfg.Wall().Sub(last.signed) >= interval
+	due := !last.signedAt.IsZero() && s.cfg.Wall().Sub(last.signedAt) >= interval
 	unchanged := slices.Equal(own, last.own) && slices.Equal(*parent, last.parent)
 	if unchanged && !due {
 		return nil
