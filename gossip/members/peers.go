@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// PeersMax is the number of peers beyond which [Service.Peers] takes no more from digests.
+// PeersMax is the number of peers at which [Service.Peers] stops adding the nodes that digests list.
 const PeersMax = 8192
 
 // Peer is what this node knows about another one.
@@ -26,7 +26,7 @@ type Peer struct {
 	SeenMillis    int64  // Unix time of its last heartbeat, or of its region's last summary
 	Name, Version string // reported by the peer
 	ClockMillis   *int64 // how far its clock was ahead when its last heartbeat arrived; nil without one
-	Entries       uint64 // held of its region's ledger, reported by the peer
+	Entries       uint64 // the size of its ledger, as reported by the peer
 	Connected     bool
 	LatencyMillis float64
 	gossip.PeerStatus
@@ -44,7 +44,7 @@ type Region struct {
 	StateVersion int64 `json:"state_version,omitempty"`
 }
 
-// Regions returns this node's region and all regions that sent a digest, sorted by name.
+// Regions returns the node counts of this node's region and of all regions that have sent a digest, sorted by name.
 func (s *Service) Regions() []Region {
 	now := time.Now()
 	isVoter := s.isVoter()
@@ -70,6 +70,7 @@ func (s *Service) Regions() []Region {
 		})
 	}
 
+	// A read replica receives no digests. It learns of the other regions from its leader's roster.
 	if r := s.table.currentRoster(now); r != nil && !isVoter {
 		for _, other := range r.roster.OtherRegions {
 			list = append(list, Region{
@@ -83,14 +84,14 @@ func (s *Service) Regions() []Region {
 	return list
 }
 
-// Summary is what the last digest of a region says about its voters.
+// Summary is what the latest digest of a region says about its voters.
 type Summary struct {
-	Leader              peer.ID // it has sent the digest
+	Leader              peer.ID // the sender of the digest
 	Voters, VotersAlive int
 }
 
-// Summaries returns the summaries by region, without stale ones. A voter has those of other regions, and a member that
-// of its own.
+// Summaries returns the summaries by region, without stale ones. Those of other regions come from digests, which only
+// voters receive. That of this node's region comes from its leader's roster.
 func (s *Service) Summaries() map[string]Summary {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +136,7 @@ func (s *Service) Neighbors() (list []Peer) {
 // Neighbor describes a node of this region, which need not be connected to this one.
 func (s *Service) Neighbor(id peer.ID) Peer { return s.describePeer(id, s.cfg.Access.Region()) }
 
-// Peers returns the other nodes of this region, all connected peers, and the nodes that digests list.
+// Peers returns the other nodes of this region, all connected peers, and the nodes that digests list, sorted by ID.
 func (s *Service) Peers() []Peer {
 	listedIn := make(map[peer.ID]string) // the region whose digest lists the node, or ""
 	for _, id := range slices.Concat(s.cfg.Access.OwnRegion(), s.cfg.Host.Network().Peers()) {
@@ -167,6 +168,7 @@ func (s *Service) Peers() []Peer {
 		addListed(&d.digest)
 	}
 	s.mu.Unlock()
+
 	delete(listedIn, s.cfg.Host.ID())
 	var list []Peer
 	for _, id := range slices.Sorted(maps.Keys(listedIn)) {
@@ -175,7 +177,8 @@ func (s *Service) Peers() []Peer {
 	return list
 }
 
-// describePeer describes one node. listedIn is the region whose digest lists it, or empty.
+// describePeer combines what the access rules, the host, the router and the liveness table know about a node. listedIn
+// is the region whose digest lists it, or empty.
 func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 	info := Peer{
 		ID:            id.String(),
@@ -185,6 +188,8 @@ func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
 		PeerStatus:    s.cfg.Gossip.PeerStatus(id),
 	}
+
+	// The access rules know the voters of every region, so a node that only a digest lists counts as a read replica.
 	if info.Region == "" && listedIn != "" {
 		info.Region = listedIn
 		info.Role = p2p.ReadReplica.String()
@@ -203,7 +208,8 @@ func (s *Service) describePeer(id peer.ID, listedIn string) Peer {
 		info.Version = m.heartbeat.Version
 		info.Entries = m.heartbeat.Entries
 
-		// Seq is the sender's clock, which has advanced by half a round trip on the way.
+		// Estimate the peer's clock offset. Seq is its clock at the time of sending, half a round trip before the
+		// arrival.
 		sentMillis := int64(m.heartbeat.Seq) //nolint:gosec // close to this node's clock
 		info.ClockMillis = new(sentMillis - m.received.UnixMilli() + int64(info.LatencyMillis/2))
 	}
@@ -232,8 +238,8 @@ func (s *Service) registerMetrics() {
 	s.digestLatency = latency.WithLabelValues("other_regions")
 }
 
-// observeLatency records how long another node's summary took to arrive. Its sequence number is the sender's clock.
-// Heartbeats are not measured, because any member could falsify them.
+// observeLatency records how long another node's digest or roster took to arrive, using its sequence number as the time
+// of sending. Heartbeats are not measured, because any read replica could falsify them.
 func (s *Service) observeLatency(latency prometheus.Observer, d *digest, received time.Time) {
 	if d.Node != s.nodeKey {
 		latency.Observe(max(0, received.Sub(time.UnixMilli(int64(d.Seq)))).Seconds()) //nolint:gosec // close to this node's clock

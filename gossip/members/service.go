@@ -32,9 +32,9 @@ type Config struct {
 	Access     *p2p.Access
 	Gossip     *gossip.Router
 
-	Name    string        // of this node, shown to the voters of its region; a long one is cut
+	Name    string        // of this node, shown to the voters of its region; truncated if too long
 	Version string        // of this program, shown to other nodes
-	Entries func() uint64 // how many entries of its region's ledger this node holds
+	Entries func() uint64 // the size of this node's ledger
 	Leading func() bool   // whether this node leads its region
 	// StateVersion returns the latest state version that every voter of this node's region supports; see digest. May be
 	// nil.
@@ -63,8 +63,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Service sends this node's heartbeats, and its region's digests and rosters while it leads. It stores what other nodes
-// send. Its methods are safe for concurrent use.
+// Service sends this node's heartbeats and, while it is the leader, its region's digests and rosters. It stores what
+// other nodes send. Its methods are safe for concurrent use.
 type Service struct {
 	cfg           Config
 	key           crypto.PrivKey
@@ -101,13 +101,14 @@ func New(cfg Config) (*Service, error) {
 	return s, nil
 }
 
-// Start starts to send messages. Start the router first.
+// Start starts the periodic heartbeats, and the digests and rosters that this node sends while it is the leader. Start
+// the router first.
 func (s *Service) Start() {
 	first := true
 	started := time.Now()
 	s.heartbeatTask.Start(periodic.Jitter(time.Second), func() time.Duration {
-		// A new member waits a while for a voter to subscribe. Otherwise nobody would receive its first heartbeat, and
-		// it would have no name until the next one.
+		// A new read replica waits a while for a voter to subscribe. Otherwise nobody would receive its first
+		// heartbeat, and it would have no name until the next one.
 		mayWait := first && !s.isVoter() && time.Since(started) < gossip.HeartbeatInterval
 		if mayWait && !s.cfg.Gossip.HasSubscribers(gossip.Topic{Kind: gossip.Members, Region: s.cfg.Access.Region()}) {
 			return time.Second
@@ -147,10 +148,10 @@ func (s *Service) Start() {
 	})
 }
 
-// leaveDelay gives the last heartbeat time to be sent. GossipSub does not report when a message has left.
+// leaveDelay gives the last heartbeat time to be sent, because GossipSub does not report when that has happened.
 const leaveDelay = 200 * time.Millisecond
 
-// Close announces that this node leaves, and stops sending. Close the router afterward.
+// Close stops the periodic messages, and announces that this node is leaving. Close the router afterward.
 func (s *Service) Close() error {
 	s.heartbeatTask.Stop()
 	s.digestTask.Stop()
@@ -160,10 +161,13 @@ func (s *Service) Close() error {
 	return nil
 }
 
-// nextSeq returns the next sequence number: the clock, or one more than the last number. It starts again from the clock
-// if that was set back so far that other nodes would ignore the higher numbers. The caller holds mu.
+// nextSeq returns the next sequence number: the current time in Unix milliseconds, or the last number plus one if that
+// is greater. The caller must hold mu.
 func (s *Service) nextSeq() uint64 {
 	now := uint64(max(0, time.Now().UnixMilli()))
+
+	// If the clock was set far back, restart from it. Other nodes ignore numbers that are too far ahead of their
+	// clocks.
 	if s.seq > now+uint64(clockDifferenceMax/time.Millisecond) {
 		s.seq = 0
 	}
@@ -171,7 +175,8 @@ func (s *Service) nextSeq() uint64 {
 	return s.seq
 }
 
-// sendHeartbeat returns the time until the next heartbeat.
+// sendHeartbeat publishes a heartbeat to the region's voters, and records it in this node's own table. It returns the
+// delay until the next one, which grows with the size of the region.
 func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	now := time.Now()
 	s.mu.Lock()
@@ -197,7 +202,7 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	return interval
 }
 
-// buildDigest returns the digest of this region and the node counts of the others.
+// buildDigest returns a new digest of this region, and the node counts of the other regions for a roster.
 func (s *Service) buildDigest() (digest, []regionCounts) {
 	now := time.Now()
 	version := s.cfg.StateVersion()
@@ -213,14 +218,15 @@ func (s *Service) buildDigest() (digest, []regionCounts) {
 	return d, s.table.otherRegions(now)
 }
 
-// dropFormerMembers drops the heartbeats of nodes whose key is retired or whose access has ended. The caller holds
-// mu.
+// dropFormerMembers drops the heartbeats of nodes whose key is retired or whose access has ended, so that they no
+// longer count as alive. The caller must hold mu.
 func (s *Service) dropFormerMembers() {
 	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {
 		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.ReadReplica
 	})
 }
 
+// signAndPublish signs a message with this node's key, and publishes it once. It only logs a failure.
 func (s *Service) signAndPublish(t gossip.Topic, m message) {
 	payload, err := encodeAndSign(m, s.key)
 	if err == nil {
@@ -231,9 +237,10 @@ func (s *Service) signAndPublish(t gossip.Topic, m message) {
 	}
 }
 
-// validateMessage decodes a message into m. It rejects invalid messages and ignores those of a later version. It
-// accepts the others if their sequence number is close to this node's clock, and if wanted returns true: the number is
-// new, and the sender may send the message.
+// validateMessage decodes a payload into m, and verifies it. It rejects an invalid message, and ignores one of another
+// wire version. It accepts a valid message if its sequence number is close to this node's clock, and isAcceptable
+// returns true. isAcceptable runs with mu held, and checks that the number is new and that the sender may send the
+// message.
 func (s *Service) validateMessage(
 	t gossip.Topic, payload []byte, m message, isAcceptable func(sender peer.ID, now time.Time) bool,
 ) gossip.Validation {
@@ -255,6 +262,7 @@ func (s *Service) validateMessage(
 	return gossip.Validation{Result: gossip.Ignore, Origin: region}
 }
 
+// validateHeartbeat accepts a heartbeat if it is from a node of this region, and newer than that node's last one.
 func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var h heartbeat
 	return s.validateMessage(t, payload, &h, func(sender peer.ID, now time.Time) bool {
@@ -265,6 +273,8 @@ func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload [
 	})
 }
 
+// validateDigest accepts a digest if it is from a voter of the region that it describes, and newer than that region's
+// last one.
 func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var d digest
 	return s.validateMessage(t, payload, &d, func(sender peer.ID, now time.Time) bool {
@@ -274,6 +284,7 @@ func (s *Service) validateDigest(_ context.Context, t gossip.Topic, payload []by
 	})
 }
 
+// validateRoster accepts a roster if it is from a voter of this region, and newer than the last one.
 func (s *Service) validateRoster(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 	var r roster
 	return s.validateMessage(t, payload, &r, func(sender peer.ID, now time.Time) bool {
@@ -281,9 +292,9 @@ func (s *Service) validateRoster(_ context.Context, t gossip.Topic, payload []by
 	})
 }
 
-// deliverMessage calls store with the sender of a message, once it is decoded into message again.
+// deliverMessage decodes an accepted message, and then calls store with its sender while it holds mu.
 func (s *Service) deliverMessage(m gossip.Message, into message, store func(sender peer.ID)) {
-	// The router delivers only messages that validate has accepted, so the signature needs no second check.
+	// The router delivers only messages that were validated, so the signature needs no second check.
 	if _, err := decodeMessage(m.Payload, into); err != nil {
 		return
 	}
@@ -298,6 +309,7 @@ func (s *Service) deliverHeartbeat(m gossip.Message) {
 	s.deliverMessage(m, &h, func(sender peer.ID) { s.table.addHeartbeat(sender, &h, m.Received) })
 }
 
+// deliverDigest stores the digest of another region.
 func (s *Service) deliverDigest(m gossip.Message) {
 	var d digest
 	s.deliverMessage(m, &d, func(peer.ID) {
@@ -308,6 +320,8 @@ func (s *Service) deliverDigest(m gossip.Message) {
 	})
 }
 
+// deliverRoster stores a roster. On a read replica, it also reports the leader's contact with other regions to the
+// router, which needs that to detect isolation.
 func (s *Service) deliverRoster(m gossip.Message) {
 	var r roster
 	s.deliverMessage(m, &r, func(peer.ID) {

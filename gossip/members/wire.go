@@ -32,6 +32,7 @@ var (
 	errInvalid = errors.New("invalid message")
 )
 
+// heartbeat is a node's periodic sign of life to the voters of its region.
 type heartbeat struct {
 	Federation string         `cbor:"federation"`
 	Region     string         `cbor:"region"`
@@ -41,14 +42,14 @@ type heartbeat struct {
 	Leaving bool   `cbor:"leaving"`
 	Name    string `cbor:"name"`    // that the node gives itself
 	Version string `cbor:"version"` // of the node's program
-	Entries uint64 `cbor:"entries"` // how many of its region's ledger the node holds
+	Entries uint64 `cbor:"entries"` // the size of the node's ledger
 	// EveryMillis is the time until the next heartbeat.
 	EveryMillis uint32 `cbor:"every"`
 }
 
 func (h *heartbeat) interval() time.Duration { return time.Duration(h.EveryMillis) * time.Millisecond }
 
-// digest is a voter's summary of its region.
+// digest is a voter's summary of the liveness of its region's nodes.
 type digest struct {
 	Federation string         `cbor:"federation"`
 	Region     string         `cbor:"region"`
@@ -70,6 +71,7 @@ type roster struct {
 	OtherRegions []regionCounts `cbor:"world"`
 }
 
+// regionCounts is the number of nodes in each state in another region, as listed in a roster.
 type regionCounts struct {
 	_          struct{} `cbor:",toarray"`
 	Name       string
@@ -94,11 +96,11 @@ type signedMessage struct {
 
 // message is a heartbeat, a digest or a roster.
 type message interface {
-	domain() string // signed with the body, so that one message cannot pass for another
+	domain() string // signed with the body, so that one type of message cannot pass for another
 	sender() federation.Key
 	origin() (region string, seq uint64)
-	// validateFields returns an error unless the message is valid on the topic of a region. Digests have a topic for
-	// all regions.
+	// validateFields returns an error unless the message is valid on the topic of a region. A digest ignores region,
+	// because all regions share its topic.
 	validateFields(fed, region string) error
 }
 
@@ -112,6 +114,7 @@ func (d *digest) sender() federation.Key    { return d.Node }
 func (h *heartbeat) origin() (region string, seq uint64) { return h.Region, h.Seq }
 func (d *digest) origin() (region string, seq uint64)    { return d.Region, d.Seq }
 
+// encodeAndSign returns the wire form of a message, signed with key under the message's domain.
 func encodeAndSign(m message, key crypto.PrivKey) ([]byte, error) {
 	b, err := p2p.Marshal(m)
 	if err != nil {
@@ -133,7 +136,8 @@ func encodeAndSign(m message, key crypto.PrivKey) ([]byte, error) {
 // Verify checks an Ed25519 signature.
 type Verify func(public [32]byte, message, signature []byte) bool
 
-// decodeAndVerify decodes a message, and checks its signature and content. It returns the sender.
+// decodeAndVerify decodes a payload into m, verifies its signature, and validates its fields for a federation and a
+// region. It returns the sender. The error is errVersion for another wire version, and otherwise wraps errInvalid.
 func (v Verify) decodeAndVerify(payload []byte, m message, fed, region string) (peer.ID, error) {
 	outer, err := decodeMessage(payload, m)
 	if err != nil {
@@ -150,7 +154,8 @@ func (v Verify) decodeAndVerify(payload []byte, m message, fed, region string) (
 	return id, nil
 }
 
-// decodeMessage decodes a message into m, and checks neither its signature nor its content.
+// decodeMessage decodes a payload into m, and returns its signed envelope. It checks neither the signature nor the
+// fields.
 func decodeMessage(payload []byte, m message) (outer signedMessage, err error) {
 	if len(payload) == 0 {
 		return outer, errInvalid
@@ -210,7 +215,8 @@ func (d *digest) validateFields(fed, _ string) error {
 
 const clockDifferenceMax = 2 * time.Minute
 
-// isFresh reports whether a sequence number, which is the sender's clock, is close to this node's.
+// isFresh reports whether a sequence number, which is the sender's clock, is within clockDifferenceMax of now. That
+// keeps an old message from being replayed.
 func isFresh(seq uint64, now time.Time) bool {
 	return time.UnixMilli(int64(min(seq, 1<<50))).Sub(now).Abs() <= clockDifferenceMax
 }

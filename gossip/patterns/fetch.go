@@ -24,15 +24,15 @@ const (
 	responseBytesMax = wantedMax*(gossip.PatternBytesMax+8) + 64
 	fetchTimeout     = 10 * time.Second // for one peer; the next fetch continues with what is still missing
 
-	// A peer may keep offering a pattern that this node does not keep, for example that of a revoked agent.
+	// A peer may keep offering a pattern that this node does not store, for example that of a revoked agent.
 	attemptsMax        = 3       // downloads of one pattern from one peer
-	attemptEntriesMax  = 4 * Max // counts that a fetcher remembers
-	resetAttemptsEvery = 20      // fetches, after which it tries everything again
+	attemptEntriesMax  = 4 * Max // size of Fetcher.attempts above which it is reset
+	resetAttemptsEvery = 20      // fetches, after which it retries everything
 )
 
 var errResponse = errors.New("invalid response")
 
-// request asks for patterns by their digests. Without any, it asks which patterns the peer has.
+// request requests patterns by their digests. Without any, it requests the list of the peer's digests.
 type request struct {
 	Fingerprint [32]byte   `cbor:"1,keyasint"`           // of the caller's store
 	Wanted      [][32]byte `cbor:"2,keyasint,omitempty"` // at most wantedMax
@@ -44,7 +44,8 @@ type response struct {
 	Envelopes [][]byte   `cbor:"2,keyasint,omitempty"` // the wanted ones that the peer still has
 }
 
-// Serve answers the [Fetcher] of other nodes. It serves the roles that receive patterns by gossip.
+// Serve serves the store to the [Fetcher] of other nodes. The same roles may fetch patterns that receive them by
+// gossip.
 func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  requestBytesMax,
@@ -57,6 +58,8 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.handleRequest)
 }
 
+// handleRequest returns the envelopes of the wanted patterns. If none are wanted, it returns the digests of all stored
+// patterns, unless the caller's fingerprint shows that it has the same ones.
 func (s *Store) handleRequest(_ context.Context, _ peer.ID, req *request) (*response, error) {
 	if len(req.Wanted) > wantedMax {
 		detail := fmt.Sprintf("request at most %d patterns at a time", wantedMax)
@@ -97,6 +100,7 @@ func (s *Store) digests() [][32]byte {
 	return digests
 }
 
+// fingerprint returns a hash of a store's digests, with which two nodes can tell whether their stores are equal.
 func fingerprint(digests [][32]byte) [32]byte {
 	hash := sha256.New()
 	for i := range digests {
@@ -105,8 +109,8 @@ func fingerprint(digests [][32]byte) [32]byte {
 	return [32]byte(hash.Sum(nil))
 }
 
-// Fetcher gets the patterns that a store lacks, and checks them like those from gossip. Summaries need no fetching,
-// because leaders repeat them. Only one goroutine at a time may use a Fetcher.
+// Fetcher fetches the patterns that a store lacks, and validates them like those from gossip. Summaries need no
+// fetching, because leaders rebroadcast them. It is not safe for concurrent use.
 type Fetcher struct {
 	Store  *Store
 	Host   host.Host
@@ -116,21 +120,22 @@ type Fetcher struct {
 	attempts   map[offerKey]int // downloads so far
 }
 
-// offerKey is a pattern at a peer.
+// offerKey identifies a pattern that a peer has offered.
 type offerKey struct {
 	source peer.ID
 	digest [32]byte
 }
 
-// Fetch asks one of the voters among these nodes of the region, the next one each time. A voter also asks a voter of
-// another region, because its whole region may have been cut off. Fetch opens no connection.
+// Fetch fetches missing patterns from one of the voters among region, a list of this region's nodes, and rotates to the
+// next one with each call. It also fetches from a random connected voter of another region, because this whole region
+// may have been partitioned. It opens no connection.
 func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 	if f.fetchCount%resetAttemptsEvery == 0 || len(f.attempts) > attemptEntriesMax {
 		f.attempts = map[offerKey]int{}
 	}
 
-	// A read replica cannot check the agents of other regions. If it asked other read replicas, one of them could
-	// replace its whole store by invented patterns.
+	// Fetch only from voters. A read replica cannot check the agents of other regions, so another read replica could
+	// replace its whole store with invented patterns.
 	voters := slices.DeleteFunc(slices.Clone(region), func(id peer.ID) bool { return f.Access.Role(id) != p2p.Voter })
 
 	var sources []peer.ID
@@ -155,6 +160,8 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 	return errors.Join(failures...)
 }
 
+// fetchFrom requests a peer's list of digests, and downloads the patterns that the store lacks, in batches of
+// wantedMax.
 func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 	ctx, cancel := progress.WithTimeout(network.WithNoDial(parent, "patterns justify no connection"), fetchTimeout)
 	defer cancel()
@@ -165,6 +172,7 @@ func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 		return err
 	}
 
+	// Limit the attempts, because the peer may keep offering a pattern that this node never stores.
 	missing := slices.DeleteFunc(offer.Digests, func(digest [32]byte) bool {
 		return slices.Contains(have, digest) || f.attempts[offerKey{source, digest}] >= attemptsMax
 	})
@@ -186,6 +194,7 @@ func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
 	return nil
 }
 
+// sendRequest sends one request, and checks that the response is within its limits.
 func (f *Fetcher) sendRequest(ctx context.Context, source peer.ID, req *request) (*response, error) {
 	var res response
 	if err := p2p.CallLimit(ctx, f.Host, source, p2p.ProtocolPatterns, responseBytesMax, req, &res); err != nil {
@@ -198,7 +207,8 @@ func (f *Fetcher) sendRequest(ctx context.Context, source peer.ID, req *request)
 	return &res, nil
 }
 
-// applyFetched treats a fetched payload as the router treats a message.
+// applyFetched validates and stores a fetched payload, as if it had arrived by gossip. It returns an error only for a
+// payload that gossip would reject.
 func (s *Store) applyFetched(ctx context.Context, payload []byte) error {
 	if len(payload) > gossip.PatternBytesMax {
 		return fmt.Errorf("%w: %w", errResponse, gossip.ErrTooLong)

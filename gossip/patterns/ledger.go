@@ -18,8 +18,8 @@ const (
 	sharingMax  = 256              // committed patterns that are shared at the same time
 )
 
-// Registered returns a [Validator] that checks that the agent is registered, if read finds the ledger of the agent's
-// region. Otherwise the valid signature is enough.
+// Registered returns a [Validator] that accepts a pattern if its agent is registered with that key in the pattern's
+// region. read calls fn with this node's copy of a region's ledger. If there is none, the valid signature is enough.
 func Registered(
 	document func() *federation.Document, read func(region string, fn func(*fsm.View) error) error,
 ) Validator {
@@ -63,7 +63,8 @@ func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	}
 }
 
-// shareInBackground shares a committed pattern. If too many are being shared, the pattern is only in the ledger.
+// shareInBackground runs [Store.shareEntry] in a new goroutine. If sharingMax are already running, it skips the
+// pattern, which then remains only in the ledger.
 func (s *Store) shareInBackground(ctx context.Context, index int64) {
 	select {
 	case s.shareSlots <- struct{}{}:
@@ -78,8 +79,8 @@ func (s *Store) shareInBackground(ctx context.Context, index int64) {
 	})
 }
 
-// shareEntry sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores
-// it.
+// shareEntry stores the pattern in a committed entry of this region's ledger. If this node is the leader, it also
+// announces the pattern to all nodes.
 func (s *Store) shareEntry(index int64) error {
 	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*entry.Entry, error) { return v.Entry(index) })
 	if err != nil {

@@ -64,7 +64,7 @@ type Config struct {
 	CosignKey func() (pci.Signer, error)
 	HasParent bool
 
-	// Open replaces [Open] by a version with a cache. It may be nil.
+	// Open replaces [Open] with a caching version. It may be nil.
 	Open func(payload []byte) (*pci.Envelope, error)
 	// OnAdded is called when the store has grown by a pattern. It must not use the store, and may be nil.
 	OnAdded func()
@@ -83,17 +83,18 @@ func compareByImpact(a, b *storedPattern) int {
 	return cmp.Or(cmp.Compare(b.impact, a.impact), bytes.Compare(x[:], y[:]))
 }
 
-// Store keeps patterns. Its methods are safe for concurrent use.
+// Store holds the highest-impact patterns, and the latest summary of each region. Its methods are safe for concurrent
+// use.
 type Store struct {
 	cfg               Config
 	max, perAgentMax  int
 	evicted           prometheus.Counter
 	shareSlots        chan struct{} // one slot for each committed pattern that is being shared
 	summaryTask       periodic.Task
-	pendingParentList atomic.Pointer[[]outcome.ListedPattern] // from the parent, and not shared yet
+	pendingParentList atomic.Pointer[[]outcome.ListedPattern] // from the parent federation; not shared yet
 
 	mu        sync.RWMutex
-	ordered   []*storedPattern   // by compare
+	ordered   []*storedPattern   // sorted by compareByImpact
 	summaries map[string]summary // the latest of each region
 }
 
@@ -115,6 +116,7 @@ func New(cfg Config) *Store {
 	return s
 }
 
+// parsePattern extracts the pattern from an envelope, and computes its impact. Errors wrap [ErrNotPattern].
 func parsePattern(env *pci.Envelope) (*storedPattern, error) {
 	if env.Payload.Action != action.PatternElevate {
 		return nil, fmt.Errorf("%w: the action is %q", ErrNotPattern, env.Payload.Action)
@@ -138,7 +140,8 @@ func Open(payload []byte) (*pci.Envelope, error) {
 	return env, nil
 }
 
-// decodeEnvelope calls open, unless there is a cache. With that, all nodes of a process hold the same envelope.
+// decodeEnvelope decodes a payload with [Config.Open] if that is set, and otherwise with open. Config.Open has a cache,
+// so that all nodes in one process share the same envelope.
 func (s *Store) decodeEnvelope(open func([]byte) (*pci.Envelope, error), payload []byte) (*pci.Envelope, error) {
 	if s.cfg.Open != nil {
 		return s.cfg.Open(payload)
@@ -146,6 +149,8 @@ func (s *Store) decodeEnvelope(open func([]byte) (*pci.Envelope, error), payload
 	return open(payload)
 }
 
+// validateMessage is the gossip validator for patterns and summaries. It rejects a payload with a bad encoding,
+// signature or action. [Config.Validate] decides about a well-formed pattern.
 func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
 	env, err := s.decodeEnvelope(Open, payload)
 	if err != nil {
@@ -164,7 +169,7 @@ func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []b
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 
-	// A finder has a relay limit of its own, so that agents cannot use it up.
+	// A finder has a separate relay limit, so that a flood from other agents cannot exhaust it.
 	result := s.cfg.Validate(ctx, env, &parsed.pattern)
 	if result.Result == gossip.Accept && s.isFromFinder(parsed) {
 		result.RelayLimit = "finder/" + parsed.pattern.Region
@@ -172,8 +177,8 @@ func (s *Store) validateMessage(ctx context.Context, _ gossip.Topic, payload []b
 	return result
 }
 
-// deliverMessage stores a message. It ignores errors, because validate has parsed the message and verified its
-// signature.
+// deliverMessage stores an accepted pattern or summary. It ignores errors, because validateMessage has already parsed
+// the payload and verified its signature.
 func (s *Store) deliverMessage(m gossip.Message) {
 	env, err := s.decodeEnvelope(pci.DecodeCanonical, m.Payload)
 	if err != nil {
@@ -198,8 +203,9 @@ func (s *Store) Share(env *pci.Envelope, until time.Time) error {
 	return nil
 }
 
-// Add stores a pattern if its impact is great enough, and reports whether it did. The caller must have checked the
-// signature and the agent.
+// Add stores a pattern, and evicts another if a limit is exceeded. It reports whether the pattern is in the store
+// afterward, which it is not if it was itself the one to evict. The caller must have checked the signature and the
+// agent.
 func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	added, err := parsePattern(env)
 	if err != nil {
@@ -222,14 +228,14 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 		return other.pattern.Name != added.pattern.Name
 	})
 
-	// At most one pattern has to go, and it may be the new one: the older of two with one name, or the one with the
-	// least impact of its agent or of all.
+	// At most one pattern must be evicted, possibly the new one: the older of an agent's two with the same name, or the
+	// one with the least impact, of its agent or of all.
 	var dropped *storedPattern
 	switch {
 	case len(sameName) > 1:
 		dropped = slices.MinFunc(sameName, compareByTime)
 	case len(ofAgent) > s.perAgentMax && s.isFromFinder(added):
-		// A finder repeats its current passages, so the oldest is one that has ended, whatever its impact.
+		// A finder keeps repeating the passages that are current, so its oldest is obsolete, whatever its impact.
 		dropped = slices.MinFunc(ofAgent, compareByTime)
 	case len(ofAgent) > s.perAgentMax:
 		dropped = ofAgent[len(ofAgent)-1]
@@ -247,8 +253,8 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	return dropped != added, nil
 }
 
-// evictionCandidate returns the pattern with the least impact. It spares those of finders, because anybody can claim an
-// impact.
+// evictionCandidate returns the pattern with the least impact that is not from a finder, or else the last one. Finders
+// are protected because any agent can claim a high impact. The caller must hold mu.
 func (s *Store) evictionCandidate() *storedPattern {
 	for _, stored := range slices.Backward(s.ordered) {
 		if !s.isFromFinder(stored) {
@@ -258,6 +264,8 @@ func (s *Store) evictionCandidate() *storedPattern {
 	return s.ordered[len(s.ordered)-1]
 }
 
+// isFromFinder reports whether a pattern is signed by a finder: a key that the constitution trusts to report injected
+// passages.
 func (s *Store) isFromFinder(stored *storedPattern) bool {
 	if s.cfg.Document == nil || s.cfg.Document() == nil {
 		return false
@@ -270,7 +278,8 @@ func isSameAgent(a, b *storedPattern) bool {
 	return sameSender && a.pattern.Region == b.pattern.Region
 }
 
-// compareByTime orders patterns by when they were elevated, according to the agent's clock.
+// compareByTime orders patterns by when they were elevated according to the agent's clock, oldest first, then by
+// digest.
 func compareByTime(a, b *storedPattern) int {
 	x := a.env.Digest()
 	y := b.env.Digest()
@@ -289,9 +298,9 @@ type Filter struct {
 	Region, Agent, Name string
 }
 
-// List returns the patterns that match the filter. Those that the most children report come first, and impact decides
-// only among the patterns of this federation's agents. It skips the first offset ones and returns at most limit, and
-// never more than [ListMax].
+// List returns the patterns that match the filter, from both the store and the regions' summaries. They are sorted by
+// the number of child federations that report them, and then by impact, which only stored patterns have. It skips the
+// first offset ones and returns at most limit, and never more than [ListMax].
 func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	type content struct{ name, statement string }
 	rows := s.mergeSummaries("")
@@ -306,7 +315,8 @@ func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	}
 	s.mu.RUnlock()
 
-	// An agent's pattern can also be in its region's summary, without a digest. The stored one says more.
+	// An agent's pattern can also be in its region's summary, without a digest. Keep the stored one, which has more
+	// detail.
 	rows = slices.DeleteFunc(rows, func(p outcome.Pattern) bool {
 		isDuplicate := p.From == outcome.FromAgent && p.Digest == "" && isStored[content{p.Name, p.Statement}]
 		return isDuplicate || !f.matches(&p)
@@ -337,6 +347,7 @@ func (s *Store) Get(digest [32]byte) (outcome.Pattern, *pci.Envelope, bool) {
 	return outcome.Pattern{}, nil, false
 }
 
+// toOutcome converts the pattern to its form in the API.
 func (sp *storedPattern) toOutcome() outcome.Pattern {
 	digest := sp.env.Digest()
 	return outcome.Pattern{

@@ -17,19 +17,21 @@ import (
 const (
 	// actionSummary is the payload.action of a summary. No region accepts it as a proof.
 	actionSummary   = "pattern.summary"
-	summaryInterval = 10 * time.Second // between two looks at the state
+	summaryInterval = 10 * time.Second // between two checks for changes
 	summaryTTL      = 10 * time.Minute
 	summaryAheadMax = time.Minute // of the leader's clock; a summary from the future would block later ones
 )
 
-// summary is what a region tells its federation about patterns. Its leader signs it with the region's cosign key.
+// summary is a region's list of patterns for the rest of its federation. Its leader signs it with the region's cosign
+// key.
 type summary struct {
 	region   string
 	signedAt time.Time
 	own      []outcome.ListedPattern // of its children and its agents; see [fsm.View.Patterns]
-	parent   []outcome.ListedPattern
+	parent   []outcome.ListedPattern // from the parent federation
 }
 
+// readSummary parses the summary in an envelope. It does not check who has signed it.
 func readSummary(env *pci.Envelope) (summary, error) {
 	data := pci.ReadObject(env.Payload.Data)
 	parsed := summary{
@@ -41,12 +43,15 @@ func readSummary(env *pci.Envelope) (summary, error) {
 	return parsed, data.Done()
 }
 
+// isCurrent reports whether a summary has not expired, and is at most summaryAheadMax ahead of this node's clock.
 func (s *Store) isCurrent(sum *summary) bool {
 	age := s.cfg.Wall().Sub(sum.signedAt)
 	return age >= -summaryAheadMax && age <= summaryTTL
 }
 
-// validateSummary rejects nothing, because another version of the program or of the document may accept the summary.
+// validateSummary accepts a current summary that is signed with its region's cosign key. The caller has verified the
+// envelope's signature. It ignores any other summary instead of rejecting it, because another version of the program or
+// of the document may accept it.
 func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	received, err := readSummary(env)
 	region, known := s.cfg.Document().Region(received.region)
@@ -54,11 +59,11 @@ func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	if err != nil || !signedByRegion || !s.isCurrent(&received) {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
-	// Summaries have a relay limit of their own, so that agents cannot use it up.
+	// Summaries have a separate relay limit, so that a flood from agents cannot exhaust it.
 	return gossip.Validation{Result: gossip.Accept, Origin: received.region, RelayLimit: "summary/" + received.region}
 }
 
-// addSummary keeps a validated summary if it is its region's latest.
+// addSummary stores a validated summary if it is its region's latest, and drops expired ones.
 func (s *Store) addSummary(env *pci.Envelope) error {
 	received, err := readSummary(env)
 	s.mu.Lock()
@@ -70,9 +75,11 @@ func (s *Store) addSummary(env *pci.Envelope) error {
 	return err
 }
 
-// mergeSummaries returns the patterns of all current summaries, those with the most children first. A child is
-// registered in one region, so the counts of the regions add up. All regions get the parent's count, so that is taken
-// once.
+// mergeSummaries merges the current summaries of all regions but exceptRegion into one list. The patterns that the most
+// child federations report come first.
+//
+// Each child is registered in only one region, so the regions' own counts are added up. All regions receive the same
+// list from the parent, so its counts are taken only once.
 func (s *Store) mergeSummaries(exceptRegion string) (rows []outcome.Pattern) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -93,7 +100,8 @@ func (s *Store) mergeSummaries(exceptRegion string) (rows []outcome.Pattern) {
 
 	regions := slices.Sorted(maps.Keys(s.summaries))
 
-	// The regions take turns, which decides between equal counts.
+	// Interleave the regions' lists, so that among equal counts, each region's first pattern comes before any region's
+	// second.
 	for rank := range pattern.ListMax {
 		for _, region := range regions {
 			latest := s.summaries[region]
@@ -128,8 +136,9 @@ func (s *Store) ForChildren() (list []outcome.ListedPattern) {
 	return pattern.Fit(list)
 }
 
-// ForParent returns the region's own list. It comes from the region's state, which has nothing from the parent. So
-// there is no echo.
+// ForParent returns the list that this region reports to the parent federation. It comes from the region's state, which
+// contains nothing from the parent, so the parent's patterns are never echoed back. The counts of the other regions
+// affect only its order.
 func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 	childrenElsewhere := map[string]int64{}
 	for _, row := range s.mergeSummaries(s.cfg.Region) {
@@ -142,7 +151,7 @@ func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 	})
 }
 
-// FromParent takes the parent's list, and shares it at once if it has changed.
+// FromParent receives the parent federation's list, and triggers a new summary immediately if the list has changed.
 func (s *Store) FromParent(list []outcome.ListedPattern) {
 	list = pattern.Fit(list)
 	if !slices.Equal(list, s.lastSummary().parent) {
@@ -151,13 +160,14 @@ func (s *Store) FromParent(list []outcome.ListedPattern) {
 	}
 }
 
+// lastSummary returns the latest summary of this node's region, or the zero value.
 func (s *Store) lastSummary() summary {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.summaries[s.cfg.Region]
 }
 
-// Start makes this node share its region's summary while it leads.
+// Start starts the periodic task that shares the region's summary while this node is the leader.
 func (s *Store) Start() {
 	s.summaryTask.Start(periodic.Vary(summaryInterval), func() time.Duration {
 		if err := s.shareSummaryIfDue(); err != nil && s.cfg.Leading() {
@@ -167,14 +177,14 @@ func (s *Store) Start() {
 	})
 }
 
-// Close ends what [Store.Start] began.
+// Close stops the task that [Store.Start] has started.
 func (s *Store) Close() error {
 	s.summaryTask.Stop()
 	return nil
 }
 
-// shareSummaryIfDue shares the region's summary if it has changed, and now and then for nodes that have restarted or
-// missed it.
+// shareSummaryIfDue shares the region's summary if this node is the leader and the summary has changed. It also
+// rebroadcasts an unchanged one once per digest interval, for nodes that have restarted or missed it.
 func (s *Store) shareSummaryIfDue() error {
 	last := s.lastSummary()
 	parent := s.pendingParentList.Swap(nil)
@@ -195,6 +205,8 @@ func (s *Store) shareSummaryIfDue() error {
 	}
 
 	interval := gossip.DigestInterval(len(s.cfg.Document().Regions))
+
+	// A region that has never had a pattern sends no summary.
 	due := !last.signedAt.IsZero() && s.cfg.Wall().Sub(last.signedAt) >= interval
 	unchanged := slices.Equal(own, last.own) && slices.Equal(*parent, last.parent)
 	if unchanged && !due {
@@ -203,6 +215,7 @@ func (s *Store) shareSummaryIfDue() error {
 	return s.shareSummary(own, *parent)
 }
 
+// shareSummary signs a summary of both lists with the region's cosign key, announces it, and stores it.
 func (s *Store) shareSummary(own, parent []outcome.ListedPattern) error {
 	key, err := s.cfg.CosignKey()
 	if err != nil {
