@@ -19,11 +19,11 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-func TestWhoMayFetchAFullStore(t *testing.T) {
-	full, _ := store(t, nil)
+func TestFetch_FullStoreByRole(t *testing.T) {
+	full, _ := newTestStore(t, nil)
 	agents := newSigners()
 	for i := range Max {
-		if _, err := full.Add(agents.elevate(fmt.Sprint("agent-", i/PerAgentMax), fmt.Sprint(i), 0.5, 1, 1000)); err != nil {
+		if _, err := full.Add(agents.signPattern(fmt.Sprint("agent-", i/PerAgentMax), fmt.Sprint(i), 0.5, 1, 1000)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -31,8 +31,8 @@ func TestWhoMayFetchAFullStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testnet.New(2, 1, 1)
 		defer net.Close()
-		voter, member := net.Nodes["a"][0], net.Nodes["a"][1]
-		stranger := &testnet.Node{Host: net.NewHost("a", fsmtest.Key("stranger")), Access: member.Access}
+		voter, replica := net.Nodes["a"][0], net.Nodes["a"][1]
+		stranger := &testnet.Node{Host: net.NewHost("a", fsmtest.Key("stranger")), Access: replica.Access}
 		defer stranger.Host.Close()
 		server := full.Serve(voter.Host, voter.Access)
 		defer server.Close()
@@ -42,13 +42,13 @@ func TestWhoMayFetchAFullStore(t *testing.T) {
 			region []peer.ID
 			want   int
 		}{
-			"a member":                   {member, []peer.ID{voter.Host.ID()}, Max},
-			"a voter of another region":  {net.Nodes["b"][0], nil, Max},
-			"a member of another region": {net.Nodes["b"][1], nil, 0},
-			"a stranger":                 {stranger, []peer.ID{voter.Host.ID()}, 0},
+			"a read replica":                   {replica, []peer.ID{voter.Host.ID()}, Max},
+			"a voter of another region":        {net.Nodes["b"][0], nil, Max},
+			"a read replica of another region": {net.Nodes["b"][1], nil, 0},
+			"a stranger":                       {stranger, []peer.ID{voter.Host.ID()}, 0},
 		} {
 			net.Connect(c.caller, voter)
-			own, _ := store(t, nil)
+			own, _ := newTestStore(t, nil)
 			fetcher := &Fetcher{Store: own, Host: c.caller.Host, Access: c.caller.Access}
 			err := fetcher.Fetch(t.Context(), c.region)
 			if (err == nil) != (c.want > 0) || own.Len() != c.want {
@@ -66,8 +66,8 @@ func TestWhoMayFetchAFullStore(t *testing.T) {
 	}
 }
 
-func TestFetchedPatternsAreChecked(t *testing.T) {
-	valid := newSigners().elevate("agent", "name", 0.5, 1, 1000).Canonical()
+func TestFetch_ValidatesPatterns(t *testing.T) {
+	valid := newSigners().signPattern("agent", "name", 0.5, 1, 1000).Canonical()
 	forged := bytes.Replace(valid, []byte("it is so"), []byte("it is no"), 1)
 	for name, c := range map[string]struct {
 		offered int
@@ -89,8 +89,8 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := testnet.New(1, 1, 1)
 				defer net.Close()
-				liar, member := net.Nodes["a"][0], net.Nodes["a"][1]
-				net.Connect(member, liar)
+				liar, replica := net.Nodes["a"][0], net.Nodes["a"][1]
+				net.Connect(replica, liar)
 				lie := func(_ context.Context, _ peer.ID, req *request) (*response, error) {
 					if len(req.Wanted) == 0 {
 						return &response{Digests: make([][32]byte, c.offered)}, nil
@@ -99,12 +99,12 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 				}
 				defer p2p.Serve(liar.Host, liar.Access, p2p.ProtocolPatterns, p2p.Limits{}, lie).Close()
 
-				own, _ := store(t, func(cfg *Config) {
+				own, _ := newTestStore(t, func(cfg *Config) {
 					cfg.Validate = func(context.Context, *pci.Envelope, *pattern.Pattern) gossip.Validation {
 						return gossip.Validation{Result: c.agent}
 					}
 				})
-				fetcher := &Fetcher{Store: own, Host: member.Host, Access: member.Access}
+				fetcher := &Fetcher{Store: own, Host: replica.Host, Access: replica.Access}
 				err := fetcher.Fetch(t.Context(), []peer.ID{liar.Host.ID()})
 				if !errors.Is(err, c.err) || own.Len() != c.kept {
 					t.Errorf("got %d patterns and %v, want %d and %v", own.Len(), err, c.kept, c.err)
@@ -114,34 +114,34 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 	}
 }
 
-// TestUnwantedPatternsCostLittle counts the downloads of a pattern that the fetcher never keeps.
-func TestUnwantedPatternsCostLittle(t *testing.T) {
+// TestFetch_LimitsDownloadsOfIgnoredPattern counts the downloads of a pattern that the fetcher never keeps.
+func TestFetch_LimitsDownloadsOfIgnoredPattern(t *testing.T) {
 	for name, c := range map[string]struct{ source, want int }{
-		"a voter":  {0, attemptsMax + 1},
-		"a member": {1, 0},
+		"a voter":        {0, attemptsMax + 1},
+		"a read replica": {1, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			net := testnet.New(1, 1, 2)
 			defer net.Close()
 			source := net.Nodes["a"][c.source]
-			member := net.Nodes["a"][2]
-			net.Connect(member, source)
+			replica := net.Nodes["a"][2]
+			net.Connect(replica, source)
 
-			theirs, _ := store(t, nil)
-			if _, err := theirs.Add(newSigners().elevate("agent", "name", 0.5, 1, 1000)); err != nil {
+			theirs, _ := newTestStore(t, nil)
+			if _, err := theirs.Add(newSigners().signPattern("agent", "name", 0.5, 1, 1000)); err != nil {
 				t.Fatal(err)
 			}
 			defer theirs.Serve(source.Host, source.Access).Close()
 
 			downloads := 0
-			own, _ := store(t, func(cfg *Config) {
+			own, _ := newTestStore(t, func(cfg *Config) {
 				cfg.Validate = func(context.Context, *pci.Envelope, *pattern.Pattern) gossip.Validation {
 					downloads++
 					return gossip.Validation{Result: gossip.Ignore}
 				}
 			})
 
-			fetcher := &Fetcher{Store: own, Host: member.Host, Access: member.Access}
+			fetcher := &Fetcher{Store: own, Host: replica.Host, Access: replica.Access}
 			for range resetAttemptsEvery + 1 {
 				if err := fetcher.Fetch(t.Context(), []peer.ID{source.Host.ID()}); err != nil {
 					t.Fatalf("fetch from %s: %v", name, err)
@@ -155,7 +155,7 @@ func TestUnwantedPatternsCostLittle(t *testing.T) {
 }
 
 func FuzzFetch(f *testing.F) {
-	env := newSigners().elevate("agent", "name", 0.5, 1, 1000)
+	env := newSigners().signPattern("agent", "name", 0.5, 1, 1000)
 	for _, message := range []any{
 		&request{Wanted: [][32]byte{env.Digest()}}, &response{Envelopes: [][]byte{env.Canonical()}},
 	} {
@@ -167,7 +167,7 @@ func FuzzFetch(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, encoded []byte) {
-		own, _ := store(t, nil)
+		own, _ := newTestStore(t, nil)
 		if _, err := own.Add(env); err != nil {
 			t.Fatal(err)
 		}

@@ -43,18 +43,18 @@ func TestRegistered(t *testing.T) {
 	}
 }
 
-// counting is a router that counts announcements.
-type counting struct {
-	silent
+// countingRouter is a router that counts announcements.
+type countingRouter struct {
+	fakeRouter
 	announced int
 }
 
-func (c *counting) Announce(gossip.Topic, []byte, time.Time) error {
+func (c *countingRouter) Announce(gossip.Topic, []byte, time.Time) error {
 	c.announced++
 	return nil
 }
 
-func TestCommittedPatternsAreShared(t *testing.T) {
+func TestShare_CommittedPatterns(t *testing.T) {
 	a := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	alice, opened := a.Session("alice", "s1")
 	p := pattern.Pattern{Region: "a", Name: "p", Statement: "it is so", Belief: 0.5, Potential: 0.5, Observations: 10}
@@ -75,13 +75,13 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 	}{
 		"the leader":     {leading: true, receipts: []fsm.Receipt{receipt}, stored: 1, announced: 1},
 		"another voter":  {receipts: []fsm.Receipt{receipt}, stored: 1},
-		"a member":       {entries: []*entry.Entry{entryOf}, stored: 1},
+		"a read replica": {entries: []*entry.Entry{entryOf}, stored: 1},
 		"no new pattern": {leading: true, receipts: []fsm.Receipt{opened, repeated, refused}},
 	} {
-		g := &counting{}
+		g := &countingRouter{}
 		s := New(Config{
 			Gossip:   g,
-			Validate: accept,
+			Validate: acceptAll,
 			State:    a.Machine,
 			Leading:  func() bool { return c.leading },
 			Go:       func(f func()) { f() },

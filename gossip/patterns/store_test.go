@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -22,65 +21,10 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// silent is a router that sends nothing.
-type silent struct{ handler gossip.Handler }
+// referenceStore is a simple reference implementation. It keeps all patterns and sorts them.
+type referenceStore []*pci.Envelope
 
-func (s *silent) Handle(_ gossip.Kind, h gossip.Handler)         { s.handler = h }
-func (s *silent) Announce(gossip.Topic, []byte, time.Time) error { return nil }
-
-func accept(_ context.Context, _ *pci.Envelope, p *pattern.Pattern) gossip.Validation {
-	return gossip.Validation{Result: gossip.Accept, Origin: p.Region}
-}
-
-func store(t testing.TB, change func(*Config)) (*Store, *silent) {
-	t.Helper()
-	g := &silent{}
-	cfg := Config{
-		Gossip:   g,
-		Validate: accept,
-		Document: func() *federation.Document { return fsmtest.New(1, 1).Document },
-		Wall:     func() time.Time { return time.UnixMilli(1000) },
-	}
-	if change != nil {
-		change(&cfg)
-	}
-
-	s := New(cfg)
-	return s, g
-}
-
-type signers struct {
-	fed *fsmtest.Federation
-	by  map[string]*fsmtest.Sender
-}
-
-func newSigners() *signers {
-	return &signers{fsmtest.New(1, 1), make(map[string]*fsmtest.Sender)}
-}
-
-// elevate signs a pattern with a potential and a count of observations.
-func (s *signers) elevate(agent, name string, potential float64, observations, atMillis int64) *pci.Envelope {
-	if s.by[agent] == nil {
-		s.by[agent] = s.fed.Agent(agent, atMillis)
-	}
-
-	s.by[agent].NowMillis = atMillis
-	p := pattern.Pattern{
-		Region:       "a",
-		Name:         name,
-		Statement:    "it is so",
-		Belief:       potential,
-		Potential:    potential,
-		Observations: observations,
-	}
-
-	return s.by[agent].Sign(action.PatternElevate, p.Data(), "")
-}
-
-// twin is a simple reference implementation. It keeps all patterns and sorts them.
-type twin []*pci.Envelope
-
-func (tw twin) names(most, perAgent int) []string {
+func (ref referenceStore) names(most, perAgent int) []string {
 	type one struct {
 		env    *pci.Envelope
 		p      pattern.Pattern
@@ -88,7 +32,7 @@ func (tw twin) names(most, perAgent int) []string {
 	}
 
 	latest := make(map[string]one)
-	for _, env := range tw {
+	for _, env := range ref {
 		p, err := pattern.ReadData(env.Payload.Data)
 		if err != nil {
 			panic(err)
@@ -127,19 +71,19 @@ func (tw twin) names(most, perAgent int) []string {
 }
 
 // Which patterns are kept does not depend on the order in which they arrive.
-func TestKeptByImpact(t *testing.T) {
+func TestStore_KeepsHighestImpactInAnyOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		sign, all := newSigners(), twin(nil)
+		sign, all := newSigners(), referenceStore(nil)
 		const most, perAgent = 6, 3
 		for i := range rapid.IntRange(1, 25).Draw(rt, "count") {
 			agent := fmt.Sprintf("agent-%d", rapid.IntRange(0, 3).Draw(rt, "agent"))
 			potential := float64(rapid.IntRange(0, 8).Draw(rt, "potential")) / 8
-			all = append(all, sign.elevate(agent, fmt.Sprintf("p%d", i), potential, rapid.Int64Range(1, 50).Draw(rt, "observations"), int64(i+1)*1000))
+			all = append(all, sign.signPattern(agent, fmt.Sprintf("p%d", i), potential, rapid.Int64Range(1, 50).Draw(rt, "observations"), int64(i+1)*1000))
 		}
 
 		want := all.names(most, perAgent)
 		for range 2 {
-			s, _ := store(t, nil)
+			s, _ := newTestStore(t, nil)
 			s.max, s.perAgentMax = most, perAgent
 			for _, env := range rapid.Permutation(all).Draw(rt, "order") {
 				if _, err := s.Add(env); err != nil {
@@ -159,15 +103,15 @@ func TestKeptByImpact(t *testing.T) {
 	})
 }
 
-func TestALaterOneOfTheNameReplaces(t *testing.T) {
+func TestStore_ReplacesPatternWithSameName(t *testing.T) {
 	sign := newSigners()
-	first, second := sign.elevate("x", "p", 0.9, 100, 2000), sign.elevate("x", "p", 0.1, 1, 3000)
+	first, second := sign.signPattern("x", "p", 0.9, 100, 2000), sign.signPattern("x", "p", 0.1, 1, 3000)
 	for name, both := range map[string][]*pci.Envelope{
 		"in order":     {first, second},
 		"out of order": {second, first},
 		"again":        {first, second, second, first},
 	} {
-		s, _ := store(t, nil)
+		s, _ := newTestStore(t, nil)
 		for _, env := range both {
 			if _, err := s.Add(env); err != nil {
 				t.Fatal(err)
@@ -179,12 +123,12 @@ func TestALaterOneOfTheNameReplaces(t *testing.T) {
 	}
 }
 
-func TestListAndGet(t *testing.T) {
+func TestStore_ListAndGet(t *testing.T) {
 	sign := newSigners()
-	s, _ := store(t, nil)
+	s, _ := newTestStore(t, nil)
 	var third *pci.Envelope
 	for i := range 10 {
-		third = sign.elevate(fmt.Sprintf("agent-%d", i%2), fmt.Sprintf("p%d", i), float64(i)/10, 7, int64(i+1)*1000)
+		third = sign.signPattern(fmt.Sprintf("agent-%d", i%2), fmt.Sprintf("p%d", i), float64(i)/10, 7, int64(i+1)*1000)
 		if kept, err := s.Add(third); err != nil || !kept {
 			t.Fatalf("Add returned %v, %v; want the pattern kept", kept, err)
 		}
@@ -227,13 +171,13 @@ func TestListAndGet(t *testing.T) {
 	}
 }
 
-func TestStoreIsBounded(t *testing.T) {
+func TestStore_IsBounded(t *testing.T) {
 	sign := newSigners()
 	registry := prometheus.NewRegistry()
-	s, _ := store(t, func(c *Config) { c.Metrics = registry })
+	s, _ := newTestStore(t, func(c *Config) { c.Metrics = registry })
 	s.max, s.perAgentMax = 5, 2
 	for i := range 4 {
-		kept, err := s.Add(sign.elevate("greedy", fmt.Sprintf("p%d", i), 0.9, int64(10+i), int64(i+1)*1000))
+		kept, err := s.Add(sign.signPattern("greedy", fmt.Sprintf("p%d", i), 0.9, int64(10+i), int64(i+1)*1000))
 		if err != nil || !kept {
 			t.Errorf("pattern %d: %v, %v", i, kept, err)
 		}
@@ -244,28 +188,28 @@ func TestStoreIsBounded(t *testing.T) {
 	}
 
 	for i := range 4 {
-		if _, err := s.Add(sign.elevate(fmt.Sprintf("other-%d", i), "p", 0.5, 10, 1000)); err != nil {
+		if _, err := s.Add(sign.signPattern(fmt.Sprintf("other-%d", i), "p", 0.5, 10, 1000)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if kept, err := s.Add(sign.elevate("late", "p", 0.1, 1, 1000)); err != nil || kept || s.Len() != 5 {
+	if kept, err := s.Add(sign.signPattern("late", "p", 0.1, 1, 1000)); err != nil || kept || s.Len() != 5 {
 		t.Errorf("the least was kept: %v, %v; %d patterns", kept, err, s.Len())
 	}
 }
 
-func TestWhatIsJudged(t *testing.T) {
+func TestValidateMessage(t *testing.T) {
 	sign := newSigners()
-	good := sign.elevate("x", "p", 0.5, 10, 1000)
+	valid := sign.signPattern("x", "p", 0.5, 10, 1000)
 	other := sign.by["x"].Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
 	odd := sign.by["x"].Sign(action.PatternElevate, map[string]any{"region": "a", "name": "p"}, "")
-	forged := []byte(strings.Replace(string(good.Canonical()), "it is so", "it is no", 1))
-	_, g := store(t, func(c *Config) {
+	forged := []byte(strings.Replace(string(valid.Canonical()), "it is so", "it is no", 1))
+	_, g := newTestStore(t, func(c *Config) {
 		c.Validate = func(ctx context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation {
 			if p.Name == "unwanted" {
 				return gossip.Validation{Result: gossip.Ignore}
 			}
-			return accept(ctx, env, p)
+			return acceptAll(ctx, env, p)
 		}
 	})
 
@@ -273,12 +217,12 @@ func TestWhatIsJudged(t *testing.T) {
 		payload []byte
 		want    gossip.Result
 	}{
-		"as it should be":     {good.Canonical(), gossip.Accept},
-		"not canonical":       {append([]byte(" "), good.Canonical()...), gossip.Reject},
+		"as it should be":     {valid.Canonical(), gossip.Accept},
+		"not canonical":       {append([]byte(" "), valid.Canonical()...), gossip.Reject},
 		"signature forged":    {forged, gossip.Reject},
 		"another action":      {other.Canonical(), gossip.Reject},
 		"data of other form":  {odd.Canonical(), gossip.Ignore},
-		"refused by the node": {sign.elevate("x", "unwanted", 0.5, 10, 1000).Canonical(), gossip.Ignore},
+		"refused by the node": {sign.signPattern("x", "unwanted", 0.5, 10, 1000).Canonical(), gossip.Ignore},
 		"nothing":             {nil, gossip.Reject},
 	} {
 		if got := g.handler.Validate(t.Context(), gossip.Topic{Kind: gossip.Patterns}, c.payload); got.Result != c.want {
@@ -286,13 +230,13 @@ func TestWhatIsJudged(t *testing.T) {
 		}
 	}
 
-	s, _ := store(t, nil)
+	s, _ := newTestStore(t, nil)
 	if _, err := s.Add(other); !errors.Is(err, ErrNotPattern) {
 		t.Errorf("%v, want ErrNotPattern", err)
 	}
 }
 
-func TestAPatternReachesEveryNode(t *testing.T) {
+func TestShare_ReachesEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := testnet.New(3, 3, 2)
 		defer w.Close()
@@ -311,7 +255,7 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				s := New(Config{Gossip: r, Validate: accept})
+				s := New(Config{Gossip: r, Validate: acceptAll})
 				r.Start()
 				routers = append(routers, r)
 				stores[n] = s
@@ -320,7 +264,7 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 
 		w.ConnectAll()
 		testnet.Advance(5 * time.Second)
-		env := newSigners().elevate("x", "p", 0.5, 10, time.Now().UnixMilli())
+		env := newSigners().signPattern("x", "p", 0.5, 10, time.Now().UnixMilli())
 		if err := stores[w.Nodes["a"][0]].Share(env, time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
@@ -340,14 +284,14 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 
 func FuzzJudge(f *testing.F) {
 	sign := newSigners()
-	f.Add(sign.elevate("x", "p", 0.5, 10, 1000).Canonical())
+	f.Add(sign.signPattern("x", "p", 0.5, 10, 1000).Canonical())
 	f.Add(sign.by["x"].Sign("session.open", map[string]any{"region": "a", "session": "s"}, "").Canonical())
 	leader := sign.fed.Agent("a", 1000)
 	leader.Key = sign.fed.Cosign["a"]
-	f.Add(leader.Sign(actionSummary, map[string]any{"region": "a", "own": pattern.ListData(items(2, "p")), "parent": []any{}}, "").Canonical())
+	f.Add(leader.Sign(actionSummary, map[string]any{"region": "a", "own": pattern.ListData(listedPatterns(2, "p")), "parent": []any{}}, "").Canonical())
 	f.Add([]byte(`{"payload":{"action":"pattern.elevate"}}`))
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		s, g := store(t, nil)
+		s, g := newTestStore(t, nil)
 		v := g.handler.Validate(t.Context(), gossip.Topic{Kind: gossip.Patterns}, payload)
 		g.handler.Deliver(gossip.Message{Payload: payload})
 		if v.Result == gossip.Accept && s.Len()+len(s.summaries) != 1 {
@@ -356,18 +300,18 @@ func FuzzJudge(f *testing.F) {
 	})
 }
 
-func TestFinderKeepsItsNewestPatterns(t *testing.T) {
+func TestStore_KeepsLatestPatternsOfFinder(t *testing.T) {
 	sign := newSigners()
-	ended := sign.elevate("finder", "ended", 1, 1000, 1)
+	ended := sign.signPattern("finder", "ended", 1, 1000, 1)
 	doc := *sign.fed.Document
 	doc.Constitution.Finders = []string{fmt.Sprintf("%x", ended.Sender.PublicKey)}
-	s, _ := store(t, func(c *Config) { c.Document = func() *federation.Document { return &doc } })
+	s, _ := newTestStore(t, func(c *Config) { c.Document = func() *federation.Document { return &doc } })
 	s.max = 3
 	s.perAgentMax = 1
 
-	sent := []*pci.Envelope{ended, sign.elevate("finder", "current", 0, 4, 2)}
+	sent := []*pci.Envelope{ended, sign.signPattern("finder", "current", 0, 4, 2)}
 	for i := range 10 {
-		sent = append(sent, sign.elevate(fmt.Sprint("loud-", i), "flood", 1, pattern.ObservationsMax, 3))
+		sent = append(sent, sign.signPattern(fmt.Sprint("loud-", i), "flood", 1, pattern.ObservationsMax, 3))
 	}
 	for _, env := range sent {
 		if _, err := s.Add(env); err != nil {

@@ -1,26 +1,28 @@
 package members
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-func TestLatencyOfGossip(t *testing.T) {
+func TestService_MeasuresLatency(t *testing.T) {
 	const metric = "bizra_gossip_latency_seconds"
-	bubble(t, 1, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
+	runFederation(t, 1, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
 		leader := nodes["a"][0]
 		voter := nodes["a"][1]
-		member := nodes["a"][3]
+		replica := nodes["a"][3]
 		for _, c := range []struct {
 			at          *node
 			from        string
 			least, most time.Duration // of the average; 0: no samples
 		}{
 			{voter, "other_regions", testnet.Far, testnet.Far + 5*testnet.Near},
-			{member, "own_region", testnet.Near, 5 * testnet.Near},
+			{replica, "own_region", testnet.Near, 5 * testnet.Near},
 			{leader, "own_region", 0, 0},
 		} {
 			count, sum := metricstest.Samples(t, c.at.metrics, metric, c.from)
@@ -33,6 +35,23 @@ func TestLatencyOfGossip(t *testing.T) {
 		leader.service.observeLatency(leader.service.rosterLatency, &digest{Seq: uint64(time.Now().Add(time.Minute).UnixMilli())}, time.Now())
 		if count, sum := metricstest.Samples(t, leader.metrics, metric, "own_region"); count != 1 || sum != 0 {
 			t.Errorf("a sender whose clock is ahead gave %v samples with the sum %v s, want one of 0 s", count, sum)
+		}
+	})
+}
+
+func TestPeers_ExplainLowScore(t *testing.T) {
+	runFederation(t, 0, func(t *testing.T, w *testnet.Net, nodes map[string][]*node) {
+		watcher, bad := nodes["a"][0], nodes["a"][2]
+		for i := range 5 { // a correct handler would never send this
+			if err := bad.router.Publish(gossip.Topic{Kind: gossip.Members, Region: "a"}, []byte{wireVersion, byte(i)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		testnet.Advance(15 * time.Second)
+		p := watcher.viewOf(t, bad.Host.ID())
+		if p.Score >= 0 || !strings.Contains(strings.Join(p.Why, "; "), "invalid messages") {
+			t.Errorf("a peer that sends invalid heartbeats is seen as %+v", p)
 		}
 	})
 }

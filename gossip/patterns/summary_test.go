@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// treeRig is a federation of the regions a and b. Each has a real state machine, and one store that gets all gossip.
-type treeRig struct {
+// summaryFixture is a federation of the regions a and b. Each has a real state machine, and one store that gets all gossip.
+type summaryFixture struct {
 	t       *testing.T
 	fed     *fsmtest.Federation
 	regions map[string]*testregion.Region
@@ -28,8 +28,8 @@ type treeRig struct {
 	operators map[string]*fsmtest.Sender
 }
 
-func newTreeRig(t *testing.T) *treeRig {
-	r := &treeRig{
+func newSummaryFixture(t *testing.T) *summaryFixture {
+	r := &summaryFixture{
 		t:         t,
 		fed:       fsmtest.New(2, 1, fsmtest.OpenRegistration),
 		regions:   map[string]*testregion.Region{},
@@ -45,10 +45,10 @@ func newTreeRig(t *testing.T) *treeRig {
 	return r
 }
 
-func (r *treeRig) restart(region string) {
+func (r *summaryFixture) restart(region string) {
 	r.stores[region] = New(Config{
 		Gossip:    r,
-		Validate:  accept,
+		Validate:  acceptAll,
 		State:     r.regions[region].Machine,
 		Leading:   func() bool { return true },
 		Region:    region,
@@ -59,15 +59,15 @@ func (r *treeRig) restart(region string) {
 	})
 }
 
-func (r *treeRig) Handle(gossip.Kind, gossip.Handler) {}
+func (r *summaryFixture) Handle(gossip.Kind, gossip.Handler) {}
 
-func (r *treeRig) Announce(_ gossip.Topic, payload []byte, _ time.Time) error {
+func (r *summaryFixture) Announce(_ gossip.Topic, payload []byte, _ time.Time) error {
 	r.sent = append(r.sent, payload)
-	r.gossip(payload)
+	r.deliverToAll(payload)
 	return nil
 }
 
-func (r *treeRig) gossip(payload []byte) {
+func (r *summaryFixture) deliverToAll(payload []byte) {
 	for _, s := range r.stores {
 		if s.validateMessage(r.t.Context(), gossip.Topic{}, payload).Result == gossip.Accept {
 			s.deliverMessage(gossip.Message{Payload: payload})
@@ -75,8 +75,8 @@ func (r *treeRig) gossip(payload []byte) {
 	}
 }
 
-// pass lets time pass, and then each region summarize.
-func (r *treeRig) pass(d time.Duration) {
+// advanceAndSummarize lets time pass, and then each region summarize.
+func (r *summaryFixture) advanceAndSummarize(d time.Duration) {
 	r.t.Helper()
 	r.now = r.now.Add(d)
 	for _, name := range []string{"a", "b"} {
@@ -86,14 +86,7 @@ func (r *treeRig) pass(d time.Duration) {
 	}
 }
 
-func items(children int64, names ...string) (list []outcome.ListedPattern) {
-	for _, name := range names {
-		list = append(list, outcome.ListedPattern{Name: name, Statement: "it is so", Children: children})
-	}
-	return list
-}
-
-func flood(prefix string) (names []string) {
+func fullListOfNames(prefix string) (names []string) {
 	for i := range pattern.ListMax {
 		names = append(names, fmt.Sprint(prefix, i))
 	}
@@ -101,7 +94,7 @@ func flood(prefix string) (names []string) {
 }
 
 // addChild registers a child, all of whose regions report their lists with the greatest counts.
-func (r *treeRig) addChild(region, name string, lists ...[]string) {
+func (r *summaryFixture) addChild(region, name string, lists ...[]string) {
 	r.t.Helper()
 	c, parent := fsmtest.NewChild(name, len(lists)), r.regions[region]
 	parent.Accept(c.Register(r.operators[region], region))
@@ -109,14 +102,14 @@ func (r *treeRig) addChild(region, name string, lists ...[]string) {
 		data := map[string]any{
 			"region":   region,
 			"child":    name,
-			"patterns": pattern.ListData(items(pattern.ChildrenMax, lists[i]...)),
+			"patterns": pattern.ListData(listedPatterns(pattern.ChildrenMax, lists[i]...)),
 		}
 		parent.Accept(c.Sender(own, r.fed.Document, parent.Now).Sign(action.ChildReport, data, ""))
 	}
 }
 
-// want checks the first rows of a region's list.
-func (r *treeRig) want(region string, rows ...string) {
+// assertList checks the first rows of a region's list.
+func (r *summaryFixture) assertList(region string, rows ...string) {
 	r.t.Helper()
 	var got []string
 	for _, p := range r.stores[region].List(Filter{}, 0, max(1, len(rows))) {
@@ -127,37 +120,37 @@ func (r *treeRig) want(region string, rows ...string) {
 	}
 }
 
-func TestChildrenAreCountedOnce(t *testing.T) {
-	r := newTreeRig(t)
+func TestSummary_CountsEachChildOnce(t *testing.T) {
+	r := newSummaryFixture(t)
 	r.addChild("a", "x", slices.Repeat([][]string{{"loud"}}, 13)...)
 	r.addChild("a", "y", []string{"common"})
 	r.addChild("a", "z", []string{"common"}, []string{"common"})
 	r.addChild("b", "w", []string{"common"})
-	r.pass(time.Second)
-	r.want("a", "common 3 children", "loud 1 children")
-	r.want("b", "common 3 children", "loud 1 children")
+	r.advanceAndSummarize(time.Second)
+	r.assertList("a", "common 3 children", "loud 1 children")
+	r.assertList("b", "common 3 children", "loud 1 children")
 
 	for _, name := range []string{"x", "y"} {
 		r.regions["a"].Accept(r.operators["a"].Sign(action.ChildRemove, map[string]any{"region": "a", "child": name}, ""))
 	}
-	r.pass(time.Second)
-	r.want("b", "common 2 children")
+	r.advanceAndSummarize(time.Second)
+	r.assertList("b", "common 2 children")
 	if got := r.stores["b"].List(Filter{}, 0, 10); len(got) != 1 {
 		t.Errorf("the pattern of a removed child is still listed: %+v", got)
 	}
 }
 
-func TestFloodsDisplaceNothing(t *testing.T) {
-	r := newTreeRig(t)
+func TestSummary_ResistsFloods(t *testing.T) {
+	r := newSummaryFixture(t)
 
 	// In each region, only one child reports the common pattern, and in its last place.
-	r.addChild("a", "x", append(flood("x")[1:], "common"))
+	r.addChild("a", "x", append(fullListOfNames("x")[1:], "common"))
 	r.addChild("a", "quiet", []string{"rare"})
 	r.addChild("b", "y", []string{"common"})
-	r.addChild("a", "flood", flood("f"), flood("g"), flood("h"))
+	r.addChild("a", "flood", fullListOfNames("f"), fullListOfNames("g"), fullListOfNames("h"))
 	for i := range Max/PerAgentMax + 1 {
 		agent := r.fed.Agent(fmt.Sprint("agent-", i), testregion.Start)
-		for _, name := range flood(agent.AgentID) {
+		for _, name := range fullListOfNames(agent.AgentID) {
 			p := pattern.Pattern{
 				Region:       "a",
 				Name:         name,
@@ -175,71 +168,71 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 		}
 	}
 
-	r.pass(time.Second)
-	r.pass(time.Second)
-	r.want("a", "common 2 children")
+	r.advanceAndSummarize(time.Second)
+	r.advanceAndSummarize(time.Second)
+	r.assertList("a", "common 2 children")
 	up, err := r.stores["a"].ForParent()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, list := range [][]outcome.ListedPattern{up, r.stores["a"].ForChildren()} {
-		if len(list) != pattern.ListMax || list[0].Name != "common" || !slices.Contains(list, items(1, "rare")[0]) {
+		if len(list) != pattern.ListMax || list[0].Name != "common" || !slices.Contains(list, listedPatterns(1, "rare")[0]) {
 			t.Errorf("want a full list that begins with common and has rare: %+v", list)
 		}
 	}
 }
 
-func TestWhatCameDownIsNotReportedUp(t *testing.T) {
-	r := newTreeRig(t)
+func TestSummary_DoesNotEchoParentList(t *testing.T) {
+	r := newSummaryFixture(t)
 	r.addChild("a", "x", []string{"ours"})
 	for _, s := range r.stores {
-		s.FromParent(append(items(5, "ours", "theirs"), items(0, flood("f")...)...))
+		s.FromParent(append(listedPatterns(5, "ours", "theirs"), listedPatterns(0, fullListOfNames("f")...)...))
 	}
 
-	r.pass(time.Second)
-	r.pass(time.Minute)
-	r.want("b", "ours 5 parent", "theirs 5 parent", "ours 1 children", "f0 0 parent")
+	r.advanceAndSummarize(time.Second)
+	r.advanceAndSummarize(time.Minute)
+	r.assertList("b", "ours 5 parent", "theirs 5 parent", "ours 1 children", "f0 0 parent")
 	if n := len(r.stores["b"].List(Filter{}, 0, ListMax)); n != pattern.ListMax+1 {
 		t.Errorf("%d rows, want %d from the parent and one from the child", n, pattern.ListMax)
 	}
-	if up, err := r.stores["a"].ForParent(); err != nil || !slices.Equal(up, items(1, "ours")) {
+	if up, err := r.stores["a"].ForParent(); err != nil || !slices.Equal(up, listedPatterns(1, "ours")) {
 		t.Errorf("reports %+v, %v", up, err)
 	}
-	if down := r.stores["a"].ForChildren(); len(down) != pattern.ListMax || !slices.Equal(down[:3], append(items(5, "ours", "theirs"), items(0, "f0")...)) {
+	if down := r.stores["a"].ForChildren(); len(down) != pattern.ListMax || !slices.Equal(down[:3], append(listedPatterns(5, "ours", "theirs"), listedPatterns(0, "f0")...)) {
 		t.Errorf("sends down %+v", down)
 	}
 }
 
-func TestSummariesAreRepeatedAndExpire(t *testing.T) {
-	r := newTreeRig(t)
-	r.pass(time.Hour)
+func TestSummary_IsRebroadcastAndExpires(t *testing.T) {
+	r := newSummaryFixture(t)
+	r.advanceAndSummarize(time.Hour)
 	if len(r.sent) != 0 {
 		t.Fatal("a federation without patterns sends summaries")
 	}
 
 	r.addChild("a", "x", []string{"p"})
-	r.pass(time.Second)
+	r.advanceAndSummarize(time.Second)
 	r.restart("b")
-	r.pass(gossip.DigestInterval(2) - time.Millisecond)
+	r.advanceAndSummarize(gossip.DigestInterval(2) - time.Millisecond)
 	if len(r.sent) != 1 {
 		t.Fatalf("%d summaries before the first is due again", len(r.sent))
 	}
 
-	r.want("b")
-	r.pass(time.Millisecond)
-	r.want("b", "p 1 children")
+	r.assertList("b")
+	r.advanceAndSummarize(time.Millisecond)
+	r.assertList("b", "p 1 children")
 	r.now = r.now.Add(summaryTTL)
-	r.want("b", "p 1 children")
+	r.assertList("b", "p 1 children")
 	r.now = r.now.Add(time.Millisecond)
-	r.want("b")
+	r.assertList("b")
 	r.restart("a")
-	r.pass(time.Second)
-	r.want("b", "p 1 children")
+	r.advanceAndSummarize(time.Second)
+	r.assertList("b", "p 1 children")
 }
 
-func TestSummariesCannotBeForged(t *testing.T) {
-	r := newTreeRig(t)
+func TestSummary_IgnoresForgeries(t *testing.T) {
+	r := newSummaryFixture(t)
 	sign := func(key pci.Signer, region string, age time.Duration, list []outcome.ListedPattern) []byte {
 		data, err := pci.FromGo(map[string]any{"region": region, "own": []any{}, "parent": pattern.ListData(list)})
 		if err != nil {
@@ -252,31 +245,31 @@ func TestSummariesCannotBeForged(t *testing.T) {
 		return env.Canonical()
 	}
 
-	key, forged := r.fed.Cosign["a"], items(9, "forged")
+	key, forged := r.fed.Cosign["a"], listedPatterns(9, "forged")
 	for name, payload := range map[string][]byte{
 		"by an agent":       sign(fsmtest.Key("alice"), "a", 0, forged),
 		"by another region": sign(r.fed.Cosign["b"], "a", 0, forged),
 		"of no region":      sign(key, "z", 0, forged),
 		"expired":           sign(key, "a", summaryTTL+time.Millisecond, forged),
 		"from the future":   sign(key, "a", -summaryAheadMax-time.Millisecond, forged),
-		"too long":          sign(key, "a", 0, append(forged, items(0, flood("f")...)...)),
+		"too long":          sign(key, "a", 0, append(forged, listedPatterns(0, fullListOfNames("f")...)...)),
 		"changed":           []byte(strings.Replace(string(sign(key, "a", 0, forged)), `"children":9`, `"children":8`, 1)),
 	} {
-		r.gossip(payload)
+		r.deliverToAll(payload)
 		if len(r.stores["b"].List(Filter{}, 0, 1)) > 0 {
 			t.Fatalf("a summary %s was kept", name)
 		}
 	}
 
-	r.gossip(sign(key, "a", -summaryAheadMax, items(2, "new")))
-	r.gossip(sign(key, "a", 0, items(9, "replayed")))
-	r.want("b", "new 2 "+outcome.FromParent)
+	r.deliverToAll(sign(key, "a", -summaryAheadMax, listedPatterns(2, "new")))
+	r.deliverToAll(sign(key, "a", 0, listedPatterns(9, "replayed")))
+	r.assertList("b", "new 2 "+outcome.FromParent)
 }
 
 // The longest lists fit into an envelope and into a message.
-func TestLongestSummary(t *testing.T) {
-	r := newTreeRig(t)
-	list := items(pattern.ChildrenMax, flood("f")...)
+func TestSummary_LongestListsFit(t *testing.T) {
+	r := newSummaryFixture(t)
+	list := listedPatterns(pattern.ChildrenMax, fullListOfNames("f")...)
 	for i := range list {
 		list[i].Statement = strings.Repeat("x", pattern.ListBytesMax/pattern.ListMax-4-len(list[i].Name))
 	}
