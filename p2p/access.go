@@ -356,7 +356,7 @@ func (a *Access) Allow(p peer.ID, proto protocol.ID) error {
 func (a *Access) logRefusal(p peer.ID, proto protocol.ID, reason error) {
 	attrs := []any{"peer", p, "protocol", abbreviate(string(proto)), "reason"}
 
-	// This is expected, so it is no warning: a new node knows only the bootstrap voters until it has the ledger. The
+	// Log this without a warning, because a new node knows only the bootstrap voters until it has the ledger. The
 	// refused peers will retry.
 	if errors.Is(reason, ErrUnauthorized) && a.isBehind() {
 		a.cfg.Logger.Info("peer refused", append(attrs, "this node is not up to date and may not know it yet")...)

@@ -151,7 +151,7 @@ func TestClientLimiter_NeverEvictsNodes(t *testing.T) {
 
 		advanceClock(clientTimeSlice)
 		if last := c.connectClient("", true); !c.isConnected(nodes...) || !c.isConnected(last) {
-			t.Error("all nodes and the newest client must be connected")
+			t.Error("all nodes and the latest client must be connected")
 		}
 		if clients := len(c.server.Network().Conns()) - len(nodes); clients != clientConnsMin {
 			t.Errorf("beside %d nodes there are %d clients, want %d", len(nodes), clients, clientConnsMin)
