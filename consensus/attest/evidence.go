@@ -11,18 +11,18 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-func (m *Machine) currentDocument(c *checkpoint.Checkpoint) bool {
-	return c.Document == m.cfg.Document.Version && c.DocumentDigest == m.digest
+func (m *Machine) isUnderActiveDocument(c *checkpoint.Checkpoint) bool {
+	return c.Document == m.cfg.Document.Version && c.DocumentDigest == m.documentDigest
 }
 
-// statements returns all checkpoints signed by the region that this node still has, and more.
-func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
+// knownCheckpoints returns all checkpoints signed by the region that this node still has, and more.
+func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([]signedCheckpoint, error) {
 	var notes [][]byte
 	if r.certificate != nil {
 		notes = append(notes, checkpoint.OriginNote(r.certificate))
 	}
-	if r.self {
-		for _, s := range m.own.seals {
+	if r.isOwn {
+		for _, s := range m.own.uncertified {
 			notes = append(notes, s.note)
 		}
 		if m.own.certificate != nil {
@@ -30,32 +30,32 @@ func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
 		}
 	}
 
-	all, err := parse(notes)
+	all, err := parseNotes(notes)
 	if err != nil {
 		return nil, err
 	}
 
-	all = slices.Concat(all, r.votes, r.notes, more)
+	all = slices.Concat(all, r.votes, r.pendingNotes, extra)
 
 	// Checkpoints under a retired key prove nothing.
-	return slices.DeleteFunc(all, func(n signed) bool { return !m.currentDocument(&n.Checkpoint) }), nil
+	return slices.DeleteFunc(all, func(n signedCheckpoint) bool { return !m.isUnderActiveDocument(&n.Checkpoint) }), nil
 }
 
 // findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports
 // whether it found evidence, which it also publishes.
-func (m *Machine) findEvidence(origin *region, more ...signed) (bool, error) {
+func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (bool, error) {
 	if origin.evidence != nil {
 		return false, nil
 	}
 
-	all, err := m.statements(origin, more...)
+	all, err := m.knownCheckpoints(origin, extra...)
 	if err != nil || len(all) < 2 {
 		return false, err
 	}
 
-	e := contradiction(all)
+	e := findSameSizeConflict(all)
 	if e == nil {
-		e, err = m.rewritten(origin, all)
+		e, err = m.findRewrite(origin, all)
 		if err != nil || e == nil {
 			return false, err
 		}
@@ -67,12 +67,12 @@ func (m *Machine) findEvidence(origin *region, more ...signed) (bool, error) {
 
 	// Every node may publish evidence, because it proves itself.
 	m.publish(TopicEvidence, "", m.encodeEvidence(origin))
-	return true, m.vote(origin)
+	return true, m.maybeVote(origin)
 }
 
-// contradiction sorts checkpoints by size, and returns evidence if two of the same size differ.
-func contradiction(all []signed) *checkpoint.Evidence {
-	slices.SortStableFunc(all, func(a, b signed) int { return cmp.Compare(a.Size, b.Size) })
+// findSameSizeConflict sorts checkpoints by size, and returns evidence if two of the same size differ.
+func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
+	slices.SortStableFunc(all, func(a, b signedCheckpoint) int { return cmp.Compare(a.Size, b.Size) })
 	for i := 1; i < len(all); i++ {
 		if all[i-1].Size == all[i].Size && all[i-1].Checkpoint != all[i].Checkpoint {
 			return checkpoint.Contradiction(all[i-1].note, all[i].note)
@@ -81,62 +81,62 @@ func contradiction(all []signed) *checkpoint.Evidence {
 	return nil
 }
 
-// rewritten finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that the
-// second does not extend the first.
-func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence, err error) {
-	err = m.readMirror(r, func(v *fsm.View) (err error) {
-		e, err = r.findRewriting(v, sorted)
+// findRewrite finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that
+// the second does not extend the first.
+func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *checkpoint.Evidence, err error) {
+	err = m.readLedger(r, func(v *fsm.View) (err error) {
+		e, err = r.findRewriteInView(v, sorted)
 		return err
 	})
 	return e, err
 }
 
-// findRewriting does the work of [Machine.rewritten] on one view of the region's ledger.
-func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.Evidence, error) {
+// findRewriteInView does the work of [Machine.findRewrite] on one view of the region's ledger.
+func (r *regionState) findRewriteInView(mirror *fsm.View, sorted []signedCheckpoint) (*checkpoint.Evidence, error) {
 	size, err := mirror.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 
 	// If the ledger contains the last vote, it contains all votes, because each extends the one before.
-	matched := int64(0)
-	if last := r.votedSize(); last > 0 && last <= size {
-		is, err := verdictOn(mirror, &r.votes[len(r.votes)-1].Checkpoint)
+	verifiedVoteSize := int64(0)
+	if last := r.lastVotedSize(); last > 0 && last <= size {
+		match, err := compareWithView(mirror, &r.votes[len(r.votes)-1].Checkpoint)
 		if err != nil {
 			return nil, err
 		}
-		if is == agrees {
-			matched = last
+		if match == matchFound {
+			verifiedVoteSize = last
 		}
 	}
 
-	var firstAbsent *signed
+	var firstConflict *signedCheckpoint
 	for i := range sorted {
 		n := &sorted[i]
 		if n.Size > size {
 			break
 		}
 
-		isThis := func(vote signed) bool { return vote.Checkpoint == n.Checkpoint }
-		is := agrees
-		if n.Size > matched || !slices.ContainsFunc(r.votes, isThis) {
-			if is, err = verdictOn(mirror, &n.Checkpoint); err != nil {
+		isSameCheckpoint := func(vote signedCheckpoint) bool { return vote.Checkpoint == n.Checkpoint }
+		match := matchFound
+		if n.Size > verifiedVoteSize || !slices.ContainsFunc(r.votes, isSameCheckpoint) {
+			if match, err = compareWithView(mirror, &n.Checkpoint); err != nil {
 				return nil, err
 			}
 		}
 
 		switch {
-		case is == differs && firstAbsent == nil:
-			firstAbsent = n
-		case is == agrees && firstAbsent != nil:
-			return rewriting(mirror, firstAbsent, n)
+		case match == matchConflict && firstConflict == nil:
+			firstConflict = n
+		case match == matchFound && firstConflict != nil:
+			return newRewriteEvidence(mirror, firstConflict, n)
 		}
 	}
 
 	return nil, nil
 }
 
-func rewriting(v *fsm.View, first, second *signed) (*checkpoint.Evidence, error) {
+func newRewriteEvidence(v *fsm.View, first, second *signedCheckpoint) (*checkpoint.Evidence, error) {
 	root, err1 := v.Ledger().Root(first.Size)
 	proof, err2 := v.Ledger().ConsistencyProof(first.Size, second.Size)
 	if err := errors.Join(err1, err2); err != nil {
@@ -158,12 +158,12 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	}
 
 	cp := stmt.Checkpoint
-	known, err := m.verdict(origin, &origin.certified)
+	knownMatch, err := m.compareWithLedger(origin, &origin.certified)
 	if err != nil {
 		return false, err
 	}
 
-	received, err := m.verdict(origin, cp)
+	receivedMatch, err := m.compareWithLedger(origin, cp)
 	if err != nil {
 		return false, err
 	}
@@ -171,16 +171,16 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	// If the mirror has the larger checkpoint's root, it also has the right root for every smaller size. The reverse
 	// does not hold.
 	sameSizeDiffers := cp.Size == origin.certified.Size && *cp != origin.certified
-	doesNotExtendKnown := cp.Size > origin.certified.Size && received == agrees && known == differs
-	notExtendedByKnown := cp.Size < origin.certified.Size && received == differs && known == agrees
-	contradicts := func(vote signed) bool { return vote.Size == cp.Size && vote.Checkpoint != *cp }
+	doesNotExtendKnown := cp.Size > origin.certified.Size && receivedMatch == matchFound && knownMatch == matchConflict
+	notExtendedByKnown := cp.Size < origin.certified.Size && receivedMatch == matchConflict && knownMatch == matchFound
+	contradictsVote := func(vote signedCheckpoint) bool { return vote.Size == cp.Size && vote.Checkpoint != *cp }
 
 	switch {
 	case sameSizeDiffers, doesNotExtendKnown, notExtendedByKnown:
-		return true, m.alarmContradiction(origin, stmt, AlarmCertificate, "two certificates contradict each other")
-	case received == differs, slices.ContainsFunc(origin.votes, contradicts):
+		return true, m.raiseConflictAlarm(origin, stmt, AlarmCertificate, "two certificates contradict each other")
+	case receivedMatch == matchConflict, slices.ContainsFunc(origin.votes, contradictsVote):
 		const detail = "a quorum attested a ledger that differs from the one this region received"
-		if err := m.alarmContradiction(origin, stmt, AlarmForked, detail); err != nil {
+		if err := m.raiseConflictAlarm(origin, stmt, AlarmForked, detail); err != nil {
 			return false, err
 		}
 	}
@@ -192,49 +192,50 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	origin.certificate = stmt.Note
 	origin.certified = *cp
 	m.emit(NewCertificate{Origin: origin.name, Size: cp.Size, Note: stmt.Note})
-	return true, m.examine(origin)
+	return true, m.findEvidenceOrVote(origin)
 }
 
-// verdict says whether a ledger contains a checkpoint. It only decides about evidence and alarms, never about a vote.
-type verdict uint8
+// ledgerMatch says whether a ledger contains a checkpoint. It only decides about evidence and alarms, never about a
+// vote.
+type ledgerMatch uint8
 
 const (
-	unknown verdict = iota
-	agrees
-	differs
+	matchUnknown ledgerMatch = iota
+	matchFound
+	matchConflict
 )
 
-func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err error) {
+func (m *Machine) compareWithLedger(r *regionState, c *checkpoint.Checkpoint) (match ledgerMatch, err error) {
 	if c.Size == 0 {
-		return unknown, nil
+		return matchUnknown, nil
 	}
 
-	err = m.readMirror(r, func(v *fsm.View) (err error) {
-		is, err = verdictOn(v, c)
+	err = m.readLedger(r, func(v *fsm.View) (err error) {
+		match, err = compareWithView(v, c)
 		return err
 	})
-	return is, err
+	return match, err
 }
 
-func verdictOn(v *fsm.View, c *checkpoint.Checkpoint) (verdict, error) {
+func compareWithView(v *fsm.View, c *checkpoint.Checkpoint) (ledgerMatch, error) {
 	switch err := v.Contains(checkpoint.HeadOf(c)); {
 	case err == nil:
-		return agrees, nil
+		return matchFound, nil
 	case errors.Is(err, fsm.ErrOtherRoot):
-		return differs, nil
+		return matchConflict, nil
 	case fsm.IsUnproven(err):
-		return unknown, nil
+		return matchUnknown, nil
 	default:
-		return unknown, err
+		return matchUnknown, err
 	}
 }
 
-func (m *Machine) alarmContradiction(r *region, s *Statement, kind AlarmKind, detail string) error {
-	if bytes.Equal(r.conflicting, s.Note) {
+func (m *Machine) raiseConflictAlarm(r *regionState, s *Statement, kind AlarmKind, detail string) error {
+	if bytes.Equal(r.alarmedCertificate, s.Note) {
 		return nil
 	}
-	r.conflicting = s.Note
+	r.alarmedCertificate = s.Note
 	m.emit(Alarm{kind, r.name, fmt.Sprintf("size %d: %s", s.Checkpoint.Size, detail)})
-	_, err := m.findEvidence(r, signed{checkpoint.OriginNote(s.Note), *s.Checkpoint})
+	_, err := m.findEvidence(r, signedCheckpoint{checkpoint.OriginNote(s.Note), *s.Checkpoint})
 	return err
 }

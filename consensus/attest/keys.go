@@ -57,15 +57,16 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	}
 
 	region, _, _ := strings.Cut(k.Region(), "/")
-	full := certificate.SignedRefusal{
+	refusal := certificate.SignedRefusal{
 		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
-		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: clean(r.Detail),
+		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: sanitizeDetail(r.Detail),
 	}
-	return full.Sign(cosign)
+	return refusal.Sign(cosign)
 }
 
-// clean makes a text valid as the detail of a refusal: one line without control characters, cut to the maximum length.
-func clean(text string) string {
+// sanitizeDetail makes a text valid as the detail of a refusal: one line without control characters, cut to the maximum
+// length.
+func sanitizeDetail(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '

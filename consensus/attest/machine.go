@@ -14,14 +14,14 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. See [region.trimNotes].
+	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. See [regionState.trimNotes].
 	NotesMax = 16
 	// RetryMillis is the time after which a proposal without result is repeated.
 	RetryMillis = 5_000
-	// An exchange is opened if gossip has not delivered within offerMillisMin. offerMillisMax is the longest pause
-	// between exchanges with a region that does not respond.
-	offerMillisMin = 1_000
-	offerMillisMax = 8_000
+	// An exchange is opened if gossip has not delivered within exchangeDelayMillisMin. exchangeDelayMillisMax is the
+	// longest pause between exchanges with a region that does not respond.
+	exchangeDelayMillisMin = 1_000
+	exchangeDelayMillisMax = 8_000
 	// A tick may come this much before its time. An exchange must not wait for the next one because of that.
 	tickJitterMillis = 100
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
@@ -59,19 +59,19 @@ func (c Config) validate() error {
 
 // Machine decides what one voter signs, proposes and sends. It is not safe for concurrent use.
 type Machine struct {
-	cfg     Config
-	digest  [32]byte
-	needed  int // cosignatures in a certificate: the quorum less the origin
-	now     int64
-	leading bool
-	own     own
-	regions map[string]*region // including this region, for evidence against it
-	names   []string           // of all regions, sorted
-	counts  Counts
-	out     []Output
-	failed  error // from signing while a mirror was read
+	cfg                Config
+	documentDigest     [32]byte
+	cosignaturesNeeded int // cosignatures in a certificate: the quorum less the origin
+	now                int64
+	leading            bool
+	own                ownState
+	regions            map[string]*regionState // including this region, for evidence against it
+	regionNames        []string                // of all regions, sorted
+	counts             Counts
+	outputs            []Output
+	signErr            error // from signing while a mirror was read
 
-	unsigned bool // a signature was not there when it was needed
+	awaitsSignature bool // a signature was not there when it was needed
 }
 
 // Counts counts received messages.
@@ -82,26 +82,26 @@ type Counts struct {
 	Useless  int // without effect: known, old, or for another region
 }
 
-type own struct {
-	agreed      int64 // seals below this number may be signed
-	certified   int64 // seals below this number are certified, or covered by a certificate
-	size        int64 // entries covered by the latest applied certificate
-	certificate []byte
-	received    int64     // entries covered by the latest certificate that was received but not yet applied
-	seals       []*sealed // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
-	proposed    proposal  // of a certificate
-	ledSince    int64     // when this node last became the leader
-	needsKeys   bool      // the region gives no votes, see [documents.View.NeedsKeys]
+type ownState struct {
+	agreedSeals         int64 // seals below this number may be signed
+	certifiedSeals      int64 // seals below this number are certified, or covered by a certificate
+	certifiedSize       int64 // entries covered by the latest applied certificate
+	certificate         []byte
+	receivedSize        int64            // covered by the latest certificate that was received but not yet applied
+	uncertified         []*ownCheckpoint // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
+	certificateProposal proposal         // of a certificate
+	leaderSince         int64            // when this node last became the leader
+	needsKeys           bool             // the region gives no votes, see [documents.View.NeedsKeys]
 }
 
-// sealed is a checkpoint of this region that is not certified yet.
-type sealed struct {
-	number     int64
-	body       []byte
-	size       int64
-	timeMillis int64 // log time of its last entry
-	note       []byte
-	lines      map[string][]byte // cosignatures by region
+// ownCheckpoint is a checkpoint of this region that is not certified yet.
+type ownCheckpoint struct {
+	sealNumber   int64
+	body         []byte
+	size         int64
+	timeMillis   int64 // log time of its last entry
+	note         []byte
+	cosignatures map[string][]byte // cosignatures by region
 
 	refusedBy map[string]bool // regions
 }
@@ -112,58 +112,58 @@ type proposal struct {
 	atMillis int64
 }
 
-// pending reports whether a proposal for at least this size was made recently.
-func (p proposal) pending(size, now int64) bool {
+// isPending reports whether a proposal for at least this size was made recently.
+func (p proposal) isPending(size, now int64) bool {
 	return p.size >= size && now-p.atMillis < RetryMillis
 }
 
-type region struct {
-	name string
-	self bool
+type regionState struct {
+	name  string
+	isOwn bool
 
-	lock        checkpoint.TreeHead // the next vote must extend it
-	frozenUnder int64               // see [attestation.Lock]
-	votes       []signed            // applied votes, oldest first
-	notes       []signed            // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
-	certificate []byte              // the latest verified one
-	certified   checkpoint.Checkpoint
-	evidence    []byte // encoded; a region that has it gets no votes
-	recorded    bool   // the evidence is applied
-	accused     proposal
-	voted       proposal
-	votedFrom   checkpoint.TreeHead // the lock at which the proof in that proposal begins
-	advanced    proposal            // of the lock
-	votedUntil  int64               // for the rate limit, see [VoteBatchMax]
-	awaitsLocks bool                // the last vote was refused with [attestation.RefusedLocks]
-	diverged    *Diverged
-	refusal     []byte // latest refusal message of this region about its checkpoints
-	refused     refusedCheckpoint
-	refusedAt   int64
-	lines       map[checkpoint.Checkpoint][]byte // cosignature messages; repeated unchanged
-	wants       bool                             // a seal was executed, but its checkpoint did not arrive
+	lock              checkpoint.TreeHead // the next vote must extend it
+	frozenUnder       int64               // see [attestation.Lock]
+	votes             []signedCheckpoint  // applied votes, oldest first
+	pendingNotes      []signedCheckpoint  // wait for a vote or are suspicious, by size, at most NotesMax
+	certificate       []byte              // the latest verified one
+	certified         checkpoint.Checkpoint
+	evidence          []byte // encoded; a region that has it gets no votes
+	evidenceRecorded  bool   // the evidence is applied
+	evidenceProposal  proposal
+	voteProposal      proposal
+	voteProofFrom     checkpoint.TreeHead // the lock at which the proof in that proposal begins
+	advanceProposal   proposal            // of the lock
+	votesChargedUntil int64               // for the rate limit, see [VoteBatchMax]
+	awaitsHandover    bool                // the last vote was refused with [attestation.RefusedLocks]
+	divergence        *Diverged
+	refusalMessage    []byte // latest refusal message of this region about its checkpoints
+	sentRefusal       refusedCheckpoint
+	refusalSentAt     int64
+	cosignatures      map[checkpoint.Checkpoint][]byte // cosignature messages; repeated unchanged
+	awaitsCheckpoint  bool                             // a seal was executed, but its checkpoint did not arrive
 
-	refuses       refusedCheckpoint // checkpoint of this region that it refused last
-	refusesDetail string
-	conflicting   []byte   // certificate about which an alarm was raised
-	knowsSize     int64    // entries covered by this region's latest certificate that it has
-	knowsEvidence []string // regions against which it has evidence
-	lacks         bool     // it lacks a certificate of its own: it still sends a checkpoint that is covered
-	awaited       [awaitedKinds]awaited
+	receivedRefusal       refusedCheckpoint // checkpoint of this region that it refused last
+	receivedRefusalDetail string
+	alarmedCertificate    []byte   // certificate about which an alarm was raised
+	ackedCertifiedSize    int64    // entries covered by this region's latest certificate that it has
+	ackedEvidence         []string // regions against which it has evidence
+	lacksOwnCertificate   bool     // it lacks a certificate of its own: it still sends a checkpoint that is covered
+	awaited               [awaitedKinds]awaitedMessage
 }
 
-type signed struct {
+type signedCheckpoint struct {
 	note []byte
 	checkpoint.Checkpoint
 }
 
-func parse(notes [][]byte) ([]signed, error) {
-	var all []signed
+func parseNotes(notes [][]byte) ([]signedCheckpoint, error) {
+	var all []signedCheckpoint
 	for _, note := range notes {
-		c, err := bodyOf(note)
+		c, err := parseNoteBody(note)
 		if err != nil {
 			return nil, fmt.Errorf("parse an applied checkpoint: %w", err)
 		}
-		all = append(all, signed{note, *c})
+		all = append(all, signedCheckpoint{note, *c})
 	}
 	return all, nil
 }
@@ -184,31 +184,35 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	}
 
 	m := &Machine{cfg: cfg, now: nowMillis}
-	m.reset()
-	if err := m.read(m.load); err != nil {
+	m.resetRegions()
+	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
-func (m *Machine) reset() {
+func (m *Machine) resetRegions() {
 	doc := m.cfg.Document
-	m.digest = doc.Digest()
-	m.needed = federation.Quorum(len(doc.Regions)) - 1
-	m.own.seals = nil
-	m.own.proposed = proposal{}
-	m.regions = map[string]*region{}
-	m.names = nil
+	m.documentDigest = doc.Digest()
+	m.cosignaturesNeeded = federation.Quorum(len(doc.Regions)) - 1
+	m.own.uncertified = nil
+	m.own.certificateProposal = proposal{}
+	m.regions = map[string]*regionState{}
+	m.regionNames = nil
 	for i := range doc.Regions {
 		name := doc.Regions[i].Name
-		m.names = append(m.names, name)
-		m.regions[name] = &region{name: name, self: name == m.cfg.Region, lines: map[checkpoint.Checkpoint][]byte{}}
+		m.regionNames = append(m.regionNames, name)
+		m.regions[name] = &regionState{
+			name:         name,
+			isOwn:        name == m.cfg.Region,
+			cosignatures: map[checkpoint.Checkpoint][]byte{},
+		}
 	}
 }
 
-// load reads the applied votes, evidence and certificates. If another document is active, it first forgets what it
-// knew about the regions.
-func (m *Machine) load(v *fsm.View) error {
+// loadAppliedState reads the applied votes, evidence and certificates. If another document is active, it first forgets
+// what it knew about the regions.
+func (m *Machine) loadAppliedState(v *fsm.View) error {
 	doc, err := v.Document()
 	switch {
 	case err == nil && doc.Version != m.cfg.Document.Version:
@@ -216,13 +220,13 @@ func (m *Machine) load(v *fsm.View) error {
 		if err := m.cfg.validate(); err != nil {
 			return err
 		}
-		m.reset()
+		m.resetRegions()
 	case err != nil && !errors.Is(err, fsm.ErrNotFound):
 		return err
 	}
 
-	for _, name := range m.names {
-		if err := m.regions[name].load(v); err != nil {
+	for _, name := range m.regionNames {
+		if err := m.regions[name].loadLockAndEvidence(v); err != nil {
 			return err
 		}
 	}
@@ -233,14 +237,14 @@ func (m *Machine) load(v *fsm.View) error {
 	return m.loadCertified(v)
 }
 
-func (m *Machine) read(f func(v *fsm.View) error) error {
+func (m *Machine) readOwnState(f func(v *fsm.View) error) error {
 	if err := m.cfg.Views.Own(f); err != nil {
 		return fmt.Errorf("read the region's state: %w", err)
 	}
 	return nil
 }
 
-func (r *region) loadLock(v *fsm.View) error {
+func (r *regionState) loadLock(v *fsm.View) error {
 	lock, err := v.Attestation().Lock(r.name)
 	if err != nil {
 		return err
@@ -248,11 +252,11 @@ func (r *region) loadLock(v *fsm.View) error {
 
 	r.lock = lock.Head
 	r.frozenUnder = lock.FrozenUnder
-	r.votes, err = parse(lock.Votes)
+	r.votes, err = parseNotes(lock.Votes)
 	return err
 }
 
-func (r *region) load(v *fsm.View) error {
+func (r *regionState) loadLockAndEvidence(v *fsm.View) error {
 	if err := r.loadLock(v); err != nil {
 		return err
 	}
@@ -266,7 +270,7 @@ func (r *region) load(v *fsm.View) error {
 	}
 
 	r.evidence, err = e.Marshal()
-	r.recorded = true
+	r.evidenceRecorded = true
 	return err
 }
 
@@ -274,96 +278,96 @@ func (r *region) load(v *fsm.View) error {
 // the machine must not be used after it.
 func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	if nowMillis < m.now {
-		m.clockSetBack(m.now - nowMillis)
+		m.shiftTimersBack(m.now - nowMillis)
 	}
 	m.now = nowMillis
-	m.out = nil
+	m.outputs = nil
 
-	err := m.step(ev)
-	err = errors.Join(err, m.failed)
+	err := m.handleEvent(ev)
+	err = errors.Join(err, m.signErr)
 
-	out := m.out
-	m.out = nil
+	out := m.outputs
+	m.outputs = nil
 	return out, err
 }
 
-// clockSetBack moves all stored times back with the clock. Otherwise everything would wait until the clock is where it
-// was.
-func (m *Machine) clockSetBack(millis int64) {
-	m.own.proposed.atMillis -= millis
-	m.own.ledSince -= millis
-	for _, name := range m.names {
+// shiftTimersBack moves all stored times back with the clock. Otherwise everything would wait until the clock is where
+// it was.
+func (m *Machine) shiftTimersBack(millis int64) {
+	m.own.certificateProposal.atMillis -= millis
+	m.own.leaderSince -= millis
+	for _, name := range m.regionNames {
 		r := m.regions[name]
-		r.voted.atMillis -= millis
-		r.advanced.atMillis -= millis
-		r.votedUntil -= millis
-		r.accused.atMillis -= millis
-		r.refusedAt -= millis
+		r.voteProposal.atMillis -= millis
+		r.advanceProposal.atMillis -= millis
+		r.votesChargedUntil -= millis
+		r.evidenceProposal.atMillis -= millis
+		r.refusalSentAt -= millis
 		for i := range r.awaited {
-			r.awaited[i].offerAt -= millis
+			r.awaited[i].exchangeAt -= millis
 		}
 	}
 }
 
-func (m *Machine) step(ev Event) error {
+func (m *Machine) handleEvent(ev Event) error {
 	switch ev := ev.(type) {
 	case Tick:
-		return m.tick()
+		return m.handleTick()
 	case Leading:
-		return m.lead(ev.Leading)
+		return m.handleLeadershipChange(ev.Leading)
 	case Agreed:
-		m.own.agreed = max(m.own.agreed, ev.Number+1)
-		return m.signSeals()
+		m.own.agreedSeals = max(m.own.agreedSeals, ev.Number+1)
+		return m.signAgreedSeals()
 	case Applied:
-		return m.applied(&ev.Result)
+		return m.handleApplied(&ev.Result)
 	case Executed:
 		r, ok := m.regions[ev.Origin]
-		if !ok || r.self {
+		if !ok || r.isOwn {
 			return nil
 		}
-		r.diverged = nil
-		return m.examine(r)
+		r.divergence = nil
+		return m.findEvidenceOrVote(r)
 	case Diverged:
 		r, ok := m.regions[ev.Origin]
-		if !ok || r.self {
+		if !ok || r.isOwn {
 			return nil
 		}
-		if !slices.Contains(refusals(), ev.Code) {
+		if !slices.Contains(divergenceCodes(), ev.Code) {
 			ev.Code = certificate.RefusedDiverged
 		}
-		r.diverged = &ev
-		return m.vote(r)
+		r.divergence = &ev
+		return m.maybeVote(r)
 	case Received:
-		return m.receive(ev.Data)
+		return m.receiveMessage(ev.Data)
 	case Exchanged:
-		return m.exchanged(ev.Region, ev.Exchange)
+		return m.handleExchange(ev.Region, ev.Exchange)
 	default:
 		return fmt.Errorf("attest: unknown event %T", ev)
 	}
 }
 
-// refusals returns the codes that a [Diverged] may have.
-func refusals() []string {
+// divergenceCodes returns the codes that a [Diverged] may have.
+func divergenceCodes() []string {
 	return []string{
 		certificate.RefusedDiverged, certificate.RefusedEntry, certificate.RefusedTime, certificate.RefusedUnproven,
 	}
 }
 
-func (m *Machine) emit(o Output) { m.out = append(m.out, o) }
+func (m *Machine) emit(o Output) { m.outputs = append(m.outputs, o) }
 
 func (m *Machine) publish(topic, region string, data []byte) {
 	m.emit(Publish{Topic{topic, region}, data})
 }
 
-func (m *Machine) encode(kind Kind, payload []byte) []byte {
+func (m *Machine) encodeMessage(kind Kind, payload []byte) []byte {
 	return (&Message{Kind: kind, Document: m.cfg.Document.Version, Payload: payload}).Encode()
 }
 
-// tick asks again for missing signatures, repeats lost proposals, and asks for exchanges where gossip failed.
-func (m *Machine) tick() error {
-	if m.unsigned {
-		m.unsigned = false
-		if err := m.signLate(); err != nil {
+// handleTick asks again for missing signatures, repeats lost proposals, and asks for exchanges where gossip failed.
+func (m *Machine) handleTick() error {
+	if m.awaitsSignature {
+		m.awaitsSignature = false
+		if err := m.retrySigning(); err != nil {
 			return err
 		}
 	}
@@ -371,42 +375,42 @@ func (m *Machine) tick() error {
 	if !m.leading {
 		return nil
 	}
-	if err := m.certify(); err != nil {
+	if err := m.maybeCertify(); err != nil {
 		return err
 	}
 
-	for _, name := range m.names {
+	for _, name := range m.regionNames {
 		r := m.regions[name]
-		unrecordedEvidence := r.evidence != nil && !r.recorded
-		if len(r.notes) > 0 || unrecordedEvidence {
+		unrecordedEvidence := r.evidence != nil && !r.evidenceRecorded
+		if len(r.pendingNotes) > 0 || unrecordedEvidence {
 			// A confirmation by the operators changes the lock without an event.
-			if err := m.read(r.loadLock); err != nil {
+			if err := m.readOwnState(r.loadLock); err != nil {
 				return err
 			}
-			if err := m.vote(r); err != nil {
+			if err := m.maybeVote(r); err != nil {
 				return err
 			}
 		}
-		m.offerIfDue(r)
+		m.requestExchangeIfDue(r)
 	}
 
 	return nil
 }
 
-// lead starts or stops speaking for the region. A new leader finishes its predecessor's work. It repeats the proposals,
-// which may or may not be applied; [fsm.Machine] accepts duplicates.
-func (m *Machine) lead(leading bool) error {
+// handleLeadershipChange starts or stops speaking for the region. A new leader finishes its predecessor's work. It
+// repeats the proposals, which may or may not be applied; [fsm.Machine] accepts duplicates.
+func (m *Machine) handleLeadershipChange(leading bool) error {
 	if m.leading == leading {
 		return nil
 	}
 
-	// A new leader sets leading only after signSeals, and then publishes all uncertified checkpoints itself.
+	// A new leader sets leading only after signAgreedSeals, and then publishes all uncertified checkpoints itself.
 	m.leading = false
-	m.own.proposed = proposal{}
-	for _, name := range m.names {
+	m.own.certificateProposal = proposal{}
+	for _, name := range m.regionNames {
 		r := m.regions[name]
-		r.voted = proposal{}
-		r.accused = proposal{}
+		r.voteProposal = proposal{}
+		r.evidenceProposal = proposal{}
 		clear(r.awaited[:])
 	}
 
@@ -415,25 +419,25 @@ func (m *Machine) lead(leading bool) error {
 	}
 
 	// A snapshot may have changed the records without any [Applied].
-	if err := m.read(m.load); err != nil {
+	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
 	}
-	if err := m.signSeals(); err != nil {
+	if err := m.signAgreedSeals(); err != nil {
 		return err
 	}
 
 	m.leading = true
-	m.own.ledSince = m.now
-	for _, s := range m.own.seals {
-		m.publish(TopicCheckpoints, "", m.encode(KindCheckpoint, s.note))
+	m.own.leaderSince = m.now
+	for _, s := range m.own.uncertified {
+		m.publish(TopicCheckpoints, "", m.encodeMessage(KindCheckpoint, s.note))
 	}
 
-	if err := m.certify(); err != nil {
+	if err := m.maybeCertify(); err != nil {
 		return err
 	}
 
-	for _, name := range m.names {
-		if err := m.takeOver(m.regions[name]); err != nil {
+	for _, name := range m.regionNames {
+		if err := m.resumeAttestation(m.regions[name]); err != nil {
 			return err
 		}
 	}
@@ -441,28 +445,28 @@ func (m *Machine) lead(leading bool) error {
 	return nil
 }
 
-// takeOver resumes the attestation between a new leader and a region.
-func (m *Machine) takeOver(r *region) error {
-	if err := m.examine(r); err != nil {
+// resumeAttestation resumes the attestation between a new leader and a region.
+func (m *Machine) resumeAttestation(r *regionState) error {
+	if err := m.findEvidenceOrVote(r); err != nil {
 		return err
 	}
 
 	// The previous leader may have crashed between a vote and its cosignature.
-	lines, err := m.cosignatures(r)
+	messages, err := m.cosignUncertifiedVotes(r)
 	if err != nil {
 		return err
 	}
-	for _, line := range lines {
-		m.publish(TopicVotes, r.name, line)
+	for _, message := range messages {
+		m.publish(TopicVotes, r.name, message)
 	}
 
-	m.offerNow(r)
+	m.requestExchangeNow(r)
 	return nil
 }
 
-func (m *Machine) applied(res *attestation.Result) error {
+func (m *Machine) handleApplied(res *attestation.Result) error {
 	if res.Kind == attestation.KindLocks {
-		return m.appliedLocks()
+		return m.handleAppliedLocks()
 	}
 
 	r, ok := m.regions[res.Origin]
@@ -472,39 +476,39 @@ func (m *Machine) applied(res *attestation.Result) error {
 
 	switch res.Kind {
 	case attestation.KindVote:
-		return m.appliedVote(r, res)
+		return m.handleAppliedVote(r, res)
 	case attestation.KindAdvance:
-		return m.appliedAdvance(r)
+		return m.handleAppliedAdvance(r)
 	case attestation.KindCertificate:
-		return m.appliedCertificate(res)
+		return m.handleAppliedCertificate(res)
 	default:
-		return m.appliedEvidence(r, res)
+		return m.handleAppliedEvidence(r, res)
 	}
 }
 
-// appliedLocks looks for votes that were impossible before the region took over what others are bound to.
-func (m *Machine) appliedLocks() error {
-	if err := m.read(m.load); err != nil {
+// handleAppliedLocks looks for votes that were impossible before the region took over what others are bound to.
+func (m *Machine) handleAppliedLocks() error {
+	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
 	}
-	for _, name := range m.names {
-		if err := m.examine(m.regions[name]); err != nil {
+	for _, name := range m.regionNames {
+		if err := m.findEvidenceOrVote(m.regions[name]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// appliedEvidence drops the pending checkpoints of a region whose evidence is now recorded, and raises the alarm.
-func (m *Machine) appliedEvidence(accused *region, res *attestation.Result) error {
+// handleAppliedEvidence drops the pending checkpoints of a region whose evidence is now recorded, and raises the alarm.
+func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.Result) error {
 	if !res.Accepted() {
 		accused.evidence = nil // our evidence is invalid, which must be a bug
 		return nil
 	}
-	if accused.recorded {
+	if accused.evidenceRecorded {
 		return nil
 	}
-	if err := m.read(m.load); err != nil {
+	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
 	}
 
@@ -514,9 +518,9 @@ func (m *Machine) appliedEvidence(accused *region, res *attestation.Result) erro
 		return nil // a newer document has removed the region or given it new keys
 	}
 
-	accused.notes = nil
-	accused.wants = false
-	accused.lines = map[checkpoint.Checkpoint][]byte{}
+	accused.pendingNotes = nil
+	accused.awaitsCheckpoint = false
+	accused.cosignatures = map[checkpoint.Checkpoint][]byte{}
 	m.emit(Alarm{
 		AlarmEvidence, accused.name,
 		"the region signed two conflicting checkpoints; this region no longer votes for it",
@@ -527,13 +531,13 @@ func (m *Machine) appliedEvidence(accused *region, res *attestation.Result) erro
 	return nil
 }
 
-func (m *Machine) encodeEvidence(r *region) []byte {
+func (m *Machine) encodeEvidence(r *regionState) []byte {
 	return EncodeEvidence(m.cfg.Document.Version, r.name, r.evidence)
 }
 
-func (m *Machine) byzantineRegions() []string {
+func (m *Machine) regionsWithEvidence() []string {
 	var names []string
-	for _, name := range m.names {
+	for _, name := range m.regionNames {
 		if m.regions[name].evidence != nil {
 			names = append(names, name)
 		}
@@ -541,7 +545,7 @@ func (m *Machine) byzantineRegions() []string {
 	return names
 }
 
-func (m *Machine) receive(data []byte) error {
+func (m *Machine) receiveMessage(data []byte) error {
 	m.counts.Received++
 	s, err := m.cfg.Open(data, m.cfg.Document)
 	switch {
@@ -580,7 +584,7 @@ func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 		return false, nil
 	}
 	r.evidence = slices.Clone(s.Note)
-	return true, m.vote(r)
+	return true, m.maybeVote(r)
 }
 
 // receiveRefusal raises an alarm if a region refuses an uncertified checkpoint of this one. It reports whether it did.
@@ -590,14 +594,14 @@ func (m *Machine) receiveRefusal(s *Statement) bool {
 		return false
 	}
 
-	for _, own := range m.own.seals {
-		_, cosigned := own.lines[r.name]
+	for _, own := range m.own.uncertified {
+		_, cosigned := own.cosignatures[r.name]
 		if cosigned || own.refusedBy[r.name] || certificate.BodyDigest(own.body) != s.Refusal.BodyDigest {
 			continue
 		}
 		own.refusedBy[r.name] = true // one alarm each, however often it is repeated
-		r.refuses = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}
-		r.refusesDetail = s.Refusal.Detail
+		r.receivedRefusal = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}
+		r.receivedRefusalDetail = s.Refusal.Detail
 		m.emit(Alarm{AlarmRefused, r.name, fmt.Sprintf("size %d: %s: %s", own.size, s.Refusal.Code, s.Refusal.Detail)})
 		return true
 	}

@@ -54,10 +54,10 @@ func (w *world) cosigned(s *attest.Statement) {
 		return
 	}
 
-	made, err := certificate.Assemble(w.notes[body], w.lines[body], w.fed.Document)
+	cert, err := certificate.Assemble(w.notes[body], w.lines[body], w.fed.Document)
 	w.check(err)
 	w.assembled[body] = true
-	w.certified(s.Origin, made)
+	w.certified(s.Origin, cert)
 }
 
 // cosignBlindly votes for everything, as a Byzantine region does.

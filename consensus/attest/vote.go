@@ -20,24 +20,24 @@ import (
 // with its key.
 func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	origin := m.regions[s.Origin]
-	if origin.evidence != nil && origin.recorded {
-		if s.Checkpoint.Size > origin.votedSize() {
-			return true, m.refuse(origin, s.Checkpoint, certificate.RefusedEvidence, "there is proof that the "+
+	if origin.evidence != nil && origin.evidenceRecorded {
+		if s.Checkpoint.Size > origin.lastVotedSize() {
+			return true, m.publishRefusal(origin, s.Checkpoint, certificate.RefusedEvidence, "there is proof that the "+
 				"region equivocated")
 		}
 		return false, nil
 	}
 
-	n := signed{s.Note, *s.Checkpoint}
-	if origin.knows(n) {
+	n := signedCheckpoint{s.Note, *s.Checkpoint}
+	if origin.hasCheckpoint(n) {
 		return false, nil
 	}
 
-	sameNote := func(own *sealed) bool { return bytes.Equal(own.note, n.note) }
-	if origin.self && slices.ContainsFunc(m.own.seals, sameNote) {
+	sameNote := func(own *ownCheckpoint) bool { return bytes.Equal(own.note, n.note) }
+	if origin.isOwn && slices.ContainsFunc(m.own.uncertified, sameNote) {
 		return false, nil
 	}
-	if origin.self || n.Size <= max(origin.votedSize(), origin.certified.Size) {
+	if origin.isOwn || n.Size <= max(origin.lastVotedSize(), origin.certified.Size) {
 		// It needs no vote, but it may contradict another one.
 		return m.findEvidence(origin, n)
 	}
@@ -46,93 +46,93 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	if m.cfg.OnCheckpoint != nil {
 		m.cfg.OnCheckpoint(origin.name, n.Checkpoint)
 	}
-	return true, m.examine(origin)
+	return true, m.findEvidenceOrVote(origin)
 }
 
-func (r *region) votedSize() int64 {
+func (r *regionState) lastVotedSize() int64 {
 	if len(r.votes) == 0 {
 		return 0
 	}
 	return r.votes[len(r.votes)-1].Size
 }
 
-func (r *region) knows(n signed) bool {
-	same := func(o signed) bool { return o.Checkpoint == n.Checkpoint }
-	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.notes, same)
+func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
+	same := func(o signedCheckpoint) bool { return o.Checkpoint == n.Checkpoint }
+	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingNotes, same)
 }
 
 // addNote inserts a checkpoint by size.
-func (r *region) addNote(n signed) {
-	at, _ := slices.BinarySearchFunc(r.notes, n.Size, func(o signed, size int64) int {
+func (r *regionState) addNote(n signedCheckpoint) {
+	at, _ := slices.BinarySearchFunc(r.pendingNotes, n.Size, func(o signedCheckpoint, size int64) int {
 		return cmp.Compare(o.Size, size)
 	})
-	r.notes = slices.Insert(r.notes, at, n)
+	r.pendingNotes = slices.Insert(r.pendingNotes, at, n)
 	r.trimNotes(NotesMax + 1) // one more, until it is examined
 }
 
 // trimNotes drops the notes beyond a limit; the region sends them again if it needs them. The smallest stay, because
 // votes are cast in order. So do the largest: of an honest region, only they can still lack a certificate.
-func (r *region) trimNotes(limit int) {
-	if surplus := len(r.notes) - limit; surplus > 0 {
-		largest := len(r.notes) - fsm.UncertifiedSealsMax
-		r.notes = slices.Delete(r.notes, largest-surplus, largest)
+func (r *regionState) trimNotes(limit int) {
+	if surplus := len(r.pendingNotes) - limit; surplus > 0 {
+		largest := len(r.pendingNotes) - fsm.UncertifiedSealsMax
+		r.pendingNotes = slices.Delete(r.pendingNotes, largest-surplus, largest)
 	}
 }
 
-func (r *region) dropSettled() {
-	floor := max(r.votedSize(), r.certified.Size)
-	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= floor })
+func (r *regionState) dropSettled() {
+	floor := max(r.lastVotedSize(), r.certified.Size)
+	r.pendingNotes = slices.DeleteFunc(r.pendingNotes, func(n signedCheckpoint) bool { return n.Size <= floor })
 	r.trimNotes(NotesMax)
-	maps.DeleteFunc(r.lines, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
-		isVote := func(vote signed) bool { return vote.Checkpoint == cosigned }
+	maps.DeleteFunc(r.cosignatures, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
+		isVote := func(vote signedCheckpoint) bool { return vote.Checkpoint == cosigned }
 		return cosigned.Size <= r.certified.Size || !slices.ContainsFunc(r.votes, isVote)
 	})
 }
 
-// examine looks for contradicting checkpoints, then for one to vote for.
-func (m *Machine) examine(r *region) error {
+// findEvidenceOrVote looks for contradicting checkpoints, then for one to vote for.
+func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	if r.evidence == nil {
-		if lied, err := m.findEvidence(r); err != nil || lied {
+		if found, err := m.findEvidence(r); err != nil || found {
 			return err
 		}
 	}
 	r.dropSettled()
-	return m.vote(r)
+	return m.maybeVote(r)
 }
 
-// vote proposes the next vote for a region if this node leads.
-func (m *Machine) vote(r *region) error {
+// maybeVote proposes the next vote for a region if this node leads.
+func (m *Machine) maybeVote(r *regionState) error {
 	if !m.leading {
 		return nil
 	}
 	if r.evidence != nil {
-		m.recordEvidence(r)
+		m.proposeEvidence(r)
 		return nil
 	}
 	frozen := r.frozenUnder == m.cfg.Document.Version
-	if r.self || m.own.needsKeys || frozen {
+	if r.isOwn || m.own.needsKeys || frozen {
 		return nil
 	}
 
 	// The wait for the locks may never end, so do not fill Raft's log with attempts.
-	if r.awaitsLocks {
-		err := m.read(func(v *fsm.View) error {
+	if r.awaitsHandover {
+		err := m.readOwnState(func(v *fsm.View) error {
 			taken, err := v.Attestation().LocksTakenOn(r.name)
-			r.awaitsLocks = !taken
+			r.awaitsHandover = !taken
 			return err
 		})
-		if err != nil || r.awaitsLocks {
+		if err != nil || r.awaitsHandover {
 			return err
 		}
 	}
 
-	return m.readMirror(r, func(v *fsm.View) error { return m.voteByMirror(r, v) })
+	return m.readLedger(r, func(v *fsm.View) error { return m.voteOnMirror(r, v) })
 }
 
-// readMirror reads the ledger of any region, including this one.
-func (m *Machine) readMirror(r *region, f func(v *fsm.View) error) error {
-	if r.self {
-		return m.read(f)
+// readLedger reads the ledger of any region, including this one.
+func (m *Machine) readLedger(r *regionState, f func(v *fsm.View) error) error {
+	if r.isOwn {
+		return m.readOwnState(f)
 	}
 	if err := m.cfg.Views.Mirror(r.name, f); err != nil {
 		return fmt.Errorf("read the ledger of region %q: %w", r.name, err)
@@ -140,11 +140,11 @@ func (m *Machine) readMirror(r *region, f func(v *fsm.View) error) error {
 	return nil
 }
 
-func (m *Machine) recordEvidence(r *region) {
-	if r.recorded || r.accused.pending(1, m.now) {
+func (m *Machine) proposeEvidence(r *regionState) {
+	if r.evidenceRecorded || r.evidenceProposal.isPending(1, m.now) {
 		return
 	}
-	r.accused = proposal{1, m.now}
+	r.evidenceProposal = proposal{1, m.now}
 	m.emit(Propose{
 		Command:   fsm.EncodeEvidence(r.name, r.evidence),
 		Statement: attestation.KindEvidence,
@@ -152,18 +152,18 @@ func (m *Machine) recordEvidence(r *region) {
 	})
 }
 
-// voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
+// voteOnMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
 // seal can be certified.
-func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
+func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
 	if err != nil {
 		return err
 	}
 	if !verified {
-		return m.awaitVerification(origin)
+		return m.refuseIfDiverged(origin)
 	}
 
-	executed, err := mirror.Ledger().Size()
+	mirrorSize, err := mirror.Ledger().Size()
 	if err != nil {
 		return err
 	}
@@ -177,12 +177,14 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 
 	// The state shows a vote before its [Applied] event arrives and drops its note. The search for a seal begins after
 	// that vote, so the note would look unsealed.
-	votableFrom := max(certified+1, origin.votedSize()+1, verifiedFrom)
-	origin.notes = slices.DeleteFunc(origin.notes, func(n signed) bool { return n.Size < votableFrom })
+	votableFrom := max(certified+1, origin.lastVotedSize()+1, verifiedFrom)
+	origin.pendingNotes = slices.DeleteFunc(origin.pendingNotes, func(n signedCheckpoint) bool {
+		return n.Size < votableFrom
+	})
 
 	// The region does not sign what it sealed under an earlier document any more.
-	leastSize := max(votableFrom, origin.lock.Size)
-	number, err := mirror.SealUnder(m.cfg.Document.Version, leastSize)
+	minSealSize := max(votableFrom, origin.lock.Size)
+	number, err := mirror.SealUnder(m.cfg.Document.Version, minSealSize)
 	if err != nil {
 		return err
 	}
@@ -194,28 +196,29 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 		}
 	}
 
-	origin.wants = seal != nil
-	if len(origin.notes) == 0 {
-		return m.advanceLock(origin, mirror)
+	origin.awaitsCheckpoint = seal != nil
+	if len(origin.pendingNotes) == 0 {
+		return m.maybeAdvanceLock(origin, mirror)
 	}
-	return m.voteOnNotes(origin, mirror, seal, executed)
+	return m.voteOnNotes(origin, mirror, seal, mirrorSize)
 }
 
-// awaitVerification casts no vote, because the state of the mirror may be false. That usually lasts only seconds, so
+// refuseIfDiverged casts no vote, because the state of the mirror may be false. That usually lasts only seconds, so
 // it refuses a checkpoint only if the mirror has reported a problem.
-func (m *Machine) awaitVerification(origin *region) error {
-	if origin.diverged == nil || len(origin.notes) == 0 {
+func (m *Machine) refuseIfDiverged(origin *regionState) error {
+	if origin.divergence == nil || len(origin.pendingNotes) == 0 {
 		return nil
 	}
-	return m.refuse(origin, &origin.notes[0].Checkpoint, origin.diverged.Code, origin.diverged.Detail)
+	return m.publishRefusal(origin, &origin.pendingNotes[0].Checkpoint,
+		origin.divergence.Code, origin.divergence.Detail)
 }
 
-// advanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That happens
-// if the quorum is always faster than this region, which then never votes. Hashes are kept far longer than the horizon,
-// so the proof is still available.
-func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
-	old := origin.lock.Size > 0 && origin.lock.Size < mirror.Horizon()
-	if !old || origin.advanced.pending(1, m.now) {
+// maybeAdvanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That
+// happens if the quorum is always faster than this region, which then never votes. Hashes are kept far longer than the
+// horizon, so the proof is still available.
+func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error {
+	isBeforeHorizon := origin.lock.Size > 0 && origin.lock.Size < mirror.Horizon()
+	if !isBeforeHorizon || origin.advanceProposal.isPending(1, m.now) {
 		return nil
 	}
 
@@ -233,7 +236,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 		return err
 	}
 
-	origin.advanced = proposal{move.To.Size, m.now}
+	origin.advanceProposal = proposal{move.To.Size, m.now}
 	m.emit(Propose{
 		Command:   fsm.EncodeAdvanceLock(m.cfg.Document.Version, move),
 		Statement: attestation.KindAdvance,
@@ -245,38 +248,38 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 
 // voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
 // that matches seal. seal is the next one to vote for, or nil if the mirror has none. executed is the mirror's size.
-func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *entry.Seal, executed int64) error {
-	for len(origin.notes) > 0 {
-		note := origin.notes[0]
+func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
+	for len(origin.pendingNotes) > 0 {
+		note := origin.pendingNotes[0]
 		switch {
 		case note.Size < origin.lock.Size:
 			// Skip it. Otherwise a Byzantine region could stop the votes for an honest origin by reporting its second
 			// uncertified checkpoint. The origin is at fault only if the checkpoint is of another ledger.
-			is, err := verdictOn(mirror, &note.Checkpoint)
-			if err == nil && is == differs {
-				err = m.refuse(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtending)
+			match, err := compareWithView(mirror, &note.Checkpoint)
+			if err == nil && match == matchConflict {
+				err = m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtendingDetail)
 			}
 			if err != nil {
 				return err
 			}
-			origin.notes = origin.notes[1:]
+			origin.pendingNotes = origin.pendingNotes[1:]
 		case seal != nil && note.Size == seal.Size:
-			origin.wants = false
+			origin.awaitsCheckpoint = false
 			if note.Checkpoint != *seal.Checkpoint() {
-				return m.refuse(origin, &note.Checkpoint, certificate.RefusedDiverged,
+				return m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedDiverged,
 					"replay produced a different root, state or time")
 			}
 			return m.proposeVote(origin, mirror, note)
-		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < executed:
+		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < mirrorSize:
 			// The mirror got no seal of this size and has advanced, so its state at this size is lost. The next
 			// checkpoint covers this one.
 			const detail = "the ledger that this region received has no checkpoint of this size"
-			if err := m.refuse(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
+			if err := m.publishRefusal(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
 				return err
 			}
-			origin.notes = origin.notes[1:]
-		case seal == nil && origin.diverged != nil && note.Size > executed:
-			return m.refuse(origin, &note.Checkpoint, origin.diverged.Code, origin.diverged.Detail)
+			origin.pendingNotes = origin.pendingNotes[1:]
+		case seal == nil && origin.divergence != nil && note.Size > mirrorSize:
+			return m.publishRefusal(origin, &note.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
 		default:
 			return nil
 		}
@@ -289,21 +292,21 @@ func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *entry.Seal
 // size.
 const refusedUnsealed = "unsealed"
 
-const notExtending = "the checkpoint does not extend this region's lock"
+const notExtendingDetail = "the checkpoint does not extend this region's lock"
 
 // proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
-func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) error {
-	code, detail, err := origin.objection(mirror, next)
+func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signedCheckpoint) error {
+	code, detail, err := origin.findRefusalReason(mirror, next)
 	if err != nil {
 		return err
 	}
 	if code != "" {
-		return m.refuse(origin, &next.Checkpoint, code, detail)
+		return m.publishRefusal(origin, &next.Checkpoint, code, detail)
 	}
 
 	gap := m.cfg.Document.CheckpointGap().Milliseconds()
-	rateLimited := origin.votedUntil > m.now+(VoteBatchMax-1)*gap
-	if origin.voted.pending(next.Size, m.now) || rateLimited {
+	rateLimited := origin.votesChargedUntil > m.now+(VoteBatchMax-1)*gap
+	if origin.voteProposal.isPending(next.Size, m.now) || rateLimited {
 		return nil
 	}
 
@@ -312,9 +315,9 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return err
 	}
 
-	origin.votedUntil = max(origin.votedUntil, m.now) + gap
-	origin.voted = proposal{next.Size, m.now}
-	origin.votedFrom = origin.lock
+	origin.votesChargedUntil = max(origin.votesChargedUntil, m.now) + gap
+	origin.voteProposal = proposal{next.Size, m.now}
+	origin.voteProofFrom = origin.lock
 	m.emit(Propose{
 		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof),
 		Statement: attestation.KindVote,
@@ -325,15 +328,15 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 	return nil
 }
 
-// objection returns why this region must not vote for a checkpoint of the mirror's ledger, or no code. What the mirror
-// cannot prove counts as a contradiction.
-func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, err error) {
+// findRefusalReason returns why this region must not vote for a checkpoint of the mirror's ledger, or no code. What the
+// mirror cannot prove counts as a contradiction.
+func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
 	case errors.Is(err, merkle.ErrPruned):
 		return certificate.RefusedUnproven, "this region's lock is older than the ledger's hashes; " +
 			"its operators must confirm a checkpoint with `bizra region lock`", nil
 	case fsm.IsUnproven(err):
-		return certificate.RefusedNotExtending, notExtending, nil
+		return certificate.RefusedNotExtending, notExtendingDetail, nil
 	case err != nil:
 		return "", "", err
 	}
@@ -352,65 +355,65 @@ func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, 
 	return "", "", nil
 }
 
-// refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
+// publishRefusal publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
 // Byzantine region can sign any number of them.
-func (m *Machine) refuse(origin *region, point *checkpoint.Checkpoint, code, detail string) error {
-	what := refusedCheckpoint{certificate.BodyDigest(point.Body()), point.Size, code}
-	tooSoon := origin.refusal != nil && m.now-origin.refusedAt < RefuseMillis
-	if !m.leading || origin.self || origin.refused == what || tooSoon {
+func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint, code, detail string) error {
+	refusal := refusedCheckpoint{certificate.BodyDigest(cp.Body()), cp.Size, code}
+	tooSoon := origin.refusalMessage != nil && m.now-origin.refusalSentAt < RefuseMillis
+	if !m.leading || origin.isOwn || origin.sentRefusal == refusal || tooSoon {
 		return nil
 	}
 
-	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: point, Code: code, Detail: detail})
+	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: cp, Code: code, Detail: detail})
 	if errors.Is(err, ErrUnsigned) {
-		m.unsigned = true
+		m.awaitsSignature = true
 		return nil
 	}
 	if err != nil {
 		// A returned error would be taken for a fault of the mirror; see [Views].
-		m.failed = fmt.Errorf("sign a refusal: %w", err)
+		m.signErr = fmt.Errorf("sign a refusal: %w", err)
 		return nil
 	}
 
-	origin.refused = what
-	origin.refusedAt = m.now
-	origin.refusal = m.encode(KindRefusal, data)
+	origin.sentRefusal = refusal
+	origin.refusalSentAt = m.now
+	origin.refusalMessage = m.encodeMessage(KindRefusal, data)
 
 	kind := AlarmRefuses
 	if code == certificate.RefusedUnproven {
 		kind = AlarmUnproven
 	}
 
-	m.emit(Alarm{kind, origin.name, fmt.Sprintf("size %d: %s: %s", point.Size, code, detail)})
-	m.publish(TopicVotes, origin.name, origin.refusal)
+	m.emit(Alarm{kind, origin.name, fmt.Sprintf("size %d: %s: %s", cp.Size, code, detail)})
+	m.publish(TopicVotes, origin.name, origin.refusalMessage)
 	return nil
 }
 
-// appliedAdvance repeats a vote that was proposed meanwhile, because its proof began at the old lock.
-func (m *Machine) appliedAdvance(r *region) error {
-	if err := m.read(r.loadLock); err != nil {
+// handleAppliedAdvance repeats a vote that was proposed meanwhile, because its proof began at the old lock.
+func (m *Machine) handleAppliedAdvance(r *regionState) error {
+	if err := m.readOwnState(r.loadLock); err != nil {
 		return err
 	}
 
-	r.voted = proposal{}
-	return m.vote(r)
+	r.voteProposal = proposal{}
+	return m.maybeVote(r)
 }
 
-// appliedVote cosigns the checkpoint of an applied vote.
-func (m *Machine) appliedVote(origin *region, res *attestation.Result) error {
-	origin.awaitsLocks = res.Refusal == attestation.RefusedLocks
-	if err := m.read(origin.load); err != nil {
+// handleAppliedVote cosigns the checkpoint of an applied vote.
+func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result) error {
+	origin.awaitsHandover = res.Refusal == attestation.RefusedLocks
+	if err := m.readOwnState(origin.loadLockAndEvidence); err != nil {
 		return err
 	}
 
 	switch {
 	case res.Accepted():
-	case res.Size == origin.voted.size && origin.lock != origin.votedFrom:
+	case res.Size == origin.voteProposal.size && origin.lock != origin.voteProofFrom:
 		// A new leader can vote before it has applied its predecessor's last vote. Its proof then begins at an old
 		// lock.
-		origin.voted = proposal{}
+		origin.voteProposal = proposal{}
 	default:
-		origin.voted = proposal{max(res.Size, origin.voted.size), m.now} // retry later
+		origin.voteProposal = proposal{max(res.Size, origin.voteProposal.size), m.now} // retry later
 	}
 
 	origin.dropSettled()
@@ -427,29 +430,29 @@ func (m *Machine) appliedVote(origin *region, res *attestation.Result) error {
 		}
 	}
 
-	return m.vote(origin)
+	return m.maybeVote(origin)
 }
 
-func (m *Machine) publishCosignature(r *region, c checkpoint.Checkpoint) error {
-	line, err := m.cosign(r, c)
-	if err != nil || line == nil {
+func (m *Machine) publishCosignature(r *regionState, c checkpoint.Checkpoint) error {
+	message, err := m.cosignVote(r, c)
+	if err != nil || message == nil {
 		return err
 	}
-	m.publish(TopicVotes, r.name, line)
+	m.publish(TopicVotes, r.name, message)
 	return nil
 }
 
-// signLate signs the checkpoints for which the signature was not there when it was needed.
-func (m *Machine) signLate() error {
-	if err := m.signSeals(); err != nil || !m.leading {
+// retrySigning signs the checkpoints for which the signature was not there when it was needed.
+func (m *Machine) retrySigning() error {
+	if err := m.signAgreedSeals(); err != nil || !m.leading {
 		return err
 	}
 
-	for _, name := range m.names {
+	for _, name := range m.regionNames {
 		r := m.regions[name]
 		for _, n := range r.votes {
-			_, cosigned := r.lines[n.Checkpoint]
-			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.currentDocument(&n.Checkpoint) {
+			_, cosigned := r.cosignatures[n.Checkpoint]
+			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.isUnderActiveDocument(&n.Checkpoint) {
 				continue
 			}
 			if err := m.publishCosignature(r, n.Checkpoint); err != nil {
@@ -461,23 +464,23 @@ func (m *Machine) signLate() error {
 	return nil
 }
 
-// cosign cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same
+// cosignVote cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same
 // checkpoint. It returns nil if the signature is not there yet.
-func (m *Machine) cosign(r *region, c checkpoint.Checkpoint) ([]byte, error) {
-	if line, ok := r.lines[c]; ok {
+func (m *Machine) cosignVote(r *regionState, c checkpoint.Checkpoint) ([]byte, error) {
+	if line, ok := r.cosignatures[c]; ok {
 		return line, nil
 	}
 
 	body := c.Body()
 	line, err := m.cfg.Signer.Cosign(body, m.now/1000)
 	if errors.Is(err, ErrUnsigned) {
-		m.unsigned = true
+		m.awaitsSignature = true
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", r.name, err)
 	}
 
-	r.lines[c] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
-	return r.lines[c], nil
+	r.cosignatures[c] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
+	return r.cosignatures[c], nil
 }

@@ -54,14 +54,14 @@ type Message struct {
 	Payload  []byte
 }
 
-type cosignatureForm struct {
+type cosignaturePayload struct {
 	_      struct{} `cbor:",toarray"`
 	Region string
 	Body   []byte
 	Line   []byte
 }
 
-type evidenceForm struct {
+type evidencePayload struct {
 	_        struct{} `cbor:",toarray"`
 	Origin   string
 	Evidence []byte
@@ -77,7 +77,7 @@ func EncodeCosignature(document int64, region string, body, line []byte) []byte 
 	m := Message{
 		Kind:     KindCosignature,
 		Document: document,
-		Payload:  certificate.Marshal(&cosignatureForm{Region: region, Body: body, Line: line}),
+		Payload:  certificate.Marshal(&cosignaturePayload{Region: region, Body: body, Line: line}),
 	}
 	return m.Encode()
 }
@@ -87,7 +87,7 @@ func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
 	m := Message{
 		Kind:     KindEvidence,
 		Document: document,
-		Payload:  certificate.Marshal(&evidenceForm{Origin: origin, Evidence: evidence}),
+		Payload:  certificate.Marshal(&evidencePayload{Origin: origin, Evidence: evidence}),
 	}
 	return m.Encode()
 }
@@ -116,12 +116,12 @@ func DecodeMessage(data []byte) (*Message, error) {
 		KindRefusal:     certificate.RefusalBytesMax,
 		KindEvidence:    evidenceBytesMax,
 	}
-	most, ok := payloadBytesMax[m.Kind]
+	limit, ok := payloadBytesMax[m.Kind]
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("%w: unknown kind %d", ErrMessage, m.Kind)
-	case len(m.Payload) > most:
-		return nil, fmt.Errorf("%w: %d bytes of kind %d (limit %d)", ErrMessage, len(m.Payload), m.Kind, most)
+	case len(m.Payload) > limit:
+		return nil, fmt.Errorf("%w: %d bytes of kind %d (limit %d)", ErrMessage, len(m.Payload), m.Kind, limit)
 	case m.Document < 1:
 		return nil, fmt.Errorf("%w: document version %d", ErrMessage, m.Document)
 	}
@@ -186,13 +186,13 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	return stmt, nil
 }
 
-func bodyOf(note []byte) (*checkpoint.Checkpoint, error) {
+func parseNoteBody(note []byte) (*checkpoint.Checkpoint, error) {
 	body, _, _ := bytes.Cut(note, []byte("\n\n"))
 	return checkpoint.ParseBody(append(slices.Clip(body), '\n'))
 }
 
 func (s *Statement) openCheckpoint(doc *federation.Document) error {
-	c, err := bodyOf(s.Note)
+	c, err := parseNoteBody(s.Note)
 	if err != nil {
 		return err
 	}
@@ -210,51 +210,52 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 }
 
 func (s *Statement) openCosignature(doc *federation.Document) error {
-	var f cosignatureForm
-	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
+	var payload cosignaturePayload
+	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
 		return err
 	}
 
-	c, err := checkpoint.ParseBody(f.Body)
+	c, err := checkpoint.ParseBody(payload.Body)
 	if err != nil {
 		return err
 	}
 	if _, known := doc.Region(c.Region()); !known {
 		return fmt.Errorf("%w: cosignature for %q, which is not in the federation document", ErrMessage, c.Origin)
 	}
-	if _, err := certificate.CheckCosignature(f.Body, f.Line, doc, f.Region); err != nil {
+	if _, err := certificate.CheckCosignature(payload.Body, payload.Line, doc, payload.Region); err != nil {
 		return err
 	}
 
-	s.Region = f.Region
+	s.Region = payload.Region
 	s.Checkpoint = c
-	s.Line = f.Line
+	s.Line = payload.Line
 	s.Note = nil
 	return nil
 }
 
 func (s *Statement) openEvidence(doc *federation.Document) error {
-	var f evidenceForm
-	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
+	var payload evidencePayload
+	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
 		return err
 	}
 
-	origin, known := doc.Region(f.Origin)
+	origin, known := doc.Region(payload.Origin)
 	if !known {
-		return fmt.Errorf("%w: evidence against %.70q, which is not in the federation document", ErrMessage, f.Origin)
+		return fmt.Errorf("%w: evidence against %.70q, which is not in the federation document",
+			ErrMessage, payload.Origin)
 	}
 
-	e, err := checkpoint.ParseEvidence(f.Evidence)
+	e, err := checkpoint.ParseEvidence(payload.Evidence)
 	if err != nil {
 		return err
 	}
-	if err := e.Check(doc.Origin(f.Origin), origin.LogKey); err != nil {
+	if err := e.Check(doc.Origin(payload.Origin), origin.LogKey); err != nil {
 		return err
 	}
 
-	s.Origin = f.Origin
+	s.Origin = payload.Origin
 	s.Evidence = e
-	s.Note = f.Evidence
+	s.Note = payload.Evidence
 	return nil
 }
 

@@ -35,7 +35,7 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 		lines[r.Name], errs = line, append(errs, err)
 	}
 
-	made, err3 := certificate.Assemble(note, lines, doc)
+	cert, err3 := certificate.Assemble(note, lines, doc)
 	refusal, err4 := (&certificate.SignedRefusal{
 		Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "x",
@@ -51,7 +51,7 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 	return map[attest.Kind][]byte{
 		attest.KindCheckpoint:  message(attest.KindCheckpoint, note),
 		attest.KindCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]),
-		attest.KindCertificate: message(attest.KindCertificate, made),
+		attest.KindCertificate: message(attest.KindCertificate, cert),
 		attest.KindRefusal:     message(attest.KindRefusal, refusal),
 		attest.KindEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
 	}

@@ -1,0 +1,74 @@
+package attest
+
+// MachineStatus describes the machine for people and metrics.
+type MachineStatus struct {
+	Leading    bool
+	Certified  int64 // seals of this region that are certified or covered by a later certificate
+	Size       int64 // certified entries of this region
+	Waiting    int   // checkpoints of this region that are signed but not certified
+	Regions    []RegionStatus
+	Counts     Counts
+	NeededEach int    // cosignatures in a certificate
+	Unsigned   string // why this node cannot sign for its region, or ""; set by the driver
+}
+
+// RegionStatus describes another region.
+type RegionStatus struct {
+	Region    string
+	Evidence  bool   // it provably lied
+	Voted     int64  // its entries that this region voted for
+	Certified int64  // its entries that the latest known certificate covers
+	Waiting   int    // its checkpoints that wait for a vote
+	Missing   int    // checkpoints of this region that it has not cosigned
+	Delays    bool   // the oldest checkpoint of this region that waits is one of them
+	Refuses   string // why it refused a checkpoint of this region, or ""
+	Refused   string // why this region refused one of its checkpoints, or ""
+	Diverged  string // why its ledger could not be re-executed, or ""
+}
+
+// Status returns the current status. Regions contains this region only if there is evidence against it.
+func (m *Machine) Status() MachineStatus {
+	st := MachineStatus{
+		Leading:    m.leading,
+		Certified:  m.own.certifiedSeals,
+		Size:       m.own.certifiedSize,
+		Waiting:    len(m.own.uncertified),
+		Counts:     m.counts,
+		NeededEach: m.cosignaturesNeeded,
+	}
+
+	for _, name := range m.regionNames {
+		other := m.regions[name]
+		if other.isOwn && other.evidence == nil {
+			continue
+		}
+
+		rs := RegionStatus{
+			Region:    name,
+			Evidence:  other.evidence != nil,
+			Voted:     other.lastVotedSize(),
+			Certified: other.certified.Size,
+			Waiting:   len(other.pendingNotes),
+		}
+
+		for i, s := range m.own.uncertified {
+			if _, has := s.cosignatures[name]; !has && !other.isOwn {
+				rs.Missing++
+				rs.Delays = rs.Delays || i == 0
+			}
+		}
+
+		if other.receivedRefusal.size > m.own.certifiedSize {
+			rs.Refuses = other.receivedRefusal.code + ": " + other.receivedRefusalDetail
+		}
+		if other.sentRefusal.size > max(other.certified.Size, other.lastVotedSize()) {
+			rs.Refused = other.sentRefusal.code
+		}
+		if other.divergence != nil {
+			rs.Diverged = other.divergence.Code + ": " + other.divergence.Detail
+		}
+		st.Regions = append(st.Regions, rs)
+	}
+
+	return st
+}
