@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// loadCertified reads how far this region's ledger is certified, and forgets the checkpoints that are covered.
+// loadCertified reads this region's latest applied certificate, and drops the uncertified checkpoints that it covers.
 func (m *Machine) loadCertified(v *fsm.View) error {
 	certified, err := v.Attestation().Certified()
 	if err != nil || certified <= m.own.certifiedSeals {
@@ -35,14 +35,15 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 	return nil
 }
 
-// signAgreedSeals signs and publishes the seals that a majority of the voters agrees on and no certificate covers.
+// signAgreedSeals signs this region's seals that a majority of the voters agrees on and that no certificate covers.
+// Every voter signs them, but only the leader publishes the checkpoints and tries to certify them.
 func (m *Machine) signAgreedSeals() error {
 	alreadySigned := len(m.own.uncertified)
 	err := m.readOwnState(func(v *fsm.View) error {
 		if err := m.loadAppliedState(v); err != nil {
 			return err
 		}
-		alreadySigned = len(m.own.uncertified)
+		alreadySigned = len(m.own.uncertified) // loadAppliedState may have dropped some
 		return m.signSealsBelow(v, min(m.own.agreedSeals, v.Seals()))
 	})
 	if err != nil || len(m.own.uncertified) == alreadySigned {
@@ -53,7 +54,8 @@ func (m *Machine) signAgreedSeals() error {
 			m.publish(TopicCheckpoints, "", m.encodeMessage(KindCheckpoint, s.note))
 		}
 
-		// A new leader may learn only now of a checkpoint that its predecessor has published.
+		// The checkpoint is older than this leadership, so the previous leader may have published it and received its
+		// cosignatures. Fetch them now, because gossip will not repeat them.
 		if m.own.uncertified[alreadySigned].timeMillis < m.own.leaderSince {
 			for _, name := range m.regionNames {
 				m.requestExchangeNow(m.regions[name])
@@ -64,7 +66,8 @@ func (m *Machine) signAgreedSeals() error {
 	return m.maybeCertify()
 }
 
-// signSealsBelow signs this region's seals below number end, oldest first, up to the maximum of uncertified seals.
+// signSealsBelow signs this region's seals with numbers below end, oldest first, and appends them to m.own.uncertified.
+// It stops at fsm.UncertifiedSealsMax checkpoints, or when a signature is not ready.
 func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
 	next := m.own.certifiedSeals
 	if k := len(m.own.uncertified); k > 0 {
@@ -88,8 +91,8 @@ func (m *Machine) signSealsBelow(v *fsm.View, end int64) error {
 	return nil
 }
 
-// signSeal signs the checkpoint of a seal. It returns nil if the seal was made under another federation document, whose
-// keys this node doesn't have.
+// signSeal signs the checkpoint of one of this region's seals. It returns nil if the seal was made under another
+// federation document, whose keys this node doesn't have.
 func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	s, err := v.SealAt(number)
 	if err != nil {
@@ -117,6 +120,8 @@ func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
 	}, nil
 }
 
+// receiveCosignature adds another region's verified cosignature to the matching uncertified checkpoint of this region,
+// and certifies the checkpoint if it now has a quorum. It reports whether the cosignature was added.
 func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	if s.Origin != m.cfg.Region {
 		return false, nil
@@ -134,7 +139,8 @@ func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	return false, nil
 }
 
-// maybeCertify makes a certificate of the latest checkpoint that has a quorum. It covers the earlier ones.
+// maybeCertify assembles a certificate for this region's latest checkpoint that has a quorum, publishes it, and
+// proposes it to Raft. That certificate covers all earlier checkpoints. Only the leader does so.
 func (m *Machine) maybeCertify() error {
 	if !m.leading {
 		return nil
@@ -162,6 +168,7 @@ func (m *Machine) maybeCertify() error {
 	return nil
 }
 
+// proposeCertificate proposes to record cert as the certificate of this region's checkpoint s.
 func (m *Machine) proposeCertificate(s *ownCheckpoint, cert []byte) {
 	m.own.certificateProposal = proposal{s.size, m.now}
 	m.emit(Propose{
@@ -172,6 +179,8 @@ func (m *Machine) proposeCertificate(s *ownCheckpoint, cert []byte) {
 	})
 }
 
+// handleAppliedCertificate processes the result of a certificate command. It reports a new certificate to the caller,
+// and signs any seals that the limit on uncertified checkpoints had held back.
 func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 	before := m.own.certifiedSeals
 	if err := m.readOwnState(m.loadCertified); err != nil {
@@ -181,13 +190,15 @@ func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: m.own.certifiedSize, Note: m.own.certificate})
 	}
 	if !res.Accepted() {
-		// Retry later: the certificate was made from another state than the applied one.
+		// The certificate does not match the applied state. Retry after RetryMillis.
 		m.own.certificateProposal.atMillis = m.now
 	}
 	return m.signAgreedSeals()
 }
 
-// receiveOwnCertificate proposes a certificate that an earlier leader of this region published.
+// receiveOwnCertificate processes a verified certificate of this region that arrived from another node. It raises an
+// alarm if the certificate contradicts this region's ledger. If it certifies an uncertified checkpoint, the leader
+// proposes it, and a follower reports it to the caller. It reports whether the message was useful.
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	const forkedDetail = "a quorum attested a ledger that differs from this region's ledger"
 
@@ -203,6 +214,7 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 			return true, m.raiseConflictAlarm(m.regions[m.cfg.Region], stmt, AlarmForked, forkedDetail)
 		}
 		if m.leading && !m.own.certificateProposal.isPending(own.size, m.now) {
+			// An earlier leader may have published the certificate and failed before it was committed.
 			m.proposeCertificate(own, stmt.Note)
 			return true, nil
 		}
@@ -210,13 +222,13 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 			return false, nil
 		}
 
-		// A follower gets it from Raft only some heartbeats later.
+		// Report the certificate now, because Raft brings it to a follower only some heartbeats later.
 		m.own.receivedSize = own.size
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: own.size, Note: stmt.Note})
 		return true, nil
 	}
 
-	// No checkpoint of this size waits for a certificate, so compare with the applied seals.
+	// No uncertified checkpoint has this size, so compare with the applied seals.
 	var contradicts bool
 	err := m.readOwnState(func(v *fsm.View) (err error) {
 		contradicts, err = contradictsSeals(v, stmt.Checkpoint)
@@ -228,7 +240,8 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	return contradicts, err
 }
 
-// contradictsSeals reports whether the state shows that this region did not seal a checkpoint.
+// contradictsSeals reports whether the applied state proves that c is not one of this region's checkpoints. It returns
+// false if the state cannot tell, for example because this voter has not reached that size.
 func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	number, err := v.SealFrom(c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
@@ -241,8 +254,8 @@ func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 
 	seal, err := v.SealAt(number)
 
-	// A region that was recovered from a read replica has only some of its earlier seals. For the others, only
-	// the root can be compared.
+	// A region that was recovered from a read replica has only some of its earlier seals. For the others, only the root
+	// can be compared.
 	if err == nil && seal.Size != c.Size {
 		match, err := compareWithView(v, c)
 		return match == matchConflict, err

@@ -7,6 +7,15 @@
 // and cosignatures after the vote was applied. [fsm.Machine] checks that each vote is consistent with the earlier ones.
 // It rejects invalid proposals from this package, so they are harmless.
 //
+// # Terms
+//
+//   - The origin is the region whose ledger a checkpoint describes. "Own" refers to this voter's region.
+//   - A seal is a checkpoint before it is signed. A note is a signed checkpoint (C2SP signed-note).
+//   - A vote is a Raft command by which a region commits to cosigning a checkpoint. It is not a vote in a Raft
+//     election.
+//   - A region's lock on an origin is the size and root that its next vote must extend.
+//   - Evidence is a pair of checkpoints that proves that their origin equivocated.
+//
 // # Use
 //
 // Every voter runs one [Machine]. It has no durable state: after a restart it reads the applied records through [Views]

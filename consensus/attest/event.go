@@ -10,16 +10,16 @@ import (
 
 // Views gives a machine read access to ledgers. A view is valid only during the call of fn.
 type Views interface {
-	// Own passes the state that this region has applied. It returns the error of fn unchanged.
+	// Own calls fn with the state that this region has applied. It returns the error of fn unchanged.
 	Own(fn func(*fsm.View) error) error
-	// Mirror passes this node's re-executed mirror of another region's ledger. If there is none at the moment, fn is
-	// not called. An error of fn means that the mirror is damaged, which does not affect the other regions: the
+	// Mirror calls fn with this node's mirror of another region's ledger, or does nothing if there is no mirror at the
+	// moment. An error from fn means that the mirror is damaged, which does not affect the other regions: the
 	// implementation should repair the mirror and return nil.
 	Mirror(origin string, fn func(*fsm.View) error) error
 }
 
-// ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its
-// keys may be unavailable. The machine asks again at the next [Tick].
+// ErrUnsigned is returned, possibly wrapped, by a [RegionSigner] that does not have the signature yet. It may still be
+// signing, or its keys may be unavailable. The machine retries at the next [Tick].
 var ErrUnsigned = errors.New("not signed yet")
 
 // RegionSigner signs for the region. It is called only for what the region's Raft has committed. It must not block.
@@ -35,7 +35,7 @@ type RegionSigner interface {
 // Refusal says why the region does not cosign a checkpoint.
 type Refusal struct {
 	Checkpoint *checkpoint.Checkpoint
-	Code       string // a code of package certificate
+	Code       string // a refusal code of package certificate
 	Detail     string
 }
 
@@ -44,28 +44,28 @@ type Event any
 
 // Events.
 type (
-	// Tick is passed about every second, and when a signature that was missing is there.
+	// Tick is passed about every second, and when a delayed signature is ready.
 	Tick struct{}
 	// Leading says whether this node leads its region's Raft.
 	Leading struct{ Leading bool }
 	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's
 	// seal Number and all before it.
 	Agreed struct{ Number int64 }
-	// Applied is the result of an attestation command in this region's Raft, whoever proposed it.
+	// Applied is the result of an attestation command in this region's Raft, whichever voter proposed it.
 	Applied struct{ Result attestation.Result }
 	// Executed says that the mirror of a region's ledger has advanced.
 	Executed struct{ Origin string }
-	// Diverged says that the mirror of a region's ledger refuses what the region serves.
+	// Diverged says that the mirror of a region's ledger rejects the entries or seals that the region serves.
 	Diverged struct {
 		Origin string
 		Code   string // a refusal code of package certificate
 		Detail string
 	}
-	// Received is a message from gossip.
+	// Received is a message from gossip, or directly from another region's leader. It is not verified yet.
 	Received struct{ Data []byte }
 	// Exchanged is the request or response of another region's node in an exchange.
 	Exchanged struct {
-		Region   string // of the node, as the stream authenticates it
+		Region   string // the sender's region, as authenticated by the stream
 		Exchange *Exchange
 	}
 )
@@ -94,24 +94,24 @@ type (
 		Topic Topic
 		Data  []byte
 	}
-	// Offer asks for an exchange with a voter of the region, another one each time, because one of the two regions
-	// lacks something.
+	// Offer requests an exchange with a region, because one of the two regions lacks a message. The caller picks a
+	// different voter each time.
 	Offer struct{ Region string }
 	// Propose is a command for this region's Raft.
 	Propose struct {
 		Command   []byte
 		Statement attestation.Kind
 		Origin    string
-		Size      int64 // entries voted for or certified
+		Size      int64 // number of entries that the command votes for or certifies
 	}
-	// NewCertificate is a new, verified certificate. One of this region can be reported twice: when it is received and
-	// when it is applied.
+	// NewCertificate reports a new, verified certificate. A certificate of this region can be reported twice: when it
+	// is received and when it is applied.
 	NewCertificate struct {
 		Origin string
 		Size   int64
 		Note   []byte
 	}
-	// Alarm is for the operators.
+	// Alarm reports a problem to the operators.
 	Alarm struct {
 		Kind   AlarmKind
 		Region string // the region that it is about
@@ -124,18 +124,18 @@ type AlarmKind string
 
 // Alarms.
 const (
-	// AlarmEvidence: a region provably lied. If it is this region, somebody else has its keys.
+	// AlarmEvidence: a region provably equivocated. If it is this region, somebody else has its keys.
 	AlarmEvidence AlarmKind = "evidence"
 	// AlarmCertificate: two certificates of a region contradict each other. That takes at least a third of the regions.
 	AlarmCertificate AlarmKind = "certificate"
-	// AlarmForked: a quorum certified another ledger than the one this region received, or another than this region's
-	// own. Either the origin lied, or Byzantine regions have cut this region off.
+	// AlarmForked: a quorum certified a ledger that differs from this node's mirror, or from this region's own ledger.
+	// Either the origin equivocated, or Byzantine regions have isolated this region.
 	AlarmForked AlarmKind = "forked"
 	// AlarmRefused: another region refuses a checkpoint of this one.
 	AlarmRefused AlarmKind = "refused"
 	// AlarmRefuses: this region refuses a checkpoint of another one.
 	AlarmRefuses AlarmKind = "refuses"
-	// AlarmUnproven: this region cannot compare another one's ledger with its lock. Either it was offline for too long
-	// and needs its operators, or the other region withholds hashes.
+	// AlarmUnproven: this region cannot compare another region's ledger with its lock. Either this region was offline
+	// for too long and its operators must confirm a checkpoint, or the other region withholds hashes.
 	AlarmUnproven AlarmKind = "unproven"
 )

@@ -11,11 +11,13 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
+// isUnderActiveDocument reports whether a checkpoint names the active federation document.
 func (m *Machine) isUnderActiveDocument(c *checkpoint.Checkpoint) bool {
 	return c.Document == m.cfg.Document.Version && c.DocumentDigest == m.documentDigest
 }
 
-// knownCheckpoints returns all checkpoints signed by the region that this node still has, and more.
+// knownCheckpoints returns extra, and all checkpoints signed by r that this node still has in certificates, votes and
+// pending notes. It omits those that are not under the active federation document.
 func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([]signedCheckpoint, error) {
 	var notes [][]byte
 	if r.certificate != nil {
@@ -37,12 +39,12 @@ func (m *Machine) knownCheckpoints(r *regionState, extra ...signedCheckpoint) ([
 
 	all = slices.Concat(all, r.votes, r.pendingNotes, extra)
 
-	// Checkpoints under a retired key prove nothing.
+	// A checkpoint under an earlier document may be signed with a retired key, and so proves nothing.
 	return slices.DeleteFunc(all, func(n signedCheckpoint) bool { return !m.isUnderActiveDocument(&n.Checkpoint) }), nil
 }
 
-// findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports
-// whether it found evidence, which it also publishes.
+// findEvidence looks for two contradicting checkpoints among extra and the known checkpoints of origin. If it finds
+// them, it stores and publishes the evidence, and the leader proposes it. It reports whether it found new evidence.
 func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (bool, error) {
 	if origin.evidence != nil {
 		return false, nil
@@ -65,12 +67,13 @@ func (m *Machine) findEvidence(origin *regionState, extra ...signedCheckpoint) (
 		return false, err
 	}
 
-	// Every node may publish evidence, because it proves itself.
+	// Followers publish evidence too, because anybody can verify it.
 	m.publish(TopicEvidence, "", m.encodeEvidence(origin))
 	return true, m.maybeVote(origin)
 }
 
-// findSameSizeConflict sorts checkpoints by size, and returns evidence if two of the same size differ.
+// findSameSizeConflict sorts all by size in place. It returns evidence if two checkpoints of the same size differ, and
+// otherwise nil.
 func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
 	slices.SortStableFunc(all, func(a, b signedCheckpoint) int { return cmp.Compare(a.Size, b.Size) })
 	for i := 1; i < len(all); i++ {
@@ -81,8 +84,7 @@ func findSameSizeConflict(all []signedCheckpoint) *checkpoint.Evidence {
 	return nil
 }
 
-// findRewrite finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that
-// the second does not extend the first.
+// findRewrite returns evidence that r has rewritten its ledger, or nil. See [regionState.findRewriteInView].
 func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *checkpoint.Evidence, err error) {
 	err = m.readLedger(r, func(v *fsm.View) (err error) {
 		e, err = r.findRewriteInView(v, sorted)
@@ -91,14 +93,16 @@ func (m *Machine) findRewrite(r *regionState, sorted []signedCheckpoint) (e *che
 	return e, err
 }
 
-// findRewriteInView does the work of [Machine.findRewrite] on one view of the region's ledger.
+// findRewriteInView looks for a checkpoint of r that conflicts with the mirror, and a larger one that the mirror
+// contains. Together they are evidence, because the mirror proves that the second does not extend the first. It returns
+// nil if there is no such pair. sorted must be ordered by size.
 func (r *regionState) findRewriteInView(mirror *fsm.View, sorted []signedCheckpoint) (*checkpoint.Evidence, error) {
 	size, err := mirror.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 
-	// If the ledger contains the last vote, it contains all votes, because each extends the one before.
+	// Each vote extends the previous one. So if the ledger contains the last vote, the earlier ones need no comparison.
 	verifiedVoteSize := int64(0)
 	if last := r.lastVotedSize(); last > 0 && last <= size {
 		match, err := compareWithView(mirror, &r.votes[len(r.votes)-1].Checkpoint)
@@ -136,6 +140,8 @@ func (r *regionState) findRewriteInView(mirror *fsm.View, sorted []signedCheckpo
 	return nil, nil
 }
 
+// newRewriteEvidence returns evidence that second, which the ledger in v contains, does not extend first. The evidence
+// has that ledger's root at the size of first, and the consistency proof from there to second.
 func newRewriteEvidence(v *fsm.View, first, second *signedCheckpoint) (*checkpoint.Evidence, error) {
 	root, err1 := v.Ledger().Root(first.Size)
 	proof, err2 := v.Ledger().ConsistencyProof(first.Size, second.Size)
@@ -145,8 +151,9 @@ func newRewriteEvidence(v *fsm.View, first, second *signedCheckpoint) (*checkpoi
 	return &checkpoint.Evidence{First: first.note, Second: second.note, Root: root, Proof: proof}, nil
 }
 
-// receiveCertificate keeps the latest certificate of another region. A quorum confirms it, even if this region
-// received, voted for or executed something else.
+// receiveCertificate processes a verified certificate. It raises an alarm if the certificate contradicts the origin's
+// previous one, the mirror, or a vote of this region. Unless two certificates conflict, it keeps the larger one,
+// because a quorum outweighs whatever this region has replayed or voted for. It reports whether the message was useful.
 func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	if stmt.Origin == m.cfg.Region {
 		return m.receiveOwnCertificate(stmt)
@@ -168,8 +175,8 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 		return false, err
 	}
 
-	// If the mirror has the larger checkpoint's root, it also has the right root for every smaller size. The reverse
-	// does not hold.
+	// Two certificates of different sizes provably conflict only if the mirror contains the larger and not the smaller.
+	// If it contains only the smaller, the mirror itself may be on a fork.
 	sameSizeDiffers := cp.Size == origin.certified.Size && *cp != origin.certified
 	doesNotExtendKnown := cp.Size > origin.certified.Size && receivedMatch == matchFound && knownMatch == matchConflict
 	notExtendedByKnown := cp.Size < origin.certified.Size && receivedMatch == matchConflict && knownMatch == matchFound
@@ -195,16 +202,17 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	return true, m.findEvidenceOrVote(origin)
 }
 
-// ledgerMatch says whether a ledger contains a checkpoint. It only decides about evidence and alarms, never about a
-// vote.
+// ledgerMatch says whether a ledger contains a checkpoint. It is used for evidence and alarms, never to allow a vote.
 type ledgerMatch uint8
 
 const (
-	matchUnknown ledgerMatch = iota
-	matchFound
-	matchConflict
+	matchUnknown  ledgerMatch = iota // the ledger is missing, too short or pruned
+	matchFound                       // the ledger has the checkpoint's root at its size
+	matchConflict                    // the ledger has another root at that size
 )
 
+// compareWithLedger compares a checkpoint with this node's copy of the ledger of r. The zero checkpoint is
+// matchUnknown.
 func (m *Machine) compareWithLedger(r *regionState, c *checkpoint.Checkpoint) (match ledgerMatch, err error) {
 	if c.Size == 0 {
 		return matchUnknown, nil
@@ -217,6 +225,7 @@ func (m *Machine) compareWithLedger(r *regionState, c *checkpoint.Checkpoint) (m
 	return match, err
 }
 
+// compareWithView compares a checkpoint's root with the ledger in v. An error is a storage failure.
 func compareWithView(v *fsm.View, c *checkpoint.Checkpoint) (ledgerMatch, error) {
 	switch err := v.Contains(checkpoint.HeadOf(c)); {
 	case err == nil:
@@ -230,6 +239,8 @@ func compareWithView(v *fsm.View, c *checkpoint.Checkpoint) (ledgerMatch, error)
 	}
 }
 
+// raiseConflictAlarm raises an alarm about a conflicting certificate of r, unless the last such alarm was about the
+// same certificate. It then checks whether the certificate's checkpoint yields evidence against r.
 func (m *Machine) raiseConflictAlarm(r *regionState, s *Statement, kind AlarmKind, detail string) error {
 	if bytes.Equal(r.alarmedCertificate, s.Note) {
 		return nil

@@ -17,14 +17,16 @@ const (
 )
 
 // awaitedMessage is the oldest missing message of one kind. Each kind has its own schedule, so that steady traffic of
-// one kind neither postpones nor hastens the exchange that recovers another.
+// one kind neither delays nor speeds up the exchange that recovers another.
 type awaitedMessage struct {
-	id         int64 // changes when the message arrives; 0: nothing is missing
+	id         int64 // changes when the message arrives; 0 if nothing is missing
 	exchangeAt int64 // time of the next exchange
-	backoff    int64 // between exchanges
+	backoff    int64 // milliseconds between exchanges
 }
 
-// missingMessages returns [awaitedMessage.id] for each kind.
+// missingMessages returns, for each kind, an ID of the oldest message that is missing between this region and r, or 0
+// if none is. An ID is only compared with the previous one, to detect progress. It is a ledger size, or for evidence
+// the number of regions whose evidence r lacks.
 func (m *Machine) missingMessages(r *regionState) (ids [awaitedKinds]int64) {
 	if r.isOwn {
 		return ids
@@ -41,7 +43,8 @@ func (m *Machine) missingMessages(r *regionState) (ids [awaitedKinds]int64) {
 		ids[awaitedCheckpoint] = max(r.lastVotedSize(), r.certified.Size) + 1
 	}
 	if r.evidence == nil && r.lastVotedSize() > r.certified.Size {
-		// Only a certificate of the awaited vote counts, because anybody can replay older ones.
+		// Keep the ID until a certificate covers the awaited vote. Otherwise, anybody could postpone the exchange by
+		// replaying older certificates.
 		ids[awaitedCertificate] = r.awaited[awaitedCertificate].id
 		if ids[awaitedCertificate] <= r.certified.Size {
 			ids[awaitedCertificate] = r.lastVotedSize()
@@ -57,7 +60,7 @@ func (m *Machine) missingMessages(r *regionState) (ids [awaitedKinds]int64) {
 	return ids
 }
 
-// updateAwaited starts the schedule of each message that was not missing at the last call.
+// updateAwaited restarts the exchange timer of each kind whose oldest missing message has changed since the last call.
 func (m *Machine) updateAwaited(r *regionState) {
 	for kind, id := range m.missingMessages(r) {
 		if id != r.awaited[kind].id {
@@ -66,8 +69,8 @@ func (m *Machine) updateAwaited(r *regionState) {
 	}
 }
 
-// requestExchangeIfDue asks for an exchange with a region if gossip has had time to deliver a message that is still
-// missing.
+// requestExchangeIfDue requests an exchange with r if a message is still missing after gossip has had time to deliver
+// it. Further requests for the same message back off exponentially.
 func (m *Machine) requestExchangeIfDue(r *regionState) {
 	m.updateAwaited(r)
 
@@ -85,8 +88,8 @@ func (m *Machine) requestExchangeIfDue(r *regionState) {
 	m.emit(Offer{r.name})
 }
 
-// requestExchangeNow asks a region at once for what it has sent to the previous leader. It does not repeat that by
-// itself, so waiting for gossip would be in vain.
+// requestExchangeNow requests an exchange with r without the usual delay, if any message is missing. A new leader uses
+// it to fetch what r sent to the previous leader, which r will not gossip again.
 func (m *Machine) requestExchangeNow(r *regionState) {
 	for kind, id := range m.missingMessages(r) {
 		r.awaited[kind] = awaitedMessage{id: id, exchangeAt: m.now}
@@ -94,7 +97,9 @@ func (m *Machine) requestExchangeNow(r *regionState) {
 	m.requestExchangeIfDue(r)
 }
 
-// handleExchange notes what a region knows, and processes the messages of its exchange, up to a limit for each kind.
+// handleExchange processes the request or response that the named region sent in an exchange. It records which
+// certificate and evidence that region has, and then processes its messages. It ignores an exchange that is malformed
+// or under another federation document.
 func (m *Machine) handleExchange(name string, x *Exchange) error {
 	other, ok := m.regions[name]
 	usable := x != nil && x.Check() == nil && x.Document == m.cfg.Document.Version
@@ -107,6 +112,7 @@ func (m *Machine) handleExchange(name string, x *Exchange) error {
 	other.ackedEvidence = slices.Clone(x.Evidence)
 	other.lacksOwnCertificate = false
 
+	// Each message costs a signature check, so read no more of each kind than an honest node can send.
 	remaining := map[Kind]int{
 		KindCheckpoint:  fsm.UncertifiedSealsMax,
 		KindCosignature: attestation.LockVotesMax,
@@ -117,10 +123,12 @@ func (m *Machine) handleExchange(name string, x *Exchange) error {
 	for _, data := range x.Messages {
 		if s, err := DecodeMessage(data); err == nil {
 			if remaining[s.Kind] == 0 {
-				m.counts.Useless++ // an honest node sends no more of this kind
+				m.counts.Useless++
 				continue
 			}
 			remaining[s.Kind]--
+			// A region sends only checkpoints for which it has no certificate. If this node has one, [Machine.Exchange]
+			// sends it back.
 			if s.Kind == KindCheckpoint && other.isCertified(s.Payload) {
 				other.lacksOwnCertificate = true
 			}
@@ -133,14 +141,15 @@ func (m *Machine) handleExchange(name string, x *Exchange) error {
 	return nil
 }
 
-// isCertified reports whether a note is a checkpoint of the region that its latest known certificate covers.
+// isCertified reports whether note is a checkpoint of r that the latest known certificate of r covers. It does not
+// verify the note's signature.
 func (r *regionState) isCertified(note []byte) bool {
 	c, err := parseNoteBody(note)
 	return err == nil && c.Region() == r.name && c.Size <= r.certified.Size
 }
 
-// Exchange returns what a region may lack. It is the request of an exchange, and the response once the request was
-// passed to [Machine.Step]. An error has the same meaning as there.
+// Exchange returns the messages that the named region may lack, as many as fit. The result serves as the request of an
+// exchange, or as the response once the request was passed to [Machine.Step]. An error has the same meaning as in Step.
 func (m *Machine) Exchange(name string) (*Exchange, error) {
 	exchange := &Exchange{
 		Version:  exchangeVersion,
@@ -201,7 +210,8 @@ func (m *Machine) Exchange(name string) (*Exchange, error) {
 	return exchange, nil
 }
 
-// cosignUncertifiedVotes returns those of the region's checkpoints that no known certificate covers.
+// cosignUncertifiedVotes returns the encoded cosignatures for this region's votes for r that no known certificate
+// covers. It omits signatures that are not ready, and returns none if there is evidence against r.
 func (m *Machine) cosignUncertifiedVotes(r *regionState) ([][]byte, error) {
 	if r.evidence != nil {
 		return nil, nil

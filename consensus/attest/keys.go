@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// Keys is a [RegionSigner] that has the region's keys.
+// Keys is a [RegionSigner] that signs with the region's log key and cosign key.
 type Keys struct {
 	// Region returns the region's name, followed by /<generation> if it has one, as in [federation.Document.Origin].
 	Region func() string
@@ -56,6 +56,7 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 		return nil, err
 	}
 
+	// A refusal names its signer without the generation.
 	region, _, _ := strings.Cut(k.Region(), "/")
 	refusal := certificate.SignedRefusal{
 		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
@@ -64,8 +65,8 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	return refusal.Sign(cosign)
 }
 
-// sanitizeDetail makes a text valid as the detail of a refusal: one line without control characters, cut to the maximum
-// length.
+// sanitizeDetail makes text valid as the detail of a refusal: one line of UTF-8 without control characters, truncated
+// to the maximum length.
 func sanitizeDetail(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -73,5 +74,7 @@ func sanitizeDetail(text string) string {
 		}
 		return r
 	}, text)
+
+	// Truncation can split a multibyte character.
 	return strings.ToValidUTF8(text[:min(len(text), certificate.DetailBytesMax)], "")
 }

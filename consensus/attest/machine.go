@@ -14,20 +14,22 @@ import (
 
 // Limits and times.
 const (
-	// NotesMax limits the checkpoints of a region that wait for a vote or are suspicious. See [regionState.trimNotes].
+	// NotesMax limits the checkpoints that are kept for each region until they get a vote. See [regionState.trimNotes].
 	NotesMax = 16
-	// RetryMillis is the time after which a proposal without result is repeated.
+	// RetryMillis is how long to wait for the result of a Raft proposal before proposing it again.
 	RetryMillis = 5_000
-	// An exchange is opened if gossip has not delivered within exchangeDelayMillisMin. exchangeDelayMillisMax is the
-	// longest pause between exchanges with a region that does not respond.
+	// exchangeDelayMillisMin is how long to wait for gossip before opening an exchange. The delay doubles with each
+	// retry, up to exchangeDelayMillisMax.
 	exchangeDelayMillisMin = 1_000
 	exchangeDelayMillisMax = 8_000
-	// A tick may come this much before its time. An exchange must not wait for the next one because of that.
+	// tickJitterMillis is how early a tick may arrive. Without this tolerance, an exchange that is almost due would
+	// wait for the next tick.
 	tickJitterMillis = 100
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
-	// Votes for a region are limited to one per [federation.Document.CheckpointGap], with bursts of VoteBatchMax. The
-	// limit protects the other regions' Rafts from one that seals as fast as it can.
+	// VoteBatchMax is the burst size of the rate limit on votes, which allows one vote per origin and
+	// [federation.Document.CheckpointGap]. The limit protects this region's Raft from an origin that seals as fast as
+	// it can.
 	VoteBatchMax = 64
 )
 
@@ -61,101 +63,113 @@ func (c Config) validate() error {
 type Machine struct {
 	cfg                Config
 	documentDigest     [32]byte
-	cosignaturesNeeded int // cosignatures in a certificate: the quorum less the origin
-	now                int64
+	cosignaturesNeeded int   // for a certificate: the quorum minus the origin
+	now                int64 // time of the current step, in Unix milliseconds
 	leading            bool
 	own                ownState
 	regions            map[string]*regionState // including this region, for evidence against it
-	regionNames        []string                // of all regions, sorted
+	regionNames        []string                // keys of regions, sorted
 	counts             Counts
-	outputs            []Output
-	signErr            error // from signing while a mirror was read
+	outputs            []Output // of the current step
+	signErr            error    // fatal error of the signer while a mirror was being read; Step returns it
 
-	awaitsSignature bool // a signature was not there when it was needed
+	awaitsSignature bool // the signer returned ErrUnsigned, so the next tick must retry
 }
 
 // Counts counts received messages.
 type Counts struct {
 	Received int // all
 	Invalid  int // invalid under every document and at every time
-	Other    int // under another federation document, or of a newer version; ignored
+	Other    int // under another federation document, or of a newer message version; ignored
 	Useless  int // without effect: known, old, or for another region
 }
 
+// ownState tracks the certification of this region's own ledger.
 type ownState struct {
-	agreedSeals         int64 // seals below this number may be signed
-	certifiedSeals      int64 // seals below this number are certified, or covered by a certificate
-	certifiedSize       int64 // entries covered by the latest applied certificate
-	certificate         []byte
-	receivedSize        int64            // covered by the latest certificate that was received but not yet applied
-	uncertified         []*ownCheckpoint // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
-	certificateProposal proposal         // of a certificate
-	leaderSince         int64            // when this node last became the leader
-	needsKeys           bool             // the region gives no votes, see [documents.View.NeedsKeys]
+	agreedSeals         int64            // seals below this number may be signed
+	certifiedSeals      int64            // seals below this number are certified, or covered by a certificate
+	certifiedSize       int64            // entries covered by the latest applied certificate
+	certificate         []byte           // the latest applied certificate
+	receivedSize        int64            // entries covered by the latest received, unapplied certificate
+	uncertified         []*ownCheckpoint // oldest first, at most fsm.UncertifiedSealsMax
+	certificateProposal proposal
+	leaderSince         int64 // when this node last became the leader
+	needsKeys           bool  // the region must not vote; see [documents.View.NeedsKeys]
 }
 
-// ownCheckpoint is a checkpoint of this region that is not certified yet.
+// ownCheckpoint is a checkpoint of this region that is signed but not certified yet.
 type ownCheckpoint struct {
 	sealNumber   int64
 	body         []byte
 	size         int64
-	timeMillis   int64 // log time of its last entry
-	note         []byte
-	cosignatures map[string][]byte // cosignatures by region
+	timeMillis   int64             // log time of its last entry
+	note         []byte            // the signed checkpoint
+	cosignatures map[string][]byte // signature lines, by cosigning region
 
-	refusedBy map[string]bool // regions
+	refusedBy map[string]bool // regions that have refused to cosign it
 }
 
-// proposal is a command that was proposed to Raft.
+// proposal records the latest Raft proposal of one kind, so that it is not repeated before [RetryMillis] have passed.
 type proposal struct {
-	size     int64 // of the checkpoint; 0: nothing is proposed
+	size     int64 // of the checkpoint, or 1 for evidence; 0 if nothing was proposed
 	atMillis int64
 }
 
-// isPending reports whether a proposal for at least this size was made recently.
+// isPending reports whether a proposal for at least this size was made within the last [RetryMillis].
 func (p proposal) isPending(size, now int64) bool {
 	return p.size >= size && now-p.atMillis < RetryMillis
 }
 
+// regionState is what the machine knows about one region of the federation, called the origin below.
 type regionState struct {
 	name  string
-	isOwn bool
+	isOwn bool // the origin is this voter's region
 
-	lock              checkpoint.TreeHead // the next vote must extend it
-	frozenUnder       int64               // see [attestation.Lock]
-	votes             []signedCheckpoint  // applied votes, oldest first
-	pendingNotes      []signedCheckpoint  // wait for a vote or are suspicious, by size, at most NotesMax
-	certificate       []byte              // the latest verified one
-	certified         checkpoint.Checkpoint
-	evidence          []byte // encoded; a region that has it gets no votes
-	evidenceRecorded  bool   // the evidence is applied
-	evidenceProposal  proposal
+	// Votes for the origin's checkpoints.
+	lock         checkpoint.TreeHead   // the next vote must extend it
+	frozenUnder  int64                 // see [attestation.Lock]
+	votes        []signedCheckpoint    // applied votes, oldest first
+	pendingNotes []signedCheckpoint    // await a vote, or were refused and may become evidence; sorted by size
+	certificate  []byte                // the origin's latest verified certificate
+	certified    checkpoint.Checkpoint // the checkpoint in that certificate
+
+	// Evidence against the origin.
+	evidence         []byte // encoded, or nil; an origin with evidence gets no votes
+	evidenceRecorded bool   // this region's Raft has applied the evidence
+	evidenceProposal proposal
+
+	// Proposals that move the lock.
 	voteProposal      proposal
-	voteProofFrom     checkpoint.TreeHead // the lock at which the proof in that proposal begins
-	advanceProposal   proposal            // of the lock
-	votesChargedUntil int64               // for the rate limit, see [VoteBatchMax]
-	awaitsHandover    bool                // the last vote was refused with [attestation.RefusedLocks]
-	divergence        *Diverged
-	refusalMessage    []byte // latest refusal message of this region about its checkpoints
-	sentRefusal       refusedCheckpoint
-	refusalSentAt     int64
-	cosignatures      map[checkpoint.Checkpoint][]byte // cosignature messages; repeated unchanged
-	awaitsCheckpoint  bool                             // a seal was executed, but its checkpoint did not arrive
+	voteProofFrom     checkpoint.TreeHead // the lock at which the consistency proof in voteProposal begins
+	advanceProposal   proposal            // see [Machine.maybeAdvanceLock]
+	votesChargedUntil int64               // state of the rate limit; see [Machine.proposeVote]
+	awaitsHandover    bool                // the last vote was rejected with [attestation.RefusedLocks]
 
-	receivedRefusal       refusedCheckpoint // checkpoint of this region that it refused last
+	// This region's responses to the origin's checkpoints.
+	divergence       *Diverged // why the mirror is stuck, or nil
+	refusalMessage   []byte    // the latest refusal, encoded
+	sentRefusal      refusedCheckpoint
+	refusalSentAt    int64
+	cosignatures     map[checkpoint.Checkpoint][]byte // encoded messages, which are resent unchanged
+	awaitsCheckpoint bool                             // the mirror has a seal whose signed checkpoint has not arrived
+
+	// What the origin has sent.
+	receivedRefusal       refusedCheckpoint // the checkpoint of this region that it refused last
 	receivedRefusalDetail string
-	alarmedCertificate    []byte   // certificate about which an alarm was raised
-	ackedCertifiedSize    int64    // entries covered by this region's latest certificate that it has
-	ackedEvidence         []string // regions against which it has evidence
-	lacksOwnCertificate   bool     // it lacks a certificate of its own: it still sends a checkpoint that is covered
-	awaited               [awaitedKinds]awaitedMessage
+	alarmedCertificate    []byte                       // the last of its certificates that raised an alarm
+	ackedCertifiedSize    int64                        // size of the latest certificate of this region that it has
+	ackedEvidence         []string                     // regions against which it has evidence
+	lacksOwnCertificate   bool                         // it still sends a checkpoint that is already certified
+	awaited               [awaitedKinds]awaitedMessage // messages that are missing in either direction, by kind
 }
 
+// signedCheckpoint is a checkpoint together with its signed note.
 type signedCheckpoint struct {
 	note []byte
 	checkpoint.Checkpoint
 }
 
+// parseNotes parses notes that were verified earlier. It does not check their signatures again.
 func parseNotes(notes [][]byte) ([]signedCheckpoint, error) {
 	var all []signedCheckpoint
 	for _, note := range notes {
@@ -168,6 +182,7 @@ func parseNotes(notes [][]byte) ([]signedCheckpoint, error) {
 	return all, nil
 }
 
+// refusedCheckpoint identifies a refusal by the checkpoint's body digest and size, and the refusal code.
 type refusedCheckpoint struct {
 	digest [32]byte
 	size   int64
@@ -191,6 +206,8 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	return m, nil
 }
 
+// resetRegions discards the uncertified checkpoints and all per-region state, and creates an empty state for each
+// region in cfg.Document.
 func (m *Machine) resetRegions() {
 	doc := m.cfg.Document
 	m.documentDigest = doc.Digest()
@@ -210,8 +227,8 @@ func (m *Machine) resetRegions() {
 	}
 }
 
-// loadAppliedState reads the applied votes, evidence and certificates. If another document is active, it first forgets
-// what it knew about the regions.
+// loadAppliedState reads the locks, votes, evidence and certificates that this region's Raft has applied. If the active
+// federation document has changed, it first replaces every element of m.regions, so pointers to them become stale.
 func (m *Machine) loadAppliedState(v *fsm.View) error {
 	doc, err := v.Document()
 	switch {
@@ -237,6 +254,7 @@ func (m *Machine) loadAppliedState(v *fsm.View) error {
 	return m.loadCertified(v)
 }
 
+// readOwnState calls f with the state that this region has applied.
 func (m *Machine) readOwnState(f func(v *fsm.View) error) error {
 	if err := m.cfg.Views.Own(f); err != nil {
 		return fmt.Errorf("read the region's state: %w", err)
@@ -244,6 +262,7 @@ func (m *Machine) readOwnState(f func(v *fsm.View) error) error {
 	return nil
 }
 
+// loadLock reads this region's lock on r, and its latest votes for r, from the applied state.
 func (r *regionState) loadLock(v *fsm.View) error {
 	lock, err := v.Attestation().Lock(r.name)
 	if err != nil {
@@ -291,8 +310,8 @@ func (m *Machine) Step(nowMillis int64, ev Event) ([]Output, error) {
 	return out, err
 }
 
-// shiftTimersBack moves all stored times back with the clock. Otherwise everything would wait until the clock is where
-// it was.
+// shiftTimersBack moves all stored times back after the wall clock was set back by millis. Otherwise, retries and rate
+// limits would stall until the clock reached its old value.
 func (m *Machine) shiftTimersBack(millis int64) {
 	m.own.certificateProposal.atMillis -= millis
 	m.own.leaderSince -= millis
@@ -332,6 +351,7 @@ func (m *Machine) handleEvent(ev Event) error {
 		if !ok || r.isOwn {
 			return nil
 		}
+		// The code goes into a signed refusal, which other regions must be able to parse.
 		if !slices.Contains(divergenceCodes(), ev.Code) {
 			ev.Code = certificate.RefusedDiverged
 		}
@@ -353,17 +373,21 @@ func divergenceCodes() []string {
 	}
 }
 
+// emit adds an output to the result of the current step.
 func (m *Machine) emit(o Output) { m.outputs = append(m.outputs, o) }
 
+// publish emits a message for a gossip topic. region is empty except for [TopicVotes].
 func (m *Machine) publish(topic, region string, data []byte) {
 	m.emit(Publish{Topic{topic, region}, data})
 }
 
+// encodeMessage wraps a payload in a [Message] under the active federation document.
 func (m *Machine) encodeMessage(kind Kind, payload []byte) []byte {
 	return (&Message{Kind: kind, Document: m.cfg.Document.Version, Payload: payload}).Encode()
 }
 
-// handleTick asks again for missing signatures, repeats lost proposals, and asks for exchanges where gossip failed.
+// handleTick retries delayed signatures. On the leader, it also retries lost Raft proposals, and requests exchanges for
+// messages that gossip has not delivered.
 func (m *Machine) handleTick() error {
 	if m.awaitsSignature {
 		m.awaitsSignature = false
@@ -383,7 +407,7 @@ func (m *Machine) handleTick() error {
 		r := m.regions[name]
 		unrecordedEvidence := r.evidence != nil && !r.evidenceRecorded
 		if len(r.pendingNotes) > 0 || unrecordedEvidence {
-			// A confirmation by the operators changes the lock without an event.
+			// Reload the lock, because operators can replace it (region.confirm) without an [Applied] event.
 			if err := m.readOwnState(r.loadLock); err != nil {
 				return err
 			}
@@ -397,14 +421,16 @@ func (m *Machine) handleTick() error {
 	return nil
 }
 
-// handleLeadershipChange starts or stops speaking for the region. A new leader finishes its predecessor's work. It
-// repeats the proposals, which may or may not be applied; [fsm.Machine] accepts duplicates.
+// handleLeadershipChange starts or stops acting for the region. A new leader finishes its predecessor's work: it
+// republishes the uncertified checkpoints and cosignatures, and repeats the proposals. Those may already be applied,
+// which is harmless because [fsm.Machine] accepts duplicates.
 func (m *Machine) handleLeadershipChange(leading bool) error {
 	if m.leading == leading {
 		return nil
 	}
 
-	// A new leader sets leading only after signAgreedSeals, and then publishes all uncertified checkpoints itself.
+	// leading stays false until signAgreedSeals has run. Otherwise, that call would publish the new checkpoints, and
+	// the loop after it would publish them again.
 	m.leading = false
 	m.own.certificateProposal = proposal{}
 	for _, name := range m.regionNames {
@@ -418,7 +444,7 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 		return nil
 	}
 
-	// A snapshot may have changed the records without any [Applied].
+	// A Raft snapshot may have changed the applied state without any [Applied] event.
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
 	}
@@ -445,7 +471,8 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 	return nil
 }
 
-// resumeAttestation resumes the attestation between a new leader and a region.
+// resumeAttestation is called on a new leader for each region. It resumes voting for the region, republishes the
+// cosignatures that no certificate covers, and requests an exchange if any message is missing.
 func (m *Machine) resumeAttestation(r *regionState) error {
 	if err := m.findEvidenceOrVote(r); err != nil {
 		return err
@@ -464,6 +491,7 @@ func (m *Machine) resumeAttestation(r *regionState) error {
 	return nil
 }
 
+// handleApplied processes the result of an attestation command that this region's Raft has applied or rejected.
 func (m *Machine) handleApplied(res *attestation.Result) error {
 	if res.Kind == attestation.KindLocks {
 		return m.handleAppliedLocks()
@@ -486,7 +514,8 @@ func (m *Machine) handleApplied(res *attestation.Result) error {
 	}
 }
 
-// handleAppliedLocks looks for votes that were impossible before the region took over what others are bound to.
+// handleAppliedLocks resumes voting after a lock handover. Under a new federation document, a region must not vote
+// until it has taken over the other regions' locks (docs/design/safety.md, invariant 6).
 func (m *Machine) handleAppliedLocks() error {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return err
@@ -499,7 +528,8 @@ func (m *Machine) handleAppliedLocks() error {
 	return nil
 }
 
-// handleAppliedEvidence drops the pending checkpoints of a region whose evidence is now recorded, and raises the alarm.
+// handleAppliedEvidence processes the result of an evidence command. The first time that evidence against a region is
+// recorded, it drops that region's pending checkpoints, raises an alarm and, on the leader, publishes the evidence.
 func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.Result) error {
 	if !res.Accepted() {
 		accused.evidence = nil // our evidence is invalid, which must be a bug
@@ -512,7 +542,7 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 		return err
 	}
 
-	// load may have replaced all regions.
+	// Look the region up again, because loadAppliedState may have replaced all of them.
 	accused = m.regions[accused.name]
 	if accused == nil || accused.evidence == nil {
 		return nil // a newer document has removed the region or given it new keys
@@ -531,6 +561,7 @@ func (m *Machine) handleAppliedEvidence(accused *regionState, res *attestation.R
 	return nil
 }
 
+// encodeEvidence returns the message that carries the evidence against r.
 func (m *Machine) encodeEvidence(r *regionState) []byte {
 	return EncodeEvidence(m.cfg.Document.Version, r.name, r.evidence)
 }
@@ -545,6 +576,8 @@ func (m *Machine) regionsWithEvidence() []string {
 	return names
 }
 
+// receiveMessage verifies a message from another node, and passes it to the handler for its kind. Each handler reports
+// whether the message was useful, which only feeds [Counts]. An invalid message is counted, but is not an error.
 func (m *Machine) receiveMessage(data []byte) error {
 	m.counts.Received++
 	s, err := m.cfg.Open(data, m.cfg.Document)
@@ -577,7 +610,8 @@ func (m *Machine) receiveMessage(data []byte) error {
 	return err
 }
 
-// receiveEvidence stops votes for a region at once, and proposes to record the evidence.
+// receiveEvidence stops voting for the accused region immediately and, on the leader, proposes to record the evidence.
+// It reports whether the evidence was new.
 func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 	r := m.regions[s.Origin]
 	if r.evidence != nil {
@@ -587,7 +621,8 @@ func (m *Machine) receiveEvidence(s *Statement) (bool, error) {
 	return true, m.maybeVote(r)
 }
 
-// receiveRefusal raises an alarm if a region refuses an uncertified checkpoint of this one. It reports whether it did.
+// receiveRefusal raises an alarm if another region refuses an uncertified checkpoint of this region. It reports whether
+// it raised one.
 func (m *Machine) receiveRefusal(s *Statement) bool {
 	r := m.regions[s.Region]
 	if s.Origin != m.cfg.Region {
@@ -599,7 +634,7 @@ func (m *Machine) receiveRefusal(s *Statement) bool {
 		if cosigned || own.refusedBy[r.name] || certificate.BodyDigest(own.body) != s.Refusal.BodyDigest {
 			continue
 		}
-		own.refusedBy[r.name] = true // one alarm each, however often it is repeated
+		own.refusedBy[r.name] = true // one alarm per checkpoint and region, however often the refusal is resent
 		r.receivedRefusal = refusedCheckpoint{s.Refusal.BodyDigest, own.size, s.Refusal.Code}
 		r.receivedRefusalDetail = s.Refusal.Detail
 		m.emit(Alarm{AlarmRefused, r.name, fmt.Sprintf("size %d: %s: %s", own.size, s.Refusal.Code, s.Refusal.Detail)})

@@ -1,6 +1,6 @@
 package attest
 
-// MachineStatus describes the machine for people and metrics.
+// MachineStatus describes a [Machine] for status reports and metrics.
 type MachineStatus struct {
 	Leading    bool
 	Certified  int64 // seals of this region that are certified or covered by a later certificate
@@ -8,22 +8,22 @@ type MachineStatus struct {
 	Waiting    int   // checkpoints of this region that are signed but not certified
 	Regions    []RegionStatus
 	Counts     Counts
-	NeededEach int    // cosignatures in a certificate
+	NeededEach int    // cosignatures that a certificate needs
 	Unsigned   string // why this node cannot sign for its region, or ""; set by the driver
 }
 
 // RegionStatus describes another region.
 type RegionStatus struct {
 	Region    string
-	Evidence  bool   // it provably lied
-	Voted     int64  // its entries that this region voted for
-	Certified int64  // its entries that the latest known certificate covers
+	Evidence  bool   // it provably equivocated
+	Voted     int64  // number of its entries that this region has voted for
+	Certified int64  // number of its entries that the latest known certificate covers
 	Waiting   int    // its checkpoints that wait for a vote
 	Missing   int    // checkpoints of this region that it has not cosigned
-	Delays    bool   // the oldest checkpoint of this region that waits is one of them
+	Delays    bool   // it has not cosigned the oldest uncertified checkpoint of this region
 	Refuses   string // why it refused a checkpoint of this region, or ""
 	Refused   string // why this region refused one of its checkpoints, or ""
-	Diverged  string // why its ledger could not be re-executed, or ""
+	Diverged  string // why its ledger could not be replayed, or ""
 }
 
 // Status returns the current status. Regions contains this region only if there is evidence against it.
@@ -58,6 +58,7 @@ func (m *Machine) Status() MachineStatus {
 			}
 		}
 
+		// A refusal is reported only until a later certificate or vote supersedes it.
 		if other.receivedRefusal.size > m.own.certifiedSize {
 			rs.Refuses = other.receivedRefusal.code + ": " + other.receivedRefusalDetail
 		}

@@ -16,8 +16,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed
-// with its key.
+// receiveCheckpoint processes a verified checkpoint. A new checkpoint of another region is queued for a vote. An old
+// one, or one that somebody else signed with this region's key, is only checked for equivocation. It reports whether
+// the message was useful.
 func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	origin := m.regions[s.Origin]
 	if origin.evidence != nil && origin.evidenceRecorded {
@@ -33,12 +34,13 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 		return false, nil
 	}
 
+	// Anybody can replay this region's checkpoints to it, so drop those without reading the state.
 	sameNote := func(own *ownCheckpoint) bool { return bytes.Equal(own.note, n.note) }
 	if origin.isOwn && slices.ContainsFunc(m.own.uncertified, sameNote) {
 		return false, nil
 	}
 	if origin.isOwn || n.Size <= max(origin.lastVotedSize(), origin.certified.Size) {
-		// It needs no vote, but it may contradict another one.
+		// The checkpoint needs no vote, but it may contradict another one.
 		return m.findEvidence(origin, n)
 	}
 
@@ -49,6 +51,7 @@ func (m *Machine) receiveCheckpoint(s *Statement) (bool, error) {
 	return true, m.findEvidenceOrVote(origin)
 }
 
+// lastVotedSize returns the size of the latest checkpoint of r that this region has voted for, or 0.
 func (r *regionState) lastVotedSize() int64 {
 	if len(r.votes) == 0 {
 		return 0
@@ -56,22 +59,24 @@ func (r *regionState) lastVotedSize() int64 {
 	return r.votes[len(r.votes)-1].Size
 }
 
+// hasCheckpoint reports whether n is among the latest votes for r, or among its pending notes.
 func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
 	same := func(o signedCheckpoint) bool { return o.Checkpoint == n.Checkpoint }
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.pendingNotes, same)
 }
 
-// addNote inserts a checkpoint by size.
+// addNote inserts a checkpoint into pendingNotes, which is sorted by size.
 func (r *regionState) addNote(n signedCheckpoint) {
 	at, _ := slices.BinarySearchFunc(r.pendingNotes, n.Size, func(o signedCheckpoint, size int64) int {
 		return cmp.Compare(o.Size, size)
 	})
 	r.pendingNotes = slices.Insert(r.pendingNotes, at, n)
-	r.trimNotes(NotesMax + 1) // one more, until it is examined
+	r.trimNotes(NotesMax + 1) // one extra, until the new note has been checked for evidence
 }
 
-// trimNotes drops the notes beyond a limit; the region sends them again if it needs them. The smallest stay, because
-// votes are cast in order. So do the largest: of an honest region, only they can still lack a certificate.
+// trimNotes drops pending notes from the middle until at most limit remain; the origin resends any that it still needs.
+// The smallest stay, because votes are cast in order. So do the largest, because an honest origin has certificates for
+// all others.
 func (r *regionState) trimNotes(limit int) {
 	if surplus := len(r.pendingNotes) - limit; surplus > 0 {
 		largest := len(r.pendingNotes) - fsm.UncertifiedSealsMax
@@ -79,6 +84,8 @@ func (r *regionState) trimNotes(limit int) {
 	}
 }
 
+// dropSettled drops the pending notes that a vote or a certificate already covers. It also drops the cached
+// cosignatures of checkpoints that are certified, or no longer among the latest votes.
 func (r *regionState) dropSettled() {
 	floor := max(r.lastVotedSize(), r.certified.Size)
 	r.pendingNotes = slices.DeleteFunc(r.pendingNotes, func(n signedCheckpoint) bool { return n.Size <= floor })
@@ -89,7 +96,8 @@ func (r *regionState) dropSettled() {
 	})
 }
 
-// findEvidenceOrVote looks for contradicting checkpoints, then for one to vote for.
+// findEvidenceOrVote checks the known checkpoints of r for equivocation. If it finds none, it proceeds to the next
+// vote.
 func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	if r.evidence == nil {
 		if found, err := m.findEvidence(r); err != nil || found {
@@ -100,7 +108,8 @@ func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	return m.maybeVote(r)
 }
 
-// maybeVote proposes the next vote for a region if this node leads.
+// maybeVote proposes the next vote for r, if this node is the leader and a vote is possible. If there is evidence
+// against r, it proposes that instead.
 func (m *Machine) maybeVote(r *regionState) error {
 	if !m.leading {
 		return nil
@@ -109,12 +118,17 @@ func (m *Machine) maybeVote(r *regionState) error {
 		m.proposeEvidence(r)
 		return nil
 	}
+
+	// A region that has prepared to readmit the origin must not vote for it under this document (docs/design/safety.md,
+	// invariant 5). Nor may a region that needs new keys: it has equivocated, or may have lost its earlier votes in a
+	// recovery.
 	frozen := r.frozenUnder == m.cfg.Document.Version
 	if r.isOwn || m.own.needsKeys || frozen {
 		return nil
 	}
 
-	// The wait for the locks may never end, so do not fill Raft's log with attempts.
+	// Votes are rejected until the lock handover for this origin has finished. If the origin has forked, that may never
+	// happen, so check the state instead of filling the Raft log with attempts.
 	if r.awaitsHandover {
 		err := m.readOwnState(func(v *fsm.View) error {
 			taken, err := v.Attestation().LocksTakenOn(r.name)
@@ -129,7 +143,8 @@ func (m *Machine) maybeVote(r *regionState) error {
 	return m.readLedger(r, func(v *fsm.View) error { return m.voteOnMirror(r, v) })
 }
 
-// readLedger reads the ledger of any region, including this one.
+// readLedger calls f with the ledger of r: the applied state for this region, and the mirror for any other. If there is
+// no mirror, f is not called.
 func (m *Machine) readLedger(r *regionState, f func(v *fsm.View) error) error {
 	if r.isOwn {
 		return m.readOwnState(f)
@@ -140,7 +155,9 @@ func (m *Machine) readLedger(r *regionState, f func(v *fsm.View) error) error {
 	return nil
 }
 
+// proposeEvidence proposes to record the evidence against r, unless it is already recorded or was proposed recently.
 func (m *Machine) proposeEvidence(r *regionState) {
+	// Evidence has no size, so its proposal uses 1.
 	if r.evidenceRecorded || r.evidenceProposal.isPending(1, m.now) {
 		return
 	}
@@ -152,14 +169,16 @@ func (m *Machine) proposeEvidence(r *regionState) {
 	})
 }
 
-// voteOnMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
-// seal can be certified.
+// voteOnMirror finds the next seal to vote for in the origin's mirror, and compares it with the origin's pending
+// checkpoints. Votes are cast in order, so that each seal can be certified.
 func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
 	if err != nil {
 		return err
 	}
 	if !verified {
+		// The mirror began with an imported state that is not verified under the active keys. That state may be false,
+		// so it must not lead to a vote (docs/design/safety.md, "Imported states").
 		return m.refuseIfDiverged(origin)
 	}
 
@@ -175,14 +194,14 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	}
 	certified = max(certified, origin.certified.Size)
 
-	// The state shows a vote before its [Applied] event arrives and drops its note. The search for a seal begins after
-	// that vote, so the note would look unsealed.
+	// The applied state shows a vote before its [Applied] event arrives and drops its note. The search for a seal
+	// begins after that vote, so the note would be refused as unsealed if it stayed.
 	votableFrom := max(certified+1, origin.lastVotedSize()+1, verifiedFrom)
 	origin.pendingNotes = slices.DeleteFunc(origin.pendingNotes, func(n signedCheckpoint) bool {
 		return n.Size < votableFrom
 	})
 
-	// The region does not sign what it sealed under an earlier document any more.
+	// Skip seals from an earlier federation document, because the origin no longer signs them.
 	minSealSize := max(votableFrom, origin.lock.Size)
 	number, err := mirror.SealUnder(m.cfg.Document.Version, minSealSize)
 	if err != nil {
@@ -203,8 +222,8 @@ func (m *Machine) voteOnMirror(origin *regionState, mirror *fsm.View) error {
 	return m.voteOnNotes(origin, mirror, seal, mirrorSize)
 }
 
-// refuseIfDiverged casts no vote, because the state of the mirror may be false. That usually lasts only seconds, so
-// it refuses a checkpoint only if the mirror has reported a problem.
+// refuseIfDiverged refuses the origin's smallest pending checkpoint if the mirror has reported a divergence. It is used
+// while the mirror is unverified. That usually lasts only seconds, and is not by itself a reason to refuse.
 func (m *Machine) refuseIfDiverged(origin *regionState) error {
 	if origin.divergence == nil || len(origin.pendingNotes) == 0 {
 		return nil
@@ -213,9 +232,10 @@ func (m *Machine) refuseIfDiverged(origin *regionState) error {
 		origin.divergence.Code, origin.divergence.Detail)
 }
 
-// maybeAdvanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That
-// happens if the quorum is always faster than this region, which then never votes. Hashes are kept far longer than the
-// horizon, so the proof is still available.
+// maybeAdvanceLock proposes to move the lock to the mirror's latest certificate, if the lock is older than the mirror's
+// horizon. That happens when a quorum always forms before this region votes. The lock would otherwise outlive its
+// hashes, and operators would have to confirm a checkpoint. Hashes are kept far longer than the horizon, so the
+// consistency proof is still available.
 func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error {
 	isBeforeHorizon := origin.lock.Size > 0 && origin.lock.Size < mirror.Horizon()
 	if !isBeforeHorizon || origin.advanceProposal.isPending(1, m.now) {
@@ -246,15 +266,17 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 	return nil
 }
 
-// voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
-// that matches seal. seal is the next one to vote for, or nil if the mirror has none. executed is the mirror's size.
+// voteOnNotes goes through the origin's pending checkpoints, smallest first. It refuses or skips those that cannot get
+// a vote, and proposes a vote for the one that equals seal. seal is the mirror's next seal to vote for, or nil if it
+// has none.
 func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry.Seal, mirrorSize int64) error {
 	for len(origin.pendingNotes) > 0 {
 		note := origin.pendingNotes[0]
 		switch {
 		case note.Size < origin.lock.Size:
-			// Skip it. Otherwise a Byzantine region could stop the votes for an honest origin by reporting its second
-			// uncertified checkpoint. The origin is at fault only if the checkpoint is of another ledger.
+			// A handover can move the lock past a checkpoint of an honest origin: a Byzantine region only has to report
+			// the origin's second uncertified checkpoint. Skip the first, or votes would stop. The origin is at fault
+			// only if the checkpoint belongs to another ledger.
 			match, err := compareWithView(mirror, &note.Checkpoint)
 			if err == nil && match == matchConflict {
 				err = m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtendingDetail)
@@ -265,36 +287,40 @@ func (m *Machine) voteOnNotes(origin *regionState, mirror *fsm.View, seal *entry
 			origin.pendingNotes = origin.pendingNotes[1:]
 		case seal != nil && note.Size == seal.Size:
 			origin.awaitsCheckpoint = false
+
+			// A region cosigns only what its own replay has produced (docs/design/safety.md, invariant 3).
 			if note.Checkpoint != *seal.Checkpoint() {
 				return m.publishRefusal(origin, &note.Checkpoint, certificate.RefusedDiverged,
 					"replay produced a different root, state or time")
 			}
 			return m.proposeVote(origin, mirror, note)
 		case seal != nil && note.Size < seal.Size, seal == nil && note.Size < mirrorSize:
-			// The mirror got no seal of this size and has advanced, so its state at this size is lost. The next
-			// checkpoint covers this one.
+			// The mirror has passed this size without a seal, so its state at this size can no longer be compared. The
+			// next checkpoint covers this one.
 			const detail = "the ledger that this region received has no checkpoint of this size"
 			if err := m.publishRefusal(origin, &note.Checkpoint, refusedUnsealed, detail); err != nil {
 				return err
 			}
 			origin.pendingNotes = origin.pendingNotes[1:]
 		case seal == nil && origin.divergence != nil && note.Size > mirrorSize:
+			// The mirror is stuck before this checkpoint.
 			return m.publishRefusal(origin, &note.Checkpoint, origin.divergence.Code, origin.divergence.Detail)
 		default:
-			return nil
+			return nil // wait for the mirror to catch up, or for an earlier checkpoint
 		}
 	}
 
 	return nil
 }
 
-// refusedUnsealed is the code of a refusal if the mirror is larger than the checkpoint and received no seal of its
-// size.
+// refusedUnsealed is the refusal code for a checkpoint that the mirror has passed without receiving a seal of its size.
 const refusedUnsealed = "unsealed"
 
 const notExtendingDetail = "the checkpoint does not extend this region's lock"
 
-// proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
+// proposeVote proposes a vote for a checkpoint that the mirror has reproduced, with a consistency proof from the lock.
+// If the checkpoint must not get a vote, it publishes a refusal instead. It does nothing if the vote is already pending
+// or exceeds the rate limit; a later tick retries.
 func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signedCheckpoint) error {
 	code, detail, err := origin.findRefusalReason(mirror, next)
 	if err != nil {
@@ -304,6 +330,8 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 		return m.publishRefusal(origin, &next.Checkpoint, code, detail)
 	}
 
+	// Each vote moves votesChargedUntil one gap into the future, and at most VoteBatchMax gaps may be outstanding.
+	// Without this limit, an origin that seals after every entry would make this region commit a vote for each seal.
 	gap := m.cfg.Document.CheckpointGap().Milliseconds()
 	rateLimited := origin.votesChargedUntil > m.now+(VoteBatchMax-1)*gap
 	if origin.voteProposal.isPending(next.Size, m.now) || rateLimited {
@@ -328,8 +356,9 @@ func (m *Machine) proposeVote(origin *regionState, mirror *fsm.View, next signed
 	return nil
 }
 
-// findRefusalReason returns why this region must not vote for a checkpoint of the mirror's ledger, or no code. What the
-// mirror cannot prove counts as a contradiction.
+// findRefusalReason returns the refusal code and detail if this region must not vote for next, a checkpoint that the
+// mirror has reproduced. The code is empty if next extends both the lock and the latest certificate, and its log time
+// does not go backward. What the mirror cannot prove counts as a contradiction (docs/design/safety.md, invariant 7).
 func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
 	case errors.Is(err, merkle.ErrPruned):
@@ -355,9 +384,10 @@ func (r *regionState) findRefusalReason(mirror *fsm.View, next signedCheckpoint)
 	return "", "", nil
 }
 
-// publishRefusal publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
-// Byzantine region can sign any number of them.
+// publishRefusal signs and publishes why this region does not cosign a checkpoint, and raises an alarm. Only the leader
+// does so. It always returns nil: a failure of the signer is stored in m.signErr.
 func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint, code, detail string) error {
+	// A Byzantine origin can sign any number of bad checkpoints, so refuse each only once, and at a limited rate.
 	refusal := refusedCheckpoint{certificate.BodyDigest(cp.Body()), cp.Size, code}
 	tooSoon := origin.refusalMessage != nil && m.now-origin.refusalSentAt < RefuseMillis
 	if !m.leading || origin.isOwn || origin.sentRefusal == refusal || tooSoon {
@@ -370,7 +400,7 @@ func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint,
 		return nil
 	}
 	if err != nil {
-		// A returned error would be taken for a fault of the mirror; see [Views].
+		// This runs inside Views.Mirror, which would take a returned error for a damaged mirror.
 		m.signErr = fmt.Errorf("sign a refusal: %w", err)
 		return nil
 	}
@@ -389,7 +419,8 @@ func (m *Machine) publishRefusal(origin *regionState, cp *checkpoint.Checkpoint,
 	return nil
 }
 
-// handleAppliedAdvance repeats a vote that was proposed meanwhile, because its proof began at the old lock.
+// handleAppliedAdvance reloads the lock after a command to advance it. It proposes any pending vote again, because that
+// vote's consistency proof began at the old lock.
 func (m *Machine) handleAppliedAdvance(r *regionState) error {
 	if err := m.readOwnState(r.loadLock); err != nil {
 		return err
@@ -399,7 +430,8 @@ func (m *Machine) handleAppliedAdvance(r *regionState) error {
 	return m.maybeVote(r)
 }
 
-// handleAppliedVote cosigns the checkpoint of an applied vote.
+// handleAppliedVote processes the result of a vote command. If the vote was accepted, the leader cosigns its checkpoint
+// and publishes the cosignature. If it was rejected, a retry is scheduled. The leader then proceeds to the next vote.
 func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result) error {
 	origin.awaitsHandover = res.Refusal == attestation.RefusedLocks
 	if err := m.readOwnState(origin.loadLockAndEvidence); err != nil {
@@ -409,11 +441,11 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 	switch {
 	case res.Accepted():
 	case res.Size == origin.voteProposal.size && origin.lock != origin.voteProofFrom:
-		// A new leader can vote before it has applied its predecessor's last vote. Its proof then begins at an old
-		// lock.
+		// A new leader can propose a vote before it has applied its predecessor's last vote. Its proof then begins at
+		// an old lock, so retry immediately.
 		origin.voteProposal = proposal{}
 	default:
-		origin.voteProposal = proposal{max(res.Size, origin.voteProposal.size), m.now} // retry later
+		origin.voteProposal = proposal{max(res.Size, origin.voteProposal.size), m.now} // retry after RetryMillis
 	}
 
 	origin.dropSettled()
@@ -421,6 +453,7 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 		return nil
 	}
 
+	// Cosign only what is in the applied lock, so that no two voters of this region sign conflicting checkpoints.
 	for _, n := range origin.votes {
 		if n.Size != res.Size || !res.Accepted() || origin.evidence != nil || n.Size <= origin.certified.Size {
 			continue
@@ -433,6 +466,8 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 	return m.maybeVote(origin)
 }
 
+// publishCosignature cosigns a checkpoint of r that this region has voted for, and publishes the cosignature. If the
+// signature is not ready, [Machine.retrySigning] publishes it later.
 func (m *Machine) publishCosignature(r *regionState, c checkpoint.Checkpoint) error {
 	message, err := m.cosignVote(r, c)
 	if err != nil || message == nil {
@@ -442,7 +477,8 @@ func (m *Machine) publishCosignature(r *regionState, c checkpoint.Checkpoint) er
 	return nil
 }
 
-// retrySigning signs the checkpoints for which the signature was not there when it was needed.
+// retrySigning retries the signatures for which the signer returned [ErrUnsigned]: this region's own checkpoints and,
+// on the leader, the cosignatures that are still needed.
 func (m *Machine) retrySigning() error {
 	if err := m.signAgreedSeals(); err != nil || !m.leading {
 		return err
@@ -464,8 +500,8 @@ func (m *Machine) retrySigning() error {
 	return nil
 }
 
-// cosignVote cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same
-// checkpoint. It returns nil if the signature is not there yet.
+// cosignVote returns the encoded cosignature message for a checkpoint of r that this region has voted for. It caches
+// the message, so repeated calls return the same bytes. It returns nil if the signature is not ready yet.
 func (m *Machine) cosignVote(r *regionState, c checkpoint.Checkpoint) ([]byte, error) {
 	if line, ok := r.cosignatures[c]; ok {
 		return line, nil

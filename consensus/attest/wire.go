@@ -20,7 +20,7 @@ const (
 	KindCosignature Kind = 2 // a region's cosignature and the body that it signs
 	KindCertificate Kind = 3 // a certificate
 	KindRefusal     Kind = 4 // a region's refusal to cosign
-	KindEvidence    Kind = 5 // evidence, and the region that lied
+	KindEvidence    Kind = 5 // evidence, and the region that equivocated
 )
 
 // Limits of messages.
@@ -42,7 +42,8 @@ var (
 	// ErrMessage means that a message is invalid under every federation document and at every time, so the sender is at
 	// fault.
 	ErrMessage = errors.New("invalid attestation message")
-	// ErrOtherDocument means that a message belongs to another federation document, under which it may be valid.
+	// ErrOtherDocument means that a message belongs to another federation document or message version, under which it
+	// may be valid.
 	ErrOtherDocument = certificate.ErrOtherDocument
 )
 
@@ -92,8 +93,8 @@ func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
 	return m.Encode()
 }
 
-// DecodeMessage decodes a message without verifying signatures, see [Open]. It accepts only the output of
-// [Message.Encode]. An error wraps [ErrMessage] or [ErrOtherDocument].
+// DecodeMessage decodes a message without verifying its signatures; see [Open]. It accepts only the encoding that
+// [Message.Encode] produces. An error wraps [ErrMessage] or [ErrOtherDocument].
 func DecodeMessage(data []byte) (*Message, error) {
 	if len(data) == 0 || len(data) > MessageBytesMax {
 		return nil, fmt.Errorf("%w: size is %d bytes, must be 1 to %d", ErrMessage, len(data), MessageBytesMax)
@@ -132,16 +133,16 @@ func DecodeMessage(data []byte) (*Message, error) {
 // Statement is the verified content of a message.
 type Statement struct {
 	Kind       Kind
-	Region     string                 // that made the statement: origin, cosigner or refuser; "" for evidence
+	Region     string                 // the signer: origin, cosigner or refuser; "" for evidence
 	Origin     string                 // region that it is about
 	Checkpoint *checkpoint.Checkpoint // of a checkpoint, cosignature or certificate
-	Note       []byte                 // checkpoint note, or certificate
+	Note       []byte                 // checkpoint note, certificate, or encoded evidence
 	Line       []byte                 // signature line of a cosignature
 	Refusal    *certificate.SignedRefusal
 	Evidence   *checkpoint.Evidence
 }
 
-// Open decodes a message and verifies it under a federation document. An error wraps [ErrMessage] or
+// Open decodes a message and verifies its signatures under a federation document. An error wraps [ErrMessage] or
 // [ErrOtherDocument]. The gossip validators call it too.
 func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	msg, err := DecodeMessage(data)
@@ -186,11 +187,14 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 	return stmt, nil
 }
 
+// parseNoteBody parses the checkpoint in a signed note. It does not verify the signature.
 func parseNoteBody(note []byte) (*checkpoint.Checkpoint, error) {
+	// An empty line separates the body from the signatures (C2SP signed-note).
 	body, _, _ := bytes.Cut(note, []byte("\n\n"))
 	return checkpoint.ParseBody(append(slices.Clip(body), '\n'))
 }
 
+// openCheckpoint verifies the note in s.Note with its origin's log key in doc, and sets s.Checkpoint.
 func (s *Statement) openCheckpoint(doc *federation.Document) error {
 	c, err := parseNoteBody(s.Note)
 	if err != nil {
@@ -209,6 +213,8 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 	return err
 }
 
+// openCosignature decodes the payload in s.Note, verifies the cosignature with its region's cosign key in doc, and
+// fills in s.
 func (s *Statement) openCosignature(doc *federation.Document) error {
 	var payload cosignaturePayload
 	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
@@ -233,6 +239,8 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 	return nil
 }
 
+// openEvidence decodes the payload in s.Note, verifies the evidence with the accused region's log key in doc, and fills
+// in s.
 func (s *Statement) openEvidence(doc *federation.Document) error {
 	var payload evidencePayload
 	if err := certificate.Unmarshal(s.Note, &payload, ErrMessage); err != nil {
@@ -259,8 +267,8 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 	return nil
 }
 
-// Exchange is the request and the response on a stream of /bizra/attest/1.0.0. It contains messages that the receiver
-// may lack, and what the sender knows, so that the receiver can leave that out.
+// Exchange is both the request and the response on a stream of /bizra/attest/1.0.0. It contains messages that the
+// receiver may lack, and says what the sender already has, so that the receiver need not send that.
 type Exchange struct {
 	_         struct{} `cbor:",toarray"`
 	Version   uint8
