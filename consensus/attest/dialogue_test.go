@@ -33,7 +33,7 @@ func TestDialogues(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			got := play(t, string(text))
+			got := runDialogue(t, string(text))
 			switch {
 			case got == string(text):
 			case *update:
@@ -47,8 +47,8 @@ func TestDialogues(t *testing.T) {
 	}
 }
 
-// play runs the commands of a dialogue, and returns the dialogue with their output.
-func play(t *testing.T, text string) string {
+// runDialogue runs the commands of a dialogue, and returns the dialogue with their output.
+func runDialogue(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	d := &dialogue{t: t}
@@ -69,27 +69,28 @@ func play(t *testing.T, text string) string {
 		}
 
 		if ran > 0 {
-			fmt.Fprintf(&out, "----\n%s", d.w.out.String())
-			d.w.out.Reset()
+			fmt.Fprintf(&out, "----\n%s", d.w.transcript.String())
+			d.w.transcript.Reset()
 		}
 	}
 
 	return out.String()
 }
 
+// dialogue interprets the commands of a dialogue file. Each command is a method with its name.
 type dialogue struct {
 	t *testing.T
 	w *world
 }
 
-func (d *dialogue) run(f []string) {
+func (d *dialogue) run(args []string) {
 	d.t.Helper()
-	if f[0] == "world" {
-		d.w = newWorld(d.t, d.number(arg(f, "regions"), 4), d.number(arg(f, "voters"), 1))
+	if args[0] == "world" {
+		d.w = newWorld(d.t, d.intOrDefault(argValue(args, "regions"), 4), d.intOrDefault(argValue(args, "voters"), 1))
 		return
 	}
 
-	commands := map[string]func(f []string){
+	commands := map[string]func(args []string){
 		"grow": d.grow, "seal": d.seal, "sync": d.sync, "follow": d.follow, "deliver": d.deliver, "drop": d.drop,
 		"commit": d.commit, "lose": d.lose, "apply": d.apply, "crash": d.crash, "start": d.start, "leader": d.leader,
 		"tick":     d.tick,
@@ -100,16 +101,16 @@ func (d *dialogue) run(f []string) {
 		"repropose": d.repropose, "oldvote": d.oldVote, "colluders": d.colluders, "certificates": d.certificates,
 	}
 
-	run, ok := commands[f[0]]
+	run, ok := commands[args[0]]
 	if !ok {
-		d.t.Fatalf("command %q is not known", f[0])
+		d.t.Fatalf("command %q is not known", args[0])
 	}
-	run(f[1:])
+	run(args[1:])
 }
 
-// arg finds the value of name=value.
-func arg(f []string, name string) string {
-	for _, a := range f {
+// argValue returns the value of the argument name=value, or "".
+func argValue(args []string, name string) string {
+	for _, a := range args {
 		if v, ok := strings.CutPrefix(a, name+"="); ok {
 			return v
 		}
@@ -117,10 +118,10 @@ func arg(f []string, name string) string {
 	return ""
 }
 
-func (d *dialogue) number(text string, none int) int {
+func (d *dialogue) intOrDefault(text string, fallback int) int {
 	d.t.Helper()
 	if text == "" {
-		return none
+		return fallback
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil {
@@ -129,8 +130,8 @@ func (d *dialogue) number(text string, none int) int {
 	return n
 }
 
-// zone returns the region and the fork for a name such as a/x.
-func (d *dialogue) zone(name string) (z *zone, fork string) {
+// lookupRegion returns the region and the fork for a name such as a/x.
+func (d *dialogue) lookupRegion(name string) (z *testRegion, fork string) {
 	d.t.Helper()
 	name, fork, _ = strings.Cut(name, "/")
 	z, ok := d.w.regions[name]
@@ -140,7 +141,7 @@ func (d *dialogue) zone(name string) (z *zone, fork string) {
 	return z, fork
 }
 
-func (d *dialogue) node(id string) *node {
+func (d *dialogue) lookupNode(id string) *node {
 	d.t.Helper()
 	n, ok := d.w.nodes[id]
 	if !ok {
@@ -150,108 +151,110 @@ func (d *dialogue) node(id string) *node {
 }
 
 // grow REGION[/FORK] [COUNT] appends COUNT entries. All running voters apply them.
-func (d *dialogue) grow(f []string) {
-	z, fork := d.zone(f[0])
+func (d *dialogue) grow(args []string) {
+	z, fork := d.lookupRegion(args[0])
 	count := 1
-	if len(f) > 1 {
-		count = d.number(f[1], 1)
+	if len(args) > 1 {
+		count = d.intOrDefault(args[1], 1)
 	}
 	if fork != "" {
 		d.w.growFork(z, fork, count)
 		return
 	}
 
-	z.grow(d.w, count)
+	z.appendEntries(d.w, count)
 	z.applyAll()
 }
 
 // seal REGION[/FORK] makes a seal, and for a fork also its checkpoint.
-func (d *dialogue) seal(f []string) {
-	z, fork := d.zone(f[0])
+func (d *dialogue) seal(args []string) {
+	z, fork := d.lookupRegion(args[0])
 	if fork != "" {
-		d.w.lie(z, d.w.sealFork(z, fork).Checkpoint())
+		d.w.publishCheckpoint(z, d.w.sealFork(z, fork).Checkpoint())
 		return
 	}
 	z.log = append(z.log, fsm.EncodeSeal())
 	z.applyAll()
-	d.w.say("%s has %d seals of %d entries", z.name, z.nodes[0].seals(), z.nodes[0].m.Size())
+	d.w.logEvent("%s has %d seals of %d entries", z.name, z.nodes[0].sealCount(), z.nodes[0].state.Size())
 }
 
 // sync [REGION…] appends one entry and a seal to each region.
-func (d *dialogue) sync(f []string) {
-	for _, r := range f {
+func (d *dialogue) sync(args []string) {
+	for _, r := range args {
 		d.grow([]string{r})
 		d.seal([]string{r})
 	}
 }
 
 // follow [NODE] [REGION] updates mirrors. Without arguments, it updates all mirrors on all nodes.
-func (d *dialogue) follow(f []string) {
-	for _, n := range d.w.all() {
-		for _, origin := range d.w.names() {
-			if origin != n.zone.name && (len(f) < 1 || f[0] == n.id) && (len(f) < 2 || f[1] == origin) {
-				n.follow(origin)
+func (d *dialogue) follow(args []string) {
+	for _, n := range d.w.allNodes() {
+		for _, origin := range d.w.regionNames() {
+			if origin != n.region.name && (len(args) < 1 || args[0] == n.id) && (len(args) < 2 || args[1] == origin) {
+				n.syncMirror(origin)
 			}
 		}
 	}
 }
 
-// pick selects messages by their receiver (to=NODE) or their origin (of=REGION).
-func (d *dialogue) pick(f []string) func(packet) bool {
-	to := arg(f, "to")
-	of := arg(f, "of")
-	kind := d.number(arg(f, "kind"), 0)
+// packetFilter selects messages by their receiver (to=NODE) or their origin (of=REGION).
+func (d *dialogue) packetFilter(args []string) func(packet) bool {
+	to := argValue(args, "to")
+	of := argValue(args, "of")
+	kind := d.intOrDefault(argValue(args, "kind"), 0)
 	return func(p packet) bool {
-		s, err := d.w.open(p.data, d.w.fed.Document)
-		return (to == "" || p.to == to || d.w.nodes[p.to].zone.name == to) && (of == "" || err == nil && s.Origin == of) &&
+		s, err := d.w.openCached(p.data, d.w.fed.Document)
+		return (to == "" || p.to == to || d.w.nodes[p.to].region.name == to) && (of == "" || err == nil && s.Origin == of) &&
 			(kind == 0 || err == nil && int(s.Kind) == kind)
 	}
 }
 
-func (d *dialogue) deliver(f []string) { d.w.deliver(d.pick(f)) }
+func (d *dialogue) deliver(args []string) { d.w.deliver(d.packetFilter(args)) }
 
-func (d *dialogue) drop(f []string) {
-	which := d.pick(f)
-	before := len(d.w.net)
-	d.w.net = slices.DeleteFunc(d.w.net, which)
-	d.w.say("%d messages are lost", before-len(d.w.net))
+// drop [to=NODE] [of=REGION] [kind=KIND] discards in-flight messages.
+func (d *dialogue) drop(args []string) {
+	selects := d.packetFilter(args)
+	before := len(d.w.inFlight)
+	d.w.inFlight = slices.DeleteFunc(d.w.inFlight, selects)
+	d.w.logEvent("%d messages are lost", before-len(d.w.inFlight))
 }
 
 // commit [REGION…] [at=NODE] commits the proposals. All voters apply them, or only NODE.
-func (d *dialogue) commit(f []string) {
-	at := arg(f, "at")
-	for _, r := range d.w.names() {
+func (d *dialogue) commit(args []string) {
+	at := argValue(args, "at")
+	for _, r := range d.w.regionNames() {
 		z := d.w.regions[r]
-		if len(f) > 0 && f[0] != r {
+		if len(args) > 0 && args[0] != r {
 			continue
 		}
 		z.commit()
 		for _, n := range z.nodes {
-			if n.up() && (at == "" || at == n.id) {
+			if n.isUp() && (at == "" || at == n.id) {
 				n.apply()
 			}
 		}
 	}
 }
 
-func (d *dialogue) lose(f []string) {
-	z, _ := d.zone(f[0])
-	d.w.say("%d proposals are lost", len(z.offered))
-	z.offered = nil
+// lose REGION discards the region's uncommitted proposals.
+func (d *dialogue) lose(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	d.w.logEvent("%d proposals are lost", len(z.proposed))
+	z.proposed = nil
 }
 
-func (d *dialogue) apply(f []string) { d.node(f[0]).apply() }
+func (d *dialogue) apply(args []string) { d.lookupNode(args[0]).apply() }
 
-func (d *dialogue) crash(f []string) { d.node(f[0]).crash() }
+func (d *dialogue) crash(args []string) { d.lookupNode(args[0]).crash() }
 
-func (d *dialogue) start(f []string) { d.node(f[0]).start() }
+func (d *dialogue) start(args []string) { d.lookupNode(args[0]).start() }
 
-func (d *dialogue) leader(f []string) { d.w.elect(d.node(f[0])) }
+func (d *dialogue) leader(args []string) { d.w.elect(d.lookupNode(args[0])) }
 
-func (d *dialogue) tick(f []string) {
+func (d *dialogue) tick(args []string) {
 	seconds := 1
-	if len(f) > 0 {
-		seconds = d.number(f[0], 1)
+	if len(args) > 0 {
+		seconds = d.intOrDefault(args[0], 1)
 	}
 	d.w.tick(0) // a leader notices what is missing at one tick, and asks for it at the next
 	for range seconds {
@@ -259,16 +262,18 @@ func (d *dialogue) tick(f []string) {
 	}
 }
 
-func (d *dialogue) exchange(f []string) { d.w.exchange(d.node(f[0]), d.node(f[1])) }
+func (d *dialogue) exchange(args []string) {
+	d.w.exchange(d.lookupNode(args[0]), d.lookupNode(args[1]))
+}
 
 // settle updates mirrors, delivers messages and commits proposals until nothing changes.
 func (d *dialogue) settle([]string) {
 	for range 100 {
-		size := d.w.out.Len()
+		size := d.w.transcript.Len()
 		d.follow(nil)
 		moved := d.w.deliver(func(packet) bool { return true })
 		d.commit(nil)
-		if moved == 0 && d.w.out.Len() == size {
+		if moved == 0 && d.w.transcript.Len() == size {
 			return
 		}
 	}
@@ -276,101 +281,102 @@ func (d *dialogue) settle([]string) {
 }
 
 // fork REGION NAME at=SIZE gives the region a second ledger with the same first SIZE entries.
-func (d *dialogue) fork(f []string) {
-	z, _ := d.zone(f[0])
-	d.w.fork(z, f[1], int64(d.number(arg(f, "at"), 0)))
+func (d *dialogue) fork(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	d.w.createFork(z, args[1], int64(d.intOrDefault(argValue(args, "at"), 0)))
 }
 
 // rewrite REGION NAME size=SIZE outcome|time makes a sealed fork of SIZE entries whose last entry is forged.
-func (d *dialogue) rewrite(f []string) {
-	z, _ := d.zone(f[0])
-	change := forgedCode
-	if slices.Contains(f, "time") {
-		change = forgedTime
+func (d *dialogue) rewrite(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	change := forgeResultCode
+	if slices.Contains(args, "time") {
+		change = forgeLogTime
 	}
-	d.w.lie(z, d.w.rewrite(z, f[1], int64(d.number(arg(f, "size"), 0)), change).Checkpoint())
+	d.w.publishCheckpoint(z, d.w.createForgedFork(z, args[1], int64(d.intOrDefault(argValue(args, "size"), 0)), change).Checkpoint())
 }
 
 // lie REGION size=SIZE state|time makes the region sign a second, false checkpoint for a seal.
-func (d *dialogue) lie(f []string) {
-	z, fork := d.zone(f[0])
-	src := z.serves(d.w, fork)
-	size := int64(d.number(arg(f, "size"), 0))
+func (d *dialogue) lie(args []string) {
+	z, fork := d.lookupRegion(args[0])
+	src := z.servedLedger(d.w, fork)
+	size := int64(d.intOrDefault(argValue(args, "size"), 0))
 	for _, s := range src.seals {
-		if s.Size != size && !slices.Contains(f, "unsealed") {
+		if s.Size != size && !slices.Contains(args, "unsealed") {
 			continue
 		}
 
 		c := s.Checkpoint()
 		switch {
-		case slices.Contains(f, "state"):
+		case slices.Contains(args, "state"):
 			c.State[0]++
-		case slices.Contains(f, "time"):
+		case slices.Contains(args, "time"):
 			c.TimeMillis++
-		case slices.Contains(f, "unsealed"):
+		case slices.Contains(args, "unsealed"):
 			c.Size = size
 		}
 
-		d.w.lie(z, c)
+		d.w.publishCheckpoint(z, c)
 		return
 	}
 
-	d.t.Fatalf("%s has no seal of %d entries", f[0], size)
+	d.t.Fatalf("%s has no seal of %d entries", args[0], size)
 }
 
 // serve REGION/FORK NODE… makes these nodes follow the fork from its beginning.
-func (d *dialogue) serve(f []string) {
-	z, fork := d.zone(f[0])
-	for _, id := range f[1:] {
-		d.node(id).shown(z, fork)
+func (d *dialogue) serve(args []string) {
+	z, fork := d.lookupRegion(args[0])
+	for _, id := range args[1:] {
+		d.lookupNode(id).followFork(z, fork)
 	}
 }
 
 // restore FROM TO replaces all state of node TO with a snapshot of node FROM.
-func (d *dialogue) restore(f []string) {
-	from, to := d.node(f[0]), d.node(f[1])
+func (d *dialogue) restore(args []string) {
+	from, to := d.lookupNode(args[0]), d.lookupNode(args[1])
 	dir := filepath.Join(d.t.TempDir(), "snapshot")
-	d.w.check(from.st.Checkpoint(dir))
+	d.w.mustSucceed(from.store.Checkpoint(dir))
 	st, err := store.OpenMemory(dir)
-	d.w.check(err)
-	d.w.check(fsm.Check(d.t.Context(), st, fsm.Config{Region: to.zone.name}, func(string, int64, int64) {}))
+	d.w.mustSucceed(err)
+	d.w.mustSucceed(fsm.Check(d.t.Context(), st, fsm.Config{Region: to.region.name}, func(string, int64, int64) {}))
 	to.crash()
-	to.st, to.mirrors = st, map[string]*replica{}
+	to.store, to.mirrors = st, map[string]*testMirror{}
 	to.start()
 }
 
 // replay to=NODE of=REGION kind=KIND delivers all earlier messages again.
-func (d *dialogue) replay(f []string) {
-	which := d.pick(f)
-	n := d.node(arg(f, "to"))
+func (d *dialogue) replay(args []string) {
+	selects := d.packetFilter(args)
+	n := d.lookupNode(argValue(args, "to"))
 	seen := map[string]bool{}
 	count := 0
 	for _, p := range slices.Clone(d.w.sent) {
 		p.to = n.id
-		if !seen[string(p.data)] && which(p) {
+		if !seen[string(p.data)] && selects(p) {
 			seen[string(p.data)] = true
 			count++
 			n.step(attest.Received{Data: p.data})
 		}
 	}
 
-	d.w.say("%d messages came again", count)
+	d.w.logEvent("%d messages came again", count)
 }
 
 // retired to=NODE delivers all earlier messages again, labeled with the previous document.
-func (d *dialogue) retired(f []string) {
-	n := d.node(arg(f, "to"))
+func (d *dialogue) retired(args []string) {
+	n := d.lookupNode(argValue(args, "to"))
 	for _, p := range slices.Clone(d.w.sent) {
 		m, err := attest.DecodeMessage(p.data)
-		d.w.check(err)
+		d.w.mustSucceed(err)
 		m.Document--
 		n.step(attest.Received{Data: m.Encode()})
 	}
 	d.status([]string{n.id})
 }
 
-func (d *dialogue) garbage(f []string) {
-	n := d.node(arg(f, "to"))
+// garbage to=NODE delivers malformed messages, and all earlier messages with one bit flipped.
+func (d *dialogue) garbage(args []string) {
+	n := d.lookupNode(argValue(args, "to"))
 	for _, data := range [][]byte{
 		nil, {1}, {9, 9}, []byte("hello"), bytes.Repeat([]byte{1}, attest.MessageBytesMax+1),
 	} {
@@ -387,15 +393,15 @@ func (d *dialogue) garbage(f []string) {
 }
 
 // locks [NODE…] prints the locks of regions.
-func (d *dialogue) locks(f []string) {
-	for _, n := range d.w.all() {
-		if len(f) > 0 && !slices.Contains(f, n.id) || !n.up() {
+func (d *dialogue) locks(args []string) {
+	for _, n := range d.w.allNodes() {
+		if len(args) > 0 && !slices.Contains(args, n.id) || !n.isUp() {
 			continue
 		}
 
 		var parts []string
-		for _, origin := range d.w.names() {
-			if size := n.locked(origin); size > 0 {
+		for _, origin := range d.w.regionNames() {
+			if size := n.lockSize(origin); size > 0 {
 				parts = append(parts, fmt.Sprintf("%s at %d", origin, size))
 			}
 		}
@@ -403,31 +409,31 @@ func (d *dialogue) locks(f []string) {
 		if len(parts) == 0 {
 			parts = []string{"nothing"}
 		}
-		d.w.say("%s is bound to %s", n.id, strings.Join(parts, ", "))
+		d.w.logEvent("%s is bound to %s", n.id, strings.Join(parts, ", "))
 	}
 }
 
-func (d *dialogue) status(f []string) {
-	n := d.node(f[0])
-	st := n.att.Status()
-	d.w.say("%s: leading %v, %d seals attested with %d entries, %d waiting; %d messages, %d invalid, %d of other documents, %d useless",
+func (d *dialogue) status(args []string) {
+	n := d.lookupNode(args[0])
+	st := n.machine.Status()
+	d.w.logEvent("%s: leading %v, %d seals attested with %d entries, %d waiting; %d messages, %d invalid, %d of other documents, %d useless",
 		n.id, st.Leading, st.Certified, st.Size, st.Waiting, st.Counts.Received, st.Counts.Invalid, st.Counts.Other, st.Counts.Useless)
 	for _, r := range st.Regions {
-		d.w.say("  %s: evidence %v, voted %d, attested %d, waiting %d, missing %d, refuses %q, refused %q, diverged %q",
+		d.w.logEvent("  %s: evidence %v, voted %d, attested %d, waiting %d, missing %d, refuses %q, refused %q, diverged %q",
 			r.Region, r.Evidence, r.Voted, r.Certified, r.Waiting, r.Missing, r.Refuses, r.Refused, r.Diverged)
 	}
 }
 
 // offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there
 // are no more.
-func (d *dialogue) offer(f []string) {
+func (d *dialogue) offer(args []string) {
 	d.w.tick(0) // as in tick
-	for range d.number(arg(f, "seconds"), 10) {
-		mark := d.w.out.Len()
+	for range d.intOrDefault(argValue(args, "seconds"), 10) {
+		mark := d.w.transcript.Len()
 		d.w.tick(1000)
-		for from, region := range d.w.offers(mark) {
+		for from, region := range d.w.requestedExchanges(mark) {
 			z := d.w.regions[region]
-			if i := slices.IndexFunc(z.nodes, (*node).up); i >= 0 {
+			if i := slices.IndexFunc(z.nodes, (*node).isUp); i >= 0 {
 				d.w.exchange(d.w.nodes[from], z.nodes[i])
 			}
 		}
@@ -435,35 +441,35 @@ func (d *dialogue) offer(f []string) {
 }
 
 // ahead REGION SECONDS sets the leader's clock ahead.
-func (d *dialogue) ahead(f []string) {
-	z, _ := d.zone(f[0])
-	z.skew = int64(d.number(f[1], 0)) * 1000
+func (d *dialogue) ahead(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	z.clockSkewMillis = int64(d.intOrDefault(args[1], 0)) * 1000
 }
 
 // repropose REGION ORIGIN commits the last command about the origin again.
-func (d *dialogue) repropose(f []string) {
-	z, _ := d.zone(f[0])
-	z.offered = append(z.offered, d.w.votes[f[0]+" "+f[1]])
+func (d *dialogue) repropose(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	z.proposed = append(z.proposed, d.w.lastCommands[args[0]+" "+args[1]])
 }
 
-// oldvote REGION ORIGIN makes a vote for the newest seal under the previous document.
-func (d *dialogue) oldVote(f []string) {
-	z, _ := d.zone(f[0])
-	origin, _ := d.zone(f[1])
-	src := origin.serves(d.w, "")
+// oldvote REGION ORIGIN makes a vote for the latest seal under the previous document.
+func (d *dialogue) oldVote(args []string) {
+	z, _ := d.lookupRegion(args[0])
+	origin, _ := d.lookupRegion(args[1])
+	src := origin.servedLedger(d.w, "")
 	note := d.w.notes[string(src.seals[len(src.seals)-1].Body())]
-	z.offered = append(z.offered, fsm.EncodeVote(f[1], d.w.fed.Document.Version-1, note, nil))
+	z.proposed = append(z.proposed, fsm.EncodeVote(args[1], d.w.fed.Document.Version-1, note, nil))
 }
 
 // colluders REGION… makes these regions cosign everything from now on.
-func (d *dialogue) colluders(f []string) { d.w.blind = f }
+func (d *dialogue) colluders(args []string) { d.w.colluders = args }
 
 // certificates REGION publishes every certificate that can be made from all cosignatures.
-func (d *dialogue) certificates(f []string) {
-	for _, note := range d.w.certs[f[0]] {
+func (d *dialogue) certificates(args []string) {
+	for _, note := range d.w.certs[args[0]] {
 		data := (&attest.Message{Kind: attest.KindCertificate, Document: d.w.fed.Document.Version, Payload: note}).Encode()
-		d.w.say("%s: publish certificates: %s", f[0], d.w.describe(data))
-		d.w.publish(f[0], attest.Topic{Name: attest.TopicCertificates}, data)
+		d.w.logEvent("%s: publish certificates: %s", args[0], d.w.describe(data))
+		d.w.publish(args[0], attest.Topic{Name: attest.TopicCertificates}, data)
 	}
-	d.w.say("contradicting: %q", d.w.contradictions())
+	d.w.logEvent("contradicting: %q", d.w.conflictingCertificates())
 }

@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // runUnderLoad lets each region seal twice per second for some seconds. Gossip loses the packets that isLost selects.
@@ -16,15 +18,15 @@ func (w *world) runUnderLoad(seconds int, isLost func(packet) bool) {
 	for range seconds {
 		for range 2 {
 			w.now += 500
-			for _, name := range w.names() {
-				w.regions[name].sealed(w, 1)
+			for _, name := range w.regionNames() {
+				w.regions[name].appendAndSeal(w, 1)
 			}
 			w.runRounds(isLost)
 		}
 
-		mark := w.out.Len()
+		mark := w.transcript.Len()
 		w.tick(0)
-		for from, region := range w.offers(mark) {
+		for from, region := range w.requestedExchanges(mark) {
 			w.exchange(w.nodes[from], w.regions[region].nodes[0])
 		}
 		w.runRounds(isLost)
@@ -34,17 +36,17 @@ func (w *world) runUnderLoad(seconds int, isLost func(packet) bool) {
 // runRounds takes a checkpoint through its vote and its certificate.
 func (w *world) runRounds(isLost func(packet) bool) {
 	for range 4 {
-		for _, n := range w.all() {
+		for _, n := range w.allNodes() {
 			for _, origin := range slices.Sorted(maps.Keys(w.regions)) {
-				if origin != n.zone.name {
-					n.follow(origin)
+				if origin != n.region.name {
+					n.syncMirror(origin)
 				}
 			}
 		}
 
-		w.net = slices.DeleteFunc(w.net, isLost)
+		w.inFlight = slices.DeleteFunc(w.inFlight, isLost)
 		w.deliver(func(packet) bool { return true })
-		for _, name := range w.names() {
+		for _, name := range w.regionNames() {
 			w.regions[name].commit()
 			w.regions[name].applyAll()
 		}
@@ -58,9 +60,9 @@ func TestExchange_IsNotOpenedWhileGossipDelivers(t *testing.T) {
 	w.runUnderLoad(10, losesNothing)
 
 	if offers := w.stats["offer"]; offers != 0 {
-		t.Errorf("the regions opened %d exchanges, want none:\n%s", offers, &w.out)
+		t.Errorf("the regions opened %d exchanges, want none:\n%s", offers, &w.transcript)
 	}
-	if status := w.nodes["a-1"].att.Status(); status.Certified != 20 {
+	if status := w.nodes["a-1"].machine.Status(); status.Certified != 20 {
 		t.Errorf("%d seals of region a are certified, want all 20", status.Certified)
 	}
 }
@@ -82,8 +84,8 @@ func TestExchange_IsNotPostponedByLaterMessages(t *testing.T) {
 			w.runUnderLoad(3, losesNothing)
 
 			w.runUnderLoad(2, func(p packet) bool { return strings.HasPrefix(w.describe(p.data), test.lost) })
-			if !strings.Contains(w.out.String(), test.want) {
-				t.Errorf("two seconds after the loss, the dialogue lacks %q:\n%s", test.want, &w.out)
+			if !strings.Contains(w.transcript.String(), test.want) {
+				t.Errorf("two seconds after the loss, the dialogue lacks %q:\n%s", test.want, &w.transcript)
 			}
 		})
 	}
@@ -91,7 +93,7 @@ func TestExchange_IsNotPostponedByLaterMessages(t *testing.T) {
 
 func TestExchange_BacksOffAndToleratesEarlyTicks(t *testing.T) {
 	w := newWorld(t, 2, 1)
-	w.regions["a"].sealed(w, 1)
+	w.regions["a"].appendAndSeal(w, 1)
 
 	var got []int
 	for tick := range 26 {
@@ -114,7 +116,7 @@ func TestExchange_IsNotOpenedForMessagesInFlight(t *testing.T) {
 
 		// Each tick finds another message in flight.
 		for range 5 {
-			w.nextCheckpoint()
+			w.sealNextCheckpoint()
 			var delayed []packet
 			w.runRounds(func(p packet) bool {
 				isDelayed := strings.HasPrefix(w.describe(p.data), kind)
@@ -125,7 +127,7 @@ func TestExchange_IsNotOpenedForMessagesInFlight(t *testing.T) {
 			})
 
 			w.tick(1000)
-			w.net = append(w.net, delayed...)
+			w.inFlight = append(w.inFlight, delayed...)
 			w.runRounds(losesNothing)
 		}
 
@@ -144,15 +146,101 @@ func TestExchange_IsNotPostponedByReplayedCertificates(t *testing.T) {
 	var missed []*checkpoint.Checkpoint
 	for range 3 {
 		w.now += 500
-		missed = append(missed, w.nextCheckpoint())
+		missed = append(missed, w.sealNextCheckpoint())
 		w.runRounds(isCertificateForB)
 	}
 
 	for _, old := range missed[:2] {
-		w.nodes["b-1"].hearCertificate(old)
+		w.nodes["b-1"].receiveCertificate(old)
 		w.tick(1000)
 	}
-	if !strings.Contains(w.out.String(), "b-1: offer a") {
-		t.Errorf("region b did not ask for the latest certificate in two seconds:\n%s", &w.out)
+	if !strings.Contains(w.transcript.String(), "b-1: offer a") {
+		t.Errorf("region b did not ask for the latest certificate in two seconds:\n%s", &w.transcript)
+	}
+}
+
+// TestExchange_LimitsMessagesPerKind: a node reads no more statements of one exchange than an honest node can send.
+// Each checkpoint costs a signature check and a read of the mirror's roots.
+func TestExchange_LimitsMessagesPerKind(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	z, b := w.regions["a"], w.nodes["b-1"]
+	z.appendAndSeal(w, 1)
+	c := *z.servedLedger(w, "").seals[0].Checkpoint()
+	x := &attest.Exchange{Version: 1, Document: w.fed.Document.Version}
+	for i := range int64(attest.ExchangeMessagesMax) {
+		far := c
+		far.Size = 1000 + i
+		x.Messages = append(x.Messages, w.checkpointMessage(&far))
+	}
+
+	b.step(attest.Exchanged{Region: "a", Exchange: x})
+	if st := w.regionStatus(b, "a"); st.Waiting != fsm.UncertifiedSealsMax || b.machine.Status().Counts.Received != fsm.UncertifiedSealsMax {
+		t.Fatalf("of %d checkpoints %d wait: %+v", len(x.Messages), st.Waiting, b.machine.Status().Counts)
+	}
+}
+
+// TestExchange_ReturnsCertificateThatOriginLost: a leader is cut off from its own region but still reaches the others.
+// It gets its seals certified, announces that, and fails. The other regions must not assume that its region has the
+// certificate. With four waiting seals a region makes no further one, so it would never be attested again.
+func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
+	check.E2E(t)
+
+	for _, seals := range []int{1, fsm.UncertifiedSealsMax} {
+		w := newWorld(t, 4, 3)
+		z := w.regions["a"]
+		for range seals {
+			z.appendAndSeal(w, 1)
+		}
+
+		toOtherRegion := func(p packet) bool { return w.nodes[p.to].region != z }
+		for range 2 * seals { // only a-1 communicates with the other regions
+			w.deliver(func(p packet) bool { return toOtherRegion(p) || p.to == "a-1" })
+			for _, n := range w.allNodes() {
+				n.syncMirror("a")
+			}
+			for _, name := range w.regionNames() {
+				if name != "a" {
+					w.regions[name].commit()
+					w.regions[name].applyAll()
+				}
+			}
+		}
+
+		w.deliver(toOtherRegion)
+		if len(w.certs["a"]) == 0 {
+			t.Fatal("nothing was attested: the test does not test")
+		}
+
+		w.nodes["a-1"].crash()
+		z.proposed, w.inFlight = nil, nil
+		w.nodes["a-1"].start() // the partition has ended
+		w.elect(w.nodes["a-2"])
+		for round := range 120 { // two minutes
+			z.appendEntries(w, 1)
+			if seals == fsm.UncertifiedSealsMax { // otherwise the region is idle
+				z.log = append(z.log, fsm.EncodeSeal())
+			}
+
+			for _, name := range w.regionNames() {
+				w.regions[name].commit()
+				w.regions[name].applyAll()
+			}
+
+			for _, n := range w.allNodes() {
+				n.syncMirror("a")
+			}
+
+			w.deliver(func(packet) bool { return true })
+			mark := w.transcript.Len()
+			w.tick(1000)
+			for from, to := range w.requestedExchanges(mark) {
+				w.exchange(w.nodes[from], w.regions[to].nodes[round%3])
+			}
+		}
+
+		if st := w.nodes["a-2"].machine.Status(); st.Certified < int64(seals) {
+			t.Errorf("%d seals waited: two minutes later %d are attested and %d wait; the last that was said:\n%s",
+				seals, st.Certified, st.Waiting, lastLines(w.transcript.String(), 12))
+		}
 	}
 }

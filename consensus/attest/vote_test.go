@@ -2,6 +2,7 @@ package attest_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -16,74 +18,14 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// nextCheckpoint lets region a seal two more entries.
-func (w *world) nextCheckpoint() *checkpoint.Checkpoint {
-	w.regions["a"].sealed(w, 2)
-	seal, err := fsm.Query(w.nodes["a-1"].m, (*fsm.View).LastSeal)
-	w.check(err)
-	return seal.Checkpoint()
-}
-
-func (w *world) wantEvents(text string, want int) {
-	w.t.Helper()
-	if got := strings.Count(w.out.String(), text); got != want {
-		w.t.Errorf("got %d events with %q, want %d; the last events:\n%s", got, text, want, last(w.out.String(), 12))
-	}
-}
-
-func withOtherRoot(c *checkpoint.Checkpoint) *checkpoint.Checkpoint {
-	forged := *c
-	forged.Root[0]++
-	return &forged
-}
-
-func (n *node) hear(c *checkpoint.Checkpoint) {
-	n.step(attest.Received{Data: n.w.checkpointMessage(c)})
-}
-
-func (n *node) hearCertificate(c *checkpoint.Checkpoint) {
-	signed := testregion.Certify(n.w.t, n.w.fed, c)
-	message := attest.Message{Kind: attest.KindCertificate, Document: c.Document, Payload: signed}
-	n.step(attest.Received{Data: message.Encode()})
-}
-
-func (n *node) execute(command []byte) {
-	n.zone.log = append(n.zone.log, command)
-	n.apply()
-}
-
-func (n *node) lockAt(c *checkpoint.Checkpoint) {
-	n.execute(fsm.EncodeAdvanceLock(c.Document, attestation.LockMove{Origin: "a", To: checkpoint.HeadOf(c)}))
-}
-
-func TestRegionDetectsThatItsKeyIsStolen(t *testing.T) {
-	for _, c := range []struct {
-		name     string
-		change   func(*checkpoint.Checkpoint)
-		evidence int
-	}{
-		{"its own checkpoint", func(*checkpoint.Checkpoint) {}, 0},
-		{"another root", func(c *checkpoint.Checkpoint) { c.Root[0]++ }, 1},
-		{"a prefix that its ledger lacks", func(c *checkpoint.Checkpoint) { c.Size-- }, 1},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, 4, 1)
-			heard := w.nextCheckpoint()
-			c.change(heard)
-			w.nodes["a-1"].hear(heard)
-			w.wantEvents("a-1: propose evidence a", c.evidence)
-		})
-	}
-}
-
-func TestCheckpointBelowTheLockIsRefusedOnlyOnAFork(t *testing.T) {
+func TestRefusal_BelowLockOnlyForFork(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	first := w.nextCheckpoint()
-	second := w.nextCheckpoint()
-	for id, heard := range map[string]*checkpoint.Checkpoint{"b-1": first, "c-1": withOtherRoot(first)} {
-		w.nodes[id].lockAt(second)
-		w.nodes[id].follow("a")
-		w.nodes[id].hear(heard)
+	first := w.sealNextCheckpoint()
+	second := w.sealNextCheckpoint()
+	for id, received := range map[string]*checkpoint.Checkpoint{"b-1": first, "c-1": withOtherRoot(first)} {
+		w.nodes[id].advanceLockTo(second)
+		w.nodes[id].syncMirror("a")
+		w.nodes[id].receiveCheckpoint(received)
 	}
 
 	w.wantEvents("refusal by b", 0)
@@ -91,39 +33,39 @@ func TestCheckpointBelowTheLockIsRefusedOnlyOnAFork(t *testing.T) {
 	w.wantEvents("propose vote", 0)
 }
 
-func TestVoteMustFollowFromWhatTheRegionKnows(t *testing.T) {
+func TestVote_MustExtendLockCertificateAndLogTime(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		learn   func(n *node, first *checkpoint.Checkpoint)
 		refusal string
 	}{
-		{"a certificate of the same ledger", (*node).hearCertificate, ""},
+		{"a certificate of the same ledger", (*node).receiveCertificate, ""},
 		{"a certificate of a fork", func(n *node, first *checkpoint.Checkpoint) {
-			n.hearCertificate(withOtherRoot(first))
+			n.receiveCertificate(withOtherRoot(first))
 		}, certificate.RefusedNotExtending},
 		{"a lock on a fork", func(n *node, first *checkpoint.Checkpoint) {
 			first.Size++
-			n.lockAt(first)
+			n.advanceLockTo(first)
 		}, certificate.RefusedNotExtending},
 		{"a vote with a later log time", func(n *node, first *checkpoint.Checkpoint) {
 			first.TimeMillis += 1000
-			n.w.worked["b "+string(first.Body())] = true // as if an earlier mirror had replayed it
+			n.w.replayed["b "+string(first.Body())] = true // as if an earlier mirror had replayed it
 			note, err := checkpoint.Sign(first, n.w.fed.LogKeys["a"])
-			n.w.check(err)
-			n.execute(fsm.EncodeVote("a", first.Document, note, nil))
+			n.w.mustSucceed(err)
+			n.commitAndApply(fsm.EncodeVote("a", first.Document, note, nil))
 		}, certificate.RefusedTime},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, 4, 1)
 			voter := w.nodes["b-1"]
-			voter.follow("a")
-			c.learn(voter, w.nextCheckpoint())
-			second := w.nextCheckpoint()
-			voter.hear(second)
+			voter.syncMirror("a")
+			c.learn(voter, w.sealNextCheckpoint())
+			second := w.sealNextCheckpoint()
+			voter.receiveCheckpoint(second)
 
 			// A tick overtakes the mirror's event, so the voter has not looked for evidence yet.
-			_, err := take(voter.mirrors["a"].m, w.regions["a"].serves(w, ""), w.now)
-			w.check(err)
+			_, err := replayInto(voter.mirrors["a"].state, w.regions["a"].servedLedger(w, ""), w.now)
+			w.mustSucceed(err)
 			voter.step(attest.Tick{})
 
 			if c.refusal == "" {
@@ -136,9 +78,9 @@ func TestVoteMustFollowFromWhatTheRegionKnows(t *testing.T) {
 	}
 }
 
-func TestNoVoteIsProposedForAFrozenLock(t *testing.T) {
+func TestVote_IsNotProposedForFrozenLock(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	kept := w.nextCheckpoint()
+	kept := w.sealNextCheckpoint()
 	next := w.fed.Document.Next()
 	readmitted := &next.Regions[0]
 	readmitted.Generation = next.Version
@@ -147,17 +89,17 @@ func TestNoVoteIsProposedForAFrozenLock(t *testing.T) {
 	readmitted.Keeps = federation.LedgerPrefix{Entries: kept.Size, Root: kept.Root}
 
 	prepare := &entry.DocumentStep{Step: entry.StepPrepare, Version: next.Version, Round: 1, Digest: next.Digest()}
-	w.nodes["b-1"].execute(fsm.EncodeDocumentStep(w.now, prepare, next.Canonical()))
+	w.nodes["b-1"].commitAndApply(fsm.EncodeDocumentStep(w.now, prepare, next.Canonical()))
 	w.deliver(func(packet) bool { return true })
 	w.tick(1000)
-	w.nodes["b-1"].follow("a")
-	w.nodes["c-1"].follow("a")
+	w.nodes["b-1"].syncMirror("a")
+	w.nodes["c-1"].syncMirror("a")
 
 	w.wantEvents("b-1: propose vote", 0)
 	w.wantEvents("c-1: propose vote", 1)
 }
 
-func TestOnlyAnOldLockAdvancesToALaterCertificate(t *testing.T) {
+func TestAdvanceLock_OnlyBeforeHorizonToLaterCertificate(t *testing.T) {
 	for _, c := range []struct {
 		name                         string
 		days, certificates, advances int
@@ -170,18 +112,18 @@ func TestOnlyAnOldLockAdvancesToALaterCertificate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.ShortHistory), 1)
 			voter := w.nodes["b-1"]
-			first := w.nextCheckpoint()
-			voter.lockAt(first)
+			first := w.sealNextCheckpoint()
+			voter.advanceLockTo(first)
 			for range c.days {
 				w.now += fsmtest.DayMillis
-				w.regions["a"].grow(w, 1)
+				w.regions["a"].appendEntries(w, 1)
 			}
-			sealed := []*checkpoint.Checkpoint{first, w.nextCheckpoint()}
+			sealed := []*checkpoint.Checkpoint{first, w.sealNextCheckpoint()}
 
-			voter.follow("a")
+			voter.syncMirror("a")
 			for _, certified := range sealed[:c.certificates] {
-				_, err := voter.mirrors["a"].m.ApplyCertificate(testregion.Certify(t, w.fed, certified))
-				w.check(err)
+				_, err := voter.mirrors["a"].state.ApplyCertificate(testregion.Certify(t, w.fed, certified))
+				w.mustSucceed(err)
 			}
 
 			// The second event finds the proposal pending.
@@ -192,47 +134,47 @@ func TestOnlyAnOldLockAdvancesToALaterCertificate(t *testing.T) {
 	}
 }
 
-// lateSigner has no cosignatures or refusals until it is ready.
-type lateSigner struct {
+// delayedSigner has no cosignatures or refusals until it is ready.
+type delayedSigner struct {
 	attest.RegionSigner
 	ready bool
 }
 
-func (s *lateSigner) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
+func (s *delayedSigner) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	if !s.ready {
 		return nil, attest.ErrUnsigned
 	}
 	return s.RegionSigner.Cosign(body, unixSeconds)
 }
 
-func (s *lateSigner) Refuse(r attest.Refusal) ([]byte, error) {
+func (s *delayedSigner) Refuse(r attest.Refusal) ([]byte, error) {
 	if !s.ready {
 		return nil, attest.ErrUnsigned
 	}
 	return s.RegionSigner.Refuse(r)
 }
 
-// lateVoter returns the leader of region b with a signer that is not ready.
-func (w *world) lateVoter() (*node, *lateSigner) {
+// restartWithDelayedSigner returns the leader of region b with a signer that is not ready.
+func (w *world) restartWithDelayedSigner() (*node, *delayedSigner) {
 	voter := w.nodes["b-1"]
-	signer := &lateSigner{RegionSigner: attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])}
+	signer := &delayedSigner{RegionSigner: attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])}
 
 	var err error
-	voter.att, err = attest.New(attest.Config{Region: "b", Document: w.fed.Document, Views: voter, Signer: signer}, w.now)
-	w.check(err)
+	voter.machine, err = attest.New(attest.Config{Region: "b", Document: w.fed.Document, Views: voter, Signer: signer}, w.now)
+	w.mustSucceed(err)
 	w.elect(voter)
 	return voter, signer
 }
 
-// consider shows the node a checkpoint of region a with its entries, and applies the vote if there is one.
-func (n *node) consider(c *checkpoint.Checkpoint) {
-	n.follow("a")
-	n.hear(c)
-	n.zone.commit()
+// receiveAndVote shows the node a checkpoint of region a with its entries, and applies the vote if there is one.
+func (n *node) receiveAndVote(c *checkpoint.Checkpoint) {
+	n.syncMirror("a")
+	n.receiveCheckpoint(c)
+	n.region.commit()
 	n.apply()
 }
 
-func TestLateCosignatureIsPublishedOnlyIfStillDue(t *testing.T) {
+func TestRetrySigning_PublishesCosignatureOnlyIfStillNeeded(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		meanwhile    func(*node, *checkpoint.Checkpoint)
@@ -240,14 +182,14 @@ func TestLateCosignatureIsPublishedOnlyIfStillDue(t *testing.T) {
 	}{
 		{"nothing happens", func(*node, *checkpoint.Checkpoint) {}, 1},
 		{"the node stops leading", func(n *node, _ *checkpoint.Checkpoint) { n.step(attest.Leading{}) }, 0},
-		{"the origin equivocates", func(n *node, c *checkpoint.Checkpoint) { n.hear(withOtherRoot(c)) }, 0},
-		{"the others certify it", (*node).hearCertificate, 0},
+		{"the origin equivocates", func(n *node, c *checkpoint.Checkpoint) { n.receiveCheckpoint(withOtherRoot(c)) }, 0},
+		{"the others certify it", (*node).receiveCertificate, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, 4, 1)
-			voter, signer := w.lateVoter()
-			voted := w.nextCheckpoint()
-			voter.consider(voted)
+			voter, signer := w.restartWithDelayedSigner()
+			voted := w.sealNextCheckpoint()
+			voter.receiveAndVote(voted)
 			w.wantEvents("b-1: applied vote", 1)
 			w.wantEvents("b-1: publish", 0)
 
@@ -259,14 +201,14 @@ func TestLateCosignatureIsPublishedOnlyIfStillDue(t *testing.T) {
 	}
 }
 
-func TestLateRefusalRepeatsNoCosignature(t *testing.T) {
+func TestRetrySigning_RefusalRepeatsNoCosignature(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	voter, signer := w.lateVoter()
+	voter, signer := w.restartWithDelayedSigner()
 	signer.ready = true
-	voter.consider(w.nextCheckpoint())
+	voter.receiveAndVote(w.sealNextCheckpoint())
 
 	signer.ready = false
-	voter.consider(withOtherRoot(w.nextCheckpoint()))
+	voter.receiveAndVote(withOtherRoot(w.sealNextCheckpoint()))
 	w.wantEvents("refusal by b", 0)
 
 	signer.ready = true
@@ -275,49 +217,49 @@ func TestLateRefusalRepeatsNoCosignature(t *testing.T) {
 	w.wantEvents("cosignature by b", 1)
 }
 
-func TestUnsealedCheckpointIsRefusedOnceTheMirrorHasPassedIt(t *testing.T) {
+func TestRefusal_UnsealedOnlyAfterMirrorPassesCheckpoint(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	voter := w.nodes["b-1"]
-	heard := w.nextCheckpoint()
-	voter.consider(heard)
+	received := w.sealNextCheckpoint()
+	voter.receiveAndVote(received)
 	growByOne := func() {
-		w.regions["a"].grow(w, 1)
+		w.regions["a"].appendEntries(w, 1)
 		w.regions["a"].applyAll()
-		voter.follow("a")
+		voter.syncMirror("a")
 	}
 
 	// The seal may still arrive, whatever is wrong with later entries.
 	growByOne()
-	heard.Size++
-	voter.hear(heard)
+	received.Size++
+	voter.receiveCheckpoint(received)
 	voter.step(attest.Diverged{Origin: "a"})
 	w.wantEvents("refusal by b", 0)
 
 	growByOne()
-	w.wantEvents(fmt.Sprintf("refusal by b of a at %d: unsealed", heard.Size), 1)
+	w.wantEvents(fmt.Sprintf("refusal by b of a at %d: unsealed", received.Size), 1)
 }
 
 // The state shows an applied vote before its event arrives. On a busy machine, other events come in between.
-func TestVoteIsReadBeforeItsEventArrives(t *testing.T) {
+func TestVote_ToleratesStateAheadOfAppliedEvent(t *testing.T) {
 	for name, growLedger := range map[string]func(w *world){
-		"the mirror has a later seal": func(w *world) { w.nextCheckpoint() },
+		"the mirror has a later seal": func(w *world) { w.sealNextCheckpoint() },
 		"the mirror has later entries": func(w *world) {
-			w.regions["a"].grow(w, 1)
+			w.regions["a"].appendEntries(w, 1)
 			w.regions["a"].applyAll()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 4, 1)
 			voter := w.nodes["b-1"]
-			voted := w.nextCheckpoint()
+			voted := w.sealNextCheckpoint()
 			growLedger(w)
-			voter.follow("a")
-			voter.hear(voted)
+			voter.syncMirror("a")
+			voter.receiveCheckpoint(voted)
 
-			voter.zone.commit()
-			vote := fsm.Command{Index: uint64(len(voter.zone.log)), Term: 1, Data: voter.zone.log[voter.applied]}
-			results, err := voter.m.Apply([]fsm.Command{vote})
-			w.check(err)
+			voter.region.commit()
+			vote := fsm.Command{Index: uint64(len(voter.region.log)), Term: 1, Data: voter.region.log[voter.applied]}
+			results, err := voter.state.Apply([]fsm.Command{vote})
+			w.mustSucceed(err)
 
 			voter.step(attest.Tick{})
 			voter.step(attest.Applied{Result: *results[0].Attested})
@@ -329,27 +271,381 @@ func TestVoteIsReadBeforeItsEventArrives(t *testing.T) {
 	}
 }
 
-func TestRefusedVoteCausesNoCosignature(t *testing.T) {
+func TestVote_RejectedVoteIsNotCosigned(t *testing.T) {
 	w := newWorld(t, 4, 1)
-	voted := w.nextCheckpoint()
-	w.nodes["b-1"].consider(voted)
+	voted := w.sealNextCheckpoint()
+	w.nodes["b-1"].receiveAndVote(voted)
 
 	note, err := checkpoint.Sign(withOtherRoot(voted), w.fed.LogKeys["a"])
-	w.check(err)
-	w.nodes["b-1"].execute(fsm.EncodeVote("a", voted.Document, note, nil))
+	w.mustSucceed(err)
+	w.nodes["b-1"].commitAndApply(fsm.EncodeVote("a", voted.Document, note, nil))
 	w.wantEvents("b-1: refused vote", 1)
 	w.wantEvents("cosignature by b", 1)
 }
 
-func TestUnverifiedMirrorThatDivergesRefusesTheNextCheckpoint(t *testing.T) {
+func TestRefusal_ByDivergedUnverifiedMirror(t *testing.T) {
 	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration), 1)
-	w.nextCheckpoint()
-	w.followAndVote("a", 1000)
+	w.sealNextCheckpoint()
+	w.runVotingRounds("a", 1000)
 	voter := w.nodes["b-1"]
-	voter.mirrors["a"].m = testregion.Imported(t, "a", w.nodes["a-1"].m)
+	voter.mirrors["a"].state = testregion.Imported(t, "a", w.nodes["a-1"].state)
 
 	voter.step(attest.Diverged{Origin: "a"})
 	w.wantEvents("refusal by b", 0)
-	voter.hear(w.nextCheckpoint())
+	voter.receiveCheckpoint(w.sealNextCheckpoint())
 	w.wantEvents("refusal by b", 1)
+}
+
+// countingViews counts the reads of the region's own state.
+type countingViews struct {
+	attest.Views
+	reads int
+}
+
+func (v *countingViews) Own(fn func(*fsm.View) error) error {
+	v.reads++
+	return v.Views.Own(fn)
+}
+
+// Anybody can replay a region's checkpoints to it, so that must be cheap.
+func TestReceiveCheckpoint_ReadsNoStateForOwnReplay(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	a := w.nodes["a-1"]
+	views := &countingViews{Views: a}
+
+	var err error
+	a.machine, err = attest.New(attest.Config{
+		Region: "a", Document: w.fed.Document, Views: views, Open: w.openCached,
+		Signer: attest.NewKeys("a", w.fed.LogKeys["a"], w.fed.Cosign["a"]),
+	}, w.now)
+	w.mustSucceed(err)
+	a.step(attest.Leading{Leading: true})
+	own := w.sealNextCheckpoint()
+
+	views.reads = 0
+	a.receiveCheckpoint(own)
+	if views.reads != 0 {
+		t.Errorf("receiving its own checkpoint read the state %d times, want 0", views.reads)
+	}
+
+	forged := *own
+	forged.Size--
+	a.receiveCheckpoint(&forged)
+	if views.reads == 0 {
+		t.Error("receiving a forged checkpoint read no state, want a comparison with the ledger")
+	}
+}
+
+// TestReceiveCheckpoint_BoundsFlood: an origin that signs endless checkpoints fills only a few slots, and does not
+// displace the next one to vote for.
+func TestReceiveCheckpoint_BoundsFlood(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	z, b := w.regions["a"], w.nodes["b-1"]
+	z.appendAndSeal(w, 1)
+	c := *z.servedLedger(w, "").seals[0].Checkpoint()
+	for i := range int64(2000) {
+		far := c
+		far.Size, far.Root = 1000+i, [32]byte{byte(i), byte(i >> 8)}
+		b.step(attest.Received{Data: w.checkpointMessage(&far)})
+	}
+
+	if st := w.regionStatus(b, "a"); st.Waiting != attest.NotesMax {
+		t.Fatalf("%d checkpoints are kept, want %d", st.Waiting, attest.NotesMax)
+	}
+
+	w.deliver(func(packet) bool { return true })
+	b.syncMirror("a")
+	if w.stats["propose vote"] != 1 {
+		t.Fatalf("the checkpoint whose turn it was got %d votes\n%s", w.stats["propose vote"], w.transcript.String())
+	}
+}
+
+// TestVote_IsRateLimited: a region that seals after each entry, without waiting for certificates, cannot make others
+// commit a vote for each seal.
+func TestVote_IsRateLimited(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	z, b := w.regions["a"], w.nodes["b-1"]
+	w.createFork(z, "fast", 1)
+	b.followFork(z, "fast")
+	run := func(seals int) {
+		for range seals {
+			w.growFork(z, "fast", 1)
+			w.publishCheckpoint(z, w.sealFork(z, "fast").Checkpoint())
+			w.deliver(func(p packet) bool { return p.to == "b-1" })
+			b.syncMirror("a")
+			b.region.commit()
+			b.apply()
+		}
+	}
+
+	run(attest.VoteBatchMax)
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax {
+		t.Fatalf("%d votes for an honest region's seals", n)
+	}
+
+	run(10)
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax {
+		t.Fatalf("%d votes at once", n)
+	}
+
+	w.tick(5 * w.fed.Document.CheckpointGap().Milliseconds())
+	for range 10 {
+		b.region.commit()
+		b.apply()
+	}
+
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax+5 {
+		t.Fatalf("%d votes after a pause that is for five", n)
+	}
+}
+
+// TestRefusal_IsRateLimited: signing many bad checkpoints does not make others sign as many refusals.
+func TestRefusal_IsRateLimited(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	z, b := w.regions["a"], w.nodes["b-1"]
+	z.appendAndSeal(w, 20)
+	b.syncMirror("a")
+	c := *z.servedLedger(w, "").seals[0].Checkpoint()
+	w.inFlight = nil
+	bad := func(size int64) {
+		bad := c
+		bad.Size, bad.Root = size, z.servedLedger(w, "").root(w, size)
+		b.step(attest.Received{Data: w.checkpointMessage(&bad)})
+	}
+
+	for size := c.Size - 1; size > 2; size-- {
+		bad(size)
+	}
+
+	if n := w.stats["alarm refuses"]; n != 1 {
+		t.Fatalf("%d refusals within a second", n)
+	}
+
+	w.tick(attest.RefuseMillis)
+	bad(2)
+	if n := w.stats["alarm refuses"]; n != 2 {
+		t.Fatalf("%d refusals after a second more", n)
+	}
+}
+
+func TestRefusal_FirstIsNotDelayedAtClockZero(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	forged := withOtherRoot(w.sealNextCheckpoint())
+	b := w.nodes["b-1"]
+	b.syncMirror("a")
+	b.crash()
+
+	w.now = 0
+	b.start()
+	w.elect(b)
+	b.receiveCheckpoint(forged)
+	w.wantEvents("refusal by b", 1)
+}
+
+// TestRefusal_IsValidForUnknownDivergenceCode checks that such a divergence still gives a refusal that others can read.
+func TestRefusal_IsValidForUnknownDivergenceCode(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	z, b := w.regions["a"], w.nodes["b-1"]
+	z.appendAndSeal(w, 1)
+	w.deliver(func(packet) bool { return true })
+	b.followFork(z, "")
+	b.step(attest.Diverged{Origin: "a", Code: "No such code", Detail: string(slices.Repeat([]byte("é\n"), 1000))})
+	if w.stats["alarm refuses"] != 1 || w.stats[fmt.Sprintf("sent kind %d", attest.KindRefusal)] != 1 {
+		t.Fatalf("counts after a divergence with an unknown code = %v, want 1 alarm and 1 refusal", w.stats)
+	}
+}
+
+// TestVote_SkipsCheckpointBelowHandedOverLock: a Byzantine region reports the second uncertified checkpoint of an
+// honest origin, and the others take it over. They cannot vote for the first one any more, so they must skip it.
+func TestVote_SkipsCheckpointBelowHandedOverLock(t *testing.T) {
+	w := newWorld(t, 4, 1, "a")
+	origin := w.regions["a"]
+	origin.appendAndSeal(w, 1)
+	origin.appendAndSeal(w, 1)
+	second, err := fsm.Query(origin.nodes[0].state, (*fsm.View).LastSeal)
+	w.mustSucceed(err)
+	moves := []attestation.LockMove{{Origin: "a", To: checkpoint.HeadOf(second.Checkpoint())}}
+	for _, z := range w.regions {
+		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, moves))
+	}
+
+	w.runVotingRounds("a", 1000)
+	if st := origin.nodes[0].machine.Status(); st.Waiting > 0 {
+		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s",
+			st.Waiting, lastLines(w.transcript.String(), 12))
+	}
+}
+
+// TestVote_IsNotRetriedUntilHandover: an origin that has forked can stay pending forever. Each attempt is a Raft
+// command without effect.
+func TestVote_IsNotRetriedUntilHandover(t *testing.T) {
+	w := newWorld(t, 4, 1, "a")
+	origin := w.regions["a"]
+	origin.appendAndSeal(w, 1)
+	run := func() { w.runVotingRounds("a", attest.RetryMillis) }
+	proposed := func() int { return strings.Count(w.transcript.String(), "b-1: propose vote a") }
+	run()
+	first := proposed()
+	run()
+	if first == 0 || proposed() != first {
+		t.Errorf("region b proposed %d votes for a pending origin and later %d more, want none after the first refusal",
+			first, proposed()-first)
+	}
+
+	for _, z := range w.regions {
+		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, nil))
+	}
+
+	run()
+	if st := origin.nodes[0].machine.Status(); st.Waiting > 0 || st.Size == 0 {
+		t.Errorf("after the handover, %d seals wait and %d entries are attested; the last events:\n%s",
+			st.Waiting, st.Size, lastLines(w.transcript.String(), 12))
+	}
+}
+
+// TestVote_ResumesAfterPruningIfLockHasHashes: region d is offline while all prune the ledger of a. Then the quorum
+// needs d, and somebody replays the messages of the first day. If d's lock is older than all hashes, its operators must
+// confirm a checkpoint.
+func TestVote_ResumesAfterPruningIfLockHasHashes(t *testing.T) {
+	for name, days := range map[string]int{"its lock has hashes": 4, "its lock has none": testregion.HashDays} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+			origin := w.nodes["a-1"]
+			offline := w.nodes["d-1"]
+			advanceDay := func(entries int) {
+				w.now += fsmtest.DayMillis
+				origin.region.appendAndSeal(w, entries)
+				w.runVotingRounds("a", 1000)
+			}
+
+			advanceDay(1)
+			firstDay := slices.Clone(w.sent)
+			lock := offline.lockSize("a")
+			offline.crash()
+			for range 4 {
+				advanceDay(ledger.TileWidth / 4)
+			}
+			for range days {
+				advanceDay(1)
+			}
+
+			offline.start()
+			offline.syncMirror("a")
+			w.pruneEverywhere(origin)
+			w.mustSucceed(offline.Mirror("a", func(v *fsm.View) error {
+				_, err := v.Ledger().Root(lock)
+				if first, _ := v.FirstSeal(); first == 0 || (err != nil) != (days == testregion.HashDays) {
+					t.Fatalf("the test does not test: seals begin at %d, and the lock's root gives %v", first, err)
+				}
+				return nil
+			}))
+
+			w.nodes["c-1"].crash()
+			w.elect(offline)
+			for _, n := range w.allNodes() {
+				for _, p := range firstDay {
+					n.step(attest.Received{Data: p.data})
+				}
+			}
+			advanceDay(1)
+
+			if days == testregion.HashDays {
+				if offline.lockSize("a") != lock || !strings.Contains(w.transcript.String(), "bizra region lock") {
+					t.Errorf("the lock has moved from %d to %d, want an alarm instead; the last events:\n%s",
+						lock, offline.lockSize("a"), lastLines(w.transcript.String(), 12))
+				}
+				return
+			}
+			if got := origin.machine.Status().Size; got != origin.state.Size() || strings.Contains(w.transcript.String(), "ALARM") {
+				t.Errorf("%d of %d entries are attested, want all and no alarm (%v); the last events:\n%s",
+					got, origin.state.Size(), w.stats, lastLines(w.transcript.String(), 12))
+			}
+		})
+	}
+}
+
+// TestAdvanceLock_KeepsLockOfSlowRegionRecent: region d follows the ledger of a, but gets each certificate before it
+// can vote.
+func TestAdvanceLock_KeepsLockOfSlowRegionRecent(t *testing.T) {
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+	origin := w.nodes["a-1"]
+	slow := w.nodes["d-1"]
+	origin.region.appendAndSeal(w, 1)
+	w.runVotingRounds("a", 1000)
+	voted := slow.lockSize("a")
+
+	slow.crash()
+	for range 5 {
+		w.now += fsmtest.DayMillis
+		origin.region.appendAndSeal(w, 1)
+		w.runVotingRounds("a", 1000)
+	}
+
+	slow.start()
+	slow.syncMirror("a")
+	w.pruneEverywhere(origin)
+	w.elect(slow)
+	w.runVotingRounds("a", 1000)
+
+	lock, err := fsm.Query(slow.state, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock("a") })
+	w.mustSucceed(err)
+	if voted == 0 || lock.Head.Size != origin.state.Size() || len(lock.Votes) != 1 {
+		t.Errorf("the lock moved from %d to %d entries with %d votes, want to %d with only the first vote",
+			voted, lock.Head.Size, len(lock.Votes), origin.state.Size())
+	}
+}
+
+// pruneEverywhere prunes a node's ledger and all its mirrors as far as possible.
+func (w *world) pruneEverywhere(origin *node) {
+	certificates := w.certs[origin.region.name]
+	for _, n := range w.allNodes() {
+		m := n.state
+		if n != origin {
+			m = n.mirrors[origin.region.name].state
+		}
+		_, err := m.ApplyCertificate(certificates[len(certificates)-1])
+		w.mustSucceed(err)
+		w.mustSucceed(m.Prune(w.t.Context(), m.Size()))
+	}
+}
+
+func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited), 1)
+	origin := w.nodes["a-1"]
+	voter := w.nodes["d-1"]
+	for range 2 {
+		origin.region.appendAndSeal(w, 1)
+		w.runVotingRounds("a", 1000)
+	}
+	votes := func() int {
+		lock, err := fsm.Query(voter.state, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock("a") })
+		w.mustSucceed(err)
+		return len(lock.Votes)
+	}
+	before := votes()
+
+	// The world lists the seals of each mirror from the first one on, which an import lacks.
+	mirror := testregion.Imported(t, "a", origin.state)
+	w.sources[mirror] = sourceOf(w, voter.mirrors["a"].state)
+	w.sources[mirror].state = mirror
+	voter.mirrors["a"].state = mirror
+
+	w.nodes["c-1"].crash()
+	for range 2 {
+		origin.region.appendAndSeal(w, 1)
+		w.runVotingRounds("a", 1000)
+	}
+	if got := votes() - before; got != 0 {
+		t.Fatalf("the unverified mirror has caused %d votes", got)
+	}
+
+	w.mustSucceed(mirror.RecordVerification(fsm.Verification{Version: 1, Size: origin.state.Size()}))
+	voter.step(attest.Executed{Origin: "a"})
+	w.runVotingRounds("a", 1000)
+
+	attested := origin.machine.Status().Size == origin.state.Size()
+	if got := votes() - before; got != 1 || !attested || strings.Contains(w.transcript.String(), "ALARM") {
+		t.Errorf("got %d votes, want one that certifies the last seal, and no alarm; the last events:\n%s",
+			got, lastLines(w.transcript.String(), 12))
+	}
 }

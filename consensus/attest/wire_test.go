@@ -16,22 +16,22 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// statements returns one valid message of each kind about region a.
-func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
+// validMessages returns one valid message of each kind about region a.
+func validMessages(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 	tb.Helper()
 	doc := fed.Document
 	c := &checkpoint.Checkpoint{
-		Origin: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: start,
+		Origin: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: startMillis,
 		Document: doc.Version, DocumentDigest: doc.Digest(),
 	}
 	other := *c
 	other.State[0]++
 	note, err1 := checkpoint.Sign(c, fed.LogKeys["a"])
-	lie, err2 := checkpoint.Sign(&other, fed.LogKeys["a"])
+	conflictingNote, err2 := checkpoint.Sign(&other, fed.LogKeys["a"])
 	lines := map[string][]byte{}
 	var errs []error
 	for _, r := range doc.Regions[1:] {
-		line, err := certificate.Cosign(c.Body(), r.Name, fed.Cosign[r.Name], start/1000)
+		line, err := certificate.Cosign(c.Body(), r.Name, fed.Cosign[r.Name], startMillis/1000)
 		lines[r.Name], errs = line, append(errs, err)
 	}
 
@@ -40,7 +40,7 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 		Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "x",
 	}).Sign(fed.Cosign["b"])
-	evidence, err5 := checkpoint.Contradiction(note, lie).Marshal()
+	evidence, err5 := checkpoint.Contradiction(note, conflictingNote).Marshal()
 	if err := errors.Join(append(errs, err1, err2, err3, err4, err5)...); err != nil {
 		tb.Fatal(err)
 	}
@@ -57,9 +57,9 @@ func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 	}
 }
 
-func TestMessagesAreSignedWithin(t *testing.T) {
+func TestOpen_RejectsEveryBitFlip(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	for kind, data := range statements(t, fed) {
+	for kind, data := range validMessages(t, fed) {
 		s, err := attest.Open(data, fed.Document)
 		if err != nil || s.Kind != kind || s.Origin != "a" {
 			t.Fatalf("kind %d: %+v, %v", kind, s, err)
@@ -78,11 +78,11 @@ func TestMessagesAreSignedWithin(t *testing.T) {
 	}
 }
 
-// TestOtherDocumentsAreNobodysFault: a validator rejects only messages that are invalid under every document.
-func TestOtherDocumentsAreNobodysFault(t *testing.T) {
+// TestOpen_DoesNotBlameSenderForOtherDocument: a validator rejects only messages that are invalid under every document.
+func TestOpen_DoesNotBlameSenderForOtherDocument(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	next := fsmtest.New(4, 1, fsmtest.Later(2))
-	for kind, data := range statements(t, fed) {
+	for kind, data := range validMessages(t, fed) {
 		if _, err := attest.Open(data, next.Document); !errors.Is(err, attest.ErrOtherDocument) {
 			t.Errorf("kind %d under the next document: %v", kind, err)
 		}
@@ -93,7 +93,7 @@ func TestOtherDocumentsAreNobodysFault(t *testing.T) {
 	}
 
 	// The message names this document, but was signed under another.
-	m, err := attest.DecodeMessage(statements(t, fed)[attest.KindCheckpoint])
+	m, err := attest.DecodeMessage(validMessages(t, fed)[attest.KindCheckpoint])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestOtherDocumentsAreNobodysFault(t *testing.T) {
 	}
 }
 
-func TestMessageLimits(t *testing.T) {
+func TestDecodeMessage_EnforcesLimits(t *testing.T) {
 	for _, c := range []struct {
 		kind  attest.Kind
 		bytes int
@@ -138,8 +138,8 @@ func TestMessageLimits(t *testing.T) {
 	}
 }
 
-// TestLargestStatementsFit: the limits leave room for the longest names and the most regions.
-func TestLargestStatementsFit(t *testing.T) {
+// TestDecodeMessage_AcceptsLargestMessages: the limits leave room for the longest names and the most regions.
+func TestDecodeMessage_AcceptsLargestMessages(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	body := (&checkpoint.Checkpoint{Origin: long + "/" + long, Size: 1 << 40, TimeMillis: 1 << 53, Document: 1 << 53}).Body()
 	e := &checkpoint.Evidence{
@@ -162,7 +162,7 @@ func TestLargestStatementsFit(t *testing.T) {
 	}
 }
 
-func TestExchangeLimits(t *testing.T) {
+func TestExchange_CheckEnforcesLimits(t *testing.T) {
 	regions := func(n int) []string {
 		var names []string
 		for i := range n {
@@ -203,7 +203,7 @@ func TestExchangeLimits(t *testing.T) {
 // FuzzOpen: every input is either refused, or decoded to a message that encodes to the same bytes.
 func FuzzOpen(f *testing.F) {
 	fed := fsmtest.New(4, 1)
-	for _, data := range statements(f, fed) {
+	for _, data := range validMessages(f, fed) {
 		f.Add(data)
 	}
 
@@ -224,7 +224,7 @@ func FuzzOpen(f *testing.F) {
 func FuzzExchanged(f *testing.F) {
 	w := newWorld(f, 4, 1)
 	n := w.nodes["b-1"]
-	for _, data := range statements(f, w.fed) {
+	for _, data := range validMessages(f, w.fed) {
 		f.Add("a", int64(0), "c", data)
 	}
 
@@ -237,13 +237,13 @@ func FuzzExchanged(f *testing.F) {
 			Evidence:  []string{evidence},
 			Messages:  [][]byte{data, data},
 		}
-		if _, err := n.att.Step(w.now, attest.Exchanged{Region: region, Exchange: x}); err != nil {
+		if _, err := n.machine.Step(w.now, attest.Exchanged{Region: region, Exchange: x}); err != nil {
 			t.Fatal(err)
 		}
 
-		answer, err := n.att.Exchange(region)
-		if err != nil || answer.Check() != nil {
-			t.Fatalf("Exchange = %+v, %v; want a valid exchange", answer, err)
+		response, err := n.machine.Exchange(region)
+		if err != nil || response.Check() != nil {
+			t.Fatalf("Exchange = %+v, %v; want a valid exchange", response, err)
 		}
 	})
 }

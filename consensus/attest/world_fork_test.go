@@ -12,12 +12,12 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// fork makes a second ledger of a region, with the same first entries.
-func (w *world) fork(z *zone, name string, at int64) {
+// createFork makes a second ledger of a region, with the same first entries.
+func (w *world) createFork(z *testRegion, name string, at int64) {
 	w.t.Helper()
-	honest := z.serves(w, "")
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: w.document})
-	w.check(err)
+	honest := z.servedLedger(w, "")
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: w.lookupDocument})
+	w.mustSucceed(err)
 	w.t.Cleanup(func() { _ = m.Close() })
 	prefix := &ledgerSource{entries: honest.entries[:at]}
 	for _, s := range honest.seals {
@@ -26,8 +26,8 @@ func (w *world) fork(z *zone, name string, at int64) {
 		}
 	}
 
-	_, err = take(m, prefix, w.now+aheadMillis)
-	w.check(err)
+	_, err = replayInto(m, prefix, w.now+maxClockAheadMillis)
+	w.mustSucceed(err)
 	f := sourceOf(w, m)
 	z.forks[name] = f
 	if n := len(prefix.seals); n > 0 {
@@ -35,21 +35,21 @@ func (w *world) fork(z *zone, name string, at int64) {
 	}
 }
 
-func (w *world) growFork(z *zone, name string, entries int) {
+func (w *world) growFork(z *testRegion, name string, entries int) {
 	w.t.Helper()
-	z.forks[name].apply(w, z.proofs(w, entries))
+	z.forks[name].apply(w, z.newProofsCommand(w, entries))
 }
 
 func (s *ledgerSource) apply(w *world, data []byte) fsm.Result {
 	w.t.Helper()
 	s.index++
-	res, err := s.m.Apply([]fsm.Command{{Index: s.index, Term: 1, Data: data}})
-	w.check(err)
+	res, err := s.state.Apply([]fsm.Command{{Index: s.index, Term: 1, Data: data}})
+	w.mustSucceed(err)
 	return res[0]
 }
 
-// sealFork seals a fork, and makes room for the next seal.
-func (w *world) sealFork(z *zone, name string) *entry.Seal {
+// sealFork seals a fork. It also certifies the seal, so that the limit on uncertified seals is never reached.
+func (w *world) sealFork(z *testRegion, name string) *entry.Seal {
 	w.t.Helper()
 	f := z.forks[name]
 	s := f.apply(w, fsm.EncodeSeal()).Seal
@@ -66,30 +66,30 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 	if size > int64(len(s.entries)) {
 		return root
 	}
-	if s.m == nil {
-		root, err := ledger.View{Reader: s.forged}.Root(size)
-		w.check(err)
+	if s.state == nil {
+		root, err := ledger.View{Reader: s.forgedStore}.Root(size)
+		w.mustSucceed(err)
 		return root
 	}
 
-	v, err := s.m.View()
-	w.check(err)
+	v, err := s.state.View()
+	w.mustSucceed(err)
 	root, err = v.Ledger().Root(size)
-	w.check(err)
-	w.check(v.Close())
+	w.mustSucceed(err)
+	w.mustSucceed(v.Close())
 	return root
 }
 
-// rewrite makes a fork that is correctly hashed and sealed, but that no honest region could have made. change forges
-// its last entry.
-func (w *world) rewrite(z *zone, name string, entries int64, change func(entry string) string) *entry.Seal {
+// createForgedFork makes a fork that is correctly hashed and sealed, but that no honest region could have made. change
+// forges its last entry.
+func (w *world) createForgedFork(z *testRegion, name string, entries int64, change func(entry string) string) *entry.Seal {
 	w.t.Helper()
-	honest := z.serves(w, "")
+	honest := z.servedLedger(w, "")
 	st := store.NewMemory()
 	log, err := ledger.Open(st)
-	w.check(err)
+	w.mustSucceed(err)
 	txn := store.NewTxn(st)
-	f := &ledgerSource{forged: st}
+	f := &ledgerSource{forgedStore: st}
 	for _, s := range honest.seals {
 		if s.Size < entries {
 			f.seals = append(f.seals, s)
@@ -99,19 +99,19 @@ func (w *world) rewrite(z *zone, name string, entries int64, change func(entry s
 	for i := range entries {
 		data := honest.entries[i]
 		if i == entries-1 {
-			was := string(data)
-			if data = []byte(change(was)); string(data) == was {
-				w.t.Fatalf("nothing was changed in %s", was)
+			original := string(data)
+			if data = []byte(change(original)); string(data) == original {
+				w.t.Fatalf("nothing was changed in %s", original)
 			}
 		}
 		f.entries = append(f.entries, data)
 		_, err := log.Append(txn, data)
-		w.check(err)
+		w.mustSucceed(err)
 	}
 
-	w.check(st.Commit(txn.Writes()))
+	w.mustSucceed(st.Commit(txn.Writes()))
 	root, err := log.Root()
-	w.check(err)
+	w.mustSucceed(err)
 	s := *honest.seals[len(honest.seals)-1]
 	s.Number = int64(len(f.seals))
 	s.Size = entries
@@ -122,28 +122,28 @@ func (w *world) rewrite(z *zone, name string, entries int64, change func(entry s
 	return &s
 }
 
-// lie publishes a checkpoint that is signed with the region's key.
-func (w *world) lie(z *zone, c *checkpoint.Checkpoint) {
+// publishCheckpoint publishes a checkpoint that is signed with the region's key.
+func (w *world) publishCheckpoint(z *testRegion, c *checkpoint.Checkpoint) {
 	w.t.Helper()
 	note, err := checkpoint.Sign(c, w.fed.LogKeys[z.name])
-	w.check(err)
+	w.mustSucceed(err)
 	data := (&attest.Message{Kind: attest.KindCheckpoint, Document: w.fed.Document.Version, Payload: note}).Encode()
-	w.say("%s: publish %s: %s", z.name, attest.TopicCheckpoints, w.describe(data))
+	w.logEvent("%s: publish %s: %s", z.name, attest.TopicCheckpoints, w.describe(data))
 	w.publish(z.name, attest.Topic{Name: attest.TopicCheckpoints}, data)
 }
 
-// forgedCode gives an entry another outcome.
-func forgedCode(entry string) string {
-	const good = `"code":0,`
-	at := strings.LastIndex(entry, good)
+// forgeResultCode changes the result code of an accepted entry.
+func forgeResultCode(entry string) string {
+	const accepted = `"code":0,`
+	at := strings.LastIndex(entry, accepted)
 	if at < 0 {
 		return entry
 	}
-	return entry[:at] + `"code":7,` + entry[at+len(good):]
+	return entry[:at] + `"code":7,` + entry[at+len(accepted):]
 }
 
-// forgedTime sets an entry's log time back by a minute.
-func forgedTime(entry string) string {
+// forgeLogTime sets an entry's log time back by a minute.
+func forgeLogTime(entry string) string {
 	at := strings.LastIndex(entry, `"time":`) + len(`"time":`)
 	end := at + strings.IndexByte(entry[at:], ',')
 	millis, err := strconv.ParseInt(entry[at:end], 10, 64)
