@@ -50,8 +50,8 @@ func TestAdoptTravels(t *testing.T) {
 				}
 
 				for name, in := range c.queues {
-					if in.proofs != 0 {
-						t.Errorf("node %d holds %d", name, in.proofs)
+					if in.admittedProofs != 0 {
+						t.Errorf("node %d holds %d", name, in.admittedProofs)
 					}
 				}
 			})
@@ -106,7 +106,7 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 		var calls []int
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 1})
-		q.call = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
+		q.sendRequest = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
 			raw, document := request.Proofs, request.Document
 			mu.Lock()
 			defer mu.Unlock()

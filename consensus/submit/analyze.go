@@ -21,10 +21,11 @@ import (
 // Analyzer analyzes tool calls. Package guard/leaderanalysis implements it. It must be safe for concurrent use.
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
-	Applies(data pci.Value, texts []attachment.Attachment) bool
+	Applies(data pci.Value, attachments []attachment.Attachment) bool
 	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
 	Analyze(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64, yield func(),
+		policy *constitution.Policy, data pci.Value, attachments []attachment.Attachment,
+		signedMicros int64, yield func(),
 	) *outcome.Analysis
 }
 
@@ -43,8 +44,8 @@ var (
 		"send fewer or simpler calls per request")
 )
 
-// task is the analysis of one proof. It is zero for a proof that needs none.
-type task struct {
+// analysisTask is the analysis of one proof. It is zero for a proof that needs none.
+type analysisTask struct {
 	policy *constitution.Policy // nil if the analyzer is not to run
 	payer  payer
 
@@ -54,15 +55,15 @@ type task struct {
 	bytes  int // of result
 }
 
-// screen sets the tasks of verified proofs.
-func (q *Queue) screen(batch []proof) {
-	var calls []proof
+// screenBatch sets the tasks of verified proofs.
+func (q *Queue) screenBatch(batch []proofRef) {
+	var calls []proofRef
 	var envelopes []*pci.Envelope
 	for _, p := range batch {
-		env := p.of.envelopes[p.at]
+		env := p.sub.envelopes[p.index]
 		isTransition := env != nil && env.Payload.Action == action.SessionTransition
-		if isTransition && q.cfg.Analyzer.Applies(env.Payload.Data, p.of.texts[p.at]) {
-			p.of.tasks[p.at] = task{result: &outcome.Analysis{}, bytes: unanalyzedBytes}
+		if isTransition && q.cfg.Analyzer.Applies(env.Payload.Data, p.sub.attachments[p.index]) {
+			p.sub.tasks[p.index] = analysisTask{result: &outcome.Analysis{}, bytes: unanalyzedBytes}
 			calls = append(calls, p)
 			envelopes = append(envelopes, env)
 		}
@@ -80,24 +81,24 @@ func (q *Queue) screen(batch []proof) {
 		account := screening.Accounts[i]
 
 		// The state machine has admitted this sender, such as an operator, or has another opinion about the time.
-		if account == "" && isStale(&p.of.outcomes[p.at]) {
-			account = repeatsAccount
+		if account == "" && hasStaleAnalysis(&p.sub.outcomes[p.index]) {
+			account = replaysAccount
 		}
 		if account != "" {
-			p.of.tasks[p.at].policy = screening.Policy
-			p.of.tasks[p.at].payer = payer{account, string(envelopes[i].Sender.PublicKey[:])}
+			p.sub.tasks[p.index].policy = screening.Policy
+			p.sub.tasks[p.index].payer = payer{account, string(envelopes[i].Sender.PublicKey[:])}
 		}
 	}
 }
 
-// screenAgain screens a submission that was verified in an earlier attempt, and queues it.
-func (q *Queue) screenAgain(sub *submission) {
-	sub.tasks = make([]task, len(sub.raw))
-	batch := make([]proof, len(sub.raw))
+// rescreenAndQueue screens a submission that was verified in an earlier attempt, and queues it.
+func (q *Queue) rescreenAndQueue(sub *submission) {
+	sub.tasks = make([]analysisTask, len(sub.raw))
+	batch := make([]proofRef, len(sub.raw))
 	for i := range batch {
-		batch[i] = proof{sub, i}
+		batch[i] = proofRef{sub, i}
 	}
-	q.screen(batch)
+	q.screenBatch(batch)
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -107,43 +108,43 @@ func (q *Queue) screenAgain(sub *submission) {
 // queueForAnalysis queues a screened submission. One that has nothing to wait for goes straight on to a Raft entry. The
 // caller must hold mu.
 func (q *Queue) queueForAnalysis(sub *submission) {
-	held := q.backlog.plan(sub)
-	if held == nil {
+	item := q.backlog.planItem(sub)
+	if item == nil {
 		q.queueForEntry(sub)
 		return
 	}
-	if !q.backlog.add(held) {
-		q.refuseAnalysis(sub, errAnalysisFull)
+	if !q.backlog.tryAdd(item) {
+		q.rejectAsOverloaded(sub, errAnalysisFull)
 		return
 	}
 
 	q.wg.Go(func() {
-		slow := time.AfterFunc(sharedWaitMax, sub.part.markSlow)
+		slowTimer := time.AfterFunc(partWaitMax, sub.part.markSlow)
 
 		// The analysis has a goroutine of its own, because it may end that.
 		var finished bool
 		var running sync.WaitGroup
-		running.Go(func() { finished = q.analyze(sub, held.after) })
+		running.Go(func() { finished = q.analyze(sub, item.dependencies) })
 		running.Wait()
-		slow.Stop()
+		slowTimer.Stop()
 
 		q.mu.Lock()
 		defer q.mu.Unlock()
 
-		q.backlog.remove(held)
+		q.backlog.remove(item)
 		switch {
-		case sub.gone || q.closed:
+		case sub.abandoned || q.closed:
 			// Its caller has got an error, or is about to.
 		case finished:
 			q.queueForEntry(sub)
 		default:
-			q.refuseAnalysis(sub, errAnalysisSlow)
+			q.rejectAsOverloaded(sub, errAnalysisSlow)
 		}
 	})
 }
 
-// refuseAnalysis ends a submission as overloaded. The caller must hold mu.
-func (q *Queue) refuseAnalysis(sub *submission, cause error) {
+// rejectAsOverloaded ends a submission as overloaded. The caller must hold mu.
+func (q *Queue) rejectAsOverloaded(sub *submission, cause error) {
 	q.cfg.Overloaded(len(sub.raw))
 	q.chargeAbandoned(sub)
 	sub.err = &region.OverloadedError{Cause: cause, RetryAfter: overloadedRetryAfter}
@@ -152,10 +153,10 @@ func (q *Queue) refuseAnalysis(sub *submission, cause error) {
 
 // analyze runs a submission's tasks after some other submissions. It stops early if the time is up or nobody waits.
 // If a task is running then, it ends the goroutine.
-func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
+func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished bool) {
 	deadline := time.Now().Add(analysisTimeMax)
-	for _, earlier := range after {
-		<-earlier.ended
+	for _, earlier := range dependencies {
+		<-earlier.done
 	}
 
 	// A chain keeps its turn. Otherwise it would wait for a whole time slice of others after each cheap call.
@@ -166,35 +167,37 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 		}
 	}()
 
-	isOver := func() bool { return time.Now().After(deadline) || q.isAbandoned(sub) }
+	shouldStop := func() bool { return time.Now().After(deadline) || q.isAbandoned(sub) }
 
 	// The analyzer would recover from a panic, and return a result that no auditor could repeat.
 	yield := func() {
-		if current.yield() && isOver() {
+		if current.yield() && shouldStop() {
 			runtime.Goexit()
 		}
 	}
 
 	for i := range sub.tasks {
-		next := &sub.tasks[i]
+		task := &sub.tasks[i]
 		switch {
-		case next.policy == nil:
+		case task.policy == nil:
 			continue
 		case current == nil:
-			current = q.turns.begin(next.payer)
-		case current.payer != next.payer:
+			current = q.scheduler.beginTurn(task.payer)
+		case current.payer != task.payer:
 			current.end()
-			current = q.turns.begin(next.payer)
+			current = q.scheduler.beginTurn(task.payer)
 		default:
 			current.yield()
 		}
 
-		if isOver() {
+		if shouldStop() {
 			return false
 		}
 		proof := sub.envelopes[i]
-		found := q.cfg.Analyzer.Analyze(next.policy, proof.Payload.Data, sub.texts[i], proof.TimestampMicros(), yield)
-		next.accept(found)
+		analysis := q.cfg.Analyzer.Analyze(
+			task.policy, proof.Payload.Data, sub.attachments[i], proof.TimestampMicros(), yield,
+		)
+		task.setResult(analysis)
 	}
 	return true
 }
@@ -202,11 +205,11 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 func (q *Queue) isAbandoned(sub *submission) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return sub.gone || q.closed
+	return sub.abandoned || q.closed
 }
 
-// accept sets the result. It ignores a malformed one, because a command that does not decode stops every replica.
-func (t *task) accept(result *outcome.Analysis) {
+// setResult sets the result. It ignores a malformed one, because a command that does not decode stops every replica.
+func (t *analysisTask) setResult(result *outcome.Analysis) {
 	if result == nil {
 		return
 	}
@@ -218,18 +221,18 @@ func (t *task) accept(result *outcome.Analysis) {
 	}
 }
 
-func isStale(decided *Result) bool { return decided.Receipt.Reason == fsm.ReasonAnalysisStale }
+func hasStaleAnalysis(result *Result) bool { return result.Receipt.Reason == fsm.ReasonAnalysisStale }
 
-// reanalyze commits the calls of a decided submission again whose analysis was stale, for example because the same
+// reanalyzeStale commits the calls of a decided submission again whose analysis was stale, for example because the same
 // submission registered their sender. It includes the later proofs without an entry, which may build on them.
-func (q *Queue) reanalyze(ctx context.Context, sub *submission) error {
+func (q *Queue) reanalyzeStale(ctx context.Context, sub *submission) error {
 	for range reanalysesMax {
-		first := slices.IndexFunc(sub.outcomes, func(decided Result) bool { return isStale(&decided) })
+		first := slices.IndexFunc(sub.outcomes, func(result Result) bool { return hasStaleAnalysis(&result) })
 		if first < 0 {
 			return nil
 		}
 
-		retry := sub.again()
+		retry := sub.cloneForRetry()
 		retry.envelopes = slices.Clone(sub.envelopes)
 		for i := range retry.envelopes {
 			if i < first || sub.outcomes[i].Receipt.HasEntry {
@@ -237,8 +240,8 @@ func (q *Queue) reanalyze(ctx context.Context, sub *submission) error {
 			}
 		}
 
-		q.screenAgain(retry)
-		err := q.wait(ctx, retry, q.cfg.attemptTimeout)
+		q.rescreenAndQueue(retry)
+		err := q.awaitResult(ctx, retry, q.cfg.attemptTimeout)
 		if errors.Is(err, region.ErrNotCommitted) {
 			return nil // the receipts are still true, and tell the client to try again
 		}

@@ -129,8 +129,8 @@ func TestHostileInputDelaysNoOtherAccount(t *testing.T) {
 		"on the leader":          {0, 1, "ada", 3 * timeSlice},
 		"with many keys":         {0, 20, "ada", 3 * timeSlice},
 		"in a shared account":    {0, 1, "eve-neighbor", 3 * timeSlice},
-		"through a follower":     {1, 20, "ada", 4 * sharedWaitMax},
-		"through a read replica": {3, 20, "ada", 4 * sharedWaitMax},
+		"through a follower":     {1, 20, "ada", 4 * partWaitMax},
+		"through a read replica": {3, 20, "ada", 4 * partWaitMax},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -163,7 +163,7 @@ func TestHostileInputDelaysNoOtherAccount(t *testing.T) {
 				if got := analyzer.calls.Load(); got != 1+attacks+calls || analyzer.overlapped.Load() {
 					t.Errorf("%d analyses, on both cores: %v; want each once, on one", got, analyzer.overlapped.Load())
 				}
-				if leader := c.queues[0]; leader.backlog.total+len(leader.backlog.links)+len(leader.turns.accounts.byName) != 0 {
+				if leader := c.queues[0]; leader.backlog.total+len(leader.backlog.proofs)+len(leader.scheduler.accounts.children) != 0 {
 					t.Error("the leader still holds something")
 				}
 			})
@@ -346,7 +346,7 @@ func TestOnlyCallsThatCanCountAreAnalyzed(t *testing.T) {
 		"a forgery":       forged(chain[0]),
 	} {
 		outcomes, err := q.Submit(t.Context(), [][]byte{raw})
-		if err != nil || isStale(&outcomes[0]) || outcomes[0].Receipt.HasEntry != (name == "a replay") {
+		if err != nil || hasStaleAnalysis(&outcomes[0]) || outcomes[0].Receipt.HasEntry != (name == "a replay") {
 			t.Errorf("%s: %+v, %v", name, outcomes, err)
 		}
 		if got := analyzer.calls.Swap(2); got != 2 {
@@ -366,7 +366,7 @@ func TestUnusableAnalysesNeverPass(t *testing.T) {
 
 	analyzer.change = func(a *outcome.Analysis) { a.Held = []string{"\xff"} }
 	outcomes, err := q.Submit(t.Context(), callsBy(state.Fed, state.Fed.Agent("bob", startMillis), 1, 0))
-	if err != nil || !isStale(&outcomes[0]) || outcomes[0].Receipt.HasEntry {
+	if err != nil || !hasStaleAnalysis(&outcomes[0]) || outcomes[0].Receipt.HasEntry {
 		t.Errorf("with a malformed analysis: %+v, %v; want no entry", outcomes, err)
 	}
 }
@@ -414,7 +414,7 @@ func TestATicketIsOnlyForItsHolder(t *testing.T) {
 		c, _ := onTwoCores(t)
 		ask := func(node int, raw [][]byte, listed requestPart) partResult {
 			request := &submitRequest{Hops: hopsMax, Proofs: raw, Parts: []requestPart{listed}}
-			response, _ := c.queues[0].handle(t.Context(), c.Nodes[node].ID(), request)
+			response, _ := c.queues[0].handleRequest(t.Context(), c.Nodes[node].ID(), request)
 			return response.Parts[0]
 		}
 

@@ -15,13 +15,13 @@ import (
 
 // Costs of a proof that makes no new entry, in bad signatures.
 const (
-	refusedCost       = 1
-	repeatedCost      = 1.0 / 32 // low, so that a client can repeat everything after a failure
-	falseAdoptionCost = 64       // each replica checks a signature, and may parse two documents
+	rejectedCost        = 1
+	repeatedCost        = 1.0 / 32 // low, so that a client can repeat everything after a failure
+	invalidAdoptionCost = 64       // each replica checks a signature, and may parse two documents
 )
 
-// leastCost returns the cost of a repeat. It grows with the size, because the bytes are decoded and replicated again.
-func leastCost(bytes int) float64 {
+// minCharge returns the cost of a repeat. It grows with the size, because the bytes are decoded and replicated again.
+func minCharge(bytes int) float64 {
 	return repeatedCost * max(1, float64(bytes)/costBytes)
 }
 
@@ -29,33 +29,33 @@ func leastCost(bytes int) float64 {
 func receiptCost(r *fsm.Receipt, bytes int) float64 {
 	switch {
 	case r.Repeated, r.MissedTip(): // one refused or lost step makes the rest of its chain miss the tip
-		return leastCost(bytes)
+		return minCharge(bytes)
 	case r.HasEntry:
 		return 0
 	case r.Reason == children.ReasonAdoption:
-		return falseAdoptionCost
+		return invalidAdoptionCost
 	case r.Reason == documents.ReasonRecovered: // its sender may be unknown, and no throttle limits it
-		return max(refusedCost, leastCost(bytes))
+		return max(rejectedCost, minCharge(bytes))
 	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
 		return 0 // throttle limits that agent by its key, and others may share its address
 	}
-	return max(refusedCost, leastCost(bytes))
+	return max(rejectedCost, minCharge(bytes))
 }
 
 // chargeOutcome charges the source of a proof for its outcome. The caller must hold mu.
-func (q *Queue) chargeOutcome(p proof, outcome *Result) {
-	from := p.of.source.name
-	bytes := len(p.of.raw[p.at]) + len(p.of.document)
+func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
+	from := p.sub.source.name
+	bytes := len(p.sub.raw[p.index]) + len(p.sub.document)
 
 	switch {
 	case outcome.Reject != nil && outcome.Reject.Code == pci.RejectSignature:
-		q.charge(from, refusedCost)
-	case !from.client:
+		q.chargeSource(from, rejectedCost)
+	case !from.isClient:
 		// Such a source is never refused. Its debt only keeps its bad signatures out of the batches of others.
 	case outcome.Reject != nil:
-		q.charge(from, leastCost(bytes))
+		q.chargeSource(from, minCharge(bytes))
 	default:
-		q.charge(from, receiptCost(&outcome.Receipt, bytes))
+		q.chargeSource(from, receiptCost(&outcome.Receipt, bytes))
 	}
 }
 
@@ -63,20 +63,20 @@ func (q *Queue) chargeOutcome(p proof, outcome *Result) {
 // will never have an outcome. The caller must hold mu.
 func (q *Queue) chargeAbandoned(s *submission) {
 	forwarded := s.envelopes == nil
-	if forwarded || !s.source.name.client {
+	if forwarded || !s.source.name.isClient {
 		return
 	}
 
-	for _, raw := range s.raw[s.next:] {
-		q.charge(s.source.name, leastCost(len(raw)))
+	for _, raw := range s.raw[s.nextToPropose:] {
+		q.chargeSource(s.source.name, minCharge(len(raw)))
 	}
 }
 
-// charge adds to the debt of a source. It takes a name, because the table forgets a source when its last caller has
-// left. The caller must hold mu.
-func (q *Queue) charge(name sourceName, cost float64) {
+// chargeSource adds to the debt of a source. It takes a name, because the table forgets a source when its last caller
+// has left. The caller must hold mu.
+func (q *Queue) chargeSource(name sourceName, cost float64) {
 	if cost > 0 {
 		now := time.Now()
-		q.source(name, now).charge(cost, now)
+		q.getOrCreateSource(name, now).addDebt(cost, now)
 	}
 }

@@ -148,7 +148,7 @@ func TestWorkWithoutAnEntryCostsByItsSize(t *testing.T) {
 			q.wg.Wait()
 
 			const want = 16 * 8 * repeatedCost
-			if debt := q.source(sourceOf(ctx), time.Now()).debt; debt != want {
+			if debt := q.getOrCreateSource(sourceNameFrom(ctx), time.Now()).debt; debt != want {
 				t.Errorf("%s: 16 of them cost %v, want %v", name, debt, want)
 			}
 		})

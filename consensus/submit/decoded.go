@@ -10,59 +10,59 @@ import (
 // DecodedProofs are the decoded submissions of one request. They are passed from the role check to the queue, so that a
 // node decodes each only once. One goroutine fills them before it submits anything. After that, many may read them. A
 // nil value keeps nothing.
-type DecodedProofs map[place]decodedProof
+type DecodedProofs map[sliceID]decodedProof
 
-// place identifies a submission by its memory, which must not change. Unlike a position in a list, it cannot come to
+// sliceID identifies a submission by its memory, which must not change. Unlike a position in a list, it cannot come to
 // mean another submission when refused ones are left out.
-type place struct {
+type sliceID struct {
 	first *byte
 	size  int
 }
 
 type decodedProof struct {
-	envelope *pci.Envelope
-	texts    []attachment.Attachment
+	envelope    *pci.Envelope
+	attachments []attachment.Attachment
 }
 
-func placeOf(submission []byte) place {
+func sliceIDOf(submission []byte) sliceID {
 	if len(submission) == 0 {
-		return place{}
+		return sliceID{}
 	}
-	return place{&submission[0], len(submission)}
+	return sliceID{&submission[0], len(submission)}
 }
 
-type contextKey struct{}
+type decodedKey struct{}
 
 // WithDecoded returns a context with empty [DecodedProofs].
 func WithDecoded(ctx context.Context) context.Context {
-	return context.WithValue(ctx, contextKey{}, DecodedProofs{})
+	return context.WithValue(ctx, decodedKey{}, DecodedProofs{})
 }
 
 // DecodedFrom returns the proofs of a context, or nil.
 func DecodedFrom(ctx context.Context) DecodedProofs {
-	proofs, _ := ctx.Value(contextKey{}).(DecodedProofs)
+	proofs, _ := ctx.Value(decodedKey{}).(DecodedProofs)
 	return proofs
 }
 
 // Add decodes a submission and keeps it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if the envelope is
 // malformed.
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
-	envelope, texts, err := attachment.Open(submission)
+	envelope, attachments, err := attachment.Open(submission)
 	if err != nil {
 		// A fault in the attachments is left to the queue, which charges the sender for it.
 		return attachment.Envelope(submission, pci.Decode)
 	}
 
 	if p != nil {
-		p[placeOf(submission)] = decodedProof{envelope, texts}
+		p[sliceIDOf(submission)] = decodedProof{envelope, attachments}
 	}
 	return envelope, nil
 }
 
 // Open is [attachment.Open], but does not decode a submission again that was added.
 func (p DecodedProofs) Open(submission []byte) (*pci.Envelope, []attachment.Attachment, error) {
-	if kept, ok := p[placeOf(submission)]; ok {
-		return kept.envelope, kept.texts, nil
+	if cached, ok := p[sliceIDOf(submission)]; ok {
+		return cached.envelope, cached.attachments, nil
 	}
 	return attachment.Open(submission)
 }

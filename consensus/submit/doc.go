@@ -5,8 +5,8 @@
 //  1. Admission: the node has room, and the sender has not sent too many bad proofs (source.go, charge.go, pace.go).
 //  2. Decoding and verification, in batches. Senders take turns (verify.go).
 //  3. Throttling of agents that the region limits (throttle.go).
-//  4. Analysis of tool calls. Accounts take turns (screen.go, backlog.go, turns.go, analyze.go).
-//  5. A Raft entry, together with other proofs that are ready (entry.go).
+//  4. Analysis of tool calls. Accounts take turns (screen.go, backlog.go, scheduler.go, analyze.go).
+//  5. A Raft entry, together with other proofs that are ready (propose.go).
 //  6. After the commit, storage of the attachments that came with the proof.
 //
 // Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, parts.go, wire.go).

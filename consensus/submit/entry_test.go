@@ -208,8 +208,8 @@ func TestAdoptGoesAlone(t *testing.T) {
 			synctest.Wait()
 		}
 
-		if q.bytes < 2*len(document) {
-			t.Errorf("%d bytes are on their way: the documents do not count", q.bytes)
+		if q.admittedBytes < 2*len(document) {
+			t.Errorf("%d bytes are on their way: the documents do not count", q.admittedBytes)
 		}
 
 		close(gate)
@@ -227,7 +227,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 		r := alone()
 		deposed := fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrNotLeader)
 		r.stamp = func(ctx context.Context) error {
-			if len(r.calls()) < entriesMax {
+			if len(r.calls()) < inFlightEntriesMax {
 				return nil
 			}
 			return deposed
@@ -235,14 +235,14 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 
 		commit := make(chan struct{})
 		r.on(func(context.Context, int) error { <-commit; return nil })
-		q := queueOver(r, Config{patience: time.Nanosecond, attemptTimeout: time.Hour})
-		raw := slices.Collect(slices.Chunk(proofsOf("agent", (entriesMax+2)*entryProofsEnough), entryProofsEnough))
+		q := queueOver(r, Config{retryTimeout: time.Nanosecond, attemptTimeout: time.Hour})
+		raw := slices.Collect(slices.Chunk(proofsOf("agent", (inFlightEntriesMax+2)*entryProofsThreshold), entryProofsThreshold))
 		ctx, leave := context.WithCancel(t.Context())
 		errs := make([]error, len(raw))
 		var wg sync.WaitGroup
 		for i := range raw {
 			of := t.Context()
-			if i == 0 || i == entriesMax {
+			if i == 0 || i == inFlightEntriesMax {
 				of = ctx
 			}
 			wg.Go(func() { _, errs[i] = q.Submit(of, raw[i]) })
@@ -252,18 +252,18 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 		leave()
 		synctest.Wait()
 		check.ErrorIs(t, errs[0], region.ErrUnknownOutcome, context.Canceled)
-		check.ErrorIs(t, errs[entriesMax], region.ErrNotCommitted, context.Canceled)
+		check.ErrorIs(t, errs[inFlightEntriesMax], region.ErrNotCommitted, context.Canceled)
 		close(commit)
 		wg.Wait()
-		for _, err := range errs[1:entriesMax] {
+		for _, err := range errs[1:inFlightEntriesMax] {
 			if err != nil {
 				t.Errorf("in the log, and not acknowledged: %v", err)
 			}
 		}
 
-		check.ErrorIs(t, errs[entriesMax+1], deposed)
-		if n := len(r.calls()); n != entriesMax {
-			t.Errorf("%d entries, want %d", n, entriesMax)
+		check.ErrorIs(t, errs[inFlightEntriesMax+1], deposed)
+		if n := len(r.calls()); n != inFlightEntriesMax {
+			t.Errorf("%d entries, want %d", n, inFlightEntriesMax)
 		}
 	})
 }
@@ -283,9 +283,9 @@ func TestSubmissionsSettle(t *testing.T) {
 		"first yes, then unknown":    {[]error{nil, lost}, false, true},
 		"overloaded is not in there": {[]error{&region.OverloadedError{}}, true, false},
 	} {
-		s := &submission{raw: make([][]byte, len(c.outcomes)), left: len(c.outcomes), done: make(chan struct{})}
+		s := &submission{raw: make([][]byte, len(c.outcomes)), remaining: len(c.outcomes), done: make(chan struct{})}
 		for _, o := range c.outcomes {
-			s.settle(1, o)
+			s.finishProofs(1, o)
 		}
 
 		select {

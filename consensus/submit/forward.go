@@ -18,76 +18,76 @@ const (
 	connectTimeout      = 2 * time.Second
 )
 
-// calls has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive meanwhile
-// share the next call, because a call costs more than a proof in it. Each node has its own calls, so one that hangs
-// does not delay the others. Queue.mu guards the fields.
-type calls struct {
-	waiting []*submission
-	open    int
+// forwardQueue has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive
+// meanwhile share the next call, because a call costs more than a proof in it. Each node has its own calls, so one that
+// hangs does not delay the others. Queue.mu guards the fields.
+type forwardQueue struct {
+	waiting     []*submission
+	activeCalls int
 }
 
-func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit time.Duration) error {
+func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, timeout time.Duration) error {
 	q.queueForCall(s, to)
 
-	size := sizeOf(s.raw) + len(s.document)
+	size := totalBytes(s.raw) + len(s.document)
 	progress.Sending(ctx, size)
-	return q.wait(ctx, s, limit+progress.Allowance(size))
+	return q.awaitResult(ctx, s, timeout+progress.Allowance(size))
 }
 
 func (q *Queue) queueForCall(s *submission, to peer.ID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	c := q.calls[to]
-	if c == nil {
-		c = &calls{}
-		q.calls[to] = c
+	fq := q.forwardQueues[to]
+	if fq == nil {
+		fq = &forwardQueue{}
+		q.forwardQueues[to] = fq
 	}
 
-	c.waiting = append(c.waiting, s)
+	fq.waiting = append(fq.waiting, s)
 
 	// A result is collected even if the caller leaves, because its source pays for it.
 	if s.ticket == "" {
-		s.queued = &c.waiting
+		s.waitQueue = &fq.waiting
 	}
-	if c.open < q.cfg.callsMax {
-		c.open++
-		q.wg.Go(func() { q.forwardAll(to, c) })
+	if fq.activeCalls < q.cfg.callsMax {
+		fq.activeCalls++
+		q.wg.Go(func() { q.drainForwardQueue(to, fq) })
 	}
 }
 
-// forwardAll calls a node until no submission waits for it.
-func (q *Queue) forwardAll(to peer.ID, c *calls) {
+// drainForwardQueue calls a node until no submission waits for it.
+func (q *Queue) drainForwardQueue(to peer.ID, fq *forwardQueue) {
 	for {
 		q.mu.Lock()
-		load := c.next()
-		if len(load) == 0 {
-			c.open--
-			if c.open == 0 {
-				delete(q.calls, to)
+		batch := fq.takeBatch()
+		if len(batch) == 0 {
+			fq.activeCalls--
+			if fq.activeCalls == 0 {
+				delete(q.forwardQueues, to)
 			}
 			q.mu.Unlock()
 			return
 		}
 		q.mu.Unlock()
 
-		steps, traces := q.traceForward(load, to.String())
-		response, err := q.call(to, requestFor(load, traces))
+		spans, traces := q.traceForward(batch, to.String())
+		response, err := q.sendRequest(to, newForwardRequest(batch, traces))
 		var outcomes []Result
 		if err == nil {
-			outcomes, err = response.readParts(load)
+			outcomes, err = response.decodePartOutcomes(batch)
 		}
 
-		for _, step := range steps {
-			trace.End(step, err)
+		for _, span := range spans {
+			trace.End(span, err)
 		}
-		q.answered(to, load, response, outcomes, err)
+		q.handleForwardResponse(to, batch, response, outcomes, err)
 	}
 }
 
-func requestFor(load []*submission, traces []tracedProofs) *submitRequest {
+func newForwardRequest(batch []*submission, traces []tracedProofs) *submitRequest {
 	request := &submitRequest{Traces: traces}
-	for _, s := range load {
+	for _, s := range batch {
 		listed := requestPart{Ticket: s.ticket}
 		if s.ticket == "" {
 			listed.Proofs = uint16(len(s.raw)) //nolint:gosec // at most ProofsMax
@@ -100,47 +100,51 @@ func requestFor(load []*submission, traces []tracedProofs) *submitRequest {
 	return request
 }
 
-// next removes the submissions of the next call: as many as fit, in order. One with a document or a token gets a
+// takeBatch removes the submissions of the next call: as many as fit, in order. One with a document or a token gets a
 // call of its own. The caller must hold mu.
-func (c *calls) next() (load []*submission) {
+func (fq *forwardQueue) takeBatch() (batch []*submission) {
 	proofs := 0
 	size := 0
 	fitsCall := func(s *submission) bool {
-		if len(load) == 0 {
+		if len(batch) == 0 {
 			return true
 		}
-		if s.goesAlone() || load[0].goesAlone() {
+		if s.needsOwnCall() || batch[0].needsOwnCall() {
 			return false
 		}
-		return proofs+len(s.raw) <= ProofsMax && size+sizeOf(s.raw) <= BytesMax
+		return proofs+len(s.raw) <= ProofsMax && size+totalBytes(s.raw) <= BytesMax
 	}
 
-	left := c.waiting[:0]
-	for _, s := range c.waiting {
+	remaining := fq.waiting[:0]
+	for _, s := range fq.waiting {
 		if !fitsCall(s) {
-			left = append(left, s)
+			remaining = append(remaining, s)
 			continue
 		}
 
 		s.sent = true
-		load = append(load, s)
+		batch = append(batch, s)
 		proofs += len(s.raw)
-		size += sizeOf(s.raw)
+		size += totalBytes(s.raw)
 	}
 
-	clear(c.waiting[len(left):])
-	c.waiting = left
-	return load
+	clear(fq.waiting[len(remaining):])
+	fq.waiting = remaining
+	return batch
 }
 
-func (s *submission) goesAlone() bool { return s.ticket == "" && (s.document != nil || s.token != "") }
+func (s *submission) needsOwnCall() bool {
+	return s.ticket == "" && (s.document != nil || s.token != "")
+}
 
-// answered divides the outcomes of a call among its submissions, and ends them.
-func (q *Queue) answered(to peer.ID, load []*submission, response *submitResponse, outcomes []Result, err error) {
+// handleForwardResponse divides the outcomes of a call among its submissions, and ends them.
+func (q *Queue) handleForwardResponse(
+	to peer.ID, batch []*submission, response *submitResponse, outcomes []Result, err error,
+) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	for i, sub := range load {
+	for i, sub := range batch {
 		switch {
 		case err != nil && sub.ticket != "":
 			//nolint:errorlint // not to be taken for region.ErrNotCommitted, because an earlier call had the proofs
@@ -148,52 +152,52 @@ func (q *Queue) answered(to peer.ID, load []*submission, response *submitRespons
 		case err != nil:
 			sub.err = err
 		case response.Parts[i].Failure != nil:
-			sub.err = response.Parts[i].Failure.err()
+			sub.err = response.Parts[i].Failure.toError()
 		case response.Parts[i].Ticket != "":
-			q.collect(sub, to, response.Parts[i].Ticket)
+			q.scheduleTicketPoll(sub, to, response.Parts[i].Ticket)
 			continue
 		default:
 			n := len(sub.raw)
 			sub.outcomes = outcomes[:n:n]
 			outcomes = outcomes[n:]
-			for at := range sub.outcomes {
-				q.chargeOutcome(proof{sub, at}, &sub.outcomes[at])
+			for index := range sub.outcomes {
+				q.chargeOutcome(proofRef{sub, index}, &sub.outcomes[index])
 			}
 		}
 		close(sub.done)
 	}
 }
 
-type callFunc func(to peer.ID, request *submitRequest) (*submitResponse, error)
+type sendFunc func(to peer.ID, request *submitRequest) (*submitResponse, error)
 
 // callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft
 // no longer considers that node the leader.
 func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, error) {
-	limited, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
+	timeoutCtx, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
 
-	ctx, stop := WhileLeader(limited, to, q.RaftLeader)
+	ctx, stop := WhileLeader(timeoutCtx, to, q.RaftLeader)
 	defer stop()
 
-	if err := q.connect(ctx, to); err != nil {
+	if err := q.connectToVoter(ctx, to); err != nil {
 		return nil, region.NotCommitted(fmt.Errorf("connect to %v: %w", to, err))
 	}
 
 	request.TimeoutMillis = max(1, q.cfg.attemptTimeout.Milliseconds())
 	request.Hops = 1
-	request.Relay = q.silentVoter() != ""
+	request.Relay = q.unresponsiveVoter() != ""
 
 	// A node that is thought to lead must not forward the proofs again; see [submitRequest].
-	named := q.leads.Load()
-	isNamedLeader := named != nil && *named == to
-	if isNamedLeader || q.RaftLeader() == to {
+	cached := q.cachedLeader.Load()
+	isCachedLeader := cached != nil && *cached == to
+	if isCachedLeader || q.RaftLeader() == to {
 		request.Hops = hopsMax
 	}
-	return exchange(ctx, q.cfg.Host, to, request)
+	return roundTrip(ctx, q.cfg.Host, to, request)
 }
 
-// connect connects to a voter. It leaves time to ask another one, and remembers a voter that is out of reach.
-func (q *Queue) connect(ctx context.Context, to peer.ID) error {
+// connectToVoter connects to a voter. It leaves time to ask another one, and remembers a voter that is out of reach.
+func (q *Queue) connectToVoter(ctx context.Context, to peer.ID) error {
 	if p2p.Connected(q.cfg.Host, to) {
 		return nil
 	}
@@ -203,7 +207,7 @@ func (q *Queue) connect(ctx context.Context, to peer.ID) error {
 
 	err := q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to})
 	if err != nil {
-		q.silent.Store(&silence{id: to, until: time.Now().Add(silentFor)})
+		q.unresponsive.Store(&unresponsivePeer{id: to, until: time.Now().Add(unresponsiveBackoff)})
 	}
 	return err
 }

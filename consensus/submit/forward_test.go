@@ -30,7 +30,7 @@ func TestForwardsGoTogether(t *testing.T) {
 		var calls [][][]byte
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 2})
-		q.call = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
+		q.sendRequest = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
 			raw := request.Proofs
 			mu.Lock()
 			calls = append(calls, raw)
@@ -95,8 +95,8 @@ func TestForwardsGoTogether(t *testing.T) {
 		}
 
 		for _, raw := range calls {
-			if len(raw) > ProofsMax || sizeOf(raw) > BytesMax {
-				t.Errorf("a call of %d proofs and %d bytes", len(raw), sizeOf(raw))
+			if len(raw) > ProofsMax || totalBytes(raw) > BytesMax {
+				t.Errorf("a call of %d proofs and %d bytes", len(raw), totalBytes(raw))
 			}
 			if slices.ContainsFunc(raw, func(b []byte) bool { return string(b) == "taken back" }) {
 				t.Error("what was taken back was sent")
@@ -120,8 +120,8 @@ func TestForwardsGoTogether(t *testing.T) {
 		close(gate)
 		wg.Wait()
 		q.wg.Wait()
-		if len(q.calls) != 0 {
-			t.Errorf("calls to %d nodes are left", len(q.calls))
+		if len(q.forwardQueues) != 0 {
+			t.Errorf("calls to %d nodes are left", len(q.forwardQueues))
 		}
 	})
 }

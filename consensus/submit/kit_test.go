@@ -69,7 +69,7 @@ func (r *fakeRegion) Stamp(ctx context.Context) (int64, error) {
 func (r *fakeRegion) AppliedFrom([]byte) time.Time { return time.Now() }
 
 // Propose handles commands in the order of its calls, like Raft's log.
-func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error)) {
+func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error)) {
 	var c struct {
 		_        struct{} `cbor:",toarray"`
 		Kind     uint8
@@ -85,7 +85,7 @@ func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]
 
 	r.mu.Lock()
 	r.proposed = append(r.proposed, decoded)
-	r.texts = append(r.texts, slices.Concat(texts...)...)
+	r.texts = append(r.texts, slices.Concat(attachments...)...)
 	if c.Document != nil {
 		r.documents = append(r.documents, c.Document)
 	}
@@ -174,12 +174,12 @@ type counts struct {
 
 // of makes the queue update the counts. Call it before the queue serves requests.
 func (n *counts) of(q *Queue) {
-	verify, call := q.verifyBatch, q.call
+	verify, call := q.verifyBatch, q.sendRequest
 	q.verifyBatch = func(envelopes []*pci.Envelope) []error {
 		n.verified.Add(int64(len(envelopes)))
 		return verify(envelopes)
 	}
-	q.call = func(to peer.ID, request *submitRequest) (*submitResponse, error) {
+	q.sendRequest = func(to peer.ID, request *submitRequest) (*submitResponse, error) {
 		n.forwards.Add(1)
 		defer n.ended.Add(1)
 		return call(to, request)
@@ -213,7 +213,7 @@ func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
 			Overloaded:     func(int) {},
 			Analyzer:       &fakeAnalyzer{},
 			Screen:         screenByName,
-			patience:       30 * time.Second,
+			retryTimeout:   30 * time.Second,
 			attemptTimeout: 30 * time.Second,
 			retryBase:      5 * time.Millisecond,
 		}
@@ -229,7 +229,7 @@ func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
 
 		q, n := newQueue(cfg), &counts{}
 		n.of(q)
-		q.serve()
+		q.startServer()
 		t.Cleanup(func() { _ = q.Close() })
 		c.queues, c.counts = append(c.queues, q), append(c.counts, n)
 	}

@@ -9,24 +9,24 @@ import (
 
 // While [Config.Pace] sets a limit, the leader pauses between Raft entries, and admits only what it can commit soon.
 const (
-	pacedQueue    = 2 * time.Second // the admitted proofs take about this long
-	pacedBurst    = time.Second     // a region that was idle may use this much time at once
-	pacedPauseMax = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
+	pacedQueueTime = 2 * time.Second // the admitted proofs take about this long
+	pacedBurst     = time.Second     // a region that was idle may use this much time at once
+	pacedPauseMax  = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
 )
 
 var errPaced = errors.New("the region is throttling proofs while it replays other regions' ledgers")
 
-// pace returns the [cost] that this node may commit in a second, or 0 if there is no limit.
-func (q *Queue) pace() float64 {
-	if q.cfg.Pace == nil || !q.leading() {
+// currentPace returns the [proofCost] that this node may commit in a second, or 0 if there is no limit.
+func (q *Queue) currentPace() float64 {
+	if q.cfg.Pace == nil || !q.isLeader() {
 		return 0
 	}
 	return q.cfg.Pace()
 }
 
-// pacedRefusal returns an error if the queue, or a source's share of it, is full at this pace. The size of the new
+// checkPace returns an error if the queue, or a source's share of it, is full at this pace. The size of the new
 // submission does not count, or a large one would never be admitted. The caller must hold mu.
-func (q *Queue) pacedRefusal(s *source, proofs int, pace float64) error {
+func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	if pace == 0 {
 		return nil
 	}
@@ -36,10 +36,10 @@ func (q *Queue) pacedRefusal(s *source, proofs int, pace float64) error {
 		return nil
 	}
 
-	room := pace * pacedQueue.Seconds()
-	queued := float64(q.proofs + q.bytes/costBytes)
-	ofSource := float64(s.proofs + s.bytes/costBytes)
-	if queued < room && ofSource < room/sourceShare {
+	capacity := pace * pacedQueueTime.Seconds()
+	queued := float64(q.admittedProofs + q.admittedBytes/costBytes)
+	queuedBySource := float64(s.proofs + s.bytes/costBytes)
+	if queued < capacity && queuedBySource < capacity/sourceShare {
 		return nil
 	}
 	return &region.OverloadedError{Cause: errPaced, RetryAfter: overloadedRetryAfter}
@@ -47,13 +47,13 @@ func (q *Queue) pacedRefusal(s *source, proofs int, pace float64) error {
 
 // chargePace delays the next Raft entry because a proof became a ledger entry. Other proofs are free: no other region
 // executes them, and a stranger can send them. The caller must hold mu.
-func (q *Queue) chargePace(p proof, pace float64) {
+func (q *Queue) chargePace(p proofRef, pace float64) {
 	if pace == 0 {
 		return
 	}
 
 	now := time.Now()
-	seconds := cost(p.of.envelopes[p.at].Canonical()) / pace
+	seconds := proofCost(p.sub.envelopes[p.index].Canonical()) / pace
 	pause := max(q.pausedUntil.Sub(now), -pacedBurst) + time.Duration(seconds*float64(time.Second))
 	q.pausedUntil = now.Add(min(pause, pacedPauseMax))
 }

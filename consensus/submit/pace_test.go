@@ -26,7 +26,7 @@ func TestTwiceThePace(t *testing.T) {
 				c := newCast(t, 3, 1, func(cfg *Config) { cfg.Pace = func() float64 { return pace } })
 				c.lead(0)
 				raw := c.proofs(way.batch)
-				allowed := pace * seconds / cost(raw[0]) / float64(way.batch) // submissions
+				allowed := pace * seconds / proofCost(raw[0]) / float64(way.batch) // submissions
 
 				var committed atomic.Int64
 				var clients sync.WaitGroup
@@ -56,7 +56,7 @@ func TestTwiceThePace(t *testing.T) {
 // submitPaced reports whether proofs were committed. The answer must come soon, and a refusal must have a time.
 func submitPaced(ctx context.Context, t *testing.T, q *Queue, raw [][]byte) bool {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, pacedQueue)
+	ctx, cancel := context.WithTimeout(ctx, pacedQueueTime)
 	defer cancel()
 
 	_, err := q.Submit(ctx, raw)
@@ -84,12 +84,12 @@ func TestForgedProofsDoNotUseUpThePace(t *testing.T) {
 
 func TestALargeSubmissionKeepsNoSingleProofOut(t *testing.T) {
 	const pace, batch = 100, 512
-	q := &Queue{proofs: batch}
+	q := &Queue{admittedProofs: batch}
 
-	if err := q.pacedRefusal(&source{}, 1, pace); err != nil {
+	if err := q.checkPace(&source{}, 1, pace); err != nil {
 		t.Errorf("one proof of another sender got %v, want it admitted", err)
 	}
-	if q.pacedRefusal(&source{proofs: batch}, 1, pace) == nil {
+	if q.checkPace(&source{proofs: batch}, 1, pace) == nil {
 		t.Error("one more proof of the same sender was admitted, want overload")
 	}
 }

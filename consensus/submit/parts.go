@@ -17,28 +17,28 @@ import (
 // that it can be refused alone. A part that waits for analysis does not hold up the response: it gets a ticket, with
 // which the node collects its result in a later request.
 const (
-	sharedWaitMax   = 5 * time.Millisecond // for the analysis of a part, before it gets a ticket
-	collectPauseMax = 100 * time.Millisecond
+	partWaitMax           = 5 * time.Millisecond // for the analysis of a part, before it gets a ticket
+	ticketPollIntervalMax = 100 * time.Millisecond
 )
 
 // part is one submission of a forwarded request, on the node that has received it.
 type part struct {
 	cancel context.CancelFunc
-	queued event // it has its place in the order
-	slow   event
+	queued onceEvent // it has its place in the order
+	slow   onceEvent
 
 	done     chan struct{} // closed when the fields below are set
 	outcomes []Result
 	err      error
 }
 
-// event happens at most once.
-type event struct {
-	once     sync.Once
-	happened chan struct{}
+// onceEvent happens at most once.
+type onceEvent struct {
+	once  sync.Once
+	fired chan struct{}
 }
 
-func (e *event) fire() { e.once.Do(func() { close(e.happened) }) }
+func (e *onceEvent) fire() { e.once.Do(func() { close(e.fired) }) }
 
 // markQueued and markSlow do nothing for a nil part, which a local submission has.
 func (p *part) markQueued() {
@@ -60,50 +60,50 @@ type ticket struct {
 	id     string
 }
 
-// answerFunc decides the proofs of a request.
-type answerFunc func(context.Context, *submitRequest) ([]Result, error)
+// submitFunc decides the proofs of a request.
+type submitFunc func(context.Context, *submitRequest) ([]Result, error)
 
-// answerParts decides the new parts of a request, and looks up its tickets.
-func (q *Queue) answerParts(
-	ctx context.Context, from peer.ID, request *submitRequest, answer answerFunc,
+// handleParts decides the new parts of a request, and looks up its tickets.
+func (q *Queue) handleParts(
+	ctx context.Context, from peer.ID, request *submitRequest, submit submitFunc,
 ) *submitResponse {
-	requests, err := request.split()
+	requests, err := request.splitParts()
 	if err != nil {
-		return &submitResponse{Failure: q.failureOf(err)}
+		return &submitResponse{Failure: q.toWireFailure(err)}
 	}
 
 	parts := make([]*part, len(requests))
-	for i, own := range requests {
-		if own != nil {
-			parts[i] = q.startPart(ctx, own, answer)
+	for i, partRequest := range requests {
+		if partRequest != nil {
+			parts[i] = q.startPart(ctx, partRequest, submit)
 		}
 	}
 
 	for _, started := range parts {
 		if started != nil {
-			started.await(ctx)
+			started.awaitDoneOrSlow(ctx)
 		}
 	}
 
 	response := &submitResponse{Parts: make([]partResult, len(parts))}
 	for i := range parts {
 		var outcomes []Result
-		outcomes, response.Parts[i] = q.resultOf(parts[i], ticket{from, request.Parts[i].Ticket})
+		outcomes, response.Parts[i] = q.resultOrTicket(parts[i], ticket{from, request.Parts[i].Ticket})
 		response.Outcomes = append(response.Outcomes, toWire(outcomes)...)
 	}
 	return response
 }
 
-// split returns a request for each part, or nil for a part with a ticket.
-func (r *submitRequest) split() ([]*submitRequest, error) {
-	if err := fits(r.Proofs); err != nil {
+// splitParts returns a request for each part, or nil for a part with a ticket.
+func (r *submitRequest) splitParts() ([]*submitRequest, error) {
+	if err := checkSubmissionSize(r.Proofs); err != nil {
 		return nil, err
 	}
 
-	misfit := fmt.Errorf("%w: the parts of the request do not match its proofs", ErrTooLarge)
+	errMismatch := fmt.Errorf("%w: the parts of the request do not match its proofs", ErrTooLarge)
 	tooMany := len(r.Parts) > ProofsMax || len(r.Traces) > ProofsMax
 	if tooMany || r.Hops == 0 || (r.Document != nil && len(r.Parts) > 1) {
-		return nil, misfit
+		return nil, errMismatch
 	}
 
 	requests := make([]*submitRequest, len(r.Parts))
@@ -115,37 +115,37 @@ func (r *submitRequest) split() ([]*submitRequest, error) {
 
 		end := first + int(listed.Proofs)
 		if end > len(r.Proofs) {
-			return nil, misfit
+			return nil, errMismatch
 		}
-		requests[i] = r.slice(first, end)
+		requests[i] = r.sliceProofs(first, end)
 		first = end
 	}
 
 	if first != len(r.Proofs) {
-		return nil, misfit
+		return nil, errMismatch
 	}
 	return requests, nil
 }
 
-// slice returns the request with only the proofs from first up to end.
-func (r *submitRequest) slice(first, end int) *submitRequest {
-	own := *r
-	own.Proofs = r.Proofs[first:end]
-	own.Parts = nil
-	own.Traces = nil
+// sliceProofs returns the request with only the proofs from first up to end.
+func (r *submitRequest) sliceProofs(first, end int) *submitRequest {
+	sliced := *r
+	sliced.Proofs = r.Proofs[first:end]
+	sliced.Parts = nil
+	sliced.Traces = nil
 	for _, traced := range r.Traces {
 		if first <= traced.First && traced.First < end {
-			own.Traces = append(own.Traces, tracedProofs{First: traced.First - first, Step: traced.Step})
+			sliced.Traces = append(sliced.Traces, tracedProofs{First: traced.First - first, Step: traced.Step})
 		}
 	}
-	return &own
+	return &sliced
 }
 
 // startPart starts a part, which may outlive its request. It returns once the next part cannot overtake it.
-func (q *Queue) startPart(ctx context.Context, request *submitRequest, answer answerFunc) *part {
+func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit submitFunc) *part {
 	started := &part{done: make(chan struct{})}
-	started.queued.happened = make(chan struct{})
-	started.slow.happened = make(chan struct{})
+	started.queued.fired = make(chan struct{})
+	started.slow.fired = make(chan struct{})
 
 	ctx = context.WithValue(context.WithoutCancel(ctx), partKey{}, started)
 	ctx, started.cancel = context.WithCancel(ctx)
@@ -161,64 +161,65 @@ func (q *Queue) startPart(ctx context.Context, request *submitRequest, answer an
 			}
 		}()
 
-		started.outcomes, started.err = answer(ctx, request)
+		started.outcomes, started.err = submit(ctx, request)
 	})
 
-	<-started.queued.happened
+	<-started.queued.fired
 	return started
 }
 
-// await waits until the part is decided or slow.
-func (p *part) await(ctx context.Context) {
+// awaitDoneOrSlow waits until the part is decided or slow.
+func (p *part) awaitDoneOrSlow(ctx context.Context) {
 	select {
 	case <-p.done:
-	case <-p.slow.happened:
+	case <-p.slow.fired:
 	case <-ctx.Done():
 		p.cancel()
 		<-p.done
 	}
 }
 
-// resultOf returns the result of a new part, or of that with a ticket if asked is nil.
-func (q *Queue) resultOf(asked *part, shown ticket) ([]Result, partResult) {
-	if asked == nil {
-		kept, _ := q.tickets.Load(shown)
-		asked, _ = kept.(*part)
+// resultOrTicket returns the result of a new part, or of that with a ticket if asked is nil.
+func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult) {
+	if started == nil {
+		stored, _ := q.tickets.Load(key)
+		started, _ = stored.(*part)
 	}
-	if asked == nil {
-		return nil, partResult{Failure: q.failureOf(region.UnknownOutcome(errors.New("the ticket has expired")))}
+	if started == nil {
+		return nil, partResult{Failure: q.toWireFailure(region.UnknownOutcome(errors.New("the ticket has expired")))}
 	}
 
 	select {
-	case <-asked.done:
+	case <-started.done:
 	default:
-		if shown.id == "" {
-			shown.id = rand.Text()
-			q.tickets.Store(shown, asked)
-			time.AfterFunc(handleTimeout, func() { q.tickets.Delete(shown) })
+		if key.id == "" {
+			key.id = rand.Text()
+			q.tickets.Store(key, started)
+			time.AfterFunc(handleTimeout, func() { q.tickets.Delete(key) })
 		}
-		return nil, partResult{Ticket: shown.id}
+		return nil, partResult{Ticket: key.id}
 	}
 
-	q.tickets.Delete(shown)
-	if asked.err != nil {
-		return nil, partResult{Failure: q.failureOf(asked.err)}
+	q.tickets.Delete(key)
+	if started.err != nil {
+		return nil, partResult{Failure: q.toWireFailure(started.err)}
 	}
-	return asked.outcomes, partResult{}
+	return started.outcomes, partResult{}
 }
 
-// collect asks a node after a pause for the result of a submission that has got a ticket. The caller must hold mu.
-func (q *Queue) collect(sub *submission, to peer.ID, id string) {
-	if sub.waited > handleTimeout {
-		sub.err = region.UnknownOutcome(errSilent)
+// scheduleTicketPoll asks a node after a pause for the result of a submission that has got a ticket. The caller must
+// hold mu.
+func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
+	if sub.ticketWait > handleTimeout {
+		sub.err = region.UnknownOutcome(errResponseTimeout)
 		close(sub.done)
 		return
 	}
 
-	pause := min(max(sub.waited/4, sharedWaitMax), collectPauseMax)
-	sub.waited += pause
+	pause := min(max(sub.ticketWait/4, partWaitMax), ticketPollIntervalMax)
+	sub.ticketWait += pause
 	sub.ticket = id
-	sub.queued = nil
+	sub.waitQueue = nil
 	sub.part.markSlow()
 
 	q.wg.Go(func() {

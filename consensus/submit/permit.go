@@ -25,15 +25,15 @@ func WithToken(ctx context.Context, token string) context.Context {
 	return context.WithValue(ctx, tokenKey{}, token)
 }
 
-// answerPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
+// submitPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
 // have asked it already: an invitation alone makes a read replica.
-func (q *Queue) answerPermitted(
+func (q *Queue) submitPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
 ) ([]Result, error) {
 	if q.cfg.Permit == nil || role == p2p.Voter || len(request.Proofs) == 0 {
-		return q.answer(ctx, name, request)
+		return q.submitForwarded(ctx, name, request)
 	}
-	if err := fits(request.Proofs); err != nil {
+	if err := checkSubmissionSize(request.Proofs); err != nil {
 		return nil, err
 	}
 
@@ -61,7 +61,7 @@ func (q *Queue) answerPermitted(
 	}
 
 	ctx = WithToken(ctx, request.Token) // for a read replica that passes a client's proofs on
-	decided, err := q.answer(ctx, name, &permitted)
+	results, err := q.submitForwarded(ctx, name, &permitted)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +69,8 @@ func (q *Queue) answerPermitted(
 	// Put the decided outcomes into the places of the permitted proofs.
 	for i := range outcomes {
 		if outcomes[i].Reject == nil {
-			outcomes[i] = decided[0]
-			decided = decided[1:]
+			outcomes[i] = results[0]
+			results = results[1:]
 		}
 	}
 	return outcomes, nil

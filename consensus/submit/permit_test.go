@@ -25,7 +25,7 @@ func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
 		c.lead(0)
 
 		request := submitRequest{Proofs: c.proofs(3), Hops: 1}
-		_, err := c.queues[0].answerPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.ReadReplica, sourceName{}, &request)
+		_, err := c.queues[0].submitPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.ReadReplica, sourceName{}, &request)
 
 		proposed := slices.Concat(c.regions[0].calls()...)
 		if err != nil || !slices.Equal(proposed, checked[1:]) {

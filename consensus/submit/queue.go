@@ -40,7 +40,9 @@ type Result struct {
 // Region is the part of [region.Region] that a [Queue] needs.
 type Region interface {
 	Stamp(ctx context.Context) (millis int64, err error)
-	Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error))
+	Propose(
+		command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
+	)
 	IsLeader() bool
 	LeaderID() raft.ServerID
 	Configuration() raft.Configuration
@@ -82,7 +84,7 @@ type Config struct {
 	Traces *trace.Recorder
 
 	// Only tests change the fields below.
-	patience       time.Duration // how long a submission is tried again
+	retryTimeout   time.Duration // how long a submission is tried again
 	attemptTimeout time.Duration // for one attempt, local or forwarded
 	retryBase      time.Duration // pause after the first attempt; doubled each time
 	retryMax       time.Duration
@@ -91,7 +93,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.patience = cmp.Or(c.patience, 5*time.Second)
+	c.retryTimeout = cmp.Or(c.retryTimeout, 5*time.Second)
 	c.attemptTimeout = cmp.Or(c.attemptTimeout, 10*time.Second)
 	c.retryBase = cmp.Or(c.retryBase, 25*time.Millisecond)
 	c.retryMax = cmp.Or(c.retryMax, 250*time.Millisecond)
@@ -108,41 +110,41 @@ type Queue struct {
 	cancel      context.CancelCauseFunc
 	wg          sync.WaitGroup // goroutines and admitted submissions
 	verifyBatch func([]*pci.Envelope) []error
-	call        callFunc
+	sendRequest sendFunc
 
-	throttle throttle
-	turns    turns
-	tickets  sync.Map                // *part by ticket
-	leads    atomic.Pointer[peer.ID] // the last leader that another node named; nil if unknown
-	silent   atomic.Pointer[silence] // the last voter that did not respond in time
-	asked    atomic.Uint64           // selects the next voter to ask
+	throttle     throttle
+	scheduler    scheduler
+	tickets      sync.Map                         // *part by ticket
+	cachedLeader atomic.Pointer[peer.ID]          // the last leader that another node named; nil if unknown
+	unresponsive atomic.Pointer[unresponsivePeer] // the last voter that did not respond in time
+	voterCursor  atomic.Uint64                    // selects the next voter to ask
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
 
 	// Admitted submissions.
-	proofs  int
-	bytes   int
-	sources map[sourceName]*source
-	sweptAt time.Time
+	admittedProofs int
+	admittedBytes  int
+	sources        map[sourceName]*source
+	sweptAt        time.Time
 
 	// Proofs to be verified.
-	ready   []*source // sources with waiting proofs
-	waiting int       // number of waiting proofs
-	busy    int       // workers, and callers that verify their own proofs
-	// servedFloor is source.served of the source that was served last. A source that was idle starts there.
-	servedFloor float64
+	activeSources    []*source // sources with waiting proofs
+	unverifiedProofs int       // number of waiting proofs
+	busyWorkers      int       // workers, and callers that verify their own proofs
+	// servedCostFloor is source.served of the source that was served last. A source that was idle starts there.
+	servedCostFloor float64
 
 	backlog backlog
 
 	// Submissions that wait for a Raft entry.
-	verified  []*submission
-	entries   int  // being committed
-	proposing bool // proposeEntries is running
+	readyToPropose  []*submission
+	inFlightEntries int  // being committed
+	proposing       bool // proposeEntries is running
 
 	pausedUntil time.Time // of the next Raft entry; see pace.go
 
-	calls map[peer.ID]*calls // submissions to be forwarded, by node
+	forwardQueues map[peer.ID]*forwardQueue // submissions to be forwarded, by node
 }
 
 // New starts a Queue. It serves [p2p.ProtocolSubmit] until Close.
@@ -152,20 +154,20 @@ func New(cfg Config) (*Queue, error) {
 	}
 
 	q := newQueue(cfg)
-	q.serve()
+	q.startServer()
 	return q, nil
 }
 
 func newQueue(cfg Config) *Queue {
 	q := &Queue{
-		cfg:         cfg.withDefaults(),
-		verifyBatch: pci.NewVerifier().VerifyBatch,
-		sources:     make(map[sourceName]*source),
-		calls:       make(map[peer.ID]*calls),
-		backlog:     newBacklog(),
+		cfg:           cfg.withDefaults(),
+		verifyBatch:   pci.NewVerifier().VerifyBatch,
+		sources:       make(map[sourceName]*source),
+		forwardQueues: make(map[peer.ID]*forwardQueue),
+		backlog:       newBacklog(),
 	}
-	q.turns.free = max(q.cfg.workers/2, 1)
-	q.call = q.callNode
+	q.scheduler.freeCores = max(q.cfg.workers/2, 1)
+	q.sendRequest = q.callNode
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
 }
@@ -188,13 +190,13 @@ func (q *Queue) Close() error {
 // [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may be an [*region.OverloadedError], or [ErrTooLarge]. If
 // the context has ended, the error also wraps its cause.
 func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Result, error) {
-	return q.submit(ctx, sourceOf(ctx), raw, nil)
+	return q.submit(ctx, sourceNameFrom(ctx), raw, nil)
 }
 
 // Adopt submits a proof with which an operator of the region adopts a federation document, together with the document
 // in canonical form. If the sender is not an operator, only the proof is committed, and the state machine refuses it.
 func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error) {
-	outcomes, err := q.submit(ctx, sourceOf(ctx), [][]byte{raw}, document)
+	outcomes, err := q.submit(ctx, sourceNameFrom(ctx), [][]byte{raw}, document)
 	if err != nil {
 		return Result{}, err
 	}
@@ -213,117 +215,118 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	defer q.release(s)
 
 	s.decoded = DecodedFrom(ctx)
-	s.traced = q.tracesOf(ctx)
+	s.traces = q.tracesFromContext(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
-	s.awaited = ctx.Value(waitingKey{}) != nil
+	s.awaitsCertificate = ctx.Value(waitingClientKey{}) != nil
 	return q.submitUntilDecided(ctx, s)
 }
 
-type waitingKey struct{}
+type waitingClientKey struct{}
 
 // WithWaitingClient says that the sender of a submission will wait for its certificate. It saves a Raft round if this
 // node leads. The sender must still request the certificate.
 func WithWaitingClient(ctx context.Context) context.Context {
-	return context.WithValue(ctx, waitingKey{}, true)
+	return context.WithValue(ctx, waitingClientKey{}, true)
 }
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
 // until done is closed. But while proofs are being verified, the workers write envelopes, attachments and outcomes
 // without it. They write the tasks too, and then the analysis does.
 type submission struct {
-	raw      [][]byte
-	document []byte // federation document that its only proof adopts
-	source   *source
-	bytes    int           // admitted bytes, until release
-	token    string        // of the sender, or ""
-	awaited  bool          // see [WithWaitingClient]
-	decoded  DecodedProofs // what the check of roles has decoded
-	part     *part         // nil unless another node has forwarded it
-	traced   *traced
+	raw               [][]byte
+	document          []byte // federation document that its only proof adopts
+	source            *source
+	bytes             int           // admitted bytes, until release
+	token             string        // of the sender, or ""
+	awaitsCertificate bool          // see [WithWaitingClient]
+	decoded           DecodedProofs // what the check of roles has decoded
+	part              *part         // nil unless another node has forwarded it
+	traces            *submissionTraces
 
-	envelopes []*pci.Envelope           // only on the leader; nil for a proof that must not be proposed
-	texts     [][]attachment.Attachment // attachments of each envelope
-	tasks     []task                    // only on the leader
-	ticket    string                    // set while the result is to be collected from another node
-	waited    time.Duration             // pauses since it got the ticket
-	outcomes  []Result
-	checked   bool           // all proofs are verified
-	left      int            // proofs to be verified, then proofs without a result
-	next      int            // first proof without a Raft entry
-	queued    *[]*submission // the queue that it waits in
-	sent      bool           // a part was proposed or sent to another node
-	gone      bool           // the caller no longer waits
-	committed int            // number of committed proofs
-	refused   error          // error of proofs that are certainly not in the log
-	doubtful  error          // error of proofs that may be in the log
-	err       error          // result of the submission; valid when done is closed
-	done      chan struct{}
+	envelopes         []*pci.Envelope           // only on the leader; nil for a proof that must not be proposed
+	attachments       [][]attachment.Attachment // attachments of each envelope
+	tasks             []analysisTask            // only on the leader
+	ticket            string                    // set while the result is to be collected from another node
+	ticketWait        time.Duration             // pauses since it got the ticket
+	outcomes          []Result
+	verified          bool           // all proofs are verified
+	remaining         int            // proofs to be verified, then proofs without a result
+	nextToPropose     int            // first proof without a Raft entry
+	waitQueue         *[]*submission // the queue that it waits in
+	sent              bool           // a part was proposed or sent to another node
+	abandoned         bool           // the caller no longer waits
+	committed         int            // number of committed proofs
+	notCommittedErr   error          // error of proofs that are certainly not in the log
+	unknownOutcomeErr error          // error of proofs that may be in the log
+	err               error          // result of the submission; valid when done is closed
+	done              chan struct{}
 }
 
-type proof struct {
-	of *submission
-	at int
+type proofRef struct {
+	sub   *submission
+	index int
 }
 
-// again returns the submission for another attempt. Goroutines that still work on the last attempt do not change it.
-func (s *submission) again() *submission {
-	n := &submission{
-		raw:      s.raw,
-		document: s.document,
-		source:   s.source,
-		bytes:    s.bytes,
-		token:    s.token,
-		awaited:  s.awaited,
-		decoded:  s.decoded,
-		part:     s.part,
-		traced:   s.traced.again(),
-		done:     make(chan struct{}),
+// cloneForRetry returns the submission for another attempt. Goroutines that still work on the last attempt do not
+// change it.
+func (s *submission) cloneForRetry() *submission {
+	retry := &submission{
+		raw:               s.raw,
+		document:          s.document,
+		source:            s.source,
+		bytes:             s.bytes,
+		token:             s.token,
+		awaitsCertificate: s.awaitsCertificate,
+		decoded:           s.decoded,
+		part:              s.part,
+		traces:            s.traces.cloneForRetry(),
+		done:              make(chan struct{}),
 	}
 
-	if s.checked {
-		n.checked = true
-		n.envelopes = s.envelopes
-		n.texts = s.texts
-		n.outcomes = slices.Clone(s.outcomes)
+	if s.verified {
+		retry.verified = true
+		retry.envelopes = s.envelopes
+		retry.attachments = s.attachments
+		retry.outcomes = slices.Clone(s.outcomes)
 	}
-	return n
+	return retry
 }
 
-// settle records the result of some proofs. With the last one, it determines the submission's result: everything was
-// committed, nothing was committed, or the outcome is unknown. The caller must hold mu.
-func (s *submission) settle(proofs int, err error) {
-	s.left -= proofs
+// finishProofs records the result of some proofs. With the last one, it determines the submission's result: everything
+// was committed, nothing was committed, or the outcome is unknown. The caller must hold mu.
+func (s *submission) finishProofs(proofs int, err error) {
+	s.remaining -= proofs
 	switch {
 	case err == nil:
 		s.committed += proofs
 	case errors.Is(err, region.ErrNotCommitted):
-		s.refused = err
+		s.notCommittedErr = err
 	default:
-		s.doubtful = err
+		s.unknownOutcomeErr = err
 	}
 
-	if s.left > 0 {
+	if s.remaining > 0 {
 		return
 	}
 
 	switch {
-	case s.doubtful != nil:
-		s.err = s.doubtful
-	case s.refused != nil && s.committed > 0:
+	case s.unknownOutcomeErr != nil:
+		s.err = s.unknownOutcomeErr
+	case s.notCommittedErr != nil && s.committed > 0:
 		//nolint:errorlint // not to be taken for region.ErrNotCommitted
 		s.err = fmt.Errorf("%w: only %d of %d proofs were committed: %v",
-			region.ErrUnknownOutcome, s.committed, len(s.raw), s.refused)
+			region.ErrUnknownOutcome, s.committed, len(s.raw), s.notCommittedErr)
 	default:
-		s.err = s.refused
+		s.err = s.notCommittedErr
 	}
 	close(s.done)
 }
 
-// wait waits until a submission is decided, ctx or the queue ends, or the limit has passed.
-func (q *Queue) wait(ctx context.Context, sub *submission, limit time.Duration) error {
+// awaitResult waits until a submission is decided, ctx or the queue ends, or the limit has passed.
+func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.Duration) error {
 	sub.part.markQueued()
 
-	timer := time.NewTimer(limit)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 
 	var cause error
@@ -335,7 +338,7 @@ func (q *Queue) wait(ctx context.Context, sub *submission, limit time.Duration) 
 	case <-q.ctx.Done():
 		cause = context.Cause(q.ctx)
 	case <-timer.C:
-		cause = errSilent
+		cause = errResponseTimeout
 	}
 
 	q.mu.Lock()
@@ -348,12 +351,12 @@ func (q *Queue) wait(ctx context.Context, sub *submission, limit time.Duration) 
 	default:
 	}
 
-	sub.gone = true
+	sub.abandoned = true
 	if ctx.Err() != nil {
 		q.chargeAbandoned(sub)
 	}
-	if sub.queued != nil {
-		*sub.queued = slices.DeleteFunc(*sub.queued, func(o *submission) bool { return o == sub })
+	if sub.waitQueue != nil {
+		*sub.waitQueue = slices.DeleteFunc(*sub.waitQueue, func(o *submission) bool { return o == sub })
 	}
 	if sub.sent {
 		return region.UnknownOutcome(cause)

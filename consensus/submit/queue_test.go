@@ -87,7 +87,7 @@ func TestSubmitVerifiesOnceAndKeepsOrder(t *testing.T) {
 // Two nodes that each consider the other one the leader must not forward a proof in circles.
 func TestSubmitIsForwardedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 3, 0, func(cfg *Config) { cfg.patience = 100 * time.Millisecond })
+		c := newCast(t, 3, 0, func(cfg *Config) { cfg.retryTimeout = 100 * time.Millisecond })
 		zero, one := c.Nodes[0].RaftID(), c.Nodes[1].RaftID()
 		c.regions[0].knows.Store(&one)
 		c.regions[1].knows.Store(&zero)
@@ -151,7 +151,7 @@ func TestSubmitFromMember(t *testing.T) {
 			c := newCast(t, 5, 1, func(cfg *Config) {
 				cfg.retryBase = time.Minute
 				cfg.retryMax = time.Minute
-				cfg.patience = 30 * time.Second
+				cfg.retryTimeout = 30 * time.Second
 			})
 
 			c.lead(4)
@@ -189,7 +189,7 @@ func TestSubmitFromMember(t *testing.T) {
 // If a voter hangs but keeps its connections, its members must ask another voter in time, and then prefer that one.
 func TestSubmitFromMemberOfASilentVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 5, 1, func(cfg *Config) { cfg.patience, cfg.attemptTimeout = 4*time.Second, 10*time.Second })
+		c := newCast(t, 5, 1, func(cfg *Config) { cfg.retryTimeout, cfg.attemptTimeout = 4*time.Second, 10*time.Second })
 		c.lead(4)
 		c.connectOnly(t, 5, 0)
 		var asked atomic.Int32
@@ -232,12 +232,12 @@ func TestSubmitHintMustNameAVoter(t *testing.T) {
 			"nobody":   "",
 			"garbage":  "\x00\xff",
 		} {
-			if got := c.queues[3].named((&wireFailure{Code: failNotLeader, Leader: hint}).err()); got != "" {
+			if got := c.queues[3].leaderHint((&wireFailure{Code: failNotLeader, Leader: hint}).toError()); got != "" {
 				t.Errorf("%s: hint %v was taken", name, got)
 			}
 		}
 
-		if got := c.queues[3].named((&wireFailure{Code: failNotLeader, Leader: c.Nodes[1].ID().String()}).err()); got != c.Nodes[1].ID() {
+		if got := c.queues[3].leaderHint((&wireFailure{Code: failNotLeader, Leader: c.Nodes[1].ID().String()}).toError()); got != c.Nodes[1].ID() {
 			t.Errorf("a voter named as the leader was not believed, but %v", got)
 		}
 	})
@@ -298,7 +298,7 @@ func TestSubmitGivesUp(t *testing.T) {
 		for _, from := range []int{0, 1} {
 			t.Run(fmt.Sprintf("%s, node %d", name, from), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := newCast(t, 3, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })
+					c := newCast(t, 3, 0, func(cfg *Config) { cfg.retryTimeout = 150 * time.Millisecond })
 					c.lead(0)
 					c.regions[0].on(test.propose)
 					began := time.Now()
@@ -319,7 +319,7 @@ func TestSubmitGivesUp(t *testing.T) {
 
 func TestSubmitWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 3, 0, func(cfg *Config) { cfg.patience = 50 * time.Millisecond })
+		c := newCast(t, 3, 0, func(cfg *Config) { cfg.retryTimeout = 50 * time.Millisecond })
 		_, err := c.queues[0].Submit(t.Context(), c.proofs(1))
 		check.ErrorIs(t, err, region.ErrNotCommitted)
 		if n := c.counts[0].forwards.Load(); n != 0 {
@@ -330,7 +330,7 @@ func TestSubmitWithoutLeader(t *testing.T) {
 
 func TestSubmitEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = time.Minute })
+		c := newCast(t, 1, 0, func(cfg *Config) { cfg.retryTimeout = time.Minute })
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Millisecond, errors.New("the caller went away"))
 		defer cancel()
 		began := time.Now()
@@ -379,7 +379,7 @@ func TestSubmitSurvivesLossOfLeader(t *testing.T) {
 func TestSubmitLeavesASilentLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, none := range []bool{false, true} {
-			c := newCast(t, 3, 0, func(cfg *Config) { cfg.attemptTimeout, cfg.patience = time.Minute, time.Minute })
+			c := newCast(t, 3, 0, func(cfg *Config) { cfg.attemptTimeout, cfg.retryTimeout = time.Minute, time.Minute })
 			c.lead(0)
 			entered := make(chan struct{})
 			c.regions[0].on(func(context.Context, int) error {
@@ -500,7 +500,7 @@ func TestSubmitNonsenseFromLeader(t *testing.T) {
 		"both":        {Outcomes: []wireOutcome{receipt, {RejectCode: 1, Receipt: &fsm.Receipt{}}}},
 		"unknown why": {Failure: &wireFailure{Code: "whatever"}},
 	} {
-		if _, err := r.read(2); !errors.Is(err, region.ErrUnknownOutcome) {
+		if _, err := r.decodeOutcomes(2); !errors.Is(err, region.ErrUnknownOutcome) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -542,7 +542,7 @@ func TestSubmitBadSignaturesAreBounded(t *testing.T) {
 
 func TestSubmitCloseEndsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 1, 0, func(cfg *Config) { cfg.attemptTimeout, cfg.patience = time.Minute, time.Minute })
+		c := newCast(t, 1, 0, func(cfg *Config) { cfg.attemptTimeout, cfg.retryTimeout = time.Minute, time.Minute })
 		c.lead(0)
 		c.regions[0].on(func(context.Context, int) error {
 			<-t.Context().Done()
@@ -560,7 +560,7 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 			q := c.queues[0]
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			return q.proofs == cap(done) && q.entries > 0 && q.waiting == 0 && q.busy == 0 && len(q.verified) == 0
+			return q.admittedProofs == cap(done) && q.inFlightEntries > 0 && q.unverifiedProofs == 0 && q.busyWorkers == 0 && len(q.readyToPropose) == 0
 		})
 
 		if err := c.queues[0].Close(); err != nil {
@@ -571,7 +571,7 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 			check.ErrorIs(t, <-done, region.ErrUnknownOutcome, region.ErrClosed)
 		}
 
-		if n := c.queues[0].proofs; n != 0 {
+		if n := c.queues[0].admittedProofs; n != 0 {
 			t.Errorf("%d proofs are still on their way", n)
 		}
 
@@ -598,7 +598,7 @@ var _ Region = (*region.Region)(nil)
 // Calls that hang on one voter must not block calls to another one.
 func TestManySubmitFromAMemberOfASilentVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 5, 1, func(cfg *Config) { cfg.patience, cfg.attemptTimeout = 5*time.Second, 10*time.Second }) // same as the defaults
+		c := newCast(t, 5, 1, func(cfg *Config) { cfg.retryTimeout, cfg.attemptTimeout = 5*time.Second, 10*time.Second }) // same as the defaults
 		c.lead(4)
 		c.connectOnly(t, 5, 0)
 		c.Nodes[0].Host.SetStreamHandler(p2p.ProtocolSubmit, func(lpnet.Stream) {})

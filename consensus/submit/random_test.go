@@ -28,7 +28,7 @@ func TestNoProofIsForgotten(t *testing.T) {
 				<-time.After(time.Duration(call*7%10) * time.Millisecond)
 				return nil
 			})
-			q := queueOver(r, Config{workers: 1 + rng.IntN(4), patience: time.Nanosecond})
+			q := queueOver(r, Config{workers: 1 + rng.IntN(4), retryTimeout: time.Nanosecond})
 			q.verifyBatch = func(batch []*pci.Envelope) []error {
 				<-time.After(time.Duration(len(batch)) * 30 * time.Microsecond)
 				return make([]error, len(batch))

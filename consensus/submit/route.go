@@ -16,48 +16,48 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-type attempts struct {
-	hint     peer.ID // the leader that the last node named
-	followed bool    // a hint was followed without a pause; later ones wait
-	looked   bool    // a connected voter was looked for
-	doubt    bool    // an earlier attempt may have committed something
+type retryState struct {
+	leaderHint       peer.ID // the leader that the last node named
+	followedHint     bool    // a hint was followed without a pause; later ones wait
+	triedConnected   bool    // a connected voter was looked for
+	mayHaveCommitted bool    // an earlier attempt may have committed something
 }
 
 // submitUntilDecided repeats a submission until the region has decided it or another attempt is useless.
 func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Result, error) {
-	until := time.Now().Add(q.cfg.patience)
+	deadline := time.Now().Add(q.cfg.retryTimeout)
 	failures := 0
-	tried := new(attempts)
-	for ; ; s = s.again() {
-		err := q.attempt(ctx, s, tried)
+	retry := new(retryState)
+	for ; ; s = s.cloneForRetry() {
+		err := q.trySubmit(ctx, s, retry)
 		if err == nil {
 			return s.outcomes, nil
 		}
 
-		tried.doubt = tried.doubt || errors.Is(err, region.ErrUnknownOutcome)
-		tried.hint = q.named(err)
-		if tried.hint != "" && !tried.followed { // ask the named leader at once
-			tried.followed = true
+		retry.mayHaveCommitted = retry.mayHaveCommitted || errors.Is(err, region.ErrUnknownOutcome)
+		retry.leaderHint = q.leaderHint(err)
+		if retry.leaderHint != "" && !retry.followedHint { // ask the named leader at once
+			retry.followedHint = true
 			continue
 		}
 
 		failures++
 		pause := periodic.Backoff(q.cfg.retryBase, q.cfg.retryMax, failures)
-		var over *region.OverloadedError
-		final := errors.As(err, &over) || errors.Is(err, ErrTooLarge)
-		if final || time.Now().Add(pause).After(until) {
-			return nil, q.giveUp(ctx, tried, err)
+		var overloaded *region.OverloadedError
+		isFinal := errors.As(err, &overloaded) || errors.Is(err, ErrTooLarge)
+		if isFinal || time.Now().Add(pause).After(deadline) {
+			return nil, q.finalError(ctx, retry, err)
 		}
 		if slept := q.sleep(ctx, pause); !slept {
-			return nil, q.giveUp(ctx, tried, err)
+			return nil, q.finalError(ctx, retry, err)
 		}
 	}
 }
 
-// named returns the leader that the error names, if it is a voter.
-func (q *Queue) named(err error) peer.ID {
-	if n, ok := errors.AsType[*notLeaderError](err); ok && q.cfg.Access.Role(n.leader) == p2p.Voter {
-		return n.leader
+// leaderHint returns the leader that the error names, if it is a voter.
+func (q *Queue) leaderHint(err error) peer.ID {
+	if notLeader, ok := errors.AsType[*notLeaderError](err); ok && q.cfg.Access.Role(notLeader.leader) == p2p.Voter {
+		return notLeader.leader
 	}
 	return ""
 }
@@ -75,9 +75,9 @@ func (q *Queue) sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// giveUp returns the final error of a submission, given the error of the last attempt.
-func (q *Queue) giveUp(ctx context.Context, a *attempts, err error) error {
-	if a.doubt {
+// finalError returns the final error of a submission, given the error of the last attempt.
+func (q *Queue) finalError(ctx context.Context, retry *retryState, err error) error {
+	if retry.mayHaveCommitted {
 		// The last attempt has certainly committed nothing, but an earlier one may have.
 		err = fmt.Errorf("%w (last error: %v)", region.ErrUnknownOutcome, err) //nolint:errorlint // not to be taken for region.ErrNotCommitted
 	}
@@ -87,75 +87,75 @@ func (q *Queue) giveUp(ctx context.Context, a *attempts, err error) error {
 	return err
 }
 
-// attempt tries once: on this node if it is the leader, otherwise on the node that target returns.
-func (q *Queue) attempt(ctx context.Context, s *submission, a *attempts) error {
-	if q.leading() {
-		return q.lead(ctx, s)
+// trySubmit tries once: on this node if it is the leader, otherwise on the node that target returns.
+func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState) error {
+	if q.isLeader() {
+		return q.commitAsLeader(ctx, s)
 	}
 
-	named := a.hint != ""
-	to, leads := q.target(a)
+	hasHint := retry.leaderHint != ""
+	to, isLikelyLeader := q.pickTarget(retry)
 	if to == "" {
 		return region.NotCommitted(errors.New("no leader is known"))
 	}
 
-	limit := q.cfg.attemptTimeout
+	timeout := q.cfg.attemptTimeout
 	// If this voter is only a guess, leave enough time to ask another one.
-	if !leads && !a.doubt {
-		limit = min(limit, q.cfg.patience/2)
+	if !isLikelyLeader && !retry.mayHaveCommitted {
+		timeout = min(timeout, q.cfg.retryTimeout/2)
 	}
 
-	err := q.forward(ctx, s, to, limit)
-	if err == nil && named {
-		q.leads.Store(&to)
+	err := q.forward(ctx, s, to, timeout)
+	if err == nil && hasHint {
+		q.cachedLeader.Store(&to)
 	}
 	if err != nil {
-		q.leads.Store(nil)
+		q.cachedLeader.Store(nil)
 	}
-	if errors.Is(err, errSilent) {
-		q.silent.Store(&silence{id: to, until: time.Now().Add(silentFor)})
+	if errors.Is(err, errResponseTimeout) {
+		q.unresponsive.Store(&unresponsivePeer{id: to, until: time.Now().Add(unresponsiveBackoff)})
 	}
 	return err
 }
 
-// lead commits a submission on this node, which is the leader.
-func (q *Queue) lead(ctx context.Context, s *submission) error {
-	if s.traced != nil {
-		s.traced.began = time.Now()
+// commitAsLeader commits a submission on this node, which is the leader.
+func (q *Queue) commitAsLeader(ctx context.Context, s *submission) error {
+	if s.traces != nil {
+		s.traces.verifyStart = time.Now()
 	}
-	if s.checked {
-		q.screenAgain(s)
+	if s.verified {
+		q.rescreenAndQueue(s)
 	} else {
-		q.verify(s)
+		q.startVerification(s)
 	}
 
-	if err := q.wait(ctx, s, q.cfg.attemptTimeout); err != nil {
+	if err := q.awaitResult(ctx, s, q.cfg.attemptTimeout); err != nil {
 		return err
 	}
-	return q.reanalyze(ctx, s)
+	return q.reanalyzeStale(ctx, s)
 }
 
-type silence struct {
+type unresponsivePeer struct {
 	id    peer.ID
 	until time.Time // do not ask it before
 }
 
-const silentFor = time.Minute
+const unresponsiveBackoff = time.Minute
 
-var errSilent = errors.New("timed out waiting for a response")
+var errResponseTimeout = errors.New("timed out waiting for a response")
 
-func (q *Queue) leading() bool {
+func (q *Queue) isLeader() bool {
 	r := q.cfg.Region()
 	return r != nil && r.IsLeader()
 }
 
-// target returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last node
-// named, then the one that this node's Raft knows. A node outside Raft's configuration then asks the last known leader,
-// a voter that it is connected to, or the voters in turn.
-func (q *Queue) target(tried *attempts) (to peer.ID, leads bool) {
-	if hint := tried.hint; hint != "" {
-		tried.hint = ""
-		tried.looked = false // if the leader is out of reach, the connected voter relays
+// pickTarget returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last
+// node named, then the one that this node's Raft knows. A node outside Raft's configuration then asks the last known
+// leader, a voter that it is connected to, or the voters in turn.
+func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) {
+	if hint := retry.leaderHint; hint != "" {
+		retry.leaderHint = ""
+		retry.triedConnected = false // if the leader is out of reach, the connected voter relays
 		return hint, true
 	}
 
@@ -163,35 +163,35 @@ func (q *Queue) target(tried *attempts) (to peer.ID, leads bool) {
 	if id := q.RaftLeader(); id != "" && id != self {
 		return id, true
 	}
-	if q.configured() {
+	if q.isInRaftConfiguration() {
 		return "", false // wait until this node's Raft knows the leader
 	}
-	if p := q.leads.Load(); p != nil {
+	if p := q.cachedLeader.Load(); p != nil {
 		return *p, true
 	}
 
 	voters := slices.DeleteFunc(slices.Clone(q.cfg.Voters()), func(p peer.ID) bool { return p == self })
-	if silent := q.silentVoter(); len(voters) > 1 {
-		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == silent })
+	if unresponsive := q.unresponsiveVoter(); len(voters) > 1 {
+		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == unresponsive })
 	}
 	if len(voters) == 0 {
 		return "", false
 	}
-	if !tried.looked {
-		tried.looked = true
-		connected := func(p peer.ID) bool { return len(q.cfg.Host.Network().ConnsToPeer(p)) > 0 }
-		if i := slices.IndexFunc(voters, connected); i >= 0 {
+	if !retry.triedConnected {
+		retry.triedConnected = true
+		isConnected := func(p peer.ID) bool { return len(q.cfg.Host.Network().ConnsToPeer(p)) > 0 }
+		if i := slices.IndexFunc(voters, isConnected); i >= 0 {
 			return voters[i], false
 		}
 	}
 
-	turn := q.asked.Add(1)
+	turn := q.voterCursor.Add(1)
 	return voters[turn%uint64(len(voters))], false
 }
 
-// silentVoter returns the voter that has recently failed to respond, or "".
-func (q *Queue) silentVoter() peer.ID {
-	if s := q.silent.Load(); s != nil && time.Now().Before(s.until) {
+// unresponsiveVoter returns the voter that has recently failed to respond, or "".
+func (q *Queue) unresponsiveVoter() peer.ID {
+	if s := q.unresponsive.Load(); s != nil && time.Now().Before(s.until) {
 		return s.id
 	}
 	return ""
@@ -210,8 +210,8 @@ func (q *Queue) RaftLeader() peer.ID {
 	return id
 }
 
-// configured reports whether Raft's configuration has this node.
-func (q *Queue) configured() bool {
+// isInRaftConfiguration reports whether Raft's configuration has this node.
+func (q *Queue) isInRaftConfiguration() bool {
 	r := q.cfg.Region()
 	isSelf := func(s raft.Server) bool { return string(s.ID) == q.cfg.Host.ID().String() }
 	return r != nil && slices.ContainsFunc(r.Configuration().Servers, isSelf)

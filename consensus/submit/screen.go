@@ -14,8 +14,8 @@ import (
 // Accounts that many senders share.
 const (
 	selfRegisteredAccount = "self-registered"
-	// repeatsAccount pays for analyzing a proof again. Its signer must not, because anybody can replay it.
-	repeatsAccount = "repeats"
+	// replaysAccount pays for analyzing a proof again. Its signer must not, because anybody can replay it.
+	replaysAccount = "repeats"
 )
 
 // Screening is what the state says about some tool calls before they are analyzed.

@@ -17,7 +17,7 @@ const (
 	relayedMax    = 64 // most proofs that a voter relays for one node at the same time
 )
 
-func (q *Queue) serve() {
+func (q *Queue) startServer() {
 	limits := p2p.Limits{
 		RequestBytesMax:  submitRequestBytesMax,
 		ResponseBytesMax: submitResponseBytesMax,
@@ -25,10 +25,10 @@ func (q *Queue) serve() {
 		PerPeerMax:       64,
 		Timeout:          handleTimeout,
 	}
-	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit, limits, q.handle)
+	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit, limits, q.handleRequest)
 }
 
-func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest) (*submitResponse, error) {
+func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submitRequest) (*submitResponse, error) {
 	if t := request.TimeoutMillis; t > 0 && t < q.cfg.attemptTimeout.Milliseconds() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(t)*time.Millisecond)
@@ -39,32 +39,32 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 	name := sourceName{name: "peer " + from.String()}
 	role := q.cfg.Access.Role(from)
 
-	answer := func(ctx context.Context, request *submitRequest) ([]Result, error) {
-		return q.answerPermitted(ctx, from, role, name, request)
+	submit := func(ctx context.Context, request *submitRequest) ([]Result, error) {
+		return q.submitPermitted(ctx, from, role, name, request)
 	}
 	if len(request.Parts) > 0 {
-		return q.answerParts(ctx, from, request, answer), nil
+		return q.handleParts(ctx, from, request, submit), nil
 	}
 
-	outcomes, err := answer(ctx, request)
+	outcomes, err := submit(ctx, request)
 	if err != nil {
-		return &submitResponse{Failure: q.failureOf(err)}, nil
+		return &submitResponse{Failure: q.toWireFailure(err)}, nil
 	}
 	return &submitResponse{Outcomes: toWire(outcomes)}, nil
 }
 
-// answer decides a submission that another node has forwarded. It is accepted if this node is the leader. A voter also
-// relays a few proofs for a node that does not know the leader, so that the node need not connect to it for a rare
-// proof. It relays all for a node that cannot connect to it.
-func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
-	leading := q.leading()
+// submitForwarded decides a submission that another node has forwarded. It is accepted if this node is the leader. A
+// voter also relays a few proofs for a node that does not know the leader, so that the node need not connect to it for
+// a rare proof. It relays all for a node that cannot connect to it.
+func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
+	leading := q.isLeader()
 	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
 	switch {
 	case request.Hops == 0 || request.Hops > hopsMax:
 		return nil, fmt.Errorf("%w: a submission after %d hops, want 1 to %d", ErrTooLarge, request.Hops, hopsMax)
 	case len(request.Proofs) == 0:
 		return nil, fmt.Errorf("%w: no proofs, expected 1 to %d", ErrTooLarge, ProofsMax)
-	case !leading && (!mayRelay || !q.configured()):
+	case !leading && (!mayRelay || !q.isInRaftConfiguration()):
 		return nil, region.NotCommitted(region.ErrNotLeader)
 	}
 
@@ -76,14 +76,14 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 
 	s.decoded = DecodedFrom(ctx)
 	s.part, _ = ctx.Value(partKey{}).(*part)
-	s.traced = q.tracesIn(request)
+	s.traces = q.tracesFromRequest(request)
 	switch {
 	case leading:
-		err = q.lead(ctx, s)
-	case !request.Relay && q.held(s.source) > relayedMax:
+		err = q.commitAsLeader(ctx, s)
+	case !request.Relay && q.admittedProofsOf(s.source) > relayedMax:
 		err = region.NotCommitted(region.ErrNotLeader)
 	default:
-		err = q.attempt(ctx, s, new(attempts))
+		err = q.trySubmit(ctx, s, new(retryState))
 	}
 
 	if err != nil {
@@ -92,24 +92,24 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	return s.outcomes, nil
 }
 
-func (q *Queue) held(s *source) int {
+func (q *Queue) admittedProofsOf(s *source) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return s.proofs
 }
 
-func (q *Queue) failureOf(err error) *wireFailure {
-	f := &wireFailure{Code: failUnknown, Detail: clip(err.Error())}
-	var over *region.OverloadedError
+func (q *Queue) toWireFailure(err error) *wireFailure {
+	f := &wireFailure{Code: failUnknown, Detail: truncateDetail(err.Error())}
+	var overloaded *region.OverloadedError
 	switch {
 	case errors.Is(err, region.ErrUnknownOutcome):
 		// The code stays failUnknown, whatever else the error wraps.
-	case errors.As(err, &over):
+	case errors.As(err, &overloaded):
 		f.Code = failOverloaded
-		f.Detail = clip(over.Reason())
-		f.RetryAfterMillis = over.RetryAfter.Milliseconds()
+		f.Detail = truncateDetail(overloaded.Reason())
+		f.RetryAfterMillis = overloaded.RetryAfter.Milliseconds()
 		if errors.Is(err, region.ErrDiskLow) {
-			f.Code = failNoRoom
+			f.Code = failDiskLow
 		}
 	case errors.Is(err, region.ErrNotLeader):
 		f.Code = failNotLeader

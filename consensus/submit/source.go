@@ -32,28 +32,28 @@ func WithSource(ctx context.Context, name string) context.Context {
 
 type sourceName struct {
 	name string
-	// client is true if the source is responsible for its proofs. A node that forwards proofs is not: refusing it would
-	// also hit its other clients.
-	client bool
+	// isClient is true if the source is responsible for its proofs. A node that forwards proofs is not: refusing it
+	// would also hit its other clients.
+	isClient bool
 }
 
-func sourceOf(ctx context.Context) sourceName {
+func sourceNameFrom(ctx context.Context) sourceName {
 	s, _ := ctx.Value(sourceKey{}).(sourceName)
 	return s
 }
 
 // source is a sender of proofs. Queue.mu guards its fields.
 type source struct {
-	name    sourceName
-	proofs  int     // on their way through this node
-	bytes   int     // of these proofs
-	debt    float64 // bad signatures and other proofs without a ledger entry; it falls by badSignaturesPerSec
-	debtAt  time.Time
-	waiting []proof // to be verified, oldest first
-	served  float64 // cost of the verified proofs; the source with the lowest one is served next
+	name       sourceName
+	proofs     int     // on their way through this node
+	bytes      int     // of these proofs
+	debt       float64 // bad signatures and other proofs without a ledger entry; it falls by badSignaturesPerSec
+	debtAt     time.Time
+	unverified []proofRef // to be verified, oldest first
+	servedCost float64    // cost of the verified proofs; the source with the lowest one is served next
 }
 
-func (s *source) owes(now time.Time) float64 {
+func (s *source) currentDebt(now time.Time) float64 {
 	if s.debt > 0 {
 		s.debt = max(0, s.debt-now.Sub(s.debtAt).Seconds()*badSignaturesPerSec)
 		s.debtAt = now
@@ -61,18 +61,18 @@ func (s *source) owes(now time.Time) float64 {
 	return s.debt
 }
 
-func (s *source) charge(bad float64, now time.Time) {
-	s.debt = s.owes(now) + bad
+func (s *source) addDebt(amount float64, now time.Time) {
+	s.debt = s.currentDebt(now) + amount
 	s.debtAt = now
 }
 
-// source returns the source with a name. If the table is full, new names share the source without a name. The caller
-// must hold mu.
-func (q *Queue) source(name sourceName, now time.Time) *source {
+// getOrCreateSource returns the source with a name. If the table is full, new names share the source without a name.
+// The caller must hold mu.
+func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 	if s, ok := q.sources[name]; ok {
 		return s
 	}
-	if len(q.sources) >= sourcesMax && !q.sweep(now) {
+	if len(q.sources) >= sourcesMax && !q.sweepSources(now) {
 		name = sourceName{}
 		if s, ok := q.sources[name]; ok {
 			return s
@@ -84,30 +84,30 @@ func (q *Queue) source(name sourceName, now time.Time) *source {
 	return s
 }
 
-// sweep removes sources without proofs and debt, and reports whether there were any. It runs at most once a second,
-// because the table may stay full. The caller must hold mu.
-func (q *Queue) sweep(now time.Time) bool {
+// sweepSources removes sources without proofs and debt, and reports whether there were any. It runs at most once a
+// second, because the table may stay full. The caller must hold mu.
+func (q *Queue) sweepSources(now time.Time) bool {
 	if now.Sub(q.sweptAt) < time.Second {
 		return false
 	}
 	q.sweptAt = now
 	before := len(q.sources)
 	for _, s := range q.sources {
-		q.forget(s, now)
+		q.removeSourceIfIdle(s, now)
 	}
 	return len(q.sources) < before
 }
 
-// forget removes a source if it has no proofs and no debt. The caller must hold mu.
-func (q *Queue) forget(s *source, now time.Time) {
-	if s.proofs == 0 && s.owes(now) == 0 {
+// removeSourceIfIdle removes a source if it has no proofs and no debt. The caller must hold mu.
+func (q *Queue) removeSourceIfIdle(s *source, now time.Time) {
+	if s.proofs == 0 && s.currentDebt(now) == 0 {
 		delete(q.sources, s.name)
 	}
 }
 
 // admit reserves room for a submission until release, or returns an error.
 func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submission, error) {
-	if err := fits(raw); err != nil {
+	if err := checkSubmissionSize(raw); err != nil {
 		return nil, err
 	}
 
@@ -121,7 +121,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 
 	now := time.Now()
-	pace := q.pace()
+	pace := q.currentPace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -129,35 +129,35 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 		return nil, region.NotCommitted(region.ErrClosed)
 	}
 
-	s := q.source(name, now)
-	size := sizeOf(raw) + len(document)
-	err := q.refusal(s, len(raw), size, now)
+	s := q.getOrCreateSource(name, now)
+	size := totalBytes(raw) + len(document)
+	err := q.checkAdmission(s, len(raw), size, now)
 	if err == nil {
-		err = q.pacedRefusal(s, len(raw), pace)
+		err = q.checkPace(s, len(raw), pace)
 	}
 	if err != nil {
 		q.cfg.Overloaded(len(raw))
-		q.forget(s, now)
+		q.removeSourceIfIdle(s, now)
 		return nil, err
 	}
 
-	q.hold(s, len(raw), size)
+	q.addAdmitted(s, len(raw), size)
 	q.wg.Add(1)
 	return &submission{raw: raw, document: document, source: s, bytes: size, done: make(chan struct{})}, nil
 }
 
-// fits returns [ErrTooLarge] if there are too many proofs or bytes for one submission.
-func fits(raw [][]byte) error {
-	if size := sizeOf(raw); len(raw) > ProofsMax || size > BytesMax {
+// checkSubmissionSize returns [ErrTooLarge] if there are too many proofs or bytes for one submission.
+func checkSubmissionSize(raw [][]byte) error {
+	if size := totalBytes(raw); len(raw) > ProofsMax || size > BytesMax {
 		return fmt.Errorf("%w: %d proofs of %d bytes (limits: %d proofs, %d bytes)",
 			ErrTooLarge, len(raw), size, ProofsMax, BytesMax)
 	}
 	return nil
 }
 
-// refusal returns the reason not to admit more proofs of a source now, or nil. The caller must hold mu.
-func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
-	if debt := s.owes(now); s.name.client && debt > badSignaturesBurst {
+// checkAdmission returns the reason not to admit more proofs of a source now, or nil. The caller must hold mu.
+func (q *Queue) checkAdmission(s *source, proofs, bytes int, now time.Time) error {
+	if debt := s.currentDebt(now); s.name.isClient && debt > badSignaturesBurst {
 		return &region.OverloadedError{
 			Cause: errors.New("too many of your proofs had an invalid signature, were signed by an unknown agent, " +
 				"or were otherwise rejected without a ledger entry"),
@@ -166,7 +166,7 @@ func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	}
 
 	sourceFull := s.proofs+proofs > inFlightProofsMax/sourceShare || s.bytes+bytes > inFlightBytesMax/sourceShare
-	nodeFull := q.proofs+proofs > inFlightProofsMax || q.bytes+bytes > inFlightBytesMax
+	nodeFull := q.admittedProofs+proofs > inFlightProofsMax || q.admittedBytes+bytes > inFlightBytesMax
 	if sourceFull || nodeFull {
 		return &region.OverloadedError{
 			Cause:      errors.New("too many proofs are in flight on this node"),
@@ -177,10 +177,10 @@ func (q *Queue) refusal(s *source, proofs, bytes int, now time.Time) error {
 	return nil
 }
 
-// hold adds to the admitted proofs and bytes. Negative numbers release them. The caller must hold mu.
-func (q *Queue) hold(s *source, proofs, bytes int) {
-	q.proofs += proofs
-	q.bytes += bytes
+// addAdmitted adds to the admitted proofs and bytes. Negative numbers release them. The caller must hold mu.
+func (q *Queue) addAdmitted(s *source, proofs, bytes int) {
+	q.admittedProofs += proofs
+	q.admittedBytes += bytes
 	s.proofs += proofs
 	s.bytes += bytes
 }
@@ -188,12 +188,12 @@ func (q *Queue) hold(s *source, proofs, bytes int) {
 func (q *Queue) release(s *submission) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.hold(s.source, -len(s.raw), -s.bytes)
-	q.forget(s.source, time.Now())
+	q.addAdmitted(s.source, -len(s.raw), -s.bytes)
+	q.removeSourceIfIdle(s.source, time.Now())
 	q.wg.Done()
 }
 
-func sizeOf(raw [][]byte) int {
+func totalBytes(raw [][]byte) int {
 	n := 0
 	for _, b := range raw {
 		n += len(b)

@@ -18,7 +18,7 @@ import (
 const (
 	throttledPerSecond = 1
 	throttledBurst     = 10
-	refusedAgentsMax   = 10_000 // most agents that are limited because the state machine refused a proof
+	throttledAgentsMax = 10_000 // most agents that are limited because the state machine refused a proof
 )
 
 // throttle limits the proofs of some agents. It identifies an agent by its public key, after verifying the signature,
@@ -36,8 +36,9 @@ type throttledAgent struct {
 	status *outcome.AgentStatus
 }
 
-// learn limits an agent for as long as a receipt says that the state machine does. A new entry ends that early.
-func (t *throttle) learn(envelope *pci.Envelope, receipt *fsm.Receipt) {
+// observeReceipt limits an agent for as long as a receipt says that the state machine does. A new entry ends that
+// early.
+func (t *throttle) observeReceipt(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -52,10 +53,10 @@ func (t *throttle) learn(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	}
 
 	if agent == nil {
-		if len(t.agents) >= refusedAgentsMax {
-			maps.DeleteFunc(t.agents, func(_ federation.Key, a *throttledAgent) bool { return a.over(time.Now()) })
+		if len(t.agents) >= throttledAgentsMax {
+			maps.DeleteFunc(t.agents, func(_ federation.Key, a *throttledAgent) bool { return a.isExpired(time.Now()) })
 		}
-		if len(t.agents) >= refusedAgentsMax {
+		if len(t.agents) >= throttledAgentsMax {
 			return
 		}
 
@@ -71,9 +72,9 @@ func (t *throttle) learn(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	agent.status = receipt.Agent
 }
 
-// forgive forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may
+// liftAll forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may
 // have lifted the limits.
-func (t *throttle) forgive() {
+func (t *throttle) liftAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.agents {
@@ -82,26 +83,26 @@ func (t *throttle) forgive() {
 	}
 }
 
-func (a *throttledAgent) over(now time.Time) bool {
+func (a *throttledAgent) isExpired(now time.Time) bool {
 	return !now.Before(a.until)
 }
 
 // allow reports whether a proof may be proposed. If not, by has the reason.
-func (t *throttle) allow(e *pci.Envelope) (by throttledAgent, ok bool) {
+func (t *throttle) allow(e *pci.Envelope) (limit throttledAgent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	a := t.agents[e.Sender.PublicKey]
 	now := time.Now()
-	if a == nil || a.over(now) || a.limiter.AllowN(now, 1) {
-		return by, true
+	if a == nil || a.isExpired(now) || a.limiter.AllowN(now, 1) {
+		return limit, true
 	}
 	return *a, false
 }
 
-// holdsBack reports whether a proof must not be proposed, and then sets its receipt. A proof that is already in the
+// applyThrottle reports whether a proof must not be proposed, and then sets its receipt. A proof that is already in the
 // ledger gets its first receipt again, even if its agent is limited.
-func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
-	by, ok := q.throttle.allow(e)
+func (q *Queue) applyThrottle(e *pci.Envelope, receipt *fsm.Receipt) bool {
+	limit, ok := q.throttle.allow(e)
 	if ok {
 		return false
 	}
@@ -118,8 +119,8 @@ func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 		Region:     q.cfg.Access.Region(),
 		Action:     e.Payload.Action,
 		AgentID:    e.Sender.AgentID,
-		Reason:     by.reason,
-		Details:    outcome.Details{Agent: by.status},
+		Reason:     limit.reason,
+		Details:    outcome.Details{Agent: limit.status},
 	}
 	return true
 }

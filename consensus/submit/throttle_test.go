@@ -99,7 +99,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 					continue
 				}
 				passed++
-				q.chargeOutcome(proof{s, 0}, &Result{Receipt: c.receipt})
+				q.chargeOutcome(proofRef{s, 0}, &Result{Receipt: c.receipt})
 				q.release(s)
 			}
 
@@ -173,7 +173,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			{"the agent", alice, throttledBurst},
 			{"the agent again", alice, 0},
 		} {
-			q.throttle.learn(ofAlice, limited) // each new entry lifts the limit
+			q.throttle.observeReceipt(ofAlice, limited) // each new entry lifts the limit
 			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {
 				t.Errorf("%s: %d pass, want %d", c.name, n, c.want)
 			}
@@ -187,7 +187,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		}
 
 		<-time.After(3 * time.Second)
-		q.throttle.learn(ofAlice, limited) // must not refill the limiter
+		q.throttle.observeReceipt(ofAlice, limited) // must not refill the limiter
 		if n := submit(proofsBy(alice, throttledBurst)); n != 3*throttledPerSecond {
 			t.Errorf("after 3 s %d pass", n)
 		}

@@ -14,90 +14,91 @@ import (
 type tracedProofs struct {
 	_     struct{} `cbor:",toarray"`
 	First int      // index of the first of these proofs, which represents them all
-	Step  stepID
+	Step  spanID
 }
 
-// stepID identifies a step of a trace in a message between nodes.
-type stepID struct {
+// spanID identifies a step of a trace in a message between nodes.
+type spanID struct {
 	Trace [16]byte
 	Span  [8]byte
 }
 
-func stepIDOf(step oteltrace.SpanContext) stepID {
-	return stepID{Trace: step.TraceID(), Span: step.SpanID()}
+func spanIDOf(span oteltrace.SpanContext) spanID {
+	return spanID{Trace: span.TraceID(), Span: span.SpanID()}
 }
 
-func (id stepID) spanContext() oteltrace.SpanContext {
+func (id spanID) spanContext() oteltrace.SpanContext {
 	return oteltrace.NewSpanContext(oteltrace.SpanContextConfig{TraceID: id.Trace, SpanID: id.Span})
 }
 
-type traced struct {
+type submissionTraces struct {
 	proofs      []tracedProofs
-	began       time.Time // when the leader began to verify the submission
-	wasVerified time.Time
+	verifyStart time.Time // when the leader began to verify the submission
+	verifyEnd   time.Time
 }
 
-// again returns the traces for another attempt. Goroutines that still work on the last attempt write their times there.
-func (t *traced) again() *traced {
+// cloneForRetry returns the traces for another attempt. Goroutines that still work on the last attempt write their
+// times there.
+func (t *submissionTraces) cloneForRetry() *submissionTraces {
 	if t == nil {
 		return nil
 	}
-	return &traced{proofs: t.proofs}
+	return &submissionTraces{proofs: t.proofs}
 }
 
-func (q *Queue) tracesOf(ctx context.Context) *traced {
+func (q *Queue) tracesFromContext(ctx context.Context) *submissionTraces {
 	if q.cfg.Traces == nil {
 		return nil
 	}
-	step := oteltrace.SpanContextFromContext(ctx)
-	if !step.IsValid() {
+	span := oteltrace.SpanContextFromContext(ctx)
+	if !span.IsValid() {
 		return nil
 	}
-	return &traced{proofs: []tracedProofs{{Step: stepIDOf(step)}}}
+	return &submissionTraces{proofs: []tracedProofs{{Step: spanIDOf(span)}}}
 }
 
-func (q *Queue) tracesIn(request *submitRequest) *traced {
+func (q *Queue) tracesFromRequest(request *submitRequest) *submissionTraces {
 	if q.cfg.Traces == nil || len(request.Traces) == 0 || len(request.Traces) > len(request.Proofs) {
 		return nil
 	}
-	return &traced{proofs: request.Traces}
+	return &submissionTraces{proofs: request.Traces}
 }
 
 // traceForward begins a step for each trace in a call. It also returns the contexts with which the other node continues
 // the traces.
-func (q *Queue) traceForward(load []*submission, to string) (steps []oteltrace.Span, sent []tracedProofs) {
+func (q *Queue) traceForward(batch []*submission, to string) (spans []oteltrace.Span, sent []tracedProofs) {
 	first := 0
-	for _, s := range load {
+	for _, s := range batch {
 		if s.ticket != "" {
 			continue
 		}
-		if s.traced != nil {
-			for _, t := range s.traced.proofs {
-				step := q.cfg.Traces.Begin(t.Step.spanContext(), "forward")
-				step.SetAttributes(attribute.String("bizra.peer_id", to))
-				steps = append(steps, step)
-				sent = append(sent, tracedProofs{First: first + t.First, Step: stepIDOf(step.SpanContext())})
+		if s.traces != nil {
+			for _, t := range s.traces.proofs {
+				span := q.cfg.Traces.Begin(t.Step.spanContext(), "forward")
+				span.SetAttributes(attribute.String("bizra.peer_id", to))
+				spans = append(spans, span)
+				sent = append(sent, tracedProofs{First: first + t.First, Step: spanIDOf(span.SpanContext())})
 			}
 		}
 		first += len(s.raw)
 	}
 
-	return steps, sent
+	return spans, sent
 }
 
-func (q *Queue) traceEntry(batch []proof, proposed, applied time.Time, err error) {
+func (q *Queue) traceEntry(batch []proofRef, proposed, applied time.Time, err error) {
 	for _, p := range batch {
-		if p.of.traced == nil {
+		if p.sub.traces == nil {
 			continue
 		}
-		for _, t := range p.of.traced.proofs {
-			if t.First != p.at {
+		for _, t := range p.sub.traces.proofs {
+			if t.First != p.index {
 				continue
 			}
 
 			parent := t.Step.spanContext()
-			q.cfg.Traces.Step(parent, "verify", p.of.traced.began, p.of.traced.wasVerified)
-			q.cfg.Traces.Step(parent, "wait for a log entry", p.of.traced.wasVerified, proposed)
+			q.cfg.Traces.Step(parent, "verify", p.sub.traces.verifyStart, p.sub.traces.verifyEnd)
+			q.cfg.Traces.Step(parent, "wait for a log entry", p.sub.traces.verifyEnd, proposed)
 			commit := q.cfg.Traces.Begin(parent, "commit", oteltrace.WithTimestamp(proposed))
 			commit.SetAttributes(attribute.Int("bizra.proofs", len(batch)))
 			if err != nil || applied.IsZero() {

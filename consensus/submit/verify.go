@@ -17,46 +17,46 @@ const (
 	batchProofsMax   = 64
 	batchProofsMin   = 8  // splitting a smaller batch among cores costs more than it gains
 	suspectProofsMax = 16 // largest batch of a source that recently sent bad proofs; see source.debt
-	badCost          = 3  // additional cost of a bad signature
+	badSignatureCost = 3  // additional cost of a bad signature
 	costBytes        = 4 << 10
 )
 
-// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to
+// proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to
 // source.served.
-func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
+func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
-// verify decodes and verifies the proofs of a submission, and then queues it for analysis. On an idle node, the
-// caller verifies a few proofs itself. Otherwise they wait for a worker, which verifies proofs of several submissions
-// together. The source with the lowest cost is served first, so that no source can starve another.
-func (q *Queue) verify(s *submission) {
+// startVerification decodes and verifies the proofs of a submission, and then queues it for analysis. On an idle node,
+// the caller verifies a few proofs itself. Otherwise they wait for a worker, which verifies proofs of several
+// submissions together. The source with the lowest cost is served first, so that no source can starve another.
+func (q *Queue) startVerification(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Result, len(s.raw))
-	s.left = len(s.raw)
-	s.texts = make([][]attachment.Attachment, len(s.raw))
-	s.tasks = make([]task, len(s.raw))
+	s.remaining = len(s.raw)
+	s.attachments = make([][]attachment.Attachment, len(s.raw))
+	s.tasks = make([]analysisTask, len(s.raw))
 
 	q.mu.Lock()
-	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
-	from := s.source
-	if len(from.waiting) == 0 {
+	idle := q.admittedProofs <= batchProofsMin && q.unverifiedProofs == 0 && q.busyWorkers < q.cfg.workers
+	src := s.source
+	if len(src.unverified) == 0 {
 		// An idle source must not save up a lead over busy ones.
-		from.served = max(from.served, q.servedFloor)
-		q.ready = append(q.ready, from)
+		src.servedCost = max(src.servedCost, q.servedCostFloor)
+		q.activeSources = append(q.activeSources, src)
 	}
 
 	for i := range s.raw {
-		from.waiting = append(from.waiting, proof{s, i})
+		src.unverified = append(src.unverified, proofRef{s, i})
 	}
 
-	q.waiting += len(s.raw)
+	q.unverifiedProofs += len(s.raw)
 	if !idle {
 		q.startWorkers()
 		q.mu.Unlock()
 		return
 	}
 
-	q.busy++
-	batch := q.nextBatch(batchProofsMin)
+	q.busyWorkers++
+	batch := q.takeVerifyBatch(batchProofsMin)
 	q.mu.Unlock()
 
 	q.verifyProofs(batch)
@@ -64,74 +64,74 @@ func (q *Queue) verify(s *submission) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.busy--
+	q.busyWorkers--
 	q.startWorkers()
 }
 
-// batchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them early
-// gains nothing, and waiting makes the batch larger. The caller must hold mu.
-func (q *Queue) batchDue() bool {
-	if q.closed || q.waiting >= batchProofsMax {
-		return q.waiting > 0
+// isBatchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them
+// early gains nothing, and waiting makes the batch larger. The caller must hold mu.
+func (q *Queue) isBatchDue() bool {
+	if q.closed || q.unverifiedProofs >= batchProofsMax {
+		return q.unverifiedProofs > 0
 	}
-	// Wait while a worker or proposeEntries runs, because either may change the result of entryDue. No proof is
-	// forgotten: both ask again when they end, and so does [Queue.decided].
-	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
+	// Wait while a worker or proposeEntries runs, because either may change the result of isEntryDue. No proof is
+	// forgotten: both ask again when they end, and so does [Queue.completeBatch].
+	return q.unverifiedProofs > 0 && q.busyWorkers == 0 && !q.proposing && q.isEntryDue(q.unverifiedProofs)
 }
 
 // startWorkers divides the waiting proofs among the free workers, if a batch is due. The caller must hold mu.
 func (q *Queue) startWorkers() {
-	if q.busy == q.cfg.workers || !q.batchDue() {
+	if q.busyWorkers == q.cfg.workers || !q.isBatchDue() {
 		return
 	}
 
 	size := q.batchSize()
-	for q.waiting > 0 && q.busy < q.cfg.workers {
-		batch := q.nextBatch(size)
-		q.busy++
-		q.wg.Go(func() { q.work(batch) })
+	for q.unverifiedProofs > 0 && q.busyWorkers < q.cfg.workers {
+		batch := q.takeVerifyBatch(size)
+		q.busyWorkers++
+		q.wg.Go(func() { q.runWorker(batch) })
 	}
 }
 
 // batchSize returns the size of a batch if all workers share the waiting proofs. The caller must hold mu.
 func (q *Queue) batchSize() int {
-	return min(max((q.waiting+q.cfg.workers-1)/q.cfg.workers, batchProofsMin), batchProofsMax)
+	return min(max((q.unverifiedProofs+q.cfg.workers-1)/q.cfg.workers, batchProofsMin), batchProofsMax)
 }
 
-// work verifies a batch, and then more batches for as long as they are due.
-func (q *Queue) work(batch []proof) {
+// runWorker verifies a batch, and then more batches for as long as they are due.
+func (q *Queue) runWorker(batch []proofRef) {
 	for due := true; due; {
 		q.verifyProofs(batch)
 		q.mu.Lock()
-		q.busy--
-		due = q.batchDue()
+		q.busyWorkers--
+		due = q.isBatchDue()
 		if due {
-			batch = q.nextBatch(q.batchSize())
-			q.busy++
+			batch = q.takeVerifyBatch(q.batchSize())
+			q.busyWorkers++
 		}
 		q.mu.Unlock()
 	}
 }
 
-// nextBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of its
-// own, because a bad signature makes the whole batch slow. The caller must hold mu.
-func (q *Queue) nextBatch(size int) []proof {
+// takeVerifyBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of
+// its own, because a bad signature makes the whole batch slow. The caller must hold mu.
+func (q *Queue) takeVerifyBatch(size int) []proofRef {
 	now := time.Now()
-	batch := make([]proof, 0, size)
+	batch := make([]proofRef, 0, size)
 	for len(batch) < size {
-		s := q.cheapest(now, len(batch) > 0)
+		s := q.leastServedSource(now, len(batch) > 0)
 		if s == nil {
 			return batch
 		}
 
-		q.servedFloor = max(q.servedFloor, s.served)
-		if s.owes(now) == 0 {
-			batch = q.take(s, batch)
+		q.servedCostFloor = max(q.servedCostFloor, s.servedCost)
+		if s.currentDebt(now) == 0 {
+			batch = q.takeProof(s, batch)
 			continue
 		}
 
-		for len(s.waiting) > 0 && len(batch) < min(size, suspectProofsMax) {
-			batch = q.take(s, batch)
+		for len(s.unverified) > 0 && len(batch) < min(size, suspectProofsMax) {
+			batch = q.takeProof(s, batch)
 		}
 
 		if len(batch) > 0 {
@@ -142,50 +142,50 @@ func (q *Queue) nextBatch(size int) []proof {
 	return batch
 }
 
-// cheapest returns the waiting source with the lowest source.served, or nil. withoutDebt skips sources with debt. The
-// caller must hold mu.
-func (q *Queue) cheapest(now time.Time, withoutDebt bool) (first *source) {
-	for _, s := range q.ready {
-		if (first == nil || s.served < first.served) && (!withoutDebt || s.owes(now) == 0) {
-			first = s
+// leastServedSource returns the waiting source with the lowest source.served, or nil. skipDebtors skips sources with
+// debt. The caller must hold mu.
+func (q *Queue) leastServedSource(now time.Time, skipDebtors bool) (best *source) {
+	for _, s := range q.activeSources {
+		if (best == nil || s.servedCost < best.servedCost) && (!skipDebtors || s.currentDebt(now) == 0) {
+			best = s
 		}
 	}
-	return first
+	return best
 }
 
-// take moves a source's first proof into the batch. It drops the proof if the caller no longer waits. The caller must
-// hold mu.
-func (q *Queue) take(s *source, batch []proof) []proof {
-	p := s.waiting[0]
-	s.waiting[0] = proof{}
-	s.waiting = s.waiting[1:]
-	q.waiting--
-	if !p.of.gone {
+// takeProof moves a source's first proof into the batch. It drops the proof if the caller no longer waits. The caller
+// must hold mu.
+func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
+	p := s.unverified[0]
+	s.unverified[0] = proofRef{}
+	s.unverified = s.unverified[1:]
+	q.unverifiedProofs--
+	if !p.sub.abandoned {
 		batch = append(batch, p)
-		s.served += cost(p.of.raw[p.at])
+		s.servedCost += proofCost(p.sub.raw[p.index])
 	}
-	if len(s.waiting) == 0 {
-		s.waiting = nil
-		q.ready = slices.DeleteFunc(q.ready, func(o *source) bool { return o == s })
+	if len(s.unverified) == 0 {
+		s.unverified = nil
+		q.activeSources = slices.DeleteFunc(q.activeSources, func(o *source) bool { return o == s })
 	}
 	return batch
 }
 
 // verifyProofs decodes a batch, verifies its signatures, and records the result of each proof in its submission.
-func (q *Queue) verifyProofs(batch []proof) {
+func (q *Queue) verifyProofs(batch []proofRef) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
-	decoded := make([]proof, 0, len(batch))
+	decoded := make([]proofRef, 0, len(batch))
 	for _, p := range batch {
-		e, texts, err := p.of.decoded.Open(p.of.raw[p.at])
+		e, attachments, err := p.sub.decoded.Open(p.sub.raw[p.index])
 		if err == nil && e.Payload.Action == action.MemoryStore {
-			err = memory.CheckAttachments(texts)
+			err = memory.CheckAttachments(attachments)
 		}
 		if err != nil {
-			p.of.outcomes[p.at].Reject = rejectOf(err)
+			p.sub.outcomes[p.index].Reject = toReject(err)
 			continue
 		}
 
-		p.of.texts[p.at] = texts
+		p.sub.attachments[p.index] = attachments
 		envelopes = append(envelopes, e)
 		decoded = append(decoded, p)
 	}
@@ -195,17 +195,17 @@ func (q *Queue) verifyProofs(batch []proof) {
 			p := decoded[i]
 			e := envelopes[i]
 			if err != nil {
-				p.of.outcomes[p.at].Reject = rejectOf(err)
-			} else if held := q.holdsBack(e, &p.of.outcomes[p.at].Receipt); !held {
-				p.of.envelopes[p.at] = e
+				p.sub.outcomes[p.index].Reject = toReject(err)
+			} else if throttled := q.applyThrottle(e, &p.sub.outcomes[p.index].Receipt); !throttled {
+				p.sub.envelopes[p.index] = e
 			}
-			if p.of.document != nil && !q.mayAdopt(e) {
-				p.of.document = nil // the state machine refuses the proof anyway
+			if p.sub.document != nil && !q.mayAdopt(e) {
+				p.sub.document = nil // the state machine refuses the proof anyway
 			}
 		}
 	}
 
-	q.screen(batch)
+	q.screenBatch(batch)
 	q.finishVerifying(batch)
 }
 
@@ -221,7 +221,7 @@ func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	return ok && (r.IsOperator(e.Sender.PublicKey) || r.IsRecoveryKey(e.Sender.PublicKey))
 }
 
-func rejectOf(err error) *pci.Reject {
+func toReject(err error) *pci.Reject {
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
 		return r
 	}
@@ -230,22 +230,22 @@ func rejectOf(err error) *pci.Reject {
 
 // finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for
 // analysis once all its proofs are verified.
-func (q *Queue) finishVerifying(batch []proof) {
+func (q *Queue) finishVerifying(batch []proofRef) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	for _, p := range batch {
-		s := p.of
-		if s.envelopes[p.at] == nil {
-			q.chargeOutcome(p, &s.outcomes[p.at])
+		s := p.sub
+		if s.envelopes[p.index] == nil {
+			q.chargeOutcome(p, &s.outcomes[p.index])
 		}
-		if r := s.outcomes[p.at].Reject; r != nil && r.Code == pci.RejectSignature {
-			s.source.served += badCost
+		if r := s.outcomes[p.index].Reject; r != nil && r.Code == pci.RejectSignature {
+			s.source.servedCost += badSignatureCost
 		}
 
-		s.left--
-		if s.left == 0 && !s.gone {
-			s.checked = true
+		s.remaining--
+		if s.remaining == 0 && !s.abandoned {
+			s.verified = true
 			q.queueForAnalysis(s)
 		}
 	}

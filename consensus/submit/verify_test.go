@@ -61,7 +61,7 @@ func (g *gated) submit(ctx context.Context, source string, raw ...[]byte) ([]Res
 
 // submitOf submits proofs from an admitted source.
 func (g *gated) submitOf(ctx context.Context, s *source, raw [][]byte) error {
-	return g.lead(ctx, &submission{raw: raw, source: s, done: make(chan struct{})})
+	return g.commitAsLeader(ctx, &submission{raw: raw, source: s, done: make(chan struct{})})
 }
 
 // admitted returns a source with this many proofs on their way until the test ends.
@@ -93,8 +93,8 @@ func TestVerifyAloneIsInline(t *testing.T) {
 			}
 		}
 
-		if got := g.seen(); len(got) != 3 || g.busy != 0 {
-			t.Errorf("batches %v, %d busy", got, g.busy)
+		if got := g.seen(); len(got) != 3 || g.busyWorkers != 0 {
+			t.Errorf("batches %v, %d busy", got, g.busyWorkers)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestVerifyForgives(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			s.source.charge(float64(bad), time.Now())
+			s.source.addDebt(float64(bad), time.Now())
 			q.release(s)
 			return nil
 		}
@@ -395,8 +395,8 @@ func TestAdmitLimits(t *testing.T) {
 		}
 
 		q.release(admitted[len(admitted)-1])
-		if len(q.sources) != 0 || q.proofs != 0 || q.bytes != 0 {
-			t.Errorf("%s: %d sources, %d proofs, %d bytes are left", name, len(q.sources), q.proofs, q.bytes)
+		if len(q.sources) != 0 || q.admittedProofs != 0 || q.admittedBytes != 0 {
+			t.Errorf("%s: %d sources, %d proofs, %d bytes are left", name, len(q.sources), q.admittedProofs, q.admittedBytes)
 		}
 	}
 }
@@ -409,7 +409,7 @@ func TestSourcesAreBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.source.charge(1, time.Now())
+		s.source.addDebt(1, time.Now())
 		q.release(s)
 	}
 
@@ -427,7 +427,7 @@ func TestVerifyAbandoned(t *testing.T) {
 		wg.Go(func() { _, _ = g.submit(t.Context(), "first", proofsOf("first", 1)...) })
 		synctest.Wait()
 		s := g.admitted(t, sourceName{"gone", true}, 1)
-		s.charge(1, time.Now()) // even if a whole batch of a source with debt is dropped, the worker must continue
+		s.addDebt(1, time.Now()) // even if a whole batch of a source with debt is dropped, the worker must continue
 		wg.Go(func() {
 			if err := g.submitOf(ctx, s, proofsOf("gone", 20)); !errors.Is(err, context.Canceled) || !errors.Is(err, region.ErrNotCommitted) {
 				t.Errorf("abandoned submission = %v, want Canceled and ErrNotCommitted", err)

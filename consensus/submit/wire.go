@@ -30,7 +30,7 @@ const (
 	failNotLeader   = "not-leader"
 	failUnknown     = "unknown"
 	failOverloaded  = "overloaded"
-	failNoRoom      = "no-room"
+	failDiskLow     = "no-room"
 	failUnavailable = "unavailable" // nothing was committed
 	failTooLarge    = "too-large"
 )
@@ -92,7 +92,7 @@ func toWire(outcomes []Result) []wireOutcome {
 	wire := make([]wireOutcome, len(outcomes))
 	for i := range outcomes {
 		if r := outcomes[i].Reject; r != nil {
-			wire[i] = wireOutcome{RejectCode: uint16(r.Code), Detail: clip(r.Detail)}
+			wire[i] = wireOutcome{RejectCode: uint16(r.Code), Detail: truncateDetail(r.Detail)}
 			continue
 		}
 		wire[i].Receipt = &outcomes[i].Receipt
@@ -100,7 +100,7 @@ func toWire(outcomes []Result) []wireOutcome {
 	return wire
 }
 
-func clip(text string) string {
+func truncateDetail(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), detailBytesMax)], "")
 }
 
@@ -109,7 +109,7 @@ func fromWire(wire []wireOutcome) ([]Result, error) {
 	for i, w := range wire {
 		switch {
 		case w.RejectCode != 0 && w.Receipt == nil:
-			outcomes[i].Reject = &pci.Reject{Code: pci.Code(w.RejectCode), Detail: clip(w.Detail)}
+			outcomes[i].Reject = &pci.Reject{Code: pci.Code(w.RejectCode), Detail: truncateDetail(w.Detail)}
 		case w.RejectCode == 0 && w.Receipt != nil:
 			outcomes[i].Receipt = *w.Receipt
 		default:
@@ -120,9 +120,9 @@ func fromWire(wire []wireOutcome) ([]Result, error) {
 	return outcomes, nil
 }
 
-func (r *submitResponse) read(proofs int) ([]Result, error) {
+func (r *submitResponse) decodeOutcomes(proofs int) ([]Result, error) {
 	if r.Failure != nil {
-		return nil, r.Failure.err()
+		return nil, r.Failure.toError()
 	}
 
 	outcomes, err := fromWire(r.Outcomes)
@@ -135,26 +135,26 @@ func (r *submitResponse) read(proofs int) ([]Result, error) {
 	return outcomes, nil
 }
 
-// readParts returns the outcomes of those submissions of a call that are decided.
-func (r *submitResponse) readParts(load []*submission) ([]Result, error) {
+// decodePartOutcomes returns the outcomes of those submissions of a call that are decided.
+func (r *submitResponse) decodePartOutcomes(batch []*submission) ([]Result, error) {
 	if r.Failure != nil {
-		return nil, r.Failure.err()
+		return nil, r.Failure.toError()
 	}
-	if len(r.Parts) != len(load) {
-		return nil, region.UnknownOutcome(fmt.Errorf("%d results for %d submissions", len(r.Parts), len(load)))
+	if len(r.Parts) != len(batch) {
+		return nil, region.UnknownOutcome(fmt.Errorf("%d results for %d submissions", len(r.Parts), len(batch)))
 	}
 
 	proofs := 0
 	for i, result := range r.Parts {
 		if result == (partResult{}) {
-			proofs += len(load[i].raw)
+			proofs += len(batch[i].raw)
 		}
 	}
-	return r.read(proofs)
+	return r.decodeOutcomes(proofs)
 }
 
-func (f *wireFailure) err() error {
-	detail := clip(f.Detail)
+func (f *wireFailure) toError() error {
+	detail := truncateDetail(f.Detail)
 	switch f.Code {
 	case failNotLeader:
 		id, err := peer.Decode(f.Leader)
@@ -162,15 +162,15 @@ func (f *wireFailure) err() error {
 			id = "" // the node names no leader
 		}
 		return &notLeaderError{leader: id}
-	case failOverloaded, failNoRoom:
-		over := &region.OverloadedError{
+	case failOverloaded, failDiskLow:
+		overloaded := &region.OverloadedError{
 			Cause:      errors.New(detail),
 			RetryAfter: min(time.Duration(max(f.RetryAfterMillis, 1))*time.Millisecond, time.Minute),
 		}
-		if f.Code == failNoRoom {
-			over.Cause = diskLowError(detail)
+		if f.Code == failDiskLow {
+			overloaded.Cause = diskLowError(detail)
 		}
-		return over
+		return overloaded
 	case failTooLarge:
 		return fmt.Errorf("%w: the contacted node responded: %s", ErrTooLarge, detail)
 	case failUnavailable:
@@ -186,7 +186,7 @@ type diskLowError string
 func (e diskLowError) Error() string { return string(e) }
 func (diskLowError) Unwrap() error   { return region.ErrDiskLow }
 
-func exchange(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) (*submitResponse, error) {
+func roundTrip(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) (*submitResponse, error) {
 	var response submitResponse
 	err := p2p.CallLimit(ctx, h, to, p2p.ProtocolSubmit, submitResponseBytesMax, request, &response)
 	switch {

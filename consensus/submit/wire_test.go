@@ -150,7 +150,7 @@ func FuzzClip(f *testing.F) {
 	f.Add("")
 	f.Add(strings.Repeat("ü", detailBytesMax))
 	f.Fuzz(func(t *testing.T, text string) {
-		if got := clip(text); len(got) > detailBytesMax || !utf8.ValidString(got) {
+		if got := truncateDetail(text); len(got) > detailBytesMax || !utf8.ValidString(got) {
 			t.Errorf("%d bytes, valid %v", len(got), utf8.ValidString(got))
 		}
 	})
@@ -171,7 +171,7 @@ func FuzzSubmitRequest(f *testing.F) {
 			return
 		}
 
-		response, err := q.handle(t.Context(), "peer", &request)
+		response, err := q.handleRequest(t.Context(), "peer", &request)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -198,7 +198,7 @@ func FuzzSubmitResponse(f *testing.F) {
 			return
 		}
 
-		outcomes, err := response.read(2)
+		outcomes, err := response.decodeOutcomes(2)
 		if (err == nil) != (len(outcomes) == 2) {
 			t.Errorf("%d outcomes, %v", len(outcomes), err)
 		}

@@ -15,7 +15,7 @@ func TestNoBatchIsDueWithoutProofs(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		q := queueOver(alone(), Config{workers: 1})
 		q.closed = closed
-		if q.batchDue() {
+		if q.isBatchDue() {
 			t.Errorf("empty queue, closed is %v: a batch is due, want none so that the workers end", closed)
 		}
 	}
@@ -24,7 +24,7 @@ func TestNoBatchIsDueWithoutProofs(t *testing.T) {
 func TestOneProofOccupiesOneWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGated(4, nil)
-		g.busy = 4
+		g.busyWorkers = 4
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			if _, err := g.submit(t.Context(), "a", proofsOf("a", 1)...); err != nil {
@@ -34,10 +34,10 @@ func TestOneProofOccupiesOneWorker(t *testing.T) {
 		synctest.Wait()
 
 		g.Queue.mu.Lock()
-		g.busy = 0
+		g.busyWorkers = 0
 		g.startWorkers()
-		if g.busy != 1 {
-			t.Errorf("%d workers started for one waiting proof, want 1", g.busy)
+		if g.busyWorkers != 1 {
+			t.Errorf("%d workers started for one waiting proof, want 1", g.busyWorkers)
 		}
 		g.Queue.mu.Unlock()
 		wg.Wait()
@@ -49,13 +49,13 @@ func TestOnlyABadSignatureCostsItsSourceExtraTurns(t *testing.T) {
 	for name, c := range map[string]struct {
 		raw   []byte
 		extra float64
-	}{"valid": {valid, 0}, "malformed": {[]byte("{"), 0}, "forged": {forged(valid), badCost}} {
+	}{"valid": {valid, 0}, "malformed": {[]byte("{"), 0}, "forged": {forged(valid), badSignatureCost}} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGated(1, nil)
 			from := g.admitted(t, sourceName{"a", true}, 1)
 			err := g.submitOf(t.Context(), from, [][]byte{c.raw})
-			if want := cost(c.raw) + c.extra; err != nil || from.served != want {
-				t.Errorf("a %s proof costs %v (%v), want %v", name, from.served, err, want)
+			if want := proofCost(c.raw) + c.extra; err != nil || from.servedCost != want {
+				t.Errorf("a %s proof costs %v (%v), want %v", name, from.servedCost, err, want)
 			}
 		})
 	}
