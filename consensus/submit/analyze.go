@@ -22,7 +22,8 @@ import (
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
 	Applies(data pci.Value, attachments []attachment.Attachment) bool
-	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
+	// Analyze returns that analysis. It must call yield often, on the calling goroutine. yield may block, or end the
+	// goroutine with [runtime.Goexit].
 	Analyze(
 		policy *constitution.Policy, data pci.Value, attachments []attachment.Attachment,
 		signedMicros int64, yield func(),
@@ -34,7 +35,7 @@ const (
 	analysisTimeMax = 5 * time.Second
 	// reanalysesMax limits how often the leader analyzes a call again because the rules or the agents have changed.
 	reanalysesMax = 2
-	// unanalyzedBytes is at least the size of an empty analysis in a command.
+	// unanalyzedBytes is an upper bound on the size of an empty analysis in a Raft command.
 	unanalyzedBytes = 32
 )
 
@@ -49,13 +50,15 @@ type analysisTask struct {
 	policy *constitution.Policy // nil if the analyzer is not to run
 	payer  payer
 
-	// result starts as an analysis without a policy. The state machine refuses that after checking the sender, so no
-	// call can pass unanalyzed.
+	// result starts as an analysis without a policy. The state machine denies that as stale, after checking the sender,
+	// so no call can pass unanalyzed.
 	result *outcome.Analysis
 	bytes  int // of result
 }
 
-// screenBatch sets the tasks of verified proofs.
+// screenBatch creates an analysis task for each verified tool call in batch. It assigns a policy and a payer to the
+// tasks that must run. The others keep an empty analysis, which saves the work for calls that the state machine will
+// not evaluate.
 func (q *Queue) screenBatch(batch []proofRef) {
 	var calls []proofRef
 	var envelopes []*pci.Envelope
@@ -74,13 +77,14 @@ func (q *Queue) screenBatch(batch []proofRef) {
 
 	screening, err := q.cfg.Screen(envelopes)
 	if err != nil {
-		return // the calls come back as stale, and are screened again
+		return // the state machine denies the calls as stale, and reanalyzeStale screens them again
 	}
 
 	for i, p := range calls {
 		account := screening.Accounts[i]
 
-		// The state machine has admitted this sender, such as an operator, or has another opinion about the time.
+		// Screening expects the call not to be evaluated, but an earlier attempt got as far as the analysis gate. The
+		// state machine knows this sender, such as an operator, or disagrees about the time, so analyze it anyway.
 		if account == "" && hasStaleAnalysis(&p.sub.outcomes[p.index]) {
 			account = replaysAccount
 		}
@@ -91,7 +95,8 @@ func (q *Queue) screenBatch(batch []proofRef) {
 	}
 }
 
-// rescreenAndQueue screens a submission that was verified in an earlier attempt, and queues it.
+// rescreenAndQueue screens a submission that was verified in an earlier attempt against the current state, and queues
+// it for analysis.
 func (q *Queue) rescreenAndQueue(sub *submission) {
 	sub.tasks = make([]analysisTask, len(sub.raw))
 	batch := make([]proofRef, len(sub.raw))
@@ -105,8 +110,9 @@ func (q *Queue) rescreenAndQueue(sub *submission) {
 	q.queueForAnalysis(sub)
 }
 
-// queueForAnalysis queues a screened submission. One that has nothing to wait for goes straight on to a Raft entry. The
-// caller must hold mu.
+// queueForAnalysis analyzes a screened submission in the background, and then queues it for a Raft entry. A submission
+// that needs no analysis, and builds on no proof that is waiting for one, is queued immediately. It fails as overloaded
+// if the backlog is full or the analysis takes too long. The caller must hold mu.
 func (q *Queue) queueForAnalysis(sub *submission) {
 	item := q.backlog.planItem(sub)
 	if item == nil {
@@ -119,9 +125,10 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 	}
 
 	q.wg.Go(func() {
+		// A forwarded submission must not hold up the other clients in its request; see parts.go.
 		slowTimer := time.AfterFunc(partWaitMax, sub.part.markSlow)
 
-		// The analysis has a goroutine of its own, because it may end that.
+		// Run analyze on a goroutine of its own, because it may call runtime.Goexit.
 		var finished bool
 		var running sync.WaitGroup
 		running.Go(func() { finished = q.analyze(sub, item.dependencies) })
@@ -134,7 +141,7 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 		q.backlog.remove(item)
 		switch {
 		case sub.abandoned || q.closed:
-			// Its caller has got an error, or is about to.
+			// Its caller already has an error, or is about to get one.
 		case finished:
 			q.queueForEntry(sub)
 		default:
@@ -143,7 +150,8 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 	})
 }
 
-// rejectAsOverloaded ends a submission as overloaded. The caller must hold mu.
+// rejectAsOverloaded finishes a verified submission with an overload error, and charges its client for the wasted work.
+// The caller must hold mu.
 func (q *Queue) rejectAsOverloaded(sub *submission, cause error) {
 	q.cfg.Overloaded(len(sub.raw))
 	q.chargeAbandoned(sub)
@@ -151,15 +159,17 @@ func (q *Queue) rejectAsOverloaded(sub *submission, cause error) {
 	close(sub.done)
 }
 
-// analyze runs a submission's tasks after some other submissions. It stops early if the time is up or nobody waits.
-// If a task is running then, it ends the goroutine.
+// analyze waits for dependencies to leave the backlog, and then runs the submission's analysis tasks on a core from the
+// scheduler. It returns false if the deadline passes or the submission is abandoned first. If that happens in the
+// middle of a task, it ends the goroutine with [runtime.Goexit] instead.
 func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished bool) {
 	deadline := time.Now().Add(analysisTimeMax)
 	for _, earlier := range dependencies {
 		<-earlier.done
 	}
 
-	// A chain keeps its turn. Otherwise it would wait for a whole time slice of others after each cheap call.
+	// Consecutive tasks of one payer share a turn. Otherwise, a chain of cheap calls would wait for a whole time slice
+	// of others after each call.
 	var current *turn
 	defer func() {
 		if current != nil {
@@ -169,7 +179,8 @@ func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished 
 
 	shouldStop := func() bool { return time.Now().After(deadline) || q.isAbandoned(sub) }
 
-	// The analyzer would recover from a panic, and return a result that no auditor could repeat.
+	// Stop with Goexit, because the analyzer would recover from a panic and return a result that no auditor could
+	// reproduce.
 	yield := func() {
 		if current.yield() && shouldStop() {
 			runtime.Goexit()
@@ -202,13 +213,15 @@ func (q *Queue) analyze(sub *submission, dependencies []*backlogItem) (finished 
 	return true
 }
 
+// isAbandoned reports whether the submission's caller has stopped waiting, or the queue is closed.
 func (q *Queue) isAbandoned(sub *submission) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return sub.abandoned || q.closed
 }
 
-// setResult sets the result. It ignores a malformed one, because a command that does not decode stops every replica.
+// setResult stores the analyzer's result and its size. It keeps the empty analysis if result is nil or malformed,
+// because a Raft command that does not decode would stop every replica.
 func (t *analysisTask) setResult(result *outcome.Analysis) {
 	if result == nil {
 		return
@@ -221,10 +234,13 @@ func (t *analysisTask) setResult(result *outcome.Analysis) {
 	}
 }
 
+// hasStaleAnalysis reports whether the state machine denied a proof because its analysis was empty or made under
+// another policy.
 func hasStaleAnalysis(result *Result) bool { return result.Receipt.Reason == fsm.ReasonAnalysisStale }
 
-// reanalyzeStale commits the calls of a decided submission again whose analysis was stale, for example because the same
-// submission registered their sender. It includes the later proofs without an entry, which may build on them.
+// reanalyzeStale analyzes and commits again the calls of a committed submission that were denied for a stale analysis,
+// for example because the same submission registered their sender. It includes the later proofs without an entry, which
+// may build on them. It updates sub.outcomes, and tries at most [reanalysesMax] times.
 func (q *Queue) reanalyzeStale(ctx context.Context, sub *submission) error {
 	for range reanalysesMax {
 		first := slices.IndexFunc(sub.outcomes, func(result Result) bool { return hasStaleAnalysis(&result) })
@@ -243,7 +259,7 @@ func (q *Queue) reanalyzeStale(ctx context.Context, sub *submission) error {
 		q.rescreenAndQueue(retry)
 		err := q.awaitResult(ctx, retry, q.cfg.attemptTimeout)
 		if errors.Is(err, region.ErrNotCommitted) {
-			return nil // the receipts are still true, and tell the client to try again
+			return nil // the earlier receipts still hold, and tell the client to retry
 		}
 		if err != nil {
 			return fmt.Errorf("reanalyze calls: %w", err)

@@ -6,29 +6,30 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// backlogMax is the room for submissions that wait for analysis, in units of [proofCost]. It is less than what one
+// backlogMax is the capacity for submissions that wait for analysis, in units of [proofCost]. It is less than what one
 // source may have in flight, because all clients of a follower are one source on the leader.
 const backlogMax = inFlightProofsMax / sourceShare * 3 / 4
 
-// backlog has the submissions that wait for analysis. Queue.mu guards it.
+// backlog tracks the submissions that wait for analysis: how much capacity each payer uses, and which submissions must
+// stay in order. Queue.mu guards it.
 type backlog struct {
-	total     int
+	total     int // load of all payers
 	byAccount map[string]int
 	byPayer   map[payer]int
-	proofs    map[[32]byte]waitingProof // by the digest of a waiting proof, which the next step of its session names
+	proofs    map[[32]byte]waitingProof // by digest, which the next step of a session names as its tip
 	recent    recentProofs
 }
 
 // backlogItem is a submission in the backlog.
 type backlogItem struct {
 	payers       map[payer]bool
-	load         int // of each payer
-	proofs       map[[32]byte]waitingProof
-	dependencies []*backlogItem // have proofs on which it builds, so it must not overtake them
-	done         chan struct{}
+	load         int                       // charged to each of its payers
+	proofs       map[[32]byte]waitingProof // its proofs, by digest
+	dependencies []*backlogItem            // contain proofs on which it builds, so it must not overtake them
+	done         chan struct{}             // closed when it leaves the backlog
 }
 
-// waitingProof is a waiting proof on which another one may build.
+// waitingProof is a proof in the backlog, on which a later step may build.
 type waitingProof struct {
 	item   *backlogItem
 	signer [32]byte
@@ -39,7 +40,8 @@ func newBacklog() backlog {
 	return backlog{byAccount: map[string]int{}, byPayer: map[payer]int{}, proofs: map[[32]byte]waitingProof{}}
 }
 
-// planItem decides who pays for a submission, and what it waits for. It returns nil if the submission need not wait.
+// planItem returns the backlog item for a submission, with its payers and the items that it must not overtake. It also
+// updates the payer of each task. It returns nil if no proof needs analysis or builds on a waiting one.
 func (b *backlog) planItem(sub *submission) *backlogItem {
 	var item *backlogItem
 	for i, env := range sub.envelopes {
@@ -64,10 +66,12 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 			item.dependencies = append(item.dependencies, parent.item)
 		}
 		if task.policy == nil {
+			// This proof needs no analysis, and waits only to stay behind its parent.
 			task.payer = parent.payer
 		}
 
-		// A replay must neither cost its signer time, nor make the signer's next step wait.
+		// Anybody can replay a proof. A replay must neither use its signer's CPU share, nor delay the signer's next
+		// step.
 		if b.recent.add(env.Digest()) {
 			item.proofs[env.Digest()] = waitingProof{item: item, signer: env.Sender.PublicKey, payer: task.payer}
 		} else {
@@ -76,14 +80,15 @@ func (b *backlog) planItem(sub *submission) *backlogItem {
 		item.payers[task.payer] = true
 	}
 
-	// All proofs of the submission take room while it waits.
+	// All proofs of the submission use capacity while it waits, even those that need no analysis.
 	if item != nil {
 		item.load = (len(sub.raw) + sub.bytes/costBytes) / len(item.payers)
 	}
 	return item
 }
 
-// parentOf returns the waiting proof of the same signer on which a proof builds, or the zero link. own may be nil.
+// parentOf returns the waiting proof that env names as its session tip, if it has the same signer, and otherwise the
+// zero value. It also searches current, the item being planned, which may be nil.
 func (b *backlog) parentOf(env *pci.Envelope, current *backlogItem) waitingProof {
 	var tip [32]byte
 	if !pci.DecodeHex(tip[:], env.Payload.StateHash) {
@@ -100,8 +105,9 @@ func (b *backlog) parentOf(env *pci.Envelope, current *backlogItem) waitingProof
 	return parent
 }
 
-// tryAdd adds a submission, unless one of its payers has too much waiting. An account may hold as much as is still
-// free, and one of its read replicas half of that. So busy accounts leave room for the next one.
+// tryAdd adds an item and returns true, unless one of its payers already has too much waiting. An account may use as
+// much capacity as is still free, and one of its subaccounts half of that. So busy accounts always leave some for the
+// next one.
 func (b *backlog) tryAdd(item *backlogItem) bool {
 	free := max(backlogMax-b.total, 0)
 	for p := range item.payers {
@@ -115,6 +121,7 @@ func (b *backlog) tryAdd(item *backlogItem) bool {
 	return true
 }
 
+// remove frees an item's capacity, and wakes the items that depend on it.
 func (b *backlog) remove(item *backlogItem) {
 	b.addLoad(item, -item.load)
 	for digest := range item.proofs {
@@ -123,6 +130,7 @@ func (b *backlog) remove(item *backlogItem) {
 	close(item.done)
 }
 
+// addLoad adds load, which may be negative, to each payer of an item, to its account and to the total.
 func (b *backlog) addLoad(item *backlogItem, load int) {
 	for p := range item.payers {
 		b.total += load
@@ -131,6 +139,7 @@ func (b *backlog) addLoad(item *backlogItem, load int) {
 	}
 }
 
+// addCount adds delta to a count, and deletes the key when the count reaches zero.
 func addCount[K comparable](counts map[K]int, key K, delta int) {
 	counts[key] += delta
 	if counts[key] == 0 {

@@ -10,25 +10,29 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// An agent's quota pays for a new ledger entry. All other work adds to the debt of its source. It is charged where its
-// result becomes known, and never where the sender gets the response, because a sender can hang up.
+// A new ledger entry counts against its agent's quota. All other work adds to the debt of its source, and a client with
+// too much debt is rejected; see [Queue.checkAdmission]. Work is charged where its result becomes known, and never
+// where the sender gets the response, because a sender can disconnect before that.
 
-// Costs of a proof that makes no new entry, in bad signatures.
+// Debt for a proof that makes no new ledger entry, in units of one bad signature.
 const (
 	rejectedCost        = 1
-	repeatedCost        = 1.0 / 32 // low, so that a client can repeat everything after a failure
+	repeatedCost        = 1.0 / 32 // low, so that a client can resubmit everything after a failure
 	invalidAdoptionCost = 64       // each replica checks a signature, and may parse two documents
 )
 
-// minCharge returns the cost of a repeat. It grows with the size, because the bytes are decoded and replicated again.
+// minCharge returns the debt for a resubmitted proof of this size, which is the lowest nonzero charge. It grows with
+// the size, because the bytes are decoded and replicated again.
 func minCharge(bytes int) float64 {
 	return repeatedCost * max(1, float64(bytes)/costBytes)
 }
 
-// receiptCost returns the cost of a proof that has a size and got a receipt.
+// receiptCost returns the debt for a proof of this size that got receipt r. A new ledger entry costs nothing, because
+// it counts against the agent's quota instead.
 func receiptCost(r *fsm.Receipt, bytes int) float64 {
 	switch {
-	case r.Repeated, r.MissedTip(): // one refused or lost step makes the rest of its chain miss the tip
+	case r.Repeated, r.MissedTip():
+		// One denied or lost step makes the rest of its chain miss the tip, which must not lock the client out.
 		return minCharge(bytes)
 	case r.HasEntry:
 		return 0
@@ -37,12 +41,13 @@ func receiptCost(r *fsm.Receipt, bytes int) float64 {
 	case r.Reason == documents.ReasonRecovered: // its sender may be unknown, and no throttle limits it
 		return max(rejectedCost, minCharge(bytes))
 	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
-		return 0 // throttle limits that agent by its key, and others may share its address
+		return 0 // the throttle limits that agent by its key, and others may share its address
 	}
 	return max(rejectedCost, minCharge(bytes))
 }
 
-// chargeOutcome charges the source of a proof for its outcome. The caller must hold mu.
+// chargeOutcome adds the debt for a proof's result to its source. A forwarding node is charged only for bad signatures.
+// The caller must hold mu.
 func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	from := p.sub.source.name
 	bytes := len(p.sub.raw[p.index]) + len(p.sub.document)
@@ -51,7 +56,7 @@ func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	case outcome.Reject != nil && outcome.Reject.Code == pci.RejectSignature:
 		q.chargeSource(from, rejectedCost)
 	case !from.isClient:
-		// Such a source is never refused. Its debt only keeps its bad signatures out of the batches of others.
+		// Such a source is never rejected. Its debt only keeps its bad signatures out of the batches of others.
 	case outcome.Reject != nil:
 		q.chargeSource(from, minCharge(bytes))
 	default:
@@ -59,9 +64,10 @@ func (q *Queue) chargeOutcome(p proofRef, outcome *Result) {
 	}
 }
 
-// chargeAbandoned charges a client that hung up for the proofs that the leader may have verified, and now drops. They
-// will never have an outcome. The caller must hold mu.
+// chargeAbandoned charges a client for the proofs of a submission that the leader drops without proposing them. They
+// may have been verified, but will never have a result to be charged by. The caller must hold mu.
 func (q *Queue) chargeAbandoned(s *submission) {
+	// A submission that this node has forwarded is charged when its response arrives.
 	forwarded := s.envelopes == nil
 	if forwarded || !s.source.name.isClient {
 		return
@@ -72,8 +78,8 @@ func (q *Queue) chargeAbandoned(s *submission) {
 	}
 }
 
-// chargeSource adds to the debt of a source. It takes a name, because the table forgets a source when its last caller
-// has left. The caller must hold mu.
+// chargeSource adds to the debt of a source. It takes a name, because the source is removed from the table when its
+// last caller leaves, which can be before the result arrives. The caller must hold mu.
 func (q *Queue) chargeSource(name sourceName, cost float64) {
 	if cost > 0 {
 		now := time.Now()

@@ -7,13 +7,13 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// DecodedProofs are the decoded submissions of one request. They are passed from the role check to the queue, so that a
-// node decodes each only once. One goroutine fills them before it submits anything. After that, many may read them. A
-// nil value keeps nothing.
+// DecodedProofs caches the decoded proofs of one request. It is passed from the role check to the queue, so that a node
+// decodes each proof only once. One goroutine fills it before it submits anything. After that, many may read it. A nil
+// value caches nothing.
 type DecodedProofs map[sliceID]decodedProof
 
-// sliceID identifies a submission by its memory, which must not change. Unlike a position in a list, it cannot come to
-// mean another submission when refused ones are left out.
+// sliceID identifies an encoded proof by its address and length, so its bytes must not change. Unlike an index, it
+// still refers to the same proof after rejected ones are filtered out.
 type sliceID struct {
 	first *byte
 	size  int
@@ -38,18 +38,18 @@ func WithDecoded(ctx context.Context) context.Context {
 	return context.WithValue(ctx, decodedKey{}, DecodedProofs{})
 }
 
-// DecodedFrom returns the proofs of a context, or nil.
+// DecodedFrom returns the [DecodedProofs] of a context, or nil.
 func DecodedFrom(ctx context.Context) DecodedProofs {
 	proofs, _ := ctx.Value(decodedKey{}).(DecodedProofs)
 	return proofs
 }
 
-// Add decodes a submission and keeps it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if the envelope is
-// malformed.
+// Add decodes a proof with its attachments, and caches it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if
+// the envelope is malformed.
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	envelope, attachments, err := attachment.Open(submission)
 	if err != nil {
-		// A fault in the attachments is left to the queue, which charges the sender for it.
+		// If only the attachments are invalid, leave the rejection to the queue, which charges the sender for it.
 		return attachment.Envelope(submission, pci.Decode)
 	}
 
@@ -59,7 +59,7 @@ func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	return envelope, nil
 }
 
-// Open is [attachment.Open], but does not decode a submission again that was added.
+// Open is like [attachment.Open], but returns the cached result for a proof that was added.
 func (p DecodedProofs) Open(submission []byte) (*pci.Envelope, []attachment.Attachment, error) {
 	if cached, ok := p[sliceIDOf(submission)]; ok {
 		return cached.envelope, cached.attachments, nil

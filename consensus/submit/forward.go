@@ -18,22 +18,26 @@ const (
 	connectTimeout      = 2 * time.Second
 )
 
-// forwardQueue has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive
-// meanwhile share the next call, because a call costs more than a proof in it. Each node has its own calls, so one that
-// hangs does not delay the others. Queue.mu guards the fields.
+// forwardQueue holds the submissions to be forwarded to one node. Up to Config.callsMax calls run at the same time.
+// Submissions that arrive meanwhile share the next call, because a call costs more than a proof in it. Each node has
+// its own queue, so one that hangs does not delay the others. Queue.mu guards the fields.
 type forwardQueue struct {
 	waiting     []*submission
 	activeCalls int
 }
 
+// forward sends a submission to another node and waits for its results.
 func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, timeout time.Duration) error {
 	q.queueForCall(s, to)
 
+	// Extend the timeouts by the size. With a fixed limit, a large submission would never arrive on a slow link.
 	size := totalBytes(s.raw) + len(s.document)
 	progress.Sending(ctx, size)
 	return q.awaitResult(ctx, s, timeout+progress.Allowance(size))
 }
 
+// queueForCall adds a submission to a node's forward queue, and starts a sending goroutine unless Config.callsMax are
+// already running.
 func (q *Queue) queueForCall(s *submission, to peer.ID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -46,7 +50,7 @@ func (q *Queue) queueForCall(s *submission, to peer.ID) {
 
 	fq.waiting = append(fq.waiting, s)
 
-	// A result is collected even if the caller leaves, because its source pays for it.
+	// A submission with a ticket stays queued even if its caller leaves, because its source is charged by its results.
 	if s.ticket == "" {
 		s.waitQueue = &fq.waiting
 	}
@@ -56,7 +60,8 @@ func (q *Queue) queueForCall(s *submission, to peer.ID) {
 	}
 }
 
-// drainForwardQueue calls a node until no submission waits for it.
+// drainForwardQueue sends the submissions in a node's forward queue, one batch per call, until the queue is empty. The
+// last goroutine to finish removes the queue.
 func (q *Queue) drainForwardQueue(to peer.ID, fq *forwardQueue) {
 	for {
 		q.mu.Lock()
@@ -85,6 +90,8 @@ func (q *Queue) drainForwardQueue(to peer.ID, fq *forwardQueue) {
 	}
 }
 
+// newForwardRequest returns a request with one part for each submission in batch. A part has the submission's ticket if
+// it has one, and otherwise its proofs.
 func newForwardRequest(batch []*submission, traces []tracedProofs) *submitRequest {
 	request := &submitRequest{Traces: traces}
 	for _, s := range batch {
@@ -100,8 +107,8 @@ func newForwardRequest(batch []*submission, traces []tracedProofs) *submitReques
 	return request
 }
 
-// takeBatch removes the submissions of the next call: as many as fit, in order. One with a document or a token gets a
-// call of its own. The caller must hold mu.
+// takeBatch removes the submissions for the next call from the queue: all that fit, in order. One with a document or a
+// token gets a call of its own. The caller must hold Queue.mu.
 func (fq *forwardQueue) takeBatch() (batch []*submission) {
 	proofs := 0
 	size := 0
@@ -133,11 +140,14 @@ func (fq *forwardQueue) takeBatch() (batch []*submission) {
 	return batch
 }
 
+// needsOwnCall reports whether the submission cannot share a request. A request's document and token apply to all its
+// proofs.
 func (s *submission) needsOwnCall() bool {
 	return s.ticket == "" && (s.document != nil || s.token != "")
 }
 
-// handleForwardResponse divides the outcomes of a call among its submissions, and ends them.
+// handleForwardResponse finishes the submissions of a call with their results, or with the call's error. outcomes has
+// the results of the completed parts, in order. A submission that got a ticket stays open, and is polled later.
 func (q *Queue) handleForwardResponse(
 	to peer.ID, batch []*submission, response *submitResponse, outcomes []Result, err error,
 ) {
@@ -147,7 +157,7 @@ func (q *Queue) handleForwardResponse(
 	for i, sub := range batch {
 		switch {
 		case err != nil && sub.ticket != "":
-			//nolint:errorlint // not to be taken for region.ErrNotCommitted, because an earlier call had the proofs
+			//nolint:errorlint // must not match region.ErrNotCommitted: an earlier call delivered the proofs
 			sub.err = fmt.Errorf("%w: collect the result: %v", region.ErrUnknownOutcome, err)
 		case err != nil:
 			sub.err = err
@@ -170,8 +180,8 @@ func (q *Queue) handleForwardResponse(
 
 type sendFunc func(to peer.ID, request *submitRequest) (*submitResponse, error)
 
-// callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft
-// no longer considers that node the leader.
+// callNode sends a request to another node and returns its response. The call is canceled when the queue closes, after
+// Config.attemptTimeout, or when this node's Raft no longer considers that node the leader.
 func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, error) {
 	timeoutCtx, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
@@ -185,9 +195,12 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, e
 
 	request.TimeoutMillis = max(1, q.cfg.attemptTimeout.Milliseconds())
 	request.Hops = 1
+
+	// The unresponsive voter may be the leader, which this node could then reach only through another voter.
 	request.Relay = q.unresponsiveVoter() != ""
 
-	// A node that is thought to lead must not forward the proofs again; see [submitRequest].
+	// The supposed leader must not forward the proofs again. Otherwise, two nodes that each consider the other the
+	// leader would pass them back and forth.
 	cached := q.cachedLeader.Load()
 	isCachedLeader := cached != nil && *cached == to
 	if isCachedLeader || q.RaftLeader() == to {
@@ -196,7 +209,8 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, e
 	return roundTrip(ctx, q.cfg.Host, to, request)
 }
 
-// connectToVoter connects to a voter. It leaves time to ask another one, and remembers a voter that is out of reach.
+// connectToVoter dials a voter unless it is already connected. Its short timeout leaves time to try another voter.
+// After a failure, it marks the voter as unresponsive.
 func (q *Queue) connectToVoter(ctx context.Context, to peer.ID) error {
 	if p2p.Connected(q.cfg.Host, to) {
 		return nil
@@ -212,9 +226,9 @@ func (q *Queue) connectToVoter(ctx context.Context, to peer.ID) error {
 	return err
 }
 
-// WhileLeader returns a context for a call to the leader. It ends when this node's Raft knows another leader or none,
-// because the caller should then ask another node: a machine that is down does not even refuse a connection. If Raft
-// does not consider the node the leader at first, WhileLeader returns ctx itself.
+// WhileLeader returns a context for a call to the leader, which is canceled as soon as leader no longer returns to. The
+// caller can then try another node instead of waiting for a timeout: a machine that is down does not even refuse a
+// connection. If to is not the leader at the start, WhileLeader returns ctx itself. The caller must call stop.
 func WhileLeader(ctx context.Context, to peer.ID, leader func() peer.ID) (_ context.Context, stop func()) {
 	if leader() != to {
 		return ctx, func() {}

@@ -7,16 +7,19 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-// While [Config.Pace] sets a limit, the leader pauses between Raft entries, and admits only what it can commit soon.
+// The pace is backpressure that keeps this region from outrunning its mirrors of other regions (docs/architecture.md,
+// "Overload"). While [Config.Pace] sets a limit, the leader pauses between Raft entries, and admits only what it can
+// commit soon.
 const (
-	pacedQueueTime = 2 * time.Second // the admitted proofs take about this long
+	pacedQueueTime = 2 * time.Second // admit only as many proofs as can be committed in this time
 	pacedBurst     = time.Second     // a region that was idle may use this much time at once
 	pacedPauseMax  = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
 )
 
 var errPaced = errors.New("the region is throttling proofs while it replays other regions' ledgers")
 
-// currentPace returns the [proofCost] that this node may commit in a second, or 0 if there is no limit.
+// currentPace returns the total [proofCost] that this node may commit per second, or 0 if there is no limit. Only the
+// leader has one.
 func (q *Queue) currentPace() float64 {
 	if q.cfg.Pace == nil || !q.isLeader() {
 		return 0
@@ -24,14 +27,15 @@ func (q *Queue) currentPace() float64 {
 	return q.cfg.Pace()
 }
 
-// checkPace returns an error if the queue, or a source's share of it, is full at this pace. The size of the new
-// submission does not count, or a large one would never be admitted. The caller must hold mu.
+// checkPace returns an overload error if the admitted proofs, or source s's share of them, already take too long at
+// this pace. The size of the new submission does not count, or a large one would never be admitted. The caller must
+// hold mu.
 func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	if pace == 0 {
 		return nil
 	}
 
-	// One large submission can fill the whole room. That must not keep an operator's single proof out.
+	// One large submission can use the whole capacity. That must not lock out an operator's single proof.
 	if s.proofs == 0 && proofs == 1 {
 		return nil
 	}
@@ -45,8 +49,9 @@ func (q *Queue) checkPace(s *source, proofs int, pace float64) error {
 	return &region.OverloadedError{Cause: errPaced, RetryAfter: overloadedRetryAfter}
 }
 
-// chargePace delays the next Raft entry because a proof became a ledger entry. Other proofs are free: no other region
-// executes them, and a stranger can send them. The caller must hold mu.
+// chargePace delays the next Raft entry by the time that p takes at this pace. It is called only for a proof that
+// became a new ledger entry. Other proofs are free, because no other region replays them, and anybody could use up the
+// pace by sending them. The caller must hold mu.
 func (q *Queue) chargePace(p proofRef, pace float64) {
 	if pace == 0 {
 		return
@@ -54,6 +59,7 @@ func (q *Queue) chargePace(p proofRef, pace float64) {
 
 	now := time.Now()
 	seconds := proofCost(p.sub.envelopes[p.index].Canonical()) / pace
+	// A pausedUntil in the past is credit for idle time, of which at most pacedBurst counts.
 	pause := max(q.pausedUntil.Sub(now), -pacedBurst) + time.Duration(seconds*float64(time.Second))
 	q.pausedUntil = now.Add(min(pause, pacedPauseMax))
 }

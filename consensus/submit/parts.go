@@ -13,9 +13,10 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-// A node forwards the submissions of many clients in one request. The receiver treats each as a part of its own, so
-// that it can be refused alone. A part that waits for analysis does not hold up the response: it gets a ticket, with
-// which the node collects its result in a later request.
+// A node forwards the submissions of many clients in one request. The receiver handles each as a separate part, so that
+// it can be rejected alone. A part that waits for analysis does not hold up the response: it gets a ticket, with which
+// the node polls for its result in later requests. Otherwise, one hostile client could delay all clients of that node
+// (decision 0035).
 const (
 	partWaitMax           = 5 * time.Millisecond // for the analysis of a part, before it gets a ticket
 	ticketPollIntervalMax = 100 * time.Millisecond
@@ -24,15 +25,15 @@ const (
 // part is one submission of a forwarded request, on the node that has received it.
 type part struct {
 	cancel context.CancelFunc
-	queued onceEvent // it has its place in the order
-	slow   onceEvent
+	queued onceEvent // its position in the queue is fixed, so later parts cannot overtake it
+	slow   onceEvent // it takes too long, so the response should carry a ticket
 
 	done     chan struct{} // closed when the fields below are set
 	outcomes []Result
 	err      error
 }
 
-// onceEvent happens at most once.
+// onceEvent is a one-time signal. fire closes the channel fired, and may be called more than once.
 type onceEvent struct {
 	once  sync.Once
 	fired chan struct{}
@@ -40,13 +41,14 @@ type onceEvent struct {
 
 func (e *onceEvent) fire() { e.once.Do(func() { close(e.fired) }) }
 
-// markQueued and markSlow do nothing for a nil part, which a local submission has.
+// markQueued lets the next part of the request start. It does nothing for a nil part, which a local submission has.
 func (p *part) markQueued() {
 	if p != nil {
 		p.queued.fire()
 	}
 }
 
+// markSlow lets the response be sent without this part's result. It does nothing for a nil part.
 func (p *part) markSlow() {
 	if p != nil {
 		p.slow.fire()
@@ -55,15 +57,17 @@ func (p *part) markSlow() {
 
 type partKey struct{}
 
+// ticket identifies an unfinished part. It includes the node that got it, so that no other node can redeem it.
 type ticket struct {
 	holder peer.ID
 	id     string
 }
 
-// submitFunc decides the proofs of a request.
+// submitFunc submits the proofs of a request and returns their results.
 type submitFunc func(context.Context, *submitRequest) ([]Result, error)
 
-// handleParts decides the new parts of a request, and looks up its tickets.
+// handleParts starts the new parts of a request in order, and waits until each is done or slow. For every part,
+// including those that only present a ticket, the response has its results, a failure, or a ticket.
 func (q *Queue) handleParts(
 	ctx context.Context, from peer.ID, request *submitRequest, submit submitFunc,
 ) *submitResponse {
@@ -94,7 +98,8 @@ func (q *Queue) handleParts(
 	return response
 }
 
-// splitParts returns a request for each part, or nil for a part with a ticket.
+// splitParts returns a separate request for each part, or nil for a part with a ticket. It returns [ErrTooLarge] if the
+// request exceeds a limit, or its parts do not add up to its proofs.
 func (r *submitRequest) splitParts() ([]*submitRequest, error) {
 	if err := checkSubmissionSize(r.Proofs); err != nil {
 		return nil, err
@@ -127,7 +132,7 @@ func (r *submitRequest) splitParts() ([]*submitRequest, error) {
 	return requests, nil
 }
 
-// sliceProofs returns the request with only the proofs from first up to end.
+// sliceProofs returns a copy of the request with only Proofs[first:end] and their traces.
 func (r *submitRequest) sliceProofs(first, end int) *submitRequest {
 	sliced := *r
 	sliced.Proofs = r.Proofs[first:end]
@@ -141,12 +146,14 @@ func (r *submitRequest) sliceProofs(first, end int) *submitRequest {
 	return &sliced
 }
 
-// startPart starts a part, which may outlive its request. It returns once the next part cannot overtake it.
+// startPart submits one part on a new goroutine. It returns once the part is queued or done, so that the next part
+// cannot overtake it.
 func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit submitFunc) *part {
 	started := &part{done: make(chan struct{})}
 	started.queued.fired = make(chan struct{})
 	started.slow.fired = make(chan struct{})
 
+	// A part that gets a ticket outlives its request.
 	ctx = context.WithValue(context.WithoutCancel(ctx), partKey{}, started)
 	ctx, started.cancel = context.WithCancel(ctx)
 	q.wg.Go(func() {
@@ -154,7 +161,7 @@ func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit su
 		defer started.markQueued()
 		defer close(started.done)
 
-		// The server survives a panic only on the goroutine of the request.
+		// The p2p server recovers from a panic only on the goroutine of the request.
 		defer func() {
 			if cause := recover(); cause != nil {
 				started.err = region.UnknownOutcome(fmt.Errorf("the handler panicked: %v", cause))
@@ -168,7 +175,8 @@ func (q *Queue) startPart(ctx context.Context, request *submitRequest, submit su
 	return started
 }
 
-// awaitDoneOrSlow waits until the part is decided or slow.
+// awaitDoneOrSlow waits until the part is done or marked as slow. If ctx ends first, it cancels the part and waits
+// until it is done.
 func (p *part) awaitDoneOrSlow(ctx context.Context) {
 	select {
 	case <-p.done:
@@ -179,7 +187,8 @@ func (p *part) awaitDoneOrSlow(ctx context.Context) {
 	}
 }
 
-// resultOrTicket returns the result of a new part, or of that with a ticket if asked is nil.
+// resultOrTicket returns the results or the failure of a part that is done, and otherwise a ticket with which to poll
+// for them. started is a new part, or nil to look the part up by key. A new ticket expires after [handleTimeout].
 func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult) {
 	if started == nil {
 		stored, _ := q.tickets.Load(key)
@@ -207,8 +216,9 @@ func (q *Queue) resultOrTicket(started *part, key ticket) ([]Result, partResult)
 	return started.outcomes, partResult{}
 }
 
-// scheduleTicketPoll asks a node after a pause for the result of a submission that has got a ticket. The caller must
-// hold mu.
+// scheduleTicketPoll stores the ticket that a node returned for a forwarded submission, and queues a poll for the
+// result after a growing delay. Once the ticket must have expired, it finishes the submission with an unknown outcome
+// instead. The caller must hold mu.
 func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
 	if sub.ticketWait > handleTimeout {
 		sub.err = region.UnknownOutcome(errResponseTimeout)
@@ -220,7 +230,7 @@ func (q *Queue) scheduleTicketPoll(sub *submission, to peer.ID, id string) {
 	sub.ticketWait += pause
 	sub.ticket = id
 	sub.waitQueue = nil
-	sub.part.markSlow()
+	sub.part.markSlow() // if this node is relaying, its own response gets a ticket too
 
 	q.wg.Go(func() {
 		if q.sleep(q.ctx, pause) {

@@ -8,16 +8,17 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Sender is a read replica that has forwarded proofs. [Config.Permit] checks it.
+// Sender is the peer, usually a read replica, that has forwarded proofs. [Config.Permit] checks it.
 type Sender struct {
-	Key         [32]byte // with which it has connected. No peer can speak for another key.
-	ReadReplica bool     // it passes on what others have sent
+	Key         [32]byte // the key that authenticated its connection
+	ReadReplica bool     // it forwards the proofs of its clients
 	Token       string   // of the peer, or of a read replica's client
 }
 
 type tokenKey struct{}
 
-// WithToken adds the token of a submission's sender. It is forwarded with the submission, in a call of its own.
+// WithToken returns a context with the token of a submission's sender. The token is forwarded with the submission,
+// which therefore does not share its call with others.
 func WithToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx
@@ -25,11 +26,12 @@ func WithToken(ctx context.Context, token string) context.Context {
 	return context.WithValue(ctx, tokenKey{}, token)
 }
 
-// submitPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
-// have asked it already: an invitation alone makes a read replica.
+// submitPermitted checks each forwarded proof with [Config.Permit], and submits those that pass. It returns the results
+// of all proofs in their original order.
 func (q *Queue) submitPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
 ) ([]Result, error) {
+	// Only a voter is trusted to have checked its clients. Anybody with an invitation can run a read replica.
 	if q.cfg.Permit == nil || role == p2p.Voter || len(request.Proofs) == 0 {
 		return q.submitForwarded(ctx, name, request)
 	}
@@ -37,11 +39,11 @@ func (q *Queue) submitPermitted(
 		return nil, err
 	}
 
-	// A peer without an Ed25519 key gets the zero key, which is nobody's.
+	// A peer without an Ed25519 key gets the zero key, which has no role.
 	key, _ := p2p.NodeKey(from)
 	sender := Sender{Key: key, ReadReplica: role == p2p.ReadReplica, Token: request.Token}
 
-	ctx = WithDecoded(ctx) // for what Permit decodes
+	ctx = WithDecoded(ctx) // so that the queue reuses what Permit decodes
 	outcomes := make([]Result, len(request.Proofs))
 	permitted := *request
 	permitted.Proofs = nil
@@ -56,17 +58,17 @@ func (q *Queue) submitPermitted(
 	}
 
 	if len(permitted.Proofs) < len(outcomes) {
-		// Traces name proofs by their positions, which have changed.
+		// Traces refer to proofs by index, and the indexes have changed.
 		permitted.Traces = nil
 	}
 
-	ctx = WithToken(ctx, request.Token) // for a read replica that passes a client's proofs on
+	ctx = WithToken(ctx, request.Token) // for a read replica that forwards a client's proofs
 	results, err := q.submitForwarded(ctx, name, &permitted)
 	if err != nil {
 		return nil, err
 	}
 
-	// Put the decided outcomes into the places of the permitted proofs.
+	// Merge the results back into the positions of the permitted proofs.
 	for i := range outcomes {
 		if outcomes[i].Reject == nil {
 			outcomes[i] = results[0]

@@ -13,15 +13,15 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// inFlightEntriesMax is the most Raft entries that are being committed at the same time. A limit of 2 gave larger
+// inFlightEntriesMax limits the Raft entries that are being committed at the same time. A limit of 2 gave larger
 // entries, which cost less on a busy machine. But with distant voters or large proofs, more entries are needed to use
 // the network fully.
 const inFlightEntriesMax = 8
 
-const entryProofsThreshold = 128 // waiting proofs that always justify another Raft entry
+const entryProofsThreshold = 128 // this many waiting proofs always justify another Raft entry
 
-// queueForEntry queues a verified submission for a Raft entry, or ends it if none of its proofs may be proposed. The
-// caller must hold mu.
+// queueForEntry queues a verified and analyzed submission for a Raft entry. If none of its proofs may be proposed, it
+// finishes the submission instead. The caller must hold mu.
 func (q *Queue) queueForEntry(s *submission) {
 	if s.traces != nil {
 		s.traces.verifyEnd = time.Now()
@@ -44,7 +44,8 @@ func (q *Queue) queueForEntry(s *submission) {
 	q.maybeStartProposing()
 }
 
-// maybeStartProposing starts proposeEntries if a Raft entry is due and it is not running yet. The caller must hold mu.
+// maybeStartProposing starts proposeEntries if a Raft entry is due and it is not already running. The caller must hold
+// mu.
 func (q *Queue) maybeStartProposing() {
 	if !q.proposing && q.shouldPropose() {
 		q.proposing = true
@@ -52,17 +53,17 @@ func (q *Queue) maybeStartProposing() {
 	}
 }
 
-// shouldPropose reports whether the verified proofs should go into a Raft entry now. The caller must hold mu.
+// shouldPropose reports whether the proofs in readyToPropose should go into a Raft entry now. The caller must hold mu.
 func (q *Queue) shouldPropose() bool {
 	return len(q.readyToPropose) > 0 && q.inFlightEntries < inFlightEntriesMax && q.isEntryDue(0)
 }
 
-// isEntryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more
-// as the parameter unverified says. The caller must hold mu.
+// isEntryDue reports whether enough proofs are ready for a Raft entry. It counts the proofs in readyToPropose, plus the
+// given number of unverified ones. The caller must hold mu.
 //
-// If no entry is being committed, the next one is always due. Otherwise it needs half of the proofs that this node has
-// admitted, or [entryProofsThreshold]. Waiting saves work, because for each entry every voter sends messages, syncs its
-// log and commits its store.
+// If no entry is in flight, the next one is always due. Otherwise it needs half of the proofs that this node has
+// admitted, or [entryProofsThreshold]. Batching saves work, because for each entry every voter sends messages, syncs
+// its log and commits its store.
 func (q *Queue) isEntryDue(unverified int) bool {
 	missing := min(q.admittedProofs/2, entryProofsThreshold) - unverified
 	for i := 0; i < len(q.readyToPropose) && missing > 0; i++ {
@@ -71,8 +72,8 @@ func (q *Queue) isEntryDue(unverified int) bool {
 	return q.inFlightEntries == 0 || missing <= 0
 }
 
-// proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their
-// order.
+// proposeEntries proposes Raft entries until too few proofs are waiting or too many entries are in flight. It does not
+// wait for their results, which go to [Queue.completeBatch]. Only one goroutine runs it, so proofs keep their order.
 func (q *Queue) proposeEntries() {
 	replica := q.cfg.Region()
 	for {
@@ -81,13 +82,14 @@ func (q *Queue) proposeEntries() {
 
 		q.mu.Lock()
 		if err != nil {
+			// This node may not propose now, for example because it is no longer the leader.
 			q.failUnproposed(err)
 		}
 
 		batch := q.takeEntryBatch()
 		if len(batch) == 0 {
 			q.proposing = false
-			q.startWorkers()
+			q.startWorkers() // isBatchDue held them back while proposing was set
 			q.mu.Unlock()
 			return
 		}
@@ -114,8 +116,8 @@ func (q *Queue) proposeEntries() {
 	}
 }
 
-// reportAppended passes the proofs that became ledger entries to Config.Appended. Their senders already have the
-// response.
+// reportAppended passes the proofs that became new ledger entries to Config.Appended. It runs after their senders have
+// been given the results.
 func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analysis, receipts []fsm.Receipt) {
 	if q.cfg.Appended == nil || len(proofs) != len(receipts) {
 		return
@@ -127,6 +129,8 @@ func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analy
 	}
 }
 
+// encodeCommand returns the Raft command for a batch: an adoption if its only proof has a federation document, and
+// otherwise a command of proofs. It also returns the decoded proofs and their analyses, in the same order.
 func encodeCommand(
 	stampMillis int64, batch []proofRef,
 ) (command []byte, decoded []*pci.Envelope, analyses []*outcome.Analysis) {
@@ -144,6 +148,7 @@ func encodeCommand(
 	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded, analyses
 }
 
+// attachmentsOf returns the attachments of each proof in a batch.
 func attachmentsOf(batch []proofRef) [][]attachment.Attachment {
 	attachments := make([][]attachment.Attachment, len(batch))
 	for i, p := range batch {
@@ -152,7 +157,8 @@ func attachmentsOf(batch []proofRef) [][]attachment.Attachment {
 	return attachments
 }
 
-// failUnproposed fails all submissions that wait for a Raft entry. The caller must hold mu.
+// failUnproposed fails all proofs that are waiting for a Raft entry with err. Proofs that were already proposed get
+// their results from Raft. The caller must hold mu.
 func (q *Queue) failUnproposed(err error) {
 	for _, s := range q.readyToPropose {
 		unsent := 0
@@ -166,8 +172,9 @@ func (q *Queue) failUnproposed(err error) {
 	q.readyToPropose = nil
 }
 
-// takeEntryBatch removes the proofs of the next Raft entry from the queue: as many as fit, in order. A proof that
-// adopts a document gets an entry of its own. The caller must hold mu.
+// takeEntryBatch removes the proofs of the next Raft entry from readyToPropose: as many as fit, in order. A submission
+// can span several entries. A proof that adopts a document gets an entry of its own. It returns nil if no entry is due.
+// The caller must hold mu.
 func (q *Queue) takeEntryBatch() (batch []proofRef) {
 	if !q.shouldPropose() {
 		return nil
@@ -202,7 +209,8 @@ func (q *Queue) takeEntryBatch() (batch []proofRef) {
 	return batch
 }
 
-// completeBatch passes the result of a Raft entry to the submissions of its proofs.
+// completeBatch handles the result of a Raft entry. It passes each receipt, or the error, to the proof's submission,
+// updates the source's debt, the throttle and the pace, and starts any work that was waiting for this entry.
 func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, took time.Duration) {
 	if err == nil && len(result.Receipts) != len(batch) {
 		err = region.UnknownOutcome(fmt.Errorf("%d receipts for %d proofs", len(result.Receipts), len(batch)))
@@ -222,7 +230,7 @@ func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, t
 	defer q.mu.Unlock()
 
 	for i, p := range batch {
-		// The source pays even if its caller has hung up.
+		// Charge the source even if its caller has disconnected. Otherwise, disconnecting would evade the limits.
 		if err == nil {
 			q.chargeOutcome(p, &Result{Receipt: result.Receipts[i]})
 			q.throttle.observeReceipt(p.sub.envelopes[p.index], &result.Receipts[i])

@@ -30,8 +30,8 @@ const (
 	BytesMax  = 8 << 20 // of all its proofs, as received
 )
 
-// Result is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE).
-// Such a refusal is not in the ledger.
+// Result is the result of one proof: a receipt, or a rejection before it reached the state machine (SCHEMA, SIGNATURE).
+// Such a rejection is not in the ledger.
 type Result struct {
 	Receipt fsm.Receipt // set if Reject is nil
 	Reject  *pci.Reject
@@ -54,20 +54,20 @@ type Region interface {
 type Config struct {
 	Host   host.Host
 	Access *p2p.Access
-	// Region returns this node's Raft, or nil on a node that is not in Raft's configuration.
+	// Region returns this node's Raft, or nil on a node that does not run Raft, such as a read replica.
 	Region func() Region
 	// Voters returns the region's known voters. A node outside Raft's configuration asks them for the leader.
 	Voters func() []peer.ID
-	// Recorded returns the first receipt of a proof in the ledger, or an error if there is none.
+	// Recorded returns the original receipt of a proof that is in the ledger, or an error if it is not.
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
 	// Analyzer and Screen are required, so that no call passes unanalyzed. See the function [Screen].
 	Analyzer Analyzer
 	Screen   func(calls []*pci.Envelope) (Screening, error)
-	// Permit refuses a proof from a client or a read replica if its sender lacks a role. If it is nil, all proofs are
-	// permitted.
+	// Permit rejects a proof that a read replica has forwarded if its sender lacks the required role. If it is nil, all
+	// proofs are permitted.
 	Permit func(ctx context.Context, from Sender, raw []byte) *pci.Reject
-	// Pace returns how many entries a second the leader may commit now, or 0 for any number. Each 4 KiB count as one
-	// more entry. It may be nil.
+	// Pace returns how many ledger entries per second the leader may commit now, or 0 for no limit. Each 4 KiB count as
+	// one more entry. It may be nil.
 	Pace func() float64
 
 	// SealAfterProposal is called on the leader right after it has proposed a proof from [WithWaitingClient]. It
@@ -76,20 +76,20 @@ type Config struct {
 
 	// The next three are for metrics.
 	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
-	Overloaded func(proofs int)                     // refused because of overload
+	Overloaded func(proofs int)                     // rejected because of overload
 	// Appended is called on the leader with each proof that became a new ledger entry. It may be nil.
 	Appended func(*pci.Envelope, *outcome.Analysis, *fsm.Receipt)
 
-	// Traces records the steps of traced proofs. If it is nil, no proof is traced.
+	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 
 	// Only tests change the fields below.
-	retryTimeout   time.Duration // how long a submission is tried again
+	retryTimeout   time.Duration // how long a submission is retried
 	attemptTimeout time.Duration // for one attempt, local or forwarded
-	retryBase      time.Duration // pause after the first attempt; doubled each time
+	retryBase      time.Duration // delay after the first attempt; doubled each time
 	retryMax       time.Duration
-	workers        int // most goroutines that verify proofs; half as many analyze them
-	callsMax       int // concurrent calls to one node
+	workers        int // maximum number of goroutines that verify proofs; half as many analyze them
+	callsMax       int // concurrent forwarding calls to one node
 }
 
 func (c Config) withDefaults() Config {
@@ -102,22 +102,23 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Queue accepts proofs and brings them into the region's log. It is safe for concurrent use.
+// Queue accepts proofs and commits them to the region's Raft log, directly or through the leader. It is safe for
+// concurrent use.
 type Queue struct {
 	cfg         Config
 	server      *p2p.Server
-	ctx         context.Context // ends with Close, like every submission
+	ctx         context.Context // canceled by Close, which ends every submission
 	cancel      context.CancelCauseFunc
 	wg          sync.WaitGroup // goroutines and admitted submissions
 	verifyBatch func([]*pci.Envelope) []error
 	sendRequest sendFunc
 
 	throttle     throttle
-	scheduler    scheduler
+	scheduler    scheduler                        // of analyses
 	tickets      sync.Map                         // *part by ticket
-	cachedLeader atomic.Pointer[peer.ID]          // the last leader that another node named; nil if unknown
+	cachedLeader atomic.Pointer[peer.ID]          // the last leader hint that worked; nil if unknown
 	unresponsive atomic.Pointer[unresponsivePeer] // the last voter that did not respond in time
-	voterCursor  atomic.Uint64                    // selects the next voter to ask
+	voterCursor  atomic.Uint64                    // round-robin position among the voters
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -129,22 +130,22 @@ type Queue struct {
 	sweptAt        time.Time
 
 	// Proofs to be verified.
-	activeSources    []*source // sources with waiting proofs
-	unverifiedProofs int       // number of waiting proofs
+	activeSources    []*source // sources with unverified proofs
+	unverifiedProofs int       // waiting for a worker
 	busyWorkers      int       // workers, and callers that verify their own proofs
-	// servedCostFloor is source.served of the source that was served last. A source that was idle starts there.
+	// servedCostFloor is source.servedCost of the source that was served last. A source that was idle starts there.
 	servedCostFloor float64
 
 	backlog backlog
 
 	// Submissions that wait for a Raft entry.
 	readyToPropose  []*submission
-	inFlightEntries int  // being committed
+	inFlightEntries int  // Raft entries that are being committed
 	proposing       bool // proposeEntries is running
 
-	pausedUntil time.Time // of the next Raft entry; see pace.go
+	pausedUntil time.Time // earliest time of the next Raft entry; see pace.go
 
-	forwardQueues map[peer.ID]*forwardQueue // submissions to be forwarded, by node
+	forwardQueues map[peer.ID]*forwardQueue // submissions to be forwarded, by target node
 }
 
 // New starts a Queue. It serves [p2p.ProtocolSubmit] until Close.
@@ -158,6 +159,7 @@ func New(cfg Config) (*Queue, error) {
 	return q, nil
 }
 
+// newQueue returns a Queue that does not serve other nodes yet.
 func newQueue(cfg Config) *Queue {
 	q := &Queue{
 		cfg:           cfg.withDefaults(),
@@ -172,7 +174,7 @@ func newQueue(cfg Config) *Queue {
 	return q
 }
 
-// Close refuses new submissions, cancels pending ones and waits for them.
+// Close rejects new submissions, cancels pending ones and waits for them.
 func (q *Queue) Close() error {
 	q.mu.Lock()
 	q.closed = true
@@ -185,8 +187,8 @@ func (q *Queue) Close() error {
 	return err
 }
 
-// Submit submits envelopes and returns their outcomes in the same order. It finds the leader, and tries again until the
-// region has decided all envelopes, the context ends, or another attempt is useless. An error applies to all of them:
+// Submit submits encoded proofs and returns their results in the same order. It finds the leader, and retries until
+// every proof has a result, the context ends, or another attempt cannot succeed. An error applies to all proofs:
 // [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may be an [*region.OverloadedError], or [ErrTooLarge]. If
 // the context has ended, the error also wraps its cause.
 func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Result, error) {
@@ -194,7 +196,7 @@ func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Result, error) {
 }
 
 // Adopt submits a proof with which an operator of the region adopts a federation document, together with the document
-// in canonical form. If the sender is not an operator, only the proof is committed, and the state machine refuses it.
+// in canonical form. If the sender is not an operator, only the proof is committed, and the state machine denies it.
 func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error) {
 	outcomes, err := q.submit(ctx, sourceNameFrom(ctx), [][]byte{raw}, document)
 	if err != nil {
@@ -203,6 +205,8 @@ func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error)
 	return outcomes[0], nil
 }
 
+// submit implements [Queue.Submit] and [Queue.Adopt]: it admits the proofs of the named source, and retries them until
+// they have results. document is nil except for Adopt.
 func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Result, error) {
 	if len(raw) == 0 {
 		return nil, nil
@@ -223,37 +227,39 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 
 type waitingClientKey struct{}
 
-// WithWaitingClient says that the sender of a submission will wait for its certificate. It saves a Raft round if this
-// node leads. The sender must still request the certificate.
+// WithWaitingClient marks a submission whose sender will wait for its certificate. If this node is the leader, it
+// proposes a seal right after the proofs, which saves a Raft round trip. The sender must still request the certificate.
 func WithWaitingClient(ctx context.Context) context.Context {
 	return context.WithValue(ctx, waitingClientKey{}, true)
 }
 
-// submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
-// until done is closed. But while proofs are being verified, the workers write envelopes, attachments and outcomes
-// without it. They write the tasks too, and then the analysis does.
+// submission is one attempt to commit the proofs of one call of Submit. The slices envelopes, attachments, tasks and
+// outcomes are parallel to raw.
+//
+// Queue.mu guards the fields from envelopes on, until done is closed. The exceptions are the elements of those slices:
+// the verifying workers write them without the lock, and afterward the analysis writes the tasks.
 type submission struct {
-	raw               [][]byte
-	document          []byte // federation document that its only proof adopts
+	raw               [][]byte // the proofs as received
+	document          []byte   // federation document that its only proof adopts
 	source            *source
-	bytes             int           // admitted bytes, until release
-	token             string        // of the sender, or ""
-	awaitsCertificate bool          // see [WithWaitingClient]
-	decoded           DecodedProofs // what the check of roles has decoded
-	part              *part         // nil unless another node has forwarded it
-	traces            *submissionTraces
+	bytes             int               // admitted bytes, until release
+	token             string            // the sender's token, or ""
+	awaitsCertificate bool              // see [WithWaitingClient]
+	decoded           DecodedProofs     // proofs that the role check has already decoded
+	part              *part             // nil unless another node has forwarded it
+	traces            *submissionTraces // nil unless it is traced
 
 	envelopes         []*pci.Envelope           // only on the leader; nil for a proof that must not be proposed
-	attachments       [][]attachment.Attachment // attachments of each envelope
+	attachments       [][]attachment.Attachment // only on the leader
 	tasks             []analysisTask            // only on the leader
-	ticket            string                    // set while the result is to be collected from another node
-	ticketWait        time.Duration             // pauses since it got the ticket
+	ticket            string                    // set while the result must be polled from another node
+	ticketWait        time.Duration             // total delay between those polls
 	outcomes          []Result
 	verified          bool           // all proofs are verified
 	remaining         int            // proofs to be verified, then proofs without a result
-	nextToPropose     int            // first proof without a Raft entry
-	waitQueue         *[]*submission // the queue that it waits in
-	sent              bool           // a part was proposed or sent to another node
+	nextToPropose     int            // index of the first proof that is not in a Raft entry yet
+	waitQueue         *[]*submission // the queue from which to remove it if it is abandoned
+	sent              bool           // some proof was proposed or forwarded, so it may be committed
 	abandoned         bool           // the caller no longer waits
 	committed         int            // number of committed proofs
 	notCommittedErr   error          // error of proofs that are certainly not in the log
@@ -262,13 +268,14 @@ type submission struct {
 	done              chan struct{}
 }
 
+// proofRef identifies one proof of a submission.
 type proofRef struct {
 	sub   *submission
 	index int
 }
 
-// cloneForRetry returns the submission for another attempt. Goroutines that still work on the last attempt do not
-// change it.
+// cloneForRetry returns a copy of the submission for another attempt, so that goroutines that still work on the
+// previous attempt cannot affect the new one. If the proofs are already verified, the copy keeps those results.
 func (s *submission) cloneForRetry() *submission {
 	retry := &submission{
 		raw:               s.raw,
@@ -292,8 +299,9 @@ func (s *submission) cloneForRetry() *submission {
 	return retry
 }
 
-// finishProofs records the result of some proofs. With the last one, it determines the submission's result: everything
-// was committed, nothing was committed, or the outcome is unknown. The caller must hold mu.
+// finishProofs records that a number of proofs were committed, or failed with err. After the last proof, it sets the
+// submission's result and closes done: all proofs were committed, none was, or the outcome is unknown. The caller must
+// hold Queue.mu.
 func (s *submission) finishProofs(proofs int, err error) {
 	s.remaining -= proofs
 	switch {
@@ -313,7 +321,7 @@ func (s *submission) finishProofs(proofs int, err error) {
 	case s.unknownOutcomeErr != nil:
 		s.err = s.unknownOutcomeErr
 	case s.notCommittedErr != nil && s.committed > 0:
-		//nolint:errorlint // not to be taken for region.ErrNotCommitted
+		//nolint:errorlint // a partial commit must not match region.ErrNotCommitted
 		s.err = fmt.Errorf("%w: only %d of %d proofs were committed: %v",
 			region.ErrUnknownOutcome, s.committed, len(s.raw), s.notCommittedErr)
 	default:
@@ -322,7 +330,9 @@ func (s *submission) finishProofs(proofs int, err error) {
 	close(s.done)
 }
 
-// awaitResult waits until a submission is decided, ctx or the queue ends, or the limit has passed.
+// awaitResult waits for a queued submission and returns its error. If ctx ends, the queue closes or the timeout passes
+// first, it abandons the submission. The error is then [region.ErrUnknownOutcome] if a proof was already proposed or
+// forwarded, and otherwise [region.ErrNotCommitted].
 func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.Duration) error {
 	sub.part.markQueued()
 
@@ -344,7 +354,7 @@ func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.D
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	// It may have been decided before this goroutine got the lock.
+	// The submission may have finished before this goroutine got the lock.
 	select {
 	case <-sub.done:
 		return sub.err
@@ -353,6 +363,7 @@ func (q *Queue) awaitResult(ctx context.Context, sub *submission, timeout time.D
 
 	sub.abandoned = true
 	if ctx.Err() != nil {
+		// Otherwise, a client could have proofs verified for free by disconnecting early.
 		q.chargeAbandoned(sub)
 	}
 	if sub.waitQueue != nil {

@@ -16,14 +16,17 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
+// retryState is carried from one attempt of a submission to the next.
 type retryState struct {
-	leaderHint       peer.ID // the leader that the last node named
-	followedHint     bool    // a hint was followed without a pause; later ones wait
-	triedConnected   bool    // a connected voter was looked for
-	mayHaveCommitted bool    // an earlier attempt may have committed something
+	leaderHint       peer.ID // the leader that the last contacted node reported
+	followedHint     bool    // one hint was followed without backoff; later ones must wait
+	triedConnected   bool    // an already connected voter has had its turn
+	mayHaveCommitted bool    // an earlier attempt ended with an unknown outcome
 }
 
-// submitUntilDecided repeats a submission until the region has decided it or another attempt is useless.
+// submitUntilDecided retries a submission with exponential backoff until all its proofs have results. It gives up when
+// ctx ends, after Config.retryTimeout, or if the submission is too large or a node is overloaded. Retrying is safe,
+// because a proof that is already in the ledger gets the same receipt again.
 func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Result, error) {
 	deadline := time.Now().Add(q.cfg.retryTimeout)
 	failures := 0
@@ -36,7 +39,8 @@ func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Result
 
 		retry.mayHaveCommitted = retry.mayHaveCommitted || errors.Is(err, region.ErrUnknownOutcome)
 		retry.leaderHint = q.leaderHint(err)
-		if retry.leaderHint != "" && !retry.followedHint { // ask the named leader at once
+		// Follow only the first hint immediately, so that nodes with stale hints cannot cause a busy loop.
+		if retry.leaderHint != "" && !retry.followedHint {
 			retry.followedHint = true
 			continue
 		}
@@ -54,7 +58,7 @@ func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Result
 	}
 }
 
-// leaderHint returns the leader that the error names, if it is a voter.
+// leaderHint returns the leader that a [notLeaderError] reports, or "". It ignores a hint that is not a known voter.
 func (q *Queue) leaderHint(err error) peer.ID {
 	if notLeader, ok := errors.AsType[*notLeaderError](err); ok && q.cfg.Access.Role(notLeader.leader) == p2p.Voter {
 		return notLeader.leader
@@ -75,11 +79,12 @@ func (q *Queue) sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// finalError returns the final error of a submission, given the error of the last attempt.
+// finalError returns the error with which a submission gives up, given the error of its last attempt. It adds the cause
+// if ctx has ended or the queue is closed.
 func (q *Queue) finalError(ctx context.Context, retry *retryState, err error) error {
 	if retry.mayHaveCommitted {
-		// The last attempt has certainly committed nothing, but an earlier one may have.
-		err = fmt.Errorf("%w (last error: %v)", region.ErrUnknownOutcome, err) //nolint:errorlint // not to be taken for region.ErrNotCommitted
+		// Even if the last attempt has certainly committed nothing, an earlier one may have.
+		err = fmt.Errorf("%w (last error: %v)", region.ErrUnknownOutcome, err) //nolint:errorlint // must not match region.ErrNotCommitted
 	}
 	if cause := cmp.Or(context.Cause(ctx), context.Cause(q.ctx)); cause != nil && !errors.Is(err, cause) {
 		err = fmt.Errorf("%w (%w)", err, cause)
@@ -87,7 +92,8 @@ func (q *Queue) finalError(ctx context.Context, retry *retryState, err error) er
 	return err
 }
 
-// trySubmit tries once: on this node if it is the leader, otherwise on the node that target returns.
+// trySubmit makes one attempt to commit a submission: on this node if it is the leader, and otherwise by forwarding it
+// to the node from [Queue.pickTarget]. It updates the cached leader and the unresponsive voter for later attempts.
 func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState) error {
 	if q.isLeader() {
 		return q.commitAsLeader(ctx, s)
@@ -100,7 +106,8 @@ func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState)
 	}
 
 	timeout := q.cfg.attemptTimeout
-	// If this voter is only a guess, leave enough time to ask another one.
+
+	// If this voter is only a guess, leave enough time to try another one.
 	if !isLikelyLeader && !retry.mayHaveCommitted {
 		timeout = min(timeout, q.cfg.retryTimeout/2)
 	}
@@ -118,12 +125,13 @@ func (q *Queue) trySubmit(ctx context.Context, s *submission, retry *retryState)
 	return err
 }
 
-// commitAsLeader commits a submission on this node, which is the leader.
+// commitAsLeader verifies, analyzes and commits a submission on this node, and waits for its results.
 func (q *Queue) commitAsLeader(ctx context.Context, s *submission) error {
 	if s.traces != nil {
 		s.traces.verifyStart = time.Now()
 	}
 	if s.verified {
+		// An earlier attempt has verified the signatures, so only the analysis is repeated.
 		q.rescreenAndQueue(s)
 	} else {
 		q.startVerification(s)
@@ -135,9 +143,10 @@ func (q *Queue) commitAsLeader(ctx context.Context, s *submission) error {
 	return q.reanalyzeStale(ctx, s)
 }
 
+// unresponsivePeer is a voter that has timed out or could not be dialed.
 type unresponsivePeer struct {
 	id    peer.ID
-	until time.Time // do not ask it before
+	until time.Time // avoid it until then
 }
 
 const unresponsiveBackoff = time.Minute
@@ -149,13 +158,13 @@ func (q *Queue) isLeader() bool {
 	return r != nil && r.IsLeader()
 }
 
-// pickTarget returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last
-// node named, then the one that this node's Raft knows. A node outside Raft's configuration then asks the last known
-// leader, a voter that it is connected to, or the voters in turn.
+// pickTarget returns the node to forward a submission to, or "", and whether that node is believed to be the leader. It
+// prefers the last leader hint, which it consumes, and then the leader that this node's Raft knows. A node outside the
+// Raft configuration falls back to the cached leader, then to a connected voter, and then to all voters in turn.
 func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) {
 	if hint := retry.leaderHint; hint != "" {
 		retry.leaderHint = ""
-		retry.triedConnected = false // if the leader is out of reach, the connected voter relays
+		retry.triedConnected = false // if that leader is unreachable, a connected voter can relay
 		return hint, true
 	}
 
@@ -171,6 +180,7 @@ func (q *Queue) pickTarget(retry *retryState) (to peer.ID, isLikelyLeader bool) 
 	}
 
 	voters := slices.DeleteFunc(slices.Clone(q.cfg.Voters()), func(p peer.ID) bool { return p == self })
+	// A voter that hangs can keep its connections, so it would otherwise be picked again.
 	if unresponsive := q.unresponsiveVoter(); len(voters) > 1 {
 		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == unresponsive })
 	}
@@ -210,7 +220,7 @@ func (q *Queue) RaftLeader() peer.ID {
 	return id
 }
 
-// isInRaftConfiguration reports whether Raft's configuration has this node.
+// isInRaftConfiguration reports whether this node is a server in its own Raft configuration.
 func (q *Queue) isInRaftConfiguration() bool {
 	r := q.cfg.Region()
 	isSelf := func(s raft.Server) bool { return string(s.ID) == q.cfg.Host.ID().String() }

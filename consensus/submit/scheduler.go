@@ -6,39 +6,41 @@ import (
 	"time"
 )
 
-// Analyses share a few cores by deficit round robin: first among accounts, and then among the keys of an account.
-// A long analysis pauses after each time slice, so it delays others by one slice, whatever it costs in all.
+// Analyses share a few cores by deficit round robin: first among accounts, and then among the subaccounts of an
+// account. A long analysis pauses after each time slice, so it delays others by at most one slice, whatever its total
+// cost (decision 0035).
 const (
 	timeSlice = 500 * time.Microsecond
-	// turnCostMin lets the turns rotate under a simulated clock too.
+	// turnCostMin is the minimum charge for using a core. Without it, turns would not rotate under a simulated clock.
 	turnCostMin = 20 * time.Microsecond
 	// pausedMax limits the paused analyses of an account, because each holds memory.
 	pausedMax = 8
 )
 
-// payer is who is charged for an analysis.
+// payer identifies whose CPU share an analysis uses.
 type payer struct {
 	account    string
 	subaccount string // usually the sender's key
 }
 
-// scheduler hands out the cores for analyses. It is safe for concurrent use.
+// scheduler assigns cores to analyses by deficit round robin. It is safe for concurrent use.
 type scheduler struct {
-	mu        sync.Mutex
-	freeCores int // cores
-	accounts  lane
+	mu        sync.Mutex // guards the fields below, and all lanes
+	freeCores int
+	accounts  lane // the root lane
 }
 
-// lane has the turns of all accounts, of one account, or of one of its read replicas. It exists while it has any.
+// lane is a node in the scheduler's tree: the root, an account, or a subaccount. An account or subaccount exists while
+// it has turns.
 type lane struct {
 	turnCount int           // waiting or running
-	credit    time.Duration // left in this round
+	credit    time.Duration // CPU time left in this round; the deficit counter
 
 	children map[string]*lane
-	ring     []*lane // those of children that have a waiting turn; the first one is being served
+	ring     []*lane // the children that have a waiting turn; the first is being served
 
-	waiting []*turn // of a read replica, in order
-	paused  []*turn // of an account, oldest first
+	waiting []*turn // of a subaccount, in order
+	paused  []*turn // of an account: turns that have yielded, oldest first
 }
 
 // turn is the right to use a core for consecutive analyses of one payer.
@@ -46,11 +48,11 @@ type turn struct {
 	scheduler           *scheduler
 	payer               payer
 	account, subaccount *lane
-	granted             chan struct{}
-	sliceStart          time.Time // start of the running slice
+	granted             chan struct{} // receives when the turn gets a core
+	sliceStart          time.Time     // when it last got a core
 }
 
-// beginTurn waits for a core. The caller must call [turn.end].
+// beginTurn blocks until the payer gets a core. The caller must call [turn.end].
 func (s *scheduler) beginTurn(p payer) *turn {
 	next := &turn{scheduler: s, payer: p, granted: make(chan struct{}, 1)}
 
@@ -65,12 +67,14 @@ func (s *scheduler) beginTurn(p payer) *turn {
 	return next
 }
 
+// awaitCore blocks until the scheduler grants the turn a core, and starts its time slice.
 func (t *turn) awaitCore() {
 	<-t.granted
 	t.sliceStart = time.Now()
 }
 
-// yield pauses the analysis if its time slice is over and somebody else is due.
+// yield does nothing until the turn's time slice is over. It then releases the core, and blocks until the turn gets one
+// again, which is immediately if nobody else is waiting. It reports whether the slice was over.
 func (t *turn) yield() (sliceEnded bool) {
 	if time.Since(t.sliceStart) < timeSlice {
 		return false
@@ -87,6 +91,7 @@ func (t *turn) yield() (sliceEnded bool) {
 	return true
 }
 
+// end releases the turn's core to the next turn, and removes its lanes if they have no other turns.
 func (t *turn) end() {
 	t.scheduler.mu.Lock()
 	defer t.scheduler.mu.Unlock()
@@ -97,7 +102,8 @@ func (t *turn) end() {
 	t.scheduler.grantCores()
 }
 
-// releaseCore frees the core, and charges for the time that the turn held it. The caller must hold mu.
+// releaseCore frees the core, and deducts the time used from the credit of the turn's lanes. The caller must hold
+// scheduler.mu.
 func (t *turn) releaseCore() {
 	used := max(time.Since(t.sliceStart), turnCostMin)
 	t.account.credit -= used
@@ -105,8 +111,8 @@ func (t *turn) releaseCore() {
 	t.scheduler.freeCores++
 }
 
-// enqueue makes the turn wait. A paused one returns to the front, where its lanes were being served. The caller must
-// hold mu.
+// enqueue adds the turn to the waiting turns of its subaccount, and puts its lanes into their rings if necessary. A
+// paused turn returns to the front, where its lanes were being served. The caller must hold scheduler.mu.
 func (t *turn) enqueue(paused bool) {
 	if len(t.account.ring) == 0 {
 		t.scheduler.accounts.ring = pushElement(t.scheduler.accounts.ring, t.account, paused)
@@ -117,7 +123,8 @@ func (t *turn) enqueue(paused bool) {
 	t.subaccount.waiting = pushElement(t.subaccount.waiting, t, paused)
 }
 
-// grantCores gives the free cores to the turns that are due. The caller must hold mu.
+// grantCores gives each free core to the next waiting turn, and removes lanes without waiting turns from their rings.
+// The caller must hold mu.
 func (s *scheduler) grantCores() {
 	for s.freeCores > 0 && len(s.accounts.ring) > 0 {
 		account := s.accounts.nextLane()
@@ -137,15 +144,17 @@ func (s *scheduler) grantCores() {
 	}
 }
 
-// nextTurn returns the turn of an account that is due.
+// nextTurn returns the waiting turn of account l that should run next. The caller must hold scheduler.mu.
 func (l *lane) nextTurn() *turn {
+	// Each paused analysis holds memory, so resume the oldest instead of starting another.
 	if len(l.paused) >= pausedMax {
 		return l.paused[0]
 	}
 	return l.nextLane().waiting[0]
 }
 
-// nextLane returns the first lane in the ring that has credit. Each one before it gets a slice, and goes to the end.
+// nextLane returns the first child in the ring that has credit. Each child before it gains one time slice of credit and
+// moves to the back. The ring must not be empty. The caller must hold scheduler.mu.
 func (l *lane) nextLane() *lane {
 	for l.ring[0].credit <= 0 {
 		l.ring[0].credit += timeSlice
@@ -154,6 +163,8 @@ func (l *lane) nextLane() *lane {
 	return l.ring[0]
 }
 
+// joinChild counts one more turn in the named child lane and returns that lane. A new lane starts with one time slice
+// of credit. The caller must hold scheduler.mu.
 func (l *lane) joinChild(name string) *lane {
 	if l.children == nil {
 		l.children = make(map[string]*lane)
@@ -166,6 +177,7 @@ func (l *lane) joinChild(name string) *lane {
 	return l.children[name]
 }
 
+// leaveChild undoes [lane.joinChild], and deletes the child lane with its last turn. The caller must hold scheduler.mu.
 func (l *lane) leaveChild(name string) {
 	l.children[name].turnCount--
 	if l.children[name].turnCount == 0 {
@@ -173,6 +185,7 @@ func (l *lane) leaveChild(name string) {
 	}
 }
 
+// pushElement adds an element to the front or the back of a list.
 func pushElement[T any](list []T, element T, toFront bool) []T {
 	if toFront {
 		return slices.Insert(list, 0, element)
@@ -180,6 +193,7 @@ func pushElement[T any](list []T, element T, toFront bool) []T {
 	return append(list, element)
 }
 
+// removeElement removes the first occurrence of an element from a list, if there is one.
 func removeElement[T comparable](list []T, element T) []T {
 	if at := slices.Index(list, element); at >= 0 {
 		return slices.Delete(list, at, at+1)

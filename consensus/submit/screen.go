@@ -14,19 +14,20 @@ import (
 // Accounts that many senders share.
 const (
 	selfRegisteredAccount = "self-registered"
-	// replaysAccount pays for analyzing a proof again. Its signer must not, because anybody can replay it.
+	// replaysAccount is charged for analyzing a proof again. Its signer must not be, because anybody can replay it.
 	replaysAccount = "repeats"
 )
 
 // Screening is what the state says about some tool calls before they are analyzed.
 type Screening struct {
 	Policy *constitution.Policy // the active one
-	// Accounts has the account that pays for the analysis of each call. It is "" if the state machine will not evaluate
-	// the call: its sender is unknown, its timestamp is not current, or it is in the ledger already.
+	// Accounts has the account that is charged for the analysis of each call. It is "" if the state machine will not
+	// evaluate the call: its sender is unknown, its timestamp is not current, or it is already in the ledger.
 	Accounts []string
 }
 
-// Screen implements [Config.Screen] with a view of the state.
+// Screen implements [Config.Screen] with a view of the state. It returns the active policy, and for each tool call the
+// account that is charged for its analysis, or "" if the call is not worth analyzing.
 func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, error) {
 	doc, err := view.Document()
 	if err != nil {
@@ -66,7 +67,8 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 	return screening, nil
 }
 
-// accountOf puts all agents that can get new keys in the same way into one account.
+// accountOf returns the account that is charged for an agent's analyses. Agents that can get new keys in the same way
+// share one, so that more keys do not give a sender more CPU time.
 func accountOf(agent *registry.Agent) string {
 	switch {
 	case agent.SelfRegistered:
@@ -78,14 +80,15 @@ func accountOf(agent *registry.Agent) string {
 	}
 }
 
-// recentProofsMin is the number of proofs that [recentProofs] remembers at least.
+// recentProofsMin is the minimum number of proofs that [recentProofs] remembers.
 const recentProofsMin = 64 << 10
 
-// recentProofs remembers the proofs that were queued for analysis last. The ledger does not have those that are still
-// on their way, or were refused without an entry.
+// recentProofs detects replays of the proofs that were most recently queued for analysis. The ledger cannot, because it
+// lacks those that are still in flight or were denied without an entry. It keeps two generations of truncated digests.
 type recentProofs struct{ newer, older map[[8]byte]bool }
 
-// add reports whether a proof is new.
+// add records a proof's digest, and reports whether it is new. When the newer generation is full, it discards the older
+// one.
 func (r *recentProofs) add(digest [32]byte) bool {
 	if r.newer == nil || len(r.newer) == recentProofsMin {
 		r.older = r.newer

@@ -14,9 +14,10 @@ import (
 
 const (
 	handleTimeout = 12 * time.Second
-	relayedMax    = 64 // most proofs that a voter relays for one node at the same time
+	relayedMax    = 64 // proofs that a voter relays for one node at the same time
 )
 
+// startServer serves [p2p.ProtocolSubmit], on which other nodes forward proofs.
 func (q *Queue) startServer() {
 	limits := p2p.Limits{
 		RequestBytesMax:  submitRequestBytesMax,
@@ -28,6 +29,8 @@ func (q *Queue) startServer() {
 	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit, limits, q.handleRequest)
 }
 
+// handleRequest submits the proofs that another node has forwarded, and returns their results. It reports failures in
+// the response, and never returns an error.
 func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submitRequest) (*submitResponse, error) {
 	if t := request.TimeoutMillis; t > 0 && t < q.cfg.attemptTimeout.Milliseconds() {
 		var cancel context.CancelFunc
@@ -35,7 +38,8 @@ func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submit
 		defer cancel()
 	}
 
-	// Only nodes may use the protocol. They forward what others signed, so they are not charged as clients are.
+	// Only nodes may use this protocol. They forward what their clients have sent, so bad proofs do not get them
+	// rejected as a client would be.
 	name := sourceName{name: "peer " + from.String()}
 	role := q.cfg.Access.Role(from)
 
@@ -53,9 +57,9 @@ func (q *Queue) handleRequest(ctx context.Context, from peer.ID, request *submit
 	return &submitResponse{Outcomes: toWire(outcomes)}, nil
 }
 
-// submitForwarded decides a submission that another node has forwarded. It is accepted if this node is the leader. A
-// voter also relays a few proofs for a node that does not know the leader, so that the node need not connect to it for
-// a rare proof. It relays all for a node that cannot connect to it.
+// submitForwarded makes one attempt to commit the proofs that another node has forwarded; that node retries. The leader
+// commits them itself. Another voter relays them to the leader if the sender does not know the leader and has at most
+// [relayedMax] proofs in flight, or has set Relay. Otherwise it returns [region.ErrNotLeader].
 func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
 	leading := q.isLeader()
 	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
@@ -81,6 +85,8 @@ func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *s
 	case leading:
 		err = q.commitAsLeader(ctx, s)
 	case !request.Relay && q.admittedProofsOf(s.source) > relayedMax:
+		// Relaying saves the sender a connection for an occasional proof. With this many, it should get a leader hint
+		// and connect to the leader.
 		err = region.NotCommitted(region.ErrNotLeader)
 	default:
 		err = q.trySubmit(ctx, s, new(retryState))
@@ -92,12 +98,15 @@ func (q *Queue) submitForwarded(ctx context.Context, name sourceName, request *s
 	return s.outcomes, nil
 }
 
+// admittedProofsOf returns how many proofs of a source are in flight on this node.
 func (q *Queue) admittedProofsOf(s *source) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return s.proofs
 }
 
+// toWireFailure converts an error for the response to the forwarding node; [wireFailure.toError] converts it back. An
+// unrecognized error becomes an unknown outcome.
 func (q *Queue) toWireFailure(err error) *wireFailure {
 	f := &wireFailure{Code: failUnknown, Detail: truncateDetail(err.Error())}
 	var overloaded *region.OverloadedError

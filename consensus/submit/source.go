@@ -10,11 +10,11 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits of the proofs on their way through one node.
+// Limits of the proofs in flight on one node.
 const (
 	inFlightProofsMax    = 32 << 10
 	inFlightBytesMax     = 128 << 20
-	sourceShare          = 4 // one source gets at most this part of the two limits above
+	sourceShare          = 4 // one source gets at most 1/sourceShare of the two limits above
 	sourcesMax           = 4096
 	badSignaturesBurst   = 256 // bad signatures, and other proofs without an entry, that a client may send at once
 	badSignaturesPerSec  = 32  // and per second in the long run
@@ -23,20 +23,21 @@ const (
 
 type sourceKey struct{}
 
-// WithSource names the sender of a submission, for example the address of an HTTP client. Sources take turns when
-// proofs are verified. A named source that sends too many bad signatures is refused for a while. All submissions
-// without a name share one source.
+// WithSource returns a context that names the sender of a submission, for example by the address of an HTTP client.
+// Sources take turns when proofs are verified. A named source that sends too many bad signatures is rejected for a
+// while. All submissions without a name share one source.
 func WithSource(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, sourceKey{}, sourceName{name, true})
 }
 
 type sourceName struct {
 	name string
-	// isClient is true if the source is responsible for its proofs. A node that forwards proofs is not: refusing it
+	// isClient is true if the source is responsible for its proofs. A node that forwards proofs is not: rejecting it
 	// would also hit its other clients.
 	isClient bool
 }
 
+// sourceNameFrom returns the name from [WithSource], or the zero name.
 func sourceNameFrom(ctx context.Context) sourceName {
 	s, _ := ctx.Value(sourceKey{}).(sourceName)
 	return s
@@ -45,14 +46,16 @@ func sourceNameFrom(ctx context.Context) sourceName {
 // source is a sender of proofs. Queue.mu guards its fields.
 type source struct {
 	name       sourceName
-	proofs     int     // on their way through this node
-	bytes      int     // of these proofs
-	debt       float64 // bad signatures and other proofs without a ledger entry; it falls by badSignaturesPerSec
-	debtAt     time.Time
-	unverified []proofRef // to be verified, oldest first
-	servedCost float64    // cost of the verified proofs; the source with the lowest one is served next
+	proofs     int        // in flight on this node
+	bytes      int        // of these proofs
+	debt       float64    // leaky bucket of bad signatures and other wasted work; see charge.go
+	debtAt     time.Time  // when debt was last updated
+	unverified []proofRef // oldest first
+	servedCost float64    // total cost of its verified proofs; the lowest is served next
 }
 
+// currentDebt returns the source's debt, after reducing it by [badSignaturesPerSec] for the time since the last update.
+// The caller must hold Queue.mu.
 func (s *source) currentDebt(now time.Time) float64 {
 	if s.debt > 0 {
 		s.debt = max(0, s.debt-now.Sub(s.debtAt).Seconds()*badSignaturesPerSec)
@@ -61,13 +64,14 @@ func (s *source) currentDebt(now time.Time) float64 {
 	return s.debt
 }
 
+// addDebt adds to the source's debt, in units of one bad signature. The caller must hold Queue.mu.
 func (s *source) addDebt(amount float64, now time.Time) {
 	s.debt = s.currentDebt(now) + amount
 	s.debtAt = now
 }
 
-// getOrCreateSource returns the source with a name. If the table is full, new names share the source without a name.
-// The caller must hold mu.
+// getOrCreateSource returns the source with a name, and creates it if necessary. If the table is full, new names share
+// the unnamed source. The caller must hold mu.
 func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 	if s, ok := q.sources[name]; ok {
 		return s
@@ -84,9 +88,10 @@ func (q *Queue) getOrCreateSource(name sourceName, now time.Time) *source {
 	return s
 }
 
-// sweepSources removes sources without proofs and debt, and reports whether there were any. It runs at most once a
-// second, because the table may stay full. The caller must hold mu.
+// sweepSources removes the sources without proofs and debt, and reports whether there were any. The caller must hold
+// mu.
 func (q *Queue) sweepSources(now time.Time) bool {
+	// The table may stay full, so do not scan it for every new name.
 	if now.Sub(q.sweptAt) < time.Second {
 		return false
 	}
@@ -98,14 +103,16 @@ func (q *Queue) sweepSources(now time.Time) bool {
 	return len(q.sources) < before
 }
 
-// removeSourceIfIdle removes a source if it has no proofs and no debt. The caller must hold mu.
+// removeSourceIfIdle removes a source if it has no proofs in flight and no debt. The caller must hold mu.
 func (q *Queue) removeSourceIfIdle(s *source, now time.Time) {
 	if s.proofs == 0 && s.currentDebt(now) == 0 {
 		delete(q.sources, s.name)
 	}
 }
 
-// admit reserves room for a submission until release, or returns an error.
+// admit reserves capacity for proofs of the named source, and returns their submission. The caller must pass it to
+// [Queue.release]. It returns an error if the proofs are too large, the queue is closed, or the source or this node is
+// overloaded.
 func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submission, error) {
 	if err := checkSubmissionSize(raw); err != nil {
 		return nil, err
@@ -155,7 +162,8 @@ func checkSubmissionSize(raw [][]byte) error {
 	return nil
 }
 
-// checkAdmission returns the reason not to admit more proofs of a source now, or nil. The caller must hold mu.
+// checkAdmission returns an overload error if s is a client with too much debt, or if the additional proofs and bytes
+// would exceed the in-flight limits of s or of this node. The caller must hold mu.
 func (q *Queue) checkAdmission(s *source, proofs, bytes int, now time.Time) error {
 	if debt := s.currentDebt(now); s.name.isClient && debt > badSignaturesBurst {
 		return &region.OverloadedError{
@@ -177,7 +185,8 @@ func (q *Queue) checkAdmission(s *source, proofs, bytes int, now time.Time) erro
 	return nil
 }
 
-// addAdmitted adds to the admitted proofs and bytes. Negative numbers release them. The caller must hold mu.
+// addAdmitted adds to the in-flight proofs and bytes of a source and of this node. Negative numbers release them. The
+// caller must hold mu.
 func (q *Queue) addAdmitted(s *source, proofs, bytes int) {
 	q.admittedProofs += proofs
 	q.admittedBytes += bytes
@@ -185,6 +194,7 @@ func (q *Queue) addAdmitted(s *source, proofs, bytes int) {
 	s.bytes += bytes
 }
 
+// release frees the capacity that [Queue.admit] reserved for a submission.
 func (q *Queue) release(s *submission) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -14,15 +14,15 @@ import (
 )
 
 // Limits for proofs of agents that have used up their quota, or their denials of this minute. The state machine would
-// refuse them too, but only after they have taken room in a Raft entry.
+// deny those proofs too, but only after they have taken up space in a Raft entry.
 const (
 	throttledPerSecond = 1
 	throttledBurst     = 10
-	throttledAgentsMax = 10_000 // most agents that are limited because the state machine refused a proof
+	throttledAgentsMax = 10_000 // further agents are not throttled
 )
 
-// throttle limits the proofs of some agents. It identifies an agent by its public key, after verifying the signature,
-// so nobody can use up another agent's limit.
+// throttle rate-limits the agents that the state machine is limiting. It identifies an agent by its public key, after
+// the signature is verified, so nobody can use up another agent's limit.
 type throttle struct {
 	mu     sync.Mutex
 	agents map[federation.Key]*throttledAgent
@@ -30,14 +30,14 @@ type throttle struct {
 
 type throttledAgent struct {
 	limiter *rate.Limiter
-	// The last refusal of the agent's proofs. until is zero once the limit has been lifted.
+	// These fields come from the agent's last rate-limited receipt. until is zero once the limit has been lifted.
 	until  time.Time
 	reason string
 	status *outcome.AgentStatus
 }
 
-// observeReceipt limits an agent for as long as a receipt says that the state machine does. A new entry ends that
-// early.
+// observeReceipt starts to throttle an agent whose receipt says that it is rate-limited, until the time in that
+// receipt. A receipt for a new ledger entry lifts the throttle early.
 func (t *throttle) observeReceipt(envelope *pci.Envelope, receipt *fsm.Receipt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,8 +72,8 @@ func (t *throttle) observeReceipt(envelope *pci.Envelope, receipt *fsm.Receipt) 
 	agent.status = receipt.Agent
 }
 
-// liftAll forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may
-// have lifted the limits.
+// liftAll stops throttling all agents and refills their bursts. It is called after the region has adopted a federation
+// document, whose constitution may have raised the limits.
 func (t *throttle) liftAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,7 +87,8 @@ func (a *throttledAgent) isExpired(now time.Time) bool {
 	return !now.Before(a.until)
 }
 
-// allow reports whether a proof may be proposed. If not, by has the reason.
+// allow reports whether a proof may be proposed: its agent is not throttled, or is within the rate limit. If not, limit
+// has the reason.
 func (t *throttle) allow(e *pci.Envelope) (limit throttledAgent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,13 +100,15 @@ func (t *throttle) allow(e *pci.Envelope) (limit throttledAgent, ok bool) {
 	return *a, false
 }
 
-// applyThrottle reports whether a proof must not be proposed, and then sets its receipt. A proof that is already in the
-// ledger gets its first receipt again, even if its agent is limited.
+// applyThrottle reports whether a verified proof must not be proposed because its agent is throttled. If so, it sets
+// receipt to the denial that the state machine would have returned.
 func (q *Queue) applyThrottle(e *pci.Envelope, receipt *fsm.Receipt) bool {
 	limit, ok := q.throttle.allow(e)
 	if ok {
 		return false
 	}
+
+	// Retrying a proof that is already in the ledger must return its original receipt, even if the agent is throttled.
 	if first, err := q.cfg.Recorded(e.Digest()); err == nil {
 		first.Repeated = true
 		*receipt = first

@@ -10,14 +10,14 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 )
 
-// tracedProofs assigns some proofs of a submission to a step of a trace.
+// tracedProofs assigns consecutive proofs of a submission to a parent span.
 type tracedProofs struct {
 	_     struct{} `cbor:",toarray"`
 	First int      // index of the first of these proofs, which represents them all
 	Step  spanID
 }
 
-// spanID identifies a step of a trace in a message between nodes.
+// spanID identifies an OpenTelemetry span in a message between nodes.
 type spanID struct {
 	Trace [16]byte
 	Span  [8]byte
@@ -31,14 +31,15 @@ func (id spanID) spanContext() oteltrace.SpanContext {
 	return oteltrace.NewSpanContext(oteltrace.SpanContextConfig{TraceID: id.Trace, SpanID: id.Span})
 }
 
+// submissionTraces has the parent spans of a submission, and the times for the spans that [Queue.traceEntry] records.
 type submissionTraces struct {
 	proofs      []tracedProofs
 	verifyStart time.Time // when the leader began to verify the submission
-	verifyEnd   time.Time
+	verifyEnd   time.Time // when it was queued for a Raft entry
 }
 
-// cloneForRetry returns the traces for another attempt. Goroutines that still work on the last attempt write their
-// times there.
+// cloneForRetry returns a copy without the times, or nil if t is nil. Goroutines that still work on the previous
+// attempt keep writing to the original.
 func (t *submissionTraces) cloneForRetry() *submissionTraces {
 	if t == nil {
 		return nil
@@ -46,6 +47,8 @@ func (t *submissionTraces) cloneForRetry() *submissionTraces {
 	return &submissionTraces{proofs: t.proofs}
 }
 
+// tracesFromContext returns the traces of a local submission, whose parent is the span in ctx. It returns nil if
+// tracing is off or ctx has no span.
 func (q *Queue) tracesFromContext(ctx context.Context) *submissionTraces {
 	if q.cfg.Traces == nil {
 		return nil
@@ -57,6 +60,8 @@ func (q *Queue) tracesFromContext(ctx context.Context) *submissionTraces {
 	return &submissionTraces{proofs: []tracedProofs{{Step: spanIDOf(span)}}}
 }
 
+// tracesFromRequest returns the traces of a forwarded submission. It returns nil if tracing is off, or the request has
+// no traces or more traces than proofs.
 func (q *Queue) tracesFromRequest(request *submitRequest) *submissionTraces {
 	if q.cfg.Traces == nil || len(request.Traces) == 0 || len(request.Traces) > len(request.Proofs) {
 		return nil
@@ -64,13 +69,13 @@ func (q *Queue) tracesFromRequest(request *submitRequest) *submissionTraces {
 	return &submissionTraces{proofs: request.Traces}
 }
 
-// traceForward begins a step for each trace in a call. It also returns the contexts with which the other node continues
-// the traces.
+// traceForward starts a "forward" span for each trace in a batch. It returns the spans, which the caller must end, and
+// their IDs for the request, with which the other node continues the traces.
 func (q *Queue) traceForward(batch []*submission, to string) (spans []oteltrace.Span, sent []tracedProofs) {
 	first := 0
 	for _, s := range batch {
 		if s.ticket != "" {
-			continue
+			continue // a poll carries no proofs
 		}
 		if s.traces != nil {
 			for _, t := range s.traces.proofs {
@@ -86,6 +91,8 @@ func (q *Queue) traceForward(batch []*submission, to string) (spans []oteltrace.
 	return spans, sent
 }
 
+// traceEntry records the spans of the traced proofs in a Raft entry: verification, waiting, commit and apply. proposed
+// and applied are when the entry was proposed and when this node began to apply it.
 func (q *Queue) traceEntry(batch []proofRef, proposed, applied time.Time, err error) {
 	for _, p := range batch {
 		if p.sub.traces == nil {

@@ -11,23 +11,23 @@ import (
 	"github.com/bizra/bizra/protocol/memory"
 )
 
-// Sizes of batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a batch is bad,
-// all of them are verified again, one by one.
+// Sizes of verification batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a
+// batch is bad, all of them are verified again, one by one.
 const (
 	batchProofsMax   = 64
 	batchProofsMin   = 8  // splitting a smaller batch among cores costs more than it gains
 	suspectProofsMax = 16 // largest batch of a source that recently sent bad proofs; see source.debt
-	badSignatureCost = 3  // additional cost of a bad signature
+	badSignatureCost = 3  // added to the proofCost of a bad signature
 	costBytes        = 4 << 10
 )
 
-// proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to
-// source.served.
+// proofCost estimates the work to verify a proof: 1 for the signature, and 1 for each [costBytes].
 func proofCost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
-// startVerification decodes and verifies the proofs of a submission, and then queues it for analysis. On an idle node,
-// the caller verifies a few proofs itself. Otherwise they wait for a worker, which verifies proofs of several
-// submissions together. The source with the lowest cost is served first, so that no source can starve another.
+// startVerification queues the proofs of a submission for decoding and signature verification, after which the
+// submission goes on to analysis. On an idle node, the caller verifies a few proofs itself. Otherwise, workers verify
+// the proofs of several submissions together. They use fair queuing: the source with the lowest servedCost goes first,
+// so that no source can starve another.
 func (q *Queue) startVerification(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Result, len(s.raw))
@@ -39,7 +39,7 @@ func (q *Queue) startVerification(s *submission) {
 	idle := q.admittedProofs <= batchProofsMin && q.unverifiedProofs == 0 && q.busyWorkers < q.cfg.workers
 	src := s.source
 	if len(src.unverified) == 0 {
-		// An idle source must not save up a lead over busy ones.
+		// A source must not accumulate credit while it is idle, or it could then starve the busy ones.
 		src.servedCost = max(src.servedCost, q.servedCostFloor)
 		q.activeSources = append(q.activeSources, src)
 	}
@@ -68,18 +68,19 @@ func (q *Queue) startVerification(s *submission) {
 	q.startWorkers()
 }
 
-// isBatchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them
+// isBatchDue reports whether the unverified proofs should be verified now. While no Raft entry is due, verifying them
 // early gains nothing, and waiting makes the batch larger. The caller must hold mu.
 func (q *Queue) isBatchDue() bool {
 	if q.closed || q.unverifiedProofs >= batchProofsMax {
 		return q.unverifiedProofs > 0
 	}
-	// Wait while a worker or proposeEntries runs, because either may change the result of isEntryDue. No proof is
-	// forgotten: both ask again when they end, and so does [Queue.completeBatch].
+
+	// Wait while a worker or proposeEntries runs, because either may change the result of isEntryDue. No wakeup is
+	// lost: both check again when they finish, and so does [Queue.completeBatch].
 	return q.unverifiedProofs > 0 && q.busyWorkers == 0 && !q.proposing && q.isEntryDue(q.unverifiedProofs)
 }
 
-// startWorkers divides the waiting proofs among the free workers, if a batch is due. The caller must hold mu.
+// startWorkers divides the unverified proofs among the free workers, if a batch is due. The caller must hold mu.
 func (q *Queue) startWorkers() {
 	if q.busyWorkers == q.cfg.workers || !q.isBatchDue() {
 		return
@@ -93,12 +94,14 @@ func (q *Queue) startWorkers() {
 	}
 }
 
-// batchSize returns the size of a batch if all workers share the waiting proofs. The caller must hold mu.
+// batchSize returns the batch size that spreads the unverified proofs evenly over all workers, within the limits. The
+// caller must hold mu.
 func (q *Queue) batchSize() int {
 	return min(max((q.unverifiedProofs+q.cfg.workers-1)/q.cfg.workers, batchProofsMin), batchProofsMax)
 }
 
-// runWorker verifies a batch, and then more batches for as long as they are due.
+// runWorker verifies a batch, and then more batches for as long as they are due. The caller must have counted it in
+// busyWorkers.
 func (q *Queue) runWorker(batch []proofRef) {
 	for due := true; due; {
 		q.verifyProofs(batch)
@@ -113,8 +116,8 @@ func (q *Queue) runWorker(batch []proofRef) {
 	}
 }
 
-// takeVerifyBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of
-// its own, because a bad signature makes the whole batch slow. The caller must hold mu.
+// takeVerifyBatch removes up to size unverified proofs from the queue, each from the least served source. Sources share
+// a batch, except for those with debt. The caller must hold mu.
 func (q *Queue) takeVerifyBatch(size int) []proofRef {
 	now := time.Now()
 	batch := make([]proofRef, 0, size)
@@ -130,10 +133,13 @@ func (q *Queue) takeVerifyBatch(size int) []proofRef {
 			continue
 		}
 
+		// This source has recently sent bad proofs. Give it a small batch of its own, because one bad signature slows
+		// down the whole batch.
 		for len(s.unverified) > 0 && len(batch) < min(size, suspectProofsMax) {
 			batch = q.takeProof(s, batch)
 		}
 
+		// The batch is still empty if all those proofs were abandoned.
 		if len(batch) > 0 {
 			return batch
 		}
@@ -142,8 +148,8 @@ func (q *Queue) takeVerifyBatch(size int) []proofRef {
 	return batch
 }
 
-// leastServedSource returns the waiting source with the lowest source.served, or nil. skipDebtors skips sources with
-// debt. The caller must hold mu.
+// leastServedSource returns the source with the lowest servedCost among those with unverified proofs, or nil. If
+// skipDebtors is set, it ignores sources with debt. The caller must hold mu.
 func (q *Queue) leastServedSource(now time.Time, skipDebtors bool) (best *source) {
 	for _, s := range q.activeSources {
 		if (best == nil || s.servedCost < best.servedCost) && (!skipDebtors || s.currentDebt(now) == 0) {
@@ -153,8 +159,8 @@ func (q *Queue) leastServedSource(now time.Time, skipDebtors bool) (best *source
 	return best
 }
 
-// takeProof moves a source's first proof into the batch. It drops the proof if the caller no longer waits. The caller
-// must hold mu.
+// takeProof removes a source's oldest unverified proof, appends it to batch, and adds its cost to the source. It drops
+// the proof instead if its submission was abandoned. The caller must hold mu.
 func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
 	p := s.unverified[0]
 	s.unverified[0] = proofRef{}
@@ -171,7 +177,11 @@ func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
 	return batch
 }
 
-// verifyProofs decodes a batch, verifies its signatures, and records the result of each proof in its submission.
+// verifyProofs decodes a batch, verifies its signatures, and screens its tool calls for analysis. For each proof, it
+// stores either the envelope, which will be proposed, or a final result in the proof's submission. The caller must not
+// hold mu.
+//
+// This is the region's only check of these signatures: the other voters trust the leader (decision 0008).
 func (q *Queue) verifyProofs(batch []proofRef) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proofRef, 0, len(batch))
@@ -200,7 +210,7 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 				p.sub.envelopes[p.index] = e
 			}
 			if p.sub.document != nil && !q.mayAdopt(e) {
-				p.sub.document = nil // the state machine refuses the proof anyway
+				p.sub.document = nil // the state machine denies the proof anyway
 			}
 		}
 	}
@@ -209,8 +219,8 @@ func (q *Queue) verifyProofs(batch []proofRef) {
 	q.finishVerifying(batch)
 }
 
-// mayAdopt reports whether the document goes into the log with the proof. Documents are large, and only an operator may
-// adopt one.
+// mayAdopt reports whether a proof may take a federation document with it into the Raft log. Documents are large, so
+// that is limited to adoptions and approvals by this region's operators or its recovery key.
 func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	doc := q.cfg.Access.Document()
 	bringsDocument := e.Payload.Action == action.FederationAdopt || e.Payload.Action == action.FederationApprove
@@ -221,6 +231,7 @@ func (q *Queue) mayAdopt(e *pci.Envelope) bool {
 	return ok && (r.IsOperator(e.Sender.PublicKey) || r.IsRecoveryKey(e.Sender.PublicKey))
 }
 
+// toReject returns the [*pci.Reject] in err, or else a rejection for an internal error.
 func toReject(err error) *pci.Reject {
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
 		return r
@@ -228,8 +239,8 @@ func toReject(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be verified; submit it again"}
 }
 
-// finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for
-// analysis once all its proofs are verified.
+// finishVerifying charges the sources of a verified batch for the proofs that will not be proposed. It queues a
+// submission for analysis once all its proofs are verified.
 func (q *Queue) finishVerifying(batch []proofRef) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

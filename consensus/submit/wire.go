@@ -20,7 +20,7 @@ import (
 const (
 	submitRequestBytesMax  = BytesMax + ProofsMax*96 + 1<<10 + tokenBytesMax
 	submitResponseBytesMax = 15 << 20 // 30 KiB for each receipt, with its added effects
-	detailBytesMax         = 1 << 10  // of a refusal
+	detailBytesMax         = 1 << 10  // of a rejection or failure
 	tokenBytesMax          = 16 << 10 // as much as the headers of an HTTP request
 	hopsMax                = 2
 )
@@ -35,7 +35,7 @@ const (
 	failTooLarge    = "too-large"
 )
 
-// submitRequest carries proofs. Hops limits forwarding, so that proofs do not travel in circles while there is no
+// submitRequest carries forwarded proofs. Hops limits forwarding, so that proofs do not circulate while there is no
 // leader. Any node forwards a client's proofs. Only a voter forwards those of another node, and nobody forwards them a
 // third time.
 type submitRequest struct {
@@ -45,7 +45,7 @@ type submitRequest struct {
 	TimeoutMillis int64  `cbor:"3,keyasint,omitempty"` // how long the sender waits; 0 if unknown
 	Document      []byte `cbor:"4,keyasint,omitempty"` // document that the only proof adopts, in canonical form
 
-	Traces []tracedProofs `cbor:"5,keyasint,omitempty"` // of another node
+	Traces []tracedProofs `cbor:"5,keyasint,omitempty"` // spans of the sender that the receiver continues
 
 	Token string `cbor:"6,keyasint,omitempty"` // of the sender of all the proofs
 
@@ -62,12 +62,14 @@ type requestPart struct {
 	Ticket string `cbor:"2,keyasint,omitempty"`
 }
 
-// partResult is empty if the part is decided. Only such parts have outcomes in the response.
+// partResult is the state of one part. It is empty if the part has completed. Only such parts have outcomes in the
+// response.
 type partResult struct {
 	Failure *wireFailure `cbor:"1,keyasint,omitempty"`
 	Ticket  string       `cbor:"2,keyasint,omitempty"`
 }
 
+// submitResponse has either a failure of the whole request, or the outcomes of the completed parts in order.
 type submitResponse struct {
 	Outcomes []wireOutcome `cbor:"1,keyasint,omitempty"`
 	Failure  *wireFailure  `cbor:"2,keyasint,omitempty"`
@@ -88,6 +90,7 @@ type wireOutcome struct {
 	Receipt    *fsm.Receipt `cbor:"3,keyasint,omitempty"`
 }
 
+// toWire converts results for a response.
 func toWire(outcomes []Result) []wireOutcome {
 	wire := make([]wireOutcome, len(outcomes))
 	for i := range outcomes {
@@ -100,10 +103,12 @@ func toWire(outcomes []Result) []wireOutcome {
 	return wire
 }
 
+// truncateDetail cuts text to [detailBytesMax] bytes of valid UTF-8.
 func truncateDetail(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), detailBytesMax)], "")
 }
 
+// fromWire converts the outcomes of a response. Each must be either a receipt or a rejection.
 func fromWire(wire []wireOutcome) ([]Result, error) {
 	outcomes := make([]Result, len(wire))
 	for i, w := range wire {
@@ -120,6 +125,8 @@ func fromWire(wire []wireOutcome) ([]Result, error) {
 	return outcomes, nil
 }
 
+// decodeOutcomes returns the results in the response, which must have exactly the given number, or the failure that it
+// reports.
 func (r *submitResponse) decodeOutcomes(proofs int) ([]Result, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.toError()
@@ -130,12 +137,14 @@ func (r *submitResponse) decodeOutcomes(proofs int) ([]Result, error) {
 		err = fmt.Errorf("%d outcomes for %d proofs", len(outcomes), proofs)
 	}
 	if err != nil {
+		// The response is malformed, but the other node may have committed the proofs.
 		return nil, region.UnknownOutcome(fmt.Errorf("read the contacted node's response: %w", err))
 	}
 	return outcomes, nil
 }
 
-// decodePartOutcomes returns the outcomes of those submissions of a call that are decided.
+// decodePartOutcomes returns the concatenated results of those submissions in batch that have completed. It skips those
+// for which the response has a failure or a ticket.
 func (r *submitResponse) decodePartOutcomes(batch []*submission) ([]Result, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.toError()
@@ -153,6 +162,8 @@ func (r *submitResponse) decodePartOutcomes(batch []*submission) ([]Result, erro
 	return r.decodeOutcomes(proofs)
 }
 
+// toError converts another node's failure to the error that this node would have returned. An unknown code means an
+// unknown outcome.
 func (f *wireFailure) toError() error {
 	detail := truncateDetail(f.Detail)
 	switch f.Code {
@@ -180,12 +191,14 @@ func (f *wireFailure) toError() error {
 	}
 }
 
-// diskLowError is [region.ErrDiskLow] in the words of the node that has refused a proof.
+// diskLowError is [region.ErrDiskLow] with the message of the node that rejected the proof.
 type diskLowError string
 
 func (e diskLowError) Error() string { return string(e) }
 func (diskLowError) Unwrap() error   { return region.ErrDiskLow }
 
+// roundTrip sends a request to a node and returns its response. An error is [region.ErrNotCommitted] if the node
+// refused the call, and otherwise [region.ErrUnknownOutcome], because the request may have arrived.
 func roundTrip(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) (*submitResponse, error) {
 	var response submitResponse
 	err := p2p.CallLimit(ctx, h, to, p2p.ProtocolSubmit, submitResponseBytesMax, request, &response)
