@@ -6,25 +6,15 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
-
-// receiptless is a region that does not store what was proposed.
-type receiptless struct{ *fakeRegion }
-
-func (receiptless) Propose(_ []byte, decoded []*pci.Envelope, _ [][]attachment.Attachment, done func(*fsm.Result, error)) {
-	go done(&fsm.Result{Receipts: make([]fsm.Receipt, len(decoded))}, nil)
-}
 
 // BenchmarkSubmit measures one submission on a leader, without Raft and the state machine.
 func BenchmarkSubmit(b *testing.B) {
 	for _, proofs := range []int{1, ProofsMax} {
 		b.Run(fmt.Sprint(proofs), func(b *testing.B) {
-			q := queueOver(receiptless{alone()}, Config{})
-			raw := slices.Repeat(proofsOf("agent", 1), proofs)
+			q := newLeaderQueue(discardingRegion{newSingleVoterRegion()}, Config{})
+			raw := slices.Repeat(newProofsOfAgent("agent", 1), proofs)
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, err := q.Submit(b.Context(), raw); err != nil {
@@ -38,8 +28,8 @@ func BenchmarkSubmit(b *testing.B) {
 
 // BenchmarkSubmitSingles measures single proofs of many clients on a leader, without Raft and the state machine.
 func BenchmarkSubmitSingles(b *testing.B) {
-	q := queueOver(receiptless{alone()}, Config{})
-	raw := proofsOf("agent", 1)
+	q := newLeaderQueue(discardingRegion{newSingleVoterRegion()}, Config{})
+	raw := newProofsOfAgent("agent", 1)
 	b.ReportAllocs()
 	b.SetParallelism(128)
 	b.RunParallel(func(pb *testing.PB) {
@@ -55,9 +45,9 @@ func BenchmarkSubmitSingles(b *testing.B) {
 func BenchmarkForwardSingles(b *testing.B) {
 	for _, from := range []int{0, 1} {
 		b.Run(fmt.Sprintf("node %d", from), func(b *testing.B) {
-			c := castOn(b, testhosts.New(b, 3, 0), nil)
-			c.lead(0)
-			raw := c.proofs(1)
+			c := newTestClusterOn(b, testhosts.New(b, 3, 0), nil)
+			c.setLeader(0)
+			raw := c.newProofs(1)
 			b.SetParallelism(64)
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
@@ -67,7 +57,7 @@ func BenchmarkForwardSingles(b *testing.B) {
 				}
 			})
 
-			b.ReportMetric(float64(c.counts[from].forwards.Load())/float64(b.N), "calls/op")
+			b.ReportMetric(float64(c.counters[from].callsStarted.Load())/float64(b.N), "calls/op")
 		})
 	}
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-// TestTwiceThePace offers twice as many proofs as the leader may commit, without waiting for answers.
-func TestTwiceThePace(t *testing.T) {
+// TestPace_LimitsCommitRate offers twice as many proofs as the leader may commit, without waiting for responses.
+func TestPace_LimitsCommitRate(t *testing.T) {
 	const pace, seconds = 10, 15
-	for name, way := range map[string]struct{ node, batch int }{
-		"at the leader":      {0, 1},
-		"in batches":         {0, 8},
-		"through a follower": {1, 4},
-		"through a member":   {3, 4},
+	for name, route := range map[string]struct{ node, batch int }{
+		"at the leader":          {0, 1},
+		"in batches":             {0, 8},
+		"through a follower":     {1, 4},
+		"through a read replica": {3, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCast(t, 3, 1, func(cfg *Config) { cfg.Pace = func() float64 { return pace } })
-				c.lead(0)
-				raw := c.proofs(way.batch)
-				allowed := pace * seconds / proofCost(raw[0]) / float64(way.batch) // submissions
+				c := newTestCluster(t, 3, 1, func(cfg *Config) { cfg.Pace = func() float64 { return pace } })
+				c.setLeader(0)
+				raw := c.newProofs(route.batch)
+				allowed := pace * seconds / proofCost(raw[0]) / float64(route.batch) // submissions
 
 				var committed atomic.Int64
 				var clients sync.WaitGroup
@@ -34,7 +34,7 @@ func TestTwiceThePace(t *testing.T) {
 				for range int(2 * allowed) {
 					<-tick
 					clients.Go(func() {
-						if submitPaced(t.Context(), t, c.queues[way.node], raw) {
+						if submitPaced(t.Context(), t, c.queues[route.node], raw) {
 							committed.Add(1)
 						}
 					})
@@ -53,7 +53,8 @@ func TestTwiceThePace(t *testing.T) {
 	}
 }
 
-// submitPaced reports whether proofs were committed. The answer must come soon, and a refusal must have a time.
+// submitPaced reports whether proofs were committed. The response must come soon, and a rejection must have a retry
+// time.
 func submitPaced(ctx context.Context, t *testing.T, q *Queue, raw [][]byte) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, pacedQueueTime)
@@ -67,14 +68,14 @@ func submitPaced(ctx context.Context, t *testing.T, q *Queue, raw [][]byte) bool
 	return err == nil
 }
 
-func TestForgedProofsDoNotUseUpThePace(t *testing.T) {
+func TestPace_IsNotUsedUpByForgedProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 1, 0, func(cfg *Config) { cfg.Pace = func() float64 { return 1 } })
-		c.lead(0)
-		raw := c.proofs(1)
+		c := newTestCluster(t, 1, 0, func(cfg *Config) { cfg.Pace = func() float64 { return 1 } })
+		c.setLeader(0)
+		raw := c.newProofs(1)
 
 		for range 20 {
-			submitPaced(t.Context(), t, c.queues[0], [][]byte{forged(raw[0])})
+			submitPaced(t.Context(), t, c.queues[0], [][]byte{withBadSignature(raw[0])})
 		}
 		if !submitPaced(t.Context(), t, c.queues[0], raw) {
 			t.Error("a proof was refused after forged ones")
@@ -82,7 +83,7 @@ func TestForgedProofsDoNotUseUpThePace(t *testing.T) {
 	})
 }
 
-func TestALargeSubmissionKeepsNoSingleProofOut(t *testing.T) {
+func TestPace_AdmitsSingleProofBehindLargeSubmission(t *testing.T) {
 	const pace, batch = 100, 512
 	q := &Queue{admittedProofs: batch}
 

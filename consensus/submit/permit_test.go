@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
+func TestPermit_DoesNotDecodeProofAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var checked []*pci.Envelope
 		refuseFirst := func(ctx context.Context, _ Sender, raw []byte) *pci.Reject {
@@ -21,13 +21,13 @@ func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
 			}
 			return nil
 		}
-		c := newCast(t, 1, 1, func(cfg *Config) { cfg.Permit = refuseFirst })
-		c.lead(0)
+		c := newTestCluster(t, 1, 1, func(cfg *Config) { cfg.Permit = refuseFirst })
+		c.setLeader(0)
 
-		request := submitRequest{Proofs: c.proofs(3), Hops: 1}
+		request := submitRequest{Proofs: c.newProofs(3), Hops: 1}
 		_, err := c.queues[0].submitPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.ReadReplica, sourceName{}, &request)
 
-		proposed := slices.Concat(c.regions[0].calls()...)
+		proposed := slices.Concat(c.regions[0].proposedEntries()...)
 		if err != nil || !slices.Equal(proposed, checked[1:]) {
 			t.Errorf("proposed %v (%v), want %v", proposed, err, checked[1:])
 		}

@@ -1,30 +1,29 @@
 package submit
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/accounting"
-	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// TestUsedUpQuotaIsHeldBack checks that an agent with an exhausted quota uses little room in Raft's log until its next
-// quota begins.
-func TestUsedUpQuotaIsHeldBack(t *testing.T) {
+// TestThrottle_LimitsAgentUntilNextQuota checks that an agent with an exhausted quota uses little room in Raft's log
+// until its next quota begins.
+func TestThrottle_LimitsAgentUntilNextQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		fed := fsmtest.New(1, 1)
 		until := time.Now().Add(time.Hour)
-		r := alone()
+		r := newSingleVoterRegion()
 		r.apply = func(command []byte) ([]fsm.Receipt, error) {
-			proposed := r.calls()
+			proposed := r.proposedEntries()
 			receipts := make([]fsm.Receipt, len(proposed[len(proposed)-1]))
 			for i, e := range proposed[len(proposed)-1] {
 				receipts[i] = fsm.Receipt{Digest: e.Digest(), HasEntry: true}
@@ -42,15 +41,15 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 			return receipts, nil
 		}
 
-		q := queueOver(r, Config{
+		q := newLeaderQueue(r, Config{
 			Access:   access,
 			Recorded: func([32]byte) (fsm.Receipt, error) { return fsm.Receipt{}, fsm.ErrNotFound },
 		})
 		alice := fed.Agent("alice", time.Now().UnixMilli())
 		proposed := func(proofs int) (n int) {
 			t.Helper()
-			before := len(r.calls())
-			for _, raw := range proofsBy(alice, proofs) {
+			before := len(r.proposedEntries())
+			for _, raw := range signProofs(alice, proofs) {
 				outcomes, err := q.Submit(WithSource(t.Context(), "192.0.2.1"), [][]byte{raw})
 				if err != nil {
 					t.Fatal(err)
@@ -60,7 +59,7 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 				}
 			}
 
-			return len(r.calls()) - before
+			return len(r.proposedEntries()) - before
 		}
 		if n := proposed(1000); n != 1+throttledBurst {
 			t.Errorf("%d of 1000 proofs beyond the quota were proposed, want %d", n, 1+throttledBurst)
@@ -73,44 +72,7 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 	})
 }
 
-// TestProofsWithoutAnEntryAreBounded checks the limit for proofs that are refused without a ledger entry. Anybody can
-// sign such proofs with new keys, and each uses room in Raft's log.
-func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for name, c := range map[string]struct {
-			receipt fsm.Receipt
-			want    int // accepted proofs, of 10,000 that one client sends at once
-		}{
-			"unknown agents": {fsm.Receipt{Code: pci.RejectRoleViolation}, badSignaturesBurst + 1},
-			"beyond shared quota": {
-				fsm.Receipt{Code: pci.RejectRateLimited, Reason: accounting.ReasonSharedQuota},
-				badSignaturesBurst + 1,
-			},
-			"false adoptions": {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: children.ReasonAdoption}, 5},
-			"on record":       {fsm.Receipt{HasEntry: true, Repeated: true}, 32*badSignaturesBurst + 1},
-			"missed tips":     {fsm.Receipt{Code: pci.RejectStateMismatch}, 32*badSignaturesBurst + 1},
-			"entries":         {fsm.Receipt{HasEntry: true}, 10_000},
-		} {
-			q := queueOver(alone(), Config{})
-			passed := 0
-			for range 10_000 {
-				s, err := q.admit(sourceName{"192.0.2.1", true}, [][]byte{[]byte("x")}, nil)
-				if err != nil {
-					continue
-				}
-				passed++
-				q.chargeOutcome(proofRef{s, 0}, &Result{Receipt: c.receipt})
-				q.release(s)
-			}
-
-			if passed != c.want {
-				t.Errorf("%s: %d pass, want %d", name, passed, c.want)
-			}
-		}
-	})
-}
-
-func TestLimitedAgentsAreHeldBack(t *testing.T) {
+func TestThrottle_LimitsOnlyRateLimitedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1)
 		now := time.Now().UnixMilli()
@@ -119,8 +81,8 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		thief.Key = fsmtest.Key("thief")
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		recorded := map[[32]byte]fsm.Receipt{}
-		r := alone()
-		q := queueOver(r, Config{Access: access, Recorded: func(digest [32]byte) (fsm.Receipt, error) {
+		r := newSingleVoterRegion()
+		q := newLeaderQueue(r, Config{Access: access, Recorded: func(digest [32]byte) (fsm.Receipt, error) {
 			if first, ok := recorded[digest]; ok {
 				return first, nil
 			}
@@ -129,7 +91,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 
 		submit := func(raw [][]byte) (passed int) {
 			t.Helper()
-			before := len(r.calls())
+			before := len(r.proposedEntries())
 			outcomes, err := q.Submit(t.Context(), raw)
 			if err != nil {
 				t.Fatal(err)
@@ -147,7 +109,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			}
 
 			proposed := 0
-			for _, entry := range r.calls()[before:] {
+			for _, entry := range r.proposedEntries()[before:] {
 				proposed += len(entry)
 			}
 
@@ -156,7 +118,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			}
 			return passed
 		}
-		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst {
+		if n := submit(signProofs(alice, 2*throttledBurst)); n != 2*throttledBurst {
 			t.Errorf("before any is limited %d pass", n)
 		}
 
@@ -174,13 +136,13 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			{"the agent again", alice, 0},
 		} {
 			q.throttle.observeReceipt(ofAlice, limited) // each new entry lifts the limit
-			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {
+			if n := submit(signProofs(c.of, 2*throttledBurst)); n != c.want {
 				t.Errorf("%s: %d pass, want %d", c.name, n, c.want)
 			}
 		}
 
 		// Proofs in the ledger get their first receipt.
-		known := proofsBy(alice, 1)
+		known := signProofs(alice, 1)
 		recorded[digestOf(t, known[0])] = fsm.Receipt{Digest: digestOf(t, known[0]), HasEntry: true, Index: 7}
 		if outcomes, err := q.Submit(t.Context(), known); err != nil || !outcomes[0].Receipt.Repeated || outcomes[0].Receipt.Index != 7 {
 			t.Errorf("sent again: %+v, %v", outcomes, err)
@@ -188,13 +150,32 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 
 		<-time.After(3 * time.Second)
 		q.throttle.observeReceipt(ofAlice, limited) // must not refill the limiter
-		if n := submit(proofsBy(alice, throttledBurst)); n != 3*throttledPerSecond {
+		if n := submit(signProofs(alice, throttledBurst)); n != 3*throttledPerSecond {
 			t.Errorf("after 3 s %d pass", n)
 		}
 
 		<-time.After(time.Minute)
-		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst {
+		if n := submit(signProofs(alice, 2*throttledBurst)); n != 2*throttledBurst {
 			t.Errorf("once clear %d pass", n)
+		}
+	})
+}
+
+func TestThrottle_ObservesReceiptDespiteDisconnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newOpenRegistrationCluster(t)
+		refusal := fsm.Receipt{Code: pci.RejectRateLimited}
+		refusal.Agent = &outcome.AgentStatus{Until: outcome.Time(time.Now().Add(time.Hour).UnixMilli())}
+		c.regions[0].respondToAllWith(refusal)
+
+		ctx, hangUp := context.WithTimeout(t.Context(), commitTime/2)
+		defer hangUp()
+		_, err := c.queues[0].Submit(ctx, c.newProofs(1))
+		<-time.After(commitTime)
+
+		synctest.Wait()
+		if limited := len(c.queues[0].throttle.agents); err == nil || limited != 1 {
+			t.Errorf("the request ended with %v and %d agents are limited, want an error and 1", err, limited)
 		}
 	})
 }

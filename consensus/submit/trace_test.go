@@ -11,21 +11,21 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 )
 
-// TestTracesOfManySubmissions checks that each step belongs to its own trace, although submissions share calls and log
-// entries. Half of them are traced.
-func TestTracesOfManySubmissions(t *testing.T) {
+// TestTrace_KeepsSpansOfBatchedSubmissionsApart checks that each step belongs to its own trace, although submissions
+// share calls and log entries. Half of them are traced.
+func TestTrace_KeepsSpansOfBatchedSubmissionsApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const submissions = 64
 		var recorders []*trace.Recorder
-		c := newCast(t, 3, 0, func(cfg *Config) {
+		c := newTestCluster(t, 3, 0, func(cfg *Config) {
 			cfg.Traces = trace.NewRecorder()
 			recorders = append(recorders, cfg.Traces)
 		})
-		c.lead(0)
+		c.setLeader(0)
 		parents := map[[16]byte]oteltrace.SpanContext{}
 		var all sync.WaitGroup
 		for i := range submissions {
-			ctx, raw := t.Context(), c.proofs(1+i%3)
+			ctx, raw := t.Context(), c.newProofs(1+i%3)
 			if i%2 == 0 {
 				parent := trace.Parse(fmt.Sprintf("00-%032x-%016x-01", i+1, i+1))
 				parents[parent.TraceID()] = parent
@@ -33,7 +33,7 @@ func TestTracesOfManySubmissions(t *testing.T) {
 			}
 
 			if i%5 == 0 {
-				raw[0] = forged(raw[0]) // a submission's trace belongs to its first proof, which now gets no entry
+				raw[0] = withBadSignature(raw[0]) // a submission's trace belongs to its first proof, which now gets no entry
 			}
 			all.Go(func() {
 				if _, err := c.queues[1].Submit(ctx, raw); err != nil {

@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/constitution"
@@ -22,9 +24,9 @@ import (
 )
 
 // Every field of a receipt must survive the transfer between nodes.
-func TestOutcomesSurviveTheWire(t *testing.T) {
+func TestResponse_RoundTripsOutcomes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		outcomes := []Result{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
+		outcomes := []Result{{Receipt: *receiptGenerator().Draw(t, "receipt")}, {Reject: &pci.Reject{
 			Code:   pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")),
 			Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail"),
 		}}}
@@ -45,16 +47,16 @@ func TestOutcomesSurviveTheWire(t *testing.T) {
 	})
 }
 
-// receipts generates receipts with all fields set, including nested ones.
-func receipts() *rapid.Generator[*fsm.Receipt] {
+// receiptGenerator generates receipts with all fields set, including nested ones.
+func receiptGenerator() *rapid.Generator[*fsm.Receipt] {
 	return rapid.Custom(func(t *rapid.T) *fsm.Receipt {
 		r := &fsm.Receipt{}
-		fill(t, "receipt", reflect.ValueOf(r).Elem())
+		fillRandomly(t, "receipt", reflect.ValueOf(r).Elem())
 		return r
 	})
 }
 
-func fill(t *rapid.T, name string, f reflect.Value) {
+func fillRandomly(t *rapid.T, name string, f reflect.Value) {
 	switch f.Kind() {
 	case reflect.String:
 		f.SetString(rapid.StringN(1, 20, 80).Draw(t, name))
@@ -72,21 +74,21 @@ func fill(t *rapid.T, name string, f reflect.Value) {
 		}
 	case reflect.Slice:
 		f.Set(reflect.MakeSlice(f.Type(), 1, 1))
-		fill(t, name+"[]", f.Index(0))
+		fillRandomly(t, name+"[]", f.Index(0))
 	case reflect.Pointer:
 		f.Set(reflect.New(f.Type().Elem()))
-		fill(t, name, f.Elem())
+		fillRandomly(t, name, f.Elem())
 	case reflect.Struct:
 		for i := range f.NumField() {
-			fill(t, name+"."+f.Type().Field(i).Name, f.Field(i))
+			fillRandomly(t, name+"."+f.Type().Field(i).Name, f.Field(i))
 		}
 	default:
 		t.Fatalf("receipts have %s of kind %v that this test does not fill", name, f.Kind())
 	}
 }
 
-// The largest possible answer must fit into a message.
-func TestLargestResponseFits(t *testing.T) {
+// The largest possible response must fit into a message.
+func TestResponse_LargestFitsLimit(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("x", n) }
 	receipt := fsm.Receipt{
 		EnvelopeID: long(36), Reason: long(512), Region: long(63), HasEntry: true, Index: 1 << 60, TimeMillis: 1 << 60,
@@ -135,7 +137,7 @@ func TestLargestResponseFits(t *testing.T) {
 	}
 }
 
-func TestLargestRequestFits(t *testing.T) {
+func TestRequest_LargestFitsLimit(t *testing.T) {
 	raw := make([][]byte, ProofsMax)
 	for i := range raw {
 		raw[i] = make([]byte, BytesMax/ProofsMax)
@@ -158,13 +160,13 @@ func FuzzClip(f *testing.F) {
 
 // Every proof of an accepted request must get an outcome, whatever the peer sends.
 func FuzzSubmitRequest(f *testing.F) {
-	raw := proofsOf("agent", 1)[0]
-	testhosts.Seed(f, &submitRequest{}, &submitRequest{Proofs: [][]byte{raw, forged(raw), {}}, Hops: 1, TimeoutMillis: 1000},
+	raw := newProofsOfAgent("agent", 1)[0]
+	testhosts.Seed(f, &submitRequest{}, &submitRequest{Proofs: [][]byte{raw, withBadSignature(raw), {}}, Hops: 1, TimeoutMillis: 1000},
 		&submitRequest{Proofs: [][]byte{raw}, Hops: 2}, &submitRequest{Proofs: [][]byte{nil}, TimeoutMillis: -1},
 		&submitRequest{Proofs: [][]byte{raw, raw}, Hops: 2, Parts: []requestPart{{Proofs: 1}, {Ticket: "x"}, {Proofs: 1}}},
 		&submitRequest{Proofs: [][]byte{raw}, Hops: 2, Parts: []requestPart{{Proofs: 2}}})
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	q := queueOver(receiptless{alone()}, Config{Access: access})
+	q := newLeaderQueue(discardingRegion{newSingleVoterRegion()}, Config{Access: access})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var request submitRequest
 		if p2p.Unmarshal(b, &request) != nil {
@@ -209,4 +211,20 @@ func FuzzSubmitResponse(f *testing.F) {
 			}
 		}
 	})
+}
+
+// If a leader sends an invalid response, the outcome is unknown, because the leader may have committed the proofs.
+func TestResponse_MalformedMeansUnknownOutcome(t *testing.T) {
+	receipt := wireOutcome{Receipt: &fsm.Receipt{}}
+	for name, r := range map[string]*submitResponse{
+		"nothing":     {},
+		"too few":     {Outcomes: []wireOutcome{receipt}},
+		"neither":     {Outcomes: []wireOutcome{receipt, {}}},
+		"both":        {Outcomes: []wireOutcome{receipt, {RejectCode: 1, Receipt: &fsm.Receipt{}}}},
+		"unknown why": {Failure: &wireFailure{Code: "whatever"}},
+	} {
+		if _, err := r.decodeOutcomes(2); !errors.Is(err, region.ErrUnknownOutcome) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
 }

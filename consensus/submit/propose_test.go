@@ -2,7 +2,6 @@ package submit
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -12,8 +11,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -26,25 +23,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// sizes returns the number of proofs in each log entry so far.
-func (r *fakeRegion) sizes() (sizes []int) {
-	for _, entry := range r.calls() {
-		sizes = append(sizes, len(entry))
-	}
-	return sizes
-}
-
 // A single proof is proposed at once. While entries are being committed, new proofs share the next ones.
-func TestProofsShareEntries(t *testing.T) {
+func TestPropose_BatchesConcurrentProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const latency, count = 2 * time.Millisecond, 5000
-		r, committed := alone(), 0
-		r.on(func(context.Context, int) error {
+		r, committed := newSingleVoterRegion(), 0
+		r.setProposeHook(func(context.Context, int) error {
 			<-time.After(latency)
 			return nil
 		})
 		var mu sync.Mutex
-		q := queueOver(r, Config{Committed: func(proofs int, took time.Duration) {
+		q := newLeaderQueue(r, Config{Committed: func(proofs int, took time.Duration) {
 			mu.Lock()
 			defer mu.Unlock()
 			committed += proofs
@@ -53,7 +42,7 @@ func TestProofsShareEntries(t *testing.T) {
 			}
 		}})
 
-		raw := proofsOf("agent", count)
+		raw := newProofsOfAgent("agent", count)
 		start := time.Now()
 		if _, err := q.Submit(t.Context(), raw[:1]); err != nil {
 			t.Fatal(err)
@@ -72,24 +61,24 @@ func TestProofsShareEntries(t *testing.T) {
 		}
 
 		wg.Wait()
-		sizes := r.sizes()
+		sizes := r.entrySizes()
 		if committed != count || len(sizes) > 30 || slices.Max(sizes) > fsm.BatchProofsMax {
 			t.Errorf("%d proofs in %d entries %v, want %d in about 20", committed, len(sizes), sizes, count)
 		}
 	})
 }
 
-// While other entries are being committed, a proof waits until half of those on their way are ready.
-func TestProofsWaitForOthers(t *testing.T) {
+// While other entries are being committed, a proof waits until half of those in flight are ready.
+func TestPropose_WaitsForHalfOfAdmittedProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, committed := alone(), make(chan struct{})
-		r.on(func(context.Context, int) error {
+		r, committed := newSingleVoterRegion(), make(chan struct{})
+		r.setProposeHook(func(context.Context, int) error {
 			<-committed
 			return nil
 		})
-		q := queueOver(r, Config{})
+		q := newLeaderQueue(r, Config{})
 		var wg sync.WaitGroup
-		for _, raw := range proofsOf("agent", 20) {
+		for _, raw := range newProofsOfAgent("agent", 20) {
 			wg.Go(func() {
 				if _, err := q.Submit(t.Context(), [][]byte{raw}); err != nil {
 					t.Error(err)
@@ -98,7 +87,7 @@ func TestProofsWaitForOthers(t *testing.T) {
 			synctest.Wait()
 		}
 
-		if got, want := r.sizes(), []int{1, 1, 1, 2, 4, 8}; !slices.Equal(got, want) {
+		if got, want := r.entrySizes(), []int{1, 1, 1, 2, 4, 8}; !slices.Equal(got, want) {
 			t.Errorf("entries of %v proofs, want %v", got, want)
 		}
 
@@ -108,14 +97,14 @@ func TestProofsWaitForOthers(t *testing.T) {
 }
 
 // With distant voters, waiting for others adds less than half of a round trip on average, at any rate.
-func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
+func TestPropose_AddsLittleLatencyWithDistantVoters(t *testing.T) {
 	const roundTrip, count = 50 * time.Millisecond, 300
-	raw := proofsOf("agent", count)
+	raw := newProofsOfAgent("agent", count)
 	for _, every := range []time.Duration{40 * time.Millisecond, 5 * time.Millisecond, 500 * time.Microsecond} {
 		synctest.Test(t, func(t *testing.T) {
-			r := alone()
-			r.on(func(context.Context, int) error { <-time.After(roundTrip); return nil })
-			q := queueOver(r, Config{})
+			r := newSingleVoterRegion()
+			r.setProposeHook(func(context.Context, int) error { <-time.After(roundTrip); return nil })
+			q := newLeaderQueue(r, Config{})
 			var total atomic.Int64
 			var wg sync.WaitGroup
 			for i := range raw {
@@ -139,25 +128,25 @@ func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
 }
 
 // If a submission needs several log entries, its proofs stay in order.
-func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
-	r := alone()
-	q := queueOver(r, Config{})
+func TestPropose_KeepsOrderAcrossEntries(t *testing.T) {
+	r := newSingleVoterRegion()
+	q := newLeaderQueue(r, Config{})
 	agent := fsmtest.New(1, 1).Agent("agent", startMillis)
 	var raw [][]byte
 	for i := range 40 {
 		raw = append(raw, agent.Sign("note", map[string]any{"text": strings.Repeat("x", 30<<10), "number": i}, "").Canonical())
 	}
 
-	raw[7] = forged(raw[7])
+	raw[7] = withBadSignature(raw[7])
 	outcomes, err := q.Submit(t.Context(), raw)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if sizes := r.sizes(); len(sizes) < 3 {
+	if sizes := r.entrySizes(); len(sizes) < 3 {
 		t.Fatalf("entries of %v proofs: the test does not test", sizes)
 	}
 
-	logged := slices.Concat(r.calls()...)
+	logged := slices.Concat(r.proposedEntries()...)
 	for i, o := range outcomes {
 		if i == 7 {
 			if o.Reject == nil {
@@ -173,7 +162,7 @@ func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 }
 
 // A proof with a document gets a log entry of its own.
-func TestAdoptGoesAlone(t *testing.T) {
+func TestPropose_GivesAdoptionOwnEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1)
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
@@ -182,22 +171,22 @@ func TestAdoptGoesAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		r, gate := alone(), make(chan struct{})
-		r.stamp = func(context.Context) error { // block all entries except the first
-			if len(r.calls()) > 0 {
+		r, gate := newSingleVoterRegion(), make(chan struct{})
+		r.stampHook = func(context.Context) error { // block all entries except the first
+			if len(r.proposedEntries()) > 0 {
 				<-gate
 			}
 			return nil
 		}
 
-		q := queueOver(r, Config{Access: access})
+		q := newLeaderQueue(r, Config{Access: access})
 		document, operator := make([]byte, federation.DocumentBytesMax), fed.Operator("a", startMillis)
 		var wg sync.WaitGroup
 		for _, proofs := range []int{1, 2, -1, -1, 1} {
 			wg.Go(func() {
 				var err error
 				if proofs > 0 {
-					_, err = q.Submit(t.Context(), proofsOf("agent", proofs))
+					_, err = q.Submit(t.Context(), newProofsOfAgent("agent", proofs))
 				} else {
 					_, err = q.Adopt(t.Context(), operator.Sign(action.FederationAdopt, map[string]any{}, "").Canonical(), document)
 				}
@@ -214,7 +203,7 @@ func TestAdoptGoesAlone(t *testing.T) {
 
 		close(gate)
 		wg.Wait()
-		if sizes := r.sizes(); !slices.Equal(sizes, []int{1, 2, 1, 1, 1}) || len(r.documents) != 2 {
+		if sizes := r.entrySizes(); !slices.Equal(sizes, []int{1, 2, 1, 1, 1}) || len(r.documents) != 2 {
 			t.Errorf("entries of %v proofs with %d documents", sizes, len(r.documents))
 		}
 	})
@@ -222,21 +211,21 @@ func TestAdoptGoesAlone(t *testing.T) {
 
 // Proofs that wait for a log entry are dropped when their sender leaves, and refused when leadership ends. Proofs in
 // the log are not affected.
-func TestWhatWaitsIsTakenBack(t *testing.T) {
+func TestPropose_DropsWaitingProofsOnCancelOrLostLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := alone()
+		r := newSingleVoterRegion()
 		deposed := fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrNotLeader)
-		r.stamp = func(ctx context.Context) error {
-			if len(r.calls()) < inFlightEntriesMax {
+		r.stampHook = func(ctx context.Context) error {
+			if len(r.proposedEntries()) < inFlightEntriesMax {
 				return nil
 			}
 			return deposed
 		}
 
 		commit := make(chan struct{})
-		r.on(func(context.Context, int) error { <-commit; return nil })
-		q := queueOver(r, Config{retryTimeout: time.Nanosecond, attemptTimeout: time.Hour})
-		raw := slices.Collect(slices.Chunk(proofsOf("agent", (inFlightEntriesMax+2)*entryProofsThreshold), entryProofsThreshold))
+		r.setProposeHook(func(context.Context, int) error { <-commit; return nil })
+		q := newLeaderQueue(r, Config{retryTimeout: time.Nanosecond, attemptTimeout: time.Hour})
+		raw := slices.Collect(slices.Chunk(newProofsOfAgent("agent", (inFlightEntriesMax+2)*entryProofsThreshold), entryProofsThreshold))
 		ctx, leave := context.WithCancel(t.Context())
 		errs := make([]error, len(raw))
 		var wg sync.WaitGroup
@@ -262,49 +251,16 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 		}
 
 		check.ErrorIs(t, errs[inFlightEntriesMax+1], deposed)
-		if n := len(r.calls()); n != inFlightEntriesMax {
+		if n := len(r.proposedEntries()); n != inFlightEntriesMax {
 			t.Errorf("%d entries, want %d", n, inFlightEntriesMax)
 		}
 	})
 }
 
-func TestSubmissionsSettle(t *testing.T) {
-	refused, lost := region.NotCommitted(region.ErrNotLeader), region.UnknownOutcome(raft.ErrLeadershipLost)
-	for name, c := range map[string]struct {
-		outcomes         []error
-		certain, unknown bool
-	}{
-		"all committed":              {[]error{nil, nil}, false, false},
-		"none committed":             {[]error{refused, refused}, true, false},
-		"first yes, then no":         {[]error{nil, refused}, false, true},
-		"first no, then yes":         {[]error{refused, nil}, false, true},
-		"first no, then unknown":     {[]error{refused, lost}, false, true},
-		"first unknown, then no":     {[]error{lost, refused}, false, true},
-		"first yes, then unknown":    {[]error{nil, lost}, false, true},
-		"overloaded is not in there": {[]error{&region.OverloadedError{}}, true, false},
-	} {
-		s := &submission{raw: make([][]byte, len(c.outcomes)), remaining: len(c.outcomes), done: make(chan struct{})}
-		for _, o := range c.outcomes {
-			s.finishProofs(1, o)
-		}
-
-		select {
-		case <-s.done:
-		default:
-			t.Errorf("%s: not done", name)
-		}
-
-		if errors.Is(s.err, region.ErrNotCommitted) != c.certain || errors.Is(s.err, region.ErrUnknownOutcome) != c.unknown {
-			t.Errorf("%s: settled with %v, want ErrNotCommitted %v, ErrUnknownOutcome %v",
-				name, s.err, c.certain, c.unknown)
-		}
-	}
-}
-
 // The leader accepts any JSON form, and passes the decoded proof to its state machine. The other voters must decode the
 // same proof from the log.
-func TestDecodeGivesWhatTheLogHolds(t *testing.T) {
-	for _, raw := range append(proofsOf("agent", 3), []byte(" \n"+string(proofsOf("é", 1)[0]))) {
+func TestPropose_DecodedProofEqualsCanonicalForm(t *testing.T) {
+	for _, raw := range append(newProofsOfAgent("agent", 3), []byte(" \n"+string(newProofsOfAgent("é", 1)[0]))) {
 		spaced := []byte(strings.ReplaceAll(string(raw), `":`, "\" :\t"))
 		e, _, err := attachment.Open(spaced)
 		if err != nil {
