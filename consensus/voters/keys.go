@@ -44,8 +44,8 @@ type RegionKeys struct {
 	Cosign pci.Signer // signs cosignatures
 }
 
-// fit returns an error unless the document lists these keys for the region.
-func (k RegionKeys) fit(doc *federation.Document, region string) error {
+// checkAgainst returns an error unless the document lists these keys for the region.
+func (k RegionKeys) checkAgainst(doc *federation.Document, region string) error {
 	r, ok := doc.Region(region)
 	if !ok {
 		return fmt.Errorf("the federation document has no region %q", region)
@@ -96,14 +96,14 @@ type keysRequest struct {
 	Signature []byte `cbor:"7,keyasint,omitempty"`
 }
 
-// signed returns what Signature signs in a request to a node.
-func (r *keysRequest) signed(node federation.Key) []byte {
+// signedBytes returns what Signature signs in a request to a node.
+func (r *keysRequest) signedBytes(node federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-keys/v1\n%s\n%x\nentry %d\nto %v\nfrom %s\n",
 		r.Region, r.Document, r.Entry, node, strings.Join(r.Senders, " "))
 }
 
 func (r *keysRequest) sign(node federation.Key, log pci.Signer) error {
-	signature, err := log.Sign(r.signed(node))
+	signature, err := log.Sign(r.signedBytes(node))
 	r.Signature = signature[:]
 	return err
 }
@@ -119,9 +119,9 @@ type keysResponse struct {
 	Started bool `cbor:"1,keyasint,omitempty"` // by this call; false: it was started before
 }
 
-// namedBy returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the region signed
-// it.
-func namedBy(v StateView, regionName string, node federation.Key, index int64) error {
+// verifyVoterEntry returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the
+// region signed it.
+func verifyVoterEntry(v StateView, regionName string, node federation.Key, index int64) error {
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
@@ -134,13 +134,13 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
 
-	text := func(name string) string { return change.Envelope.Payload.Data.At(name).String() }
-	op := text("op")
-	adds := op == action.VoterAdd || op == action.VoterReplace
-	if change.Envelope.Payload.Action != action.RegionVoter || !adds {
+	field := func(name string) string { return change.Envelope.Payload.Data.At(name).String() }
+	op := field("op")
+	addsVoter := op == action.VoterAdd || op == action.VoterReplace
+	if change.Envelope.Payload.Action != action.RegionVoter || !addsVoter {
 		return refused("it does not add a voter")
 	}
-	if text("node") != node.String() {
+	if field("node") != node.String() {
 		return refused("it specifies a different node")
 	}
 
@@ -185,7 +185,7 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	request := keysRequest{Region: k.Region, LogSeed: seedOf(keys.Log), CosignSeed: seedOf(keys.Cosign)}
 	defer request.wipe()
 
-	if err := k.Read(ctx, func(v StateView) error { return k.check(v, node, keys, &request) }); err != nil {
+	if err := k.Read(ctx, func(v StateView) error { return k.authorizeReceiver(v, node, keys, &request) }); err != nil {
 		return fmt.Errorf("send the region's keys to %v: %w", to, err)
 	}
 
@@ -206,8 +206,8 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	return nil
 }
 
-// check verifies that the node may get these keys, and sets the request's Document and Entry.
-func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, request *keysRequest) error {
+// authorizeReceiver verifies that the node may get these keys, and sets the request's Document and Entry.
+func (k *KeySender) authorizeReceiver(v StateView, node federation.Key, keys RegionKeys, request *keysRequest) error {
 	voters, err := v.Voters()
 	if err != nil {
 		return err
@@ -222,13 +222,13 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	if err != nil {
 		return err
 	}
-	if err := keys.fit(doc, k.Region); err != nil {
+	if err := keys.checkAgainst(doc, k.Region); err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
 	}
 
 	request.Document = doc.Digest()
 	request.Entry = voters[i].Index
-	return namedBy(v, k.Region, node, voters[i].Index)
+	return verifyVoterEntry(v, k.Region, node, voters[i].Index)
 }
 
 // RaftHistory says what this node's data directory contains of Raft.
@@ -261,8 +261,8 @@ type KeysConfig struct {
 	Logger       *slog.Logger
 }
 
-// keyTaker accepts keys from one sender at a time.
-type keyTaker struct {
+// keyReceiver accepts keys from one sender at a time.
+type keyReceiver struct {
 	cfg    KeysConfig
 	access *p2p.Access
 	self   federation.Key
@@ -275,7 +275,7 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 	if err != nil {
 		return nil, fmt.Errorf("keys: %w", err)
 	}
-	t := &keyTaker{cfg: cfg, access: a, self: self}
+	receiver := &keyReceiver{cfg: cfg, access: a, self: self}
 	limits := p2p.Limits{
 		RequestBytesMax:  keysRequestBytesMax,
 		ResponseBytesMax: keysResponseBytesMax,
@@ -285,68 +285,68 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 		PerPeerPerSecond: keysPerPeerPerSec,
 		PerPeerBurst:     keysPerPeerBurst,
 	}
-	return p2p.Serve(h, a, p2p.ProtocolKeys, limits, t.handle), nil
+	return p2p.Serve(h, a, p2p.ProtocolKeys, limits, receiver.handleRequest), nil
 }
 
-func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
+func (kr *keyReceiver) handleRequest(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	defer request.wipe()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	response, err := t.take(ctx, from, request)
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	response, err := kr.acceptKeys(ctx, from, request)
 	if err != nil {
-		t.cfg.Logger.Warn("rejected the region's keys", "peer", from, "error", err)
+		kr.cfg.Logger.Warn("rejected the region's keys", "peer", from, "error", err)
 		return nil, &p2p.RemoteError{Code: "refused", Detail: err.Error()}
 	}
 	return response, nil
 }
 
-// take checks a request, stores the keys, and starts Raft unless an earlier request has done that.
-func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
-	senders, err := t.checkSender(from, request)
+// acceptKeys checks a request, stores the keys, and starts Raft unless an earlier request has done that.
+func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
+	senders, err := kr.checkSender(from, request)
 	if err != nil {
 		return nil, err
 	}
 
-	keys, err := t.keysOf(request)
+	keys, err := kr.resolveKeys(request)
 	if err != nil {
 		return nil, err
 	}
-	if err := t.checkKeys(keys, request); err != nil {
+	if err := kr.checkKeys(keys, request); err != nil {
 		return nil, err
 	}
-	if err := t.checkEntry(ctx, request.Entry); err != nil {
+	if err := kr.checkEntry(ctx, request.Entry); err != nil {
 		return nil, err
 	}
 
-	home, err := t.cfg.History()
+	history, err := kr.cfg.History()
 	if err != nil {
 		return nil, fmt.Errorf("read this node's data directory: %w", err)
 	}
-	if home != RaftNone && home != RaftAdded {
+	if history != RaftNone && history != RaftAdded {
 		return nil, errors.New("this node's data directory contains a Raft store that voted under this ID; " +
 			"add the node under a new ID")
 	}
-	if err := t.cfg.Store(keys); err != nil {
+	if err := kr.cfg.Store(keys); err != nil {
 		return nil, fmt.Errorf("store the region's keys: %w", err)
 	}
-	if home == RaftAdded {
+	if history == RaftAdded {
 		return &keysResponse{}, nil
 	}
-	if err := t.cfg.StartAsAdded(ctx, senders); err != nil {
+	if err := kr.cfg.StartAsAdded(ctx, senders); err != nil {
 		return nil, err
 	}
 
-	t.cfg.Logger.Info("received the region's keys; this node is becoming a voter", "peer", from)
+	kr.cfg.Logger.Info("received the region's keys; this node is becoming a voter", "peer", from)
 	return &keysResponse{Started: true}, nil
 }
 
-// keysOf returns the keys that were sent. It takes the others from this node's data directory.
-func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
+// resolveKeys returns the keys that were sent. It takes the others from this node's data directory.
+func (kr *keyReceiver) resolveKeys(request *keysRequest) (keys RegionKeys, err error) {
 	if !request.hasKeys() {
-		if err := t.checkSignature(request); err != nil {
+		if err := kr.checkSignature(request); err != nil {
 			return keys, err
 		}
-		if keys, err = t.cfg.Own(); err != nil {
+		if keys, err = kr.cfg.Own(); err != nil {
 			return keys, fmt.Errorf("the region's keys are held in an SSH agent, "+
 				"so this node must use its own agent: %w", err)
 		}
@@ -368,10 +368,10 @@ func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 
 // checkSignature refuses a request without keys that the region's log key has not signed. A new node knows the voters
 // from the federation document, and one of those may have been removed since because it was stolen.
-func (t *keyTaker) checkSignature(request *keysRequest) error {
-	if doc := t.access.Document(); doc != nil {
-		r, ok := doc.Region(t.cfg.Region)
-		if ok && ed25519.Verify(r.LogKey[:], request.signed(t.self), request.Signature) {
+func (kr *keyReceiver) checkSignature(request *keysRequest) error {
+	if doc := kr.access.Document(); doc != nil {
+		r, ok := doc.Region(kr.cfg.Region)
+		if ok && ed25519.Verify(r.LogKey[:], request.signedBytes(kr.self), request.Signature) {
 			return nil
 		}
 	}
@@ -379,11 +379,11 @@ func (t *keyTaker) checkSignature(request *keysRequest) error {
 }
 
 // checkSender accepts only a voter of this region, which must list itself among the voters.
-func (t *keyTaker) checkSender(from peer.ID, request *keysRequest) ([]raft.ServerID, error) {
+func (kr *keyReceiver) checkSender(from peer.ID, request *keysRequest) ([]raft.ServerID, error) {
 	switch {
-	case request.Region != t.cfg.Region:
-		return nil, fmt.Errorf("this node belongs to region %q", t.cfg.Region)
-	case t.access.Role(from) != p2p.Voter:
+	case request.Region != kr.cfg.Region:
+		return nil, fmt.Errorf("this node belongs to region %q", kr.cfg.Region)
+	case kr.access.Role(from) != p2p.Voter:
 		return nil, fmt.Errorf("%v is not a known voter of the region", from)
 	case len(request.Senders) > keysSendersMax:
 		return nil, fmt.Errorf("the request lists %d voters (limit %d)", len(request.Senders), keysSendersMax)
@@ -403,24 +403,24 @@ func (t *keyTaker) checkSender(from peer.ID, request *keysRequest) ([]raft.Serve
 	return ids, nil
 }
 
-func (t *keyTaker) checkKeys(keys RegionKeys, request *keysRequest) error {
-	doc := t.access.Document()
+func (kr *keyReceiver) checkKeys(keys RegionKeys, request *keysRequest) error {
+	doc := kr.access.Document()
 	if doc == nil {
 		return errors.New("this node has no federation document yet")
 	}
 	if doc.Digest() != request.Document {
 		return errors.New("the sender has a different federation document than this node")
 	}
-	return keys.fit(doc, t.cfg.Region)
+	return keys.checkAgainst(doc, kr.cfg.Region)
 }
 
 // checkEntry checks the ledger entry that makes this node a voter, if its ledger contains it yet.
-func (t *keyTaker) checkEntry(ctx context.Context, index int64) error {
+func (kr *keyReceiver) checkEntry(ctx context.Context, index int64) error {
 	if index < 0 {
 		return fmt.Errorf("invalid entry index %d", index)
 	}
-	if t.cfg.Entries() <= index {
+	if kr.cfg.Entries() <= index {
 		return nil // the sender is a voter and has checked it
 	}
-	return t.cfg.Read(ctx, func(v StateView) error { return namedBy(v, t.cfg.Region, t.self, index) })
+	return kr.cfg.Read(ctx, func(v StateView) error { return verifyVoterEntry(v, kr.cfg.Region, kr.self, index) })
 }

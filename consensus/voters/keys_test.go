@@ -129,12 +129,12 @@ func (k *keyCast) request() keysRequest {
 	}
 }
 
-func (k *keyCast) taker(home RaftHistory) *keyTaker {
-	return &keyTaker{access: k.access, self: k.node.Public(), cfg: KeysConfig{
+func (k *keyCast) taker(history RaftHistory) *keyReceiver {
+	return &keyReceiver{access: k.access, self: k.node.Public(), cfg: KeysConfig{
 		Region:       "a",
 		Read:         k.state.read,
 		Entries:      k.state.Size,
-		History:      func() (RaftHistory, error) { return home, nil },
+		History:      func() (RaftHistory, error) { return history, nil },
 		Own:          noKeys,
 		Store:        func(RegionKeys) error { return nil },
 		StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
@@ -249,7 +249,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 				}
 			}
 
-			_, err := taker.take(t.Context(), from, &request)
+			_, err := taker.acceptKeys(t.Context(), from, &request)
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, want %q", err, test.want)
 			}
@@ -295,7 +295,7 @@ func TestKeysReceiverTakes(t *testing.T) {
 		var senders []raft.ServerID
 		taker.cfg.Store = func(keys RegionKeys) error { got = keys; return nil }
 		taker.cfg.StartAsAdded = func(_ context.Context, ids []raft.ServerID) error { senders = ids; return nil }
-		response, err := taker.take(t.Context(), k.sender, &request)
+		response, err := taker.acceptKeys(t.Context(), k.sender, &request)
 		if err != nil || response.Started != test.start {
 			t.Errorf("%s: take = %+v, %v; want Started %v", name, response, err, test.start)
 			continue
@@ -318,7 +318,7 @@ func TestKeysSenderRefuses(t *testing.T) {
 	k := newKeyCast(t)
 	sender := &KeySender{Region: "a"}
 	checked := func(keys RegionKeys, node federation.Key) (r keysRequest, err error) {
-		err = k.state.read(t.Context(), func(v StateView) error { return sender.check(v, node, keys, &r) })
+		err = k.state.read(t.Context(), func(v StateView) error { return sender.authorizeReceiver(v, node, keys, &r) })
 		return r, err
 	}
 	if r, err := checked(k.keys(), k.node.Public()); err != nil || r.Entry != k.entry || r.Document != k.fed.Document.Digest() {
@@ -388,7 +388,7 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 		"another action": {entryOf(operator.Sign(action.AgentRegister, data, "")), false},
 	} {
 		err := k.state.read(t.Context(), func(v StateView) error {
-			return namedBy(forgedView{v, test.entry}, "a", k.node.Public(), 1)
+			return verifyVoterEntry(forgedView{v, test.entry}, "a", k.node.Public(), 1)
 		})
 		if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrKeysRefused) {
 			t.Errorf("%s: %v", name, err)
@@ -408,15 +408,15 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	state.submit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(action.VoterAdd, added.Key.Public(), "a-2"), ""))
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
-	home := RaftNone
+	history := RaftNone
 	server, err := ServeKeys(added.Host, added.Access, KeysConfig{
 		Region: "a", Read: state.read, Entries: state.Size,
-		History: func() (RaftHistory, error) { return home, nil }, Own: noKeys,
+		History: func() (RaftHistory, error) { return history, nil }, Own: noKeys,
 		Store: func(keys RegionKeys) error {
 			stores.Add(1)
-			return keys.fit(net.Fed.Document, "a")
+			return keys.checkAgainst(net.Fed.Document, "a")
 		},
-		StartAsAdded: func(context.Context, []raft.ServerID) error { starts.Add(1); home = RaftAdded; return nil },
+		StartAsAdded: func(context.Context, []raft.ServerID) error { starts.Add(1); history = RaftAdded; return nil },
 		Logger:       slog.New(slog.NewTextHandler(&logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	if err != nil {
@@ -446,7 +446,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 		t.Errorf("started %d times, stored %d times", starts.Load(), stores.Load())
 	}
 
-	home = RaftVoted
+	history = RaftVoted
 	err = sender(voter).SendKeys(t.Context(), added.Key.Public())
 	var fault *p2p.RemoteError
 	if !errors.As(err, &fault) || !strings.Contains(fault.Detail, "new ID") {
@@ -522,7 +522,7 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 		t.Fatalf("refused: %s", r.Message())
 	}
 
-	err := m.read(t.Context(), func(v StateView) error { return namedBy(v, "a", node.Public(), index) })
+	err := m.read(t.Context(), func(v StateView) error { return verifyVoterEntry(v, "a", node.Public(), index) })
 	if err != nil {
 		t.Errorf("an entry of the operator of then: %v", err)
 	}

@@ -21,67 +21,67 @@ const (
 )
 
 type change struct {
-	op     operation
-	id     raft.ServerID
-	wanted wanted // of opPromote and opAdd
+	op    operation
+	id    raft.ServerID
+	voter desiredVoter // of opPromote and opAdd
 }
 
-// wanted is a voter according to the ledger.
-type wanted struct {
+// desiredVoter is a voter according to the ledger.
+type desiredVoter struct {
 	registry.Voter
 	peer peer.ID
 	id   raft.ServerID
 }
 
-func wantedVoters(voters []registry.Voter) []wanted {
-	ws := make([]wanted, len(voters))
+func toDesiredVoters(voters []registry.Voter) []desiredVoter {
+	desired := make([]desiredVoter, len(voters))
 	for i, v := range voters {
 		id := p2p.PeerID(v.NodeKey)
-		ws[i] = wanted{v, id, raft.ServerID(id.String())}
+		desired[i] = desiredVoter{v, id, raft.ServerID(id.String())}
 	}
-	return ws
+	return desired
 }
 
-// plan returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come before
-// additions: a replaced node is usually dead, and every additional voter makes a majority harder to reach.
+// planChanges returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come
+// before additions: a replaced node is usually dead, and every additional voter makes a majority harder to reach.
 //
 // But the number of voters never falls below a majority of the wanted voters. Otherwise, while two of three voters are
 // replaced, acknowledged Raft entries would be on a single disk. If no voters are wanted, the state is not loaded yet,
 // and nothing is planned.
-func plan(ws []wanted, config []raft.Server, self raft.ServerID) []change {
-	if len(ws) == 0 || len(config) == 0 {
+func planChanges(desired []desiredVoter, config []raft.Server, self raft.ServerID) []change {
+	if len(desired) == 0 || len(config) == 0 {
 		return nil
 	}
 
-	isWanted := func(id raft.ServerID) bool {
-		return slices.ContainsFunc(ws, func(w wanted) bool { return w.id == id })
+	isDesired := func(id raft.ServerID) bool {
+		return slices.ContainsFunc(desired, func(voter desiredVoter) bool { return voter.id == id })
 	}
-	var nonVoters, voters, transfer, promote, add []change
+	var removeNonVoters, removeVoters, transfer, promote, add []change
 	for _, s := range config {
 		switch {
-		case isWanted(s.ID):
+		case isDesired(s.ID):
 		case s.Suffrage != raft.Voter:
-			nonVoters = append(nonVoters, change{op: opRemove, id: s.ID})
-		case len(votersAfter(config, s.ID, "")) < len(ws)/2+1:
+			removeNonVoters = append(removeNonVoters, change{op: opRemove, id: s.ID})
+		case len(votersAfter(config, s.ID, "")) < len(desired)/2+1:
 			// Keep it until there is another voter.
 		case s.ID == self:
 			transfer = append(transfer, change{op: opTransfer, id: s.ID})
 		default:
-			voters = append(voters, change{op: opRemove, id: s.ID})
+			removeVoters = append(removeVoters, change{op: opRemove, id: s.ID})
 		}
 	}
 
-	for _, w := range ws {
-		i := slices.IndexFunc(config, func(s raft.Server) bool { return s.ID == w.id })
+	for _, voter := range desired {
+		i := slices.IndexFunc(config, func(s raft.Server) bool { return s.ID == voter.id })
 		switch {
 		case i < 0:
-			add = append(add, change{op: opAdd, id: w.id, wanted: w})
+			add = append(add, change{op: opAdd, id: voter.id, voter: voter})
 		case config[i].Suffrage != raft.Voter:
-			promote = append(promote, change{op: opPromote, id: w.id, wanted: w})
+			promote = append(promote, change{op: opPromote, id: voter.id, voter: voter})
 		}
 	}
 
-	return slices.Concat(nonVoters, voters, transfer, promote, add)
+	return slices.Concat(removeNonVoters, removeVoters, transfer, promote, add)
 }
 
 // votersAfter returns the voters after one was removed and another promoted. Either may be "".
@@ -95,13 +95,13 @@ func votersAfter(config []raft.Server, removed, promoted raft.ServerID) []raft.S
 	return ids
 }
 
-// successors returns the voters that stay and can lead after this node.
-func successors(ws []wanted, config []raft.Server, self raft.ServerID) []raft.ServerID {
+// leaderCandidates returns the voters that stay and can lead after this node.
+func leaderCandidates(desired []desiredVoter, config []raft.Server, self raft.ServerID) []raft.ServerID {
 	var ids []raft.ServerID
-	for _, w := range ws {
-		votes := func(s raft.Server) bool { return s.ID == w.id && s.Suffrage == raft.Voter }
-		if w.id != self && slices.ContainsFunc(config, votes) {
-			ids = append(ids, w.id)
+	for _, voter := range desired {
+		isRaftVoter := func(s raft.Server) bool { return s.ID == voter.id && s.Suffrage == raft.Voter }
+		if voter.id != self && slices.ContainsFunc(config, isRaftVoter) {
+			ids = append(ids, voter.id)
 		}
 	}
 	return ids

@@ -237,17 +237,17 @@ func (l *liveNode) applied(_ uint64, r *fsm.Result) {
 // serveKeys lets the node be added as a voter.
 func (l *liveNode) serveKeys() {
 	l.t.Helper()
-	home := RaftNone
+	history := RaftNone
 	s, err := ServeKeys(l.Host, l.Access, KeysConfig{
 		Region:  "a",
 		Read:    l.stale,
 		Entries: func() int64 { return 0 },
 		Logger:  slog.New(slog.DiscardHandler),
-		History: func() (RaftHistory, error) { return home, nil },
+		History: func() (RaftHistory, error) { return history, nil },
 		Own:     noKeys,
 		Store:   func(RegionKeys) error { return nil },
 		StartAsAdded: func(ctx context.Context, senders []raft.ServerID) error {
-			home = RaftAdded
+			history = RaftAdded
 			return l.start(func() error { return l.region.StartAsAdded(ctx, senders) })
 		},
 	})

@@ -31,12 +31,12 @@ type Roster struct {
 	Raft     func() *region.Region   // nil while the node is a read replica
 	Changes  func() p2p.VoterChanges // [p2p.Access.OwnVoterChanges]
 
-	last atomic.Pointer[p2p.RaftPeers] // as of the last Refresh
+	cachedPeers atomic.Pointer[p2p.RaftPeers] // as of the last Refresh
 }
 
 // RaftPeers implements [p2p.AccessConfig.Raft].
 func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
-	if p := ro.last.Load(); p != nil {
+	if p := ro.cachedPeers.Load(); p != nil {
 		return *p, true
 	}
 	return p2p.RaftPeers{}, false
@@ -44,7 +44,7 @@ func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 
 // Refresh updates the result of [Roster.RaftPeers]. It returns the voters that the ledger lists.
 func (ro *Roster) Refresh() []registry.Voter {
-	var voters, others []peer.ID
+	var voters, nonVoters []peer.ID
 	if r := ro.Raft(); r != nil {
 		for _, s := range r.Configuration().Servers {
 			id, err := peer.Decode(string(s.ID))
@@ -54,7 +54,7 @@ func (ro *Roster) Refresh() []registry.Voter {
 			if s.Suffrage == raft.Voter {
 				voters = append(voters, id)
 			} else {
-				others = append(others, id)
+				nonVoters = append(nonVoters, id)
 			}
 		}
 		// After a restart, Raft may not have a configuration yet, and the document may not list the current voters.
@@ -67,23 +67,23 @@ func (ro *Roster) Refresh() []registry.Voter {
 
 	// A new voter can become the leader before this node's Raft configuration has it.
 	listed := ro.listedVoters()
-	chosen := ro.chosen(listed)
-	voters = append(voters, chosen...)
+	desired := ro.desiredVoterIDs(listed)
+	voters = append(voters, desired...)
 
 	// A read replica that is to vote may get the region's keys from the very voter that it replaces.
-	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(chosen, ro.Self) {
+	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(desired, ro.Self) {
 		voters = slices.AppendSeq(voters, maps.Keys(last.Voters))
 	}
 
 	if len(voters) > 0 {
-		ro.last.Store(new(p2p.NewRaftPeers(voters, others)))
+		ro.cachedPeers.Store(new(p2p.NewRaftPeers(voters, nonVoters)))
 	}
 	return listed
 }
 
-// chosen returns the voters that the operators want, by the ledger and the history. A ledger that is catching up lists
-// voters that were removed long ago.
-func (ro *Roster) chosen(listed []registry.Voter) []peer.ID {
+// desiredVoterIDs returns the voters that the operators want, by the ledger and the history. A ledger that is catching
+// up lists voters that were removed long ago.
+func (ro *Roster) desiredVoterIDs(listed []registry.Voter) []peer.ID {
 	changes := ro.Changes()
 	ids := slices.Collect(maps.Keys(changes.Voters))
 	for _, v := range listed {
@@ -105,7 +105,7 @@ func (ro *Roster) Listed() (ids []peer.ID) {
 // KnownVoter implements [region.Config.KnownVoter].
 func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 	p, err := peer.Decode(string(id))
-	return err == nil && slices.Contains(ro.chosen(ro.listedVoters()), p)
+	return err == nil && slices.Contains(ro.desiredVoterIDs(ro.listedVoters()), p)
 }
 
 // OtherVoters returns the other voters of the region that this node knows.
@@ -119,11 +119,11 @@ func (ro *Roster) OtherVoters() (ids []peer.ID) {
 		}
 	}
 
-	return ro.others(ids)
+	return ro.withoutSelf(ids)
 }
 
-// others removes this node from a list.
-func (ro *Roster) others(ids []peer.ID) []peer.ID {
+// withoutSelf removes this node from a list.
+func (ro *Roster) withoutSelf(ids []peer.ID) []peer.ID {
 	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == ro.Self })
 }
 
@@ -140,18 +140,18 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 	}
 
 	now := time.Now().UnixMilli()
-	known, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
+	isClient, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
 		if agent, err := v.Registry().AgentByKey(key); err == nil && agent.ActsWith(key, now) {
 			return true, nil
 		}
 
-		held, err := v.Registry().GrantByKey(key)
+		keyGrant, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return false, err
 		}
-		return held.IsLogin() && held.RoleAt(now) != "", nil
+		return keyGrant.IsLogin() && keyGrant.RoleAt(now) != "", nil
 	})
-	return err == nil && known
+	return err == nil && isClient
 }
 
 // Ended implements [p2p.AccessConfig.Ended].
@@ -166,11 +166,11 @@ func (ro *Roster) Ended(p peer.ID) error {
 			return grant.Revoked, nil
 		}
 
-		held, err := v.Registry().GrantByKey(key)
+		keyGrant, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return "", err
 		}
-		return held.StateAt(time.Now().UnixMilli()), nil
+		return keyGrant.StateAt(time.Now().UnixMilli()), nil
 	})
 
 	switch state {
@@ -184,7 +184,7 @@ func (ro *Roster) Ended(p peer.ID) error {
 }
 
 // OtherListed returns the other voters that the ledger lists. It is available before Raft starts.
-func (ro *Roster) OtherListed() []peer.ID { return ro.others(ro.Listed()) }
+func (ro *Roster) OtherListed() []peer.ID { return ro.withoutSelf(ro.Listed()) }
 
 // OtherUnretired is [Roster.OtherListed] without the voters that the history shows to be removed. After a start, the
 // ledger may still list one whose keys were stolen.
@@ -193,16 +193,16 @@ func (ro *Roster) OtherUnretired() []peer.ID {
 
 	// The store is not synced, so a crash in a region's first seconds can leave it empty until a leader commits again.
 	if len(listed) == 0 {
-		listed = ro.fellowFounders()
+		listed = ro.bootstrapVoters()
 	}
 
 	retired := ro.Changes().Retired
-	return slices.DeleteFunc(ro.others(listed), func(id peer.ID) bool { return slices.Contains(retired, id) })
+	return slices.DeleteFunc(ro.withoutSelf(listed), func(id peer.ID) bool { return slices.Contains(retired, id) })
 }
 
-// fellowFounders returns the voters in the document, if this node is one of them and the region was never recovered.
+// bootstrapVoters returns the voters in the document, if this node is one of them and the region was never recovered.
 // A voter that joined after a recovery must not compare its empty ledger with theirs.
-func (ro *Roster) fellowFounders() (ids []peer.ID) {
+func (ro *Roster) bootstrapVoters() (ids []peer.ID) {
 	own, ok := ro.Document().Region(ro.Region)
 	if !ok || own.Generation != 0 {
 		return nil
@@ -225,16 +225,20 @@ func (ro *Roster) listedVoters() []registry.Voter {
 
 // ByID returns the voters of all regions in the document, and those in the ledger, by peer ID.
 func (ro *Roster) ByID() map[string]federation.Voter {
-	d := map[string]federation.Voter{}
+	byID := map[string]federation.Voter{}
 	for _, r := range ro.Document().Regions {
 		for _, v := range r.Voters {
-			d[p2p.PeerID(v.NodeKey).String()] = v
+			byID[p2p.PeerID(v.NodeKey).String()] = v
 		}
 	}
 	for _, v := range ro.listedVoters() {
-		d[p2p.PeerID(v.NodeKey).String()] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}
+		byID[p2p.PeerID(v.NodeKey).String()] = federation.Voter{
+			Name:      v.Name,
+			NodeKey:   v.NodeKey,
+			Addresses: v.Addresses,
+		}
 	}
-	return d
+	return byID
 }
 
 // Name returns the name of a voter, or "".
@@ -247,7 +251,7 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 		return nil
 	}
 	leader := r.LeaderID()
-	ids := ro.others(RaftVoters(r.Configuration()))
+	ids := ro.withoutSelf(RaftVoters(r.Configuration()))
 	if i := slices.IndexFunc(ids, func(id peer.ID) bool { return id.String() == string(leader) }); i > 0 {
 		return slices.Concat(ids[i:i+1], ids[:i], ids[i+1:])
 	}
@@ -261,10 +265,10 @@ var ErrRemoved = errors.New("this node was removed from its region's voters: sto
 // Removed reports whether the node was removed. A voter that was just added has a sender, even if its ledger does
 // not name it yet.
 func (ro *Roster) Removed(r *region.Region) bool {
-	return r.LeaderID() == "" && len(r.Senders()) == 0 && ro.unlisted()
+	return r.LeaderID() == "" && len(r.Senders()) == 0 && ro.isUnlisted()
 }
 
-func (ro *Roster) unlisted() bool {
+func (ro *Roster) isUnlisted() bool {
 	voters := ro.Listed()
 	return (len(voters) > 0 && !slices.Contains(voters, ro.Self)) || slices.Contains(ro.Changes().Retired, ro.Self)
 }
@@ -287,7 +291,7 @@ func (ro *Roster) Age(r *region.Region) time.Duration {
 	switch {
 	case r.IsLeader():
 		return 0
-	case ro.unlisted(): // the followers of this node should choose another one
+	case ro.isUnlisted(): // the followers of this node should choose another one
 		return math.MaxInt64
 	}
 	return time.Since(r.Status().LastContact)
@@ -295,8 +299,8 @@ func (ro *Roster) Age(r *region.Region) time.Duration {
 
 // History returns whether this node has been added to Raft, and whether it has ever been a voter. founder is true
 // if its data directory was created for a voter. dir is the directory of its Raft log.
-func (ro *Roster) History(founder bool, dir string) (RaftHistory, error) {
-	if founder {
+func (ro *Roster) History(isBootstrapVoter bool, dir string) (RaftHistory, error) {
+	if isBootstrapVoter {
 		return RaftVoted, nil
 	}
 

@@ -73,46 +73,46 @@ type SealsConfig struct {
 // Seals compares the seals of this replica with those of the other voters. The goroutine of run owns all fields except
 // the atomic one.
 type Seals struct {
-	cfg     SealsConfig
-	wake    chan struct{}
-	replies chan sealReply
-	agreed  atomic.Int64 // latest seal that a majority agrees on, or -1
+	cfg       SealsConfig
+	wake      chan struct{}
+	responses chan sealResponse
+	agreed    atomic.Int64 // latest seal that a majority agrees on, or -1
 
-	reports  map[int64]map[peer.ID]SealDigest // of the other voters, by seal
-	own      map[int64]SealDigest             // of this replica, the last sealsKept
-	newest   int64                            // seal of this replica, or -1
-	peers    map[peer.ID]*sealPeer
-	warned   int64 // latest seal for which a disagreement without majority was logged
-	ctx      context.Context
-	cancel   context.CancelFunc
-	loop, wg sync.WaitGroup // run; the requests
+	reports        map[int64]map[peer.ID]SealDigest // of the other voters, by seal
+	own            map[int64]SealDigest             // of this replica, the last sealsKept
+	latest         int64                            // seal of this replica, or -1
+	peers          map[peer.ID]*sealPeer
+	lastWarned     int64 // latest seal for which a disagreement without majority was logged
+	ctx            context.Context
+	cancel         context.CancelFunc
+	loop, requests sync.WaitGroup // run; the requests
 }
 
 type sealPeer struct {
-	asking   bool
-	askedFor int64 // the latest seal in the last request
-	askedAt  time.Time
-	next     time.Time // earliest next request
-	pause    time.Duration
+	inFlight      bool
+	requestedSeal int64 // the latest seal in the last request
+	requestedAt   time.Time
+	retryAt       time.Time // earliest next request
+	backoff       time.Duration
 }
 
-type sealReply struct {
-	from peer.ID
-	sums []SealDigest
-	err  error
+type sealResponse struct {
+	from    peer.ID
+	digests []SealDigest
+	err     error
 }
 
 // NewSeals starts to compare. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
 	s := &Seals{
-		cfg:     cfg,
-		wake:    make(chan struct{}, 1),
-		replies: make(chan sealReply),
-		reports: make(map[int64]map[peer.ID]SealDigest),
-		own:     make(map[int64]SealDigest),
-		newest:  -1,
-		peers:   make(map[peer.ID]*sealPeer),
-		warned:  -1,
+		cfg:        cfg,
+		wake:       make(chan struct{}, 1),
+		responses:  make(chan sealResponse),
+		reports:    make(map[int64]map[peer.ID]SealDigest),
+		own:        make(map[int64]SealDigest),
+		latest:     -1,
+		peers:      make(map[peer.ID]*sealPeer),
+		lastWarned: -1,
 	}
 
 	s.agreed.Store(-1)
@@ -139,7 +139,7 @@ func (s *Seals) Agreed() (number int64, ok bool) {
 }
 
 func (s *Seals) run() {
-	defer s.wg.Wait()
+	defer s.requests.Wait()
 
 	timer := time.NewTimer(0)
 	defer func() { timer.Stop() }()
@@ -150,14 +150,14 @@ func (s *Seals) run() {
 			return
 		case <-s.wake:
 		case <-timer.C:
-		case r := <-s.replies:
-			s.receive(r)
+		case r := <-s.responses:
+			s.handleResponse(r)
 		}
 
-		if err := s.refresh(); err != nil {
+		if err := s.loadOwnSeals(); err != nil {
 			s.cfg.Logger.Warn("failed to read this replica's checkpoints", "error", err)
 		}
-		if d := s.compare(); d != nil {
+		if d := s.compareWithMajority(); d != nil {
 			s.cancel()
 			s.cfg.Logger.Error("stopping this replica", "error", d)
 			s.cfg.OnDiverged(d)
@@ -166,16 +166,16 @@ func (s *Seals) run() {
 
 		// A new timer is cheaper than Reset, which makes the runtime scan all timers.
 		timer.Stop()
-		wait := s.requestAll(time.Now())
+		wait := s.sendDueRequests(time.Now())
 		timer = time.NewTimer(wait)
 	}
 }
 
-// refresh reads the seals that this replica has applied since the last call.
-func (s *Seals) refresh() error {
+// loadOwnSeals reads the seals that this replica has applied since the last call.
+func (s *Seals) loadOwnSeals() error {
 	return s.cfg.Read(s.ctx, func(v StateView) error {
-		newest := v.Seals() - 1
-		for n := max(s.newest+1, newest-sealsKept+1, 0); n <= newest; n++ {
+		latest := v.Seals() - 1
+		for n := max(s.latest+1, latest-sealsKept+1, 0); n <= latest; n++ {
 			seal, err := v.SealAt(n)
 			if errors.Is(err, merkle.ErrPruned) {
 				continue
@@ -183,12 +183,12 @@ func (s *Seals) refresh() error {
 			if err != nil {
 				return err
 			}
-			s.own[n] = sumOf(n, seal)
-			s.newest = n
+			s.own[n] = digestOfSeal(n, seal)
+			s.latest = n
 		}
 
 		for n := range s.own {
-			if n <= s.newest-sealsKept {
+			if n <= s.latest-sealsKept {
 				delete(s.own, n)
 				delete(s.reports, n)
 			}
@@ -198,50 +198,50 @@ func (s *Seals) refresh() error {
 	})
 }
 
-// receive records the seals of a voter. If the requested one is not among them, it schedules another request.
-func (s *Seals) receive(r sealReply) {
+// handleResponse records the seals of a voter. If the requested one is not among them, it schedules another request.
+func (s *Seals) handleResponse(r sealResponse) {
 	voter, known := s.peers[r.from]
 	if !known {
 		return
 	}
 
-	voter.asking = false
+	voter.inFlight = false
 	if r.err != nil {
 		s.cfg.Logger.Debug("failed to fetch a voter's checkpoints", "peer", r.from, "error", r.err)
 	}
 
-	for _, sum := range r.sums {
-		if _, here := s.own[sum.Number]; !here {
+	for _, digest := range r.digests {
+		if _, haveOwn := s.own[digest.Number]; !haveOwn {
 			continue
 		}
-		if s.reports[sum.Number] == nil {
-			s.reports[sum.Number] = make(map[peer.ID]SealDigest)
+		if s.reports[digest.Number] == nil {
+			s.reports[digest.Number] = make(map[peer.ID]SealDigest)
 		}
-		s.reports[sum.Number][r.from] = sum
+		s.reports[digest.Number][r.from] = digest
 	}
 
 	// This replica may have a newer seal by now, but that is no fault of the voter.
-	if _, reported := s.reports[voter.askedFor][r.from]; reported {
-		voter.pause = 0
-		voter.next = time.Time{}
+	if _, reported := s.reports[voter.requestedSeal][r.from]; reported {
+		voter.backoff = 0
+		voter.retryAt = time.Time{}
 		return
 	}
 
-	voter.pause = min(max(2*voter.pause, sealRetryMin), sealRetryMax)
-	voter.next = time.Now().Add(voter.pause)
+	voter.backoff = min(max(2*voter.backoff, sealRetryMin), sealRetryMax)
+	voter.retryAt = time.Now().Add(voter.backoff)
 }
 
-// requestAll sends requests to the voters that have not reported the latest seal. It returns the time until the next
-// call.
-func (s *Seals) requestAll(now time.Time) time.Duration {
-	if s.newest < 0 {
+// sendDueRequests sends requests to the voters that have not reported the latest seal. It returns the time until the
+// next call.
+func (s *Seals) sendDueRequests(now time.Time) time.Duration {
+	if s.latest < 0 {
 		return time.Minute // Sealed wakes run
 	}
 
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
 	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
-	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreed.Load() == s.newest {
+	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreed.Load() == s.latest {
 		return time.Minute // there is nobody to ask, and Sealed wakes run
 	}
 
@@ -257,60 +257,60 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 			s.peers[id] = p
 		}
 
-		delay := p.next.Sub(now)
+		delay := p.retryAt.Sub(now)
 		if following {
-			delay = max(delay, p.askedAt.Add(followerInterval).Sub(now))
+			delay = max(delay, p.requestedAt.Add(followerInterval).Sub(now))
 		}
 
-		_, reported := s.reports[s.newest][id]
+		_, reported := s.reports[s.latest][id]
 		switch {
-		case p.asking || reported:
+		case p.inFlight || reported:
 		case delay > 0:
 			wait = min(wait, delay)
 		default:
-			p.asking = true
-			p.askedFor = s.newest
-			p.askedAt = now
-			s.request(id)
+			p.inFlight = true
+			p.requestedSeal = s.latest
+			p.requestedAt = now
+			s.requestSeals(id)
 		}
 	}
 
 	return wait
 }
 
-func (s *Seals) request(id peer.ID) {
-	numbers := []int64{s.newest}
-	for n := s.newest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
+func (s *Seals) requestSeals(id peer.ID) {
+	numbers := []int64{s.latest}
+	for n := s.latest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
 		numbers = append(numbers, n)
 	}
-	s.wg.Go(func() {
-		sums, err := s.cfg.Ask(s.ctx, id, numbers)
+	s.requests.Go(func() {
+		digests, err := s.cfg.Ask(s.ctx, id, numbers)
 		select {
-		case s.replies <- sealReply{id, sums, err}:
+		case s.responses <- sealResponse{id, digests, err}:
 		case <-s.ctx.Done():
 		}
 	})
 }
 
-// compare compares all reported seals. It returns a Divergence if this replica must stop.
-func (s *Seals) compare() *Divergence {
+// compareWithMajority compares all reported seals. It returns a Divergence if this replica must stop.
+func (s *Seals) compareWithMajority() *Divergence {
 	voters := s.cfg.Voters()
 	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.own))) {
 		if n <= s.agreed.Load() {
 			break
 		}
 
-		majority, with, differ := s.count(n, voters)
+		majority, supporters, disagree := s.mostCommonDigest(n, voters)
 		switch {
-		case len(with) <= len(voters)/2:
-			if differ && n > s.warned {
-				s.warned = n
+		case len(supporters) <= len(voters)/2:
+			if disagree && n > s.lastWarned {
+				s.lastWarned = n
 				s.cfg.Logger.Error("voters disagree on a checkpoint and there is no majority; it will not be signed",
 					"seal", n)
 			}
 		case majority != s.own[n]:
-			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: with, OfVoters: len(voters)}
-		case slices.Contains(with, s.cfg.Self):
+			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: supporters, OfVoters: len(voters)}
+		case slices.Contains(supporters, s.cfg.Self):
 			s.agreed.Store(n)
 			s.cfg.OnAgreed(n)
 		}
@@ -319,30 +319,30 @@ func (s *Seals) compare() *Divergence {
 	return nil
 }
 
-// count returns the most frequent version of a seal and its voters, and whether there are several versions.
-func (s *Seals) count(n int64, voters []peer.ID) (most SealDigest, with []peer.ID, differ bool) {
-	by := make(map[SealDigest][]peer.ID)
+// mostCommonDigest returns the most frequent version of a seal and its voters, and whether there are several versions.
+func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, supporters []peer.ID, disagree bool) {
+	votersByDigest := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
 		if id == s.cfg.Self {
-			by[s.own[n]] = append(by[s.own[n]], id)
-		} else if sum, ok := s.reports[n][id]; ok {
-			by[sum] = append(by[sum], id)
+			votersByDigest[s.own[n]] = append(votersByDigest[s.own[n]], id)
+		} else if digest, ok := s.reports[n][id]; ok {
+			votersByDigest[digest] = append(votersByDigest[digest], id)
 		}
 	}
 
-	for sum, ids := range by {
-		if len(ids) > len(with) {
-			most = sum
-			with = ids
+	for digest, ids := range votersByDigest {
+		if len(ids) > len(supporters) {
+			best = digest
+			supporters = ids
 		}
 	}
 
-	return most, with, len(by) > 1
+	return best, supporters, len(votersByDigest) > 1
 }
 
 // Withheld requests withheld seals from a node.
-func (a *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
-	s, err := a.request(ctx, p, &statusRequest{Withheld: numbers})
+func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
+	s, err := c.sendRequest(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
 		return nil, err
 	}
@@ -350,8 +350,8 @@ func (a *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64)
 }
 
 // Seals requests seals from a node.
-func (a *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
-	s, err := a.Status(ctx, p, numbers...)
+func (c *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
+	s, err := c.Status(ctx, p, numbers...)
 	if err != nil {
 		return nil, err
 	}

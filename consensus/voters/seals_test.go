@@ -161,7 +161,7 @@ func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealD
 		return nil, errors.New("no answer")
 	}
 
-	return sums(y, numbers)
+	return readSealDigests(y, numbers)
 }
 
 func (x *replica) agreed() int64 {
@@ -231,7 +231,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				return
 			}
 
-			if d == nil || d.Number != 1 || d.Own != sumOf(1, r.all[2].made[1]) || d.Majority != sumOf(1, r.all[0].made[1]) || len(d.With) != 2 {
+			if d == nil || d.Number != 1 || d.Own != digestOfSeal(1, r.all[2].made[1]) || d.Majority != digestOfSeal(1, r.all[0].made[1]) || len(d.With) != 2 {
 				t.Fatalf("divergence = %+v, want the third voter's seal 1 against that of the other two", d)
 			}
 
@@ -429,7 +429,7 @@ func TestSealsCountMajority(t *testing.T) {
 		s.cfg.OnAgreed = func(int64) {}
 		s.cfg.Voters = func() []peer.ID { return voters }
 		s.cfg.Logger = slog.New(slog.DiscardHandler)
-		d := s.compare()
+		d := s.compareWithMajority()
 		var majority *SealDigest
 		for sum, votes := range tally {
 			if 2*votes > n {

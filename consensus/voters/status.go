@@ -24,19 +24,19 @@ import (
 
 // Limits of the messages of [p2p.ProtocolStatus].
 const (
-	statusSealsLast        = 8 // latest seals, which are always in a status
+	statusLatestSeals      = 8 // latest seals, which are always in a status
 	SealsPerRequestMax     = 8 // requested seals
 	statusTextBytesMax     = 64
 	statusOptionsBytesMax  = 256
-	statusReachedBytesMax  = 1 << 10
+	statusProbeBytesMax    = 1 << 10
 	statusRequestBytesMax  = 4 << 10
 	statusResponseBytesMax = 8 << 10
 	statusTimeout          = 5 * time.Second
 	statusPerPeerPerSec    = 250                    // a leader asks once for each seal
-	sealPatience           = 100 * time.Millisecond // for a requested seal that is not applied yet
+	sealWaitMax            = 100 * time.Millisecond // for a requested seal that is not applied yet
 	statusPerPeerBurst     = 200
-	reachPerSecond         = 1 // test connections that other nodes make this one try
-	reachBurst             = 8
+	probePerSecond         = 1 // test connections that other nodes make this one try
+	probeBurst             = 8
 )
 
 // SealDigest is the digest of a seal that a replica computed.
@@ -47,7 +47,7 @@ type SealDigest struct {
 	Body   [32]byte // SHA-256 of [entry.Seal.Body]
 }
 
-func sumOf(number int64, s *entry.Seal) SealDigest {
+func digestOfSeal(number int64, s *entry.Seal) SealDigest {
 	return SealDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
@@ -73,7 +73,7 @@ type NodeStatus struct {
 	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
 	Term                 uint64       `cbor:"16,keyasint,omitempty"` // in Raft
 	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.CommitLatencyBuckets]
-	Process              *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
+	Process              *processInfo `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
 	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
 	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened that.
@@ -87,11 +87,11 @@ type ProbeResult struct {
 }
 
 type statusRequest struct {
-	Seals    []int64    `cbor:"1,keyasint,omitempty"` // numbers of requested seals
-	Withheld []int64    `cbor:"2,keyasint,omitempty"` // and of withheld ones
-	Reach    bool       `cbor:"3,keyasint,omitempty"` // open a new connection to the asking node
-	Process  *process   `cbor:"4,keyasint,omitempty"` // of the asking node; see [Twins]
-	Stop     *stopOrder `cbor:"5,keyasint,omitempty"`
+	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested seals
+	Withheld []int64      `cbor:"2,keyasint,omitempty"` // and of withheld ones
+	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a new connection to the asking node
+	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the asking node; see [Twins]
+	Stop     *stopRequest `cbor:"5,keyasint,omitempty"`
 }
 
 // StatusConfig configures [ServeStatus].
@@ -132,9 +132,9 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 		return nil, fmt.Errorf("status: Version has %d bytes (limit %d)", len(cfg.Version), statusTextBytesMax)
 	}
 
-	reachLimit := rate.NewLimiter(reachPerSecond, reachBurst)
+	probeLimiter := rate.NewLimiter(probePerSecond, probeBurst)
 	handle := func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
-		status, err := cfg.status(ctx, request)
+		status, err := cfg.buildStatus(ctx, request)
 		if err != nil {
 			return nil, err
 		}
@@ -145,10 +145,10 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 			status = &NodeStatus{Region: status.Region, Recoveries: status.Recoveries}
 		}
 		if request.Process != nil && cfg.Twins != nil {
-			status.Process = cfg.Twins.answer(from, request)
+			status.Process = cfg.Twins.handleQuery(from, request)
 		}
-		if request.Reach && !removed {
-			status.Probe = cfg.reach(ctx, from, reachLimit)
+		if request.Probe && !removed {
+			status.Probe = cfg.probePeer(ctx, from, probeLimiter)
 		}
 		return status, nil
 	}
@@ -163,48 +163,48 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 	return p2p.Serve(node, access, p2p.ProtocolStatus, limits, handle), nil
 }
 
-// reach tries a new connection to a node, if the limit allows one.
-func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter) *ProbeResult {
-	if !limit.Allow() {
+// probePeer tries a new connection to a node, if the limit allows one.
+func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.Limiter) *ProbeResult {
+	if !limiter.Allow() {
 		return &ProbeResult{Fault: "too many concurrent requests"}
 	}
 
 	address, err := p2p.Probe(ctx, to, c.Addresses(to))
-	reached := &ProbeResult{Address: address}
+	result := &ProbeResult{Address: address}
 	if err != nil {
-		reached.Fault = err.Error()
+		result.Fault = err.Error()
 	}
-	return reached
+	return result
 }
 
-func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeStatus, error) {
-	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsPerRequestMax {
+func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (*NodeStatus, error) {
+	if n := max(len(request.Seals), len(request.Withheld)); n > SealsPerRequestMax {
 		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
 		return nil, &p2p.RemoteError{Code: "too-many", Detail: detail}
 	}
 
-	if len(asked.Seals) > 0 && c.Changed != nil {
-		c.awaitSeal(ctx, asked.Seals[0])
+	if len(request.Seals) > 0 && c.Changed != nil {
+		c.awaitSeal(ctx, request.Seals[0])
 	}
 
-	r := c.Raft()
+	raftStatus := c.Raft()
 	status := &NodeStatus{
 		Version:      c.Version,
 		StateVersion: c.StateVersion,
 		Region:       c.Region,
 		Recoveries:   c.Recoveries(),
-		Role:         r.Role,
-		Term:         r.Term,
-		Phase:        r.Phase,
-		AppliedIndex: r.AppliedIndex,
-		LastEntry:    r.LastEntry,
-		Entries:      r.Entries,
-		DiskLow:      r.DiskLow,
-		WriteMillis:  r.WriteTime.Milliseconds(),
+		Role:         raftStatus.Role,
+		Term:         raftStatus.Term,
+		Phase:        raftStatus.Phase,
+		AppliedIndex: raftStatus.AppliedIndex,
+		LastEntry:    raftStatus.LastEntry,
+		Entries:      raftStatus.Entries,
+		DiskLow:      raftStatus.DiskLow,
+		WriteMillis:  raftStatus.WriteTime.Milliseconds(),
 		Retention:    c.Retention,
 	}
-	if r.Free != nil {
-		status.FreeBytes = r.Free.Bytes
+	if raftStatus.Free != nil {
+		status.FreeBytes = raftStatus.Free.Bytes
 	}
 	if c.CommitLatencyBuckets != nil {
 		status.CommitLatencyBuckets = c.CommitLatencyBuckets()
@@ -212,9 +212,9 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 
 	// A node without state still reports its clock.
 	err := c.Read(ctx, func(v StateView) (err error) {
-		status.Seals, err = sums(v, asked.Seals)
+		status.Seals, err = readSealDigests(v, request.Seals)
 		if err == nil {
-			status.Withheld, err = sums(withheldView{v}, asked.Withheld)
+			status.Withheld, err = readSealDigests(withheldView{v}, request.Withheld)
 		}
 		return err
 	})
@@ -230,7 +230,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 // awaitSeal waits briefly until this node has applied a seal. The leader asks for it as soon as it is committed, which
 // this node learns at about the same time.
 func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
-	ctx, cancel := context.WithTimeout(ctx, sealPatience)
+	ctx, cancel := context.WithTimeout(ctx, sealWaitMax)
 	defer cancel()
 
 	for {
@@ -253,16 +253,16 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	}
 }
 
-// sums returns the requested and the latest seals.
-func sums(v StateView, asked []int64) ([]SealDigest, error) {
+// readSealDigests returns the requested and the latest seals.
+func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
 	count := v.Seals()
-	numbers := slices.Clone(asked)
-	for n := max(0, count-statusSealsLast); n < count; n++ {
+	numbers := slices.Clone(requested)
+	for n := max(0, count-statusLatestSeals); n < count; n++ {
 		numbers = append(numbers, n)
 	}
 
 	slices.Sort(numbers)
-	var sums []SealDigest
+	var digests []SealDigest
 	for _, n := range slices.Compact(numbers) {
 		seal, err := v.SealAt(n)
 		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, merkle.ErrPruned) {
@@ -271,10 +271,10 @@ func sums(v StateView, asked []int64) ([]SealDigest, error) {
 		if err != nil {
 			return nil, err
 		}
-		sums = append(sums, sumOf(n, seal))
+		digests = append(digests, digestOfSeal(n, seal))
 	}
 
-	return sums, nil
+	return digests, nil
 }
 
 // StatusClient asks other nodes of the region for their status. Safe for concurrent use.
@@ -286,13 +286,13 @@ type StatusClient struct {
 }
 
 // Status requests a node's status with the given seals, at most [SealsPerRequestMax].
-func (a *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
-	return a.request(ctx, p, &statusRequest{Seals: seals})
+func (c *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
+	return c.sendRequest(ctx, p, &statusRequest{Seals: seals})
 }
 
 // Probe asks a node to open a new connection to this one.
-func (a *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error) {
-	s, err := a.request(ctx, p, &statusRequest{Reach: true})
+func (c *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error) {
+	s, err := c.sendRequest(ctx, p, &statusRequest{Probe: true})
 	if err == nil && s.Probe == nil {
 		err = fmt.Errorf("%v runs a version of bizra that cannot test connections", p)
 	}
@@ -302,9 +302,9 @@ func (a *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error
 	return *s.Probe, nil
 }
 
-func (a *StatusClient) request(ctx context.Context, p peer.ID, question *statusRequest) (*NodeStatus, error) {
-	timeout := cmp.Or(a.Timeout, askTimeout)
-	if question.Reach {
+func (c *StatusClient) sendRequest(ctx context.Context, p peer.ID, request *statusRequest) (*NodeStatus, error) {
+	timeout := cmp.Or(c.Timeout, statusCallTimeout)
+	if request.Probe {
 		timeout = statusTimeout
 	}
 
@@ -312,38 +312,38 @@ func (a *StatusClient) request(ctx context.Context, p peer.ID, question *statusR
 	defer cancel()
 
 	var s NodeStatus
-	if err := p2p.CallLimit(ctx, a.Host, p, p2p.ProtocolStatus, statusResponseBytesMax, question, &s); err != nil {
+	if err := p2p.CallLimit(ctx, c.Host, p, p2p.ProtocolStatus, statusResponseBytesMax, request, &s); err != nil {
 		return nil, fmt.Errorf("get status of %v: %w", p, err)
 	}
-	if err := a.check(p, &s); err != nil {
+	if err := c.validateStatus(p, &s); err != nil {
 		return nil, err
 	}
 
-	a.OnStatus(p, &s)
+	c.OnStatus(p, &s)
 	return &s, nil
 }
 
-func (a *StatusClient) check(p peer.ID, s *NodeStatus) error {
-	if s.Region != a.Region {
-		return fmt.Errorf("get status of %v: it belongs to region %.63q, not %q", p, s.Region, a.Region)
+func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
+	if s.Region != c.Region {
+		return fmt.Errorf("get status of %v: it belongs to region %.63q, not %q", p, s.Region, c.Region)
 	}
 
-	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsPerRequestMax
+	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusLatestSeals+SealsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
-	reachedTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusReachedBytesMax
-	if tooManySeals || textTooLong || reachedTooLong || s.Phase > region.PhasePast {
+	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
+	if tooManySeals || textTooLong || probeTooLong || s.Phase > region.PhasePast {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
 	return nil
 }
 
 // Peer asks another voter, for [region.Config].
-func (a *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error) {
+func (c *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error) {
 	p, err := peer.Decode(string(id))
 	if err != nil {
 		return region.Peer{}, fmt.Errorf("parse peer ID %.80q: %w", id, err)
 	}
-	s, err := a.Status(ctx, p)
+	s, err := c.Status(ctx, p)
 	if err != nil {
 		return region.Peer{}, err
 	}

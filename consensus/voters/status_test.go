@@ -75,7 +75,7 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 			numbers = append(numbers, sum.Number)
 			if err := m.read(t.Context(), func(v StateView) error {
 				seal, err := v.SealAt(sum.Number)
-				if err == nil && sum != sumOf(sum.Number, seal) {
+				if err == nil && sum != digestOfSeal(sum.Number, seal) {
 					t.Errorf("seal %d: %+v", sum.Number, sum)
 				}
 				return err
@@ -133,11 +133,11 @@ func TestStatusLimits(t *testing.T) {
 
 		for name, s := range map[string]*NodeStatus{
 			"another region": {Region: "b"},
-			"too many seals": {Region: "a", Seals: make([]SealDigest, statusSealsLast+SealsPerRequestMax+1)},
+			"too many seals": {Region: "a", Seals: make([]SealDigest, statusLatestSeals+SealsPerRequestMax+1)},
 			"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},
 			"no such phase":  {Region: "a", Phase: region.PhasePast + 1},
 		} {
-			if asker.check("peer", s) == nil {
+			if asker.validateStatus("peer", s) == nil {
 				t.Errorf("%s: taken", name)
 			}
 		}

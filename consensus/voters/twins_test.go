@@ -63,7 +63,7 @@ func startWatcher(
 	}
 
 	srv := p2p.Serve(h, access, p2p.ProtocolStatus, p2p.Limits{}, func(_ context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
-		return &NodeStatus{Process: w.answer(from, request)}, nil
+		return &NodeStatus{Process: w.handleQuery(from, request)}, nil
 	})
 	w.Start(t.Context())
 	t.Cleanup(func() { _, _, _ = w.Close(), srv.Close(), h.Close() })
@@ -137,8 +137,8 @@ func TestARestoredNodeLooksAgainUntilItKnowsItsRole(t *testing.T) {
 
 	w := startWatcher(t, fsmtest.New(1, 1), fsmtest.Key("restored"), 1)
 	w.task.Stop()
-	if next := w.check(t.Context()); next != twinsRetry {
-		t.Errorf("it looks again after %v, want %v", next, twinsRetry)
+	if next := w.checkPeers(t.Context()); next != duplicateCheckRetry {
+		t.Errorf("it looks again after %v, want %v", next, duplicateCheckRetry)
 	}
 }
 
@@ -147,13 +147,13 @@ func TestTwinsAreLimitedAndForgotten(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		twins := &Twins{Logger: slog.New(slog.DiscardHandler)}
-		for i := range twinsMax + 1 {
-			twins.record(Twin{Peer: peer.ID(fmt.Sprint(i))})
+		for i := range duplicatesMax + 1 {
+			twins.recordDuplicate(Twin{Peer: peer.ID(fmt.Sprint(i))})
 		}
 		before := len(twins.Found())
-		<-time.After(twinShownFor + time.Second)
-		if after := len(twins.Found()); before != twinsMax || after != 0 {
-			t.Errorf("%d twins at first and %d later, want %d and 0", before, after, twinsMax)
+		<-time.After(duplicateShownFor + time.Second)
+		if after := len(twins.Found()); before != duplicatesMax || after != 0 {
+			t.Errorf("%d twins at first and %d later, want %d and 0", before, after, duplicatesMax)
 		}
 	})
 }

@@ -49,33 +49,33 @@ type Versions struct {
 	Logger  *slog.Logger
 
 	reported sync.Map         // peer.ID to int64
-	waits    periodic.WaitLog // owned by the caller of Poll
+	waitLog  periodic.WaitLog // owned by the caller of Poll
 }
 
 // Observe records the state version in another node's status; see [StatusClient.OnStatus].
 func (v *Versions) Observe(from peer.ID, s *NodeStatus) { v.reported.Store(from, s.StateVersion) }
 
-// ofPeers returns the latest known state version of each other node in Raft, or 0 if it has not reported one.
-func (v *Versions) ofPeers() map[peer.ID]int64 {
-	list := map[peer.ID]int64{}
+// peerVersions returns the latest known state version of each other node in Raft, or 0 if it has not reported one.
+func (v *Versions) peerVersions() map[peer.ID]int64 {
+	versions := map[peer.ID]int64{}
 	if r := v.Raft(); r != nil {
 		for _, s := range r.Configuration().Servers {
 			if id, err := peer.Decode(string(s.ID)); err == nil && id != v.Self {
 				known, _ := v.reported.Load(id)
-				list[id], _ = known.(int64)
+				versions[id], _ = known.(int64)
 			}
 		}
 	}
-	return list
+	return versions
 }
 
 // OfRegion returns the latest state version that every voter of the region knows.
 func (v *Versions) OfRegion() int64 {
-	newest := v.Known
-	for _, known := range v.ofPeers() {
-		newest = min(newest, known)
+	common := v.Known
+	for _, known := range v.peerVersions() {
+		common = min(common, known)
 	}
-	return newest
+	return common
 }
 
 // Status returns the active state version, and which nodes prevent the next one.
@@ -90,51 +90,51 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	}
 
 	regions := v.Regions()
-	newest := regions[v.Region]
-	for _, known := range v.ofPeers() {
-		newest = max(newest, known)
+	latest := regions[v.Region]
+	for _, known := range v.peerVersions() {
+		latest = max(latest, known)
 	}
 
-	if newest > s.Known {
-		s.Newer = newest
+	if latest > s.Known {
+		s.Newer = latest
 	}
-	if v.leadsUpgrade(s) {
-		s.WaitsFor = v.outdated(s.Active+1, regions)
+	if v.canLeadUpgrade(s) {
+		s.WaitsFor = v.upgradeBlockers(s.Active+1, regions)
 	}
 	return s, nil
 }
 
-// leadsUpgrade reports whether this node leads and knows a newer state version than the active one.
-func (v *Versions) leadsUpgrade(s outcome.StateVersionStatus) bool {
+// canLeadUpgrade reports whether this node leads and knows a newer state version than the active one.
+func (v *Versions) canLeadUpgrade(s outcome.StateVersionStatus) bool {
 	r := v.Raft()
 	return s.Active > 0 && s.Known > s.Active && r != nil && r.IsLeader()
 }
 
-// outdated lists the nodes of the region that do not know a state version. It also lists the outdated regions, if the
-// remaining ones are too few to certify this region's seals.
-func (v *Versions) outdated(version int64, regions map[string]int64) (list []string) {
-	for id, known := range v.ofPeers() {
+// upgradeBlockers lists the nodes of the region that do not know a state version. It also lists the outdated regions,
+// if the remaining ones are too few to certify this region's seals.
+func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blockers []string) {
+	for id, known := range v.peerVersions() {
 		if known < version {
-			list = append(list, "node "+v.Name(id))
+			blockers = append(blockers, "node "+v.Name(id))
 		}
 	}
 
-	var others []string
+	var outdatedRegions []string
 	document := v.Document()
 	for i := range document.Regions {
 		if name := document.Regions[i].Name; name != v.Region && regions[name] < version {
-			others = append(others, "region "+name)
+			outdatedRegions = append(outdatedRegions, "region "+name)
 		}
 	}
 
-	othersUpToDate := len(document.Regions) - 1 - len(others)
+	othersUpToDate := len(document.Regions) - 1 - len(outdatedRegions)
 	cosignersNeeded := federation.Quorum(len(document.Regions)) - 1
 	if othersUpToDate < cosignersNeeded {
-		list = append(list, others...)
+		blockers = append(blockers, outdatedRegions...)
 	}
 
-	slices.Sort(list)
-	return list
+	slices.Sort(blockers)
+	return blockers
 }
 
 // Poll activates the next state version if this node leads and all nodes know it, or logs who does not. It returns the
@@ -146,23 +146,23 @@ func (v *Versions) Poll() time.Duration {
 		return versionsPollInterval
 	}
 
-	about := strings.Join(status.WaitsFor, ", ")
+	blockedBy := strings.Join(status.WaitsFor, ", ")
 	if status.Newer > 0 {
-		about = "this binary"
+		blockedBy = "this binary"
 	}
 
-	due, _ := v.waits.Update(time.Now(), about)
-	if due && status.Newer > 0 {
+	shouldLog, _ := v.waitLog.Update(time.Now(), blockedBy)
+	if shouldLog && status.Newer > 0 {
 		v.Logger.Warn("other nodes in this region support a newer state version; upgrade this node before it is "+
 			"activated, or this node will stop",
 			"known_here", status.Known, "known_there", status.Newer)
-	} else if due {
+	} else if shouldLog {
 		v.Logger.Warn("the next state version is blocked by nodes that do not support it; "+
 			"upgrade them to this node's release",
-			"state_version", status.Active+1, "release", v.Release, "waits_for", about)
+			"state_version", status.Active+1, "release", v.Release, "waits_for", blockedBy)
 	}
 
-	if v.leadsUpgrade(status) && len(status.WaitsFor) == 0 {
+	if v.canLeadUpgrade(status) && len(status.WaitsFor) == 0 {
 		if err := v.Raft().RaiseVersion(status.Active+1, v.Release); err != nil {
 			v.Logger.Warn("cannot activate the next state version", "state_version", status.Active+1, "error", err)
 		} else {

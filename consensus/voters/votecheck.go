@@ -42,42 +42,42 @@ type VoteCheck struct {
 // acknowledged to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The
 // check ends after voteCheckTimeout, because other voters may be down or starting as well.
 func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.LogPosition, err error) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 
-	askCtx, cancel := context.WithTimeout(ctx, voteCheckTimeout)
+	pollCtx, cancel := context.WithTimeout(ctx, voteCheckTimeout)
 	defer cancel()
 
-	type answer struct {
+	type response struct {
 		from peer.ID
 		*NodeStatus
 	}
 	others := c.Others()
-	answers := make(chan answer, len(others))
+	responses := make(chan response, len(others))
 	for _, p := range others {
-		asking.Go(func() { answers <- answer{p, c.askUntilOpen(askCtx, p)} })
+		wg.Go(func() { responses <- response{p, c.pollUntilLogOpen(pollCtx, p)} })
 	}
 
 	for range others {
-		a := <-answers
-		if a.NodeStatus == nil {
+		resp := <-responses
+		if resp.NodeStatus == nil {
 			continue
 		}
 
-		if err := c.checkClaims(a.from, a.NodeStatus, last); err != nil {
+		if err := c.checkClaims(resp.from, resp.NodeStatus, last); err != nil {
 			// The voter may have been removed while this one was down, for example because its key was stolen.
-			if AwaitRemoval(ctx, func() bool { return !slices.Contains(c.Others(), a.from) }) {
-				c.Logger.Warn("ignoring a claim of a removed voter", "peer", a.from, "claim", err)
+			if AwaitRemoval(ctx, func() bool { return !slices.Contains(c.Others(), resp.from) }) {
+				c.Logger.Warn("ignoring a claim of a removed voter", "peer", resp.from, "claim", err)
 				continue
 			}
 			return longest, err
 		}
 
-		if a.Role == raft.Leader.String() {
+		if resp.Role == raft.Leader.String() {
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
-		if a.LastEntry.Compare(longest) > 0 {
-			longest = a.LastEntry
+		if resp.LastEntry.Compare(longest) > 0 {
+			longest = resp.LastEntry
 		}
 	}
 
@@ -106,8 +106,8 @@ func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error 
 	return c.checkRecoveries(from, s)
 }
 
-// askUntilOpen asks a voter until it has opened its log, or the context ends. It returns the last response, or nil.
-func (c *VoteCheck) askUntilOpen(ctx context.Context, p peer.ID) (latest *NodeStatus) {
+// pollUntilLogOpen asks a voter until it has opened its log, or the context ends. It returns the last response, or nil.
+func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *NodeStatus) {
 	for {
 		if s, err := c.Ask(ctx, p); err == nil {
 			latest = s

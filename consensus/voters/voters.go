@@ -26,9 +26,9 @@ const (
 	CaughtUpEntries  = 1000
 	transferTriesMax = 3
 
-	changeTimeout  = 20 * time.Second // per step
-	changeRetryMax = 30 * time.Second // before a failed step is repeated
-	askTimeout     = 2 * time.Second  // per status request
+	changeTimeout     = 20 * time.Second // per step
+	changeRetryMax    = 30 * time.Second // before a failed step is repeated
+	statusCallTimeout = 2 * time.Second  // per status request
 )
 
 // ErrNotCaughtUp means that a new voter can't be promoted yet.
@@ -74,23 +74,23 @@ type Voters struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // run
 
-	transfer atomic.Pointer[transfer] // of leadership, requested by an operator; or nil
+	pendingTransfer atomic.Pointer[transferRequest] // of leadership, requested by an operator; or nil
 
 	mu       sync.Mutex // guards attempts
-	attempts map[raft.ServerID]attempt
+	attempts map[raft.ServerID]changeAttempt
 }
 
-type attempt struct {
-	op       operation
-	failures int
-	next     time.Time // earliest next attempt
-	detail   string
+type changeAttempt struct {
+	op        operation
+	failures  int
+	retryAt   time.Time // earliest next attempt
+	lastError string
 }
 
-type transfer struct {
-	to    raft.ServerID
-	tries int
-	next  time.Time
+type transferRequest struct {
+	to      raft.ServerID
+	tries   int
+	retryAt time.Time
 }
 
 // New starts the loop. Close ends it.
@@ -102,7 +102,7 @@ func New(cfg Config) *Voters {
 		cfg:      cfg,
 		self:     cfg.Region.ID(),
 		wake:     make(chan struct{}, 1),
-		attempts: make(map[raft.ServerID]attempt),
+		attempts: make(map[raft.ServerID]changeAttempt),
 	}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.wg.Go(v.run)
@@ -123,7 +123,7 @@ func (v *Voters) Changed() { periodic.Wake(v.wake) }
 // acts, and it gives up after a few attempts. Transfer does not block.
 func (v *Voters) Transfer(node [32]byte) {
 	if to := raft.ServerID(p2p.PeerID(node).String()); to != v.self && v.cfg.Region.IsLeader() {
-		v.transfer.Store(&transfer{to: to})
+		v.pendingTransfer.Store(&transferRequest{to: to})
 		v.Changed()
 	}
 }
@@ -133,7 +133,7 @@ func (v *Voters) Transfer(node [32]byte) {
 func (v *Voters) LastFailure(id raft.ServerID) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.attempts[id].detail
+	return v.attempts[id].lastError
 }
 
 func (v *Voters) run() {
@@ -143,7 +143,7 @@ func (v *Voters) run() {
 	for {
 		// One step may enable the next.
 		for v.ctx.Err() == nil {
-			if stepped := v.step(); !stepped {
+			if changed := v.reconcileOnce(); !changed {
 				break
 			}
 		}
@@ -157,44 +157,44 @@ func (v *Voters) run() {
 	}
 }
 
-// step takes at most one step and reports whether it did.
-func (v *Voters) step() bool {
-	ws, err := v.read(v.ctx, v.cfg.Stale)
+// reconcileOnce takes at most one step and reports whether it did.
+func (v *Voters) reconcileOnce() bool {
+	desired, err := v.readDesiredVoters(v.ctx, v.cfg.Stale)
 	if err != nil {
 		v.cfg.Logger.Debug("failed to read the desired voter set", "error", err)
 		return false
 	}
 
-	for _, w := range ws {
-		if w.id != v.self && len(w.Addresses) > 0 {
-			v.cfg.Learn(w.peer, w.Addresses)
+	for _, voter := range desired {
+		if voter.id != v.self && len(voter.Addresses) > 0 {
+			v.cfg.Learn(voter.peer, voter.Addresses)
 		}
 	}
 
 	if !v.cfg.Region.IsLeader() {
-		v.resign()
+		v.resetLeaderState()
 		return false
 	}
-	if pending := v.tryTransfer(); pending {
+	if pending := v.tryRequestedTransfer(); pending {
 		return false
 	}
 
-	changes := plan(ws, v.cfg.Region.Configuration().Servers, v.self)
-	v.forgetDone(changes)
+	changes := planChanges(desired, v.cfg.Region.Configuration().Servers, v.self)
+	v.pruneAttempts(changes)
 	if len(changes) == 0 {
 		return false
 	}
 
 	// This node may not have applied the latest list yet, and an earlier leader may have carried it out already. The
 	// old list would undo that.
-	if ws, err = v.read(v.ctx, v.cfg.Read); err != nil {
+	if desired, err = v.readDesiredVoters(v.ctx, v.cfg.Read); err != nil {
 		v.cfg.Logger.Debug("failed to read the current desired voter set", "error", err)
 		return false
 	}
 
 	config := v.cfg.Region.Configuration().Servers
-	for _, c := range plan(ws, config, v.self) {
-		if done := v.try(c, ws, config); done {
+	for _, c := range planChanges(desired, config, v.self) {
+		if done := v.tryChange(c, desired, config); done {
 			return true
 		}
 		if v.ctx.Err() != nil {
@@ -205,34 +205,34 @@ func (v *Voters) step() bool {
 	return false
 }
 
-func (v *Voters) read(ctx context.Context, read Reader) (ws []wanted, err error) {
+func (v *Voters) readDesiredVoters(ctx context.Context, read Reader) (desired []desiredVoter, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	err = read(ctx, func(s StateView) error {
 		voters, err := s.Voters()
-		ws = wantedVoters(voters)
+		desired = toDesiredVoters(voters)
 		return err
 	})
-	return ws, err
+	return desired, err
 }
 
-// try takes a step unless it failed recently, and reports whether it succeeded.
-func (v *Voters) try(step change, ws []wanted, config []raft.Server) bool {
+// tryChange takes a step unless it failed recently, and reports whether it succeeded.
+func (v *Voters) tryChange(step change, desired []desiredVoter, config []raft.Server) bool {
 	v.mu.Lock()
 	last := v.attempts[step.id]
 	v.mu.Unlock()
 
 	if last.op != step.op {
-		last = attempt{op: step.op}
+		last = changeAttempt{op: step.op}
 	}
-	if time.Now().Before(last.next) {
+	if time.Now().Before(last.retryAt) {
 		return false
 	}
 
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
 
-	err := v.do(ctx, step, ws, config)
+	err := v.applyChange(ctx, step, desired, config)
 
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -243,13 +243,13 @@ func (v *Voters) try(step change, ws []wanted, config []raft.Server) bool {
 		return true
 	}
 
-	last.detail = err.Error()
+	last.lastError = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
 		last.failures = 0
-		last.next = time.Now().Add(v.cfg.interval / 2)
+		last.retryAt = time.Now().Add(v.cfg.interval / 2)
 	} else {
 		last.failures++
-		last.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, last.failures))
+		last.retryAt = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, last.failures))
 		v.cfg.Logger.Warn("voters not changed yet",
 			"step", string(step.op), "node", string(step.id), "failures", last.failures, "error", err)
 	}
@@ -258,39 +258,39 @@ func (v *Voters) try(step change, ws []wanted, config []raft.Server) bool {
 	return false
 }
 
-func (v *Voters) do(ctx context.Context, c change, ws []wanted, config []raft.Server) error {
+func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVoter, config []raft.Server) error {
 	switch c.op {
 	case opRemove:
-		if err := v.safe(ctx, votersAfter(config, c.id, "")); err != nil {
+		if err := v.checkQuorumAlive(ctx, votersAfter(config, c.id, "")); err != nil {
 			return err
 		}
 		return v.cfg.Region.RemoveServer(ctx, c.id)
 	case opTransfer:
-		return v.stepDown(ctx, successors(ws, config, v.self))
+		return v.stepDown(ctx, leaderCandidates(desired, config, v.self))
 	case opPromote:
-		if err := v.caughtUp(ctx, c.wanted); err != nil {
+		if err := v.checkCaughtUp(ctx, c.voter); err != nil {
 			return err
 		}
-		if err := v.safe(ctx, votersAfter(config, "", c.id)); err != nil {
+		if err := v.checkQuorumAlive(ctx, votersAfter(config, "", c.id)); err != nil {
 			return err
 		}
 		return v.cfg.Region.AddVoter(ctx, c.id)
 	default: // opAdd
-		if err := v.cfg.SendKeys(ctx, c.wanted.NodeKey); err != nil {
+		if err := v.cfg.SendKeys(ctx, c.voter.NodeKey); err != nil {
 			return err
 		}
 		return v.cfg.Region.AddNonvoter(ctx, c.id)
 	}
 }
 
-func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
-	if len(to) == 0 {
+func (v *Voters) stepDown(ctx context.Context, candidates []raft.ServerID) error {
+	if len(candidates) == 0 {
 		return errors.New("no remaining voter can lead yet")
 	}
 
 	var errs []error
-	for _, id := range to {
-		err := v.handOver(ctx, id)
+	for _, id := range candidates {
+		err := v.transferLeadership(ctx, id)
 		if err == nil {
 			return nil
 		}
@@ -300,57 +300,57 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 	return errors.Join(errs...)
 }
 
-// handOver transfers leadership to a voter if that responds. An attempt with a stopped one makes Raft refuse writes and
-// other transfers, and a repeated one can block until Raft's backoff for that voter ends.
-func (v *Voters) handOver(ctx context.Context, to raft.ServerID) error {
-	probe, cancel := context.WithTimeout(ctx, askTimeout)
+// transferLeadership transfers leadership to a voter if that responds. An attempt with a stopped one makes Raft refuse
+// writes and other transfers, and a repeated one can block until Raft's backoff for that voter ends.
+func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error {
+	probeCtx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
 
-	if !v.alive(probe, to) {
+	if !v.isAlive(probeCtx, to) {
 		return fmt.Errorf("%s is not responding, so it cannot lead: start it or replace it", to)
 	}
 	return v.cfg.Region.LeadershipTransfer(ctx, to)
 }
 
-// caughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost them
-// or failed to start.
-func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
-	s, err := v.cfg.Ask(ctx, w.peer)
+// checkCaughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost
+// them or failed to start.
+func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
+	status, err := v.cfg.Ask(ctx, voter.peer)
 	if err != nil {
 		return err
 	}
-	if s.Role == "" {
-		if err := v.cfg.SendKeys(ctx, w.NodeKey); err != nil {
+	if status.Role == "" {
+		if err := v.cfg.SendKeys(ctx, voter.NodeKey); err != nil {
 			return err
 		}
 		return fmt.Errorf("%w: Raft is still starting", ErrNotCaughtUp)
 	}
 
-	own := v.cfg.Region.Status().AppliedIndex
-	if s.AppliedIndex+CaughtUpEntries < own || s.AppliedIndex == 0 {
-		return fmt.Errorf("%w: it is at Raft index %d of %d", ErrNotCaughtUp, s.AppliedIndex, own)
+	leaderIndex := v.cfg.Region.Status().AppliedIndex
+	if status.AppliedIndex+CaughtUpEntries < leaderIndex || status.AppliedIndex == 0 {
+		return fmt.Errorf("%w: it is at Raft index %d of %d", ErrNotCaughtUp, status.AppliedIndex, leaderIndex)
 	}
 	return nil
 }
 
-// safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not
-// commit it, and would be stuck.
-func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
+// checkQuorumAlive returns an error unless a majority of the future voters responds. Raft would accept the change
+// anyway, could not commit it, and would be stuck.
+func (v *Voters) checkQuorumAlive(ctx context.Context, ids []raft.ServerID) error {
 	// The timeout also limits how old a response can be when the change begins.
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
 
 	var count atomic.Int64
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, id := range ids {
-		asking.Go(func() {
-			if v.alive(ctx, id) {
+		wg.Go(func() {
+			if v.isAlive(ctx, id) {
 				count.Add(1)
 			}
 		})
 	}
 
-	asking.Wait()
+	wg.Wait()
 	if alive := int(count.Load()); alive <= len(ids)/2 {
 		return fmt.Errorf("too few voters are responding to commit Raft entries after this change: %d of %d",
 			alive, len(ids))
@@ -358,8 +358,8 @@ func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
 	return nil
 }
 
-// alive reports whether a voter's Raft is running.
-func (v *Voters) alive(ctx context.Context, id raft.ServerID) bool {
+// isAlive reports whether a voter's Raft is running.
+func (v *Voters) isAlive(ctx context.Context, id raft.ServerID) bool {
 	if id == v.self {
 		return true
 	}
@@ -371,44 +371,44 @@ func (v *Voters) alive(ctx context.Context, id raft.ServerID) bool {
 	return err == nil && s.Role != "" && s.Role != raft.Shutdown.String()
 }
 
-func (v *Voters) forgetDone(changes []change) {
+func (v *Voters) pruneAttempts(changes []change) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.attempts, func(id raft.ServerID, _ attempt) bool {
+	maps.DeleteFunc(v.attempts, func(id raft.ServerID, _ changeAttempt) bool {
 		return !slices.ContainsFunc(changes, func(c change) bool { return c.id == id })
 	})
 }
 
-func (v *Voters) resign() {
+func (v *Voters) resetLeaderState() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	clear(v.attempts)
-	v.transfer.Store(nil)
+	v.pendingTransfer.Store(nil)
 }
 
-// tryTransfer tries the leadership transfer that an operator requested. It reports whether the transfer is still
-// pending.
-func (v *Voters) tryTransfer() bool {
-	t := v.transfer.Load()
+// tryRequestedTransfer tries the leadership transfer that an operator requested. It reports whether the transfer is
+// still pending.
+func (v *Voters) tryRequestedTransfer() bool {
+	t := v.pendingTransfer.Load()
 	if t == nil {
 		return false
 	}
-	if time.Now().Before(t.next) {
+	if time.Now().Before(t.retryAt) {
 		return true
 	}
 
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
 
-	if err := v.handOver(ctx, t.to); err != nil {
+	if err := v.transferLeadership(ctx, t.to); err != nil {
 		t.tries++
 		if t.tries < transferTriesMax {
-			t.next = time.Now().Add(v.cfg.retryMin)
+			t.retryAt = time.Now().Add(v.cfg.retryMin)
 			return true
 		}
 		v.cfg.Logger.Warn("leadership transfer failed", "to", string(t.to), "error", err)
 	}
 
-	v.transfer.CompareAndSwap(t, nil)
+	v.pendingTransfer.CompareAndSwap(t, nil)
 	return false
 }

@@ -223,7 +223,7 @@ func TestVotersBackOff(t *testing.T) {
 		loops["A"].mu.Lock()
 		n := loops["A"].attempts[c.id("D")]
 		loops["A"].mu.Unlock()
-		if n.op != opAdd || n.failures < 5 || n.failures > 20 || !strings.Contains(n.detail, "not reached") {
+		if n.op != opAdd || n.failures < 5 || n.failures > 20 || !strings.Contains(n.lastError, "not reached") {
 			t.Errorf("the attempt is %+v, want 5 to 20 failures to reach D", n)
 		}
 
@@ -365,7 +365,7 @@ func TestVotersDoNotActOnOldAnswers(t *testing.T) {
 		loops := c.run(t, "A")
 		defer end(loops)
 
-		c.after(t.Context(), askTimeout+time.Second)
+		c.after(t.Context(), statusCallTimeout+time.Second)
 		c.set(func() { c.down[c.id("C")], c.downAt = true, time.Now() })
 		c.after(t.Context(), time.Minute)
 		if c.stuck != "" || c.voters() != "A B C D" {
@@ -408,9 +408,9 @@ var _ Membership = (*region.Region)(nil)
 func TestPlanKeepsTheLastVoter(t *testing.T) {
 	c := newRaftCluster("A")
 	c.wished("B")
-	ws := wantedVoters(c.wish)
+	desired := toDesiredVoters(c.wish)
 	steps := func() (text []string) {
-		for _, s := range plan(ws, c.config, c.id("A")) {
+		for _, s := range planChanges(desired, c.config, c.id("A")) {
 			text = append(text, string(s.op)+" "+c.name(s.id))
 		}
 		return text

@@ -17,10 +17,10 @@ func FuzzStatus(f *testing.F) {
 	a := &StatusClient{Region: "a"}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var s NodeStatus
-		if p2p.Unmarshal(b, &s) != nil || a.check("peer", &s) != nil {
+		if p2p.Unmarshal(b, &s) != nil || a.validateStatus("peer", &s) != nil {
 			return
 		}
-		if s.Region != "a" || len(s.Seals) > statusSealsLast+SealsPerRequestMax || len(s.Role) > statusTextBytesMax {
+		if s.Region != "a" || len(s.Seals) > statusLatestSeals+SealsPerRequestMax || len(s.Role) > statusTextBytesMax {
 			t.Errorf("taken: %+v", s)
 		}
 	})
@@ -41,7 +41,7 @@ func FuzzKeysRequest(f *testing.F) {
 			return
 		}
 		taker := k.taker(RaftNone)
-		if _, err := taker.take(t.Context(), k.sender, &request); err == nil {
+		if _, err := taker.acceptKeys(t.Context(), k.sender, &request); err == nil {
 			if request.LogSeed != seed(k.fed.LogKeys["a"].Seed()) || request.CosignSeed != seed(k.fed.Cosign["a"].Seed()) {
 				t.Error("keys that are not the region's were taken")
 			}

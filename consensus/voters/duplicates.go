@@ -1,0 +1,261 @@
+package voters
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	duplicatesMax = 16
+	// duplicateShownFor is how long a duplicate is reported after it was last seen, so that an operator also notices
+	// one that has stopped.
+	duplicateShownFor      = 10 * time.Minute
+	duplicateCheckDelay    = 100 * time.Millisecond
+	duplicateCheckRetry    = 2 * time.Second // while a connection is in doubt
+	duplicateCheckIdle     = time.Hour       // or until the next connection
+	duplicateCheckPeersMax = 32              // peers in one round
+)
+
+// ErrTwin stops the later one of two processes with the same node key.
+var ErrTwin = errors.New("another process is running with this node's key")
+
+// processInfo tells the processes with one key apart, and the generations of a region.
+type processInfo struct {
+	StartedNanos int64    `cbor:"1,keyasint"`
+	Recoveries   int64    `cbor:"2,keyasint,omitempty"`
+	HasLeader    bool     `cbor:"3,keyasint,omitempty"` // it is a voter with a leader, so its region takes proofs
+	Addresses    []string `cbor:"4,keyasint,omitempty"`
+	// FirstKey is the first log key of its generation. Two restores of one backup differ only in this.
+	FirstKey federation.Key `cbor:"5,keyasint"`
+}
+
+func (p *processInfo) isSameGeneration(other *processInfo) bool {
+	return p.Recoveries == other.Recoveries && p.FirstKey == other.FirstKey
+}
+
+// stopRequest tells a process that an earlier one has its key.
+type stopRequest struct {
+	StartedNanos   int64  `cbor:"1,keyasint"` // of the process that must stop
+	EarlierAddress string `cbor:"2,keyasint"` // address of the other one
+}
+
+// Twin is something that runs twice: a node, or the region.
+type Twin struct {
+	Peer peer.ID
+	// Region is true if the peer votes in another generation of this region. The first address is then this node's.
+	// Otherwise the addresses are those of two processes with the peer's key, the earlier one first.
+	Region    bool
+	Addresses [2]string
+	Seen      time.Time
+}
+
+// Twins finds two processes with one node key, and two generations of a region that both take proofs. It asks over each
+// connection of a peer who is there. Both must respond, so a dead connection to a restarted node is no twin. A voter
+// stops the later one of two processes, which is always safe. It stops no generation, because only an operator knows
+// which one is wanted.
+//
+// Set all exported fields before Start. It is safe for concurrent use.
+type Twins struct {
+	Host       host.Host
+	Access     *p2p.Access
+	Started    time.Time
+	Recoveries func() int64
+	Led        func() bool // this node is a voter with a leader
+	Stop       func(error) // stops this node
+	Logger     *slog.Logger
+
+	task         periodic.Task
+	notify       *network.NotifyBundle
+	clearedConns map[string]bool // IDs of connections that need no more questions; owned by the task
+
+	mu    sync.Mutex
+	found map[peer.ID]Twin
+}
+
+// Start watches the host's connections until Close.
+func (d *Twins) Start(ctx context.Context) {
+	d.notify = &network.NotifyBundle{ConnectedF: func(network.Network, network.Conn) { d.Check() }}
+	d.Host.Network().Notify(d.notify)
+	d.task.Start(duplicateCheckRetry, func() time.Duration { return d.checkPeers(ctx) })
+}
+
+// Check makes the next round of questions begin soon.
+func (d *Twins) Check() { d.task.RunWithin(duplicateCheckDelay) }
+
+// Close stops watching.
+func (d *Twins) Close() error {
+	d.Host.Network().StopNotify(d.notify)
+	d.task.Stop()
+	return nil
+}
+
+// Found returns the twins of the last ten minutes, sorted by peer. t may be nil.
+func (d *Twins) Found() []Twin {
+	if d == nil {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.found, func(_ peer.ID, dup Twin) bool { return time.Since(dup.Seen) > duplicateShownFor })
+	return slices.SortedFunc(maps.Values(d.found), func(a, b Twin) int { return cmp.Compare(a.Peer, b.Peer) })
+}
+
+func (d *Twins) recordDuplicate(dup Twin) {
+	known := slices.ContainsFunc(d.Found(), func(other Twin) bool { return other.Peer == dup.Peer })
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.found == nil {
+		d.found = make(map[peer.ID]Twin)
+	}
+	if !known && len(d.found) >= duplicatesMax {
+		return
+	}
+	if !known {
+		d.Logger.Error("a duplicate of a node or of this region is running; run `bizra status` for next steps",
+			"peer", dup.Peer, "region", dup.Region, "first", dup.Addresses[0], "second", dup.Addresses[1])
+	}
+
+	dup.Seen = time.Now()
+	d.found[dup.Peer] = dup
+}
+
+func (d *Twins) ownProcessInfo() *processInfo {
+	self := &processInfo{
+		StartedNanos: d.Started.UnixNano(),
+		Recoveries:   d.Recoveries(),
+		HasLeader:    d.Led(),
+		Addresses:    p2p.OwnAddresses(d.Host),
+	}
+	if own, ok := d.Access.Document().Region(d.Access.Region()); ok {
+		self.FirstKey = own.LogKeyAt(own.Generation)
+	}
+	return self
+}
+
+// checkPeers asks the peers that are in doubt, and returns the time until the next round. Only a voter of a recovered
+// region looks for the other generation, so most nodes ask nothing.
+func (d *Twins) checkPeers(ctx context.Context) time.Duration {
+	next := duplicateCheckIdle
+	cleared := map[string]bool{}
+	queried := 0
+	isRecoveredVoter := false
+	if d.Recoveries() > 0 {
+		// Look again soon. This node may learn its role, and a peer may be admitted, after they have connected.
+		next = duplicateCheckRetry
+		isRecoveredVoter = d.Access.Role(d.Host.ID()) == p2p.Voter
+	}
+
+	for _, p := range d.Host.Network().Peers() {
+		conns := d.Host.Network().ConnsToPeer(p)
+		isSuspect := isRecoveredVoter || p2p.ManyOrigins(conns)
+		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.Removed(p)) {
+			continue
+		}
+		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !d.clearedConns[c.ID()] }) {
+			queried++
+			isSingleProcess := false
+			if queried <= duplicateCheckPeersMax {
+				isSingleProcess = d.checkConnections(ctx, p, conns)
+			}
+			if !isSingleProcess {
+				next = duplicateCheckRetry
+				continue
+			}
+		}
+
+		for _, c := range conns {
+			cleared[c.ID()] = true
+		}
+	}
+
+	d.clearedConns = cleared
+	return next
+}
+
+// checkConnections asks over each connection of a peer, and reports whether all lead to one process of this generation.
+func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []network.Conn) (isSingleProcess bool) {
+	type response struct {
+		*processInfo
+		conn network.Conn
+	}
+	self := d.ownProcessInfo()
+	isSingleProcess = true
+	var responses []response
+	for _, c := range conns {
+		other := d.queryProcess(ctx, c, &statusRequest{Process: self})
+		isSingleProcess = isSingleProcess && other != nil && self.isSameGeneration(other)
+		if other != nil {
+			responses = append(responses, response{other, c})
+			d.checkGeneration(id, self, other, p2p.AddressOf(c, other.Addresses))
+		}
+	}
+
+	slices.SortFunc(responses, func(a, b response) int { return cmp.Compare(a.StartedNanos, b.StartedNanos) })
+	if len(responses) == 0 || responses[0].StartedNanos == responses[len(responses)-1].StartedNanos {
+		return isSingleProcess
+	}
+
+	// Two processes have responded. If the earlier one is still there, the later one must stop.
+	first := responses[0]
+	last := responses[len(responses)-1]
+	earlierAddress := p2p.AddressOf(first.conn, first.Addresses)
+	if again := d.queryProcess(ctx, first.conn, &statusRequest{Process: self}); again == nil {
+		return false // the node has restarted between the two responses
+	}
+
+	d.recordDuplicate(Twin{Peer: id, Addresses: [2]string{earlierAddress, p2p.AddressOf(last.conn, last.Addresses)}})
+	d.queryProcess(ctx, last.conn, &statusRequest{Process: self, Stop: &stopRequest{last.StartedNanos, earlierAddress}})
+	return false
+}
+
+func (d *Twins) checkGeneration(p peer.ID, self, other *processInfo, address string) {
+	if self.HasLeader && other.HasLeader && !self.isSameGeneration(other) && d.Access.Role(p) != p2p.Voter {
+		own := "this node"
+		if len(self.Addresses) > 0 {
+			own = self.Addresses[0]
+		}
+		d.recordDuplicate(Twin{Peer: p, Region: true, Addresses: [2]string{own, address}})
+	}
+}
+
+// queryProcess returns the process at the other end of a connection, or nil if it does not respond.
+func (d *Twins) queryProcess(ctx context.Context, c network.Conn, request *statusRequest) *processInfo {
+	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
+	defer cancel()
+	var s NodeStatus
+	if err := p2p.CallConn(ctx, d.Host, c, p2p.ProtocolStatus, statusResponseBytesMax, request, &s); err != nil {
+		return nil
+	}
+	return s.Process
+}
+
+// handleQuery handles the request of another node's Twins. Only a voter can stop this node.
+func (d *Twins) handleQuery(from peer.ID, request *statusRequest) *processInfo {
+	self := d.ownProcessInfo()
+	stop := request.Stop
+	if stop != nil && stop.StartedNanos == self.StartedNanos && d.Access.Role(from) == p2p.Voter {
+		d.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, delete it. If "+
+			"it is the original, stop the other process, delete that process's data directory, and restart this node",
+			ErrTwin, stop.EarlierAddress))
+	}
+	if conns := d.Host.Network().ConnsToPeer(from); len(conns) > 0 {
+		d.checkGeneration(from, self, request.Process, p2p.AddressOf(conns[0], request.Process.Addresses))
+	}
+	return self
+}
