@@ -21,24 +21,24 @@ import (
 )
 
 const (
-	duplicatesMax = 16
+	duplicatesMax = 16 // that are reported at the same time
 	// duplicateShownFor is how long a duplicate is reported after it was last seen, so that an operator also notices
 	// one that has stopped.
 	duplicateShownFor      = 10 * time.Minute
 	duplicateCheckDelay    = 100 * time.Millisecond
-	duplicateCheckRetry    = 2 * time.Second // while a connection is in doubt
+	duplicateCheckRetry    = 2 * time.Second // while a peer may be a duplicate
 	duplicateCheckIdle     = time.Hour       // or until the next connection
-	duplicateCheckPeersMax = 32              // peers in one round
+	duplicateCheckPeersMax = 32              // peers that are queried in one round
 )
 
-// ErrTwin stops the later one of two processes with the same node key.
+// ErrTwin stops the newer of two processes that run with the same node key.
 var ErrTwin = errors.New("another process is running with this node's key")
 
-// processInfo tells the processes with one key apart, and the generations of a region.
+// processInfo distinguishes processes that share a node key, and generations of a region.
 type processInfo struct {
 	StartedNanos int64    `cbor:"1,keyasint"`
 	Recoveries   int64    `cbor:"2,keyasint,omitempty"`
-	HasLeader    bool     `cbor:"3,keyasint,omitempty"` // it is a voter with a leader, so its region takes proofs
+	HasLeader    bool     `cbor:"3,keyasint,omitempty"` // it is a voter with a leader, so its region accepts proofs
 	Addresses    []string `cbor:"4,keyasint,omitempty"`
 	// FirstKey is the first log key of its generation. Two restores of one backup differ only in this.
 	FirstKey federation.Key `cbor:"5,keyasint"`
@@ -48,26 +48,28 @@ func (p *processInfo) isSameGeneration(other *processInfo) bool {
 	return p.Recoveries == other.Recoveries && p.FirstKey == other.FirstKey
 }
 
-// stopRequest tells a process that an earlier one has its key.
+// stopRequest tells a process to stop, because an older process is running with the same key.
 type stopRequest struct {
 	StartedNanos   int64  `cbor:"1,keyasint"` // of the process that must stop
-	EarlierAddress string `cbor:"2,keyasint"` // address of the other one
+	EarlierAddress string `cbor:"2,keyasint"` // of the older process
 }
 
-// Twin is something that runs twice: a node, or the region.
+// Twin is a detected duplicate: a second process with a node's key, or a second generation of this region.
 type Twin struct {
 	Peer peer.ID
 	// Region is true if the peer votes in another generation of this region. The first address is then this node's.
-	// Otherwise the addresses are those of two processes with the peer's key, the earlier one first.
+	// Otherwise, the addresses are those of two processes with the peer's key, the older one first.
 	Region    bool
 	Addresses [2]string
 	Seen      time.Time
 }
 
-// Twins finds two processes with one node key, and two generations of a region that both take proofs. It asks over each
-// connection of a peer who is there. Both must respond, so a dead connection to a restarted node is no twin. A voter
-// stops the later one of two processes, which is always safe. It stops no generation, because only an operator knows
-// which one is wanted.
+// Twins detects duplicate nodes, which are two processes with one node key, and split brain, in which two generations
+// of a region both accept proofs. It queries each connection to a peer for the process behind it. Both processes must
+// respond, so a dead connection to a restarted node does not count.
+//
+// A voter stops the newer of two duplicate nodes, which is always safe. It never stops a generation, because only an
+// operator knows which one to keep.
 //
 // Set all exported fields before Start. It is safe for concurrent use.
 type Twins struct {
@@ -75,15 +77,15 @@ type Twins struct {
 	Access     *p2p.Access
 	Started    time.Time
 	Recoveries func() int64
-	Led        func() bool // this node is a voter with a leader
+	Led        func() bool // whether this node is a voter with a leader
 	Stop       func(error) // stops this node
 	Logger     *slog.Logger
 
 	task         periodic.Task
 	notify       *network.NotifyBundle
-	clearedConns map[string]bool // IDs of connections that need no more questions; owned by the task
+	clearedConns map[string]bool // IDs of connections that need no more queries; owned by task
 
-	mu    sync.Mutex
+	mu    sync.Mutex // guards found
 	found map[peer.ID]Twin
 }
 
@@ -94,7 +96,7 @@ func (d *Twins) Start(ctx context.Context) {
 	d.task.Start(duplicateCheckRetry, func() time.Duration { return d.checkPeers(ctx) })
 }
 
-// Check makes the next round of questions begin soon.
+// Check schedules the next round of checks soon. It does not block.
 func (d *Twins) Check() { d.task.RunWithin(duplicateCheckDelay) }
 
 // Close stops watching.
@@ -104,7 +106,7 @@ func (d *Twins) Close() error {
 	return nil
 }
 
-// Found returns the twins of the last ten minutes, sorted by peer. t may be nil.
+// Found returns the duplicates that were seen in the last ten minutes, sorted by peer. d may be nil.
 func (d *Twins) Found() []Twin {
 	if d == nil {
 		return nil
@@ -115,6 +117,8 @@ func (d *Twins) Found() []Twin {
 	return slices.SortedFunc(maps.Values(d.found), func(a, b Twin) int { return cmp.Compare(a.Peer, b.Peer) })
 }
 
+// recordDuplicate stores a duplicate with the current time, and logs it if it is new. It drops a new one if
+// [duplicatesMax] are already stored.
 func (d *Twins) recordDuplicate(dup Twin) {
 	known := slices.ContainsFunc(d.Found(), func(other Twin) bool { return other.Peer == dup.Peer })
 	d.mu.Lock()
@@ -135,6 +139,7 @@ func (d *Twins) recordDuplicate(dup Twin) {
 	d.found[dup.Peer] = dup
 }
 
+// ownProcessInfo describes this process and the generation of its region.
 func (d *Twins) ownProcessInfo() *processInfo {
 	self := &processInfo{
 		StartedNanos: d.Started.UnixNano(),
@@ -148,15 +153,17 @@ func (d *Twins) ownProcessInfo() *processInfo {
 	return self
 }
 
-// checkPeers asks the peers that are in doubt, and returns the time until the next round. Only a voter of a recovered
-// region looks for the other generation, so most nodes ask nothing.
+// checkPeers runs one round of checks, and returns the time until the next. It queries a node of this region only if it
+// has connections from several addresses, or if this node is a voter of a recovered region and must look for the other
+// generation. So most nodes send no queries.
 func (d *Twins) checkPeers(ctx context.Context) time.Duration {
 	next := duplicateCheckIdle
 	cleared := map[string]bool{}
 	queried := 0
 	isRecoveredVoter := false
 	if d.Recoveries() > 0 {
-		// Look again soon. This node may learn its role, and a peer may be admitted, after they have connected.
+		// Check again soon. This node may learn its own role, and a peer may be admitted, only after they have
+		// connected.
 		next = duplicateCheckRetry
 		isRecoveredVoter = d.Access.Role(d.Host.ID()) == p2p.Voter
 	}
@@ -164,6 +171,8 @@ func (d *Twins) checkPeers(ctx context.Context) time.Duration {
 	for _, p := range d.Host.Network().Peers() {
 		conns := d.Host.Network().ConnsToPeer(p)
 		isSuspect := isRecoveredVoter || p2p.ManyOrigins(conns)
+
+		// Removed voters are checked too, because a recovery removes the voters of the previous generation.
 		if !isSuspect || (d.Access.Role(p) < p2p.ReadReplica && !d.Access.Removed(p)) {
 			continue
 		}
@@ -188,7 +197,8 @@ func (d *Twins) checkPeers(ctx context.Context) time.Duration {
 	return next
 }
 
-// checkConnections asks over each connection of a peer, and reports whether all lead to one process of this generation.
+// checkConnections queries each connection to a peer, and reports whether all lead to one process of this node's
+// generation. If two processes respond, it records the duplicate and tells the newer one to stop.
 func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []network.Conn) (isSingleProcess bool) {
 	type response struct {
 		*processInfo
@@ -211,12 +221,12 @@ func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []networ
 		return isSingleProcess
 	}
 
-	// Two processes have responded. If the earlier one is still there, the later one must stop.
+	// Two processes have responded. That is a duplicate only if the older one is still running.
 	first := responses[0]
 	last := responses[len(responses)-1]
 	earlierAddress := p2p.AddressOf(first.conn, first.Addresses)
 	if again := d.queryProcess(ctx, first.conn, &statusRequest{Process: self}); again == nil {
-		return false // the node has restarted between the two responses
+		return false // the node restarted between the two responses
 	}
 
 	d.recordDuplicate(Twin{Peer: id, Addresses: [2]string{earlierAddress, p2p.AddressOf(last.conn, last.Addresses)}})
@@ -224,6 +234,8 @@ func (d *Twins) checkConnections(ctx context.Context, id peer.ID, conns []networ
 	return false
 }
 
+// checkGeneration records split brain if this node and peer p both accept proofs, but in different generations of the
+// region, and p is not one of this generation's voters. address is the address of p.
 func (d *Twins) checkGeneration(p peer.ID, self, other *processInfo, address string) {
 	if self.HasLeader && other.HasLeader && !self.isSameGeneration(other) && d.Access.Role(p) != p2p.Voter {
 		own := "this node"
@@ -234,7 +246,8 @@ func (d *Twins) checkGeneration(p peer.ID, self, other *processInfo, address str
 	}
 }
 
-// queryProcess returns the process at the other end of a connection, or nil if it does not respond.
+// queryProcess sends a status request over one specific connection. It returns the process at the other end, or nil if
+// it does not respond.
 func (d *Twins) queryProcess(ctx context.Context, c network.Conn, request *statusRequest) *processInfo {
 	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
@@ -245,10 +258,13 @@ func (d *Twins) queryProcess(ctx context.Context, c network.Conn, request *statu
 	return s.Process
 }
 
-// handleQuery handles the request of another node's Twins. Only a voter can stop this node.
+// handleQuery responds to another node's duplicate check with this process's information. It stops this node if a voter
+// requests that, and checks whether the sender belongs to another generation.
 func (d *Twins) handleQuery(from peer.ID, request *statusRequest) *processInfo {
 	self := d.ownProcessInfo()
 	stop := request.Stop
+
+	// Both duplicates have the same peer ID, so the start time says which one must stop. Only a voter may stop a node.
 	if stop != nil && stop.StartedNanos == self.StartedNanos && d.Access.Role(from) == p2p.Voter {
 		d.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, delete it. If "+
 			"it is the original, stop the other process, delete that process's data directory, and restart this node",

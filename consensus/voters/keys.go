@@ -44,7 +44,7 @@ type RegionKeys struct {
 	Cosign pci.Signer // signs cosignatures
 }
 
-// checkAgainst returns an error unless the document lists these keys for the region.
+// checkAgainst returns an error unless doc lists the public halves of these keys for the region.
 func (k RegionKeys) checkAgainst(doc *federation.Document, region string) error {
 	r, ok := doc.Region(region)
 	if !ok {
@@ -62,7 +62,8 @@ func (k RegionKeys) checkAgainst(doc *federation.Document, region string) error 
 	return nil
 }
 
-// seedOf returns a zero seed if the key is outside this process.
+// seedOf returns the seed of a private key, or the zero seed if the key is outside this process, such as in an SSH
+// agent.
 func seedOf(key pci.Signer) seed {
 	if private, ok := key.(*pci.PrivateKey); ok {
 		return private.Seed()
@@ -84,6 +85,7 @@ func (seed) LogValue() slog.Value { return slog.StringValue(redacted) }
 // MarshalText keeps the seed out of JSON. CBOR does not use it.
 func (seed) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
+// keysRequest carries the region's keys from a voter to a new voter.
 type keysRequest struct {
 	Region     string   `cbor:"1,keyasint"`
 	Document   [32]byte `cbor:"2,keyasint"` // digest of the sender's federation document
@@ -91,36 +93,40 @@ type keysRequest struct {
 	CosignSeed seed     `cbor:"4,keyasint"` // the same
 	Entry      int64    `cbor:"5,keyasint"` // index of the ledger entry that makes the receiver a voter
 	Senders    []string `cbor:"6,keyasint"` // peer IDs of the region's current voters
-	// Signature is by the region's log key, if a key cannot be sent. Otherwise, the keys show that the sender is a
-	// voter.
+	// Signature is made with the region's log key if a key cannot be sent. Otherwise, the keys themselves prove that
+	// the sender is a voter.
 	Signature []byte `cbor:"7,keyasint,omitempty"`
 }
 
-// signedBytes returns what Signature signs in a request to a node.
+// signedBytes returns the message that Signature covers. It binds the request to its receiver, node.
 func (r *keysRequest) signedBytes(node federation.Key) []byte {
 	return fmt.Appendf(nil, "bizra-keys/v1\n%s\n%x\nentry %d\nto %v\nfrom %s\n",
 		r.Region, r.Document, r.Entry, node, strings.Join(r.Senders, " "))
 }
 
+// sign sets Signature for a request to node, using the region's log key.
 func (r *keysRequest) sign(node federation.Key, log pci.Signer) error {
 	signature, err := log.Sign(r.signedBytes(node))
 	r.Signature = signature[:]
 	return err
 }
 
+// hasKeys reports whether the request carries both private keys.
 func (r *keysRequest) hasKeys() bool { return r.LogSeed != (seed{}) && r.CosignSeed != (seed{}) }
 
+// wipe zeroes the secrets in the request.
 func (r *keysRequest) wipe() {
 	r.LogSeed = seed{}
 	r.CosignSeed = seed{}
 }
 
 type keysResponse struct {
-	Started bool `cbor:"1,keyasint,omitempty"` // by this call; false: it was started before
+	Started bool `cbor:"1,keyasint,omitempty"` // this call started Raft; false if an earlier one did
 }
 
-// verifyVoterEntry returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the
-// region signed it.
+// verifyVoterEntry checks that the ledger entry at index is an accepted proof that adds node as a voter of the region,
+// and that the region's operators signed it. It returns [ErrKeysRefused] if not, and another error if the state cannot
+// be read.
 func verifyVoterEntry(v StateView, regionName string, node federation.Key, index int64) error {
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
@@ -170,8 +176,8 @@ type KeySender struct {
 }
 
 // SendKeys sends the region's keys to a node, which then starts Raft as an added node. The node must be a voter in the
-// current state, by a ledger entry that an operator signed. The connection authenticates the node's key. SendKeys can
-// be repeated.
+// current state, by a ledger entry that an operator signed. The connection authenticates the node's key. It is safe to
+// call SendKeys again.
 func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
@@ -193,6 +199,7 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 		request.Senders = append(request.Senders, id.String())
 	}
 
+	// Without the keys, only a signature proves to the receiver that this node has them.
 	if !request.hasKeys() {
 		if err := request.sign(node, keys.Log); err != nil {
 			return fmt.Errorf("%w: %w", ErrKeysRefused, err)
@@ -206,7 +213,8 @@ func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	return nil
 }
 
-// authorizeReceiver verifies that the node may get these keys, and sets the request's Document and Entry.
+// authorizeReceiver returns an error unless node is a current voter by a valid ledger entry, and keys are those in the
+// active federation document. It sets the request's Document and Entry.
 func (k *KeySender) authorizeReceiver(v StateView, node federation.Key, keys RegionKeys, request *keysRequest) error {
 	voters, err := v.Voters()
 	if err != nil {
@@ -231,12 +239,12 @@ func (k *KeySender) authorizeReceiver(v StateView, node federation.Key, keys Reg
 	return verifyVoterEntry(v, k.Region, node, voters[i].Index)
 }
 
-// RaftHistory says what this node's data directory contains of Raft.
+// RaftHistory says whether a node has taken part in Raft, according to its data directory.
 type RaftHistory uint8
 
 // Values of RaftHistory.
 const (
-	RaftNone    RaftHistory = iota // nothing: the node can be added
+	RaftNone    RaftHistory = iota // never: the node can be added
 	RaftAdded                      // the node was added but has never voted
 	RaftVoted                      // the node is or was a voter
 	RaftUnknown                    // can't be determined
@@ -249,10 +257,10 @@ type KeysConfig struct {
 	Read Reader
 	// Entries returns the number of entries in this node's ledger.
 	Entries func() int64
-	// History returns what this node's data directory contains of Raft.
+	// History returns whether this node has taken part in Raft; see [Roster.History].
 	History func() (RaftHistory, error)
-	// Own opens the region's keys in this node's data directory. They replace keys that cannot be sent. A missing one
-	// is nil.
+	// Own opens the region's keys in this node's data directory. They are used in place of keys that cannot be sent. A
+	// missing key is nil.
 	Own func() (RegionKeys, error)
 	// Store writes the keys to disk, readable only by the owner. Storing the same keys again must succeed.
 	Store func(RegionKeys) error
@@ -261,7 +269,7 @@ type KeysConfig struct {
 	Logger       *slog.Logger
 }
 
-// keyReceiver accepts keys from one sender at a time.
+// keyReceiver accepts the region's keys from one sender at a time.
 type keyReceiver struct {
 	cfg    KeysConfig
 	access *p2p.Access
@@ -288,6 +296,8 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 	return p2p.Serve(h, a, p2p.ProtocolKeys, limits, receiver.handleRequest), nil
 }
 
+// handleRequest runs [keyReceiver.acceptKeys] for one request at a time, logs a rejection, and wipes the request's
+// secrets afterward.
 func (kr *keyReceiver) handleRequest(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	defer request.wipe()
 	kr.mu.Lock()
@@ -300,7 +310,8 @@ func (kr *keyReceiver) handleRequest(ctx context.Context, from peer.ID, request 
 	return response, nil
 }
 
-// acceptKeys checks a request, stores the keys, and starts Raft unless an earlier request has done that.
+// acceptKeys checks the sender, the keys and the ledger entry of a request. It then stores the keys, and starts Raft
+// unless an earlier request has done so. The caller must hold mu.
 func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {
 	senders, err := kr.checkSender(from, request)
 	if err != nil {
@@ -322,6 +333,8 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 	if err != nil {
 		return nil, fmt.Errorf("read this node's data directory: %w", err)
 	}
+
+	// A former voter must rejoin under a new ID (decision 0007).
 	if history != RaftNone && history != RaftAdded {
 		return nil, errors.New("this node's data directory contains a Raft store that voted under this ID; " +
 			"add the node under a new ID")
@@ -330,7 +343,7 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 		return nil, fmt.Errorf("store the region's keys: %w", err)
 	}
 	if history == RaftAdded {
-		return &keysResponse{}, nil
+		return &keysResponse{}, nil // a repeated request: Raft is already running
 	}
 	if err := kr.cfg.StartAsAdded(ctx, senders); err != nil {
 		return nil, err
@@ -340,7 +353,8 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 	return &keysResponse{Started: true}, nil
 }
 
-// resolveKeys returns the keys that were sent. It takes the others from this node's data directory.
+// resolveKeys returns the region's keys. It uses those in the request, and opens any that could not be sent from this
+// node's data directory. In that case, the request must be signed.
 func (kr *keyReceiver) resolveKeys(request *keysRequest) (keys RegionKeys, err error) {
 	if !request.hasKeys() {
 		if err := kr.checkSignature(request); err != nil {
@@ -366,8 +380,9 @@ func (kr *keyReceiver) resolveKeys(request *keysRequest) (keys RegionKeys, err e
 	return keys, nil
 }
 
-// checkSignature refuses a request without keys that the region's log key has not signed. A new node knows the voters
-// from the federation document, and one of those may have been removed since because it was stolen.
+// checkSignature returns an error unless the region's log key has signed the request for this node. A request without
+// keys needs that, because the sender's identity is not enough: a new node knows the voters from the federation
+// document, and one of those may since have been removed because its key was stolen.
 func (kr *keyReceiver) checkSignature(request *keysRequest) error {
 	if doc := kr.access.Document(); doc != nil {
 		r, ok := doc.Region(kr.cfg.Region)
@@ -378,7 +393,8 @@ func (kr *keyReceiver) checkSignature(request *keysRequest) error {
 	return errors.New("the request contains no keys and is not signed by the region")
 }
 
-// checkSender accepts only a voter of this region, which must list itself among the voters.
+// checkSender returns an error unless the request is for this region and comes from a known voter, which must list
+// itself in Senders. It returns the Raft IDs of Senders.
 func (kr *keyReceiver) checkSender(from peer.ID, request *keysRequest) ([]raft.ServerID, error) {
 	switch {
 	case request.Region != kr.cfg.Region:
@@ -403,6 +419,8 @@ func (kr *keyReceiver) checkSender(from peer.ID, request *keysRequest) ([]raft.S
 	return ids, nil
 }
 
+// checkKeys returns an error unless the sender has the same federation document as this node, and that document lists
+// these keys for the region.
 func (kr *keyReceiver) checkKeys(keys RegionKeys, request *keysRequest) error {
 	doc := kr.access.Document()
 	if doc == nil {
@@ -414,7 +432,8 @@ func (kr *keyReceiver) checkKeys(keys RegionKeys, request *keysRequest) error {
 	return keys.checkAgainst(doc, kr.cfg.Region)
 }
 
-// checkEntry checks the ledger entry that makes this node a voter, if its ledger contains it yet.
+// checkEntry verifies the ledger entry that makes this node a voter. It accepts an index that this node's ledger has
+// not reached yet.
 func (kr *keyReceiver) checkEntry(ctx context.Context, index int64) error {
 	if index < 0 {
 		return fmt.Errorf("invalid entry index %d", index)

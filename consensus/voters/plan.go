@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// operation is a step toward the wanted voters.
+// operation is a kind of membership change.
 type operation string
 
 const (
@@ -20,13 +20,14 @@ const (
 	opAdd      operation = "add"                  // add as non-voter, and send the region's keys
 )
 
+// change is one step from Raft's configuration toward the desired voters.
 type change struct {
 	op    operation
 	id    raft.ServerID
 	voter desiredVoter // of opPromote and opAdd
 }
 
-// desiredVoter is a voter according to the ledger.
+// desiredVoter is a voter that the ledger lists, with its libp2p and Raft IDs.
 type desiredVoter struct {
 	registry.Voter
 	peer peer.ID
@@ -42,13 +43,11 @@ func toDesiredVoters(voters []registry.Voter) []desiredVoter {
 	return desired
 }
 
-// planChanges returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come
-// before additions: a replaced node is usually dead, and every additional voter makes a majority harder to reach.
-//
-// But the number of voters never falls below a majority of the wanted voters. Otherwise, while two of three voters are
-// replaced, acknowledged Raft entries would be on a single disk. If no voters are wanted, the state is not loaded yet,
-// and nothing is planned.
+// planChanges returns the changes that lead from Raft's configuration to the desired voters, in the order in which to
+// try them. Removals come before additions: a replaced node is usually dead, and every additional voter makes a
+// majority harder to reach. If the leader, self, must be removed, it transfers leadership instead.
 func planChanges(desired []desiredVoter, config []raft.Server, self raft.ServerID) []change {
+	// An empty list means that the state is not loaded yet, not that all voters should be removed.
 	if len(desired) == 0 || len(config) == 0 {
 		return nil
 	}
@@ -63,7 +62,8 @@ func planChanges(desired []desiredVoter, config []raft.Server, self raft.ServerI
 		case s.Suffrage != raft.Voter:
 			removeNonVoters = append(removeNonVoters, change{op: opRemove, id: s.ID})
 		case len(votersAfter(config, s.ID, "")) < len(desired)/2+1:
-			// Keep it until there is another voter.
+			// Keep it until another voter has joined, so that the number of voters never falls below a majority of the
+			// desired ones. Otherwise, while two of three voters are replaced, committed entries would be on one disk.
 		case s.ID == self:
 			transfer = append(transfer, change{op: opTransfer, id: s.ID})
 		default:
@@ -84,7 +84,7 @@ func planChanges(desired []desiredVoter, config []raft.Server, self raft.ServerI
 	return slices.Concat(removeNonVoters, removeVoters, transfer, promote, add)
 }
 
-// votersAfter returns the voters after one was removed and another promoted. Either may be "".
+// votersAfter returns the voters of config after one server is removed and another is promoted. Either may be "".
 func votersAfter(config []raft.Server, removed, promoted raft.ServerID) []raft.ServerID {
 	var ids []raft.ServerID
 	for _, s := range config {
@@ -95,7 +95,8 @@ func votersAfter(config []raft.Server, removed, promoted raft.ServerID) []raft.S
 	return ids
 }
 
-// leaderCandidates returns the voters that stay and can lead after this node.
+// leaderCandidates returns the desired voters, other than self, that already vote in Raft and so can take over
+// leadership.
 func leaderCandidates(desired []desiredVoter, config []raft.Server, self raft.ServerID) []raft.ServerID {
 	var ids []raft.ServerID
 	for _, voter := range desired {

@@ -21,8 +21,8 @@ import (
 )
 
 // Roster knows the voters and clients of a node's region. It combines four sources that may differ for a while: the
-// federation document, the history of voters, the ledger and Raft's configuration. All exported fields are required. It
-// is safe for concurrent use.
+// federation document, the region's signed voter history, the ledger and Raft's configuration. All exported fields are
+// required. It is safe for concurrent use.
 type Roster struct {
 	Self     peer.ID
 	Region   string
@@ -34,7 +34,8 @@ type Roster struct {
 	cachedPeers atomic.Pointer[p2p.RaftPeers] // as of the last Refresh
 }
 
-// RaftPeers implements [p2p.AccessConfig.Raft].
+// RaftPeers returns the region's voters and non-voters as of the last [Roster.Refresh], or false if none are known yet.
+// It implements [p2p.AccessConfig.Raft].
 func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 	if p := ro.cachedPeers.Load(); p != nil {
 		return *p, true
@@ -42,7 +43,8 @@ func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 	return p2p.RaftPeers{}, false
 }
 
-// Refresh updates the result of [Roster.RaftPeers]. It returns the voters that the ledger lists.
+// Refresh recomputes the result of [Roster.RaftPeers] from Raft's configuration, the ledger and the voter history. It
+// keeps the previous result if they name no voter. It returns the voters that the ledger lists.
 func (ro *Roster) Refresh() []registry.Voter {
 	var voters, nonVoters []peer.ID
 	if r := ro.Raft(); r != nil {
@@ -70,7 +72,8 @@ func (ro *Roster) Refresh() []registry.Voter {
 	desired := ro.desiredVoterIDs(listed)
 	voters = append(voters, desired...)
 
-	// A read replica that is to vote may get the region's keys from the very voter that it replaces.
+	// A read replica that is about to become a voter may get the region's keys from the very voter that it replaces, so
+	// it keeps the previous voters.
 	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(desired, ro.Self) {
 		voters = slices.AppendSeq(voters, maps.Keys(last.Voters))
 	}
@@ -81,12 +84,13 @@ func (ro *Roster) Refresh() []registry.Voter {
 	return listed
 }
 
-// desiredVoterIDs returns the voters that the operators want, by the ledger and the history. A ledger that is catching
-// up lists voters that were removed long ago.
+// desiredVoterIDs returns the voters that the operators have chosen: those in the voter history, and those in listed
+// that the history has not retired. The result may contain duplicates.
 func (ro *Roster) desiredVoterIDs(listed []registry.Voter) []peer.ID {
 	changes := ro.Changes()
 	ids := slices.Collect(maps.Keys(changes.Voters))
 	for _, v := range listed {
+		// A ledger that is catching up can list voters that were removed long ago.
 		if id := p2p.PeerID(v.NodeKey); !slices.Contains(changes.Retired, id) {
 			ids = append(ids, id)
 		}
@@ -102,13 +106,15 @@ func (ro *Roster) Listed() (ids []peer.ID) {
 	return ids
 }
 
-// KnownVoter implements [region.Config.KnownVoter].
+// KnownVoter reports whether the ledger or the voter history shows a server to be a voter, whatever Raft's
+// configuration says. It implements [region.Config.KnownVoter].
 func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 	p, err := peer.Decode(string(id))
 	return err == nil && slices.Contains(ro.desiredVoterIDs(ro.listedVoters()), p)
 }
 
-// OtherVoters returns the other voters of the region that this node knows.
+// OtherVoters returns the other voters of the region, from [Roster.RaftPeers], or from the federation document if there
+// are none yet.
 func (ro *Roster) OtherVoters() (ids []peer.ID) {
 	if p, ok := ro.RaftPeers(); ok {
 		// A read replica calls this for every frame, so the list is allocated only once.
@@ -122,7 +128,7 @@ func (ro *Roster) OtherVoters() (ids []peer.ID) {
 	return ro.withoutSelf(ids)
 }
 
-// withoutSelf removes this node from a list.
+// withoutSelf removes this node from ids, in place.
 func (ro *Roster) withoutSelf(ids []peer.ID) []peer.ID {
 	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == ro.Self })
 }
@@ -154,7 +160,8 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 	return err == nil && isClient
 }
 
-// Ended implements [p2p.AccessConfig.Ended].
+// Ended returns [p2p.ErrAccessRevoked] or [p2p.ErrAccessExpired] if the peer's key once had access to the region, and
+// otherwise nil. It implements [p2p.AccessConfig.Ended].
 func (ro *Roster) Ended(p peer.ID) error {
 	// After an error, the state is "", and the peer is refused without a reason.
 	state, _ := fsm.Query(ro.State, func(v *fsm.View) (grant.State, error) {
@@ -186,8 +193,8 @@ func (ro *Roster) Ended(p peer.ID) error {
 // OtherListed returns the other voters that the ledger lists. It is available before Raft starts.
 func (ro *Roster) OtherListed() []peer.ID { return ro.withoutSelf(ro.Listed()) }
 
-// OtherUnretired is [Roster.OtherListed] without the voters that the history shows to be removed. After a start, the
-// ledger may still list one whose keys were stolen.
+// OtherUnretired is [Roster.OtherListed] without the voters that the voter history shows to be removed. After a
+// restart, the ledger may still list one whose keys were stolen.
 func (ro *Roster) OtherUnretired() []peer.ID {
 	listed := ro.Listed()
 
@@ -200,10 +207,12 @@ func (ro *Roster) OtherUnretired() []peer.ID {
 	return slices.DeleteFunc(ro.withoutSelf(listed), func(id peer.ID) bool { return slices.Contains(retired, id) })
 }
 
-// bootstrapVoters returns the voters in the document, if this node is one of them and the region was never recovered.
-// A voter that joined after a recovery must not compare its empty ledger with theirs.
+// bootstrapVoters returns the region's voters in the federation document, if this node is one of them and the region
+// was never recovered. Otherwise it returns nil.
 func (ro *Roster) bootstrapVoters() (ids []peer.ID) {
 	own, ok := ro.Document().Region(ro.Region)
+
+	// A voter that joined after a recovery must not compare its empty ledger with those of the bootstrap voters.
 	if !ok || own.Generation != 0 {
 		return nil
 	}
@@ -262,19 +271,21 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 var ErrRemoved = errors.New("this node was removed from its region's voters: stop it and destroy its disk, " +
 	"which contains the region's keys")
 
-// Removed reports whether the node was removed. A voter that was just added has a sender, even if its ledger does
-// not name it yet.
+// Removed reports whether this node was removed from the voters: it knows no leader, and the ledger or the voter
+// history excludes it. A voter that was just added is not removed even if its ledger does not list it yet; it has
+// [region.Region.Senders] until then.
 func (ro *Roster) Removed(r *region.Region) bool {
 	return r.LeaderID() == "" && len(r.Senders()) == 0 && ro.isUnlisted()
 }
 
+// isUnlisted reports whether the ledger lists voters but not this node, or the voter history has retired it.
 func (ro *Roster) isUnlisted() bool {
 	voters := ro.Listed()
 	return (len(voters) > 0 && !slices.Contains(voters, ro.Self)) || slices.Contains(ro.Changes().Retired, ro.Self)
 }
 
-// CanCatchUp returns an error if this voter waits in vain for its region: the region is not bootstrapped, or has
-// removed it.
+// CanCatchUp returns an error if there is no point in waiting for this voter to catch up: the region is not
+// bootstrapped, or has removed it.
 func (ro *Roster) CanCatchUp() error {
 	switch r := ro.Raft(); {
 	case r == nil:
@@ -286,19 +297,20 @@ func (ro *Roster) CanCatchUp() error {
 	return nil
 }
 
-// Age returns how long ago this voter last had everything that its region committed.
+// Age returns how stale this voter's state may be: 0 on the leader, and otherwise the time since its last contact with
+// the leader. It is the maximum duration for a voter that is no longer listed.
 func (ro *Roster) Age(r *region.Region) time.Duration {
 	switch {
 	case r.IsLeader():
 		return 0
-	case ro.isUnlisted(): // the followers of this node should choose another one
-		return math.MaxInt64
+	case ro.isUnlisted():
+		return math.MaxInt64 // so that the nodes that follow this one choose another
 	}
 	return time.Since(r.Status().LastContact)
 }
 
-// History returns whether this node has been added to Raft, and whether it has ever been a voter. founder is true
-// if its data directory was created for a voter. dir is the directory of its Raft log.
+// History returns whether this node has been added to Raft, and whether it has ever been a voter. isBootstrapVoter is
+// true if its data directory was created for a voter, and not for a read replica. dir is the directory of its Raft log.
 func (ro *Roster) History(isBootstrapVoter bool, dir string) (RaftHistory, error) {
 	if isBootstrapVoter {
 		return RaftVoted, nil
@@ -310,6 +322,7 @@ func (ro *Roster) History(isBootstrapVoter bool, dir string) (RaftHistory, error
 		if os.IsNotExist(err) {
 			return RaftNone, nil
 		}
+		// Raft is not running, so the log in dir cannot be inspected.
 		return RaftUnknown, err
 	}
 

@@ -21,15 +21,15 @@ import (
 const (
 	sealsKept = 64 // latest seals that are compared
 
-	sealRetryMin = 10 * time.Millisecond // before a voter without the latest seal is asked again; doubled each time
+	sealRetryMin = 10 * time.Millisecond // first backoff for a voter that lacks the latest seal
 	sealRetryMax = 2 * time.Second
 
-	// followerInterval is the minimum time between two requests of a follower to one voter. Only the leader's
-	// comparison delays a certificate, and a seal covers the earlier ones.
+	// followerInterval is the minimum time between two requests of a follower to one voter. Followers can afford to
+	// wait: only the leader's comparison delays a certificate, and a seal covers the earlier ones.
 	followerInterval = 500 * time.Millisecond
 )
 
-// Divergence means that a majority of the voters computed another seal than this replica, which must stop.
+// Divergence means that a majority of the voters computed a different seal than this replica, which must stop.
 type Divergence struct {
 	Number   int64 // of the seal
 	Own      SealDigest
@@ -59,35 +59,36 @@ type SealsConfig struct {
 	Voters func() []peer.ID
 	// Read reads this node's state, possibly stale.
 	Read Reader
-	// Ask requests seals from a voter, see [StatusClient.Seals]. It may return others too.
+	// Ask requests seal digests from a voter; see [StatusClient.Seals]. It may return additional ones.
 	Ask func(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error)
 	// OnDiverged is called once if this replica must stop. Close waits for it.
 	OnDiverged func(*Divergence)
 	// OnAgreed is called with each newer seal that a majority agrees on.
 	OnAgreed func(number int64)
-	// Following reports whether another node leads. It may be nil.
+	// Following reports whether another node is the leader. It may be nil.
 	Following func() bool
 	Logger    *slog.Logger
 }
 
-// Seals compares the seals of this replica with those of the other voters. The goroutine of run owns all fields except
-// the atomic one.
+// Seals compares the seals of this replica with those of the other voters, to detect a state machine that has diverged.
+// The goroutine of run owns all fields except agreed.
 type Seals struct {
 	cfg       SealsConfig
 	wake      chan struct{}
 	responses chan sealResponse
 	agreed    atomic.Int64 // latest seal that a majority agrees on, or -1
 
-	reports        map[int64]map[peer.ID]SealDigest // of the other voters, by seal
+	reports        map[int64]map[peer.ID]SealDigest // of the other voters, by seal number
 	own            map[int64]SealDigest             // of this replica, the last sealsKept
-	latest         int64                            // seal of this replica, or -1
+	latest         int64                            // number of this replica's latest seal, or -1
 	peers          map[peer.ID]*sealPeer
 	lastWarned     int64 // latest seal for which a disagreement without majority was logged
 	ctx            context.Context
 	cancel         context.CancelFunc
-	loop, requests sync.WaitGroup // run; the requests
+	loop, requests sync.WaitGroup
 }
 
+// sealPeer is the state of the requests to one other voter.
 type sealPeer struct {
 	inFlight      bool
 	requestedSeal int64 // the latest seal in the last request
@@ -102,7 +103,7 @@ type sealResponse struct {
 	err     error
 }
 
-// NewSeals starts to compare. Close ends it.
+// NewSeals starts comparing seals. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
 	s := &Seals{
 		cfg:        cfg,
@@ -132,12 +133,14 @@ func (s *Seals) Close() error {
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
 // Agreed returns the latest seal for which a majority of the voters, including this one, computed the same body since
-// this node started. This node may sign checkpoints only up to there. ok is false if there is none.
+// this node started. This node may sign checkpoints only up to that seal. ok is false if there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
 	n := s.agreed.Load()
 	return n, n >= 0
 }
 
+// run compares seals and sends the due requests after every wakeup, response and timer. It returns on Close, or after
+// it has reported a divergence.
 func (s *Seals) run() {
 	defer s.requests.Wait()
 
@@ -171,7 +174,8 @@ func (s *Seals) run() {
 	}
 }
 
-// loadOwnSeals reads the seals that this replica has applied since the last call.
+// loadOwnSeals reads the digests of the seals that this replica has applied since the last call. It keeps only the last
+// [sealsKept], and drops the other voters' reports for older ones.
 func (s *Seals) loadOwnSeals() error {
 	return s.cfg.Read(s.ctx, func(v StateView) error {
 		latest := v.Seals() - 1
@@ -198,11 +202,12 @@ func (s *Seals) loadOwnSeals() error {
 	})
 }
 
-// handleResponse records the seals of a voter. If the requested one is not among them, it schedules another request.
+// handleResponse records a voter's digests for the seals that this replica has too. If the requested seal is not among
+// them, it backs off before the next request.
 func (s *Seals) handleResponse(r sealResponse) {
 	voter, known := s.peers[r.from]
 	if !known {
-		return
+		return // it is no longer a voter
 	}
 
 	voter.inFlight = false
@@ -220,7 +225,8 @@ func (s *Seals) handleResponse(r sealResponse) {
 		s.reports[digest.Number][r.from] = digest
 	}
 
-	// This replica may have a newer seal by now, but that is no fault of the voter.
+	// Check the requested seal, not the latest. This replica may have a newer one by now, which is no reason to back
+	// off.
 	if _, reported := s.reports[voter.requestedSeal][r.from]; reported {
 		voter.backoff = 0
 		voter.retryAt = time.Time{}
@@ -231,18 +237,18 @@ func (s *Seals) handleResponse(r sealResponse) {
 	voter.retryAt = time.Now().Add(voter.backoff)
 }
 
-// sendDueRequests sends requests to the voters that have not reported the latest seal. It returns the time until the
-// next call.
+// sendDueRequests sends a request to each voter that has not reported the latest seal, unless one is in flight or the
+// voter is backing off. It returns the time until the next call.
 func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	if s.latest < 0 {
-		return time.Minute // Sealed wakes run
+		return time.Minute // there is no seal yet, and Sealed wakes run
 	}
 
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
 	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
 	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreed.Load() == s.latest {
-		return time.Minute // there is nobody to ask, and Sealed wakes run
+		return time.Minute // this is the only voter, and Sealed wakes run
 	}
 
 	following := s.cfg.Following != nil && s.cfg.Following()
@@ -278,6 +284,8 @@ func (s *Seals) sendDueRequests(now time.Time) time.Duration {
 	return wait
 }
 
+// requestSeals requests a voter's digests in the background: those of the latest seal and of earlier ones that are not
+// agreed yet, as many as fit. The response goes to run.
 func (s *Seals) requestSeals(id peer.ID) {
 	numbers := []int64{s.latest}
 	for n := s.latest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
@@ -292,7 +300,9 @@ func (s *Seals) requestSeals(id peer.ID) {
 	})
 }
 
-// compareWithMajority compares all reported seals. It returns a Divergence if this replica must stop.
+// compareWithMajority compares this replica's seals with the voters' reports, from the latest back to the last agreed
+// one. It advances agreed to the latest seal that a majority including this node shares. It returns a Divergence if a
+// majority has a different digest, so that this replica must stop.
 func (s *Seals) compareWithMajority() *Divergence {
 	voters := s.cfg.Voters()
 	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.own))) {
@@ -303,6 +313,7 @@ func (s *Seals) compareWithMajority() *Divergence {
 		majority, supporters, disagree := s.mostCommonDigest(n, voters)
 		switch {
 		case len(supporters) <= len(voters)/2:
+			// Without a majority, nobody knows which replica is wrong, so none may stop and none may sign.
 			if disagree && n > s.lastWarned {
 				s.lastWarned = n
 				s.cfg.Logger.Error("voters disagree on a checkpoint and there is no majority; it will not be signed",
@@ -311,6 +322,7 @@ func (s *Seals) compareWithMajority() *Divergence {
 		case majority != s.own[n]:
 			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: supporters, OfVoters: len(voters)}
 		case slices.Contains(supporters, s.cfg.Self):
+			// A non-voter is never among the supporters: it compares its seals, but must not sign them.
 			s.agreed.Store(n)
 			s.cfg.OnAgreed(n)
 		}
@@ -319,7 +331,8 @@ func (s *Seals) compareWithMajority() *Divergence {
 	return nil
 }
 
-// mostCommonDigest returns the most frequent version of a seal and its voters, and whether there are several versions.
+// mostCommonDigest returns the digest of seal n that the most voters have, and those voters. disagree is true if any
+// voter has reported a different one.
 func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, supporters []peer.ID, disagree bool) {
 	votersByDigest := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
@@ -340,7 +353,7 @@ func (s *Seals) mostCommonDigest(n int64, voters []peer.ID) (best SealDigest, su
 	return best, supporters, len(votersByDigest) > 1
 }
 
-// Withheld requests withheld seals from a node.
+// Withheld requests the digests of withheld seals from a node; see [WithheldReader].
 func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.sendRequest(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
@@ -349,7 +362,7 @@ func (c *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64)
 	return s.Withheld, nil
 }
 
-// Seals requests seals from a node.
+// Seals requests the digests of seals from a node. The result also has its latest ones.
 func (c *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := c.Status(ctx, p, numbers...)
 	if err != nil {

@@ -32,10 +32,10 @@ const (
 	statusRequestBytesMax  = 4 << 10
 	statusResponseBytesMax = 8 << 10
 	statusTimeout          = 5 * time.Second
-	statusPerPeerPerSec    = 250                    // a leader asks once for each seal
+	statusPerPeerPerSec    = 250                    // the leader sends one request per seal
 	sealWaitMax            = 100 * time.Millisecond // for a requested seal that is not applied yet
 	statusPerPeerBurst     = 200
-	probePerSecond         = 1 // test connections that other nodes make this one try
+	probePerSecond         = 1 // test connections that other nodes can make this one open
 	probeBurst             = 8
 )
 
@@ -51,7 +51,7 @@ func digestOfSeal(number int64, s *entry.Seal) SealDigest {
 	return SealDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
-// NodeStatus is what a node says about itself. It is not verified.
+// NodeStatus is what a node reports about itself. It is not verified.
 type NodeStatus struct {
 	Version     string `cbor:"1,keyasint,omitempty"` // of bizra
 	ClockMillis int64  `cbor:"2,keyasint"`           // Unix time
@@ -62,25 +62,25 @@ type NodeStatus struct {
 	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
 	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
-	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // it would accept no proofs as leader
+	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // as leader, it would accept no proofs
 	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld seals
-	// Recoveries is how often the region continued from one disk, as far as the node knows.
+	// Recoveries is how often the region was recovered from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
 	StateVersion int64 `cbor:"13,keyasint,omitempty"` // latest that its program supports
 	FreeBytes    int64 `cbor:"14,keyasint,omitempty"` // on the disk of a voter
-	// Acknowledged is the last committed Raft entry that the asking node acknowledged to this one.
+	// Acknowledged is the last committed Raft entry that the requesting node has acknowledged to this one.
 	Acknowledged         uint64       `cbor:"12,keyasint,omitempty"`
-	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
+	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the request asked for it
 	Term                 uint64       `cbor:"16,keyasint,omitempty"` // in Raft
 	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.CommitLatencyBuckets]
-	Process              *processInfo `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
+	Process              *processInfo `cbor:"20,keyasint,omitempty"` // if the request has one too
 	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 	Retention            string       `cbor:"30,keyasint,omitempty"` // see [StatusConfig.Retention]
-	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened that.
+	// LastEntry is the end of a voter's Raft log. It is zero until the voter has opened its log.
 	LastEntry region.LogPosition `cbor:"21,keyasint,omitzero"`
 }
 
-// ProbeResult is the result of a new connection to the node that asked for it.
+// ProbeResult is the result of a test connection back to the node that requested it.
 type ProbeResult struct {
 	Address string `cbor:"1,keyasint,omitempty"` // the address that worked
 	Fault   string `cbor:"2,keyasint,omitempty"` // or the reason why none did
@@ -88,9 +88,9 @@ type ProbeResult struct {
 
 type statusRequest struct {
 	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested seals
-	Withheld []int64      `cbor:"2,keyasint,omitempty"` // and of withheld ones
-	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a new connection to the asking node
-	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the asking node; see [Twins]
+	Withheld []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld seals
+	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
+	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [Twins]
 	Stop     *stopRequest `cbor:"5,keyasint,omitempty"`
 }
 
@@ -102,11 +102,11 @@ type StatusConfig struct {
 	Raft         func() region.ReplicaStatus
 	// Retention has the node's retention options, which the voters compare. See [CutOptions].
 	Retention string
-	// Recoveries returns how often the region continued from one disk.
+	// Recoveries returns how often the region was recovered from one disk.
 	Recoveries func() int64
 	// Acknowledged returns the last committed Raft entry that a voter acknowledged to this node.
 	Acknowledged func(peer.ID) uint64
-	// Addresses returns the known addresses of a node. A test connection that the node asks for uses no others.
+	// Addresses returns the known addresses of a node. A test connection to that node uses no others.
 	Addresses func(peer.ID) []string
 	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
@@ -116,17 +116,17 @@ type StatusConfig struct {
 	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can
 	// measure. It may be nil.
 	CommitLatencyBuckets func() []uint64
-	// Twins answers the questions of other nodes' [Twins]. It may be nil.
+	// Twins responds when other nodes check for duplicate keys. It may be nil.
 	Twins *Twins
 }
 
-// CutOptions shortens options to what a status can carry.
+// CutOptions truncates a node's retention options to the size that a status can carry, as valid UTF-8.
 func CutOptions(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), statusOptionsBytesMax)], "")
 }
 
-// ServeStatus answers requests for this node's status. It must run before Raft starts, because initial voters ask each
-// other first.
+// ServeStatus serves this node's status on [p2p.ProtocolStatus]. It must run before Raft starts, because bootstrap
+// voters query each other first.
 func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Server, error) {
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes (limit %d)", len(cfg.Version), statusTextBytesMax)
@@ -142,6 +142,7 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 		status.Acknowledged = cfg.Acknowledged(from)
 		removed := access.Removed(from)
 		if removed {
+			// A removed voter gets only what it needs to learn that the region was recovered without it.
 			status = &NodeStatus{Region: status.Region, Recoveries: status.Recoveries}
 		}
 		if request.Process != nil && cfg.Twins != nil {
@@ -163,7 +164,8 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 	return p2p.Serve(node, access, p2p.ProtocolStatus, limits, handle), nil
 }
 
-// probePeer tries a new connection to a node, if the limit allows one.
+// probePeer opens a test connection to a node's known addresses, so that the node learns whether it is reachable.
+// Probes are rate-limited by limiter.
 func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.Limiter) *ProbeResult {
 	if !limiter.Allow() {
 		return &ProbeResult{Fault: "too many concurrent requests"}
@@ -177,6 +179,8 @@ func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.L
 	return result
 }
 
+// buildStatus returns this node's status, with the digests of the requested and the latest seals. [ServeStatus] adds
+// the fields that depend on the requesting peer.
 func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (*NodeStatus, error) {
 	if n := max(len(request.Seals), len(request.Withheld)); n > SealsPerRequestMax {
 		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
@@ -210,7 +214,7 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 		status.CommitLatencyBuckets = c.CommitLatencyBuckets()
 	}
 
-	// A node without state still reports its clock.
+	// A read error is ignored, because bootstrap voters need each other's clock and phase before they have a state.
 	err := c.Read(ctx, func(v StateView) (err error) {
 		status.Seals, err = readSealDigests(v, request.Seals)
 		if err == nil {
@@ -227,13 +231,14 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 	return status, nil
 }
 
-// awaitSeal waits briefly until this node has applied a seal. The leader asks for it as soon as it is committed, which
-// this node learns at about the same time.
+// awaitSeal waits up to [sealWaitMax] until this node has applied a seal. The leader requests a seal as soon as it is
+// committed, which this node learns at about the same time.
 func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	ctx, cancel := context.WithTimeout(ctx, sealWaitMax)
 	defer cancel()
 
 	for {
+		// Get the channel before reading, so that no change in between is missed.
 		changed := c.Changed()
 
 		var applied bool
@@ -253,7 +258,8 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	}
 }
 
-// readSealDigests returns the requested and the latest seals.
+// readSealDigests returns the digests of the requested seals and of the latest [statusLatestSeals], sorted by number.
+// It omits seals that this node does not have or has pruned.
 func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
 	count := v.Seals()
 	numbers := slices.Clone(requested)
@@ -277,11 +283,11 @@ func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
 	return digests, nil
 }
 
-// StatusClient asks other nodes of the region for their status. Safe for concurrent use.
+// StatusClient requests the status of other nodes of the region. It is safe for concurrent use.
 type StatusClient struct {
 	Host     host.Host
 	Region   string
-	Timeout  time.Duration                     // per request; 2 s
+	Timeout  time.Duration                     // per request; 2 s by default
 	OnStatus func(from peer.ID, s *NodeStatus) // called with every status received
 }
 
@@ -290,7 +296,7 @@ func (c *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*
 	return c.sendRequest(ctx, p, &statusRequest{Seals: seals})
 }
 
-// Probe asks a node to open a new connection to this one.
+// Probe asks a node to open a test connection to this one, and returns the result.
 func (c *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error) {
 	s, err := c.sendRequest(ctx, p, &statusRequest{Probe: true})
 	if err == nil && s.Probe == nil {
@@ -302,10 +308,12 @@ func (c *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error
 	return *s.Probe, nil
 }
 
+// sendRequest sends a status request to a node. It validates the response and passes it to OnStatus before returning
+// it.
 func (c *StatusClient) sendRequest(ctx context.Context, p peer.ID, request *statusRequest) (*NodeStatus, error) {
 	timeout := cmp.Or(c.Timeout, statusCallTimeout)
 	if request.Probe {
-		timeout = statusTimeout
+		timeout = statusTimeout // the node must dial back before it responds
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -323,6 +331,7 @@ func (c *StatusClient) sendRequest(ctx context.Context, p peer.ID, request *stat
 	return &s, nil
 }
 
+// validateStatus returns an error if a status is from another region, or exceeds the limits of the protocol.
 func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	if s.Region != c.Region {
 		return fmt.Errorf("get status of %v: it belongs to region %.63q, not %q", p, s.Region, c.Region)
@@ -337,7 +346,7 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	return nil
 }
 
-// Peer asks another voter, for [region.Config].
+// Peer returns another voter's bootstrap phase, clock and disk state. It implements [region.Config.AskPeer].
 func (c *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error) {
 	p, err := peer.Decode(string(id))
 	if err != nil {

@@ -31,14 +31,14 @@ type VersionRaft interface {
 	RaiseVersion(version int64, program string) error
 }
 
-// Versions activates the next state version when all nodes in Raft and a quorum of regions know it. The leader learns
-// the versions of the other nodes when it compares clocks, and the other voters when they compare seals. All exported
-// fields are required.
+// Versions activates the next state version when all nodes in Raft and a quorum of regions support it. The leader
+// learns the versions of the other nodes when it compares clocks, and the other voters when they compare seals. All
+// exported fields are required.
 type Versions struct {
 	Self    peer.ID
 	Region  string
-	Known   int64  // the latest state version that this program knows
-	Release string // the version of this program
+	Known   int64  // the latest state version that this binary supports
+	Release string // the version of this binary
 
 	State    fsm.ViewOpener
 	Raft     func() VersionRaft // nil while the node is a read replica
@@ -55,7 +55,8 @@ type Versions struct {
 // Observe records the state version in another node's status; see [StatusClient.OnStatus].
 func (v *Versions) Observe(from peer.ID, s *NodeStatus) { v.reported.Store(from, s.StateVersion) }
 
-// peerVersions returns the latest known state version of each other node in Raft, or 0 if it has not reported one.
+// peerVersions returns the latest state version that each other node in Raft's configuration supports, or 0 if it has
+// not reported one.
 func (v *Versions) peerVersions() map[peer.ID]int64 {
 	versions := map[peer.ID]int64{}
 	if r := v.Raft(); r != nil {
@@ -69,7 +70,7 @@ func (v *Versions) peerVersions() map[peer.ID]int64 {
 	return versions
 }
 
-// OfRegion returns the latest state version that every voter of the region knows.
+// OfRegion returns the latest state version that every node in the region's Raft configuration supports.
 func (v *Versions) OfRegion() int64 {
 	common := v.Known
 	for _, known := range v.peerVersions() {
@@ -78,7 +79,8 @@ func (v *Versions) OfRegion() int64 {
 	return common
 }
 
-// Status returns the active state version, and which nodes prevent the next one.
+// Status returns the active state version, and any newer one that other nodes of the region support but this binary
+// does not. On a leader that could activate the next version, it also lists the nodes and regions that block it.
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	s := outcome.StateVersionStatus{Known: v.Known}
 	err := fsm.WithView(v.State, func(view *fsm.View) error {
@@ -104,14 +106,15 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	return s, nil
 }
 
-// canLeadUpgrade reports whether this node leads and knows a newer state version than the active one.
+// canLeadUpgrade reports whether this node is the leader and supports a newer state version than the active one.
 func (v *Versions) canLeadUpgrade(s outcome.StateVersionStatus) bool {
 	r := v.Raft()
 	return s.Active > 0 && s.Known > s.Active && r != nil && r.IsLeader()
 }
 
-// upgradeBlockers lists the nodes of the region that do not know a state version. It also lists the outdated regions,
-// if the remaining ones are too few to certify this region's seals.
+// upgradeBlockers lists the nodes of the region that do not support a state version. It also lists the regions that do
+// not, if the others are too few to certify this region's checkpoints. regions has each region's latest supported
+// version.
 func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blockers []string) {
 	for id, known := range v.peerVersions() {
 		if known < version {
@@ -137,8 +140,8 @@ func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blo
 	return blockers
 }
 
-// Poll activates the next state version if this node leads and all nodes know it, or logs who does not. It returns the
-// delay before the next call.
+// Poll activates the next state version if this node is the leader and nothing blocks it. Otherwise, it periodically
+// logs what must be upgraded. It returns the delay before the next call.
 func (v *Versions) Poll() time.Duration {
 	status, err := v.Status()
 	if err != nil {

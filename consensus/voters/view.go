@@ -25,13 +25,15 @@ type StateView interface {
 	DocumentAt(index int64) (*federation.Document, error)
 }
 
-// withheldView shows the withheld seals instead of the published ones.
+// withheldView presents the withheld seals in place of the published ones. See [WithheldReader].
 type withheldView struct{ StateView }
 
 func (v withheldView) Seals() int64                        { return v.Withheld() }
 func (v withheldView) SealAt(n int64) (*entry.Seal, error) { return v.WithheldAt(n) }
 
-// WithheldReader makes [Seals] compare withheld seals, which are not published because too many wait for certificates.
+// WithheldReader returns a reader that makes [Seals] compare withheld seals. A seal is withheld, and not published,
+// while too many others wait for certificates. Comparing those still stops a diverged replica while attestation is
+// stalled.
 func WithheldReader(read Reader) Reader {
 	return func(ctx context.Context, fn func(StateView) error) error {
 		return read(ctx, func(v StateView) error { return fn(withheldView{v}) })

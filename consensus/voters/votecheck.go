@@ -16,31 +16,35 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// ErrAbandoned stops a voter whose data directory is intact. Only the other voters can detect it.
+// ErrAbandoned stops a voter whose region was recovered without it. Its data directory is intact, so only the other
+// voters can detect that.
 var ErrAbandoned = errors.New("the region was recovered without this voter")
 
 const (
 	voteCheckTimeout       = 2 * time.Second        // for the responses of the other voters, before Raft starts
 	voteCheckGrace         = 300 * time.Millisecond // for the rest of the voters once the leader has responded
-	voteCheckRetry         = 100 * time.Millisecond // before a voter that did not respond is asked again
+	voteCheckRetry         = 100 * time.Millisecond // before a voter that did not respond is queried again
 	removalWait            = 3 * time.Second        // for the voter history to show that a voter was removed
 	leaderlessPollInterval = 5 * time.Second        // between status requests while there is no leader
 )
 
-// VoteCheck asks the other voters whether this voter may still vote. All fields are required.
+// VoteCheck queries the other voters to find out whether this voter may still vote (docs/design/safety.md, "Old
+// disks"). All fields are required.
 type VoteCheck struct {
-	// Others returns the other voters that the ledger lists, without those known to be removed. Only their word counts.
+	// Others returns the other voters that the ledger lists, without those known to be removed. Only their claims are
+	// trusted.
 	Others func() []peer.ID
-	// Recoveries returns how often the region continued from one disk, according to this node's ledger.
+	// Recoveries returns how often the region was recovered from one disk, according to this node's ledger.
 	Recoveries func() (int64, error)
 	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
 	Name       func(peer.ID) string                                                      // of a voter, for errors
 	Logger     *slog.Logger
 }
 
-// MayVote implements region.Config.MayVote. It asks the other voters for the last Raft entry that this voter
-// acknowledged to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The
-// check ends after voteCheckTimeout, because other voters may be down or starting as well.
+// MayVote implements [region.Config.MayVote]. It queries the other voters before Raft starts, and returns an error if
+// one of them shows that this voter must not vote again; see [VoteCheck.checkClaims]. last is the index of this voter's
+// last Raft entry. Otherwise, it returns the end of the longest log among the responses. It waits for them at most
+// [voteCheckTimeout], because other voters may be down or starting as well.
 func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.LogPosition, err error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -65,7 +69,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 		}
 
 		if err := c.checkClaims(resp.from, resp.NodeStatus, last); err != nil {
-			// The voter may have been removed while this one was down, for example because its key was stolen.
+			// The claimant may have been removed while this voter was down, for example because its key was stolen.
 			if AwaitRemoval(ctx, func() bool { return !slices.Contains(c.Others(), resp.from) }) {
 				c.Logger.Warn("ignoring a claim of a removed voter", "peer", resp.from, "claim", err)
 				continue
@@ -73,6 +77,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 			return longest, err
 		}
 
+		// Once the leader has responded, wait only briefly for the remaining voters.
 		if resp.Role == raft.Leader.String() {
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
@@ -84,8 +89,9 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) (longest region.Lo
 	return longest, nil
 }
 
-// AwaitRemoval gives the other voters time to send their voter history, and reports whether isRemoved has become true.
-// A node that has just started needs that before it believes a [region.ClaimError].
+// AwaitRemoval polls isRemoved for up to [removalWait], and reports whether it became true. A node that has just
+// started calls it before it trusts a [region.ClaimError], so that the other voters have time to send the voter
+// history, which may show that the claimant was removed.
 func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
 	defer cancel()
@@ -98,15 +104,18 @@ func AwaitRemoval(ctx context.Context, isRemoved func() bool) bool {
 	return true
 }
 
-// checkClaims returns an error if a status says that this voter, whose log ends at last, must not vote again.
+// checkClaims returns an error if another voter's status says that this voter, whose Raft log ends at last, must not
+// vote again: its disk is an old copy, or the region was recovered without it.
 func (c *VoteCheck) checkClaims(from peer.ID, s *NodeStatus, last uint64) error {
+	// A disk that lacks entries which it has acknowledged is an old copy, and has forgotten its votes too.
 	if s.Acknowledged > last {
 		return region.OlderCopy(last, s.Acknowledged, raft.ServerID(from.String()), c.Name(from))
 	}
 	return c.checkRecoveries(from, s)
 }
 
-// pollUntilLogOpen asks a voter until it has opened its log, or the context ends. It returns the last response, or nil.
+// pollUntilLogOpen requests a voter's status until that voter has opened its Raft log, or ctx ends. It returns the last
+// response, or nil.
 func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *NodeStatus) {
 	for {
 		if s, err := c.Ask(ctx, p); err == nil {
@@ -120,9 +129,10 @@ func (c *VoteCheck) pollUntilLogOpen(ctx context.Context, p peer.ID) (latest *No
 	}
 }
 
-// checkRecoveries returns an error if the region continued from another voter's disk without this voter.
+// checkRecoveries returns [ErrAbandoned] if another voter knows of more recoveries than this voter's ledger, which
+// means that the region was recovered from another voter's disk.
 func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
-	// While the state is being replaced, there is nothing to compare.
+	// Ignore a read error: while a snapshot replaces the state, there is nothing to compare.
 	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
 		return &region.ClaimError{By: raft.ServerID(from.String()), Err: fmt.Errorf(
 			"%w. Keep its disk, which may contain proofs that no other node has. To make it a voter again, start it "+
@@ -132,18 +142,19 @@ func (c *VoteCheck) checkRecoveries(from peer.ID, s *NodeStatus) error {
 	return nil
 }
 
-// CheckStatus returns an error if a status shows that a recovery has left this voter behind. Such a voter must stop at
-// once, even if enough of them are running to form a majority. Only a status from another voter counts, because the
-// survivor is one.
+// CheckStatus returns an error if a status shows that the region was recovered without this voter. Such a voter must
+// stop immediately, even if enough of the old voters are running to form a majority. Only a status from another voter
+// counts, because a region is recovered from one of them.
 func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
-	// The voters are read first. A new voter's ledger has neither them nor the recovery until a snapshot brings both.
+	// Read the voters before the number of recoveries. A new voter's ledger has neither until a snapshot brings both.
+	// In the other order, a snapshot between the two reads would stop the voter by mistake.
 	if !slices.Contains(c.Others(), from) {
 		return nil
 	}
 	return c.checkRecoveries(from, s)
 }
 
-// PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region
+// PollWhileLeaderless requests the other voters' status whenever there is no leader, until ctx ends, because the region
 // may have been recovered without this voter. [StatusClient.OnStatus] must pass the responses to
 // [VoteCheck.CheckStatus].
 func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.ServerID) {

@@ -26,16 +26,16 @@ const (
 	CaughtUpEntries  = 1000
 	transferTriesMax = 3
 
-	changeTimeout     = 20 * time.Second // per step
-	changeRetryMax    = 30 * time.Second // before a failed step is repeated
-	statusCallTimeout = 2 * time.Second  // per status request
+	changeTimeout     = 20 * time.Second // for one membership change
+	changeRetryMax    = 30 * time.Second // longest backoff after a failed change
+	statusCallTimeout = 2 * time.Second  // for one status request
 )
 
 // ErrNotCaughtUp means that a new voter can't be promoted yet.
 var ErrNotCaughtUp = errors.New("the new voter has not caught up yet")
 
-// Membership is the part of [region.Region] that [Voters] needs. The changes return when they are committed. After an
-// error they may be committed or not.
+// Membership is the part of [region.Region] that [Voters] needs. Its membership changes return once they are committed.
+// After an error, they may or may not be committed.
 type Membership interface {
 	ID() raft.ServerID
 	IsLeader() bool
@@ -50,7 +50,7 @@ type Membership interface {
 // Config configures [Voters].
 type Config struct {
 	Region Membership
-	// Read is linearizable. Stale reads what this node has applied.
+	// Read reads the state linearizably. Stale reads what this node has applied.
 	Read, Stale Reader
 	// Ask requests a node's status with a time limit, see [StatusClient.Status].
 	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
@@ -63,9 +63,9 @@ type Config struct {
 	interval, retryMin time.Duration // changed by tests
 }
 
-// Voters changes Raft's configuration to the voters listed in the replicated state. It runs on every node, but only the
-// leader acts, one step at a time. The remaining steps follow from the two lists alone, so a new leader continues where
-// the last one stopped.
+// Voters changes Raft's configuration to the desired voters, which the replicated state lists. It runs on every node,
+// but only the leader acts, one change at a time. The remaining changes follow from the two lists alone, so a new
+// leader continues where the last one stopped.
 type Voters struct {
 	cfg    Config
 	self   raft.ServerID
@@ -74,26 +74,28 @@ type Voters struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // run
 
-	pendingTransfer atomic.Pointer[transferRequest] // of leadership, requested by an operator; or nil
+	pendingTransfer atomic.Pointer[transferRequest] // requested by an operator, or nil
 
 	mu       sync.Mutex // guards attempts
 	attempts map[raft.ServerID]changeAttempt
 }
 
+// changeAttempt is the retry state of a failed membership change for one node.
 type changeAttempt struct {
 	op        operation
 	failures  int
-	retryAt   time.Time // earliest next attempt
+	retryAt   time.Time
 	lastError string
 }
 
+// transferRequest is a leadership transfer that an operator has requested, with its retry state.
 type transferRequest struct {
 	to      raft.ServerID
 	tries   int
 	retryAt time.Time
 }
 
-// New starts the loop. Close ends it.
+// New starts the reconciliation loop. Close ends it.
 func New(cfg Config) *Voters {
 	cfg.interval = cmp.Or(cfg.interval, time.Second)
 	cfg.retryMin = cmp.Or(cfg.retryMin, time.Second)
@@ -109,14 +111,14 @@ func New(cfg Config) *Voters {
 	return v
 }
 
-// Close cancels the current step, ends the loop and waits for it.
+// Close cancels the current change, ends the loop and waits for it.
 func (v *Voters) Close() error {
 	v.cancel()
 	v.wg.Wait()
 	return nil
 }
 
-// Changed must be called when the wanted voters or the leader may have changed. It does not block.
+// Changed must be called when the desired voters or the leader may have changed. It does not block.
 func (v *Voters) Changed() { periodic.Wake(v.wake) }
 
 // Transfer must be called when an operator requests that a node becomes leader ([fsm.Result.Transfer]). Only the leader
@@ -136,12 +138,13 @@ func (v *Voters) LastFailure(id raft.ServerID) string {
 	return v.attempts[id].lastError
 }
 
+// run reconciles Raft's configuration with the desired voters after each wakeup and each interval, until Close.
 func (v *Voters) run() {
 	tick := time.NewTicker(v.cfg.interval)
 	defer tick.Stop()
 
 	for {
-		// One step may enable the next.
+		// One change may enable the next.
 		for v.ctx.Err() == nil {
 			if changed := v.reconcileOnce(); !changed {
 				break
@@ -157,7 +160,8 @@ func (v *Voters) run() {
 	}
 }
 
-// reconcileOnce takes at most one step and reports whether it did.
+// reconcileOnce makes at most one membership change toward the desired voters, and reports whether it did. Only the
+// leader makes changes, and a requested leadership transfer comes first.
 func (v *Voters) reconcileOnce() bool {
 	desired, err := v.readDesiredVoters(v.ctx, v.cfg.Stale)
 	if err != nil {
@@ -165,6 +169,7 @@ func (v *Voters) reconcileOnce() bool {
 		return false
 	}
 
+	// Followers need the addresses too, because they may become the leader.
 	for _, voter := range desired {
 		if voter.id != v.self && len(voter.Addresses) > 0 {
 			v.cfg.Learn(voter.peer, voter.Addresses)
@@ -185,14 +190,15 @@ func (v *Voters) reconcileOnce() bool {
 		return false
 	}
 
-	// This node may not have applied the latest list yet, and an earlier leader may have carried it out already. The
-	// old list would undo that.
+	// Plan again from a linearizable read. This node may not have applied the latest list yet, and acting on the old
+	// one would undo the changes that an earlier leader made for the new one.
 	if desired, err = v.readDesiredVoters(v.ctx, v.cfg.Read); err != nil {
 		v.cfg.Logger.Debug("failed to read the current desired voter set", "error", err)
 		return false
 	}
 
 	config := v.cfg.Region.Configuration().Servers
+	// A change that fails must not block the ones after it.
 	for _, c := range planChanges(desired, config, v.self) {
 		if done := v.tryChange(c, desired, config); done {
 			return true
@@ -205,6 +211,7 @@ func (v *Voters) reconcileOnce() bool {
 	return false
 }
 
+// readDesiredVoters returns the voters that the ledger lists, as seen through read.
 func (v *Voters) readDesiredVoters(ctx context.Context, read Reader) (desired []desiredVoter, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -216,7 +223,8 @@ func (v *Voters) readDesiredVoters(ctx context.Context, read Reader) (desired []
 	return desired, err
 }
 
-// tryChange takes a step unless it failed recently, and reports whether it succeeded.
+// tryChange applies a membership change, unless it is backing off after a failure, and reports whether it succeeded. It
+// records a failure for [Voters.LastFailure].
 func (v *Voters) tryChange(step change, desired []desiredVoter, config []raft.Server) bool {
 	v.mu.Lock()
 	last := v.attempts[step.id]
@@ -245,6 +253,7 @@ func (v *Voters) tryChange(step change, desired []desiredVoter, config []raft.Se
 
 	last.lastError = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
+		// Catching up is expected to take time, so poll without backoff or a warning.
 		last.failures = 0
 		last.retryAt = time.Now().Add(v.cfg.interval / 2)
 	} else {
@@ -258,6 +267,8 @@ func (v *Voters) tryChange(step change, desired []desiredVoter, config []raft.Se
 	return false
 }
 
+// applyChange checks the preconditions of one membership change, and then makes it in Raft. config is the current Raft
+// configuration.
 func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVoter, config []raft.Server) error {
 	switch c.op {
 	case opRemove:
@@ -276,6 +287,7 @@ func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVot
 		}
 		return v.cfg.Region.AddVoter(ctx, c.id)
 	default: // opAdd
+		// The node starts its Raft only when it receives the region's keys.
 		if err := v.cfg.SendKeys(ctx, c.voter.NodeKey); err != nil {
 			return err
 		}
@@ -283,6 +295,7 @@ func (v *Voters) applyChange(ctx context.Context, c change, desired []desiredVot
 	}
 }
 
+// stepDown transfers leadership to the first candidate that accepts it. If none does, it returns the errors of all.
 func (v *Voters) stepDown(ctx context.Context, candidates []raft.ServerID) error {
 	if len(candidates) == 0 {
 		return errors.New("no remaining voter can lead yet")
@@ -300,9 +313,11 @@ func (v *Voters) stepDown(ctx context.Context, candidates []raft.ServerID) error
 	return errors.Join(errs...)
 }
 
-// transferLeadership transfers leadership to a voter if that responds. An attempt with a stopped one makes Raft refuse
-// writes and other transfers, and a repeated one can block until Raft's backoff for that voter ends.
+// transferLeadership transfers leadership to a voter, after checking that its Raft is running.
 func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error {
+
+	// During a transfer to a stopped voter, Raft rejects writes and other transfers. A repeated attempt can even block
+	// until Raft's backoff for that voter ends.
 	probeCtx, cancel := context.WithTimeout(ctx, statusCallTimeout)
 	defer cancel()
 
@@ -312,13 +327,15 @@ func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error
 	return v.cfg.Region.LeadershipTransfer(ctx, to)
 }
 
-// checkCaughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost
-// them or failed to start.
+// checkCaughtUp returns nil if a new voter has applied the Raft log to within [CaughtUpEntries] of the leader. It
+// returns [ErrNotCaughtUp] if the voter is further behind or still starting, and another error if it cannot be reached.
 func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
 	status, err := v.cfg.Ask(ctx, voter.peer)
 	if err != nil {
 		return err
 	}
+
+	// Its Raft is not running. Send the keys again, because it may have lost them or failed to start.
 	if status.Role == "" {
 		if err := v.cfg.SendKeys(ctx, voter.NodeKey); err != nil {
 			return err
@@ -333,8 +350,8 @@ func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
 	return nil
 }
 
-// checkQuorumAlive returns an error unless a majority of the future voters responds. Raft would accept the change
-// anyway, could not commit it, and would be stuck.
+// checkQuorumAlive returns an error unless a majority of ids, the voters after a change, is responding. Without that
+// quorum, Raft would accept the change but could never commit it, and the region would be stuck.
 func (v *Voters) checkQuorumAlive(ctx context.Context, ids []raft.ServerID) error {
 	// The timeout also limits how old a response can be when the change begins.
 	ctx, cancel := context.WithTimeout(ctx, statusCallTimeout)
@@ -358,7 +375,7 @@ func (v *Voters) checkQuorumAlive(ctx context.Context, ids []raft.ServerID) erro
 	return nil
 }
 
-// isAlive reports whether a voter's Raft is running.
+// isAlive reports whether a voter responds and says that its Raft is running.
 func (v *Voters) isAlive(ctx context.Context, id raft.ServerID) bool {
 	if id == v.self {
 		return true
@@ -371,6 +388,7 @@ func (v *Voters) isAlive(ctx context.Context, id raft.ServerID) bool {
 	return err == nil && s.Role != "" && s.Role != raft.Shutdown.String()
 }
 
+// pruneAttempts drops the retry state of nodes for which no change is planned anymore.
 func (v *Voters) pruneAttempts(changes []change) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -379,6 +397,8 @@ func (v *Voters) pruneAttempts(changes []change) {
 	})
 }
 
+// resetLeaderState drops the retry state and any requested leadership transfer. It is called while this node is not the
+// leader.
 func (v *Voters) resetLeaderState() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -386,8 +406,8 @@ func (v *Voters) resetLeaderState() {
 	v.pendingTransfer.Store(nil)
 }
 
-// tryRequestedTransfer tries the leadership transfer that an operator requested. It reports whether the transfer is
-// still pending.
+// tryRequestedTransfer attempts the leadership transfer that an operator has requested, if there is one. It reports
+// whether the transfer is still pending. It gives up after [transferTriesMax] attempts.
 func (v *Voters) tryRequestedTransfer() bool {
 	t := v.pendingTransfer.Load()
 	if t == nil {
@@ -409,6 +429,7 @@ func (v *Voters) tryRequestedTransfer() bool {
 		v.cfg.Logger.Warn("leadership transfer failed", "to", string(t.to), "error", err)
 	}
 
+	// Keep a newer request that arrived during the attempt.
 	v.pendingTransfer.CompareAndSwap(t, nil)
 	return false
 }
