@@ -16,7 +16,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -26,84 +25,22 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// machine is a real state machine in memory.
-type machine struct {
-	*fsm.Machine
-	index uint64
+// keysFixture is a region with one voter, and a node that becomes the second voter by an entry.
+type keysFixture struct {
+	fed      *fsmtest.Federation
+	state    *testMachine
+	operator *fsmtest.Sender // the region's operator
+	node     *pci.PrivateKey
+	entry    int64
+	sender   peer.ID
+	access   *p2p.Access
 }
 
-func newMachine(t testing.TB, fed *fsmtest.Federation) *machine {
+func newKeysFixture(t testing.TB) *keysFixture {
 	t.Helper()
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { m.Close() })
-	f := &machine{Machine: m}
-	f.apply(t, fsm.EncodeGenesis(startMillis, fed.Document.Canonical()))
-	return f
-}
-
-func (m *machine) apply(t testing.TB, commands ...[]byte) []fsm.Result {
-	t.Helper()
-	var cmds []fsm.Command
-	for _, c := range commands {
-		m.index++
-		cmds = append(cmds, fsm.Command{Index: m.index, Term: 1, Data: c})
-	}
-
-	results, err := m.Apply(cmds)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return results
-}
-
-// submit applies a proof and returns the index of its entry.
-func (m *machine) submit(t testing.TB, e *pci.Envelope) int64 {
-	t.Helper()
-	r := m.apply(t, fsm.EncodeProofs(startMillis, [][]byte{e.Canonical()}))[0].Receipts[0]
-	if !r.Accepted() {
-		t.Fatalf("refused: %s", r.Message())
-	}
-	return r.Index
-}
-
-func (m *machine) read(_ context.Context, fn func(StateView) error) error {
-	v, err := m.View()
-	if err != nil {
-		return err
-	}
-	return errors.Join(fn(v), v.Close())
-}
-
-func voterChange(op string, node federation.Key, name string, more ...string) map[string]any {
-	data := map[string]any{"region": "a", "op": op, "node": node.String()}
-	if name != "" {
-		data["name"] = name
-	}
-	for i := 0; i+1 < len(more); i += 2 {
-		data[more[i]] = more[i+1]
-	}
-	return data
-}
-
-// keyCast is a region with one voter, and a node that becomes the second voter by an entry.
-type keyCast struct {
-	fed    *fsmtest.Federation
-	state  *machine
-	op     *fsmtest.Sender // the region's operator
-	node   *pci.PrivateKey
-	entry  int64
-	sender peer.ID
-	access *p2p.Access
-}
-
-func newKeyCast(t testing.TB) *keyCast {
-	t.Helper()
-	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.OpenRegistration), node: fsmtest.Key("new-node")}
-	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
-	k.entry = k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(action.VoterAdd, k.node.Public(), "a-2"), ""))
+	k := &keysFixture{fed: fsmtest.New(2, 1, fsmtest.OpenRegistration), node: fsmtest.Key("new-node")}
+	k.state, k.operator = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
+	k.entry = k.state.mustSubmit(t, k.operator.Sign(action.RegionVoter, voterChange(action.VoterAdd, k.node.Public(), "a-2"), ""))
 	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
 	k.sender = id
 	k.access = p2p.NewAccess(p2p.AccessConfig{Region: "a"})
@@ -113,12 +50,9 @@ func newKeyCast(t testing.TB) *keyCast {
 	return k
 }
 
-func (k *keyCast) keys() RegionKeys { return RegionKeys{k.fed.LogKeys["a"], k.fed.Cosign["a"]} }
+func (k *keysFixture) keys() RegionKeys { return RegionKeys{k.fed.LogKeys["a"], k.fed.Cosign["a"]} }
 
-// noKeys returns no keys, like the home of a node without them.
-func noKeys() (RegionKeys, error) { return RegionKeys{}, nil }
-
-func (k *keyCast) request() keysRequest {
+func (k *keysFixture) request() keysRequest {
 	return keysRequest{
 		Region:     "a",
 		Document:   k.fed.Document.Digest(),
@@ -129,7 +63,7 @@ func (k *keyCast) request() keysRequest {
 	}
 }
 
-func (k *keyCast) taker(history RaftHistory) *keyReceiver {
+func (k *keysFixture) newReceiver(history RaftHistory) *keyReceiver {
 	return &keyReceiver{access: k.access, self: k.node.Public(), cfg: KeysConfig{
 		Region:       "a",
 		Read:         k.state.read,
@@ -143,11 +77,11 @@ func (k *keyCast) taker(history RaftHistory) *keyReceiver {
 }
 
 // The receiver must detect each fault.
-func TestKeysReceiverRefuses(t *testing.T) {
-	k := newKeyCast(t)
-	other := k.state.submit(t, k.op.Sign(action.RegionVoter,
+func TestKeyReceiver_RejectsInvalidRequests(t *testing.T) {
+	k := newKeysFixture(t)
+	other := k.state.mustSubmit(t, k.operator.Sign(action.RegionVoter,
 		voterChange(action.VoterAdd, fsmtest.Key("somebody else").Public(), "a-3"), ""))
-	session := k.state.submit(t, k.fed.Agent("x", startMillis).Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
+	session := k.state.mustSubmit(t, k.fed.Agent("x", startMillis).Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
 	for name, test := range map[string]struct {
 		change func(r *keysRequest)
 		cfg    func(c *KeysConfig)
@@ -194,7 +128,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 			cfg:  func(c *KeysConfig) { c.History = func() (RaftHistory, error) { return RaftUnknown, nil } },
 			want: "under a new ID",
 		},
-		"the home is unreadable": {
+		"the data directory is unreadable": {
 			cfg:  func(c *KeysConfig) { c.History = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } },
 			want: "EIO",
 		},
@@ -224,14 +158,14 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			taker := k.taker(RaftNone)
+			receiver := k.newReceiver(RaftNone)
 			request := k.request()
 			from := k.sender
 			started, stored := false, false
-			taker.cfg.Store = func(RegionKeys) error { stored = true; return nil }
-			taker.cfg.StartAsAdded = func(context.Context, []raft.ServerID) error { started = true; return nil }
+			receiver.cfg.Store = func(RegionKeys) error { stored = true; return nil }
+			receiver.cfg.StartAsAdded = func(context.Context, []raft.ServerID) error { started = true; return nil }
 			if test.cfg != nil {
-				test.cfg(&taker.cfg)
+				test.cfg(&receiver.cfg)
 			}
 			if test.change != nil {
 				test.change(&request)
@@ -249,7 +183,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 				}
 			}
 
-			_, err := taker.acceptKeys(t.Context(), from, &request)
+			_, err := receiver.acceptKeys(t.Context(), from, &request)
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, want %q", err, test.want)
 			}
@@ -260,17 +194,17 @@ func TestKeysReceiverRefuses(t *testing.T) {
 	}
 }
 
-// inAgent is a key that cannot be sent, like one in an SSH agent.
-type inAgent struct{ pci.Signer }
+// sshAgentKey is a key that cannot be sent, like one in an SSH agent.
+type sshAgentKey struct{ pci.Signer }
 
-func TestKeysReceiverTakes(t *testing.T) {
-	k := newKeyCast(t)
+func TestKeyReceiver_AcceptsValidRequests(t *testing.T) {
+	k := newKeysFixture(t)
 	for name, test := range map[string]struct {
-		home  RaftHistory
-		entry int64
-		read  bool
-		start bool
-		own   bool // the sender's keys are in an SSH agent, and the receiver has its own copy
+		history RaftHistory
+		entry   int64
+		read    bool
+		start   bool
+		own     bool // the sender's keys are in an SSH agent, and the receiver has its own copy
 	}{
 		"a new node":                       {RaftNone, k.entry, true, true, false},
 		"a node with its own keys":         {RaftNone, k.entry, true, true, true},
@@ -278,14 +212,14 @@ func TestKeysReceiverTakes(t *testing.T) {
 		"a node that has not followed yet": {RaftNone, k.entry + 100, true, true, false},
 		"once more":                        {RaftAdded, k.entry, true, false, false},
 	} {
-		taker, request := k.taker(test.home), k.request()
+		receiver, request := k.newReceiver(test.history), k.request()
 		request.Entry = test.entry
 		if !test.read {
-			taker.cfg.Entries = func() int64 { return 0 }
+			receiver.cfg.Entries = func() int64 { return 0 }
 		}
 		if test.own {
-			request.LogSeed, request.CosignSeed = seedOf(inAgent{k.keys().Log}), seedOf(inAgent{k.keys().Cosign})
-			taker.cfg.Own = func() (RegionKeys, error) { return k.keys(), nil }
+			request.LogSeed, request.CosignSeed = seedOf(sshAgentKey{k.keys().Log}), seedOf(sshAgentKey{k.keys().Cosign})
+			receiver.cfg.Own = func() (RegionKeys, error) { return k.keys(), nil }
 			if err := request.sign(k.node.Public(), k.keys().Log); err != nil {
 				t.Fatal(err)
 			}
@@ -293,9 +227,9 @@ func TestKeysReceiverTakes(t *testing.T) {
 
 		var got RegionKeys
 		var senders []raft.ServerID
-		taker.cfg.Store = func(keys RegionKeys) error { got = keys; return nil }
-		taker.cfg.StartAsAdded = func(_ context.Context, ids []raft.ServerID) error { senders = ids; return nil }
-		response, err := taker.acceptKeys(t.Context(), k.sender, &request)
+		receiver.cfg.Store = func(keys RegionKeys) error { got = keys; return nil }
+		receiver.cfg.StartAsAdded = func(_ context.Context, ids []raft.ServerID) error { senders = ids; return nil }
+		response, err := receiver.acceptKeys(t.Context(), k.sender, &request)
 		if err != nil || response.Started != test.start {
 			t.Errorf("%s: take = %+v, %v; want Started %v", name, response, err, test.start)
 			continue
@@ -309,30 +243,26 @@ func TestKeysReceiverTakes(t *testing.T) {
 	}
 }
 
-func keysOf(fed *fsmtest.Federation, region string) func() (RegionKeys, error) {
-	return func() (RegionKeys, error) { return RegionKeys{fed.LogKeys[region], fed.Cosign[region]}, nil }
-}
-
 // The sender must check the receiver before it sends secrets.
-func TestKeysSenderRefuses(t *testing.T) {
-	k := newKeyCast(t)
+func TestKeySender_RejectsUnauthorizedReceiver(t *testing.T) {
+	k := newKeysFixture(t)
 	sender := &KeySender{Region: "a"}
-	checked := func(keys RegionKeys, node federation.Key) (r keysRequest, err error) {
+	authorize := func(keys RegionKeys, node federation.Key) (r keysRequest, err error) {
 		err = k.state.read(t.Context(), func(v StateView) error { return sender.authorizeReceiver(v, node, keys, &r) })
 		return r, err
 	}
-	if r, err := checked(k.keys(), k.node.Public()); err != nil || r.Entry != k.entry || r.Document != k.fed.Document.Digest() {
+	if r, err := authorize(k.keys(), k.node.Public()); err != nil || r.Entry != k.entry || r.Document != k.fed.Document.Digest() {
 		t.Fatalf("for the node that the entry names: %+v, %v", r, err)
 	}
-	_, err := checked(k.keys(), fsmtest.Key("stranger").Public())
+	_, err := authorize(k.keys(), fsmtest.Key("stranger").Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
-	_, err = checked(k.keys(), k.fed.Nodes["a"][0].Public())
+	_, err = authorize(k.keys(), k.fed.Nodes["a"][0].Public())
 	check.ErrorIs(t, err, ErrKeysRefused) // a bootstrap voter has the keys already
-	_, err = checked(RegionKeys{k.fed.LogKeys["b"], k.fed.Cosign["b"]}, k.node.Public())
+	_, err = authorize(RegionKeys{k.fed.LogKeys["b"], k.fed.Cosign["b"]}, k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 
-	k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(action.VoterRemove, k.node.Public(), ""), ""))
-	_, err = checked(k.keys(), k.node.Public())
+	k.state.mustSubmit(t, k.operator.Sign(action.RegionVoter, voterChange(action.VoterRemove, k.node.Public(), ""), ""))
+	_, err = authorize(k.keys(), k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused) // the voter was removed again
 }
 
@@ -344,8 +274,8 @@ type forgedView struct {
 
 func (f forgedView) Entry(int64) (*entry.Entry, error) { return f.entry, nil }
 
-func TestNamedByChecksTheSigner(t *testing.T) {
-	k := newKeyCast(t)
+func TestVerifyVoterEntry_RequiresOperatorSignedAddition(t *testing.T) {
+	k := newKeysFixture(t)
 	data := voterChange(action.VoterAdd, k.node.Public(), "a-2")
 	entryOf := func(e *pci.Envelope, change ...func(*entry.Entry)) *entry.Entry {
 		en := &entry.Entry{Kind: entry.KindProof, Region: "a", Index: 1, Envelope: e}
@@ -356,8 +286,8 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 	}
 
 	operator := k.fed.Operator("a", startMillis)
-	good := operator.Sign(action.RegionVoter, data, "")
-	badly, err := pci.Decode(bytes.Replace(good.Canonical(), []byte(`"ihsan_score":1.0`), []byte(`"ihsan_score":0.98`), 1))
+	valid := operator.Sign(action.RegionVoter, data, "")
+	badSignature, err := pci.Decode(bytes.Replace(valid.Canonical(), []byte(`"ihsan_score":1.0`), []byte(`"ihsan_score":0.98`), 1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -366,7 +296,7 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 		entry *entry.Entry
 		ok    bool
 	}{
-		"operator": {entryOf(good), true},
+		"operator": {entryOf(valid), true},
 		"replace": {
 			entryOf(operator.Sign(action.RegionVoter, voterChange(action.VoterReplace, k.node.Public(), "a-2"), "")),
 			true,
@@ -377,11 +307,11 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 		"operator of another region": {
 			entryOf(k.fed.Operator("b", startMillis).Sign(action.RegionVoter, data, "")), false,
 		},
-		"bad signature": {entryOf(badly), false},
+		"bad signature": {entryOf(badSignature), false},
 		"refused": {
-			entryOf(good, func(e *entry.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false,
+			entryOf(valid, func(e *entry.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false,
 		},
-		"of another region": {entryOf(good, func(e *entry.Entry) { e.Region = "b" }), false},
+		"of another region": {entryOf(valid, func(e *entry.Entry) { e.Region = "b" }), false},
 		"remove": {
 			entryOf(operator.Sign(action.RegionVoter, voterChange(action.VoterRemove, k.node.Public(), ""), "")), false,
 		},
@@ -397,15 +327,15 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 }
 
 // A voter must send the keys only to the node that the entry names, and that node must accept them only from a voter.
-func TestKeysOverTheNetwork(t *testing.T) {
+func TestKeySender_TransfersOnlyFromVoterToAddedNode(t *testing.T) {
 	check.E2E(t)
 
-	net := testhosts.New(t, 1, 2) // a voter, the node that is to be one, and another member
+	net := testhosts.New(t, 1, 2) // a voter, the node that is to become one, and another read replica
 	state := newMachine(t, net.Fed)
 	voter := net.Nodes[0]
 	added := net.Nodes[1]
 	other := net.Nodes[2]
-	state.submit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(action.VoterAdd, added.Key.Public(), "a-2"), ""))
+	state.mustSubmit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(action.VoterAdd, added.Key.Public(), "a-2"), ""))
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
 	history := RaftNone
@@ -433,7 +363,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 
 	check.ErrorIs(t, sender(other).SendKeys(t.Context(), added.Key.Public()), p2p.ErrCallRefused)
 	if stores.Load() != 0 {
-		t.Fatal("a member's keys were taken")
+		t.Fatal("a read replica's keys were accepted")
 	}
 
 	for range 2 {
@@ -448,8 +378,8 @@ func TestKeysOverTheNetwork(t *testing.T) {
 
 	history = RaftVoted
 	err = sender(voter).SendKeys(t.Context(), added.Key.Public())
-	var fault *p2p.RemoteError
-	if !errors.As(err, &fault) || !strings.Contains(fault.Detail, "new ID") {
+	var remoteErr *p2p.RemoteError
+	if !errors.As(err, &remoteErr) || !strings.Contains(remoteErr.Detail, "new ID") {
 		t.Errorf("to a node that has voted: %v", err)
 	}
 
@@ -463,8 +393,8 @@ func TestKeysOverTheNetwork(t *testing.T) {
 }
 
 // Printing a request must not reveal its secrets. Only CBOR contains them.
-func TestKeysRequestDoesNotPrint(t *testing.T) {
-	k := newKeyCast(t)
+func TestKeysRequest_RedactsSecrets(t *testing.T) {
+	k := newKeysFixture(t)
 	request := k.request()
 	var text strings.Builder
 	asJSON, err := json.Marshal(request)
@@ -508,11 +438,11 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 }
 
 // The entry that adds a voter must stay valid after the region's operators have changed.
-func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
+func TestVerifyVoterEntry_AcceptsFormerOperator(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
-	index := m.submit(t, op.Sign(action.RegionVoter, voterChange(action.VoterAdd, node.Public(), "a-2"), ""))
+	index := m.mustSubmit(t, op.Sign(action.RegionVoter, voterChange(action.VoterAdd, node.Public(), "a-2"), ""))
 	next := fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()}
 	})
@@ -526,4 +456,27 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 	if err != nil {
 		t.Errorf("an entry of the operator of then: %v", err)
 	}
+}
+
+func FuzzKeysRequest(f *testing.F) {
+	k := newKeysFixture(f)
+	valid := k.request()
+	testhosts.Seed(f, &valid, &keysRequest{}, &keysRequest{
+		Region:  "a",
+		Entry:   -1,
+		Senders: []string{"x", peer.ID("y").String()},
+	})
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var request keysRequest
+		if p2p.Unmarshal(b, &request) != nil {
+			return
+		}
+		receiver := k.newReceiver(RaftNone)
+		if _, err := receiver.acceptKeys(t.Context(), k.sender, &request); err == nil {
+			if request.LogSeed != seed(k.fed.LogKeys["a"].Seed()) || request.CosignSeed != seed(k.fed.Cosign["a"].Seed()) {
+				t.Error("keys that are not the region's were taken")
+			}
+		}
+	})
 }

@@ -33,26 +33,26 @@ import (
 // liveNode is a node with a real Raft, a real state machine and everything in this package.
 type liveNode struct {
 	*testhosts.Node
-	t        *testing.T
-	fed      *fsmtest.Federation
-	home     string
-	region   *region.Region
-	asker    *StatusClient
-	queue    *submit.Queue
-	seals    *Seals
-	withheld *Seals
-	voters   *Voters
-	started  atomic.Bool // Raft may call applied
-	ready    atomic.Bool // Raft has started
-	diverged atomic.Pointer[Divergence]
-	differs  atomic.Bool // its state machine computes other results
-	closers  []func() error
+	t             *testing.T
+	fed           *fsmtest.Federation
+	dataDir       string
+	region        *region.Region
+	statusClient  *StatusClient
+	queue         *submit.Queue
+	seals         *Seals
+	withheld      *Seals
+	voters        *Voters
+	started       atomic.Bool // Raft may call applied
+	ready         atomic.Bool // Raft has started
+	diverged      atomic.Pointer[Divergence]
+	shouldDiverge atomic.Bool // its state machine computes different results
+	closers       []func() error
 }
 
 func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNode {
 	t.Helper()
-	l := &liveNode{Node: n, t: t, fed: net.Fed, home: t.TempDir()}
-	fail := func(err error) {
+	l := &liveNode{Node: n, t: t, fed: net.Fed, dataDir: t.TempDir()}
+	mustSucceed := func(err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,27 +60,27 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 
 	var err error
 	quiet := slog.New(slog.DiscardHandler)
-	var founders []raft.ServerID
+	var bootstrapVoters []raft.ServerID
 	for _, v := range net.Fed.Document.Regions[0].Voters {
 		id := p2p.PeerID(v.NodeKey)
-		founders = append(founders, raft.ServerID(id.String()))
+		bootstrapVoters = append(bootstrapVoters, raft.ServerID(id.String()))
 	}
 
-	l.asker = &StatusClient{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
+	l.statusClient = &StatusClient{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 	l.region, err = region.New(region.Config{
-		DataDir:       l.home,
+		DataDir:       l.dataDir,
 		Network:       region.HostNetwork(n.Host, n.Access),
-		InitialVoters: founders,
+		InitialVoters: bootstrapVoters,
 		Document:      net.Fed.Document.Canonical(),
 		OpenState:     l.openState,
 		VerifyState:   func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
-		AskPeer:       l.asker.Peer,
+		AskPeer:       l.statusClient.Peer,
 		Wall:          time.Now,
 		KnownVoter:    func(raft.ServerID) bool { return false },
 		MayVote:       func(context.Context, uint64) (region.LogPosition, error) { return region.LogPosition{}, nil },
 		PeerText:      func(id raft.ServerID) string { return string(id) },
 		OnFailure:     func(error) {},
-		OnApplied:     l.applied,
+		OnApplied:     l.onApplied,
 		Logger:        quiet,
 		Hooks: region.Hooks{
 			RPCRefused: func(raft.ServerID, error) {},
@@ -96,25 +96,25 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		PhaseInterval:    50 * time.Millisecond,
 	})
 
-	fail(err)
+	mustSucceed(err)
 	voters := func() ([]peer.ID, bool) {
 		ids := RaftVoters(l.region.Configuration())
 		return ids, len(ids) > 0
 	}
 	n.Voters.Store(&voters)
-	serveStatus(t, n, StatusConfig{Raft: l.region.Status, Read: l.stale})
+	serveStatus(t, n, StatusConfig{Raft: l.region.Status, Read: l.readStale})
 	compare := SealsConfig{
 		Self:       n.ID(),
 		Voters:     func() []peer.ID { return RaftVoters(l.region.Configuration()) },
-		Read:       l.stale,
-		Ask:        l.asker.Seals,
+		Read:       l.readStale,
+		Ask:        l.statusClient.Seals,
 		OnDiverged: func(d *Divergence) { l.diverged.Store(d) },
 		OnAgreed:   func(int64) {},
 		Logger:     quiet,
 	}
 
 	l.seals = NewSeals(compare)
-	compare.Read, compare.Ask = WithheldReader(l.stale), l.asker.Withheld
+	compare.Read, compare.Ask = WithheldReader(l.readStale), l.statusClient.Withheld
 	l.withheld = NewSeals(compare)
 	keys := KeySender{
 		Host:          n.Host,
@@ -127,8 +127,8 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	l.voters = New(Config{
 		Region:   l.region,
 		Read:     LinearizableReader(l.region),
-		Stale:    l.stale,
-		Ask:      l.asker.Status,
+		Stale:    l.readStale,
+		Ask:      l.statusClient.Status,
 		SendKeys: keys.SendKeys,
 		Learn:    func(peer.ID, []string) {},
 		Logger:   quiet,
@@ -167,16 +167,16 @@ func (l *liveNode) openState(string) (region.StateMachine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &differing{StateMachine: &fsm.Stored{Machine: m, Store: st}, when: &l.differs}, nil
+	return &divergingMachine{StateMachine: &fsm.Stored{Machine: m, Store: st}, enabled: &l.shouldDiverge}, nil
 }
 
-// differing is a state machine that can add a second to the time of proofs.
-type differing struct {
+// divergingMachine is a state machine that can add a second to the time of proofs.
+type divergingMachine struct {
 	region.StateMachine
-	when *atomic.Bool
+	enabled *atomic.Bool
 }
 
-func (d *differing) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
+func (d *divergingMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	for i := range cmds {
 		var c struct {
 			_       struct{} `cbor:",toarray"`
@@ -185,7 +185,7 @@ func (d *differing) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 			Proofs  [][]byte
 			Payload []byte
 		}
-		if err := cbor.Unmarshal(cmds[i].Data[1:], &c); d.when.Load() && err == nil && len(c.Proofs) > 0 {
+		if err := cbor.Unmarshal(cmds[i].Data[1:], &c); d.enabled.Load() && err == nil && len(c.Proofs) > 0 {
 			cmds[i].Data = fsm.EncodeProofs(c.Stamp+1000, c.Proofs)
 		}
 	}
@@ -208,15 +208,15 @@ func staleReader(r *region.Region) Reader {
 	}
 }
 
-func (l *liveNode) stale(ctx context.Context, fn func(StateView) error) error {
+func (l *liveNode) readStale(ctx context.Context, fn func(StateView) error) error {
 	if !l.ready.Load() {
 		return errors.New("there is no state yet")
 	}
 	return staleReader(l.region)(ctx, fn)
 }
 
-// applied passes Raft's results to this package, as a node does.
-func (l *liveNode) applied(_ uint64, r *fsm.Result) {
+// onApplied passes Raft's results to this package, as a node does.
+func (l *liveNode) onApplied(_ uint64, r *fsm.Result) {
 	if !l.started.Load() {
 		return
 	}
@@ -240,7 +240,7 @@ func (l *liveNode) serveKeys() {
 	history := RaftNone
 	s, err := ServeKeys(l.Host, l.Access, KeysConfig{
 		Region:  "a",
-		Read:    l.stale,
+		Read:    l.readStale,
 		Entries: func() int64 { return 0 },
 		Logger:  slog.New(slog.DiscardHandler),
 		History: func() (RaftHistory, error) { return history, nil },
@@ -257,7 +257,7 @@ func (l *liveNode) serveKeys() {
 	l.closers = append([]func() error{s.Close}, l.closers...)
 }
 
-func (l *liveNode) submit(what string, raw ...[]byte) {
+func (l *liveNode) mustSubmit(what string, raw ...[]byte) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), check.Patience)
 	defer cancel()
@@ -283,7 +283,7 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 	t.Helper()
 	results := make(chan error, len(nodes))
 	for _, l := range nodes {
-		if err := os.WriteFile(filepath.Join(l.home, region.BootstrapName), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(l.dataDir, region.BootstrapName), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		go func() { results <- l.start(func() error { return l.region.Start(t.Context()) }) }()
@@ -296,9 +296,9 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 	}
 }
 
-// TestALeaderThatDiffersStopsThoughNoCertificateComes cuts off all other regions, so that no more seals are published.
+// TestRegion_DivergedLeaderStopsWithoutCertificates cuts off all other regions, so that no more seals are published.
 // A leader whose state differs from its voters' must still stop, and must not continue to return receipts.
-func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
+func TestRegion_DivergedLeaderStopsWithoutCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		var nodes []*liveNode
@@ -311,12 +311,12 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 		open := func(l *liveNode) {
 			sent++
 			agent.NowMillis = time.Now().UnixMilli()
-			l.submit("open a session", agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
+			l.mustSubmit("open a session", agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
 		}
 
 		check.Eventually(t, check.Patience, "a voter to withhold a seal", func() (withheld bool) {
 			open(nodes[0])
-			if err := nodes[0].stale(t.Context(), func(v StateView) error {
+			if err := nodes[0].readStale(t.Context(), func(v StateView) error {
 				withheld = v.Withheld() > 0
 				return nil
 			}); err != nil {
@@ -326,7 +326,7 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 		})
 
 		leader := nodes[slices.IndexFunc(nodes, func(l *liveNode) bool { return l.region.IsLeader() })]
-		leader.differs.Store(true)
+		leader.shouldDiverge.Store(true)
 		open(leader) // its receipt differs from those of all other voters
 		check.Eventually(t, check.Patience, "the leader to stop", func() bool { return leader.diverged.Load() != nil })
 		for i, l := range nodes {
@@ -337,9 +337,9 @@ func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
 	})
 }
 
-// A region of three accepts proofs on every node and agrees on its seals. One voter fails for good. A new node gets the
-// region's keys over the network and replaces it. Leadership can be transferred to a chosen voter.
-func TestRegionWithEverything(t *testing.T) {
+// A region of three accepts proofs on every node and agrees on its seals. One voter fails permanently. A new node gets
+// the region's keys over the network and replaces it. Leadership can be transferred to a chosen voter.
+func TestRegion_ReplacesVoterAndTransfersLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 1)
 		var nodes []*liveNode
@@ -360,7 +360,7 @@ func TestRegionWithEverything(t *testing.T) {
 			for range 20 {
 				batch = append(batch, open())
 			}
-			l.submit(fmt.Sprintf("through node %d", i), batch...)
+			l.mustSubmit(fmt.Sprintf("through node %d", i), batch...)
 		}
 		agree := func(what string, nodes ...*liveNode) {
 			t.Helper()
@@ -386,11 +386,11 @@ func TestRegionWithEverything(t *testing.T) {
 				}
 			}
 		}
-		agree("all agree on the newest seal", nodes[:3]...)
+		agree("all agree on the latest seal", nodes[:3]...)
 
 		nodes[2].close() // it never returns
 		operator.NowMillis = time.Now().UnixMilli()
-		nodes[0].submit("replace", operator.Sign(action.RegionVoter,
+		nodes[0].mustSubmit("replace", operator.Sign(action.RegionVoter,
 			voterChange(action.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
 		voting := func() string {
 			var names []string
@@ -407,12 +407,12 @@ func TestRegionWithEverything(t *testing.T) {
 		agree("the new one agrees as well", nodes[0], nodes[1], nodes[3])
 
 		agent.NowMillis = time.Now().UnixMilli()
-		nodes[3].submit("through the new voter", open())
+		nodes[3].mustSubmit("through the new voter", open())
 		operator.NowMillis = time.Now().UnixMilli()
 		target := nodes[3].Key.Public()
-		nodes[1].submit("transfer", operator.Sign(action.RegionVoter, voterChange(action.VoterTransfer, target, ""), "").Canonical())
+		nodes[1].mustSubmit("transfer", operator.Sign(action.RegionVoter, voterChange(action.VoterTransfer, target, ""), "").Canonical())
 		check.Eventually(t, check.Patience, "the new voter leads", nodes[3].region.IsLeader)
-		nodes[1].submit("after the transfer", open())
+		nodes[1].mustSubmit("after the transfer", open())
 		if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {
 			t.Errorf("the new voter knows the voters %v, want three", got)
 		}

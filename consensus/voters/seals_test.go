@@ -27,56 +27,56 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// replica is a voter with its own seals. It can be down.
-type replica struct {
-	id      peer.ID
-	region  *replicas
-	seals   *Seals
-	mu      sync.Mutex
-	made    []*entry.Seal
-	down    bool
-	stopped *Divergence
-	asked   int
+// fakeReplica is a voter with its own seals. It can be down.
+type fakeReplica struct {
+	id           peer.ID
+	region       *fakeRegion
+	seals        *Seals
+	mu           sync.Mutex
+	applied      []*entry.Seal
+	down         bool
+	divergence   *Divergence
+	requestCount int
 
 	firstSeal int64
 }
 
-// replicas is a region in virtual time.
-type replicas struct {
-	t    *testing.T
-	all  []*replica
-	vote []peer.ID
+// fakeRegion is a region in virtual time.
+type fakeRegion struct {
+	t      *testing.T
+	all    []*fakeReplica
+	voters []peer.ID
 }
 
-func newReplicas(t *testing.T, n int) *replicas {
-	r := &replicas{t: t}
+func newFakeRegion(t *testing.T, n int) *fakeRegion {
+	r := &fakeRegion{t: t}
 	for i := range n {
 		id := peer.ID(fmt.Sprintf("voter-%d", i))
-		r.all = append(r.all, &replica{id: id, region: r})
-		r.vote = append(r.vote, id)
+		r.all = append(r.all, &fakeReplica{id: id, region: r})
+		r.voters = append(r.voters, id)
 	}
 	return r
 }
 
-// compare starts the comparison on every replica.
-func (r *replicas) compare() {
+// startComparing starts the comparison on every replica.
+func (r *fakeRegion) startComparing() {
 	for _, x := range r.all {
-		x.compare()
+		x.startComparing()
 	}
 }
 
-func (x *replica) compare() {
+func (x *fakeReplica) startComparing() {
 	x.seals = NewSeals(SealsConfig{
-		Self: x.id, Voters: func() []peer.ID { return x.region.vote }, Read: x.read, Ask: x.ask,
+		Self: x.id, Voters: func() []peer.ID { return x.region.voters }, Read: x.read, Ask: x.requestSeals,
 		OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler), OnDiverged: func(d *Divergence) {
 			x.mu.Lock()
 			defer x.mu.Unlock()
-			x.stopped, x.down = d, true
+			x.divergence, x.down = d, true
 		},
 	})
 }
 
-func (r *replicas) close() {
+func (r *fakeRegion) close() {
 	for _, x := range r.all {
 		if x.seals != nil {
 			x.seals.Close()
@@ -84,15 +84,15 @@ func (r *replicas) close() {
 	}
 }
 
-// seal applies a seal on a replica. what determines the seal's root.
-func (x *replica) seal(what string) {
+// applySeal applies a seal on a replica. content determines the seal's root.
+func (x *fakeReplica) applySeal(content string) {
 	x.mu.Lock()
-	number := int64(len(x.made))
-	x.made = append(x.made, &entry.Seal{
+	number := int64(len(x.applied))
+	x.applied = append(x.applied, &entry.Seal{
 		Number: number,
 		Origin: "test/a",
 		Size:   10 * (number + 1),
-		Root:   sha256.Sum256([]byte(what)),
+		Root:   sha256.Sum256([]byte(content)),
 	})
 	x.mu.Unlock()
 	if x.seals != nil {
@@ -100,51 +100,51 @@ func (x *replica) seal(what string) {
 	}
 }
 
-func (r *replicas) sealAll(what string) {
+func (r *fakeRegion) sealAll(content string) {
 	for _, x := range r.all {
 		if !x.isDown() {
-			x.seal(what)
+			x.applySeal(content)
 		}
 	}
 }
 
-func (x *replica) isDown() bool {
+func (x *fakeReplica) isDown() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.down
 }
 
-func (x *replica) Seals() int64 {
-	return int64(len(x.made))
+func (x *fakeReplica) Seals() int64 {
+	return int64(len(x.applied))
 }
 
-func (x *replica) SealAt(n int64) (*entry.Seal, error) {
-	if n < 0 || n >= int64(len(x.made)) {
+func (x *fakeReplica) SealAt(n int64) (*entry.Seal, error) {
+	if n < 0 || n >= int64(len(x.applied)) {
 		return nil, fsm.ErrNotFound
 	}
 	if n < x.firstSeal {
 		return nil, merkle.ErrPruned
 	}
-	return x.made[n], nil
+	return x.applied[n], nil
 }
 
-func (*replica) Withheld() int64                         { return 0 }
-func (*replica) WithheldAt(int64) (*entry.Seal, error)   { return nil, fsm.ErrNotFound }
-func (*replica) Voters() ([]registry.Voter, error)       { return nil, fsm.ErrNotFound }
-func (*replica) Entry(int64) (*entry.Entry, error)       { return nil, fsm.ErrNotFound }
-func (*replica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
-func (*replica) DocumentAt(int64) (*federation.Document, error) {
+func (*fakeReplica) Withheld() int64                         { return 0 }
+func (*fakeReplica) WithheldAt(int64) (*entry.Seal, error)   { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Voters() ([]registry.Voter, error)       { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Entry(int64) (*entry.Entry, error)       { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
+func (*fakeReplica) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound
 }
 
-func (x *replica) read(_ context.Context, fn func(StateView) error) error {
+func (x *fakeReplica) read(_ context.Context, fn func(StateView) error) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return fn(x)
 }
 
-func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealDigest, error) {
-	i := slices.IndexFunc(x.region.all, func(y *replica) bool { return y.id == to })
+func (x *fakeReplica) requestSeals(ctx context.Context, to peer.ID, numbers []int64) ([]SealDigest, error) {
+	i := slices.IndexFunc(x.region.all, func(y *fakeReplica) bool { return y.id == to })
 	y := x.region.all[i]
 	if len(numbers) > SealsPerRequestMax {
 		x.region.t.Errorf("%d seals asked for at once", len(numbers))
@@ -153,7 +153,7 @@ func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealD
 	y.mu.Lock()
 	defer y.mu.Unlock()
 
-	y.asked++
+	y.requestCount++
 	if y.down {
 		y.mu.Unlock()
 		sleep(ctx, time.Second)
@@ -164,65 +164,65 @@ func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealD
 	return readSealDigests(y, numbers)
 }
 
-func (x *replica) agreed() int64 {
+func (x *fakeReplica) agreedSeal() int64 {
 	if n, ok := x.seals.Agreed(); ok {
 		return n
 	}
 	return -1
 }
 
-func (r *replicas) settle(d time.Duration) {
+func (r *fakeRegion) advanceClock(d time.Duration) {
 	sleep(r.t.Context(), d)
 	synctest.Wait()
 }
 
-func TestSealsAgree(t *testing.T) {
+func TestSeals_AgreeOnEqualSeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReplicas(t, 3)
-		r.compare()
+		r := newFakeRegion(t, 3)
+		r.startComparing()
 		defer r.close()
 
-		r.settle(time.Second)
+		r.advanceClock(time.Second)
 		if _, ok := r.all[0].seals.Agreed(); ok {
 			t.Error("agreed on a seal before there is one")
 		}
 
 		for i := range int64(20) {
 			r.sealAll(fmt.Sprint(i))
-			r.settle(time.Second)
+			r.advanceClock(time.Second)
 			for j, x := range r.all {
-				if x.agreed() != i || x.stopped != nil {
-					t.Fatalf("voter %d: agreed on %d of %d, stopped %v", j, x.agreed(), i, x.stopped)
+				if x.agreedSeal() != i || x.divergence != nil {
+					t.Fatalf("voter %d: agreed on %d of %d, stopped %v", j, x.agreedSeal(), i, x.divergence)
 				}
 			}
 		}
 
 		for j, x := range r.all {
-			if x.asked > 20*2*3 {
-				t.Errorf("voter %d was asked %d times about 20 seals", j, x.asked)
+			if x.requestCount > 20*2*3 {
+				t.Errorf("voter %d was asked %d times about 20 seals", j, x.requestCount)
 			}
 		}
 	})
 }
 
 // A replica whose state differs from the majority's must stop and report the difference. The others continue.
-func TestSealsStopWhoDiffers(t *testing.T) {
+func TestSeals_StopDivergedReplica(t *testing.T) {
 	for _, compare := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newReplicas(t, 3)
+			r := newFakeRegion(t, 3)
 			if compare {
-				r.compare()
+				r.startComparing()
 			}
 			defer r.close()
 
 			r.sealAll("same")
-			r.settle(time.Second)
+			r.advanceClock(time.Second)
 			for i, x := range r.all {
-				x.seal([]string{"right", "right", "wrong"}[i])
+				x.applySeal([]string{"right", "right", "wrong"}[i])
 			}
 
-			r.settle(5 * time.Second)
-			d := r.all[2].stopped
+			r.advanceClock(5 * time.Second)
+			d := r.all[2].divergence
 			if !compare {
 				// Without the comparison, nobody notices the fault.
 				if d != nil {
@@ -231,7 +231,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				return
 			}
 
-			if d == nil || d.Number != 1 || d.Own != digestOfSeal(1, r.all[2].made[1]) || d.Majority != digestOfSeal(1, r.all[0].made[1]) || len(d.With) != 2 {
+			if d == nil || d.Number != 1 || d.Own != digestOfSeal(1, r.all[2].applied[1]) || d.Majority != digestOfSeal(1, r.all[0].applied[1]) || len(d.With) != 2 {
 				t.Fatalf("divergence = %+v, want the third voter's seal 1 against that of the other two", d)
 			}
 
@@ -244,41 +244,41 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				}
 			}
 
-			if r.all[2].agreed() != 0 {
-				t.Errorf("the one that differs agrees up to %d", r.all[2].agreed())
+			if r.all[2].agreedSeal() != 0 {
+				t.Errorf("the one that differs agrees up to %d", r.all[2].agreedSeal())
 			}
 
 			for i, x := range r.all[:2] {
-				if x.stopped != nil || x.agreed() != 1 {
-					t.Errorf("voter %d: stopped %v, agreed %d", i, x.stopped, x.agreed())
+				if x.divergence != nil || x.agreedSeal() != 1 {
+					t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedSeal())
 				}
 			}
 
 			r.sealAll("next")
-			r.settle(5 * time.Second)
-			if r.all[0].agreed() != 2 || r.all[1].agreed() != 2 {
-				t.Errorf("the majority did not go on: %d, %d", r.all[0].agreed(), r.all[1].agreed())
+			r.advanceClock(5 * time.Second)
+			if r.all[0].agreedSeal() != 2 || r.all[1].agreedSeal() != 2 {
+				t.Errorf("the majority did not go on: %d, %d", r.all[0].agreedSeal(), r.all[1].agreedSeal())
 			}
 		})
 	}
 }
 
 // If two replicas differ, nobody knows which one is wrong. Neither may stop, and neither may sign.
-func TestSealsWithoutMajority(t *testing.T) {
+func TestSeals_NeitherStopNorAgreeWithoutMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReplicas(t, 3)
-		r.compare()
+		r := newFakeRegion(t, 3)
+		r.startComparing()
 		defer r.close()
 
 		r.all[2].down = true
 		for i, x := range r.all {
-			x.seal([]string{"one", "other", "one"}[i])
+			x.applySeal([]string{"one", "other", "one"}[i])
 		}
 
-		r.settle(10 * time.Second)
+		r.advanceClock(10 * time.Second)
 		for i, x := range r.all[:2] {
-			if x.stopped != nil || x.agreed() != -1 {
-				t.Errorf("voter %d: stopped %v, agreed %d", i, x.stopped, x.agreed())
+			if x.divergence != nil || x.agreedSeal() != -1 {
+				t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedSeal())
 			}
 		}
 
@@ -286,33 +286,33 @@ func TestSealsWithoutMajority(t *testing.T) {
 		r.all[2].mu.Lock()
 		r.all[2].down = false
 		r.all[2].mu.Unlock()
-		r.settle(10 * time.Second)
-		if r.all[1].stopped == nil || r.all[0].stopped != nil || r.all[0].agreed() != 0 {
-			t.Errorf("stopped %v and %v, agreed %d", r.all[0].stopped, r.all[1].stopped, r.all[0].agreed())
+		r.advanceClock(10 * time.Second)
+		if r.all[1].divergence == nil || r.all[0].divergence != nil || r.all[0].agreedSeal() != 0 {
+			t.Errorf("stopped %v and %v, agreed %d", r.all[0].divergence, r.all[1].divergence, r.all[0].agreedSeal())
 		}
 	})
 }
 
 // Voters that are down must not delay the others, and must not be asked too often.
-func TestSealsWithMissingPeers(t *testing.T) {
+func TestSeals_TolerateMinorityDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReplicas(t, 5)
-		r.compare()
+		r := newFakeRegion(t, 5)
+		r.startComparing()
 		defer r.close()
 
 		r.all[3].down, r.all[4].down = true, true
 		for i := range 30 {
 			r.sealAll(fmt.Sprint(i))
-			r.settle(time.Second)
+			r.advanceClock(time.Second)
 		}
 
 		for i, x := range r.all[:3] {
-			if x.agreed() != 29 {
-				t.Errorf("voter %d agreed up to %d", i, x.agreed())
+			if x.agreedSeal() != 29 {
+				t.Errorf("voter %d agreed up to %d", i, x.agreedSeal())
 			}
 		}
 
-		if n := r.all[3].asked; n > 3*31 {
+		if n := r.all[3].requestCount; n > 3*31 {
 			t.Errorf("a voter that is down was asked %d times in 30 s", n)
 		}
 
@@ -321,20 +321,20 @@ func TestSealsWithMissingPeers(t *testing.T) {
 		r.all[2].down = true
 		r.all[2].mu.Unlock()
 		r.sealAll("alone")
-		r.settle(10 * time.Second)
-		if r.all[0].agreed() != 29 {
-			t.Errorf("agreed on %d with 2 of 5", r.all[0].agreed())
+		r.advanceClock(10 * time.Second)
+		if r.all[0].agreedSeal() != 29 {
+			t.Errorf("agreed on %d with 2 of 5", r.all[0].agreedSeal())
 		}
 	})
 }
 
-// A replica that returns far behind the newest seals is compared while it catches up.
-func TestSealsFarBehind(t *testing.T) {
+// A replica that returns far behind the latest seals is compared while it catches up.
+func TestSeals_CompareLaggingReplica(t *testing.T) {
 	for _, what := range []string{"same", "different"} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newReplicas(t, 3)
-			r.all[0].compare()
-			r.all[1].compare()
+			r := newFakeRegion(t, 3)
+			r.all[0].startComparing()
+			r.all[1].startComparing()
 			defer r.close()
 
 			r.all[2].down = true
@@ -342,21 +342,21 @@ func TestSealsFarBehind(t *testing.T) {
 				r.sealAll("same")
 			}
 
-			r.settle(time.Second)
+			r.advanceClock(time.Second)
 			r.all[2].mu.Lock()
 			r.all[2].down = false
 			r.all[2].mu.Unlock()
 			for range 50 {
-				r.all[2].seal(what)
+				r.all[2].applySeal(what)
 			}
 
-			r.all[2].compare()
-			r.settle(5 * time.Second)
-			if what == "same" && (r.all[2].stopped != nil || r.all[2].agreed() != 49) {
-				t.Errorf("stopped %v, agreed %d", r.all[2].stopped, r.all[2].agreed())
+			r.all[2].startComparing()
+			r.advanceClock(5 * time.Second)
+			if what == "same" && (r.all[2].divergence != nil || r.all[2].agreedSeal() != 49) {
+				t.Errorf("stopped %v, agreed %d", r.all[2].divergence, r.all[2].agreedSeal())
 			}
-			if what == "different" && (r.all[2].stopped == nil || r.all[2].stopped.Number != 49) {
-				t.Errorf("stopped %v", r.all[2].stopped)
+			if what == "different" && (r.all[2].divergence == nil || r.all[2].divergence.Number != 49) {
+				t.Errorf("stopped %v", r.all[2].divergence)
 			}
 
 			for _, x := range r.all[:2] {
@@ -369,36 +369,36 @@ func TestSealsFarBehind(t *testing.T) {
 }
 
 // A node without a vote compares its seals, but does not count.
-func TestSealsOfANonVoter(t *testing.T) {
+func TestSeals_CompareButDoNotCountNonVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReplicas(t, 5)
-		r.vote = r.vote[:3]
-		r.compare()
+		r := newFakeRegion(t, 5)
+		r.voters = r.voters[:3]
+		r.startComparing()
 		defer r.close()
 
 		for i, x := range r.all {
-			x.seal([]string{"right", "right", "wrong", "wrong", "right"}[i])
+			x.applySeal([]string{"right", "right", "wrong", "wrong", "right"}[i])
 		}
 
-		r.settle(5 * time.Second)
-		if r.all[2].stopped == nil || r.all[3].stopped == nil || r.all[0].stopped != nil {
-			t.Errorf("stopped: %v, %v, %v", r.all[0].stopped, r.all[2].stopped, r.all[3].stopped)
+		r.advanceClock(5 * time.Second)
+		if r.all[2].divergence == nil || r.all[3].divergence == nil || r.all[0].divergence != nil {
+			t.Errorf("stopped: %v, %v, %v", r.all[0].divergence, r.all[2].divergence, r.all[3].divergence)
 		}
 
 		for _, x := range r.all[3:] {
-			if n := x.agreed(); n != -1 {
+			if n := x.agreedSeal(); n != -1 {
 				t.Errorf("a node that does not vote agreed on %d", n)
 			}
 		}
 
-		if r.all[4].stopped != nil || r.all[0].agreed() != 0 {
-			t.Errorf("stopped %v, agreed %d", r.all[4].stopped, r.all[0].agreed())
+		if r.all[4].divergence != nil || r.all[0].agreedSeal() != 0 {
+			t.Errorf("stopped %v, agreed %d", r.all[4].divergence, r.all[0].agreedSeal())
 		}
 	})
 }
 
-// count must find a majority exactly if more than half of the voters have the same sum.
-func TestSealsCountMajority(t *testing.T) {
+// There is a majority if and only if more than half of the voters have the same digest.
+func TestSeals_RequireStrictMajority(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(t, "voters")
 		s := &Seals{
@@ -416,7 +416,7 @@ func TestSealsCountMajority(t *testing.T) {
 				continue
 			}
 
-			sum := sumFor(5, rapid.SampledFrom([]string{"x", "y", "z"}).Draw(t, "body"))
+			sum := fakeDigest(5, rapid.SampledFrom([]string{"x", "y", "z"}).Draw(t, "body"))
 			tally[sum]++
 			if i == 0 {
 				s.own[5] = sum
@@ -446,9 +446,9 @@ func TestSealsCountMajority(t *testing.T) {
 	})
 }
 
-// The same over the network with the real state machine. One replica has applied another proof, and its next seal shows
-// it.
-func TestSealsFindADivergedStateMachine(t *testing.T) {
+// Divergence is detected over the network, with the real state machine. One replica has applied another proof, and its
+// next seal shows it.
+func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		diverged := make(chan *Divergence, 3)
@@ -461,14 +461,14 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 			}
 
 			agent := fsmtest.New(1, 3, fsmtest.OpenRegistration).Agent("agent-1", startMillis)
-			m.submit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": session}, ""))
+			m.mustSubmit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
-			asker := serveStatus(t, n, StatusConfig{Read: m.read})
+			client := serveStatus(t, n, StatusConfig{Read: m.read})
 			s := NewSeals(SealsConfig{
 				Self:       n.ID(),
 				Voters:     net.VoterIDs,
 				Read:       m.read,
-				Ask:        asker.Seals,
+				Ask:        client.Seals,
 				OnDiverged: func(d *Divergence) { diverged <- d },
 				OnAgreed:   func(int64) {},
 				Logger:     slog.New(slog.DiscardHandler),
@@ -498,20 +498,20 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 	})
 }
 
-// TestSealsAgreeAfterPruning: in a quiet region, the seals that voters compare after a start reach into pruned ones.
-func TestSealsAgreeAfterPruning(t *testing.T) {
+// TestSeals_AgreeAfterPruning: in a quiet region, the seals that voters compare after a start reach into pruned ones.
+func TestSeals_AgreeAfterPruning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReplicas(t, 3)
+		r := newFakeRegion(t, 3)
 		r.sealAll("old")
 		r.sealAll("new")
 		for _, x := range r.all {
 			x.firstSeal = 1
 		}
 
-		r.compare()
+		r.startComparing()
 		defer r.close()
-		r.settle(time.Second)
-		if got := r.all[0].agreed(); got != 1 {
+		r.advanceClock(time.Second)
+		if got := r.all[0].agreedSeal(); got != 1 {
 			t.Errorf("agreed on seal %d, want 1", got)
 		}
 	})

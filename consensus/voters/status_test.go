@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
@@ -18,49 +16,33 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// sealed returns a machine with this many seals. Each covers one more session.
-func sealed(t testing.TB, n *testhosts.Region, seals int) *machine {
+// newMachineWithSeals returns a machine with this many seals. Each covers one more session.
+func newMachineWithSeals(t testing.TB, n *testhosts.Region, seals int) *testMachine {
 	t.Helper()
 	m := newMachine(t, n.Fed)
 	agent := n.Fed.Agent("agent-1", startMillis)
 	for i := range seals {
-		m.submit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": string(rune('a' + i))}, ""))
+		m.mustSubmit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": string(rune('a' + i))}, ""))
 		m.apply(t, n.Fed.Certify(m.apply(t, fsm.EncodeSeal())[0].Seal))
 	}
 	return m
 }
 
-func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *StatusClient {
-	t.Helper()
-	cfg.Region, cfg.Wall = "a", time.Now
-	cfg.Recoveries, cfg.Acknowledged = func() int64 { return 0 }, func(peer.ID) uint64 { return 0 }
-	if cfg.Raft == nil {
-		cfg.Raft = func() region.ReplicaStatus { return region.ReplicaStatus{} }
-	}
-
-	s, err := ServeStatus(n.Host, n.Access, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Close() })
-	return &StatusClient{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
-}
-
-func TestStatusTellsWhatANodeIs(t *testing.T) {
+func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
-		m := sealed(t, net, 20)
+		m := newMachineWithSeals(t, net, 20)
 		raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhasePast, AppliedIndex: 41, Entries: 21}
 		serveStatus(t, net.Nodes[0], StatusConfig{
 			Version: "v1.2.3",
 			Raft:    func() region.ReplicaStatus { return raftStatus },
 			Read:    m.read,
 		})
-		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
+		client := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
 		to := net.Nodes[0]
 
 		before := time.Now().UnixMilli()
-		s, err := asker.Status(t.Context(), to.ID(), 2, 17, 99, -1)
+		s, err := client.Status(t.Context(), to.ID(), 2, 17, 99, -1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,17 +69,17 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 			t.Errorf("seals %v, want %v", numbers, want)
 		}
 
-		if p, err := asker.Peer(t.Context(), to.RaftID()); err != nil || p.Phase != region.PhasePast || p.ClockMillis < before {
+		if p, err := client.Peer(t.Context(), to.RaftID()); err != nil || p.Phase != region.PhasePast || p.ClockMillis < before {
 			t.Errorf("as a peer: %+v, %v", p, err)
 		}
-		if _, err := asker.Peer(t.Context(), "nobody"); err == nil {
+		if _, err := client.Peer(t.Context(), "nobody"); err == nil {
 			t.Error("a clock of nobody")
 		}
 	})
 }
 
 // A node without state must still report its clock, because bootstrap voters ask for it before they have a state.
-func TestStatusWithoutState(t *testing.T) {
+func TestStatus_ReportsClockWithoutState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		none := func(context.Context, func(StateView) error) error { return errors.New("no state yet") }
@@ -105,26 +87,26 @@ func TestStatusWithoutState(t *testing.T) {
 			Read: none,
 			Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseBootstrap} },
 		})
-		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
-		s, err := asker.Status(t.Context(), net.Nodes[0].ID(), 0)
+		client := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
+		s, err := client.Status(t.Context(), net.Nodes[0].ID(), 0)
 		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Seals) != 0 {
 			t.Errorf("Status = %+v, %v; want a clock, PhaseBootstrap and no seals", s, err)
 		}
 	})
 }
 
-func TestStatusLimits(t *testing.T) {
+func TestStatus_EnforcesLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
-		m := sealed(t, net, 1)
+		m := newMachineWithSeals(t, net, 1)
 		serveStatus(t, net.Nodes[0], StatusConfig{Read: m.read})
-		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
-		_, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax+1)...)
-		var fault *p2p.RemoteError
-		if !errors.As(err, &fault) || fault.Code != "too-many" {
+		client := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
+		_, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax+1)...)
+		var remoteErr *p2p.RemoteError
+		if !errors.As(err, &remoteErr) || remoteErr.Code != "too-many" {
 			t.Errorf("%d seals asked for: %v", SealsPerRequestMax+1, err)
 		}
-		if _, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax)...); err != nil {
+		if _, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax)...); err != nil {
 			t.Error(err)
 		}
 		if _, err := ServeStatus(net.Nodes[0].Host, net.Nodes[0].Access, StatusConfig{Region: "a", Read: m.read, Version: strings.Repeat("v", statusTextBytesMax+1)}); err == nil {
@@ -137,9 +119,26 @@ func TestStatusLimits(t *testing.T) {
 			"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},
 			"no such phase":  {Region: "a", Phase: region.PhasePast + 1},
 		} {
-			if asker.validateStatus("peer", s) == nil {
+			if client.validateStatus("peer", s) == nil {
 				t.Errorf("%s: taken", name)
 			}
+		}
+	})
+}
+
+func FuzzStatus(f *testing.F) {
+	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{
+		Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
+		Seals: []SealDigest{fakeDigest(1, "x")}, Probe: &ProbeResult{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
+	})
+	a := &StatusClient{Region: "a"}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var s NodeStatus
+		if p2p.Unmarshal(b, &s) != nil || a.validateStatus("peer", &s) != nil {
+			return
+		}
+		if s.Region != "a" || len(s.Seals) > statusLatestSeals+SealsPerRequestMax || len(s.Role) > statusTextBytesMax {
+			t.Errorf("taken: %+v", s)
 		}
 	})
 }

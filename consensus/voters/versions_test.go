@@ -14,27 +14,27 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// versionRaft is a region of two voters. It records the state version that it was asked to activate.
-type versionRaft struct {
+// fakeVersionRaft is a region of two voters. It records the state version that it was asked to activate.
+type fakeVersionRaft struct {
 	self, other peer.ID
-	leads       bool
+	isLeader    bool
 	raised      int64
 }
 
-func (r *versionRaft) IsLeader() bool { return r.leads }
+func (r *fakeVersionRaft) IsLeader() bool { return r.isLeader }
 
-func (r *versionRaft) Configuration() raft.Configuration {
+func (r *fakeVersionRaft) Configuration() raft.Configuration {
 	return raft.Configuration{
 		Servers: []raft.Server{{ID: raft.ServerID(r.self.String())}, {ID: raft.ServerID(r.other.String())}},
 	}
 }
 
-func (r *versionRaft) RaiseVersion(version int64, _ string) error {
+func (r *fakeVersionRaft) RaiseVersion(version int64, _ string) error {
 	r.raised = version
 	return nil
 }
 
-func TestWhenTheNextVersionIsActivated(t *testing.T) {
+func TestVersions_ActivateOnlyWhenSupported(t *testing.T) {
 	const now, next = fsm.LatestStateVersion, fsm.LatestStateVersion + 1
 	a := testregion.New(t, fsmtest.New(4, 3), "a")
 	voters := a.Document().Regions[0].Voters
@@ -57,7 +57,7 @@ func TestWhenTheNextVersionIsActivated(t *testing.T) {
 		},
 		"a voter knows a newer one": {other: next + 1, newer: next + 1},
 	} {
-		r := &versionRaft{self: p2p.PeerID(voters[0].NodeKey), other: p2p.PeerID(voters[1].NodeKey), leads: c.leads}
+		r := &fakeVersionRaft{self: p2p.PeerID(voters[0].NodeKey), other: p2p.PeerID(voters[1].NodeKey), isLeader: c.leads}
 		v := &Versions{
 			Self:     r.self,
 			Region:   "a",

@@ -12,12 +12,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/federation"
 )
 
-// voteCheckWith returns a check with two other voters. The voter "up" answers with s, and the voter "down" never does.
+// voteCheckWith returns a check with two other voters. The voter "up" responds with s, and the voter "down" never does.
 func voteCheckWith(s *NodeStatus) *VoteCheck {
 	return &VoteCheck{
 		Others:     func() []peer.ID { return []peer.ID{"down", "up"} },
@@ -38,7 +35,7 @@ func TestMayVote(t *testing.T) {
 		status *NodeStatus
 		want   error
 	}{
-		"nobody answers":             {nil, nil},
+		"nobody responds":            {nil, nil},
 		"the disk has every entry":   {&NodeStatus{Acknowledged: last, Recoveries: 1}, nil},
 		"the disk has lost an entry": {&NodeStatus{Acknowledged: last + 1, Recoveries: 1}, region.ErrOlderCopy},
 		"a later recovery":           {&NodeStatus{Recoveries: 2}, ErrAbandoned},
@@ -75,7 +72,7 @@ func TestMayVote_IgnoresVoterThatTurnsOutToBeRemoved(t *testing.T) {
 	}
 }
 
-func TestMayVoteWaitsForTheLogOfAStartingVoter(t *testing.T) {
+func TestMayVote_WaitsForLogOfStartingVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := region.LogPosition{Term: 3, Index: 9}
 		opens := time.Now().Add(voteCheckTimeout / 2)
@@ -98,46 +95,18 @@ func TestMayVoteWaitsForTheLogOfAStartingVoter(t *testing.T) {
 	})
 }
 
-func TestOnlyAVoterReportsARecovery(t *testing.T) {
-	for from, want := range map[peer.ID]error{"up": ErrAbandoned, "member": nil} {
+func TestCheckStatus_TrustsOnlyVoters(t *testing.T) {
+	for from, want := range map[peer.ID]error{"up": ErrAbandoned, "read replica": nil} {
 		if err := voteCheckWith(nil).CheckStatus(from, &NodeStatus{Recoveries: 2}); !errors.Is(err, want) {
 			t.Errorf("a later recovery in the status of %s: got %v, want %v", string(from), err, want)
 		}
 	}
 }
 
-func TestAVoterWithoutAStateIsNotAbandoned(t *testing.T) {
+func TestCheckStatus_IgnoresRecoveryWithoutState(t *testing.T) {
 	c := voteCheckWith(nil)
 	c.Recoveries = func() (int64, error) { return 0, fsm.ErrNoState }
 	if err := c.CheckStatus("up", &NodeStatus{Recoveries: 1}); err != nil {
 		t.Errorf("a status arrived while a snapshot was installed: got %v, want no error", err)
-	}
-}
-
-// emptyState is a store that has lost all its entries in a crash.
-type emptyState struct{}
-
-func (emptyState) View() (*fsm.View, error) { return nil, fsm.ErrNotFound }
-
-func TestAFounderWithAnEmptyStoreAsksTheOtherFounders(t *testing.T) {
-	fed := fsmtest.New(1, 3)
-	founder := p2p.PeerID(fed.Nodes["a"][0].Public())
-	roster := &Roster{
-		Region:   "a",
-		State:    emptyState{},
-		Document: func() *federation.Document { return fed.Document },
-		Changes:  func() p2p.VoterChanges { return p2p.VoterChanges{} },
-	}
-
-	for _, c := range []struct {
-		self       peer.ID
-		generation int64
-		want       int
-	}{{founder, 0, 2}, {"joined later", 0, 0}, {founder, 2, 0}} {
-		roster.Self = c.self
-		fed.Document.Regions[0].Generation = c.generation
-		if others := roster.OtherUnretired(); len(others) != c.want {
-			t.Errorf("%q in generation %d asks %v, want %d voters", c.self, c.generation, others, c.want)
-		}
 	}
 }

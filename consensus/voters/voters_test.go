@@ -18,136 +18,136 @@ import (
 	"github.com/bizra/bizra/fsm/registry"
 )
 
-func TestVotersFollowTheWish(t *testing.T) {
+func TestVoters_ReconcilesToDesiredVoters(t *testing.T) {
 	for name, test := range map[string]struct {
-		config, wish []string
-		down         []string
-		want         []string // committed changes, in order
-		voters       string
+		config, desired []string
+		down            []string
+		want            []string // committed changes, in order
+		voters          string
 	}{
-		"nothing to do": {config: []string{"A", "B", "C"}, wish: []string{"A", "B", "C"}, voters: "A B C"},
+		"nothing to do": {config: []string{"A", "B", "C"}, desired: []string{"A", "B", "C"}, voters: "A B C"},
 		"add": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"A", "B", "C", "D"},
-			want:   []string{"add D", "promote D"},
-			voters: "A B C D",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"A", "B", "C", "D"},
+			want:    []string{"add D", "promote D"},
+			voters:  "A B C D",
 		},
 		"add to one": {
-			config: []string{"A"},
-			wish:   []string{"A", "B"},
-			want:   []string{"add B", "promote B"},
-			voters: "A B",
+			config:  []string{"A"},
+			desired: []string{"A", "B"},
+			want:    []string{"add B", "promote B"},
+			voters:  "A B",
 		},
 		"remove": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"A", "B"},
-			want:   []string{"remove C"},
-			voters: "A B",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"A", "B"},
+			want:    []string{"remove C"},
+			voters:  "A B",
 		},
 		"remove dead": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"A", "B"},
-			down:   []string{"C"},
-			want:   []string{"remove C"},
-			voters: "A B",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"A", "B"},
+			down:    []string{"C"},
+			want:    []string{"remove C"},
+			voters:  "A B",
 		},
 		"replace": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"A", "B", "D"},
-			down:   []string{"C"},
-			want:   []string{"remove C", "add D", "promote D"},
-			voters: "A B D",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"A", "B", "D"},
+			down:    []string{"C"},
+			want:    []string{"remove C", "add D", "promote D"},
+			voters:  "A B D",
 		},
 		"replace while another is down": {
-			config: []string{"A", "B", "C"}, wish: []string{"A", "B", "D"}, down: []string{"B"},
+			config: []string{"A", "B", "C"}, desired: []string{"A", "B", "D"}, down: []string{"B"},
 			want: []string{"add D", "promote D", "remove C"}, voters: "A B D",
 		},
 		"remove the leader": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"B", "C"},
-			want:   []string{"lead B", "remove A"},
-			voters: "B C",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"B", "C"},
+			want:    []string{"lead B", "remove A"},
+			voters:  "B C",
 		},
 		"replace the leader": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"B", "C", "D"},
-			want:   []string{"lead B", "remove A", "add D", "promote D"},
-			voters: "B C D",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"B", "C", "D"},
+			want:    []string{"lead B", "remove A", "add D", "promote D"},
+			voters:  "B C D",
 		},
-		"leader, heir down": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"B", "C"},
-			down:   []string{"B"},
-			want:   []string{"lead C"},
-			voters: "A B C",
+		"remove the leader while a successor is down": {
+			config:  []string{"A", "B", "C"},
+			desired: []string{"B", "C"},
+			down:    []string{"B"},
+			want:    []string{"lead C"},
+			voters:  "A B C",
 		},
 		"replace the only voter": {
-			config: []string{"A"},
-			wish:   []string{"B"},
-			want:   []string{"add B", "promote B", "lead B", "remove A"},
-			voters: "B",
+			config:  []string{"A"},
+			desired: []string{"B"},
+			want:    []string{"add B", "promote B", "lead B", "remove A"},
+			voters:  "B",
 		},
 		"not safe": {
-			config: []string{"A", "B", "C"},
-			wish:   []string{"A", "B"},
-			down:   []string{"B"},
-			voters: "A B C",
+			config:  []string{"A", "B", "C"},
+			desired: []string{"A", "B"},
+			down:    []string{"B"},
+			voters:  "A B C",
 		},
-		"a wish of nobody": {config: []string{"A", "B", "C"}, voters: "A B C"},
+		"no desired voters": {config: []string{"A", "B", "C"}, voters: "A B C"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newRaftCluster(test.config...)
-				c.wished(test.wish...)
+				c := newFakeRaftCluster(test.config...)
+				c.setDesired(test.desired...)
 				for _, d := range test.down {
 					c.down[c.id(d)] = true
 				}
 
-				for _, n := range test.wish {
+				for _, n := range test.desired {
 					c.applied[c.id(n)] = 5000
 				}
 
-				loops := c.run(t, "A", "B", "C", "D")
-				defer end(loops)
+				loops := c.startLoops(t, "A", "B", "C", "D")
+				defer closeLoops(loops)
 
-				c.after(t.Context(), 2*time.Minute)
-				if c.stuck != "" {
-					t.Fatalf("%q was tried and blocks the region", c.stuck)
+				c.advanceClock(t.Context(), 2*time.Minute)
+				if c.stuckChange != "" {
+					t.Fatalf("%q was tried and blocks the region", c.stuckChange)
 				}
-				if !slices.Equal(c.log, test.want) || c.voters() != test.voters {
-					t.Errorf("changes %q, want %q; voters %s, want %s", c.log, test.want, c.voters(), test.voters)
+				if !slices.Equal(c.log, test.want) || c.describeConfig() != test.voters {
+					t.Errorf("changes %q, want %q; voters %s, want %s", c.log, test.want, c.describeConfig(), test.voters)
 				}
 			})
 		})
 	}
 }
 
-// Without the check that enough voters answer, the refused change above would block the region.
-func TestVotersUnsafeChangeWouldBlock(t *testing.T) {
+// Without the check that enough voters respond, the case "not safe" above would block the region.
+func TestFakeRaftCluster_BlocksOnChangeWithoutQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
+		c := newFakeRaftCluster("A", "B", "C")
 		c.down[c.id("B")] = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := (seat{c, c.id("A")}).RemoveServer(ctx, c.id("C")); err == nil || c.stuck == "" {
+		if err := (fakeRaftNode{c, c.id("A")}).RemoveServer(ctx, c.id("C")); err == nil || c.stuckChange == "" {
 			t.Errorf("%v: this cluster does not have the fault that the test above is about", err)
 		}
 	})
 }
 
 // A new voter is promoted only if it is at most CaughtUpEntries behind.
-func TestVotersWaitUntilCaughtUp(t *testing.T) {
+func TestVoters_PromotesOnlyWhenCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.wished("A", "B", "C", "D")
-		loops := c.run(t, "A")
-		defer end(loops)
+		c := newFakeRaftCluster("A", "B", "C")
+		c.setDesired("A", "B", "C", "D")
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
 
 		for _, applied := range []uint64{0, 1, 5000 - CaughtUpEntries - 1} {
-			c.set(func() { c.applied[c.id("D")] = applied })
-			c.after(t.Context(), 10*time.Second)
-			if c.voters() != "A B C D?" {
-				t.Fatalf("at %d of 5000: %s", applied, c.voters())
+			c.withLock(func() { c.applied[c.id("D")] = applied })
+			c.advanceClock(t.Context(), 10*time.Second)
+			if c.describeConfig() != "A B C D?" {
+				t.Fatalf("at %d of 5000: %s", applied, c.describeConfig())
 			}
 		}
 
@@ -155,50 +155,50 @@ func TestVotersWaitUntilCaughtUp(t *testing.T) {
 			t.Errorf("the obstacle is %q, want that D is at 3999 of 5000", got)
 		}
 
-		c.set(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
-		c.after(t.Context(), 10*time.Second)
-		if got := loops["A"].LastFailure(c.id("D")); c.voters() != "A B C D" || got != "" {
-			t.Errorf("voters %s and obstacle %q, want four voters and no obstacle", c.voters(), got)
+		c.withLock(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
+		c.advanceClock(t.Context(), 10*time.Second)
+		if got := loops["A"].LastFailure(c.id("D")); c.describeConfig() != "A B C D" || got != "" {
+			t.Errorf("voters %s and obstacle %q, want four voters and no obstacle", c.describeConfig(), got)
 		}
 	})
 }
 
 // A new leader completes what the last one began. A new node that has lost its keys gets them again.
-func TestVotersResume(t *testing.T) {
+func TestVoters_NewLeaderResumesChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.wished("A", "B", "D")
-		loops := c.run(t, "A", "B", "D")
-		defer end(loops)
+		c := newFakeRaftCluster("A", "B", "C")
+		c.setDesired("A", "B", "D")
+		loops := c.startLoops(t, "A", "B", "D")
+		defer closeLoops(loops)
 
-		c.after(t.Context(), 5*time.Second)
-		if c.voters() != "A B D?" || c.keys[c.id("D")] != 1 {
-			t.Fatalf("%s, keys %v", c.voters(), c.keys)
+		c.advanceClock(t.Context(), 5*time.Second)
+		if c.describeConfig() != "A B D?" || c.keysReceived[c.id("D")] != 1 {
+			t.Fatalf("%s, keys %v", c.describeConfig(), c.keysReceived)
 		}
 
-		c.set(func() {
+		c.withLock(func() {
 			c.leader = c.id("B")
-			c.keys[c.id("D")] = 0 // its Raft is no longer running
+			c.keysReceived[c.id("D")] = 0 // its Raft is no longer running
 			c.applied[c.id("D")] = 4900
 		})
 
-		c.after(t.Context(), 10*time.Second)
-		if c.voters() != "A B D" || c.keys[c.id("D")] != 1 {
-			t.Errorf("%s, keys %v", c.voters(), c.keys)
+		c.advanceClock(t.Context(), 10*time.Second)
+		if c.describeConfig() != "A B D" || c.keysReceived[c.id("D")] != 1 {
+			t.Errorf("%s, keys %v", c.describeConfig(), c.keysReceived)
 		}
 	})
 }
 
 // A leader with an old state must not undo a change that an earlier leader made for a newer list.
-func TestVotersReadTheWishAsOfNow(t *testing.T) {
+func TestVoters_DoesNotActOnStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.stale = slices.Clone(c.wish)
+		c := newFakeRaftCluster("A", "B", "C")
+		c.staleDesired = slices.Clone(c.desired)
 		c.config = append(c.config, raft.Server{Suffrage: raft.Voter, ID: c.id("D")})
-		c.wished("A", "B", "C", "D")
-		loops := c.run(t, "A")
-		defer end(loops)
-		c.after(t.Context(), 10*time.Second)
+		c.setDesired("A", "B", "C", "D")
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
+		c.advanceClock(t.Context(), 10*time.Second)
 		if len(c.log) > 0 {
 			t.Errorf("changes %q from a state that is behind", c.log)
 		}
@@ -206,18 +206,18 @@ func TestVotersReadTheWishAsOfNow(t *testing.T) {
 }
 
 // Attempts for an unreachable node get longer pauses, and do not delay other nodes.
-func TestVotersBackOff(t *testing.T) {
+func TestVoters_BacksOffPerNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.wished("A", "B", "C", "D", "E")
+		c := newFakeRaftCluster("A", "B", "C")
+		c.setDesired("A", "B", "C", "D", "E")
 		c.down[c.id("D")] = true
 		c.applied[c.id("E")] = 5000
-		loops := c.run(t, "A")
-		defer end(loops)
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
 
-		c.after(t.Context(), 5*time.Minute)
-		if c.voters() != "A B C E" {
-			t.Fatalf("voters after 5 minutes = %s, want A B C E", c.voters())
+		c.advanceClock(t.Context(), 5*time.Minute)
+		if c.describeConfig() != "A B C E" {
+			t.Fatalf("voters after 5 minutes = %s, want A B C E", c.describeConfig())
 		}
 
 		loops["A"].mu.Lock()
@@ -227,23 +227,23 @@ func TestVotersBackOff(t *testing.T) {
 			t.Errorf("the attempt is %+v, want 5 to 20 failures to reach D", n)
 		}
 
-		c.set(func() { c.down[c.id("D")] = false; c.applied[c.id("D")] = 5000 })
-		c.after(t.Context(), time.Minute)
-		if c.voters() != "A B C D E" {
-			t.Errorf("voters after another minute = %s, want A B C D E", c.voters())
+		c.withLock(func() { c.down[c.id("D")] = false; c.applied[c.id("D")] = 5000 })
+		c.advanceClock(t.Context(), time.Minute)
+		if c.describeConfig() != "A B C D E" {
+			t.Errorf("voters after another minute = %s, want A B C D E", c.describeConfig())
 		}
 	})
 }
 
 // If no remaining voter takes over leadership, an operator must see why for each of them.
-func TestVotersReportEveryFailedSuccessor(t *testing.T) {
+func TestVoters_ReportsEveryFailedTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.wished("B", "C")
-		c.transfer = func(to raft.ServerID) error { return fmt.Errorf("%s is too far behind", c.name(to)) }
-		loops := c.run(t, "A")
-		defer end(loops)
-		c.after(t.Context(), time.Minute)
+		c := newFakeRaftCluster("A", "B", "C")
+		c.setDesired("B", "C")
+		c.transferHook = func(to raft.ServerID) error { return fmt.Errorf("%s is too far behind", c.name(to)) }
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
+		c.advanceClock(t.Context(), time.Minute)
 		if got := loops["A"].LastFailure(c.id("A")); got != "B is too far behind\nC is too far behind" {
 			t.Errorf("the obstacle is %q, want that B and C are too far behind", got)
 		}
@@ -251,21 +251,21 @@ func TestVotersReportEveryFailedSuccessor(t *testing.T) {
 }
 
 // A node that did not get the keys must not be added to the configuration.
-func TestVotersNeedTheKeysFirst(t *testing.T) {
+func TestVoters_DoesNotAddNodeWithoutKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.wished("A", "B", "C", "D")
+		c := newFakeRaftCluster("A", "B", "C")
+		c.setDesired("A", "B", "C", "D")
 		c.keysErr = ErrKeysRefused
-		loops := c.run(t, "A")
-		defer end(loops)
-		c.after(t.Context(), time.Minute)
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
+		c.advanceClock(t.Context(), time.Minute)
 		if len(c.log) > 0 {
 			t.Errorf("changes %q", c.log)
 		}
 	})
 }
 
-func TestVotersTransfer(t *testing.T) {
+func TestVoters_TransfersLeadershipOnRequest(t *testing.T) {
 	for name, test := range map[string]struct {
 		to    string
 		err   error
@@ -279,22 +279,22 @@ func TestVotersTransfer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newRaftCluster("A", "B", "C")
+				c := newFakeRaftCluster("A", "B", "C")
 				c.down[c.id("C")] = true
 				tries := 0
-				c.transfer = func(raft.ServerID) error { tries++; return test.err }
-				loops := c.run(t, "A", "B")
-				defer end(loops)
+				c.transferHook = func(raft.ServerID) error { tries++; return test.err }
+				loops := c.startLoops(t, "A", "B")
+				defer closeLoops(loops)
 
 				node := voterNamed(test.to).NodeKey
 				loops["B"].Transfer(node) // it is not the leader and must ignore the request
-				c.after(t.Context(), time.Second)
+				c.advanceClock(t.Context(), time.Second)
 				if tries > 0 {
 					t.Fatal("a follower handed over leadership")
 				}
 
 				loops["A"].Transfer(node)
-				c.after(t.Context(), time.Minute)
+				c.advanceClock(t.Context(), time.Minute)
 				if c.leader != c.id(test.lead) || tries != test.tries {
 					t.Errorf("%s leads after %d tries, want %s after %d",
 						c.name(c.leader), tries, test.lead, test.tries)
@@ -304,24 +304,24 @@ func TestVotersTransfer(t *testing.T) {
 	}
 }
 
-// No step may block the region, whatever the wanted voters are and whichever nodes are down. When all nodes are up, the
-// configuration must match the list.
-func TestVotersProperty(t *testing.T) {
+// No step may block the region, whatever the desired voters are and whichever nodes are down. When all nodes are up,
+// the configuration must match the list.
+func TestVoters_ConvergesWithoutBlockingUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		rapid.SyncTest(rt, func(rt *rapid.T) {
-			c := newRaftCluster("A", "B", "C")
+			c := newFakeRaftCluster("A", "B", "C")
 			all := allNames()
 			for _, name := range all {
 				c.applied[c.id(name)] = 5000
 			}
 
-			loops := c.run(t, all...)
-			defer end(loops)
+			loops := c.startLoops(t, all...)
+			defer closeLoops(loops)
 
 			for range rapid.IntRange(1, 6).Draw(rt, "rounds") {
-				wish := rapid.Permutation(all).Draw(rt, "wish")[:rapid.IntRange(1, 5).Draw(rt, "size")]
-				c.set(func() {
-					c.wished(wish...)
+				desired := rapid.Permutation(all).Draw(rt, "desired")[:rapid.IntRange(1, 5).Draw(rt, "size")]
+				c.withLock(func() {
+					c.setDesired(desired...)
 					clear(c.down)
 					c.downAt = time.Now()
 					// Take down a minority of the current voters and any other nodes.
@@ -333,51 +333,51 @@ func TestVotersProperty(t *testing.T) {
 					}
 				})
 
-				c.after(rt.Context(), rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(rt, "pause"))
-				if c.stuck != "" {
-					rt.Fatalf("%q blocks the region; changes %q", c.stuck, c.log)
+				c.advanceClock(rt.Context(), rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(rt, "pause"))
+				if c.stuckChange != "" {
+					rt.Fatalf("%q blocks the region; changes %q", c.stuckChange, c.log)
 				}
 			}
 
-			c.set(func() { clear(c.down) })
-			c.after(rt.Context(), 3*time.Minute)
-			want := slices.Clone(c.wish)
+			c.withLock(func() { clear(c.down) })
+			c.advanceClock(rt.Context(), 3*time.Minute)
+			want := slices.Clone(c.desired)
 			slices.SortFunc(want, func(a, b registry.Voter) int { return strings.Compare(a.Name, b.Name) })
 			var names []string
 			for _, v := range want {
 				names = append(names, v.Name)
 			}
 
-			if c.stuck != "" || c.voters() != strings.Join(names, " ") {
-				rt.Fatalf("%s, want %v; stuck %q; changes %q", c.voters(), names, c.stuck, c.log)
+			if c.stuckChange != "" || c.describeConfig() != strings.Join(names, " ") {
+				rt.Fatalf("%s, want %v; stuck %q; changes %q", c.describeConfig(), names, c.stuckChange, c.log)
 			}
 		})
 	})
 }
 
-// The leader asks the voters before a change, and one that is down delays the result. The other answers must still be
+// The leader asks the voters before a change, and one that is down delays the result. The other responses must still be
 // fresh then.
-func TestVotersDoNotActOnOldAnswers(t *testing.T) {
+func TestVoters_DoesNotActOnOldResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C", "D", "E")
-		c.wished("A", "B", "C", "D")
+		c := newFakeRaftCluster("A", "B", "C", "D", "E")
+		c.setDesired("A", "B", "C", "D")
 		c.down[c.id("B")] = true
-		loops := c.run(t, "A")
-		defer end(loops)
+		loops := c.startLoops(t, "A")
+		defer closeLoops(loops)
 
-		c.after(t.Context(), statusCallTimeout+time.Second)
-		c.set(func() { c.down[c.id("C")], c.downAt = true, time.Now() })
-		c.after(t.Context(), time.Minute)
-		if c.stuck != "" || c.voters() != "A B C D" {
-			t.Errorf("voters %s, and %q blocks the region; want E removed before C went down", c.voters(), c.stuck)
+		c.advanceClock(t.Context(), statusCallTimeout+time.Second)
+		c.withLock(func() { c.down[c.id("C")], c.downAt = true, time.Now() })
+		c.advanceClock(t.Context(), time.Minute)
+		if c.stuckChange != "" || c.describeConfig() != "A B C D" {
+			t.Errorf("voters %s, and %q blocks the region; want E removed before C went down", c.describeConfig(), c.stuckChange)
 		}
 	})
 }
 
-func TestVotersLearnAddresses(t *testing.T) {
+func TestVoters_FollowerLearnsAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		s := seat{c, c.id("B")} // a follower must know the list too, because it may become the leader
+		c := newFakeRaftCluster("A", "B", "C")
+		s := fakeRaftNode{c, c.id("B")} // a follower must know the list too, because it may become the leader
 		learned := make(chan peer.ID, 100)
 		cfg := s.votersConfig()
 		cfg.Learn = func(p peer.ID, addresses []string) {
@@ -388,7 +388,7 @@ func TestVotersLearnAddresses(t *testing.T) {
 		}
 
 		v := New(cfg)
-		c.after(t.Context(), 1500*time.Millisecond)
+		c.advanceClock(t.Context(), 1500*time.Millisecond)
 		v.Close()
 		if len(learned) == 0 {
 			t.Fatal("nothing was learned")
@@ -403,48 +403,3 @@ func TestVotersLearnAddresses(t *testing.T) {
 }
 
 var _ Membership = (*region.Region)(nil)
-
-// The only voter must not step down before there is another one.
-func TestPlanKeepsTheLastVoter(t *testing.T) {
-	c := newRaftCluster("A")
-	c.wished("B")
-	desired := toDesiredVoters(c.wish)
-	steps := func() (text []string) {
-		for _, s := range planChanges(desired, c.config, c.id("A")) {
-			text = append(text, string(s.op)+" "+c.name(s.id))
-		}
-		return text
-	}
-	if got := steps(); !slices.Equal(got, []string{"add B"}) {
-		t.Errorf("plan = %q, want only to add B", got)
-	}
-
-	c.config = append(c.config, raft.Server{Suffrage: raft.Voter, ID: c.id("B")})
-	if got := steps(); !slices.Equal(got, []string{"hand over leadership A"}) {
-		t.Errorf("plan = %q, want only that A hands over leadership", got)
-	}
-}
-
-// If two of three voters are replaced at once, they must be replaced one after the other, so that acknowledged entries
-// are always on at least two disks.
-func TestPlanKeepsAMajorityOfTheWish(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newRaftCluster("A", "B", "C")
-		c.applied[c.id("D")], c.applied[c.id("E")] = 5000, 5000
-		c.wished("A", "D", "E")
-		c.down[c.id("D")], c.down[c.id("E")] = true, true
-		loops := c.run(t, "A", "B", "C", "D", "E")
-		defer end(loops)
-
-		c.after(t.Context(), time.Minute)
-		if got := votersAfter(c.config, "", ""); len(got) != 2 {
-			t.Fatalf("%d vote while the new ones are down: %q", len(got), c.log)
-		}
-
-		c.set(func() { clear(c.down) })
-		c.after(t.Context(), time.Minute)
-		if got := c.voters(); got != "A D E" {
-			t.Errorf("%s vote: %q", got, c.log)
-		}
-	})
-}

@@ -23,32 +23,32 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// raftCluster is a simplified Raft configuration. A change needs a majority of the new configuration. Without it, the
-// change blocks the cluster.
-type raftCluster struct {
-	mu       sync.Mutex
-	ids      map[string]raft.ServerID // by name
-	config   []raft.Server
-	leader   raft.ServerID
-	down     map[raft.ServerID]bool
-	applied  map[raft.ServerID]uint64
-	keys     map[raft.ServerID]int // number of times that each node got the keys
-	wish     []registry.Voter      // current voters in the ledger
-	stale    []registry.Voter      // an older list that the leader has applied; may be nil
-	log      []string              // committed changes
-	stuck    string                // the change that could not be committed
-	downAt   time.Time             // when a node last went down
-	transfer func(to raft.ServerID) error
-	addErr   error
-	keysErr  error
+// fakeRaftCluster simulates the membership changes of Raft. A change needs a majority of the new configuration. Without
+// it, the change blocks the cluster.
+type fakeRaftCluster struct {
+	mu           sync.Mutex
+	ids          map[string]raft.ServerID // by name
+	config       []raft.Server
+	leader       raft.ServerID
+	down         map[raft.ServerID]bool
+	applied      map[raft.ServerID]uint64
+	keysReceived map[raft.ServerID]int // number of times that each node got the keys
+	desired      []registry.Voter      // current voters in the ledger
+	staleDesired []registry.Voter      // an older list that the leader has applied; may be nil
+	log          []string              // committed changes
+	stuckChange  string                // the change that could not be committed
+	downAt       time.Time             // when a node last went down
+	transferHook func(to raft.ServerID) error
+	addErr       error
+	keysErr      error
 }
 
-func newRaftCluster(names ...string) *raftCluster {
-	c := &raftCluster{
-		ids:     map[string]raft.ServerID{},
-		down:    map[raft.ServerID]bool{},
-		applied: map[raft.ServerID]uint64{},
-		keys:    map[raft.ServerID]int{},
+func newFakeRaftCluster(names ...string) *fakeRaftCluster {
+	c := &fakeRaftCluster{
+		ids:          map[string]raft.ServerID{},
+		down:         map[raft.ServerID]bool{},
+		applied:      map[raft.ServerID]uint64{},
+		keysReceived: map[raft.ServerID]int{},
 	}
 
 	for _, name := range allNames() {
@@ -62,7 +62,7 @@ func newRaftCluster(names ...string) *raftCluster {
 	}
 
 	c.leader = c.config[0].ID
-	c.wished(names...)
+	c.setDesired(names...)
 	return c
 }
 
@@ -77,9 +77,9 @@ func voterNamed(name string) registry.Voter {
 	}
 }
 
-func (c *raftCluster) id(name string) raft.ServerID { return c.ids[name] }
+func (c *fakeRaftCluster) id(name string) raft.ServerID { return c.ids[name] }
 
-func (c *raftCluster) name(id raft.ServerID) string {
+func (c *fakeRaftCluster) name(id raft.ServerID) string {
 	for name, other := range c.ids {
 		if other == id {
 			return name
@@ -88,14 +88,15 @@ func (c *raftCluster) name(id raft.ServerID) string {
 	return string(id)
 }
 
-func (c *raftCluster) wished(names ...string) {
-	c.wish = nil
+func (c *fakeRaftCluster) setDesired(names ...string) {
+	c.desired = nil
 	for _, name := range names {
-		c.wish = append(c.wish, voterNamed(name))
+		c.desired = append(c.desired, voterNamed(name))
 	}
 }
 
-func (c *raftCluster) voters() string {
+// describeConfig returns the sorted names of the servers. A question mark follows each non-voter.
+func (c *fakeRaftCluster) describeConfig() string {
 	var names []string
 	for _, s := range c.config {
 		name := c.name(s.ID)
@@ -108,8 +109,8 @@ func (c *raftCluster) voters() string {
 	return strings.Join(names, " ")
 }
 
-// change makes a change if a majority of the new configuration is up.
-func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server) error {
+// commitChange commits a new configuration if a majority of it is up, and otherwise blocks until ctx ends.
+func (c *fakeRaftCluster) commitChange(ctx context.Context, description string, to []raft.Server) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -124,9 +125,9 @@ func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server)
 	}
 
 	if 2*up <= voters {
-		// Nobody can know that a node went down just after it answered.
-		if c.stuck == "" && time.Since(c.downAt) > 3*time.Second {
-			c.stuck = what
+		// Nobody can know that a node went down just after it responded.
+		if c.stuckChange == "" && time.Since(c.downAt) > 3*time.Second {
+			c.stuckChange = description
 		}
 		c.mu.Unlock()
 		<-ctx.Done()
@@ -135,68 +136,68 @@ func (c *raftCluster) change(ctx context.Context, what string, to []raft.Server)
 	}
 
 	c.config = to
-	c.log = append(c.log, what)
+	c.log = append(c.log, description)
 	return nil
 }
 
-// seat is one node's view of the cluster.
-type seat struct {
-	*raftCluster
+// fakeRaftNode is one node's view of the cluster.
+type fakeRaftNode struct {
+	*fakeRaftCluster
 	self raft.ServerID
 }
 
-func (s seat) ID() raft.ServerID { return s.self }
+func (s fakeRaftNode) ID() raft.ServerID { return s.self }
 
-func (s seat) IsLeader() bool {
+func (s fakeRaftNode) IsLeader() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.leader == s.self
 }
 
-func (s seat) Configuration() raft.Configuration {
+func (s fakeRaftNode) Configuration() raft.Configuration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return raft.Configuration{Servers: slices.Clone(s.config)}
 }
 
-func (s seat) Status() region.ReplicaStatus {
+func (s fakeRaftNode) Status() region.ReplicaStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return region.ReplicaStatus{AppliedIndex: s.applied[s.self]}
 }
 
-func (s seat) AddNonvoter(ctx context.Context, id raft.ServerID) error {
+func (s fakeRaftNode) AddNonvoter(ctx context.Context, id raft.ServerID) error {
 	s.mu.Lock()
 	to, err := append(slices.Clone(s.config), raft.Server{Suffrage: raft.Nonvoter, ID: id}), s.addErr
 	s.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	return s.change(ctx, "add "+s.name(id), to)
+	return s.commitChange(ctx, "add "+s.name(id), to)
 }
 
-func (s seat) AddVoter(ctx context.Context, id raft.ServerID) error {
+func (s fakeRaftNode) AddVoter(ctx context.Context, id raft.ServerID) error {
 	s.mu.Lock()
 	to := slices.Clone(s.config)
 	s.mu.Unlock()
 	i := slices.IndexFunc(to, func(o raft.Server) bool { return o.ID == id })
 	to[i].Suffrage = raft.Voter
-	return s.change(ctx, "promote "+s.name(id), to)
+	return s.commitChange(ctx, "promote "+s.name(id), to)
 }
 
-func (s seat) RemoveServer(ctx context.Context, id raft.ServerID) error {
+func (s fakeRaftNode) RemoveServer(ctx context.Context, id raft.ServerID) error {
 	s.mu.Lock()
 	to := slices.DeleteFunc(slices.Clone(s.config), func(o raft.Server) bool { return o.ID == id })
 	s.mu.Unlock()
-	return s.change(ctx, "remove "+s.name(id), to)
+	return s.commitChange(ctx, "remove "+s.name(id), to)
 }
 
-func (s seat) LeadershipTransfer(_ context.Context, to raft.ServerID) error {
+func (s fakeRaftNode) LeadershipTransfer(_ context.Context, to raft.ServerID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.transfer != nil {
-		if err := s.transfer(to); err != nil {
+	if s.transferHook != nil {
+		if err := s.transferHook(to); err != nil {
 			return err
 		}
 	}
@@ -212,7 +213,7 @@ func (s seat) LeadershipTransfer(_ context.Context, to raft.ServerID) error {
 
 // votersView is a state that has only voters.
 type votersView struct {
-	replica
+	fakeReplica
 	voters []registry.Voter
 }
 
@@ -222,16 +223,16 @@ func (*votersView) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound
 }
 
-func (s seat) read(_ context.Context, fn func(StateView) error) error {
+func (s fakeRaftNode) read(_ context.Context, fn func(StateView) error) error {
 	s.mu.Lock()
-	wish := slices.Clone(s.wish)
+	desired := slices.Clone(s.desired)
 	s.mu.Unlock()
-	return fn(&votersView{voters: wish})
+	return fn(&votersView{voters: desired})
 }
 
-func (s seat) readStale(ctx context.Context, fn func(StateView) error) error {
+func (s fakeRaftNode) readStale(ctx context.Context, fn func(StateView) error) error {
 	s.mu.Lock()
-	stale := s.stale
+	stale := s.staleDesired
 	s.mu.Unlock()
 	if stale == nil {
 		return s.read(ctx, fn)
@@ -239,7 +240,7 @@ func (s seat) readStale(ctx context.Context, fn func(StateView) error) error {
 	return fn(&votersView{voters: stale})
 }
 
-func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
+func (s fakeRaftNode) getStatus(ctx context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 	id := raft.ServerID(p.String())
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -252,13 +253,13 @@ func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*NodeStatus, erro
 	}
 
 	st := &NodeStatus{Region: "a", AppliedIndex: s.applied[id]}
-	if s.keys[id] > 0 || slices.ContainsFunc(s.config, func(o raft.Server) bool { return o.ID == id && o.Suffrage == raft.Voter }) {
+	if s.keysReceived[id] > 0 || slices.ContainsFunc(s.config, func(o raft.Server) bool { return o.ID == id && o.Suffrage == raft.Voter }) {
 		st.Role = "Follower"
 	}
 	return st, nil
 }
 
-func (s seat) give(_ context.Context, node federation.Key) error {
+func (s fakeRaftNode) sendKeys(_ context.Context, node federation.Key) error {
 	p := p2p.PeerID(node)
 	id := raft.ServerID(p.String())
 	s.mu.Lock()
@@ -266,44 +267,44 @@ func (s seat) give(_ context.Context, node federation.Key) error {
 	if s.keysErr != nil || s.down[id] {
 		return errors.Join(s.keysErr, fmt.Errorf("%s is not reached", s.name(id)))
 	}
-	s.keys[id]++
+	s.keysReceived[id]++
 	return nil
 }
 
-func (s seat) votersConfig() Config {
+func (s fakeRaftNode) votersConfig() Config {
 	return Config{
 		Region:   s,
 		Read:     s.read,
 		Stale:    s.readStale,
-		Ask:      s.ask,
-		SendKeys: s.give,
+		Ask:      s.getStatus,
+		SendKeys: s.sendKeys,
 		Learn:    func(peer.ID, []string) {},
 		Logger:   slog.New(slog.DiscardHandler),
 	}
 }
 
-// run starts Voters on these nodes.
-func (c *raftCluster) run(t testing.TB, names ...string) map[string]*Voters {
+// startLoops starts Voters on these nodes.
+func (c *fakeRaftCluster) startLoops(t testing.TB, names ...string) map[string]*Voters {
 	t.Helper()
 	loops := map[string]*Voters{}
 	for _, name := range names {
-		loops[name] = New(seat{c, c.id(name)}.votersConfig())
+		loops[name] = New(fakeRaftNode{c, c.id(name)}.votersConfig())
 	}
 	return loops
 }
 
-func end(loops map[string]*Voters) {
+func closeLoops(loops map[string]*Voters) {
 	for _, v := range loops {
 		v.Close()
 	}
 }
 
-func (c *raftCluster) after(ctx context.Context, d time.Duration) {
+func (c *fakeRaftCluster) advanceClock(ctx context.Context, d time.Duration) {
 	sleep(ctx, d)
 	synctest.Wait()
 }
 
-func (c *raftCluster) set(f func()) {
+func (c *fakeRaftCluster) withLock(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f()

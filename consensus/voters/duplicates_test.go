@@ -20,16 +20,16 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// watcher is a process that looks for twins.
-type watcher struct {
+// detectorProcess is a process that looks for duplicate nodes.
+type detectorProcess struct {
 	*Twins
 	stopped atomic.Pointer[error]
 }
 
-// startWatcher starts a process with a key, which takes only the given nodes for voters.
-func startWatcher(
+// startDetectorProcess starts a process with a key, which considers only the given nodes to be voters.
+func startDetectorProcess(
 	t *testing.T, fed *fsmtest.Federation, key *pci.PrivateKey, recoveries int64, voters ...*pci.PrivateKey,
-) *watcher {
+) *detectorProcess {
 	t.Helper()
 	h, err := p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
@@ -51,7 +51,7 @@ func startWatcher(
 		t.Fatal(err)
 	}
 
-	w := &watcher{}
+	w := &detectorProcess{}
 	w.Twins = &Twins{
 		Host:       h,
 		Access:     access,
@@ -70,31 +70,31 @@ func startWatcher(
 	return w
 }
 
-func (w *watcher) dial(t *testing.T, to *watcher) {
+func (w *detectorProcess) dial(t *testing.T, to *detectorProcess) {
 	t.Helper()
 	if err := w.Host.Connect(t.Context(), *host.InfoFromHost(to.Host)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (w *watcher) address() string { return w.Host.Addrs()[0].String() }
+func (w *detectorProcess) address() string { return w.Host.Addrs()[0].String() }
 
-func TestOnlyAVoterStopsATwin(t *testing.T) {
+func TestDuplicates_OnlyVoterStopsDuplicateNode(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 3)
 	keys := fed.Nodes["a"]
-	member, voter := startWatcher(t, fed, keys[0], 0, keys[1:]...), startWatcher(t, fed, keys[1], 0, keys[1:]...)
-	original, clone := startWatcher(t, fed, keys[2], 0, keys[1:]...), startWatcher(t, fed, keys[2], 0, keys[1:]...)
-	clone.dial(t, member) // the order of the connections does not matter
-	original.dial(t, member)
-	check.Eventually(t, check.Patience, "the member sees both", func() bool { return len(member.Found()) == 1 })
-	first := member.Found()[0]
-	check.Eventually(t, check.Patience, "the member has finished a round", func() bool {
-		return member.Found()[0].Seen.After(first.Seen)
+	readReplica, voter := startDetectorProcess(t, fed, keys[0], 0, keys[1:]...), startDetectorProcess(t, fed, keys[1], 0, keys[1:]...)
+	original, clone := startDetectorProcess(t, fed, keys[2], 0, keys[1:]...), startDetectorProcess(t, fed, keys[2], 0, keys[1:]...)
+	clone.dial(t, readReplica) // the order of the connections does not matter
+	original.dial(t, readReplica)
+	check.Eventually(t, check.Patience, "the read replica sees both", func() bool { return len(readReplica.Found()) == 1 })
+	first := readReplica.Found()[0]
+	check.Eventually(t, check.Patience, "the read replica has finished a round", func() bool {
+		return readReplica.Found()[0].Seen.After(first.Seen)
 	})
 	if first.Addresses != [2]string{original.address(), clone.address()} || clone.stopped.Load() != nil {
-		t.Errorf("the member found %+v, and stopped the clone: %v", first, clone.stopped.Load() != nil)
+		t.Errorf("the read replica found %+v, and stopped the clone: %v", first, clone.stopped.Load() != nil)
 	}
 
 	clone.dial(t, voter)
@@ -105,7 +105,7 @@ func TestOnlyAVoterStopsATwin(t *testing.T) {
 	}
 }
 
-func TestTwoGenerationsNameEachOther(t *testing.T) {
+func TestDuplicates_BothGenerationsDetectSplitBrain(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 3)
@@ -117,10 +117,10 @@ func TestTwoGenerationsNameEachOther(t *testing.T) {
 		drill          *fsmtest.Federation
 		liveRecoveries int64
 	}{"not readmitted yet": {fed, 0}, "both were restored": {restored, 1}} {
-		live := startWatcher(t, fed, keys[0], c.liveRecoveries, keys[0])
-		drill := startWatcher(t, c.drill, keys[1], 1, keys[1])
+		live := startDetectorProcess(t, fed, keys[0], c.liveRecoveries, keys[0])
+		drill := startDetectorProcess(t, c.drill, keys[1], 1, keys[1])
 		drill.dial(t, live)
-		for w, other := range map[*watcher]*watcher{live: drill, drill: live} {
+		for w, other := range map[*detectorProcess]*detectorProcess{live: drill, drill: live} {
 			check.Eventually(t, check.Patience, name+": it sees the other generation", func() bool {
 				return len(w.Found()) == 1
 			})
@@ -132,28 +132,28 @@ func TestTwoGenerationsNameEachOther(t *testing.T) {
 }
 
 // A restored node leads and connects within milliseconds of its start, before it knows that it votes.
-func TestARestoredNodeLooksAgainUntilItKnowsItsRole(t *testing.T) {
+func TestDuplicates_RestoredNodeRechecksUntilRoleIsKnown(t *testing.T) {
 	check.E2E(t)
 
-	w := startWatcher(t, fsmtest.New(1, 1), fsmtest.Key("restored"), 1)
+	w := startDetectorProcess(t, fsmtest.New(1, 1), fsmtest.Key("restored"), 1)
 	w.task.Stop()
 	if next := w.checkPeers(t.Context()); next != duplicateCheckRetry {
 		t.Errorf("it looks again after %v, want %v", next, duplicateCheckRetry)
 	}
 }
 
-func TestTwinsAreLimitedAndForgotten(t *testing.T) {
+func TestDuplicates_AreLimitedAndExpire(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		twins := &Twins{Logger: slog.New(slog.DiscardHandler)}
+		detector := &Twins{Logger: slog.New(slog.DiscardHandler)}
 		for i := range duplicatesMax + 1 {
-			twins.recordDuplicate(Twin{Peer: peer.ID(fmt.Sprint(i))})
+			detector.recordDuplicate(Twin{Peer: peer.ID(fmt.Sprint(i))})
 		}
-		before := len(twins.Found())
+		before := len(detector.Found())
 		<-time.After(duplicateShownFor + time.Second)
-		if after := len(twins.Found()); before != duplicatesMax || after != 0 {
-			t.Errorf("%d twins at first and %d later, want %d and 0", before, after, duplicatesMax)
+		if after := len(detector.Found()); before != duplicatesMax || after != 0 {
+			t.Errorf("%d duplicates at first and %d later, want %d and 0", before, after, duplicatesMax)
 		}
 	})
 }
