@@ -14,10 +14,10 @@ import (
 // CertificateCache has the latest certificate of each region, and the regions with evidence against them. Its methods
 // are safe for concurrent use.
 type CertificateCache struct {
-	mu       sync.Mutex
-	newest   map[string]cachedCertificate // by region
-	gossiped map[string]int64             // by region: size of the latest certificate that gossip has brought
-	evidence map[string]bool
+	mu           sync.Mutex
+	latest       map[string]cachedCertificate // by region
+	gossipedSize map[string]int64             // by region: size of the latest certificate that gossip has brought
+	evidence     map[string]bool
 }
 
 type cachedCertificate struct {
@@ -28,32 +28,32 @@ type cachedCertificate struct {
 // NewCertificateCache returns an empty cache.
 func NewCertificateCache() *CertificateCache {
 	return &CertificateCache{
-		newest:   map[string]cachedCertificate{},
-		gossiped: map[string]int64{},
-		evidence: map[string]bool{},
+		latest:       map[string]cachedCertificate{},
+		gossipedSize: map[string]int64{},
+		evidence:     map[string]bool{},
 	}
 }
 
 // Add stores a certificate, and reports whether it is newer than the previous one. The later document counts first: a
 // node that was behind may have taken a certificate of any size from a quorum that had been retired.
 func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
-	document := documentOf(cert)
+	document := documentVersionOf(cert)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	was, known := c.newest[cert.Origin]
-	order := cmp.Or(cmp.Compare(document, was.document), cmp.Compare(cert.Size, was.Size))
+	previous, known := c.latest[cert.Origin]
+	order := cmp.Or(cmp.Compare(document, previous.document), cmp.Compare(cert.Size, previous.Size))
 	if known && order <= 0 {
 		return false
 	}
 
-	c.newest[cert.Origin] = cachedCertificate{cert, document}
+	c.latest[cert.Origin] = cachedCertificate{cert, document}
 	return true
 }
 
-// documentOf returns the version of the document that a certificate names, or 0 for the zero value.
-func documentOf(cert attest.NewCertificate) int64 {
+// documentVersionOf returns the version of the document that a certificate names, or 0 for the zero value.
+func documentVersionOf(cert attest.NewCertificate) int64 {
 	// The certificate is verified, so only one line needs parsing. Every node does this for every certificate.
 	_, line, _ := bytes.Cut(cert.Note, []byte("\nfederation "))
 	number, _, _ := bytes.Cut(line, []byte(" "))
@@ -65,7 +65,7 @@ func documentOf(cert attest.NewCertificate) int64 {
 func (c *CertificateCache) Latest(region string) attest.NewCertificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.newest[region].NewCertificate
+	return c.latest[region].NewCertificate
 }
 
 // Size returns the number of entries that the latest known certificate of a region covers.
@@ -73,16 +73,16 @@ func (c *CertificateCache) Size(region string) int64 { return c.Latest(region).S
 
 // Checkpoint returns the checkpoint in the latest known certificate of a region, or nil.
 func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
-	newest, _ := checkpoint.ParseUnverified(c.Latest(region).Note) // it was verified when it was received
-	return newest
+	latest, _ := checkpoint.ParseUnverified(c.Latest(region).Note) // it was verified when it was received
+	return latest
 }
 
 // Forget removes the certificate and the evidence of a region whose ledger has ended.
 func (c *CertificateCache) Forget(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.newest, origin)
-	delete(c.gossiped, origin)
+	delete(c.latest, origin)
+	delete(c.gossipedSize, origin)
 	delete(c.evidence, origin)
 }
 
@@ -101,11 +101,11 @@ func (c *CertificateCache) Status(doc *federation.Document, own string) attest.M
 	defer c.mu.Unlock()
 
 	for _, r := range doc.Regions {
-		if lied := c.evidence[r.Name]; r.Name != own || lied {
+		if hasEvidence := c.evidence[r.Name]; r.Name != own || hasEvidence {
 			st.Regions = append(st.Regions, attest.RegionStatus{
 				Region:    r.Name,
-				Certified: c.newest[r.Name].Size,
-				Evidence:  lied,
+				Certified: c.latest[r.Name].Size,
+				Evidence:  hasEvidence,
 			})
 		}
 	}

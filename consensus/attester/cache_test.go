@@ -31,12 +31,12 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	}
 
 	a := NewCertificateCache()
-	if v := a.validate(of(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
+	if v := a.decideRelay(of(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
 		t.Errorf("the first certificate: %+v", v)
 	}
 
 	a.Add(attest.NewCertificate{Origin: "a", Size: second.Size, Note: r.Certify(second)})
-	if v := a.validate(of(second)); v.Result != gossip.Ignore {
+	if v := a.decideRelay(of(second)); v.Result != gossip.Ignore {
 		t.Errorf("another certificate of the same: %+v", v)
 	}
 
@@ -50,12 +50,12 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	}
 
 	for name, st := range map[string]*attest.Statement{"older": of(first), "contradicting": contradicting} {
-		if v := a.validate(st); v.Result != gossip.Accept || v.RelayLimit != olderCertificates {
+		if v := a.decideRelay(st); v.Result != gossip.Accept || v.RelayLimit != olderCertificatesLimit {
 			t.Errorf("validate(%s) = %+v, want it accepted among the older certificates", name, v)
 		}
 	}
 
-	if v := a.validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.RelayLimit != "b" {
+	if v := a.decideRelay(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.RelayLimit != "b" {
 		t.Errorf("evidence: %+v", v)
 	}
 }
@@ -69,7 +69,7 @@ func TestValidate_RelaysCertificateThatRaftHasBrought(t *testing.T) {
 
 	cache := NewCertificateCache()
 	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: st.Note})
-	if first, second := cache.validate(st), cache.validate(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
+	if first, second := cache.decideRelay(st), cache.decideRelay(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
 		t.Errorf("validate returned %+v and then %+v, want it to accept the first copy only", first, second)
 	}
 }
@@ -77,9 +77,9 @@ func TestValidate_RelaysCertificateThatRaftHasBrought(t *testing.T) {
 // FuzzCertificates checks that requests and responses about certificates are within their limits or refused.
 func FuzzCertificates(f *testing.F) {
 	for _, m := range []any{
-		&request{Version: version, Have: []regionSize{{Region: "a", Size: 7}}},
-		&request{Version: version, Of: "a", Lost: []byte{1}},
-		&response{Certificates: [][]byte{{1, 2}}},
+		&certificatesRequest{Version: certificatesVersion, Have: []regionSize{{Region: "a", Size: 7}}},
+		&certificatesRequest{Version: certificatesVersion, Of: "a", Lost: []byte{1}},
+		&certificatesResponse{Certificates: [][]byte{{1, 2}}},
 	} {
 		b, err := p2p.Marshal(m)
 		if err != nil {
@@ -88,14 +88,14 @@ func FuzzCertificates(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var req request
+		var req certificatesRequest
 		if err := p2p.Unmarshal(b, &req); err == nil {
 			if again, err := p2p.Marshal(&req); err != nil || p2p.Unmarshal(again, &req) != nil {
 				t.Fatalf("a request that was read cannot be written: %v", err)
 			}
 		}
 
-		var res response
+		var res certificatesResponse
 		if err := p2p.Unmarshal(b, &res); err != nil {
 			return
 		}

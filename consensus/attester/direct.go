@@ -24,8 +24,8 @@ const (
 	directQueueMax   = 16              // messages that wait for one peer
 	directPerPeerMax = 2               // streams; one may replace a broken one
 	directIdle       = 2 * time.Second // until the sender closes a stream, such as one to a voter that does not lead
-	// leaderKnownFor is how long a peer counts as its region's leader after its last message. An election takes longer.
-	leaderKnownFor = time.Second
+	// leaderTTL is how long a peer counts as its region's leader after its last message. An election takes longer.
+	leaderTTL = time.Second
 )
 
 // DirectMessage is a frame on a stream of /bizra/direct/1.0.0. The receiver sends nothing.
@@ -50,11 +50,11 @@ type directPath struct {
 
 // regionLink describes the direct messages between this node and one region.
 type regionLink struct {
-	limiter         *rate.Limiter // of received messages; shared by all its voters
-	leader          peer.ID       // sent the last message; only leaders send any
-	heardAt         time.Time     // of that message
-	sentAt          time.Time     // of the last message to the region
-	unansweredSince time.Time
+	limiter        *rate.Limiter // of received messages; shared by all its voters
+	leader         peer.ID       // sent the last message; only leaders send any
+	lastReceivedAt time.Time     // of that message
+	lastSentAt     time.Time     // of the last message to the region
+	silentSince    time.Time
 }
 
 func newDirectPath(cfg DispatcherConfig) *directPath {
@@ -68,7 +68,7 @@ func newDirectPath(cfg DispatcherConfig) *directPath {
 		PerPeerPerSecond: perPeerPerSecond,
 		PerPeerBurst:     perPeerBurst,
 	}
-	p.server = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolDirect, limits, p.receive)
+	p.server = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolDirect, limits, p.handleStream)
 	return p
 }
 
@@ -84,7 +84,7 @@ func (p *directPath) close() error {
 
 // send queues a message for a region's leader, or for the voters that may lead it. It does not block.
 func (p *directPath) send(region string, message []byte) {
-	leader, unanswered := p.noteSending(region)
+	leader, silentFor := p.recordSend(region)
 	if leader != "" {
 		p.enqueue(leader, message)
 		return
@@ -92,31 +92,31 @@ func (p *directPath) send(region string, message []byte) {
 
 	// In a large federation, only some voters are connected. Dialing the others is the last resort.
 	for _, voter := range p.cfg.Access.ForeignVoters(region) {
-		if unanswered > leaderKnownFor || p2p.Connected(p.cfg.Host, voter) {
+		if silentFor > leaderTTL || p2p.Connected(p.cfg.Host, voter) {
 			p.enqueue(voter, message)
 		}
 	}
 }
 
-// noteSending returns a region's leader. If that is unknown, it returns how long the region has not answered.
-func (p *directPath) noteSending(region string) (leader peer.ID, unanswered time.Duration) {
+// recordSend returns a region's leader. If that is unknown, it returns how long the region has not answered.
+func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	link := p.linkTo(region)
 	now := time.Now()
-	known := now.Sub(link.heardAt) <= leaderKnownFor
+	isLeaderKnown := now.Sub(link.lastReceivedAt) <= leaderTTL
 
 	// A region does not answer a single message directly, so only a lasting series counts.
-	if known || now.Sub(link.sentAt) > directIdle {
-		link.unansweredSince = now
+	if isLeaderKnown || now.Sub(link.lastSentAt) > directIdle {
+		link.silentSince = now
 	}
-	link.sentAt = now
+	link.lastSentAt = now
 
-	if known {
+	if isLeaderKnown {
 		return link.leader, 0
 	}
-	return "", now.Sub(link.unansweredSince)
+	return "", now.Sub(link.silentSince)
 }
 
 // linkTo returns the link to a region. The caller holds mu.
@@ -161,10 +161,10 @@ func (p *directPath) runWriter(to peer.ID, queue <-chan []byte) {
 }
 
 func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
-	opening, cancel := context.WithTimeout(p.ctx, exchangeTimeout)
+	openCtx, cancel := context.WithTimeout(p.ctx, exchangeTimeout)
 	defer cancel()
 
-	stream, err := p.cfg.Host.NewStream(opening, to, p2p.ProtocolDirect)
+	stream, err := p.cfg.Host.NewStream(openCtx, to, p2p.ProtocolDirect)
 	if err != nil {
 		return err
 	}
@@ -191,8 +191,8 @@ func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 	}
 }
 
-// receive delivers the messages of a stream. A region that sends too many must wait.
-func (p *directPath) receive(ctx context.Context, from peer.ID, stream network.Stream) error {
+// handleStream delivers the messages of a stream. A region that sends too many must wait.
+func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream network.Stream) error {
 	for {
 		var frame DirectMessage
 		_ = stream.SetReadDeadline(time.Now().Add(directIdle + exchangeTimeout))
@@ -207,7 +207,7 @@ func (p *directPath) receive(ctx context.Context, from peer.ID, stream network.S
 			return err
 		}
 
-		limiter := p.noteSender(frame.Region, from)
+		limiter := p.recordReceive(frame.Region, from)
 		if err := limiter.Wait(ctx); err != nil {
 			return err
 		}
@@ -233,8 +233,8 @@ func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
 	return nil
 }
 
-// noteSender records a region's leader, and returns the region's rate limiter.
-func (p *directPath) noteSender(region string, from peer.ID) *rate.Limiter {
+// recordReceive records a region's leader, and returns the region's rate limiter.
+func (p *directPath) recordReceive(region string, from peer.ID) *rate.Limiter {
 	// In each gap, a region can have one checkpoint, and one vote for this region.
 	limit := 2 * rate.Every(p.cfg.Access.Document().CheckpointGap())
 
@@ -244,6 +244,6 @@ func (p *directPath) noteSender(region string, from peer.ID) *rate.Limiter {
 	link := p.linkTo(region)
 	link.limiter.SetLimit(limit) // the document may have changed
 	link.leader = from
-	link.heardAt = time.Now()
+	link.lastReceivedAt = time.Now()
 	return link.limiter
 }

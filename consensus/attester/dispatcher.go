@@ -40,9 +40,9 @@ type DispatcherConfig struct {
 // Checkpoints and votes that come faster than the periodic ones also go directly to the leaders that need them. So the
 // direct path only saves time.
 type Dispatcher struct {
-	cfg    DispatcherConfig
-	direct *directPath
-	flush  periodic.Task
+	cfg       DispatcherConfig
+	direct    *directPath
+	flushTask periodic.Task
 
 	mu     sync.Mutex // guards topics, and their fields
 	topics map[attest.Topic]*topicBudget
@@ -50,19 +50,19 @@ type Dispatcher struct {
 
 type topicBudget struct {
 	limiter *rate.Limiter
-	waiting []byte // the latest message, if gossip does not have it yet
+	pending []byte // the latest message, if gossip does not have it yet
 }
 
 // NewDispatcher starts a dispatcher. It serves [p2p.ProtocolDirect] until Close.
 func NewDispatcher(cfg DispatcherConfig) *Dispatcher {
 	d := &Dispatcher{cfg: cfg, direct: newDirectPath(cfg), topics: map[attest.Topic]*topicBudget{}}
-	d.flush.Start(flushIdle, d.gossipWaiting)
+	d.flushTask.Start(flushIdle, d.flushPending)
 	return d
 }
 
 // Close stops the dispatcher and waits for its goroutines. Waiting messages are lost.
 func (d *Dispatcher) Close() error {
-	d.flush.Stop()
+	d.flushTask.Stop()
 	return d.direct.close()
 }
 
@@ -109,26 +109,26 @@ func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy 
 	// Half a token leaves room for the jitter of periodic messages.
 	busy = budget.limiter.Tokens() < gossipBurst-0.5
 	if budget.limiter.Allow() {
-		budget.waiting = nil
+		budget.pending = nil
 		return true, busy
 	}
 
-	budget.waiting = data
-	d.flush.RunWithin(budget.untilAvailable())
+	budget.pending = data
+	d.flushTask.RunWithin(budget.timeUntilToken())
 	return false, busy
 }
 
-// untilAvailable returns the time until the budget allows the next message.
-func (b *topicBudget) untilAvailable() time.Duration {
+// timeUntilToken returns the time until the budget allows the next message.
+func (b *topicBudget) timeUntilToken() time.Duration {
 	missing := 1 - b.limiter.Tokens()
 	return time.Duration(missing*float64(gossipInterval)) + time.Millisecond // rounds up
 }
 
 const flushIdle = time.Hour // or until a message waits
 
-// gossipWaiting publishes the waiting messages whose turn has come. It returns the time until the next turn.
-func (d *Dispatcher) gossipWaiting() time.Duration {
-	due, next := d.takeDue()
+// flushPending publishes the waiting messages whose turn has come. It returns the time until the next turn.
+func (d *Dispatcher) flushPending() time.Duration {
+	due, next := d.takeDueMessages()
 	if d.cfg.Muted() {
 		return next
 	}
@@ -141,19 +141,19 @@ func (d *Dispatcher) gossipWaiting() time.Duration {
 	return next
 }
 
-func (d *Dispatcher) takeDue() (due []attest.Publish, next time.Duration) {
+func (d *Dispatcher) takeDueMessages() (due []attest.Publish, next time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	next = flushIdle
 	for topic, budget := range d.topics {
 		switch {
-		case budget.waiting == nil:
+		case budget.pending == nil:
 		case budget.limiter.Allow():
-			due = append(due, attest.Publish{Topic: topic, Data: budget.waiting})
-			budget.waiting = nil
+			due = append(due, attest.Publish{Topic: topic, Data: budget.pending})
+			budget.pending = nil
 		default:
-			next = min(next, budget.untilAvailable())
+			next = min(next, budget.timeUntilToken())
 		}
 	}
 	return due, next

@@ -25,9 +25,9 @@ const (
 )
 
 const (
-	tickInterval    = time.Second
-	restInterval    = time.Minute     // replaces tickInterval; see Config.Alone
-	exchangeTimeout = 5 * time.Second // for one exchange
+	tickInterval     = time.Second
+	idleTickInterval = time.Minute     // replaces tickInterval; see Config.Alone
+	exchangeTimeout  = 5 * time.Second // for one exchange
 )
 
 // Config configures a [Driver].
@@ -67,50 +67,54 @@ type Config struct {
 // Driver runs one voter's machine until Close. It is safe for concurrent use. Only Close and Status block, Status for
 // at most [statusWait].
 type Driver struct {
-	cfg     Config
-	inbox   *inbox
-	server  *p2p.Server
-	publish chan attest.Publish
-	signer  *signer
-	metrics *metrics
-	ctx     context.Context
-	cancel  context.CancelFunc
-	loop    sync.WaitGroup // run and runPublisher
-	calls   sync.WaitGroup // proposals, exchanges and slow signatures
-	signed  chan struct{}  // receives when a slow signature is there
+	cfg            Config
+	inbox          *inbox
+	server         *p2p.Server
+	publishQueue   chan attest.Publish
+	signer         *asyncSigner
+	metrics        *metrics
+	ctx            context.Context
+	cancel         context.CancelFunc
+	loops          sync.WaitGroup // run and runPublisher
+	tasks          sync.WaitGroup // proposals, exchanges and slow signatures
+	signatureReady chan struct{}  // receives when a slow signature is there
 
-	inUse   chan struct{} // a mutex with timeout for machine, which only run changes
-	machine *attest.Machine
-	status  atomic.Pointer[attest.MachineStatus] // last result of Status
+	machineLock chan struct{} // a mutex with timeout for machine, which only run changes
+	machine     *attest.Machine
+	status      atomic.Pointer[attest.MachineStatus] // last result of Status
 
 	// The goroutine of run owns the fields below.
-	leading   bool
-	agreed    int64               // latest seal of this region that a majority agrees on, or -1
-	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
-	exchanges map[string]bool     // regions with which an exchange is running
-	repeats   map[string]bool     // regions that need another exchange when the running one ends
-	turns     map[string]int      // exchanges so far by region, to choose the next voter
-	proposals chan struct{}       // a semaphore
+	leading         bool
+	agreedSeal      int64               // latest seal of this region that a majority agrees on, or -1
+	agreedAt        map[int64]time.Time // when the majority agreed, by seal without certificate
+	activeExchanges map[string]bool     // regions with which an exchange is running
+	queuedExchanges map[string]bool     // regions that need another exchange when the running one ends
+	exchangeCounts  map[string]int      // exchanges so far by region, to choose the next voter
+	proposalSlots   chan struct{}       // a semaphore
 }
 
 // New starts a driver. Close ends it.
 func New(cfg Config) (*Driver, error) {
 	driver := &Driver{
-		cfg:       cfg,
-		inbox:     &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
-		inUse:     make(chan struct{}, 1),
-		publish:   make(chan attest.Publish, publishMax),
-		agreed:    -1,
-		sealed:    map[int64]time.Time{},
-		signed:    make(chan struct{}, 1),
-		exchanges: map[string]bool{},
-		repeats:   map[string]bool{},
-		turns:     map[string]int{},
-		proposals: make(chan struct{}, proposalsMax),
+		cfg: cfg,
+		inbox: &inbox{
+			wake:          make(chan struct{}, 1),
+			incoming:      make(chan *incomingExchange),
+			pendingEvents: pendingEvents{agreed: -1},
+		},
+		machineLock:     make(chan struct{}, 1),
+		publishQueue:    make(chan attest.Publish, publishMax),
+		agreedSeal:      -1,
+		agreedAt:        map[int64]time.Time{},
+		signatureReady:  make(chan struct{}, 1),
+		activeExchanges: map[string]bool{},
+		queuedExchanges: map[string]bool{},
+		exchangeCounts:  map[string]int{},
+		proposalSlots:   make(chan struct{}, proposalsMax),
 	}
 
 	driver.ctx, driver.cancel = context.WithCancel(context.Background())
-	driver.signer = &signer{d: driver, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
+	driver.signer = &asyncSigner{driver: driver, inner: cfg.Attest.Signer, signatures: map[string][]byte{}}
 	driver.cfg.Attest.Signer = driver.signer
 	var err error
 	if driver.machine, err = attest.New(driver.cfg.Attest, driver.wallMillis()); err != nil {
@@ -120,9 +124,9 @@ func New(cfg Config) (*Driver, error) {
 
 	driver.status.Store(new(driver.machine.Status()))
 	driver.metrics = newMetrics(cfg.Metrics, driver.Status)
-	driver.server = driver.serve()
-	driver.loop.Go(driver.run)
-	driver.loop.Go(driver.runPublisher)
+	driver.server = driver.serveExchanges()
+	driver.loops.Go(driver.run)
+	driver.loops.Go(driver.runPublisher)
 	return driver, nil
 }
 
@@ -130,8 +134,8 @@ func New(cfg Config) (*Driver, error) {
 func (d *Driver) Close() error {
 	d.cancel()
 	err := d.server.Close()
-	d.loop.Wait()
-	d.calls.Wait()
+	d.loops.Wait()
+	d.tasks.Wait()
 	return err
 }
 
@@ -145,14 +149,14 @@ func (d *Driver) Status() attest.MachineStatus {
 	defer timer.Stop()
 
 	select {
-	case d.inUse <- struct{}{}:
+	case d.machineLock <- struct{}{}:
 		d.status.Store(new(d.machine.Status()))
-		<-d.inUse
+		<-d.machineLock
 	case <-timer.C:
 	}
 
 	st := *d.status.Load()
-	st.Unsigned = d.signer.why()
+	st.Unsigned = d.signer.lastFailure()
 	return st
 }
 
@@ -166,8 +170,8 @@ func (d *Driver) run() {
 	for {
 		// A ticker wakes the process only while somebody waits for it.
 		tickDue := tick.C
-		if d.cfg.Alone && d.leading && len(d.sealed) == 0 {
-			tickDue = time.After(restInterval)
+		if d.cfg.Alone && d.leading && len(d.agreedAt) == 0 {
+			tickDue = time.After(idleTickInterval)
 		}
 
 		var err error
@@ -175,17 +179,17 @@ func (d *Driver) run() {
 		case <-d.ctx.Done():
 			return
 		case <-tickDue:
-			err = d.step(attest.Tick{})
-		case <-d.signed:
-			err = d.step(attest.Tick{})
+			err = d.stepMachine(attest.Tick{})
+		case <-d.signatureReady:
+			err = d.stepMachine(attest.Tick{})
 		case <-d.inbox.wake:
 			err = d.processInbox()
-		case q := <-d.inbox.questions:
-			err = d.answer(q)
+		case in := <-d.inbox.incoming:
+			err = d.respondToExchange(in)
 		}
 
 		if err == nil {
-			err = d.checkLeading()
+			err = d.syncLeadership()
 		}
 		if err != nil {
 			if d.ctx.Err() == nil {
@@ -198,87 +202,87 @@ func (d *Driver) run() {
 	}
 }
 
-func (d *Driver) checkLeading() error {
+func (d *Driver) syncLeadership() error {
 	leading := d.cfg.Leading()
 	if leading == d.leading {
 		return nil
 	}
 	d.leading = leading
-	return d.step(attest.Leading{Leading: leading})
+	return d.stepMachine(attest.Leading{Leading: leading})
 }
 
 // processInbox passes all waiting events to the machine, Raft's results first and gossip last.
 func (d *Driver) processInbox() error {
-	got := d.inbox.take()
-	d.metrics.dropped.WithLabelValues("heard").Add(float64(got.dropped))
-	if got.lost {
-		if err := d.restart(); err != nil {
+	pending := d.inbox.drain()
+	d.metrics.dropped.WithLabelValues("heard").Add(float64(pending.dropped))
+	if pending.missedResults {
+		if err := d.restartMachine(); err != nil {
 			return err
 		}
 	}
 
-	events := got.applied
-	if got.agreed > d.agreed {
-		d.noteAgreed(got.agreed)
-		events = append(events, attest.Agreed{Number: got.agreed})
+	events := pending.applied
+	if pending.agreed > d.agreedSeal {
+		d.recordAgreement(pending.agreed)
+		events = append(events, attest.Agreed{Number: pending.agreed})
 	}
 
-	events = slices.Concat(events, got.mirrors, got.answers, got.received)
+	events = slices.Concat(events, pending.mirrorEvents, pending.responses, pending.received)
 	for _, ev := range events {
-		if err := d.step(ev); err != nil {
+		if err := d.stepMachine(ev); err != nil {
 			return err
 		}
 	}
 
-	return d.endExchanges(got.ended)
+	return d.finishExchanges(pending.endedExchanges)
 }
 
-// restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot
-// was installed.
-func (d *Driver) restart() error {
+// restartMachine replaces the machine by one that reads the applied records, because some results were dropped or a
+// snapshot was installed.
+func (d *Driver) restartMachine() error {
 	d.cfg.Logger.Warn("attestation missed some results; restarting it from the applied records")
 	machine, err := attest.New(d.cfg.Attest, d.wallMillis())
 	if err != nil {
 		return err
 	}
 
-	d.inUse <- struct{}{}
+	d.machineLock <- struct{}{}
 	d.machine = machine
-	<-d.inUse
+	<-d.machineLock
 	d.leading = false
-	if d.agreed >= 0 {
-		return d.step(attest.Agreed{Number: d.agreed})
+	if d.agreedSeal >= 0 {
+		return d.stepMachine(attest.Agreed{Number: d.agreedSeal})
 	}
 	return nil
 }
 
-// noteAgreed records when the seals up to number were agreed on, to measure how long their certificates take.
-func (d *Driver) noteAgreed(number int64) {
+// recordAgreement records when the seals up to number were agreed on, to measure how long their certificates take.
+func (d *Driver) recordAgreement(number int64) {
 	now := time.Now()
-	first := d.agreed + 1
+	first := d.agreedSeal + 1
 	if first == 0 {
 		first = d.machine.Status().Certified // the seals before it were measured before this node started
 	}
-	for n := max(first, number-sealedMax+1); n <= number; n++ {
-		d.sealed[n] = now
+	for n := max(first, number-timedSealsMax+1); n <= number; n++ {
+		d.agreedAt[n] = now
 	}
-	d.agreed = number
+	d.agreedSeal = number
 }
 
-const sealedMax = 64 // elements of Driver.sealed
+const timedSealsMax = 64 // elements of Driver.sealed
 
 func (d *Driver) wallMillis() int64 { return d.cfg.Wall().UnixMilli() }
 
-func (d *Driver) step(ev attest.Event) error {
-	d.inUse <- struct{}{}
+func (d *Driver) stepMachine(ev attest.Event) error {
+	d.machineLock <- struct{}{}
 	out, err := d.machine.Step(d.wallMillis(), ev)
-	<-d.inUse
+	<-d.machineLock
 	if err != nil {
 		return err
 	}
 
 	for _, o := range out {
-		if err := d.perform(o); err != nil {
+		if err := d.performOutput(o); err != nil {
 			return err
 		}
 	}
@@ -286,12 +290,12 @@ func (d *Driver) step(ev attest.Event) error {
 	return nil
 }
 
-func (d *Driver) muted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
+func (d *Driver) isMuted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
 
-func (d *Driver) perform(o attest.Output) error {
+func (d *Driver) performOutput(o attest.Output) error {
 	switch o.(type) {
 	case attest.Publish, attest.Propose, attest.Offer:
-		if d.muted() {
+		if d.isMuted() {
 			return nil
 		}
 	}
@@ -299,16 +303,16 @@ func (d *Driver) perform(o attest.Output) error {
 	switch o := o.(type) {
 	case attest.Publish:
 		select {
-		case d.publish <- o:
+		case d.publishQueue <- o:
 		default:
 			d.metrics.dropped.WithLabelValues("publish").Inc()
 		}
 	case attest.Propose:
-		d.propose(o)
+		d.startProposal(o)
 	case attest.Offer:
-		return d.exchange(o.Region)
+		return d.startExchange(o.Region)
 	case attest.NewCertificate:
-		d.onCertificate(o)
+		d.handleNewCertificate(o)
 	case attest.Alarm:
 		d.metrics.alarms.WithLabelValues(string(o.Kind)).Inc()
 		d.cfg.Logger.Warn("attestation alarm", "kind", o.Kind, "region", o.Region, "detail", o.Detail)
@@ -319,13 +323,13 @@ func (d *Driver) perform(o attest.Output) error {
 	return nil
 }
 
-func (d *Driver) onCertificate(o attest.NewCertificate) {
+func (d *Driver) handleNewCertificate(o attest.NewCertificate) {
 	if o.Origin == d.cfg.Attest.Region {
 		certified := d.machine.Status().Certified
-		for number, since := range d.sealed {
+		for number, since := range d.agreedAt {
 			if number < certified {
 				d.metrics.latency.Observe(time.Since(since).Seconds())
-				delete(d.sealed, number)
+				delete(d.agreedAt, number)
 			}
 		}
 	}
@@ -337,7 +341,7 @@ func (d *Driver) runPublisher() {
 		select {
 		case <-d.ctx.Done():
 			return
-		case p := <-d.publish:
+		case p := <-d.publishQueue:
 			if err := d.cfg.Publish(p.Topic, p.Data); err != nil {
 				d.metrics.dropped.WithLabelValues("gossip").Inc()
 				d.cfg.Logger.Debug("can't publish a message",
@@ -347,16 +351,16 @@ func (d *Driver) runPublisher() {
 	}
 }
 
-// propose proposes a command to Raft unless too many are pending. The machine repeats lost proposals.
-func (d *Driver) propose(o attest.Propose) {
+// startProposal proposes a command to Raft unless too many are pending. The machine repeats lost proposals.
+func (d *Driver) startProposal(o attest.Propose) {
 	select {
-	case d.proposals <- struct{}{}:
+	case d.proposalSlots <- struct{}{}:
 	default:
 		d.metrics.dropped.WithLabelValues("propose").Inc()
 		return
 	}
-	d.calls.Go(func() {
-		defer func() { <-d.proposals }()
+	d.tasks.Go(func() {
+		defer func() { <-d.proposalSlots }()
 		if err := d.cfg.Propose(d.ctx, o.Command); err != nil && d.ctx.Err() == nil {
 			d.metrics.dropped.WithLabelValues("raft").Inc()
 			d.cfg.Logger.Debug("can't commit an attestation command",

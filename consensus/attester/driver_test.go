@@ -252,11 +252,11 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		}
 
 		d.inbox.mu.Lock()
-		w := d.inbox.waiting
+		w := d.inbox.pendingEvents
 		d.inbox.mu.Unlock()
-		if len(w.applied) > appliedMax || !w.lost || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrors) != 2 {
+		if len(w.applied) > appliedMax || !w.missedResults || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrorEvents) != 2 {
 			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of mirrors",
-				len(w.applied), w.lost, len(w.received), w.dropped, len(w.mirrors))
+				len(w.applied), w.missedResults, len(w.received), w.dropped, len(w.mirrorEvents))
 		}
 
 		close(hold)
@@ -387,12 +387,12 @@ func TestPlacesAreBounded(t *testing.T) {
 		}
 
 		for range proposalsMax + 5 {
-			d.propose(attest.Propose{})
+			d.startProposal(attest.Propose{})
 		}
 
 		testnet.Advance(time.Second)
 		for range publishMax + 6 {
-			if err := d.perform(attest.Publish{}); err != nil {
+			if err := d.performOutput(attest.Publish{}); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -438,7 +438,7 @@ func TestStatusDoesNotWaitForTheState(t *testing.T) {
 		held <- struct{}{}
 		d.Agreed(0)
 		testnet.Advance(time.Second)
-		if len(d.inUse) == 0 {
+		if len(d.machineLock) == 0 {
 			t.Fatal("the machine does not wait for the state")
 		}
 

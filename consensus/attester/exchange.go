@@ -24,7 +24,7 @@ const (
 	servedMax = perRegionMax * federation.RegionsMax
 )
 
-func (d *Driver) serve() *p2p.Server {
+func (d *Driver) serveExchanges() *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  frameBytesMax,
 		ResponseBytesMax: frameBytesMax,
@@ -35,11 +35,13 @@ func (d *Driver) serve() *p2p.Server {
 		PerPeerBurst:     perPeerBurst,
 		Timeout:          exchangeTimeout,
 	}
-	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handle)
+	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handleExchangeRequest)
 }
 
-// handle checks the request of another region's voter, and waits until run has answered it.
-func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
+// handleExchangeRequest checks the request of another region's voter, and waits until run has answered it.
+func (d *Driver) handleExchangeRequest(
+	ctx context.Context, from peer.ID, request *attest.Exchange,
+) (*attest.Exchange, error) {
 	if err := request.Check(); err != nil {
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: err.Error()}
 	}
@@ -49,33 +51,33 @@ func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Excha
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
 
-	if d.muted() {
+	if d.isMuted() {
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: ErrEntriesLost.Error()}
 	}
 
-	q := &question{region: request.Region, request: request, answered: make(chan *attest.Exchange, 1)}
-	return d.inbox.ask(ctx, q)
+	in := &incomingExchange{region: request.Region, request: request, response: make(chan *attest.Exchange, 1)}
+	return d.inbox.awaitResponse(ctx, in)
 }
 
-// answer passes a request to the machine and returns its response. Only run may call it.
-func (d *Driver) answer(q *question) error {
+// respondToExchange passes a request to the machine and returns its response. Only run may call it.
+func (d *Driver) respondToExchange(in *incomingExchange) error {
 	d.metrics.exchanges.WithLabelValues("answered").Inc()
-	if err := d.step(attest.Exchanged{Region: q.region, Exchange: q.request}); err != nil {
+	if err := d.stepMachine(attest.Exchanged{Region: in.region, Exchange: in.request}); err != nil {
 		return err
 	}
-	x, err := d.machine.Exchange(q.region)
+	response, err := d.machine.Exchange(in.region)
 	if err != nil {
 		return err
 	}
-	q.answered <- x
+	in.response <- response
 	return nil
 }
 
-// exchange starts an exchange with the next voter of a region, as soon as none with this region is running. Only run
-// may call it.
-func (d *Driver) exchange(region string) error {
-	if d.exchanges[region] {
-		d.repeats[region] = true
+// startExchange starts an exchange with the next voter of a region, as soon as none with this region is running. Only
+// run may call it.
+func (d *Driver) startExchange(region string) error {
+	if d.activeExchanges[region] {
+		d.queuedExchanges[region] = true
 		return nil
 	}
 
@@ -86,18 +88,18 @@ func (d *Driver) exchange(region string) error {
 		return nil
 	}
 
-	to := voters[d.turns[region]%len(voters)]
-	d.turns[region]++
+	to := voters[d.exchangeCounts[region]%len(voters)]
+	d.exchangeCounts[region]++
 	request, err := d.machine.Exchange(region)
 	if err != nil {
 		return err
 	}
 
-	d.exchanges[region] = true
-	d.calls.Go(func() {
-		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
+	d.activeExchanges[region] = true
+	d.tasks.Go(func() {
+		defer d.inbox.update(func(w *pendingEvents) { w.endedExchanges = append(w.endedExchanges, region) })
 
-		response, err := d.call(to, region, request)
+		response, err := d.sendExchange(to, region, request)
 		if err != nil {
 			if d.ctx.Err() == nil {
 				d.metrics.exchanges.WithLabelValues("failed").Inc()
@@ -107,32 +109,32 @@ func (d *Driver) exchange(region string) error {
 		}
 
 		d.metrics.exchanges.WithLabelValues("asked").Inc()
-		d.inbox.put(func(w *waiting) {
-			w.answers = append(w.answers, attest.Exchanged{Region: region, Exchange: response})
+		d.inbox.update(func(w *pendingEvents) {
+			w.responses = append(w.responses, attest.Exchanged{Region: region, Exchange: response})
 		})
 	})
 
 	return nil
 }
 
-// endExchanges starts the exchanges that have waited for those with some regions. Only run may call it.
-func (d *Driver) endExchanges(regions []string) error {
+// finishExchanges starts the exchanges that have waited for those with some regions. Only run may call it.
+func (d *Driver) finishExchanges(regions []string) error {
 	for _, region := range regions {
-		another := d.repeats[region]
-		delete(d.repeats, region)
-		delete(d.exchanges, region)
-		if !another || !d.leading {
+		isQueued := d.queuedExchanges[region]
+		delete(d.queuedExchanges, region)
+		delete(d.activeExchanges, region)
+		if !isQueued || !d.leading {
 			continue
 		}
 
-		if err := d.perform(attest.Offer{Region: region}); err != nil {
+		if err := d.performOutput(attest.Offer{Region: region}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
+func (d *Driver) sendExchange(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
 	ctx, cancel := progress.WithTimeout(d.ctx, exchangeTimeout)
 	defer cancel()
 

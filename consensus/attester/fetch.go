@@ -19,16 +19,17 @@ import (
 )
 
 const (
-	version         = 1
-	certificatesMax = 8 // in one response
-	fetchTimeout    = 10 * time.Second
+	certificatesVersion        = 1
+	certificatesPerResponseMax = 8 // in one response
+	fetchTimeout               = 10 * time.Second
 
 	requestBytesMax  = 16<<10 + attest.MessageBytesMax
-	responseBytesMax = certificatesMax*(attest.MessageBytesMax+8) + 64
+	responseBytesMax = certificatesPerResponseMax*(attest.MessageBytesMax+8) + 64
 )
 
-// request asks for certificates that are newer than the caller's, or for the latest ones of the caller's region.
-type request struct {
+// certificatesRequest asks for certificates that are newer than the caller's, or for the latest ones of the caller's
+// region.
+type certificatesRequest struct {
 	Version uint8        `cbor:"1,keyasint"`
 	Have    []regionSize `cbor:"2,keyasint,omitempty"` // at most [federation.RegionsMax]
 
@@ -46,9 +47,9 @@ type regionSize struct {
 	Size   int64
 }
 
-// response has at most [certificatesMax] certificates, each an encoded [attest.Message]. If it is full, the peer may
-// have more.
-type response struct {
+// certificatesResponse has at most [certificatesPerResponseMax] certificates, each an encoded [attest.Message]. If it
+// is full, the peer may have more.
+type certificatesResponse struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
 
@@ -68,32 +69,34 @@ type ServeConfig struct {
 func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
-		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2,
+		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesPerResponseMax + 2,
 	}
-	handle := func(_ context.Context, from peer.ID, req *request) (*response, error) {
-		if req.Version != version {
+	handle := func(_ context.Context, from peer.ID, req *certificatesRequest) (*certificatesResponse, error) {
+		if req.Version != certificatesVersion {
 			detail := fmt.Sprintf("version %d of the certificates request is not supported: "+
-				"this node supports version %d", req.Version, version)
+				"this node supports version %d", req.Version, certificatesVersion)
 			return nil, &p2p.RemoteError{Code: "version", Detail: detail}
 		}
 
 		place := cfg.Access.Place(from)
 		switch {
 		case req.Of == "" && place.Role != p2p.Foreign:
-			return c.answer(req, cfg.Document())
+			return c.respondWithNewer(req, cfg.Document())
 		case !place.Of(req.Of):
 			return nil, &p2p.RemoteError{Code: "region", Detail: "peers can only request " +
 				"certificates for their own region"}
 		case place.Role == p2p.Voter && req.Lost != nil:
 			cfg.Observe(req.Lost)
 		}
-		return c.answerDetector(req.Of, cfg.Stored)
+		return c.respondToLossQuery(req.Of, cfg.Stored)
 	}
 	return p2p.Serve(cfg.Host, cfg.Access, p2p.ProtocolCertificates, limits, handle)
 }
 
-// answerDetector returns the latest certificates of one region.
-func (c *CertificateCache) answerDetector(region string, stored func(string) ([][]byte, error)) (*response, error) {
+// respondToLossQuery returns the latest certificates of one region.
+func (c *CertificateCache) respondToLossQuery(
+	region string, stored func(string) ([][]byte, error),
+) (*certificatesResponse, error) {
 	notes, err := stored(region)
 	cached := c.Latest(region).Note
 	if err != nil && cached == nil {
@@ -101,10 +104,12 @@ func (c *CertificateCache) answerDetector(region string, stored func(string) ([]
 	}
 
 	notes = slices.DeleteFunc(append(notes, cached), func(note []byte) bool { return note == nil })
-	return &response{Certificates: slices.CompactFunc(notes, bytes.Equal)}, nil
+	return &certificatesResponse{Certificates: slices.CompactFunc(notes, bytes.Equal)}, nil
 }
 
-func (c *CertificateCache) answer(req *request, doc *federation.Document) (*response, error) {
+func (c *CertificateCache) respondWithNewer(
+	req *certificatesRequest, doc *federation.Document,
+) (*certificatesResponse, error) {
 	if len(req.Have) > federation.RegionsMax {
 		detail := fmt.Sprintf("request lists %d regions (limit %d)", len(req.Have), federation.RegionsMax)
 		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
@@ -115,14 +120,14 @@ func (c *CertificateCache) answer(req *request, doc *federation.Document) (*resp
 		have[h.Region] = h.Size
 	}
 
-	res := &response{}
+	res := &certificatesResponse{}
 	for _, r := range doc.Regions {
-		newest := c.Latest(r.Name)
-		if newest.Size <= have[r.Name] || len(res.Certificates) == certificatesMax {
+		latest := c.Latest(r.Name)
+		if latest.Size <= have[r.Name] || len(res.Certificates) == certificatesPerResponseMax {
 			continue
 		}
-		if cp, err := checkpoint.ParseUnverified(newest.Note); err == nil && cp.Document == doc.Version {
-			m := attest.Message{Kind: attest.KindCertificate, Document: doc.Version, Payload: newest.Note}
+		if cp, err := checkpoint.ParseUnverified(latest.Note); err == nil && cp.Document == doc.Version {
+			m := attest.Message{Kind: attest.KindCertificate, Document: doc.Version, Payload: latest.Note}
 			res.Certificates = append(res.Certificates, m.Encode())
 		}
 	}
@@ -140,7 +145,7 @@ type CertificateFetcher struct {
 	// because the next request lists what Cache has.
 	OnCertificate func(cert attest.NewCertificate, message []byte)
 
-	lastAsked peer.ID
+	lastPeer peer.ID
 }
 
 // Fetch asks one of the peers for newer certificates. It asks a different peer each time, because one may have none.
@@ -155,28 +160,28 @@ func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 
 	// Take the peer after the one that was asked last, or at first the one after this node.
 	slices.Sort(peers)
-	at, there := slices.BinarySearch(peers, cmp.Or(f.lastAsked, f.Host.ID()))
-	if there {
+	at, found := slices.BinarySearch(peers, cmp.Or(f.lastPeer, f.Host.ID()))
+	if found {
 		at++
 	}
 	from := peers[at%len(peers)]
-	f.lastAsked = from
+	f.lastPeer = from
 
 	// A full response means that the peer may have more.
-	for range federation.RegionsMax/certificatesMax + 1 {
-		var res response
+	for range federation.RegionsMax/certificatesPerResponseMax + 1 {
+		var res certificatesResponse
 		err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res)
 		if err != nil {
 			return fmt.Errorf("request certificates from %v: %w", from, err)
 		}
 
-		for _, payload := range res.Certificates[:min(len(res.Certificates), certificatesMax)] {
-			if err := f.receive(payload); err != nil {
+		for _, payload := range res.Certificates[:min(len(res.Certificates), certificatesPerResponseMax)] {
+			if err := f.verifyAndDeliver(payload); err != nil {
 				return fmt.Errorf("certificate from %v: %w", from, err)
 			}
 		}
 
-		if len(res.Certificates) < certificatesMax {
+		if len(res.Certificates) < certificatesPerResponseMax {
 			return nil
 		}
 	}
@@ -184,19 +189,19 @@ func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	return nil
 }
 
-func (f *CertificateFetcher) newRequest() *request {
-	req := &request{Version: version}
+func (f *CertificateFetcher) newRequest() *certificatesRequest {
+	req := &certificatesRequest{Version: certificatesVersion}
 	doc := f.Document()
 	for _, r := range doc.Regions {
 		// Any certificate under the active document replaces one under an earlier document.
-		if newest := f.Cache.Latest(r.Name); documentOf(newest) >= doc.Version {
-			req.Have = append(req.Have, regionSize{Region: r.Name, Size: newest.Size})
+		if latest := f.Cache.Latest(r.Name); documentVersionOf(latest) >= doc.Version {
+			req.Have = append(req.Have, regionSize{Region: r.Name, Size: latest.Size})
 		}
 	}
 	return req
 }
 
-func (f *CertificateFetcher) receive(payload []byte) error {
+func (f *CertificateFetcher) verifyAndDeliver(payload []byte) error {
 	st, err := f.Open(payload, f.Document())
 	if err != nil {
 		return err

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// announceFor is how long a message of attestation is sent to peers that connect later. Others get it through
+	// announceTTL is how long a message of attestation is sent to peers that connect later. Others get it through
 	// exchanges.
-	announceFor = 30 * time.Second
-	// evidenceFor is longer, because a region that misses evidence continues to vote for the Byzantine region.
-	evidenceFor = 10 * time.Minute
+	announceTTL = 30 * time.Second
+	// evidenceTTL is longer, because a region that misses evidence continues to vote for the Byzantine region.
+	evidenceTTL = 10 * time.Minute
 )
 
 // Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
@@ -26,7 +26,7 @@ const (
 // called, which saves a goroutine and a second verification.
 func (c *CertificateCache) Handle(
 	r *gossip.Router, open func([]byte) (*attest.Statement, error),
-	keep func(*attest.Statement) bool, deliver func([]byte),
+	consume func(*attest.Statement) bool, deliver func([]byte),
 ) {
 	handle := func(topic gossip.Kind, kinds ...attest.Kind) {
 		validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
@@ -40,9 +40,9 @@ func (c *CertificateCache) Handle(
 				return gossip.Validation{Result: gossip.Reject, Why: "message sent on the wrong topic"}
 			}
 
-			validation := c.validate(st)
+			validation := c.decideRelay(st)
 			if validation.Result == gossip.Accept {
-				validation.Delivered = keep(st)
+				validation.Delivered = consume(st)
 			}
 			return validation
 		}
@@ -55,13 +55,13 @@ func (c *CertificateCache) Handle(
 	handle(gossip.Evidence, attest.KindEvidence)
 }
 
-// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit
-// of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
-const olderCertificates = "older certificates"
+// olderCertificatesLimit names gossip's relay limit for certificates that are not newer than a known one. They need a
+// limit of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
+const olderCertificatesLimit = "older certificates"
 
-// validate tells gossip what to do with a verified statement. It ignores a second certificate for the latest known
+// decideRelay tells gossip what to do with a verified statement. It ignores a second certificate for the latest known
 // checkpoint.
-func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
+func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
 	case attest.KindEvidence:
@@ -77,7 +77,7 @@ func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
 				v.Result = gossip.Ignore
 			}
 		default:
-			v.RelayLimit = olderCertificates
+			v.RelayLimit = olderCertificatesLimit
 		}
 	}
 
@@ -89,8 +89,8 @@ func (c *CertificateCache) markGossiped(st *attest.Statement) (repeated bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	repeated = c.gossiped[st.Origin] == st.Checkpoint.Size
-	c.gossiped[st.Origin] = st.Checkpoint.Size
+	repeated = c.gossipedSize[st.Origin] == st.Checkpoint.Size
+	c.gossipedSize[st.Origin] = st.Checkpoint.Size
 	return repeated
 }
 
@@ -100,9 +100,9 @@ func Publish(r *gossip.Router, t attest.Topic, data []byte) error {
 		attest.TopicCheckpoints: gossip.Checkpoints, attest.TopicVotes: gossip.Votes,
 		attest.TopicCertificates: gossip.Certificates, attest.TopicEvidence: gossip.Evidence,
 	}
-	until := time.Now().Add(announceFor)
+	until := time.Now().Add(announceTTL)
 	if t.Name == attest.TopicEvidence {
-		until = time.Now().Add(evidenceFor)
+		until = time.Now().Add(evidenceTTL)
 	}
 	return r.Announce(gossip.Topic{Kind: kinds[t.Name], Region: t.Region}, data, until)
 }

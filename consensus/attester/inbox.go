@@ -15,56 +15,56 @@ import (
 // inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the latest event of
 // a kind, and its queues drop events.
 type inbox struct {
-	wake      chan struct{}
-	questions chan *question
+	wake     chan struct{}
+	incoming chan *incomingExchange
 
 	mu sync.Mutex // guards the fields below
-	waiting
+	pendingEvents
 }
 
-// waiting is the part of the inbox that the owner takes at once.
-type waiting struct {
-	applied  []attest.Event // results of Raft
-	agreed   int64          // latest seal of this region that a majority agrees on, or -1
-	mirrors  []attest.Event // at most one Executed and one Diverged per region
-	answers  []attest.Event // responses to this node's exchanges
-	ended    []string       // regions with which an exchange has ended
-	received []attest.Event // gossip messages
-	lost     bool           // results of Raft were dropped
-	dropped  int            // number of dropped gossip messages
+// pendingEvents is the part of the inbox that the owner takes at once.
+type pendingEvents struct {
+	applied        []attest.Event // results of Raft
+	agreed         int64          // latest seal of this region that a majority agrees on, or -1
+	mirrorEvents   []attest.Event // at most one Executed and one Diverged per region
+	responses      []attest.Event // responses to this node's exchanges
+	endedExchanges []string       // regions with which an exchange has ended
+	received       []attest.Event // gossip messages
+	missedResults  bool           // results of Raft were dropped
+	dropped        int            // number of dropped gossip messages
 }
 
-type question struct {
+type incomingExchange struct {
 	region   string
 	request  *attest.Exchange
-	answered chan *attest.Exchange
+	response chan *attest.Exchange
 }
 
-func (in *inbox) take() waiting {
+func (in *inbox) drain() pendingEvents {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	got := in.waiting
-	in.waiting = waiting{agreed: -1}
-	return got
+	pending := in.pendingEvents
+	in.pendingEvents = pendingEvents{agreed: -1}
+	return pending
 }
 
-func (in *inbox) put(change func(w *waiting)) {
+func (in *inbox) update(change func(w *pendingEvents)) {
 	in.mu.Lock()
-	change(&in.waiting)
+	change(&in.pendingEvents)
 	in.mu.Unlock()
 
 	periodic.Wake(in.wake)
 }
 
-func (in *inbox) ask(ctx context.Context, q *question) (*attest.Exchange, error) {
+func (in *inbox) awaitResponse(ctx context.Context, exchange *incomingExchange) (*attest.Exchange, error) {
 	select {
-	case in.questions <- q:
+	case in.incoming <- exchange:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 	select {
-	case x := <-q.answered:
-		return x, nil
+	case response := <-exchange.response:
+		return response, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
@@ -78,38 +78,38 @@ func (d *Driver) Applied(res *fsm.Result) {
 	}
 
 	ev := attest.Applied{Result: *res.Attested}
-	d.inbox.put(func(w *waiting) {
+	d.inbox.update(func(w *pendingEvents) {
 		if len(w.applied) >= appliedMax {
 			w.applied = nil
-			w.lost = true
+			w.missedResults = true
 		}
 		w.applied = append(w.applied, ev)
 	})
 }
 
 // LeaderChanged must be called when this node gains or loses leadership.
-func (d *Driver) LeaderChanged() { d.inbox.put(func(*waiting) {}) }
+func (d *Driver) LeaderChanged() { d.inbox.update(func(*pendingEvents) {}) }
 
 // Restored must be called when a snapshot has replaced this region's state.
 func (d *Driver) Restored() {
-	d.inbox.put(func(w *waiting) {
+	d.inbox.update(func(w *pendingEvents) {
 		w.applied = nil
-		w.lost = true
+		w.missedResults = true
 	})
 }
 
 // Agreed must be called with each newer seal of this region that a majority of the voters agrees on, see
 // voters.SealsConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
-	d.inbox.put(func(w *waiting) { w.agreed = max(w.agreed, number) })
+	d.inbox.update(func(w *pendingEvents) { w.agreed = max(w.agreed, number) })
 }
 
 // Executed must be called when the mirror of a region's ledger has a new seal.
 func (d *Driver) Executed(origin string) {
-	d.inbox.put(func(w *waiting) {
-		w.forgetDiverged(origin)
-		if ev := (attest.Executed{Origin: origin}); !slices.Contains(w.mirrors, attest.Event(ev)) {
-			w.mirrors = append(w.mirrors, ev)
+	d.inbox.update(func(w *pendingEvents) {
+		w.removeDiverged(origin)
+		if ev := (attest.Executed{Origin: origin}); !slices.Contains(w.mirrorEvents, attest.Event(ev)) {
+			w.mirrorEvents = append(w.mirrorEvents, ev)
 		}
 	})
 }
@@ -120,15 +120,15 @@ func (d *Driver) Diverged(r *follow.Refusal) {
 	if !r.HasMajority() {
 		return
 	}
-	ev := attest.Diverged{Origin: r.Origin, Code: refusalReason(r.Code), Detail: r.Detail}
-	d.inbox.put(func(w *waiting) {
-		w.forgetDiverged(ev.Origin)
-		w.mirrors = append(w.mirrors, ev)
+	ev := attest.Diverged{Origin: r.Origin, Code: toRefusalCode(r.Code), Detail: r.Detail}
+	d.inbox.update(func(w *pendingEvents) {
+		w.removeDiverged(ev.Origin)
+		w.mirrorEvents = append(w.mirrorEvents, ev)
 	})
 }
 
-// refusalReason returns the reason for a signed refusal.
-func refusalReason(code string) string {
+// toRefusalCode returns the reason for a signed refusal.
+func toRefusalCode(code string) string {
 	switch code {
 	case follow.RefusedTime:
 		return certificate.RefusedTime
@@ -141,8 +141,8 @@ func refusalReason(code string) string {
 	}
 }
 
-func (w *waiting) forgetDiverged(origin string) {
-	w.mirrors = slices.DeleteFunc(w.mirrors, func(ev attest.Event) bool {
+func (w *pendingEvents) removeDiverged(origin string) {
+	w.mirrorEvents = slices.DeleteFunc(w.mirrorEvents, func(ev attest.Event) bool {
 		d, ok := ev.(attest.Diverged)
 		return ok && d.Origin == origin
 	})
@@ -150,7 +150,7 @@ func (w *waiting) forgetDiverged(origin string) {
 
 // Received must be called with every attestation message from gossip or from the direct path.
 func (d *Driver) Received(data []byte) {
-	d.inbox.put(func(w *waiting) {
+	d.inbox.update(func(w *pendingEvents) {
 		if len(w.received) >= receivedMax {
 			w.dropped++
 			return

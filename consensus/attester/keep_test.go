@@ -54,7 +54,7 @@ func FuzzSavedCertificates(f *testing.F) {
 
 		cache := NewCertificateCache()
 		_ = cache.Load(path, fed.Document) // most inputs are not JSON
-		for region, cert := range cache.newest {
+		for region, cert := range cache.latest {
 			if _, err := certificate.VerifyKeys(cert.Note, fed.Document, region); err != nil {
 				t.Errorf("an invalid certificate of %q was loaded: %v", region, err)
 			}

@@ -75,19 +75,19 @@ type LossDetector struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	missing   atomic.Pointer[missingCertificate] // nil if there is none
-	replacing sync.Mutex                         // held while a certificate is stored in missing
-	confirm   periodic.Task                      // runs confirmLoss
-	saved     *missingCertificate                // the one in the file, or nil; owned by confirmLoss
+	missing     atomic.Pointer[missingCertificate] // nil if there is none
+	missingMu   sync.Mutex                         // held while a certificate is stored in missing
+	confirmTask periodic.Task                      // runs confirmLoss
+	saved       *missingCertificate                // the one in the file, or nil; owned by confirmLoss
 
-	notify   *network.NotifyBundle
-	ask      periodic.Task             // runs askPeers
-	calls    sync.WaitGroup            // requests to peers
-	caughtUp atomic.Pointer[time.Time] // when the voter first caught up, or nil
-	asked    chan struct{}             // closed when the peers have had their time after the start
+	notify      *network.NotifyBundle
+	queryTask   periodic.Task             // runs queryPeers
+	requests    sync.WaitGroup            // requests to peers
+	caughtUpAt  atomic.Pointer[time.Time] // when the voter first caught up, or nil
+	startupDone chan struct{}             // closed when the peers have had their time after the start
 
 	mu    sync.Mutex // guards peers and its elements
-	peers map[peer.ID]*askedPeer
+	peers map[peer.ID]*peerQueryState
 }
 
 // missingCertificate is a verified certificate that the ledger did not contain. It is immutable.
@@ -100,7 +100,7 @@ type missingCertificate struct {
 
 // NewLossDetector reads the certificate that an earlier run has kept, and starts to ask peers. Close ends it.
 func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
-	d := &LossDetector{cfg: cfg, asked: make(chan struct{}), peers: map[peer.ID]*askedPeer{}}
+	d := &LossDetector{cfg: cfg, startupDone: make(chan struct{}), peers: map[peer.ID]*peerQueryState{}}
 
 	note, err := os.ReadFile(cfg.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -108,15 +108,15 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 	}
 	if err == nil {
 		d.saved = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
-		if point, err := certificate.VerifyKeys(note, d.saved.verifiedBy, cfg.Region); err == nil {
-			d.saved.head = checkpoint.HeadOf(point)
+		if cp, err := certificate.VerifyKeys(note, d.saved.verifiedBy, cfg.Region); err == nil {
+			d.saved.head = checkpoint.HeadOf(cp)
 			d.missing.Store(d.saved)
 		}
 	}
 
 	d.ctx, d.cancel = context.WithCancel(context.Background())
-	d.confirm.Start(confirmDelay, d.confirmLoss)
-	d.startAsking()
+	d.confirmTask.Start(confirmDelay, d.confirmLoss)
+	d.startQuerying()
 	return d, nil
 }
 
@@ -124,20 +124,20 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 func (d *LossDetector) Close() error {
 	d.cancel()
 	d.cfg.Host.Network().StopNotify(d.notify)
-	d.confirm.Stop()
-	d.ask.Stop()
-	d.calls.Wait()
+	d.confirmTask.Stop()
+	d.queryTask.Stop()
+	d.requests.Wait()
 	return nil
 }
 
 // Check returns an error if the voter must not accept proofs or sign now. Only [ErrEntriesLost] lasts.
 func (d *LossDetector) Check() error {
-	if missing := d.current(); missing != nil {
+	if missing := d.currentMissing(); missing != nil {
 		return missing.err()
 	}
 
 	select {
-	case <-d.asked:
+	case <-d.startupDone:
 		return nil
 	default:
 		return ErrNotAsked
@@ -147,17 +147,17 @@ func (d *LossDetector) Check() error {
 // Await is Check, but first waits until the peers have had their time after the start.
 func (d *LossDetector) Await(ctx context.Context) error {
 	select {
-	case <-d.asked:
+	case <-d.startupDone:
 		return d.Check()
 	default:
 	}
 
 	// A leader catches up at once. A voter that has lost its leadership meanwhile may never do so.
-	ctx, cancel := context.WithTimeout(ctx, 2*askPatience)
+	ctx, cancel := context.WithTimeout(ctx, 2*startupWaitMax)
 	defer cancel()
 
 	select {
-	case <-d.asked:
+	case <-d.startupDone:
 	case <-ctx.Done():
 	case <-d.ctx.Done():
 	}
@@ -166,7 +166,7 @@ func (d *LossDetector) Await(ctx context.Context) error {
 
 // Lost returns an error that matches [ErrEntriesLost] if the region has lost entries, and otherwise nil.
 func (d *LossDetector) Lost() error {
-	if missing := d.current(); missing != nil && missing.lost {
+	if missing := d.currentMissing(); missing != nil && missing.lost {
 		return missing.err()
 	}
 	return nil
@@ -187,12 +187,12 @@ func (m *missingCertificate) err() error {
 // what it cannot verify.
 func (d *LossDetector) Observe(note []byte) {
 	// Nearly every certificate is in the ledger, and that is cheaper to check than its signatures.
-	point, err := checkpoint.ParseUnverified(note)
-	if err != nil || point.Region() != d.cfg.Region {
+	cp, err := checkpoint.ParseUnverified(note)
+	if err != nil || cp.Region() != d.cfg.Region {
 		return
 	}
-	head := checkpoint.HeadOf(point)
-	if lacks, err := d.lacks(head); err == nil && !lacks {
+	head := checkpoint.HeadOf(cp)
+	if lacks, err := d.ledgerLacks(head); err == nil && !lacks {
 		return
 	}
 
@@ -201,26 +201,26 @@ func (d *LossDetector) Observe(note []byte) {
 		return
 	}
 
-	d.replacing.Lock()
-	defer d.replacing.Unlock()
+	d.missingMu.Lock()
+	defer d.missingMu.Unlock()
 
 	// Certificates extend each other, so a ledger that contains the largest one contains all.
-	if known := d.current(); known == nil || (!known.lost && known.head.Size < head.Size) {
+	if known := d.currentMissing(); known == nil || (!known.lost && known.head.Size < head.Size) {
 		d.missing.Store(&missingCertificate{note: note, head: head, verifiedBy: doc})
-		d.confirm.RunWithin(confirmDelay)
+		d.confirmTask.RunWithin(confirmDelay)
 	}
 }
 
 // Missing returns the verified certificate that this voter's ledger does not contain, or nil.
 func (d *LossDetector) Missing() []byte {
-	if missing := d.current(); missing != nil {
+	if missing := d.currentMissing(); missing != nil {
 		return missing.note
 	}
 	return nil
 }
 
-// current returns the missing certificate if it still counts, and otherwise forgets it.
-func (d *LossDetector) current() *missingCertificate {
+// currentMissing returns the missing certificate if it still counts, and otherwise forgets it.
+func (d *LossDetector) currentMissing() *missingCertificate {
 	for {
 		missing := d.missing.Load()
 		if missing == nil || d.cfg.Disabled() {
@@ -228,29 +228,29 @@ func (d *LossDetector) current() *missingCertificate {
 		}
 
 		// A ledger that cannot be read clears nothing.
-		if counts, err := d.counts(missing); counts || err != nil {
+		if stillMissing, err := d.isStillMissing(missing); stillMissing || err != nil {
 			return missing
 		}
 		d.missing.CompareAndSwap(missing, nil)
 	}
 }
 
-// counts reports whether the ledger still lacks a certificate, and the certificate's keys are still current.
-func (d *LossDetector) counts(m *missingCertificate) (bool, error) {
-	lacks, err := d.lacks(m.head)
+// isStillMissing reports whether the ledger still lacks a certificate, and the certificate's keys are still current.
+func (d *LossDetector) isStillMissing(m *missingCertificate) (bool, error) {
+	lacks, err := d.ledgerLacks(m.head)
 	if err != nil || !lacks {
 		return false, err
 	}
 
 	if doc := d.cfg.Document(); doc != m.verifiedBy {
-		_, invalid := certificate.VerifyKeys(m.note, doc, d.cfg.Region)
-		return invalid == nil, nil
+		_, verifyErr := certificate.VerifyKeys(m.note, doc, d.cfg.Region)
+		return verifyErr == nil, nil
 	}
 	return true, nil
 }
 
-// lacks reports whether a tree head is beyond this voter's ledger, or contradicts it.
-func (d *LossDetector) lacks(head checkpoint.TreeHead) (bool, error) {
+// ledgerLacks reports whether a tree head is beyond this voter's ledger, or contradicts it.
+func (d *LossDetector) ledgerLacks(head checkpoint.TreeHead) (bool, error) {
 	return fsm.Query(d.cfg.State, func(v *fsm.View) (bool, error) {
 		// The operators of a recovered region have accepted its loss, and it signs nothing until it has new keys.
 		if recovered, err := d.awaitsReadmission(v); err != nil || recovered {
@@ -282,22 +282,22 @@ func (d *LossDetector) awaitsReadmission(v *fsm.View) (bool, error) {
 // confirmLoss compares the missing certificate with the committed ledger, and brings the file up to date. It returns
 // the delay until the next call.
 func (d *LossDetector) confirmLoss() time.Duration {
-	if missing := d.current(); missing != nil && !missing.lost {
+	if missing := d.currentMissing(); missing != nil && !missing.lost {
 		// A certificate follows a commit. So the ledger of a region that has lost nothing contains it after this.
 		if err := d.cfg.CatchUp(d.ctx); err != nil {
 			return confirmRetry
 		}
 
-		counts, err := d.counts(missing)
+		stillMissing, err := d.isStillMissing(missing)
 		if err != nil {
 			return confirmRetry
 		}
-		if counts {
+		if stillMissing {
 			d.declareLost(*missing)
 		}
 	}
 
-	if err := d.save(); err != nil {
+	if err := d.persistLoss(); err != nil {
 		d.cfg.Logger.Error("cannot record whether the region has lost entries; retrying", "error", err)
 		return confirmRetry
 	}
@@ -309,17 +309,17 @@ func (d *LossDetector) confirmLoss() time.Duration {
 
 func (d *LossDetector) declareLost(m missingCertificate) {
 	m.lost = true
-	d.replacing.Lock()
+	d.missingMu.Lock()
 	d.missing.Store(&m)
-	d.replacing.Unlock()
+	d.missingMu.Unlock()
 
 	d.cfg.Logger.Error("this region must be recovered", "error", m.err())
-	d.ask.RunWithin(0) // tells the other voters
+	d.queryTask.RunWithin(0) // tells the other voters
 }
 
-// save writes the certificate of lost entries to the file, or removes the file if there is none.
-func (d *LossDetector) save() (err error) {
-	lost := d.current()
+// persistLoss writes the certificate of lost entries to the file, or removes the file if there is none.
+func (d *LossDetector) persistLoss() (err error) {
+	lost := d.currentMissing()
 	if lost != nil && !lost.lost {
 		lost = nil
 	}

@@ -154,7 +154,7 @@ func TestWhichCertificatesShowALoss(t *testing.T) {
 
 func TestASlowPeerDelaysOnlyBriefly(t *testing.T) {
 	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
-		b.serve(b.net.Nodes["b"][1], 2*askPatience, b.certified(b.net.Fed, 1), nil)
+		b.serve(b.net.Nodes["b"][1], 2*startupWaitMax, b.certified(b.net.Fed, 1), nil)
 		began := time.Now()
 		d := b.start(0)
 		if err := d.Check(); !errors.Is(err, ErrNotAsked) {
@@ -162,11 +162,11 @@ func TestASlowPeerDelaysOnlyBriefly(t *testing.T) {
 		}
 
 		err := d.Await(t.Context())
-		if took := time.Since(began); err != nil || took < askPatience || took > askPatience+2*askStartPoll {
-			t.Errorf("Await returned %v after %v, want nil after %v", err, took, askPatience)
+		if took := time.Since(began); err != nil || took < startupWaitMax || took > startupWaitMax+2*startupPollInterval {
+			t.Errorf("Await returned %v after %v, want nil after %v", err, took, startupWaitMax)
 		}
 
-		testnet.Advance(2 * askPatience)
+		testnet.Advance(2 * startupWaitMax)
 		if err := d.Check(); !errors.Is(err, ErrEntriesLost) {
 			t.Errorf("after the late response: %v, want ErrEntriesLost", err)
 		}
@@ -232,8 +232,8 @@ func TestAnotherRegionGetsOnlyItsOwnCertificates(t *testing.T) {
 		b.serve(server, 0, b.certified(b.net.Fed, 0), nil)
 
 		for of, allowed := range map[string]bool{"b": true, "a": false, "c": false, "": false} {
-			req := &request{Version: version, Of: of}
-			err := p2p.Call(t.Context(), b.net.Nodes["b"][1].Host, server.Host.ID(), p2p.ProtocolCertificates, req, new(response))
+			req := &certificatesRequest{Version: certificatesVersion, Of: of}
+			err := p2p.Call(t.Context(), b.net.Nodes["b"][1].Host, server.Host.ID(), p2p.ProtocolCertificates, req, new(certificatesResponse))
 			if (err == nil) != allowed {
 				t.Errorf("b asks for the certificates of %q: %v, want it allowed: %t", of, err, allowed)
 			}

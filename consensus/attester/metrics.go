@@ -60,7 +60,7 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
 	}
-	truth := func(b bool) int64 { return int64(instrument.Bool(b)) }
+	boolValue := func(b bool) int64 { return int64(instrument.Bool(b)) }
 
 	return &statusMetrics{
 		status:   status,
@@ -98,15 +98,15 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 			},
 			{
 				desc("evidence", "1 if there is evidence that the region equivocated.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth(r.Evidence) },
+				func(r *attest.RegionStatus) int64 { return boolValue(r.Evidence) },
 			},
 			{
 				desc("refused_by", "1 if another region is refusing to cosign a checkpoint from this region.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth(r.Refuses != "") },
+				func(r *attest.RegionStatus) int64 { return boolValue(r.Refuses != "") },
 			},
 			{
 				desc("refusing", "1 if this region is refusing to cosign a checkpoint from another region.", "of"),
-				func(r *attest.RegionStatus) int64 { return truth(r.Refused != "") },
+				func(r *attest.RegionStatus) int64 { return boolValue(r.Refused != "") },
 			},
 		},
 	}

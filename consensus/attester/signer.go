@@ -29,8 +29,8 @@ func NewSigner(
 		}
 		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have
 		// signed different ones.
-		needs, err := fsm.Query(state, func(v *fsm.View) (bool, error) { return v.Documents().NeedsKeys() })
-		if err != nil || needs {
+		needsKeys, err := fsm.Query(state, func(v *fsm.View) (bool, error) { return v.Documents().NeedsKeys() })
+		if err != nil || needsKeys {
 			return nil, nil, errors.Join(attest.ErrUnsigned, err)
 		}
 		k, err := keys()
@@ -40,45 +40,45 @@ func NewSigner(
 
 const signaturesMax = 64 // being made or waiting for the machine
 
-// signer wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys may be
-// missing. If the keys are outside this process, it signs in the background, because that can take long. Its methods
-// return [attest.ErrUnsigned] until they have a signature, and the machine asks again.
-type signer struct {
-	d      *Driver
-	signer attest.RegionSigner
-	busy   sync.Mutex // a token makes one signature at a time
+// asyncSigner wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys
+// may be missing. If the keys are outside this process, it signs in the background, because that can take long. Its
+// methods return [attest.ErrUnsigned] until they have a signature, and the machine asks again.
+type asyncSigner struct {
+	driver *Driver
+	inner  attest.RegionSigner
+	signMu sync.Mutex // a token makes one signature at a time
 
 	mu         sync.Mutex        // guards the fields below
 	signatures map[string][]byte // by what is signed; nil while it is being signed
-	fault      string            // why the last signature failed, or ""
+	lastError  string            // why the last signature failed, or ""
 }
 
 // Checkpoint implements [attest.RegionSigner].
-func (s *signer) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
-	return s.sign("checkpoint "+string(c.Body()), func() ([]byte, error) { return s.signer.Checkpoint(c) })
+func (s *asyncSigner) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
+	return s.sign("checkpoint "+string(c.Body()), func() ([]byte, error) { return s.inner.Checkpoint(c) })
 }
 
 // Cosign implements [attest.RegionSigner]. The time in the signature is that of the first call.
-func (s *signer) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
-	return s.sign("cosignature "+string(body), func() ([]byte, error) { return s.signer.Cosign(body, unixSeconds) })
+func (s *asyncSigner) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
+	return s.sign("cosignature "+string(body), func() ([]byte, error) { return s.inner.Cosign(body, unixSeconds) })
 }
 
 // Refuse implements [attest.RegionSigner].
-func (s *signer) Refuse(r attest.Refusal) ([]byte, error) {
-	what := fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body()))
-	return s.sign(what, func() ([]byte, error) {
-		return s.signer.Refuse(r)
+func (s *asyncSigner) Refuse(r attest.Refusal) ([]byte, error) {
+	key := fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body()))
+	return s.sign(key, func() ([]byte, error) {
+		return s.inner.Refuse(r)
 	})
 }
 
 // sign returns the result of sign. With slow keys, the first call starts it in the background, and a later call with
 // the same what collects the signature.
-func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) {
-	if !s.d.cfg.SlowKeys() {
+func (s *asyncSigner) sign(key string, sign func() ([]byte, error)) ([]byte, error) {
+	if !s.driver.cfg.SlowKeys() {
 		signature, err := sign()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.noteResult(err)
+		s.recordHealth(err)
 		if err != nil {
 			return nil, attest.ErrUnsigned
 		}
@@ -88,12 +88,12 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	signature, known := s.signatures[what]
+	signature, inProgress := s.signatures[key]
 	if signature != nil {
-		delete(s.signatures, what)
+		delete(s.signatures, key)
 		return signature, nil
 	}
-	if known {
+	if inProgress {
 		return nil, attest.ErrUnsigned
 	}
 	if len(s.signatures) >= signaturesMax {
@@ -102,40 +102,40 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 		return nil, attest.ErrUnsigned
 	}
 
-	s.signatures[what] = nil
-	s.d.calls.Go(func() {
-		s.busy.Lock()
-		defer s.busy.Unlock()
-		if s.d.ctx.Err() == nil {
+	s.signatures[key] = nil
+	s.driver.tasks.Go(func() {
+		s.signMu.Lock()
+		defer s.signMu.Unlock()
+		if s.driver.ctx.Err() == nil {
 			signature, err := sign()
-			s.ended(what, signature, err)
+			s.storeResult(key, signature, err)
 		}
 	})
 
 	return nil, attest.ErrUnsigned
 }
 
-// ended stores a signature and wakes the driver. After a failure the machine asks again at the next tick.
-func (s *signer) ended(what string, signature []byte, err error) {
+// storeResult stores a signature and wakes the driver. After a failure the machine asks again at the next tick.
+func (s *asyncSigner) storeResult(key string, signature []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.noteResult(err)
+	s.recordHealth(err)
 	if err != nil {
-		delete(s.signatures, what)
+		delete(s.signatures, key)
 		return
 	}
-	s.signatures[what] = signature
-	periodic.Wake(s.d.signed)
+	s.signatures[key] = signature
+	periodic.Wake(s.driver.signatureReady)
 }
 
-// noteResult remembers and logs whether signing works. It is called with mu held.
-func (s *signer) noteResult(err error) {
-	was := s.fault
+// recordHealth remembers and logs whether signing works. It is called with mu held.
+func (s *asyncSigner) recordHealth(err error) {
+	previous := s.lastError
 	if err == nil {
-		s.fault = ""
-		if was != "" {
-			s.d.cfg.Logger.Info("this node can sign for its region again")
+		s.lastError = ""
+		if previous != "" {
+			s.driver.cfg.Logger.Info("this node can sign for its region again")
 		}
 		return
 	}
@@ -144,14 +144,15 @@ func (s *signer) noteResult(err error) {
 		return
 	}
 
-	s.fault = err.Error()
-	if s.fault != was {
-		s.d.cfg.Logger.Error("cannot sign for this region, which is delaying its certificates; retrying", "error", err)
+	s.lastError = err.Error()
+	if s.lastError != previous {
+		s.driver.cfg.Logger.Error("cannot sign for this region, which is delaying its certificates; retrying",
+			"error", err)
 	}
 }
 
-func (s *signer) why() string {
+func (s *asyncSigner) lastFailure() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.fault
+	return s.lastError
 }

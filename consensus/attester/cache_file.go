@@ -21,24 +21,24 @@ func (c *CertificateCache) Save(path, own string) error {
 	notes := map[string]string{}
 
 	c.mu.Lock()
-	for region, cert := range c.newest {
+	for region, cert := range c.latest {
 		if region != own {
 			notes[region] = string(cert.Note)
 		}
 	}
 	c.mu.Unlock()
 
-	text, err := json.Marshal(notes)
+	data, err := json.Marshal(notes)
 	if err != nil {
 		return err
 	}
-	return durable.Replace(path, text)
+	return durable.Replace(path, data)
 }
 
 // Load adds the certificates from [CertificateCache.Save] that are valid with the keys in a document. The file may be
 // missing.
 func (c *CertificateCache) Load(path string, doc *federation.Document) error {
-	text, err := os.ReadFile(path) //nolint:gosec // the caller names the file
+	data, err := os.ReadFile(path) //nolint:gosec // the caller names the file
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -47,14 +47,14 @@ func (c *CertificateCache) Load(path string, doc *federation.Document) error {
 	}
 
 	var notes map[string]string
-	if err := json.Unmarshal(text, &notes); err != nil {
+	if err := json.Unmarshal(data, &notes); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 
 	for region, note := range notes {
 		// The region may have new keys by now, or have left.
-		if point, err := certificate.VerifyKeys([]byte(note), doc, region); err == nil {
-			c.Add(attest.NewCertificate{Origin: region, Size: point.Size, Note: []byte(note)})
+		if cp, err := certificate.VerifyKeys([]byte(note), doc, region); err == nil {
+			c.Add(attest.NewCertificate{Origin: region, Size: cp.Size, Note: []byte(note)})
 		}
 	}
 	return nil

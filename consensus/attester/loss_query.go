@@ -1,0 +1,181 @@
+package attester
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+)
+
+// Nobody repeats an old certificate by gossip, so a voter asks each peer once on each connection.
+const (
+	// startupWaitMax is the longest time that peers can delay a voter after it has first caught up.
+	startupWaitMax = 3 * time.Second
+	// queryFailuresMax is the number of failed requests after which a voter no longer waits for a peer. It keeps
+	// asking.
+	queryFailuresMax = 3
+
+	queryDelay          = 100 * time.Millisecond // after a new connection, and after the first failure
+	startupPollInterval = 20 * time.Millisecond  // while the voter waits for its peers
+	queryRetryMax       = 30 * time.Second
+	queryIdle           = 10 * time.Second // a peer may get its role after it has connected
+
+	queriedReadReplicasMax = 2 // in a federation of one region, only they may remember a certificate
+)
+
+// peerQueryState is the progress of one question.
+type peerQueryState struct {
+	query     peerQuery
+	inFlight  bool
+	responded bool
+	failures  int
+	retryAt   time.Time
+}
+
+// peerQuery identifies a question. If any part of it changes, the peer is asked again.
+type peerQuery struct {
+	connID      string // the peer may have been out of reach, or this machine reverted, between two connections
+	document    int64  // another version can make a certificate verifiable
+	reportsLoss bool   // the request has the certificate of lost entries
+}
+
+func (d *LossDetector) startQuerying() {
+	d.notify = &network.NotifyBundle{
+		ConnectedF: func(network.Network, network.Conn) { d.queryTask.RunWithin(queryDelay) },
+	}
+	d.cfg.Host.Network().Notify(d.notify)
+	d.queryTask.Start(0, d.queryPeers)
+}
+
+// CaughtUp must be called when the voter has caught up for the first time. Only then does its patience begin, because
+// a majority of the voters runs then, and one of them may know of a loss.
+func (d *LossDetector) CaughtUp() {
+	d.caughtUpAt.Store(new(time.Now()))
+	d.queryTask.RunWithin(0)
+}
+
+// DocumentChanged must be called when the node has a new federation document.
+func (d *LossDetector) DocumentChanged() { d.queryTask.RunWithin(0) }
+
+// queryPeers starts the requests that are due, and returns the delay until the next call.
+func (d *LossDetector) queryPeers() time.Duration {
+	// This comes first, so that a peer that connects meanwhile is either asked or awaited.
+	connecting := d.cfg.Connecting()
+	next, awaitingResponse := d.startRequests(d.peersToQuery())
+
+	select {
+	case <-d.startupDone:
+		return next
+	default:
+	}
+
+	since := d.caughtUpAt.Load()
+	if since == nil {
+		return next
+	}
+	if (connecting || awaitingResponse) && time.Since(*since) < startupWaitMax {
+		return startupPollInterval
+	}
+
+	close(d.startupDone)
+	return next
+}
+
+// peersToQuery returns the question for each connected voter of any region, and for a few read replicas.
+func (d *LossDetector) peersToQuery() map[peer.ID]peerQuery {
+	document := d.cfg.Document().Version
+	lost := d.Lost() != nil
+	peers := d.cfg.Host.Network().Peers()
+	slices.Sort(peers)
+
+	queries := map[peer.ID]peerQuery{}
+	readReplicas := 0
+	for _, id := range peers {
+		role := d.cfg.Access.Role(id)
+		if role == p2p.ReadReplica {
+			readReplicas++
+		}
+
+		shouldQuery := role == p2p.Voter || role == p2p.Foreign ||
+			(role == p2p.ReadReplica && readReplicas <= queriedReadReplicasMax)
+		if !shouldQuery {
+			continue
+		}
+		if conns := d.cfg.Host.Network().ConnsToPeer(id); len(conns) > 0 {
+			queries[id] = peerQuery{conns[len(conns)-1].ID(), document, lost && role == p2p.Voter}
+		}
+	}
+	return queries
+}
+
+// startRequests asks each peer that has not answered its question, unless that is under way or has just failed. It
+// returns the delay until the next retry, and whether a response is worth waiting for.
+func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.Duration, awaitingResponse bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	maps.DeleteFunc(d.peers, func(id peer.ID, p *peerQueryState) bool { return !p.inFlight && p.query != queries[id] })
+
+	next = queryIdle
+	for id, query := range queries {
+		p := d.peers[id]
+		if p == nil {
+			p = &peerQueryState{query: query}
+			d.peers[id] = p
+		}
+		if p.responded {
+			continue
+		}
+
+		awaitingResponse = awaitingResponse || p.failures < queryFailuresMax
+		switch wait := time.Until(p.retryAt); {
+		case p.inFlight:
+		case wait > 0:
+			next = min(next, wait)
+		default:
+			p.inFlight = true
+			d.requests.Go(func() { d.recordResponse(p, d.queryPeer(id, p.query)) })
+		}
+	}
+	return next, awaitingResponse
+}
+
+func (d *LossDetector) queryPeer(to peer.ID, query peerQuery) error {
+	ctx, cancel := progress.WithTimeout(network.WithNoDial(d.ctx, "only connected peers"), fetchTimeout)
+	defer cancel()
+
+	req := &certificatesRequest{Version: certificatesVersion, Of: d.cfg.Region}
+	if query.reportsLoss {
+		req.Lost = d.Missing()
+	}
+
+	var res certificatesResponse
+	if err := p2p.CallLimit(ctx, d.cfg.Host, to, p2p.ProtocolCertificates, responseBytesMax, req, &res); err != nil {
+		d.cfg.Logger.Debug("a peer did not send this region's latest certificate", "peer", to, "error", err)
+		return err
+	}
+
+	for _, note := range res.Certificates[:min(len(res.Certificates), certificatesPerResponseMax)] {
+		d.Observe(note)
+	}
+	return nil
+}
+
+func (d *LossDetector) recordResponse(p *peerQueryState, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	p.inFlight = false
+	p.responded = err == nil
+	if err != nil {
+		p.failures++
+		p.retryAt = time.Now().Add(periodic.Backoff(queryDelay, queryRetryMax, p.failures))
+	}
+	d.queryTask.RunWithin(startupPollInterval)
+}
