@@ -11,12 +11,12 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// CertificateCache has the latest certificate of each region, and the regions with evidence against them. Its methods
-// are safe for concurrent use.
+// CertificateCache holds the latest certificate of each region, and the regions with evidence against them. It is safe
+// for concurrent use.
 type CertificateCache struct {
 	mu           sync.Mutex
 	latest       map[string]cachedCertificate // by region
-	gossipedSize map[string]int64             // by region: size of the latest certificate that gossip has brought
+	gossipedSize map[string]int64             // by region: size of the latest certificate from gossip
 	evidence     map[string]bool
 }
 
@@ -34,8 +34,7 @@ func NewCertificateCache() *CertificateCache {
 	}
 }
 
-// Add stores a certificate, and reports whether it is newer than the previous one. The later document counts first: a
-// node that was behind may have taken a certificate of any size from a quorum that had been retired.
+// Add stores a verified certificate if it is newer than the cached one of its region, and reports whether it was.
 func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 	document := documentVersionOf(cert)
 
@@ -43,6 +42,9 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 	defer c.mu.Unlock()
 
 	previous, known := c.latest[cert.Origin]
+
+	// Compare the document versions before the sizes. A node that was behind may have accepted a certificate of any
+	// size from a quorum whose keys had been retired.
 	order := cmp.Or(cmp.Compare(document, previous.document), cmp.Compare(cert.Size, previous.Size))
 	if known && order <= 0 {
 		return false
@@ -52,9 +54,10 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 	return true
 }
 
-// documentVersionOf returns the version of the document that a certificate names, or 0 for the zero value.
+// documentVersionOf returns the version of the federation document that a certificate names, or 0 for the zero value.
 func documentVersionOf(cert attest.NewCertificate) int64 {
-	// The certificate is verified, so only one line needs parsing. Every node does this for every certificate.
+	// Every node runs this for every certificate, so parse only one line. That is safe because the certificate is
+	// verified.
 	_, line, _ := bytes.Cut(cert.Note, []byte("\nfederation "))
 	number, _, _ := bytes.Cut(line, []byte(" "))
 	version, _ := strconv.ParseInt(string(number), 10, 64) // or 0

@@ -13,10 +13,11 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// A mirror records a certificate only with the next entries of its region, so the last one of an idle or lost region is
-// only in the cache. But that is the one which shows a reverted region its loss, and up to which a recovery may fetch.
-
-// Save durably writes the certificates of all regions but own to a file.
+// Save durably writes the latest certificates of all regions except own to a file.
+//
+// A mirror stores a certificate only with the next entries of its region, so the last certificate of an idle or lost
+// region is only in the cache. But that is the one which proves to a reverted region that it has lost entries, and up
+// to which a recovery may fetch the ledger (docs/design/safety.md, "Old disks").
 func (c *CertificateCache) Save(path, own string) error {
 	notes := map[string]string{}
 
@@ -35,8 +36,8 @@ func (c *CertificateCache) Save(path, own string) error {
 	return durable.Replace(path, data)
 }
 
-// Load adds the certificates from [CertificateCache.Save] that are valid with the keys in a document. The file may be
-// missing.
+// Load adds the certificates in a file from [CertificateCache.Save] to the cache. It skips those that are not valid
+// under the keys in doc. A missing file is not an error.
 func (c *CertificateCache) Load(path string, doc *federation.Document) error {
 	data, err := os.ReadFile(path) //nolint:gosec // the caller names the file
 	if errors.Is(err, fs.ErrNotExist) {

@@ -23,7 +23,7 @@ const (
 
 	directQueueMax   = 16              // messages that wait for one peer
 	directPerPeerMax = 2               // streams; one may replace a broken one
-	directIdle       = 2 * time.Second // until the sender closes a stream, such as one to a voter that does not lead
+	directIdle       = 2 * time.Second // the sender then closes an unused stream, such as one to a follower
 	// leaderTTL is how long a peer counts as its region's leader after its last message. An election takes longer.
 	leaderTTL = time.Second
 )
@@ -48,15 +48,16 @@ type directPath struct {
 	links  map[string]*regionLink // by region
 }
 
-// regionLink describes the direct messages between this node and one region.
+// regionLink is the state of the direct path between this node and one other region.
 type regionLink struct {
 	limiter        *rate.Limiter // of received messages; shared by all its voters
-	leader         peer.ID       // sent the last message; only leaders send any
-	lastReceivedAt time.Time     // of that message
-	lastSentAt     time.Time     // of the last message to the region
-	silentSince    time.Time
+	leader         peer.ID       // the sender of its last message; only leaders send any
+	lastReceivedAt time.Time
+	lastSentAt     time.Time
+	silentSince    time.Time // start of the current series of messages without a response
 }
 
+// newDirectPath returns a direct path that serves [p2p.ProtocolDirect] until close.
 func newDirectPath(cfg DispatcherConfig) *directPath {
 	p := &directPath{cfg: cfg, queues: map[peer.ID]chan []byte{}, links: map[string]*regionLink{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -82,7 +83,8 @@ func (p *directPath) close() error {
 	return p.server.Close()
 }
 
-// send queues a message for a region's leader, or for the voters that may lead it. It does not block.
+// send queues a message for a region's leader or, if that is unknown, for the voters that may be the leader. It does
+// not block.
 func (p *directPath) send(region string, message []byte) {
 	leader, silentFor := p.recordSend(region)
 	if leader != "" {
@@ -90,7 +92,7 @@ func (p *directPath) send(region string, message []byte) {
 		return
 	}
 
-	// In a large federation, only some voters are connected. Dialing the others is the last resort.
+	// In a large federation, only some voters are connected. Dial the others only if the region stays silent.
 	for _, voter := range p.cfg.Access.ForeignVoters(region) {
 		if silentFor > leaderTTL || p2p.Connected(p.cfg.Host, voter) {
 			p.enqueue(voter, message)
@@ -98,7 +100,8 @@ func (p *directPath) send(region string, message []byte) {
 	}
 }
 
-// recordSend returns a region's leader. If that is unknown, it returns how long the region has not answered.
+// recordSend records that a message is being sent to a region, and returns the region's leader. If that is unknown, it
+// returns "" and how long the region has been silent while this node kept sending.
 func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,7 +110,7 @@ func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.D
 	now := time.Now()
 	isLeaderKnown := now.Sub(link.lastReceivedAt) <= leaderTTL
 
-	// A region does not answer a single message directly, so only a lasting series counts.
+	// A region responds to a single message only by gossip, so silence counts only during a continuous series.
 	if isLeaderKnown || now.Sub(link.lastSentAt) > directIdle {
 		link.silentSince = now
 	}
@@ -119,7 +122,7 @@ func (p *directPath) recordSend(region string) (leader peer.ID, silentFor time.D
 	return "", now.Sub(link.silentSince)
 }
 
-// linkTo returns the link to a region. The caller holds mu.
+// linkTo returns the link to a region, and creates it if necessary. The caller must hold mu.
 func (p *directPath) linkTo(region string) *regionLink {
 	if p.links[region] == nil {
 		p.links[region] = &regionLink{limiter: rate.NewLimiter(0, directQueueMax)}
@@ -127,6 +130,7 @@ func (p *directPath) linkTo(region string) *regionLink {
 	return p.links[region]
 }
 
+// enqueue queues a message for a peer, and starts a writer for it if there is none.
 func (p *directPath) enqueue(to peer.ID, message []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,14 +146,14 @@ func (p *directPath) enqueue(to peer.ID, message []byte) {
 		p.writers.Go(func() { p.runWriter(to, queue) })
 	}
 
-	// A peer that does not read must not delay the others.
+	// Drop the message if the queue is full, so that a peer that does not read cannot delay the others.
 	select {
 	case queue <- message:
 	default:
 	}
 }
 
-// runWriter writes the messages for one peer, until its stream fails or is idle.
+// runWriter writes the messages for one peer until its stream fails or is idle, and then removes the peer's queue.
 func (p *directPath) runWriter(to peer.ID, queue <-chan []byte) {
 	if err := p.writeQueue(to, queue); err != nil && p.ctx.Err() == nil {
 		p.cfg.Logger.Debug("direct stream to another region failed", "peer", to, "error", err)
@@ -160,6 +164,8 @@ func (p *directPath) runWriter(to peer.ID, queue <-chan []byte) {
 	delete(p.queues, to)
 }
 
+// writeQueue opens a stream to a peer and writes the queued messages to it. It returns nil after [directIdle] without a
+// message, or when the path is closed.
 func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 	openCtx, cancel := context.WithTimeout(p.ctx, exchangeTimeout)
 	defer cancel()
@@ -191,7 +197,8 @@ func (p *directPath) writeQueue(to peer.ID, queue <-chan []byte) error {
 	}
 }
 
-// handleStream delivers the messages of a stream. A region that sends too many must wait.
+// handleStream reads the frames of an incoming stream and passes their messages to Deliver. It stops at the first
+// invalid frame, and slows down a region that exceeds its rate limit.
 func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream network.Stream) error {
 	for {
 		var frame DirectMessage
@@ -215,8 +222,11 @@ func (p *directPath) handleStream(ctx context.Context, from peer.ID, stream netw
 	}
 }
 
+// checkFrame returns an error unless a frame comes from a voter of the other region that it names, and has a
+// checkpoint, cosignature or refusal. It does not verify signatures.
 func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
-	// The sender names its region, because a Byzantine region can list another one's voter as its own.
+	// The frame names its region because the peer ID alone is ambiguous: a Byzantine region can list another region's
+	// voter as its own.
 	if frame.Region == p.cfg.Access.Region() || !p.cfg.Access.Place(from).Of(frame.Region) {
 		return fmt.Errorf("%v is not a known voter of another region %.63q", from, frame.Region)
 	}
@@ -233,9 +243,9 @@ func (p *directPath) checkFrame(from peer.ID, frame *DirectMessage) error {
 	return nil
 }
 
-// recordReceive records a region's leader, and returns the region's rate limiter.
+// recordReceive records the sender of a message as its region's leader, and returns the region's rate limiter.
 func (p *directPath) recordReceive(region string, from peer.ID) *rate.Limiter {
-	// In each gap, a region can have one checkpoint, and one vote for this region.
+	// In each checkpoint gap, an honest region sends at most one checkpoint, and one vote for this region.
 	limit := 2 * rate.Every(p.cfg.Access.Document().CheckpointGap())
 
 	p.mu.Lock()

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// The budget of gossip for each topic. Gossip reaches every node, and its rate limits assume one checkpoint of each
-// region per second.
+// The token bucket that limits this node's gossip on each topic. Gossip reaches every node, and its rate limits assume
+// one checkpoint per region and second.
 const (
 	gossipInterval = 800 * time.Millisecond // below the interval of periodic checkpoints, so that those always fit
 	gossipBurst    = 4
@@ -29,16 +29,17 @@ type DispatcherConfig struct {
 	// Deliver is called with each message that another region has sent directly. The message is not verified yet.
 	// Deliver must not block.
 	Deliver func(data []byte)
-	// Muted is [Config.Muted]. It also stops the messages that wait for gossip.
+	// Muted is [Config.Muted]. It also drops the messages that are waiting for gossip.
 	Muted  func() bool
 	Logger *slog.Logger
 }
 
-// Dispatcher chooses how a voter's messages travel. It is safe for concurrent use.
+// Dispatcher sends a voter's attestation messages by gossip, and directly to other regions' leaders. It is safe for
+// concurrent use.
 //
-// Messages go to gossip while their topic has budget. Beyond that, the latest message of each topic waits for its turn.
-// Checkpoints and votes that come faster than the periodic ones also go directly to the leaders that need them. So the
-// direct path only saves time.
+// Messages go to gossip while their topic has tokens. Beyond that, only the latest message of each topic waits for the
+// next token. Checkpoints and votes that come faster than the periodic ones also go directly to the leaders that need
+// them. The direct path only reduces latency, so it may lose messages (decision 0051).
 type Dispatcher struct {
 	cfg       DispatcherConfig
 	direct    *directPath
@@ -48,9 +49,10 @@ type Dispatcher struct {
 	topics map[attest.Topic]*topicBudget
 }
 
+// topicBudget is the rate limit of one gossip topic.
 type topicBudget struct {
 	limiter *rate.Limiter
-	pending []byte // the latest message, if gossip does not have it yet
+	pending []byte // the latest message, if it is waiting for a token
 }
 
 // NewDispatcher starts a dispatcher. It serves [p2p.ProtocolDirect] until Close.
@@ -66,9 +68,10 @@ func (d *Dispatcher) Close() error {
 	return d.direct.close()
 }
 
-// Publish implements [Config.Publish].
+// Publish passes a message to gossip now, or holds it until its topic has a token. If the topic is busy, it also sends
+// the message directly. It implements [Config.Publish].
 func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
-	// Evidence is rare, and no later message replaces it.
+	// Evidence bypasses the limit: it is rare, and a later message must not replace it.
 	if topic.Name == attest.TopicEvidence {
 		return d.cfg.Gossip(topic, data)
 	}
@@ -83,6 +86,8 @@ func (d *Dispatcher) Publish(topic attest.Topic, data []byte) error {
 	return d.cfg.Gossip(topic, data)
 }
 
+// sendDirectly sends a vote to its origin's leader, or a checkpoint to the leaders of all other regions. It ignores
+// other messages.
 func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
 	switch topic.Name {
 	case attest.TopicVotes:
@@ -94,8 +99,9 @@ func (d *Dispatcher) sendDirectly(topic attest.Topic, data []byte) {
 	}
 }
 
-// takeBudget reports whether gossip can take a message now. If not, the message waits for its turn. In both cases, it
-// replaces the one that was waiting. busy says that the topic has more messages than periodic checkpoints explain.
+// takeBudget takes a token for a message and reports whether one was available. If not, it stores the message until the
+// next token. In both cases, the message supersedes any pending one. busy reports whether the topic has more messages
+// than periodic checkpoints explain.
 func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,7 +112,7 @@ func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy 
 		d.topics[topic] = budget
 	}
 
-	// Half a token leaves room for the jitter of periodic messages.
+	// With only periodic messages, the bucket is full again each time. Half a token allows for jitter.
 	busy = budget.limiter.Tokens() < gossipBurst-0.5
 	if budget.limiter.Allow() {
 		budget.pending = nil
@@ -118,15 +124,16 @@ func (d *Dispatcher) takeBudget(topic attest.Topic, data []byte) (granted, busy 
 	return false, busy
 }
 
-// timeUntilToken returns the time until the budget allows the next message.
+// timeUntilToken returns the time until the topic has its next token.
 func (b *topicBudget) timeUntilToken() time.Duration {
 	missing := 1 - b.limiter.Tokens()
 	return time.Duration(missing*float64(gossipInterval)) + time.Millisecond // rounds up
 }
 
-const flushIdle = time.Hour // or until a message waits
+const flushIdle = time.Hour // or until a message is pending
 
-// flushPending publishes the waiting messages whose turn has come. It returns the time until the next turn.
+// flushPending gossips the pending messages whose topics have a token again, or drops them if the node is muted. It
+// returns the time until the next call.
 func (d *Dispatcher) flushPending() time.Duration {
 	due, next := d.takeDueMessages()
 	if d.cfg.Muted() {
@@ -141,6 +148,8 @@ func (d *Dispatcher) flushPending() time.Duration {
 	return next
 }
 
+// takeDueMessages removes and returns the pending messages whose topics have a token again, and uses those tokens. next
+// is the time until the next of the remaining messages is due.
 func (d *Dispatcher) takeDueMessages() (due []attest.Publish, next time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

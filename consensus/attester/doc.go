@@ -16,4 +16,6 @@
 // see [CertificateCache.Handle] and [Publish]. Gossip may lose them, so a [CertificateFetcher] also polls another node
 // of the region. Callers add only certificates that they have verified. After a restart, the region's own certificates
 // come from the state, and the others are fetched again.
+//
+// A [LossDetector] keeps a voter from accepting proofs or signing if its region has lost attested entries.
 package attester

@@ -19,9 +19,9 @@ import (
 // Limits of queues and concurrent work.
 const (
 	receivedMax  = 1024 // gossip messages that wait for the machine
-	appliedMax   = 1024 // Raft results that wait; beyond it the machine is restarted
+	appliedMax   = 1024 // Raft results that wait; beyond that, the machine is restarted
 	publishMax   = 256  // messages that wait to be published
-	proposalsMax = 64   // commands proposed to Raft
+	proposalsMax = 64   // concurrent Raft proposals
 )
 
 const (
@@ -33,23 +33,24 @@ const (
 // Config configures a [Driver].
 type Config struct {
 	Attest attest.Config
-	// SlowKeys reports whether the keys of Attest.Signer are outside this process, so that signing can take long.
+	// SlowKeys reports whether the keys of Attest.Signer are outside this process, so that signing can take a long
+	// time.
 	SlowKeys func() bool
 	Host     host.Host
 	Access   *p2p.Access
 	// Leading reports whether this node leads its region's Raft. It is called after each event, at least once a
 	// second; see [Driver.LeaderChanged].
 	Leading func() bool
-	// Alone says that this node never has peers. The driver then rests while no seal waits for its certificate.
+	// Alone says that this node never has peers. The driver then ticks rarely while no seal is waiting for its
+	// certificate.
 	Alone bool
 	// Muted reports whether the region has lost entries. The driver then sends and proposes nothing, not even what it
-	// signed before it knew. It may be nil.
+	// signed before the loss was detected. It may be nil.
 	Muted func() bool
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
 	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
-	// Publish sends a message, which may be lost; see [Dispatcher].
-	// It is called from one goroutine.
+	// Publish sends a message, which may be lost; see [Dispatcher]. It is called from one goroutine.
 	Publish func(topic attest.Topic, data []byte) error
 	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which
 	// is also logged. They must not block.
@@ -76,21 +77,21 @@ type Driver struct {
 	ctx            context.Context
 	cancel         context.CancelFunc
 	loops          sync.WaitGroup // run and runPublisher
-	tasks          sync.WaitGroup // proposals, exchanges and slow signatures
-	signatureReady chan struct{}  // receives when a slow signature is there
+	tasks          sync.WaitGroup // proposals, exchanges and background signatures
+	signatureReady chan struct{}  // receives when a background signature is ready
 
-	machineLock chan struct{} // a mutex with timeout for machine, which only run changes
-	machine     *attest.Machine
+	machineLock chan struct{}                        // guards machine; a channel, so that Status can time out
+	machine     *attest.Machine                      // only run changes it
 	status      atomic.Pointer[attest.MachineStatus] // last result of Status
 
 	// The goroutine of run owns the fields below.
-	leading         bool
+	leading         bool                // as last reported to the machine
 	agreedSeal      int64               // latest seal of this region that a majority agrees on, or -1
-	agreedAt        map[int64]time.Time // when the majority agreed, by seal without certificate
+	agreedAt        map[int64]time.Time // when the majority agreed, by number of each uncertified seal
 	activeExchanges map[string]bool     // regions with which an exchange is running
 	queuedExchanges map[string]bool     // regions that need another exchange when the running one ends
 	exchangeCounts  map[string]int      // exchanges so far by region, to choose the next voter
-	proposalSlots   chan struct{}       // a semaphore
+	proposalSlots   chan struct{}       // semaphore for proposalsMax
 }
 
 // New starts a driver. Close ends it.
@@ -139,8 +140,8 @@ func (d *Driver) Close() error {
 	return err
 }
 
-// statusWait limits how long Status waits for the machine, which may be busy for half a minute while a snapshot is
-// installed.
+// statusWait limits how long Status waits for the machine, which may be blocked for half a minute while a Raft snapshot
+// is installed.
 const statusWait = 100 * time.Millisecond
 
 // Status returns the machine's status, or the previous one if the machine is busy.
@@ -168,7 +169,8 @@ func (d *Driver) run() {
 	d.LeaderChanged() // this node may lead already
 
 	for {
-		// A ticker wakes the process only while somebody waits for it.
+		// Let an idle node without peers sleep. The ticker need not be stopped, because it wakes the process only while
+		// a goroutine is receiving from it.
 		tickDue := tick.C
 		if d.cfg.Alone && d.leading && len(d.agreedAt) == 0 {
 			tickDue = time.After(idleTickInterval)
@@ -202,6 +204,8 @@ func (d *Driver) run() {
 	}
 }
 
+// syncLeadership tells the machine if this node has gained or lost leadership since the last call. Only run may call
+// it.
 func (d *Driver) syncLeadership() error {
 	leading := d.cfg.Leading()
 	if leading == d.leading {
@@ -211,7 +215,8 @@ func (d *Driver) syncLeadership() error {
 	return d.stepMachine(attest.Leading{Leading: leading})
 }
 
-// processInbox passes all waiting events to the machine, Raft's results first and gossip last.
+// processInbox passes all pending events to the machine, Raft results first and gossip last. If results were missed, it
+// restarts the machine first. Only run may call it.
 func (d *Driver) processInbox() error {
 	pending := d.inbox.drain()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(pending.dropped))
@@ -237,8 +242,8 @@ func (d *Driver) processInbox() error {
 	return d.finishExchanges(pending.endedExchanges)
 }
 
-// restartMachine replaces the machine by one that reads the applied records, because some results were dropped or a
-// snapshot was installed.
+// restartMachine replaces the machine with a new one that reads the applied state. That is needed after Raft results
+// were dropped or a snapshot was installed. Only run may call it.
 func (d *Driver) restartMachine() error {
 	d.cfg.Logger.Warn("attestation missed some results; restarting it from the applied records")
 	machine, err := attest.New(d.cfg.Attest, d.wallMillis())
@@ -249,6 +254,8 @@ func (d *Driver) restartMachine() error {
 	d.machineLock <- struct{}{}
 	d.machine = machine
 	<-d.machineLock
+
+	// The new machine knows neither the leadership nor the agreed seal. syncLeadership reports the former again.
 	d.leading = false
 	if d.agreedSeal >= 0 {
 		return d.stepMachine(attest.Agreed{Number: d.agreedSeal})
@@ -256,12 +263,14 @@ func (d *Driver) restartMachine() error {
 	return nil
 }
 
-// recordAgreement records when the seals up to number were agreed on, to measure how long their certificates take.
+// recordAgreement advances agreedSeal to number, and records the current time for each newly agreed seal. The metric
+// for certificate latency starts at that time. Only run may call it.
 func (d *Driver) recordAgreement(number int64) {
 	now := time.Now()
 	first := d.agreedSeal + 1
 	if first == 0 {
-		first = d.machine.Status().Certified // the seals before it were measured before this node started
+		// This is the first agreement since the start. Do not measure the seals that were certified before.
+		first = d.machine.Status().Certified
 	}
 	for n := max(first, number-timedSealsMax+1); n <= number; n++ {
 		d.agreedAt[n] = now
@@ -269,10 +278,11 @@ func (d *Driver) recordAgreement(number int64) {
 	d.agreedSeal = number
 }
 
-const timedSealsMax = 64 // elements of Driver.sealed
+const timedSealsMax = 64 // seals that one call of recordAgreement adds to Driver.agreedAt
 
 func (d *Driver) wallMillis() int64 { return d.cfg.Wall().UnixMilli() }
 
+// stepMachine passes one event to the machine and performs its outputs. Only run may call it.
 func (d *Driver) stepMachine(ev attest.Event) error {
 	d.machineLock <- struct{}{}
 	out, err := d.machine.Step(d.wallMillis(), ev)
@@ -292,7 +302,11 @@ func (d *Driver) stepMachine(ev attest.Event) error {
 
 func (d *Driver) isMuted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
 
+// performOutput carries out one output of the machine without blocking. A message that does not fit into its queue is
+// dropped; the machine recovers it later. Only run may call it.
 func (d *Driver) performOutput(o attest.Output) error {
+	// A region that has lost entries has also forgotten checkpoints and locks, so it could equivocate; see
+	// [LossDetector].
 	switch o.(type) {
 	case attest.Publish, attest.Propose, attest.Offer:
 		if d.isMuted() {
@@ -323,6 +337,8 @@ func (d *Driver) performOutput(o attest.Output) error {
 	return nil
 }
 
+// handleNewCertificate passes a certificate to Config.OnCertificate. For a certificate of this region, it first records
+// the latency of the seals that are now certified. Only run may call it.
 func (d *Driver) handleNewCertificate(o attest.NewCertificate) {
 	if o.Origin == d.cfg.Attest.Region {
 		certified := d.machine.Status().Certified
@@ -336,6 +352,7 @@ func (d *Driver) handleNewCertificate(o attest.NewCertificate) {
 	d.cfg.OnCertificate(o)
 }
 
+// runPublisher passes the queued messages to Config.Publish until the driver stops.
 func (d *Driver) runPublisher() {
 	for {
 		select {
@@ -351,7 +368,8 @@ func (d *Driver) runPublisher() {
 	}
 }
 
-// startProposal proposes a command to Raft unless too many are pending. The machine repeats lost proposals.
+// startProposal proposes a command to Raft in the background. It drops the command if [proposalsMax] are already
+// pending, which is safe because the machine retries lost proposals.
 func (d *Driver) startProposal(o attest.Propose) {
 	select {
 	case d.proposalSlots <- struct{}{}:

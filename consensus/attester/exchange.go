@@ -15,7 +15,7 @@ import (
 
 // Limits of the streams of /bizra/attest/1.0.0.
 const (
-	// frameBytesMax limits requests and responses: the messages and some names.
+	// frameBytesMax limits requests and responses: the messages, plus some region names.
 	frameBytesMax    = attest.ExchangeBytesMax + 32<<10
 	perPeerPerSecond = 4 // exchanges per peer
 	perPeerBurst     = 16
@@ -24,6 +24,7 @@ const (
 	servedMax = perRegionMax * federation.RegionsMax
 )
 
+// serveExchanges serves [p2p.ProtocolAttest] for the voters of other regions.
 func (d *Driver) serveExchanges() *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  frameBytesMax,
@@ -38,7 +39,8 @@ func (d *Driver) serveExchanges() *p2p.Server {
 	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handleExchangeRequest)
 }
 
-// handleExchangeRequest checks the request of another region's voter, and waits until run has answered it.
+// handleExchangeRequest checks an exchange request, and that its sender is a voter of the other region that it names.
+// It then passes the request to [Driver.run] and waits for the response.
 func (d *Driver) handleExchangeRequest(
 	ctx context.Context, from peer.ID, request *attest.Exchange,
 ) (*attest.Exchange, error) {
@@ -51,6 +53,7 @@ func (d *Driver) handleExchangeRequest(
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
 
+	// The response would contain signatures of a region that has lost entries.
 	if d.isMuted() {
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: ErrEntriesLost.Error()}
 	}
@@ -59,7 +62,8 @@ func (d *Driver) handleExchangeRequest(
 	return d.inbox.awaitResponse(ctx, in)
 }
 
-// respondToExchange passes a request to the machine and returns its response. Only run may call it.
+// respondToExchange passes an exchange request to the machine, and sends the machine's response to the waiting handler.
+// Only run may call it.
 func (d *Driver) respondToExchange(in *incomingExchange) error {
 	d.metrics.exchanges.WithLabelValues("answered").Inc()
 	if err := d.stepMachine(attest.Exchanged{Region: in.region, Exchange: in.request}); err != nil {
@@ -73,8 +77,8 @@ func (d *Driver) respondToExchange(in *incomingExchange) error {
 	return nil
 }
 
-// startExchange starts an exchange with the next voter of a region, as soon as none with this region is running. Only
-// run may call it.
+// startExchange starts an exchange with a voter of a region in the background; its response arrives through the inbox.
+// If one with that region is already running, it queues another instead. Only run may call it.
 func (d *Driver) startExchange(region string) error {
 	if d.activeExchanges[region] {
 		d.queuedExchanges[region] = true
@@ -88,6 +92,7 @@ func (d *Driver) startExchange(region string) error {
 		return nil
 	}
 
+	// Rotate among the voters, so that an exchange eventually reaches the leader even if some voters are down.
 	to := voters[d.exchangeCounts[region]%len(voters)]
 	d.exchangeCounts[region]++
 	request, err := d.machine.Exchange(region)
@@ -117,7 +122,8 @@ func (d *Driver) startExchange(region string) error {
 	return nil
 }
 
-// finishExchanges starts the exchanges that have waited for those with some regions. Only run may call it.
+// finishExchanges records that the exchanges with these regions have ended. It starts those that were queued behind
+// them, if this node is still the leader. Only run may call it.
 func (d *Driver) finishExchanges(regions []string) error {
 	for _, region := range regions {
 		isQueued := d.queuedExchanges[region]
@@ -134,6 +140,8 @@ func (d *Driver) finishExchanges(regions []string) error {
 	return nil
 }
 
+// sendExchange sends an exchange request to a voter of a region, and returns the response if it is within the limits
+// and names that region. The machine verifies its messages.
 func (d *Driver) sendExchange(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
 	ctx, cancel := progress.WithTimeout(d.ctx, exchangeTimeout)
 	defer cancel()

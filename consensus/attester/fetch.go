@@ -20,21 +20,21 @@ import (
 
 const (
 	certificatesVersion        = 1
-	certificatesPerResponseMax = 8 // in one response
+	certificatesPerResponseMax = 8
 	fetchTimeout               = 10 * time.Second
 
 	requestBytesMax  = 16<<10 + attest.MessageBytesMax
 	responseBytesMax = certificatesPerResponseMax*(attest.MessageBytesMax+8) + 64
 )
 
-// certificatesRequest asks for certificates that are newer than the caller's, or for the latest ones of the caller's
+// certificatesRequest requests the certificates that are newer than the caller's, or the latest ones of the caller's
 // region.
 type certificatesRequest struct {
 	Version uint8        `cbor:"1,keyasint"`
 	Have    []regionSize `cbor:"2,keyasint,omitempty"` // at most [federation.RegionsMax]
 
-	// Of is the caller's region, in a request of a [LossDetector]. The response then has bare certificates, under any
-	// federation document.
+	// Of is the caller's region, in a request of a [LossDetector]. The response then has bare certificates, without an
+	// [attest.Message] around them, under any federation document.
 	Of string `cbor:"3,keyasint,omitempty"`
 	// Lost is a certificate that the ledger of that region does not contain. Only its voters send it to each other.
 	Lost []byte `cbor:"4,keyasint,omitempty"`
@@ -59,13 +59,14 @@ type ServeConfig struct {
 	Access   *p2p.Access
 	Document func() *federation.Document // active
 	// Stored returns the latest certificates of a region that the node has outside the cache, which is empty after a
-	// start. An error says that the node cannot know them yet.
+	// restart. An error means that the node cannot read them yet.
 	Stored func(region string) ([][]byte, error)
 	// Observe is [LossDetector.Observe].
 	Observe func(note []byte)
 }
 
-// Serve answers the requests of other nodes.
+// Serve serves [p2p.ProtocolCertificates]. A node of this region can fetch newer certificates of all regions. A
+// [LossDetector] of any region can fetch those of its own region, and a voter of this region can also report a loss.
 func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
@@ -93,12 +94,13 @@ func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	return p2p.Serve(cfg.Host, cfg.Access, p2p.ProtocolCertificates, limits, handle)
 }
 
-// respondToLossQuery returns the latest certificates of one region.
+// respondToLossQuery responds to a [LossDetector] with the stored and the cached latest certificates of its region.
 func (c *CertificateCache) respondToLossQuery(
 	region string, stored func(string) ([][]byte, error),
 ) (*certificatesResponse, error) {
 	notes, err := stored(region)
 	cached := c.Latest(region).Note
+	// An empty response would tell the caller that there is no certificate. An error makes it retry.
 	if err != nil && cached == nil {
 		return nil, &p2p.RemoteError{Code: "starting", Detail: "this node has not opened that ledger yet"}
 	}
@@ -107,6 +109,8 @@ func (c *CertificateCache) respondToLossQuery(
 	return &certificatesResponse{Certificates: slices.CompactFunc(notes, bytes.Equal)}, nil
 }
 
+// respondWithNewer responds with the cached certificates that are larger than those which the request lists, up to
+// [certificatesPerResponseMax]. It omits certificates that are not under doc.
 func (c *CertificateCache) respondWithNewer(
 	req *certificatesRequest, doc *federation.Document,
 ) (*certificatesResponse, error) {
@@ -135,7 +139,7 @@ func (c *CertificateCache) respondWithNewer(
 	return res, nil
 }
 
-// CertificateFetcher gets the certificates that a cache lacks. Only one goroutine at a time may use it.
+// CertificateFetcher polls peers for the certificates that a cache lacks. Only one goroutine at a time may use it.
 type CertificateFetcher struct {
 	Cache    *CertificateCache
 	Host     host.Host
@@ -148,8 +152,8 @@ type CertificateFetcher struct {
 	lastPeer peer.ID
 }
 
-// Fetch asks one of the peers for newer certificates. It asks a different peer each time, because one may have none.
-// It sorts peers.
+// Fetch requests newer certificates from one of the peers, and passes them to OnCertificate. It picks a different peer
+// each time, because one may have none. It sorts peers in place.
 func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	if len(peers) == 0 {
 		return nil
@@ -158,7 +162,7 @@ func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	// Take the peer after the one that was asked last, or at first the one after this node.
+	// Take the peer after the previous one, or at first the one after this node.
 	slices.Sort(peers)
 	at, found := slices.BinarySearch(peers, cmp.Or(f.lastPeer, f.Host.ID()))
 	if found {
@@ -189,11 +193,13 @@ func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 	return nil
 }
 
+// newRequest returns a request that lists the size of each region's cached certificate.
 func (f *CertificateFetcher) newRequest() *certificatesRequest {
 	req := &certificatesRequest{Version: certificatesVersion}
 	doc := f.Document()
 	for _, r := range doc.Regions {
-		// Any certificate under the active document replaces one under an earlier document.
+		// Omit a certificate under an earlier document, because any certificate under the active one replaces it, even
+		// a smaller one.
 		if latest := f.Cache.Latest(r.Name); documentVersionOf(latest) >= doc.Version {
 			req.Have = append(req.Have, regionSize{Region: r.Name, Size: latest.Size})
 		}
@@ -201,6 +207,8 @@ func (f *CertificateFetcher) newRequest() *certificatesRequest {
 	return req
 }
 
+// verifyAndDeliver verifies that a message is a valid certificate under the active federation document, and passes it
+// to OnCertificate.
 func (f *CertificateFetcher) verifyAndDeliver(payload []byte) error {
 	st, err := f.Open(payload, f.Document())
 	if err != nil {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// announceTTL is how long a message of attestation is sent to peers that connect later. Others get it through
-	// exchanges.
+	// announceTTL is how long an attestation message is resent to peers that connect later. After that, they get it
+	// through exchanges.
 	announceTTL = 30 * time.Second
 	// evidenceTTL is longer, because a region that misses evidence continues to vote for the Byzantine region.
 	evidenceTTL = 10 * time.Minute
 )
 
-// Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
-// messages under another document or from a newer program without blaming the sender.
+// Handle registers the attestation topics with a gossip router. It verifies each message with open, and passes the
+// valid ones to deliver.
 //
-// keep gets each valid statement first, during its validation, so it must not block. If it returns true, deliver is not
-// called, which saves a goroutine and a second verification.
+// consume gets each valid statement first, during its validation, so it must not block. If it returns true, deliver is
+// not called, which saves a goroutine and a second verification.
 func (c *CertificateCache) Handle(
 	r *gossip.Router, open func([]byte) (*attest.Statement, error),
 	consume func(*attest.Statement) bool, deliver func([]byte),
@@ -33,6 +33,8 @@ func (c *CertificateCache) Handle(
 			st, err := open(payload)
 			switch {
 			case errors.Is(err, attest.ErrOtherDocument):
+				// The message may be valid under another document or a newer version, so do not lower the sender's
+				// score.
 				return gossip.Validation{Result: gossip.Ignore}
 			case err != nil:
 				return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
@@ -59,12 +61,14 @@ func (c *CertificateCache) Handle(
 // limit of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificatesLimit = "older certificates"
 
-// decideRelay tells gossip what to do with a verified statement. It ignores a second certificate for the latest known
-// checkpoint.
+// decideRelay tells gossip whether to accept a verified statement, and which relay limit it counts against. It ignores
+// a certificate for the latest known checkpoint if gossip has already brought one.
 func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
 	case attest.KindEvidence:
+		// Evidence counts against the accused region's limit, so that a region cannot use up another's with evidence
+		// against itself.
 		v.RelayLimit = st.Origin
 	case attest.KindCertificate:
 		switch known := c.Latest(st.Origin); {
@@ -72,7 +76,8 @@ func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 			// It is newer, so it counts against the region's own limit.
 			c.markGossiped(st)
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
-			// A voter may have it from Raft before its turn in gossip comes, and must still relay it.
+			// It certifies the same checkpoint as the cached one. A voter may have got that from Raft before gossip,
+			// and must still relay it once.
 			if repeated := c.markGossiped(st); repeated {
 				v.Result = gossip.Ignore
 			}
@@ -84,7 +89,8 @@ func (c *CertificateCache) decideRelay(st *attest.Statement) gossip.Validation {
 	return v
 }
 
-// markGossiped records that gossip has brought a region's latest certificate, and reports whether it had before.
+// markGossiped records that gossip has brought a region's latest certificate, and reports whether it had already done
+// so.
 func (c *CertificateCache) markGossiped(st *attest.Statement) (repeated bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +100,8 @@ func (c *CertificateCache) markGossiped(st *attest.Statement) (repeated bool) {
 	return repeated
 }
 
-// Publish sends a message of attestation to its gossip topic.
+// Publish announces an attestation message on its gossip topic. Peers that connect within [announceTTL], or
+// [evidenceTTL] for evidence, get it too.
 func Publish(r *gossip.Router, t attest.Topic, data []byte) error {
 	kinds := map[string]gossip.Kind{
 		attest.TopicCheckpoints: gossip.Checkpoints, attest.TopicVotes: gossip.Votes,

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
-// inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the latest event of
-// a kind, and its queues drop events.
+// inbox holds the events for the goroutine that owns the machine. Its size is bounded: it coalesces superseded events,
+// and drops events when its queues are full.
 type inbox struct {
 	wake     chan struct{}
 	incoming chan *incomingExchange
@@ -22,24 +22,26 @@ type inbox struct {
 	pendingEvents
 }
 
-// pendingEvents is the part of the inbox that the owner takes at once.
+// pendingEvents is the part of the inbox that [Driver.run] drains at once.
 type pendingEvents struct {
-	applied        []attest.Event // results of Raft
+	applied        []attest.Event // Raft results
 	agreed         int64          // latest seal of this region that a majority agrees on, or -1
 	mirrorEvents   []attest.Event // at most one Executed and one Diverged per region
 	responses      []attest.Event // responses to this node's exchanges
 	endedExchanges []string       // regions with which an exchange has ended
 	received       []attest.Event // gossip messages
-	missedResults  bool           // results of Raft were dropped
+	missedResults  bool           // Raft results were dropped or skipped, so the machine must restart
 	dropped        int            // number of dropped gossip messages
 }
 
+// incomingExchange is another region's exchange request, on its way to [Driver.run].
 type incomingExchange struct {
 	region   string
 	request  *attest.Exchange
 	response chan *attest.Exchange
 }
 
+// drain removes and returns all pending events.
 func (in *inbox) drain() pendingEvents {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -48,6 +50,7 @@ func (in *inbox) drain() pendingEvents {
 	return pending
 }
 
+// update calls change on the pending events with mu held, and wakes [Driver.run].
 func (in *inbox) update(change func(w *pendingEvents)) {
 	in.mu.Lock()
 	change(&in.pendingEvents)
@@ -56,6 +59,7 @@ func (in *inbox) update(change func(w *pendingEvents)) {
 	periodic.Wake(in.wake)
 }
 
+// awaitResponse passes an exchange request to [Driver.run], and waits for the response or until ctx ends.
 func (in *inbox) awaitResponse(ctx context.Context, exchange *incomingExchange) (*attest.Exchange, error) {
 	select {
 	case in.incoming <- exchange:
@@ -70,8 +74,8 @@ func (in *inbox) awaitResponse(ctx context.Context, exchange *incomingExchange) 
 	}
 }
 
-// Applied must be called with every result of this region's Raft once it can be read. Results of other commands are
-// ignored.
+// Applied must be called with every result of this region's Raft, once the state shows it. It ignores the results of
+// commands that are not about attestation.
 func (d *Driver) Applied(res *fsm.Result) {
 	if res.Attested == nil {
 		return
@@ -79,6 +83,8 @@ func (d *Driver) Applied(res *fsm.Result) {
 
 	ev := attest.Applied{Result: *res.Attested}
 	d.inbox.update(func(w *pendingEvents) {
+		// Raft must not wait for the machine. Drop the results instead; a restarted machine reads their effects from
+		// the state.
 		if len(w.applied) >= appliedMax {
 			w.applied = nil
 			w.missedResults = true
@@ -90,7 +96,7 @@ func (d *Driver) Applied(res *fsm.Result) {
 // LeaderChanged must be called when this node gains or loses leadership.
 func (d *Driver) LeaderChanged() { d.inbox.update(func(*pendingEvents) {}) }
 
-// Restored must be called when a snapshot has replaced this region's state.
+// Restored must be called when a Raft snapshot has replaced this region's state. It restarts the machine.
 func (d *Driver) Restored() {
 	d.inbox.update(func(w *pendingEvents) {
 		w.applied = nil
@@ -104,7 +110,8 @@ func (d *Driver) Agreed(number int64) {
 	d.inbox.update(func(w *pendingEvents) { w.agreed = max(w.agreed, number) })
 }
 
-// Executed must be called when the mirror of a region's ledger has a new seal.
+// Executed must be called when the mirror of a region's ledger has a new seal. It supersedes a pending
+// [Driver.Diverged] for that region.
 func (d *Driver) Executed(origin string) {
 	d.inbox.update(func(w *pendingEvents) {
 		w.removeDiverged(origin)
@@ -114,7 +121,7 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the mirror of a region's ledger refuses what the region serves. It ignores what only a
+// Diverged must be called when the mirror of a region's ledger rejects what the region serves. It ignores what only a
 // minority of that region's nodes serves.
 func (d *Driver) Diverged(r *follow.Refusal) {
 	if !r.HasMajority() {
@@ -127,7 +134,7 @@ func (d *Driver) Diverged(r *follow.Refusal) {
 	})
 }
 
-// toRefusalCode returns the reason for a signed refusal.
+// toRefusalCode maps a mirror's reason for rejecting a ledger, from package follow, to the code for a signed refusal.
 func toRefusalCode(code string) string {
 	switch code {
 	case follow.RefusedTime:
@@ -141,6 +148,7 @@ func toRefusalCode(code string) string {
 	}
 }
 
+// removeDiverged drops the pending Diverged event of a region, which a later event supersedes.
 func (w *pendingEvents) removeDiverged(origin string) {
 	w.mirrorEvents = slices.DeleteFunc(w.mirrorEvents, func(ev attest.Event) bool {
 		d, ok := ev.(attest.Diverged)
@@ -148,7 +156,8 @@ func (w *pendingEvents) removeDiverged(origin string) {
 	})
 }
 
-// Received must be called with every attestation message from gossip or from the direct path.
+// Received must be called with every attestation message from gossip or from the direct path. It drops the message if
+// [receivedMax] are already waiting.
 func (d *Driver) Received(data []byte) {
 	d.inbox.update(func(w *pendingEvents) {
 		if len(w.received) >= receivedMax {

@@ -29,14 +29,14 @@ import (
 var (
 	// ErrEntriesLost means that the region's committed ledger does not contain one of the region's certificates.
 	ErrEntriesLost = errors.New("this region has lost attested entries")
-	// ErrNotAsked means that the voter has just started.
+	// ErrNotAsked means that the voter has just started, and is still querying its peers.
 	ErrNotAsked = errors.New("this voter is still querying its peers for the region's latest certificate")
 
 	errUnconfirmed = errors.New("this voter holds a certificate for entries that it has not applied")
 )
 
 const (
-	confirmDelay = 100 * time.Millisecond // in which a follower usually applies the entries of a new certificate
+	confirmDelay = 100 * time.Millisecond // a follower usually applies a new certificate's entries in this time
 	confirmRetry = time.Second
 	confirmIdle  = time.Hour // or until the next certificate that the ledger lacks
 )
@@ -48,26 +48,28 @@ type LossConfig struct {
 	State    fsm.ViewOpener
 	// CatchUp waits until State has everything that the region committed before the call.
 	CatchUp func(context.Context) error
-	// Path is the file that keeps the certificate of lost entries.
+	// Path is the file that stores the certificate of lost entries.
 	Path string
 
 	Host   host.Host
 	Access *p2p.Access
 	// Connecting is [p2p.PeerManager.Connecting].
 	Connecting func() bool
-	// Disabled reports whether the node plays a Byzantine region, which goes on whatever it has lost.
+	// Disabled reports whether the node simulates a Byzantine region, which ignores its losses.
 	Disabled func() bool
 	Logger   *slog.Logger
 }
 
-// LossDetector finds out that a whole region runs from older copies of its disks. Such a region has forgotten entries,
-// checkpoints and locks. It would acknowledge proofs in place of attested ones, and sign evidence against itself.
+// LossDetector detects that a whole region is running from older copies of its disks. Such a region has forgotten
+// entries, checkpoints and locks. It would acknowledge new proofs in place of attested ones, and so sign evidence
+// against itself (decision 0040).
 //
 // The rule is that a voter accepts and signs nothing while it has a verified certificate of its region that its ledger
-// does not contain. On a voter that only lags, that soon ends. If it still holds after the voter has caught up with
-// its region, the entries are lost. The voter then writes the certificate to its disk and gives it to the other voters.
+// does not contain. On a voter that only lags, that soon ends. If it still holds after the voter has caught up with its
+// region, the entries are lost. The voter then saves the certificate and sends it to the other voters.
 //
-// Nothing has to be reset. A certificate stops counting once the ledger contains it, or the region is recovered.
+// Nothing has to be reset. A certificate stops blocking the voter once the ledger contains it, or the region is
+// recovered.
 //
 // It is safe for concurrent use.
 type LossDetector struct {
@@ -84,7 +86,7 @@ type LossDetector struct {
 	queryTask   periodic.Task             // runs queryPeers
 	requests    sync.WaitGroup            // requests to peers
 	caughtUpAt  atomic.Pointer[time.Time] // when the voter first caught up, or nil
-	startupDone chan struct{}             // closed when the peers have had their time after the start
+	startupDone chan struct{}             // closed when the first queries have finished or timed out
 
 	mu    sync.Mutex // guards peers and its elements
 	peers map[peer.ID]*peerQueryState
@@ -98,7 +100,8 @@ type missingCertificate struct {
 	lost       bool // the committed ledger does not contain it either
 }
 
-// NewLossDetector reads the certificate that an earlier run has kept, and starts to ask peers. Close ends it.
+// NewLossDetector loads any certificate of lost entries that an earlier run has saved, and starts querying peers. Close
+// stops it.
 func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 	d := &LossDetector{cfg: cfg, startupDone: make(chan struct{}), peers: map[peer.ID]*peerQueryState{}}
 
@@ -108,6 +111,7 @@ func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
 	}
 	if err == nil {
 		d.saved = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
+		// The certificate no longer verifies if the region has been recovered. confirmLoss then removes the file.
 		if cp, err := certificate.VerifyKeys(note, d.saved.verifiedBy, cfg.Region); err == nil {
 			d.saved.head = checkpoint.HeadOf(cp)
 			d.missing.Store(d.saved)
@@ -130,7 +134,8 @@ func (d *LossDetector) Close() error {
 	return nil
 }
 
-// Check returns an error if the voter must not accept proofs or sign now. Only [ErrEntriesLost] lasts.
+// Check returns an error if the voter must not accept proofs or sign now. All errors except [ErrEntriesLost] are
+// temporary.
 func (d *LossDetector) Check() error {
 	if missing := d.currentMissing(); missing != nil {
 		return missing.err()
@@ -144,7 +149,7 @@ func (d *LossDetector) Check() error {
 	}
 }
 
-// Await is Check, but first waits until the peers have had their time after the start.
+// Await is like Check, but first waits a few seconds at most for the queries to the peers after the start.
 func (d *LossDetector) Await(ctx context.Context) error {
 	select {
 	case <-d.startupDone:
@@ -152,7 +157,8 @@ func (d *LossDetector) Await(ctx context.Context) error {
 	default:
 	}
 
-	// A leader catches up at once. A voter that has lost its leadership meanwhile may never do so.
+	// startupDone is closed only after this voter has caught up. A leader does so immediately, but one that has lost
+	// its leadership meanwhile may never do so.
 	ctx, cancel := context.WithTimeout(ctx, 2*startupWaitMax)
 	defer cancel()
 
@@ -172,6 +178,8 @@ func (d *LossDetector) Lost() error {
 	return nil
 }
 
+// err returns the error that blocks the voter: [ErrEntriesLost] with instructions if the loss is confirmed, and
+// otherwise a temporary one.
 func (m *missingCertificate) err() error {
 	if !m.lost {
 		return errUnconfirmed
@@ -183,10 +191,11 @@ func (m *missingCertificate) err() error {
 		ErrEntriesLost, m.head.Size)
 }
 
-// Observe must be called with everything that may be a certificate of the region, whoever has sent it. It ignores
-// what it cannot verify.
+// Observe must be called with everything that may be a certificate of this region, whoever has sent it. If it is a
+// valid certificate that the ledger does not contain, Observe blocks the voter and schedules
+// [LossDetector.confirmLoss]. It ignores everything else.
 func (d *LossDetector) Observe(note []byte) {
-	// Nearly every certificate is in the ledger, and that is cheaper to check than its signatures.
+	// Check the ledger first. It contains nearly every certificate, and that is cheaper than verifying the signatures.
 	cp, err := checkpoint.ParseUnverified(note)
 	if err != nil || cp.Region() != d.cfg.Region {
 		return
@@ -204,7 +213,8 @@ func (d *LossDetector) Observe(note []byte) {
 	d.missingMu.Lock()
 	defer d.missingMu.Unlock()
 
-	// Certificates extend each other, so a ledger that contains the largest one contains all.
+	// Keep only the largest certificate: they extend each other, so a ledger that contains it contains all. A confirmed
+	// loss is never replaced.
 	if known := d.currentMissing(); known == nil || (!known.lost && known.head.Size < head.Size) {
 		d.missing.Store(&missingCertificate{note: note, head: head, verifiedBy: doc})
 		d.confirmTask.RunWithin(confirmDelay)
@@ -219,7 +229,8 @@ func (d *LossDetector) Missing() []byte {
 	return nil
 }
 
-// currentMissing returns the missing certificate if it still counts, and otherwise forgets it.
+// currentMissing returns the certificate that blocks this voter, or nil. It checks the stored one again, and clears it
+// if it is no longer missing.
 func (d *LossDetector) currentMissing() *missingCertificate {
 	for {
 		missing := d.missing.Load()
@@ -227,15 +238,17 @@ func (d *LossDetector) currentMissing() *missingCertificate {
 			return nil
 		}
 
-		// A ledger that cannot be read clears nothing.
+		// If the ledger cannot be read, stay blocked.
 		if stillMissing, err := d.isStillMissing(missing); stillMissing || err != nil {
 			return missing
 		}
+		// Observe may have stored another certificate meanwhile, which the next iteration checks.
 		d.missing.CompareAndSwap(missing, nil)
 	}
 }
 
-// isStillMissing reports whether the ledger still lacks a certificate, and the certificate's keys are still current.
+// isStillMissing reports whether the ledger still lacks a certificate, and the certificate is still valid under the
+// keys of the node's latest federation document.
 func (d *LossDetector) isStillMissing(m *missingCertificate) (bool, error) {
 	lacks, err := d.ledgerLacks(m.head)
 	if err != nil || !lacks {
@@ -249,7 +262,8 @@ func (d *LossDetector) isStillMissing(m *missingCertificate) (bool, error) {
 	return true, nil
 }
 
-// ledgerLacks reports whether a tree head is beyond this voter's ledger, or contradicts it.
+// ledgerLacks reports whether a tree head is beyond this voter's ledger, or contradicts it. It returns false for a head
+// whose hashes are pruned, and while the region awaits readmission.
 func (d *LossDetector) ledgerLacks(head checkpoint.TreeHead) (bool, error) {
 	return fsm.Query(d.cfg.State, func(v *fsm.View) (bool, error) {
 		// The operators of a recovered region have accepted its loss, and it signs nothing until it has new keys.
@@ -259,7 +273,7 @@ func (d *LossDetector) ledgerLacks(head checkpoint.TreeHead) (bool, error) {
 
 		switch err := v.Contains(head); {
 		case errors.Is(err, merkle.ErrPruned):
-			return false, nil // it is far behind the ledger's end, and anybody can replay it
+			return false, nil // it is far behind the end of the ledger, and anybody can replay an old certificate
 		case fsm.IsUnproven(err):
 			return true, nil
 		default:
@@ -274,16 +288,17 @@ func (d *LossDetector) awaitsReadmission(v *fsm.View) (bool, error) {
 		return false, err
 	}
 
-	// After a start, the state may be older than the node's document.
+	// After a restart, the state may be older than the node's document, which may already have the next generation.
 	applied, err := v.Document()
 	return err == nil && applied.SameLedger(d.cfg.Document(), d.cfg.Region), err
 }
 
-// confirmLoss compares the missing certificate with the committed ledger, and brings the file up to date. It returns
-// the delay until the next call.
+// confirmLoss distinguishes a lagging voter from lost entries: it catches up with the region, and declares a loss if
+// the certificate is still missing. It then updates the file, and returns the delay until the next call.
 func (d *LossDetector) confirmLoss() time.Duration {
 	if missing := d.currentMissing(); missing != nil && !missing.lost {
-		// A certificate follows a commit. So the ledger of a region that has lost nothing contains it after this.
+		// A checkpoint is committed before it is signed. So after catching up, the ledger of a region that has lost
+		// nothing contains every certificate.
 		if err := d.cfg.CatchUp(d.ctx); err != nil {
 			return confirmRetry
 		}
@@ -302,11 +317,12 @@ func (d *LossDetector) confirmLoss() time.Duration {
 		return confirmRetry
 	}
 	if d.saved != nil {
-		return confirmRetry // so that the file goes when its certificate stops counting
+		return confirmRetry // poll, to remove the file once its certificate is no longer missing
 	}
 	return confirmIdle
 }
 
+// declareLost marks a missing certificate as a confirmed loss, logs it, and has it sent to the other voters.
 func (d *LossDetector) declareLost(m missingCertificate) {
 	m.lost = true
 	d.missingMu.Lock()
@@ -314,10 +330,11 @@ func (d *LossDetector) declareLost(m missingCertificate) {
 	d.missingMu.Unlock()
 
 	d.cfg.Logger.Error("this region must be recovered", "error", m.err())
-	d.queryTask.RunWithin(0) // tells the other voters
+	d.queryTask.RunWithin(0) // the queries now carry the certificate
 }
 
-// persistLoss writes the certificate of lost entries to the file, or removes the file if there is none.
+// persistLoss writes the certificate of a confirmed loss to the file, or removes the file if there is none. It does
+// nothing if the file is up to date.
 func (d *LossDetector) persistLoss() (err error) {
 	lost := d.currentMissing()
 	if lost != nil && !lost.lost {

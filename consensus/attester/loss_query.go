@@ -13,12 +13,13 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Nobody repeats an old certificate by gossip, so a voter asks each peer once on each connection.
+// Gossip never repeats an old certificate, so a voter queries each peer for its region's latest one, once per
+// connection.
 const (
-	// startupWaitMax is the longest time that peers can delay a voter after it has first caught up.
+	// startupWaitMax is the longest time that unresponsive peers can delay a voter after it has first caught up.
 	startupWaitMax = 3 * time.Second
 	// queryFailuresMax is the number of failed requests after which a voter no longer waits for a peer. It keeps
-	// asking.
+	// retrying.
 	queryFailuresMax = 3
 
 	queryDelay          = 100 * time.Millisecond // after a new connection, and after the first failure
@@ -29,7 +30,7 @@ const (
 	queriedReadReplicasMax = 2 // in a federation of one region, only they may remember a certificate
 )
 
-// peerQueryState is the progress of one question.
+// peerQueryState is the progress of the query to one peer.
 type peerQueryState struct {
 	query     peerQuery
 	inFlight  bool
@@ -38,13 +39,14 @@ type peerQueryState struct {
 	retryAt   time.Time
 }
 
-// peerQuery identifies a question. If any part of it changes, the peer is asked again.
+// peerQuery identifies a query. If any part of it changes, the peer is queried again.
 type peerQuery struct {
-	connID      string // the peer may have been out of reach, or this machine reverted, between two connections
+	connID      string // the peer may have been unreachable, or this machine reverted, between two connections
 	document    int64  // another version can make a certificate verifiable
-	reportsLoss bool   // the request has the certificate of lost entries
+	reportsLoss bool   // the request carries the certificate of lost entries
 }
 
+// startQuerying runs [LossDetector.queryPeers] now, periodically, and after each new connection.
 func (d *LossDetector) startQuerying() {
 	d.notify = &network.NotifyBundle{
 		ConnectedF: func(network.Network, network.Conn) { d.queryTask.RunWithin(queryDelay) },
@@ -53,8 +55,8 @@ func (d *LossDetector) startQuerying() {
 	d.queryTask.Start(0, d.queryPeers)
 }
 
-// CaughtUp must be called when the voter has caught up for the first time. Only then does its patience begin, because
-// a majority of the voters runs then, and one of them may know of a loss.
+// CaughtUp must be called when the voter has caught up for the first time. [startupWaitMax] counts from then, because
+// only then is a majority of the voters running, and one of them may know of a loss.
 func (d *LossDetector) CaughtUp() {
 	d.caughtUpAt.Store(new(time.Now()))
 	d.queryTask.RunWithin(0)
@@ -63,9 +65,10 @@ func (d *LossDetector) CaughtUp() {
 // DocumentChanged must be called when the node has a new federation document.
 func (d *LossDetector) DocumentChanged() { d.queryTask.RunWithin(0) }
 
-// queryPeers starts the requests that are due, and returns the delay until the next call.
+// queryPeers starts the queries that are due, and returns the delay until the next call. After the start, it also
+// closes startupDone once the voter has caught up, and its peers have responded or [startupWaitMax] has passed.
 func (d *LossDetector) queryPeers() time.Duration {
-	// This comes first, so that a peer that connects meanwhile is either asked or awaited.
+	// Read this before listing the peers, so that a peer that connects meanwhile is either queried or waited for.
 	connecting := d.cfg.Connecting()
 	next, awaitingResponse := d.startRequests(d.peersToQuery())
 
@@ -87,12 +90,12 @@ func (d *LossDetector) queryPeers() time.Duration {
 	return next
 }
 
-// peersToQuery returns the question for each connected voter of any region, and for a few read replicas.
+// peersToQuery returns the current query for each connected voter of any region, and for a few read replicas.
 func (d *LossDetector) peersToQuery() map[peer.ID]peerQuery {
 	document := d.cfg.Document().Version
 	lost := d.Lost() != nil
 	peers := d.cfg.Host.Network().Peers()
-	slices.Sort(peers)
+	slices.Sort(peers) // to pick the same read replicas each time
 
 	queries := map[peer.ID]peerQuery{}
 	readReplicas := 0
@@ -114,12 +117,13 @@ func (d *LossDetector) peersToQuery() map[peer.ID]peerQuery {
 	return queries
 }
 
-// startRequests asks each peer that has not answered its question, unless that is under way or has just failed. It
-// returns the delay until the next retry, and whether a response is worth waiting for.
+// startRequests sends each query that has no response yet, unless it is in flight or backing off. It returns the delay
+// until the next retry, and whether any peer's response is still worth waiting for.
 func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.Duration, awaitingResponse bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
+	// Forget the peers that have disconnected or whose query has changed. The latter are queried again.
 	maps.DeleteFunc(d.peers, func(id peer.ID, p *peerQueryState) bool { return !p.inFlight && p.query != queries[id] })
 
 	next = queryIdle
@@ -146,6 +150,8 @@ func (d *LossDetector) startRequests(queries map[peer.ID]peerQuery) (next time.D
 	return next, awaitingResponse
 }
 
+// queryPeer requests this region's latest certificates from a connected peer, and passes them to
+// [LossDetector.Observe], which verifies them.
 func (d *LossDetector) queryPeer(to peer.ID, query peerQuery) error {
 	ctx, cancel := progress.WithTimeout(network.WithNoDial(d.ctx, "only connected peers"), fetchTimeout)
 	defer cancel()
@@ -167,6 +173,7 @@ func (d *LossDetector) queryPeer(to peer.ID, query peerQuery) error {
 	return nil
 }
 
+// recordResponse records the result of a query, backs off after a failure, and schedules [LossDetector.queryPeers].
 func (d *LossDetector) recordResponse(p *peerQueryState, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,6 +16,7 @@ type metrics struct {
 	dropped   *prometheus.CounterVec // by queue
 }
 
+// newMetrics registers the driver's metrics. status is called on each scrape.
 func newMetrics(registry prometheus.Registerer, status func() attest.MachineStatus) *metrics {
 	s := instrument.New(registry, metricsPrefix, nil)
 	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
@@ -44,6 +45,7 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 	return m
 }
 
+// statusMetrics is a Prometheus collector that derives its metrics from the machine's status on each scrape.
 type statusMetrics struct {
 	status   func() attest.MachineStatus
 	own      []gauge[attest.MachineStatus]
@@ -51,6 +53,7 @@ type statusMetrics struct {
 	messages *prometheus.Desc
 }
 
+// gauge is a metric with the function that reads its value from a status.
 type gauge[S any] struct {
 	*prometheus.Desc
 	value func(*S) int64

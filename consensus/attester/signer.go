@@ -18,17 +18,19 @@ import (
 )
 
 // NewSigner returns the signer of a region. It uses the keys of the node's latest federation document, and returns
-// [attest.ErrUnsigned] while the region may not sign.
+// [attest.ErrUnsigned] while the region must not sign.
 func NewSigner(
 	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),
 ) *attest.Keys {
 	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
 	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
-		if version != document().Version { // after a restart, the state may be older than the document for a while
+		// After a restart, the state may be older than the node's document for a while.
+		if version != document().Version {
 			return nil, nil, attest.ErrUnsigned
 		}
-		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have
-		// signed different ones.
+
+		// A recovered region must not sign with its old keys. The surviving voter's Raft log can have seals and votes
+		// that the lost voters never committed, and they may have signed different ones.
 		needsKeys, err := fsm.Query(state, func(v *fsm.View) (bool, error) { return v.Documents().NeedsKeys() })
 		if err != nil || needsKeys {
 			return nil, nil, errors.Join(attest.ErrUnsigned, err)
@@ -38,18 +40,19 @@ func NewSigner(
 	}}
 }
 
-const signaturesMax = 64 // being made or waiting for the machine
+const signaturesMax = 64 // in progress, or waiting for the machine to collect them
 
-// asyncSigner wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys
-// may be missing. If the keys are outside this process, it signs in the background, because that can take long. Its
-// methods return [attest.ErrUnsigned] until they have a signature, and the machine asks again.
+// asyncSigner wraps the region's signer so that it never blocks or stops the machine. Failures may be temporary: an SSH
+// agent may be down, or the files of new keys may be missing. If the keys are outside this process, it signs in the
+// background, because that can take a long time. Its methods return [attest.ErrUnsigned] until they have a signature,
+// and the machine retries.
 type asyncSigner struct {
 	driver *Driver
 	inner  attest.RegionSigner
-	signMu sync.Mutex // a token makes one signature at a time
+	signMu sync.Mutex // a hardware token makes one signature at a time
 
 	mu         sync.Mutex        // guards the fields below
-	signatures map[string][]byte // by what is signed; nil while it is being signed
+	signatures map[string][]byte // by a key for what is signed; nil while in progress
 	lastError  string            // why the last signature failed, or ""
 }
 
@@ -71,8 +74,9 @@ func (s *asyncSigner) Refuse(r attest.Refusal) ([]byte, error) {
 	})
 }
 
-// sign returns the result of sign. With slow keys, the first call starts it in the background, and a later call with
-// the same what collects the signature.
+// sign returns the signature that the function sign makes, or [attest.ErrUnsigned] if that fails or is not done yet.
+// With slow keys, the first call starts it in the background, and a later call with the same key collects the
+// signature.
 func (s *asyncSigner) sign(key string, sign func() ([]byte, error)) ([]byte, error) {
 	if !s.driver.cfg.SlowKeys() {
 		signature, err := sign()
@@ -115,7 +119,8 @@ func (s *asyncSigner) sign(key string, sign func() ([]byte, error)) ([]byte, err
 	return nil, attest.ErrUnsigned
 }
 
-// storeResult stores a signature and wakes the driver. After a failure the machine asks again at the next tick.
+// storeResult stores a background signature and wakes the driver to collect it. After a failure, it forgets the
+// request, so that the machine's retry at the next tick starts a new one.
 func (s *asyncSigner) storeResult(key string, signature []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,7 +134,7 @@ func (s *asyncSigner) storeResult(key string, signature []byte, err error) {
 	periodic.Wake(s.driver.signatureReady)
 }
 
-// recordHealth remembers and logs whether signing works. It is called with mu held.
+// recordHealth records whether a signature failed, for the status. It logs only changes. The caller must hold mu.
 func (s *asyncSigner) recordHealth(err error) {
 	previous := s.lastError
 	if err == nil {
@@ -140,6 +145,7 @@ func (s *asyncSigner) recordHealth(err error) {
 		return
 	}
 
+	// The region must not sign at the moment, which is no failure of the keys; see [NewSigner].
 	if errors.Is(err, attest.ErrUnsigned) {
 		return
 	}
@@ -151,6 +157,7 @@ func (s *asyncSigner) recordHealth(err error) {
 	}
 }
 
+// lastFailure returns why the last signature failed, or "" if it succeeded.
 func (s *asyncSigner) lastFailure() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
