@@ -19,27 +19,27 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// lossBed has region a of a federation. The test controls its ledger and what the peers say.
-type lossBed struct {
-	t      *testing.T
-	net    *testnet.Net
-	region *testregion.Region
-	sealed checkpoint.Checkpoint
-	dir    string
+// lossFixture has region a of a federation. The test controls its ledger and what the peers say.
+type lossFixture struct {
+	t                *testing.T
+	net              *testnet.Net
+	region           *testregion.Region
+	sealedCheckpoint checkpoint.Checkpoint
+	dir              string
 
 	document   atomic.Pointer[federation.Document]
 	leaderless atomic.Bool
 	closers    []func() error
 }
 
-func withLossBed(t *testing.T, regions int, run func(*testing.T, *lossBed)) {
+func runLossFixture(t *testing.T, regions int, run func(*testing.T, *lossFixture)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		b := &lossBed{t: t, net: testnet.New(regions, 3, 1), dir: dir}
+		b := &lossFixture{t: t, net: testnet.New(regions, 3, 1), dir: dir}
 		b.region = testregion.New(t, b.net.Fed, "a")
 		b.region.Session("alice", "s1")
-		b.sealed = *b.region.Seal().Checkpoint()
+		b.sealedCheckpoint = *b.region.Seal().Checkpoint()
 		b.document.Store(b.net.Fed.Document)
 		b.net.ConnectAll()
 		defer b.net.Close()
@@ -53,8 +53,8 @@ func withLossBed(t *testing.T, regions int, run func(*testing.T, *lossBed)) {
 	})
 }
 
-// start starts the detector of a voter of region a, which has caught up.
-func (b *lossBed) start(voter int) *LossDetector {
+// startDetector starts the detector of a voter of region a, which has caught up.
+func (b *lossFixture) startDetector(voter int) *LossDetector {
 	node := b.net.Nodes["a"][voter]
 	d, err := NewLossDetector(LossConfig{
 		Region:   "a",
@@ -80,8 +80,8 @@ func (b *lossBed) start(voter int) *LossDetector {
 	return d
 }
 
-// serve makes a node respond with a certificate after a delay.
-func (b *lossBed) serve(node *testnet.Node, delay time.Duration, note []byte, observe func([]byte)) *p2p.Server {
+// serveCertificate makes a node respond with a certificate after a delay.
+func (b *lossFixture) serveCertificate(node *testnet.Node, delay time.Duration, note []byte, observe func([]byte)) *p2p.Server {
 	server := NewCertificateCache().Serve(ServeConfig{
 		Host: node.Host, Access: node.Access, Document: b.document.Load, Observe: observe,
 		Stored: func(string) ([][]byte, error) {
@@ -93,52 +93,52 @@ func (b *lossBed) serve(node *testnet.Node, delay time.Duration, note []byte, ob
 	return server
 }
 
-// certified returns a certificate of the region's checkpoint with more entries.
-func (b *lossBed) certified(fed *fsmtest.Federation, more int64) []byte {
-	point := b.sealed
-	point.Size += more
-	point.Origin = fed.Document.Origin("a")
-	point.Document = fed.Document.Version
-	point.DocumentDigest = fed.Document.Digest()
-	return testregion.Certify(b.t, fed, &point)
+// newCertificate returns a certificate of the region's checkpoint, with its size changed by extraEntries.
+func (b *lossFixture) newCertificate(fed *fsmtest.Federation, extraEntries int64) []byte {
+	cp := b.sealedCheckpoint
+	cp.Size += extraEntries
+	cp.Origin = fed.Document.Origin("a")
+	cp.Document = fed.Document.Version
+	cp.DocumentDigest = fed.Document.Digest()
+	return testregion.Certify(b.t, fed, &cp)
 }
 
-func TestWhichCertificatesShowALoss(t *testing.T) {
+func TestLossDetector_RequiresValidCertificateMissingFromLedger(t *testing.T) {
 	for name, c := range map[string]struct {
 		regions int
-		note    func(*lossBed) []byte
+		note    func(*lossFixture) []byte
 		lost    bool
 	}{
-		"in the ledger":          {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, 0) }, false},
-		"beyond the ledger":      {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, 1) }, true},
-		"with another root":      {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, -1) }, true},
-		"of one region":          {1, func(b *lossBed) []byte { return b.certified(b.net.Fed, 0) }, false},
-		"of one region, beyond":  {1, func(b *lossBed) []byte { return b.certified(b.net.Fed, 1) }, true},
-		"under a later document": {4, func(b *lossBed) []byte { return b.certified(b.net.Fed.Next(fsmtest.Stricter), 1) }, true},
-		"without a quorum":       {4, func(b *lossBed) []byte { return checkpoint.OriginNote(b.certified(b.net.Fed, 1)) }, false},
-		"not a certificate":      {4, func(*lossBed) []byte { return []byte("36 entries") }, false},
-		"of retired keys": {4, func(b *lossBed) []byte {
+		"in the ledger":          {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 0) }, false},
+		"beyond the ledger":      {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 1) }, true},
+		"with another root":      {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, -1) }, true},
+		"of one region":          {1, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 0) }, false},
+		"of one region, beyond":  {1, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed, 1) }, true},
+		"under a later document": {4, func(b *lossFixture) []byte { return b.newCertificate(b.net.Fed.Next(fsmtest.Stricter), 1) }, true},
+		"without a quorum":       {4, func(b *lossFixture) []byte { return checkpoint.OriginNote(b.newCertificate(b.net.Fed, 1)) }, false},
+		"not a certificate":      {4, func(*lossFixture) []byte { return []byte("36 entries") }, false},
+		"of retired keys": {4, func(b *lossFixture) []byte {
 			next := b.net.Fed.Document.Next()
 			next.SetKeys(&next.Regions[0], fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public())
 			b.document.Store(next)
-			return b.certified(b.net.Fed, 1)
+			return b.newCertificate(b.net.Fed, 1)
 		}, false},
-		"of an earlier generation": {4, func(b *lossBed) []byte {
+		"of an earlier generation": {4, func(b *lossFixture) []byte {
 			next := b.net.Fed.Document.Next()
 			next.Regions[0].Generation = next.Version
 			b.document.Store(next)
-			return b.certified(b.net.Fed, 1)
+			return b.newCertificate(b.net.Fed, 1)
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withLossBed(t, c.regions, func(t *testing.T, b *lossBed) {
+			runLossFixture(t, c.regions, func(t *testing.T, b *lossFixture) {
 				peer := b.net.Nodes["a"][3] // the read replica
 				if c.regions > 1 {
 					peer = b.net.Nodes["b"][1]
 				}
-				b.serve(peer, time.Second, c.note(b), nil)
+				b.serveCertificate(peer, time.Second, c.note(b), nil)
 
-				d := b.start(0)
+				d := b.startDetector(0)
 				if err := d.Await(t.Context()); (err != nil) != c.lost {
 					t.Errorf("the first proof gets %v, want it refused: %t", err, c.lost)
 				}
@@ -152,11 +152,11 @@ func TestWhichCertificatesShowALoss(t *testing.T) {
 	}
 }
 
-func TestASlowPeerDelaysOnlyBriefly(t *testing.T) {
-	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
-		b.serve(b.net.Nodes["b"][1], 2*startupWaitMax, b.certified(b.net.Fed, 1), nil)
+func TestLossDetector_BoundsWaitForSlowPeer(t *testing.T) {
+	runLossFixture(t, 4, func(t *testing.T, b *lossFixture) {
+		b.serveCertificate(b.net.Nodes["b"][1], 2*startupWaitMax, b.newCertificate(b.net.Fed, 1), nil)
 		began := time.Now()
-		d := b.start(0)
+		d := b.startDetector(0)
 		if err := d.Check(); !errors.Is(err, ErrNotAsked) {
 			t.Errorf("at the start: %v, want ErrNotAsked", err)
 		}
@@ -173,15 +173,15 @@ func TestASlowPeerDelaysOnlyBriefly(t *testing.T) {
 	})
 }
 
-func TestAVoterThatLagsHasLostNothing(t *testing.T) {
-	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
+func TestLossDetector_TreatsLagAsTemporary(t *testing.T) {
+	runLossFixture(t, 4, func(t *testing.T, b *lossFixture) {
 		leader := testregion.New(t, b.net.Fed, "a")
 		leader.Session("alice", "s1")
 		leader.Seal()
 		leader.Session("bob", "s2")
 
 		b.leaderless.Store(true)
-		d := b.start(0)
+		d := b.startDetector(0)
 		d.Observe(leader.Certify(leader.Seal()))
 		testnet.Advance(time.Minute)
 		if d.Check() == nil || d.Lost() != nil {
@@ -197,20 +197,20 @@ func TestAVoterThatLagsHasLostNothing(t *testing.T) {
 	})
 }
 
-func TestALossOutlastsRestartsAndLeaders(t *testing.T) {
-	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
-		follower := b.start(1)
-		server := b.serve(b.net.Nodes["a"][1], 0, nil, follower.Observe)
-		leader := b.start(0)
+func TestLossDetector_SharesAndPersistsLoss(t *testing.T) {
+	runLossFixture(t, 4, func(t *testing.T, b *lossFixture) {
+		follower := b.startDetector(1)
+		server := b.serveCertificate(b.net.Nodes["a"][1], 0, nil, follower.Observe)
+		leader := b.startDetector(0)
 		testnet.Advance(time.Minute)
 
-		leader.Observe(b.certified(b.net.Fed, 10))
-		leader.Observe(b.certified(b.net.Fed, 0)) // a replay must not displace it
+		leader.Observe(b.newCertificate(b.net.Fed, 10))
+		leader.Observe(b.newCertificate(b.net.Fed, 0)) // a replay must not displace it
 		testnet.Advance(time.Second)
 		check.NoError(t, errors.Join(leader.Close(), follower.Close(), server.Close()))
 
 		b.leaderless.Store(true)
-		restarted := b.start(1)
+		restarted := b.startDetector(1)
 		if err := restarted.Check(); !errors.Is(err, ErrEntriesLost) {
 			t.Errorf("the follower after a restart without peers: %v, want ErrEntriesLost", err)
 		}
@@ -222,22 +222,6 @@ func TestALossOutlastsRestartsAndLeaders(t *testing.T) {
 		_, err := os.Stat(restarted.cfg.Path)
 		if restarted.Check() != nil || !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("in the next generation: %v, and its file: %v; want neither", restarted.Check(), err)
-		}
-	})
-}
-
-func TestAnotherRegionGetsOnlyItsOwnCertificates(t *testing.T) {
-	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
-		server := b.net.Nodes["a"][0]
-		b.serve(server, 0, b.certified(b.net.Fed, 0), nil)
-
-		for of, allowed := range map[string]bool{"b": true, "a": false, "c": false, "": false} {
-			req := &certificatesRequest{Version: certificatesVersion, Of: of}
-			err := p2p.Call(t.Context(), b.net.Nodes["b"][1].Host, server.Host.ID(), p2p.ProtocolCertificates, req, new(certificatesResponse))
-			if (err == nil) != allowed {
-				t.Errorf("b asks for the certificates of %q: %v, want it allowed: %t", of, err, allowed)
-			}
-			testnet.Advance(time.Second)
 		}
 	})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// savedCertificate returns the file in which region b has saved a certificate of region a, and its size.
-func savedCertificate(t testing.TB, fed *fsmtest.Federation) (path string, size int64) {
+// saveCertificate returns the file in which region b has saved a certificate of region a, and its size.
+func saveCertificate(t testing.TB, fed *fsmtest.Federation) (path string, size int64) {
 	t.Helper()
 	region := testregion.New(t, fed, "a")
 	region.Session("alice", "s1")
@@ -27,9 +27,9 @@ func savedCertificate(t testing.TB, fed *fsmtest.Federation) (path string, size 
 	return path, seal.Size
 }
 
-func TestASavedCertificateCountsOnlyUnderItsKeys(t *testing.T) {
+func TestCertificateCache_LoadsOnlyUnderCurrentKeys(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	path, size := savedCertificate(t, fed)
+	path, size := saveCertificate(t, fed)
 
 	same := NewCertificateCache()
 	if err := same.Load(path, fed.Document); err != nil || same.Size("a") != size {
@@ -46,11 +46,11 @@ func TestASavedCertificateCountsOnlyUnderItsKeys(t *testing.T) {
 
 func FuzzSavedCertificates(f *testing.F) {
 	fed := fsmtest.New(4, 1)
-	path, _ := savedCertificate(f, fed)
+	path, _ := saveCertificate(f, fed)
 	f.Add(check.Must(os.ReadFile(path)))
 
-	f.Fuzz(func(t *testing.T, text []byte) {
-		check.NoError(t, os.WriteFile(path, text, 0o600))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		check.NoError(t, os.WriteFile(path, data, 0o600))
 
 		cache := NewCertificateCache()
 		_ = cache.Load(path, fed.Document) // most inputs are not JSON

@@ -1,0 +1,73 @@
+package attester
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// TestDecideRelay_ProtectsRelayLimitOfHonestRegion: nobody can use up an honest region's share of gossip by combining
+// its certificates, or with evidence against itself.
+func TestDecideRelay_ProtectsRelayLimitOfHonestRegion(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	r.Session("alice", "s1")
+	first := r.Seal()
+	r.Session("bob", "s2")
+	second := r.Seal()
+	statementOf := func(s *entry.Seal) *attest.Statement {
+		return &attest.Statement{
+			Kind:       attest.KindCertificate,
+			Region:     "a",
+			Origin:     "a",
+			Checkpoint: s.Checkpoint(),
+			Note:       r.Certify(s),
+		}
+	}
+
+	cache := NewCertificateCache()
+	if v := cache.decideRelay(statementOf(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
+		t.Errorf("the first certificate: %+v", v)
+	}
+
+	cache.Add(attest.NewCertificate{Origin: "a", Size: second.Size, Note: r.Certify(second)})
+	if v := cache.decideRelay(statementOf(second)); v.Result != gossip.Ignore {
+		t.Errorf("another certificate of the same: %+v", v)
+	}
+
+	other := *second
+	other.State[0]++
+	contradicting := &attest.Statement{
+		Kind:       attest.KindCertificate,
+		Region:     "a",
+		Origin:     "a",
+		Checkpoint: other.Checkpoint(),
+	}
+
+	for name, st := range map[string]*attest.Statement{"older": statementOf(first), "contradicting": contradicting} {
+		if v := cache.decideRelay(st); v.Result != gossip.Accept || v.RelayLimit != olderCertificatesLimit {
+			t.Errorf("validate(%s) = %+v, want it accepted among the older certificates", name, v)
+		}
+	}
+
+	if v := cache.decideRelay(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.RelayLimit != "b" {
+		t.Errorf("evidence: %+v", v)
+	}
+}
+
+func TestDecideRelay_RelaysCertificateKnownFromRaftOnce(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	seal := r.Seal()
+	st := &attest.Statement{
+		Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: seal.Checkpoint(), Note: r.Certify(seal),
+	}
+
+	cache := NewCertificateCache()
+	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: st.Note})
+	if first, second := cache.decideRelay(st), cache.decideRelay(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
+		t.Errorf("validate returned %+v and then %+v, want it to accept the first copy only", first, second)
+	}
+}
