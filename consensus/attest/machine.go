@@ -275,6 +275,7 @@ func (r *regionState) loadLock(v *fsm.View) error {
 	return err
 }
 
+// loadLockAndEvidence reads this region's lock on r, and any recorded evidence against r, from the applied state.
 func (r *regionState) loadLockAndEvidence(v *fsm.View) error {
 	if err := r.loadLock(v); err != nil {
 		return err
@@ -328,6 +329,7 @@ func (m *Machine) shiftTimersBack(millis int64) {
 	}
 }
 
+// handleEvent passes an event to its handler. It ignores the mirror events of unknown regions and of this region.
 func (m *Machine) handleEvent(ev Event) error {
 	switch ev := ev.(type) {
 	case Tick:
@@ -566,6 +568,7 @@ func (m *Machine) encodeEvidence(r *regionState) []byte {
 	return EncodeEvidence(m.cfg.Document.Version, r.name, r.evidence)
 }
 
+// regionsWithEvidence returns the sorted names of the regions against which this node has evidence.
 func (m *Machine) regionsWithEvidence() []string {
 	var names []string
 	for _, name := range m.regionNames {

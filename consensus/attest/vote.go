@@ -108,39 +108,39 @@ func (m *Machine) findEvidenceOrVote(r *regionState) error {
 	return m.maybeVote(r)
 }
 
-// maybeVote proposes the next vote for r, if this node is the leader and a vote is possible. If there is evidence
-// against r, it proposes that instead.
-func (m *Machine) maybeVote(r *regionState) error {
+// maybeVote proposes the next vote for origin, if this node is the leader and a vote is possible. If there is evidence
+// against origin, it proposes that instead.
+func (m *Machine) maybeVote(origin *regionState) error {
 	if !m.leading {
 		return nil
 	}
-	if r.evidence != nil {
-		m.proposeEvidence(r)
+	if origin.evidence != nil {
+		m.proposeEvidence(origin)
 		return nil
 	}
 
 	// A region that has prepared to readmit the origin must not vote for it under this document (docs/design/safety.md,
 	// invariant 5). Nor may a region that needs new keys: it has equivocated, or may have lost its earlier votes in a
 	// recovery.
-	frozen := r.frozenUnder == m.cfg.Document.Version
-	if r.isOwn || m.own.needsKeys || frozen {
+	frozen := origin.frozenUnder == m.cfg.Document.Version
+	if origin.isOwn || m.own.needsKeys || frozen {
 		return nil
 	}
 
 	// Votes are rejected until the lock handover for this origin has finished. If the origin has forked, that may never
 	// happen, so check the state instead of filling the Raft log with attempts.
-	if r.awaitsHandover {
+	if origin.awaitsHandover {
 		err := m.readOwnState(func(v *fsm.View) error {
-			taken, err := v.Attestation().LocksTakenOn(r.name)
-			r.awaitsHandover = !taken
+			taken, err := v.Attestation().LocksTakenOn(origin.name)
+			origin.awaitsHandover = !taken
 			return err
 		})
-		if err != nil || r.awaitsHandover {
+		if err != nil || origin.awaitsHandover {
 			return err
 		}
 	}
 
-	return m.readLedger(r, func(v *fsm.View) error { return m.voteOnMirror(r, v) })
+	return m.readLedger(origin, func(v *fsm.View) error { return m.voteOnMirror(origin, v) })
 }
 
 // readLedger calls f with the ledger of r: the applied state for this region, and the mirror for any other. If there is

@@ -73,6 +73,7 @@ func newDirectPath(cfg DispatcherConfig) *directPath {
 	return p
 }
 
+// close stops the writers and the server, and waits for them. Queued messages are lost.
 func (p *directPath) close() error {
 	// Hold the mutex, so that enqueue cannot start a writer after the cancellation.
 	p.mu.Lock()

@@ -1,5 +1,5 @@
 // Package attester runs the state machine of package attest on a voter, and caches the resulting certificates on every
-// node. It has no durable state, and can be stopped at any time.
+// node. Its only durable state is a few certificates, and it can be stopped at any time.
 //
 // A [Driver] passes events to the machine and carries out its outputs. One goroutine owns the machine. The methods that
 // report events can be called from any goroutine and never block: they put the event into an inbox. The inbox coalesces
@@ -15,7 +15,7 @@
 // A [CertificateCache] keeps the latest certificate of each region in memory. Certificates normally arrive by gossip:
 // see [CertificateCache.Handle] and [Publish]. Gossip may lose them, so a [CertificateFetcher] also polls another node
 // of the region. Callers add only certificates that they have verified. After a restart, the region's own certificates
-// come from the state, and the others are fetched again.
+// come from the state, and the others are loaded with [CertificateCache.Load] or fetched again.
 //
 // A [LossDetector] keeps a voter from accepting proofs or signing if its region has lost attested entries.
 package attester

@@ -304,35 +304,35 @@ func (d *Driver) isMuted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
 
 // performOutput carries out one output of the machine without blocking. A message that does not fit into its queue is
 // dropped; the machine recovers it later. Only run may call it.
-func (d *Driver) performOutput(o attest.Output) error {
+func (d *Driver) performOutput(output attest.Output) error {
 	// A region that has lost entries has also forgotten checkpoints and locks, so it could equivocate; see
 	// [LossDetector].
-	switch o.(type) {
+	switch output.(type) {
 	case attest.Publish, attest.Propose, attest.Offer:
 		if d.isMuted() {
 			return nil
 		}
 	}
 
-	switch o := o.(type) {
+	switch output := output.(type) {
 	case attest.Publish:
 		select {
-		case d.publishQueue <- o:
+		case d.publishQueue <- output:
 		default:
 			d.metrics.dropped.WithLabelValues("publish").Inc()
 		}
 	case attest.Propose:
-		d.startProposal(o)
+		d.startProposal(output)
 	case attest.Offer:
-		return d.startExchange(o.Region)
+		return d.startExchange(output.Region)
 	case attest.NewCertificate:
-		d.handleNewCertificate(o)
+		d.handleNewCertificate(output)
 	case attest.Alarm:
-		d.metrics.alarms.WithLabelValues(string(o.Kind)).Inc()
-		d.cfg.Logger.Warn("attestation alarm", "kind", o.Kind, "region", o.Region, "detail", o.Detail)
-		d.cfg.OnAlarm(o)
+		d.metrics.alarms.WithLabelValues(string(output.Kind)).Inc()
+		d.cfg.Logger.Warn("attestation alarm", "kind", output.Kind, "region", output.Region, "detail", output.Detail)
+		d.cfg.OnAlarm(output)
 	default:
-		return fmt.Errorf("unknown output %T", o)
+		return fmt.Errorf("unknown output %T", output)
 	}
 	return nil
 }

@@ -24,6 +24,7 @@ func (e *notLeaderError) Error() string {
 	return fmt.Sprintf("the contacted node is not the leader; it reports %v as the leader", e.leader)
 }
 
+// Is makes the error match both [region.ErrNotLeader] and [region.ErrNotCommitted].
 func (e *notLeaderError) Is(target error) bool {
 	return target == region.ErrNotLeader || target == region.ErrNotCommitted
 }

@@ -44,6 +44,8 @@ type processInfo struct {
 	FirstKey federation.Key `cbor:"5,keyasint"`
 }
 
+// isSameGeneration reports whether two processes belong to the same generation of their region. Each recovery starts a
+// new one.
 func (p *processInfo) isSameGeneration(other *processInfo) bool {
 	return p.Recoveries == other.Recoveries && p.FirstKey == other.FirstKey
 }
