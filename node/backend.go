@@ -57,7 +57,7 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, e
 	if err != nil {
 		return nil, apiError(err)
 	}
-	b.n.trackTrace(ctx, outcomes)
+	b.n.http.trackTrace(ctx, outcomes)
 	shown := make([]api.ProofResult, len(outcomes))
 	for i := range outcomes {
 		shown[i] = b.outcome(&outcomes[i])
@@ -130,8 +130,8 @@ func apiError(err error) error {
 
 // noLeader explains a read that no leader has confirmed. The error of the last peer that was tried is only for the log.
 func (b backend) noLeader(err error) error {
-	refusal := b.n.peers.Refusal()
-	if refusal == nil || b.n.runsRaft() {
+	refusal := b.n.peers.manager.Refusal()
+	if refusal == nil || b.n.voter.runsRaft() {
 		return &api.UnavailableError{Reason: readindex.ErrNoLeader.Error(), Err: err}
 	}
 	return &api.UnavailableError{
@@ -225,7 +225,7 @@ func (b backend) CountAttachments(ctx context.Context, erasure entry.Erasure) (a
 	return count, apiError(err)
 }
 
-func (b backend) Snapshots() *snapshot.Dir { return b.n.snapshots() }
+func (b backend) Snapshots() *snapshot.Dir { return b.n.stores.snapshots() }
 
 func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 	m, release, err := b.n.state.Acquire()
@@ -237,15 +237,15 @@ func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 }
 
 func (b backend) Document(digest [32]byte) ([]byte, error) {
-	if text := b.n.requests.Text(digest); text != nil {
+	if text := b.n.amendments.requests.Text(digest); text != nil {
 		return text, nil
 	}
 
-	text, err := b.n.chooser.Ledgers.DocumentText(digest)
+	text, err := b.n.amendments.chooser.Ledgers.DocumentText(digest)
 	return text, apiError(err)
 }
 
-func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.Lines(body) }
+func (b backend) Witnessed(body []byte) [][]byte { return b.n.http.witnesses.Lines(body) }
 
 func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
 	s, err := b.n.relay.Status(ctx)

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
@@ -268,3 +269,47 @@ func callHook[T any](hook func(T), event T) {
 // SharedDiskStall is the [region.Config.StoreTimeout] for a region whose voters all use one disk, as on a workstation.
 // A voter stops at a stalled write so that another one can lead, and here none could.
 const SharedDiskStall = time.Hour
+
+// isOneOfMany reports whether the node shares its process and its metrics with others, and has no real disk.
+func (c Config) isOneOfMany() bool { return c.HTTP == HTTPInMemory || c.HTTP == HTTPDisabled }
+
+// newestVersion returns the newest state version that this program knows.
+func (c Config) newestVersion() int64 {
+	known := c.StateVersions
+	if known == nil {
+		known = fsm.KnownStateVersions()
+	}
+	return known[len(known)-1].Number
+}
+
+// retentionOptions returns --keep and --archive as they apply to a voter, in a form that voters can compare.
+func (c Config) retentionOptions() string {
+	text := "--keep " + cmp.Or(c.Keep, retention.All).String()
+	if c.Archive != "" {
+		text += " --archive " + filepath.Clean(c.Archive)
+	}
+	return voters.CutOptions(text)
+}
+
+// checkFitsParent refuses a document that this federation's parent could not follow. The state machine cannot do that,
+// because the parent is a setting of the node.
+func (c Config) checkFitsParent(document []byte) *pci.Reject {
+	if len(c.Parent.URLs) == 0 {
+		return nil
+	}
+
+	// The sender is not verified yet, so the size comes first. The state machine reports a malformed document.
+	fits := len(document) <= entry.ChildDocumentBytesMax
+	if fits {
+		next, err := federation.Parse(document)
+		fits = err != nil || entry.FitsParent(next)
+	}
+	if fits {
+		return nil
+	}
+
+	return &pci.Reject{Code: pci.RejectSchema, Detail: fmt.Sprintf(
+		"this federation document would stop all regions from anchoring, because a parent accepts at most "+
+			"%d regions and %d bytes: reduce its size, or start this node without --parent",
+		entry.ChildRegionsMax, entry.ChildDocumentBytesMax)}
+}

@@ -33,7 +33,7 @@ func TestPinAndBusyAddress(t *testing.T) {
 	}
 
 	other, _ := newHome(t)
-	if _, err := Start(t.Context(), Config{DataDir: other, HTTP: n.listen.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
+	if _, err := Start(t.Context(), Config{DataDir: other, HTTP: n.http.listener.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
 		t.Errorf("an address that is taken: %v", err)
 	}
 	if _, err := Start(t.Context(), Config{DataDir: dir}); !errors.Is(err, datadir.ErrInUse) {

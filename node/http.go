@@ -36,22 +36,31 @@ import (
 // requestsGrace is how long active HTTP requests may continue while the node closes.
 const requestsGrace = 5 * time.Second
 
+// httpServer serves the API on the node's listeners, and holds the parts that only the API uses.
+type httpServer struct {
+	api       *api.Server  // nil with [HTTPDisabled]
+	listener  net.Listener // nil if the API has no address
+	socket    string       // absolute path of the private socket; "" if the node has none
+	witnesses *witness.Client
+	tracker   *trace.Tracker // nil if there is no receiver of traces
+}
+
 func (n *Node) startHTTP() (err error) {
 	if n.cfg.HTTP == HTTPDisabled {
 		return nil
 	}
-	if n.witnesses, err = witness.NewClient(n.cfg.Witnesses, n.state, n.log); err != nil {
+	if n.http.witnesses, err = witness.NewClient(n.cfg.Witnesses, n.state, n.log); err != nil {
 		return err
 	}
 
-	n.workers.Go(func() { n.witnesses.Run(n.ctx) })
+	n.workers.Go(func() { n.http.witnesses.Run(n.ctx) })
 	cfg := n.cfg.API
 	cfg.Registry = n.registry
 	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))
 	cfg.Traces = n.traces
 	cfg.Log = n.log
 	cfg.Votes = n.hasVote
-	cfg.OperatorsOnly = n.operatorsOnly
+	cfg.OperatorsOnly = n.state.operatorsOnly
 	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
@@ -90,11 +99,11 @@ func (n *Node) hasVote() bool {
 
 // serveHTTP serves the API over libp2p, and at the node's address and its private socket if it has them.
 func (n *Node) serveHTTP(cfg api.Config) (err error) {
-	if n.api, err = api.New(backend{n}, cfg); err != nil {
+	if n.http.api, err = api.New(backend{n}, cfg); err != nil {
 		return err
 	}
 	if n.cfg.listensForHTTP() {
-		if n.listen, err = api.Listen(n.cfg.HTTP); err != nil {
+		if n.http.listener, err = api.Listen(n.cfg.HTTP); err != nil {
 			return err
 		}
 	}
@@ -111,31 +120,31 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 		served.Go(func() {
 			// A server returns nil only after Shutdown.
 			if err := run(); err != nil {
-				n.fail(err)
+				n.failures.fail(err)
 			}
 		})
 	}
 
-	serve(func() error { return n.api.Serve(streams) })
-	if n.listen != nil && n.cfg.TLS != nil {
-		serve(func() error { return n.api.ServeTLS(n.listen, n.cfg.TLS) })
-	} else if n.listen != nil {
-		serve(func() error { return n.api.Serve(n.listen) })
+	serve(func() error { return n.http.api.Serve(streams) })
+	if n.http.listener != nil && n.cfg.TLS != nil {
+		serve(func() error { return n.http.api.ServeTLS(n.http.listener, n.cfg.TLS) })
+	} else if n.http.listener != nil {
+		serve(func() error { return n.http.api.Serve(n.http.listener) })
 	}
 
 	if n.cfg.Socket {
 		// Some file systems have no sockets. That is not worth stopping a voter.
-		if private, err := n.listenPrivate(); err != nil {
+		if private, err := n.http.listenPrivate(n.dataDir); err != nil {
 			n.log.Warn("running without the private socket, so local commands require a login", "error", err)
 		} else {
-			serve(func() error { return n.api.Serve(private) })
+			serve(func() error { return n.http.api.Serve(private) })
 		}
 	}
 
 	n.closers.Add(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), requestsGrace)
 		defer cancel()
-		err := n.api.Shutdown(ctx)
+		err := n.http.api.Shutdown(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			// A slow client is not a fault of this node.
 			n.log.Warn("in-flight HTTP requests were interrupted", "error", err)
@@ -148,25 +157,25 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	return nil
 }
 
-func (n *Node) listenPrivate() (net.Listener, error) {
-	path, err := filepath.Abs(n.dataDir.Path(datadir.FileSocket))
+func (s *httpServer) listenPrivate(dataDir *datadir.DataDir) (net.Listener, error) {
+	path, err := filepath.Abs(dataDir.Path(datadir.FileSocket))
 	if err != nil {
 		return nil, err
 	}
 
 	private, err := api.ListenPrivate(path)
 	if err == nil {
-		n.socket = path
+		s.socket = path
 	}
 	return private, err
 }
 
 // Handler returns the HTTP API, or nil if it is disabled. [api.InMemory] connects a client with it.
 func (n *Node) Handler() http.Handler {
-	if n.api == nil {
+	if n.http.api == nil {
 		return nil
 	}
-	return n.api.Handler()
+	return n.http.api.Handler()
 }
 
 // SetReloadFailed sets whether the status and the metrics report that the program could not reload its configuration.
@@ -174,18 +183,18 @@ func (n *Node) SetReloadFailed(failed bool) { n.status.ReloadFailed.Store(failed
 
 // LocalAddress returns the URL of the private socket, which requires no login, or else [Node.HTTPAddress].
 func (n *Node) LocalAddress() string {
-	if n.socket == "" {
+	if n.http.socket == "" {
 		return n.HTTPAddress()
 	}
-	return "unix://" + n.socket
+	return "unix://" + n.http.socket
 }
 
 // HTTPAddress returns the URL at which this machine reaches the HTTP API, or "" if it has none.
 func (n *Node) HTTPAddress() string {
-	if n.listen == nil {
+	if n.http.listener == nil {
 		return ""
 	}
-	if a := n.listen.Addr(); a.Network() == "unix" {
+	if a := n.http.listener.Addr(); a.Network() == "unix" {
 		return "unix://" + a.String()
 	}
 
@@ -195,10 +204,10 @@ func (n *Node) HTTPAddress() string {
 	}
 
 	// Browsers refuse the address that stands for all interfaces.
-	if tcp, isTCP := n.listen.Addr().(*net.TCPAddr); isTCP && tcp.IP.IsUnspecified() {
+	if tcp, isTCP := n.http.listener.Addr().(*net.TCPAddr); isTCP && tcp.IP.IsUnspecified() {
 		return scheme + net.JoinHostPort("127.0.0.1", strconv.Itoa(tcp.Port))
 	}
-	return scheme + n.listen.Addr().String()
+	return scheme + n.http.listener.Addr().String()
 }
 
 // startCallIndex starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
@@ -277,7 +286,7 @@ func (n *Node) startMemories() *memoryindex.Follower {
 func (n *Node) startWebhooks() error {
 	for _, receiver := range n.cfg.Webhooks {
 		file := n.dataDir.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
-		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.leads, File: file, Log: n.log}
+		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.voter.leads, File: file, Log: n.log}
 		n.workers.Go(func() { webhook.Run(n.ctx, cfg) })
 	}
 	return nil
@@ -300,15 +309,15 @@ func (n *Node) startTraces() error {
 		return err
 	}
 
-	n.tracker = trace.NewTracker(n.traces)
+	n.http.tracker = trace.NewTracker(n.traces)
 	n.workers.Go(func() { exporter.Run(n.ctx) })
-	n.workers.Go(func() { n.tracker.Run(n.ctx, n.feed.Changed, n.sealedSize, n.certifiedSize) })
+	n.workers.Go(func() { n.http.tracker.Run(n.ctx, n.feed.Changed, n.state.sealedSize, n.state.certifiedSize) })
 	return nil
 }
 
 // trackTrace continues the trace of a request, if it has one, until its entries are certified.
-func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Result) {
-	if n.tracker == nil {
+func (s *httpServer) trackTrace(ctx context.Context, outcomes []submit.Result) {
+	if s.tracker == nil {
 		return
 	}
 
@@ -320,23 +329,8 @@ func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Result) {
 	}
 
 	if last >= 0 {
-		n.tracker.Add(oteltrace.SpanContextFromContext(ctx), last)
+		s.tracker.Add(oteltrace.SpanContextFromContext(ctx), last)
 	}
-}
-
-// sealedSize returns the number of sealed entries, or 0 if it cannot be read.
-func (n *Node) sealedSize() int64 {
-	seal, err := fsm.Query(n.state, (*fsm.View).LastSeal)
-	if err != nil || seal == nil {
-		return 0
-	}
-	return seal.Size
-}
-
-// certifiedSize returns the number of certified entries, or 0 if it cannot be read.
-func (n *Node) certifiedSize() int64 {
-	size, _ := fsm.Query(n.state, (*fsm.View).CertifiedSize)
-	return size
 }
 
 const httpConnectionsMax = 1024

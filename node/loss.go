@@ -2,12 +2,8 @@ package node
 
 import (
 	"context"
-	"errors"
 
-	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/attester"
-	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/datadir"
 )
 
@@ -28,7 +24,7 @@ func (n *Node) startLossDetector() error {
 		Path:       n.dataDir.Path(datadir.FileLost),
 		Host:       n.host,
 		Access:     n.access,
-		Connecting: n.peers.Connecting,
+		Connecting: n.peers.manager.Connecting,
 		Disabled:   func() bool { return n.cfg.Hooks.Byzantine != nil && n.cfg.Hooks.Byzantine() },
 		Logger:     n.log,
 	})
@@ -41,15 +37,15 @@ func (n *Node) startLossDetector() error {
 }
 
 // observeCertificate is called with each certificate of the own region that arrives.
-func (n *Node) observeCertificate(note []byte) {
-	if detector := n.voter.loss.Load(); detector != nil {
+func (v *voter) observeCertificate(note []byte) {
+	if detector := v.loss.Load(); detector != nil {
 		detector.Observe(note)
 	}
 }
 
 // maySign returns an error unless this node can rule out, as far as its peers know, that its region has lost entries.
-func (n *Node) maySign() error {
-	if detector := n.voter.loss.Load(); detector != nil {
+func (v *voter) maySign() error {
+	if detector := v.loss.Load(); detector != nil {
 		return detector.Check()
 	}
 	return nil
@@ -57,7 +53,7 @@ func (n *Node) maySign() error {
 
 // mayExtend implements [region.Config.MayExtend].
 func (n *Node) mayExtend(ctx context.Context) error {
-	if err := n.checkNotReplaced(); err != nil {
+	if err := n.amendments.checkNotReplaced(); err != nil {
 		return err
 	}
 	if detector := n.voter.loss.Load(); detector != nil {
@@ -67,33 +63,9 @@ func (n *Node) mayExtend(ctx context.Context) error {
 }
 
 // entriesLost returns an error if this voter knows that its region has lost entries.
-func (n *Node) entriesLost() error {
-	if detector := n.voter.loss.Load(); detector != nil {
+func (v *voter) entriesLost() error {
+	if detector := v.loss.Load(); detector != nil {
 		return detector.Lost()
 	}
 	return nil
-}
-
-// attestationKeys returns the keys for checkpoints and votes, while the region may sign them.
-func (n *Node) attestationKeys() (voters.RegionKeys, error) {
-	if err := n.maySign(); err != nil {
-		return voters.RegionKeys{}, errors.Join(attest.ErrUnsigned, err)
-	}
-	return n.regionKeys()
-}
-
-// storedCertificates implements [attester.ServeConfig.Stored].
-func (n *Node) storedCertificates(region string) (notes [][]byte, err error) {
-	if detector := n.voter.loss.Load(); detector != nil && region == n.dataDir.Identity.Region {
-		if missing := detector.Missing(); missing != nil {
-			return [][]byte{missing}, nil
-		}
-	}
-
-	err = n.readLedger(region, func(v *fsm.View) error {
-		_, note, err := v.LatestCertificate()
-		notes = [][]byte{note}
-		return err
-	})
-	return notes, err
 }

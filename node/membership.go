@@ -58,12 +58,6 @@ func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.Acc
 	return found
 }
 
-// recheckMembers applies the ledger's grants to the node's connections.
-func (n *Node) recheckMembers() {
-	version, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil }) // or 0
-	n.peers.RecheckReadReplicas(version)
-}
-
 // startLease keeps the lease of a read replica with a reusable invitation, and releases it when the node closes.
 func (n *Node) startLease() error {
 	if !n.dataDir.Identity.Leased {
@@ -95,7 +89,7 @@ type leaseVoters struct {
 }
 
 func (l *leaseVoters) Voter(context.Context) (peer.ID, error) {
-	for _, id := range l.node.peers.Region() {
+	for _, id := range l.node.peers.manager.Region() {
 		if l.node.access.Role(id) == p2p.Voter && !slices.Contains(l.failed, id) {
 			return id, nil
 		}

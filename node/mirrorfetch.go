@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/node/internal/auth"
@@ -17,26 +16,16 @@ func (n *Node) mirrorFetches() *mirrorfetch.Server {
 	return &mirrorfetch.Server{
 		Region:      n.dataDir.Identity.Region,
 		Document:    n.Document,
-		Read:        n.readLedger,
-		Snapshots:   n.mirrorSnapshots,
-		Certificate: n.newestCertificate,
+		Read:        n.ledgers.readLedger,
+		Snapshots:   n.stores.mirrorSnapshots,
+		Certificate: n.certificates.newestCertificate,
 		Vouch: func(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
 			return n.mirrorQueries().Vouch(ctx, version, point)
 		},
-		Voters:    n.otherVoterAddresses,
+		Voters:    n.peers.otherVoterAddresses,
 		OnRequest: n.onMirrorRequest,
 		Wall:      n.cfg.Env.Wall,
 	}
-}
-
-// otherVoterAddresses returns the multiaddrs of the region's other voters, with /p2p/ID.
-func (n *Node) otherVoterAddresses() (addresses []string) {
-	for _, id := range n.roster.OtherVoters() {
-		for _, address := range n.peers.Peer(id).Addresses {
-			addresses = append(addresses, fmt.Sprintf("%s/p2p/%v", address, id))
-		}
-	}
-	return addresses
 }
 
 // onMirrorRequest shows the operators that a recovery waits for their approval.

@@ -51,7 +51,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 	dir, _ := newHome(t)
 	n := startNode(t, dir)
 	awaitReady(t, n)
-	if n.voter.mirrors.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
+	if n.voter.mirrors.Load() != nil || n.status.Regions() != nil || n.voter.foreignVoters() != nil {
 		t.Error("there are mirrors of no region")
 	}
 	closeNode(t, n)
@@ -93,7 +93,7 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	}
 
 	closeNode(t, nodes[5])
-	if err := os.RemoveAll(nodes[5].mirrorFolder("b")); err != nil {
+	if err := os.RemoveAll(nodes[5].stores.mirrorFolder("b")); err != nil {
 		t.Fatal(err)
 	}
 

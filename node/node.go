@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,7 +22,6 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
@@ -33,13 +31,10 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/anchor"
-	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/internal/status"
-	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
@@ -55,47 +50,35 @@ type Node struct {
 	registry instrument.Registry
 	metrics  *status.Metrics
 	status   *status.Reporter
-	history  status.History // empty without the HTTP API
-	pruner   *retention.Pruner
-	meter    *retention.DiskMeter // nil without a real disk
+	history  status.History  // empty without the HTTP API
+	traces   *trace.Recorder // nil if there is no receiver of traces
 
-	host                host.Host
-	access              *p2p.Access
-	strangers           *p2p.UnauthorizedLimiter
-	peers               *p2p.PeerManager
-	admission           *auth.AdmissionServer
-	running             atomic.Bool // Start has made all parts
-	state               *state
-	feed                *follow.Feed
-	queue               *submit.Queue
-	reads               *readindex.Reader
-	certificateRequests *readindex.CertificateRequester
-	api                 *api.Server
-	traces              *trace.Recorder // nil if there is no receiver of traces
-	tracker             *trace.Tracker  // nil if traces is nil
-	listen              net.Listener
-	socket              string // absolute path of the private socket; "" if the node has none
+	// The subsystems of this package. They refer to each other by address, so one can be wired before another is set.
+	voter        voter // empty on a read replica
+	failures     failureHandler
+	keys         keyring
+	ledgers      ledgers
+	stores       stores
+	pruning      pruning
+	peers        peering
+	checks       statusChecks
+	certificates certificateTracker
+	amendments   amendments
+	http         httpServer
 
-	witnesses *witness.Client // set before the HTTP API starts
-	relay     *anchor.Relay
-
-	source    *discover.Source
-	keeper    *discover.Keeper
+	host      host.Host
+	access    *p2p.Access
+	admission *auth.AdmissionServer
 	roster    *voters.Roster
-	asker     *voters.StatusClient
-	voteCheck *voters.VoteCheck
-	twins     *voters.Twins
+	state     *state
+	feed      *follow.Feed
+	queue     *submit.Queue
+	reads     *readindex.Reader
+	relay     *anchor.Relay
+	router    *gossip.Router
+	liveness  *members.Service
+	patterns  *patterns.Store
 
-	router       *gossip.Router
-	liveness     *members.Service
-	patterns     *patterns.Store
-	certificates *attester.CertificateCache
-	versions     voters.Versions
-	chooser      *amend.Driver
-	requests     *amend.Requests
-	requester    *amend.Requester // nil unless the data directory has a readmission request
-
-	voter       voter                           // empty on a read replica
 	readReplica readreplica.Replica             // has no state on a voter
 	callIndex   atomic.Pointer[callindex.Index] // nil without an index of calls
 	memories    *memoryindex.Follower           // nil without an HTTP listener
@@ -105,27 +88,10 @@ type Node struct {
 
 	ctx              context.Context // ends with Close
 	cancel           context.CancelFunc
+	running          atomic.Bool // Start has made all parts
 	workers          sync.WaitGroup
-	peersTask        periodic.Task // runs refreshPeers
-	newVoters        atomic.Bool   // the keeper has learned something since refreshPeers
-	peersRefreshed   atomic.Int64  // when refreshPeers last began, in Unix nanoseconds
-	catchUpTask      periodic.Task // runs until the voter has caught up once
-	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
 	certificatesTask periodic.Task // see startCertificatePoll
-	saveTask         periodic.Task // see keepCertificates
-	unsaved          atomic.Bool   // saveTask has work
-	versionsTask     periodic.Task // runs versions.Poll
-	chooseTask       periodic.Task // runs pollChooser
-	readmissionTask  periodic.Task // runs requestReadmission
-	pruneTask        periodic.Task // runs Prune
-	prunedDocument   atomic.Int64  // version in the latest certificate at the last Prune; 0 before the first
-	measureTask      periodic.Task // runs measureHome
 	closers          closers.List
-
-	recording sync.Mutex // held during recordFailure
-	failOnce  sync.Once
-	failed    chan struct{}
-	failure   error // set before failed is closed
 }
 
 // Start starts the node of a data directory. It returns when the node listens. The node can serve when [Node.NotReady]
@@ -141,17 +107,44 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, datadir.WithAdvice(cfg.DataDir, err)
 	}
 
-	n = &Node{
-		cfg:          cfg,
-		dataDir:      opened,
-		log:          cfg.Log.With("node", opened.Identity.Name),
-		started:      time.Now(),
-		registry:     cfg.Env.Registry(),
-		feed:         follow.NewFeed(0),
-		certificates: attester.NewCertificateCache(),
-		failed:       make(chan struct{}),
+	n = newNode(cfg, opened)
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, n.Close())
+			n = nil
+		}
+	}()
+
+	loadDocument := func() error { return n.loadDocument(ctx) }
+	keepCertificates := func() error { return n.certificates.keepCertificates(&n.closers) }
+	for _, start := range []func() error{
+		n.failures.checkNotRejected, n.openRetention,
+		n.startHost, loadDocument, keepCertificates,
+		n.startKeeper, n.startPeerManager, n.startStatusChecks, n.startServices,
+		n.startGossip, n.startRelay, n.startReadmissions,
+		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
+	} {
+		if err := start(); err != nil {
+			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, n.failures.recordFailure(err))
+		}
 	}
-	if err := datadir.CheckAgent(opened.Keys); err != nil {
+
+	n.running.Store(true)
+	return n, nil
+}
+
+// newNode returns a node with the parts that need neither the disk nor the network. It starts nothing.
+func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
+	n := &Node{
+		cfg:      cfg,
+		dataDir:  dataDir,
+		log:      cfg.Log.With("node", dataDir.Identity.Name),
+		started:  time.Now(),
+		registry: cfg.Env.Registry(),
+		feed:     follow.NewFeed(0),
+	}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	if err := datadir.CheckAgent(dataDir.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet; proofs are committed, but certificates are delayed",
 			"error", err)
 	}
@@ -161,47 +154,41 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.traces = trace.NewRecorder()
 	}
 
+	own := dataDir.Identity.Region
 	n.state = &state{node: n}
-	n.source = &discover.Source{Read: n.readVoterHistory, LogKey: n.logKey}
 	n.roster = &voters.Roster{
-		Self:     p2p.PeerID(opened.NodeKey.Public()),
-		Region:   opened.Identity.Region,
+		Self:     p2p.PeerID(dataDir.NodeKey.Public()),
+		Region:   own,
 		State:    n.state,
 		Document: n.Document,
 		Raft:     n.voter.raft.Load,
 		Changes:  func() p2p.VoterChanges { return n.access.OwnVoterChanges() },
 	}
 
-	n.chooser = &amend.Driver{
-		Ledgers:    amend.Ledgers{Region: opened.Identity.Region, Document: n.Document, Read: n.readLedger},
-		FetchProof: n.fetchProof,
-		CosignKey:  n.cosignKey,
-		Log:        n.log,
+	n.failures = failureHandler{
+		ctx: n.ctx, dataDir: dataDir, alone: cfg.Alone, log: n.log, voter: &n.voter, roster: n.roster,
+		failed: make(chan struct{}),
 	}
-
-	n.ctx, n.cancel = context.WithCancel(context.Background())
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, n.Close())
-			n = nil
-		}
-	}()
-
-	loadDocument := func() error { return n.loadDocument(ctx) }
-	for _, start := range []func() error{
-		n.checkNotRejected, n.openRetention,
-		n.startHost, loadDocument, n.keepCertificates,
-		n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
-		n.startReadmissions,
-		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
-	} {
-		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, n.recordFailure(err))
-		}
+	n.keys = keyring{dataDir: dataDir, document: n.Document, voter: &n.voter}
+	n.certificates = certificateTracker{
+		cfg: &n.cfg, dataDir: dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
+		readReplica: &n.readReplica, feed: n.feed, failures: &n.failures,
+		cache: attester.NewCertificateCache(),
 	}
-
-	n.running.Store(true)
-	return n, nil
+	n.ledgers = ledgers{
+		ctx: n.ctx, ownRegion: own, log: n.log, state: n.state, voter: &n.voter, certificates: n.certificates.cache,
+	}
+	n.amendments = amendments{
+		ctx: n.ctx, cfg: &n.cfg, dataDir: dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
+		keys: &n.keys,
+		chooser: &amend.Driver{
+			Ledgers:    amend.Ledgers{Region: own, Document: n.Document, Read: n.ledgers.readLedger},
+			FetchProof: n.fetchProof,
+			CosignKey:  n.keys.cosignKey,
+			Log:        n.log,
+		},
+	}
+	return n
 }
 
 func (n *Node) startHost() (err error) {
@@ -210,7 +197,7 @@ func (n *Node) startHost() (err error) {
 		Region: n.dataDir.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
 		Votes:  n.takesRequests,
-		LogKey: n.logKey,
+		LogKey: n.keys.logKey,
 		Open:   n.cfg.OpenAdmission,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
@@ -219,8 +206,8 @@ func (n *Node) startHost() (err error) {
 		Client:      n.roster.IsClient,
 		Ended:       n.roster.Ended,
 		Behind:      func() bool { return !n.running.Load() || n.NotReady() != "" },
-		Foreign:     n.foreignVoters,
-		NoRaft:      func() bool { return !n.runsRaft() },
+		Foreign:     n.voter.foreignVoters,
+		NoRaft:      func() bool { return !n.voter.runsRaft() },
 		ReadReplica: n.admission.ReadReplica,
 		Recovery:    n.mirrorFetches().IsApproved,
 		Directory:   n.cfg.Memo.Directory,
@@ -238,8 +225,7 @@ func (n *Node) startHost() (err error) {
 	}
 
 	n.closers.Add(n.host.Close)
-	n.strangers = p2p.NewUnauthorizedLimiter(n.host, n.access)
-	n.closers.Add(n.strangers.Close)
+	n.closers.Add(p2p.NewUnauthorizedLimiter(n.host, n.access).Close)
 	n.closers.Add(p2p.NewClientLimiter(n.host, n.access).Close)
 	return nil
 }
@@ -278,55 +264,6 @@ func (n *Node) loadDocument(ctx context.Context) error {
 	return n.access.SetDocument(n.dataDir.Document)
 }
 
-// startKeeper loads the voters that have joined and left since the document.
-func (n *Node) startKeeper() error {
-	named, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
-	if err != nil {
-		return fmt.Errorf("bootstrap addresses: %w", err)
-	}
-
-	startsAsVoter := n.dataDir.Votes()
-	n.keeper, err = discover.OpenKeeper(discover.KeeperConfig{
-		Host:   n.host,
-		Access: n.access,
-		Source: n.source,
-		Path:   n.dataDir.Path(datadir.FileVoters),
-		Votes:  func() bool { return startsAsVoter || n.runsRaft() },
-		Named:  peer.AddrInfosToIDs(named),
-		OnChange: func() {
-			n.newVoters.Store(true)
-			n.peersTask.RunWithin(0)
-		},
-		Log: n.log,
-	})
-	if err != nil {
-		return err
-	}
-
-	n.closers.Add(n.keeper.Close)
-	n.roster.Refresh()
-	return nil
-}
-
-func (n *Node) startPeerManager() (err error) {
-	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
-		Alone:          n.cfg.Alone,
-		BookPath:       n.cfg.Env.CachePath(n.dataDir, datadir.FilePeers),
-		Bootstrap:      n.cfg.Join,
-		AccessRequests: n.answerApplicant,
-		Voters:         n.source.Respond,
-		Documents:      n.source.Documents,
-		Histories:      n.keeper,
-		Standby:        n.isStandby,
-		Logger:         n.log,
-	})
-	if err != nil {
-		return err
-	}
-	n.closers.Add(n.peers.Close)
-	return nil
-}
-
 func (n *Node) startStatus() error {
 	n.status = &status.Reporter{
 		ClockOff:     n.metrics.ClockOff,
@@ -337,32 +274,32 @@ func (n *Node) startStatus() error {
 		HTTPAddress:  n.HTTPAddress,
 		Wall:         n.cfg.Env.Wall,
 		Failure:      n.Failure,
-		CaughtUp:     n.caughtUp.Load,
-		MaySign:      n.maySign,
+		CaughtUp:     n.voter.caughtUp.Load,
+		MaySign:      n.voter.maySign,
 		State:        n.state,
 		Roster:       n.roster,
 		ReadReplica:  &n.readReplica,
-		PeerManager:  n.peers,
-		StatusClient: n.asker,
-		Versions:     &n.versions,
-		Chooser:      n.chooser,
+		PeerManager:  n.peers.manager,
+		StatusClient: n.checks.client,
+		Versions:     &n.checks.versions,
+		Chooser:      n.amendments.chooser,
 		Router:       n.router,
 		Liveness:     n.liveness,
 		Voters:       n.voter.membership.Load,
 		Mirrors:      n.voter.mirrors.Load,
 		Attest:       n.AttestStatus,
-		Twins:        n.twins,
+		Twins:        n.checks.twins,
 		Logger:       n.log,
 		WordsOnly:    n.cfg.Embeddings.Failing,
 		DirMissing:   n.dirMissing,
 	}
 
 	n.status.TLS = n.cfg.TLS
-	n.status.Requests = n.requests
-	n.status.Requester = n.requester
-	n.status.ReplacedBy = n.replacedBy
+	n.status.Requests = n.amendments.requests
+	n.status.Requester = n.amendments.requester
+	n.status.ReplacedBy = n.amendments.replacedBy
 	n.status.History = &n.history
-	n.status.Certificates = n.certificates
+	n.status.Certificates = n.certificates.cache
 	n.status.OpenAdmission = n.cfg.OpenAdmission != nil
 	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
 	return nil
@@ -402,9 +339,9 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
 	s.Parent = n.relay.ParentStatus()
-	n.addRetention(s)
+	n.pruning.addRetention(s)
 
-	digest, digestErr := n.source.Digest()
+	digest, digestErr := n.peers.source.Digest()
 	s.VoterHistory = digest
 	return s, errors.Join(err, digestErr)
 }
@@ -423,39 +360,15 @@ func (n *Node) Name() string { return n.dataDir.Identity.Name }
 func (n *Node) Addresses() []string { return p2p.FullAddresses(n.host) }
 
 // Failed returns a channel that is closed when the node cannot continue; see [Node.Failure].
-func (n *Node) Failed() <-chan struct{} { return n.failed }
+func (n *Node) Failed() <-chan struct{} { return n.failures.failed }
 
 // Failure returns the error that stopped the node, or nil.
 func (n *Node) Failure() error {
 	select {
-	case <-n.failed:
-		return n.failure
+	case <-n.failures.failed:
+		return n.failures.err
 	default:
 		return nil
-	}
-}
-
-func (n *Node) fail(err error) {
-	// Only a later failure may show the cause, so each one is recorded.
-	n.recording.Lock()
-	err = n.recordFailure(err)
-	n.recording.Unlock()
-
-	// Raft must neither vote nor acknowledge until the program gets around to closing the node.
-	if r := n.voter.raft.Load(); r != nil && errors.Is(err, datadir.ErrRejected) {
-		r.Abort(err)
-	}
-
-	n.failOnce.Do(func() {
-		n.failure = err
-		n.log.Error("stopping the node after a fatal error", "error", err)
-		close(n.failed)
-	})
-}
-
-func (n *Node) failUnlessClosing(err error) {
-	if n.ctx.Err() == nil {
-		n.fail(err)
 	}
 }
 
@@ -467,7 +380,8 @@ func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
-		&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask, &n.readmissionTask,
+		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatesTask, &n.checks.versionsTask,
+		&n.amendments.chooseTask, &n.amendments.readmissionTask,
 	} {
 		task.Stop()
 	}
@@ -491,12 +405,12 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 
 // RequestCertificate is [readindex.CertificateRequester.Request].
 func (n *Node) RequestCertificate(size int64) (next <-chan struct{}, err error) {
-	return n.certificateRequests.Request(size)
+	return n.certificates.requests.Request(size)
 }
 
 // ReadMirror calls fn with the mirror of another region's ledger, if the node has one.
 func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
-	return attestViews{n}.Mirror(origin, fn)
+	return n.ledgers.Mirror(origin, fn)
 }
 
 // RaftStatus returns the status of the node's Raft. On a read replica it only has the number of entries.
@@ -513,8 +427,5 @@ func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.voter.attester.Load(); d != nil {
 		return d.Status()
 	}
-	return n.certificates.Status(n.Document(), n.dataDir.Identity.Region)
+	return n.certificates.cache.Status(n.Document(), n.dataDir.Identity.Region)
 }
-
-// LocalStatus reports whether the node can reach other regions.
-func (n *Node) LocalStatus() gossip.LocalStatus { return n.router.LocalOnly() }

@@ -1,29 +1,50 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/bizra/bizra/consensus/amend"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/federation"
 )
+
+// amendments connects the node to package amend: it agrees on the next federation document with the other regions,
+// and sends and receives readmission requests.
+type amendments struct {
+	ctx      context.Context // ends when the node closes
+	cfg      *Config
+	dataDir  *datadir.DataDir
+	log      *slog.Logger
+	document func() *federation.Document
+	state    *state
+	voter    *voter
+	keys     *keyring
+
+	chooser         *amend.Driver
+	chooseTask      periodic.Task // runs pollChooser
+	requests        *amend.Requests
+	requester       *amend.Requester // nil unless the data directory has a readmission request
+	readmissionTask periodic.Task    // runs requestReadmission
+}
 
 // startReadmissions receives the readmission requests of other regions. If `bizra region recover` has left one in the
 // data directory, the node sends that until its region is readmitted.
 func (n *Node) startReadmissions() error {
-	n.requests = &amend.Requests{
+	n.amendments.requests = &amend.Requests{
 		Region:   n.dataDir.Identity.Region,
 		Document: n.Document,
 		Wall:     n.cfg.Env.Wall,
 		Log:      n.log,
 	}
-	n.closers.Add(n.requests.Serve(n.host, n.access).Close)
+	n.closers.Add(n.amendments.requests.Serve(n.host, n.access).Close)
 
 	request, err := n.dataDir.Readmission()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -33,72 +54,70 @@ func (n *Node) startReadmissions() error {
 		return err
 	}
 
-	n.requester = &amend.Requester{Request: request, Host: n.host, Access: n.access, Log: n.log}
-	n.readmissionTask.Start(0, n.requestReadmission)
+	n.amendments.requester = &amend.Requester{Request: request, Host: n.host, Access: n.access, Log: n.log}
+	n.amendments.readmissionTask.Start(0, n.amendments.requestReadmission)
 	return nil
 }
 
 // requestReadmission sends the region's request, and returns the delay until the next call.
-func (n *Node) requestReadmission() time.Duration {
-	recovered, err := n.recoveryState()
+func (a *amendments) requestReadmission() time.Duration {
+	recovered, err := a.state.recoveryState()
 	if err != nil {
 		return time.Second // the state is not open yet
 	}
 
 	if recovered.NeedsReadmission {
-		n.requester.Send(n.ctx)
+		a.requester.Send(a.ctx)
 		return amend.RequestInterval
 	}
 
-	if err := n.dataDir.RemoveReadmission(); err != nil {
-		n.log.Warn("failed to remove the obsolete readmission request", "error", err)
+	if err := a.dataDir.RemoveReadmission(); err != nil {
+		a.log.Warn("failed to remove the obsolete readmission request", "error", err)
 	}
 	return periodic.Done
 }
 
 // RequestedDocuments returns the federation documents with which other regions ask this node for their readmission.
-func (n *Node) RequestedDocuments() []*federation.Document { return n.requests.Pending() }
-
-func (n *Node) recoveryState() (documents.RecoveryState, error) {
-	return fsm.Query(n.state, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
-}
+func (n *Node) RequestedDocuments() []*federation.Document { return n.amendments.requests.Pending() }
 
 // replacedBy returns the version of the decided document that gave this voter's region to other voters, or 0.
-func (n *Node) replacedBy() int64 {
-	if version := n.chooser.ReplacedBy(); version > 0 {
+func (a *amendments) replacedBy() int64 {
+	if version := a.chooser.ReplacedBy(); version > 0 {
 		return version
 	}
 
 	// A region also adopts a readmission that was requested elsewhere, if its ledger has the kept entries. Then it has
 	// neither that recovery in its ledger, nor the new keys.
-	own, listed := n.Document().Region(n.dataDir.Identity.Region)
-	if !listed || own.Keeps.Entries == 0 || n.cfg.Alone || !n.runsRaft() {
+	own, listed := a.document().Region(a.dataDir.Identity.Region)
+	if !listed || own.Keeps.Entries == 0 || a.cfg.Alone || !a.voter.runsRaft() {
 		return 0
 	}
 
-	recovered, err := n.recoveryState()
+	recovered, err := a.state.recoveryState()
 	beganIt := func(r documents.Recovery) bool { return r.Kept >= own.Keeps.Entries }
 	if err != nil || slices.ContainsFunc(recovered.Began, beganIt) {
 		return 0
 	}
-	if _, err := n.regionKeys(); err == nil {
+	if _, err := a.keys.regionKeys(); err == nil {
 		return 0
 	}
 	return own.Generation
 }
 
 // checkNotReplaced returns an error if no new proof of this voter can ever be attested.
-func (n *Node) checkNotReplaced() error {
-	version := n.replacedBy()
-	if version == 0 || (n.cfg.Hooks.Byzantine != nil && n.cfg.Hooks.Byzantine()) {
+func (a *amendments) checkNotReplaced() error {
+	version := a.replacedBy()
+	if version == 0 || (a.cfg.Hooks.Byzantine != nil && a.cfg.Hooks.Byzantine()) {
 		return nil
 	}
 	return fmt.Errorf("version %d of the federation document moves this region to new nodes with new keys, so "+
 		"this voter no longer accepts proofs. Stop it, keep its disk, and use the region's new nodes", version)
 }
 
-// operatorsOnly implements [api.Config.OperatorsOnly].
-func (n *Node) operatorsOnly() (bool, error) {
-	recovered, err := n.recoveryState()
-	return recovered.OperatorsOnly, apiError(err)
+// pollChooser calls [amend.Driver.Poll] on a voter, and returns the delay until the next call.
+func (a *amendments) pollChooser() time.Duration {
+	if r := a.voter.raft.Load(); r != nil {
+		return a.chooser.Poll(a.ctx, r)
+	}
+	return amend.IdleInterval
 }

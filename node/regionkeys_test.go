@@ -148,7 +148,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	defer n.Close()
 
 	awaitReady(t, n)
-	signer := attester.NewSigner("a", n.Document, n.state, n.regionKeys)
+	signer := attester.NewSigner("a", n.Document, n.state, n.keys.regionKeys)
 	if _, _, err := signer.Open(1); err != nil {
 		t.Fatalf("before: %v", err)
 	}
@@ -173,12 +173,12 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if _, _, err := signer.Open(1); !errors.Is(err, attest.ErrUnsigned) {
 		t.Errorf("after: %v, want %v", err, attest.ErrUnsigned)
 	}
-	if _, err := n.chooser.Ledgers.ProveKept("a", kept); err != nil {
+	if _, err := n.amendments.chooser.Ledgers.ProveKept("a", kept); err != nil {
 		t.Errorf("the region does not keep its own entries: %v", err)
 	}
 
 	kept.Root[0]++
-	if _, err := n.chooser.Ledgers.ProveKept("a", kept); err == nil {
+	if _, err := n.amendments.chooser.Ledgers.ProveKept("a", kept); err == nil {
 		t.Error("the region keeps entries that it never had")
 	}
 }

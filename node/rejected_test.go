@@ -37,11 +37,11 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 		"a failed read, as damage": {errors.Join(fsm.ErrDiverged, refused(syscall.EIO)), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := &Node{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
-			err := n.recordFailure(fmt.Errorf("%w: %w", region.ErrFailed, c.err))
+			f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
+			err := f.recordFailure(fmt.Errorf("%w: %w", region.ErrFailed, c.err))
 
 			stopsForGood := errors.Is(err, datadir.ErrRejected)
-			staysDown := errors.Is(datadir.Rejection(n.dataDir.Dir), datadir.ErrRejected)
+			staysDown := errors.Is(datadir.Rejection(f.dataDir.Dir), datadir.ErrRejected)
 			if stopsForGood != c.rejected || staysDown != c.rejected {
 				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", stopsForGood, staysDown, c.rejected, err)
 			}
@@ -51,13 +51,13 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 
 // Operators may replace that leader later, and the disk must then still keep the proofs that only it has.
 func TestRejectionForLostEntriesNamesNoClaimant(t *testing.T) {
-	n := &Node{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
-	_ = n.recordFailure(&region.ClaimError{By: "id", Err: region.ErrLeaderLacksEntries})
+	f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
+	_ = f.recordFailure(&region.ClaimError{By: "id", Err: region.ErrLeaderLacksEntries})
 
-	if err := n.checkNotRejected(); !errors.Is(err, datadir.ErrRejected) {
+	if err := f.checkNotRejected(); !errors.Is(err, datadir.ErrRejected) {
 		t.Fatalf("the next start gives %v, want a rejection", err)
 	}
-	if rejection, _ := errors.AsType[*datadir.RejectionError](datadir.Rejection(n.dataDir.Dir)); rejection.Claimant != "" {
+	if rejection, _ := errors.AsType[*datadir.RejectionError](datadir.Rejection(f.dataDir.Dir)); rejection.Claimant != "" {
 		t.Errorf("the rejection names the claimant %q, want none", rejection.Claimant)
 	}
 }

@@ -25,22 +25,14 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// pollChooser calls [amend.Driver.Poll] on a voter, and returns the delay until the next call.
-func (n *Node) pollChooser() time.Duration {
-	if r := n.voter.raft.Load(); r != nil {
-		return n.chooser.Poll(n.ctx, r)
-	}
-	return amend.IdleInterval
-}
-
 func (n *Node) startReplica() error {
-	n.peersTask.Start(0, n.refreshPeers)
-	n.twins.Start(n.ctx)
-	n.closers.Add(n.twins.Close)
-	n.versionsTask.Start(voters.VersionsFirstPoll, n.versions.Poll)
+	n.peers.refreshTask.Start(0, n.peers.refreshPeers)
+	n.checks.twins.Start(n.ctx)
+	n.closers.Add(n.checks.twins.Close)
+	n.checks.versionsTask.Start(voters.VersionsFirstPoll, n.checks.versions.Poll)
 	if !n.cfg.Alone {
 		n.startCertificatePoll()
-		n.chooseTask.Start(amend.IdleInterval, n.pollChooser)
+		n.amendments.chooseTask.Start(amend.IdleInterval, n.amendments.pollChooser)
 	}
 
 	if !n.dataDir.Votes() {
@@ -87,14 +79,14 @@ func (n *Node) newRegion() (*region.Region, error) {
 
 	cfg.VerifyState = n.state.verify
 	cfg.LosesEntries = n.state.losesEntries
-	cfg.SetAside = func(dir string) error { return n.setAside(n.dataDir.Identity.Region, dir) }
-	cfg.AskPeer = n.asker.Peer
+	cfg.SetAside = func(dir string) error { return n.stores.setAside(n.dataDir.Identity.Region, dir) }
+	cfg.AskPeer = n.checks.client.Peer
 	cfg.Wall = n.cfg.Env.Wall
-	cfg.OnFailure = n.fail
+	cfg.OnFailure = n.failures.fail
 	cfg.OnApplied = n.onApplied
 	cfg.KnownVoter = n.roster.KnownVoter
-	cfg.MayStart = n.reviewRejection
-	cfg.MayVote = n.voteCheck.MayVote
+	cfg.MayStart = n.failures.reviewRejection
+	cfg.MayVote = n.checks.voteCheck.MayVote
 	cfg.MayExtend = n.mayExtend
 	if cfg.SealGap == nil {
 		cfg.SealGap = func() time.Duration { return n.Document().CheckpointGap() }
@@ -127,7 +119,7 @@ func (n *Node) onLeading(leading bool) {
 		s.Sealed()
 	}
 	if leading {
-		n.twins.Check() // the state of a recovered region is open now
+		n.checks.twins.Check() // the state of a recovered region is open now
 	}
 }
 
@@ -135,14 +127,14 @@ const catchUpInterval = 100 * time.Millisecond // until the voter has caught up 
 
 // runVoter starts Raft and then the voter's other duties.
 func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
-	n.catchUpTask.Start(catchUpInterval, func() time.Duration {
-		if !n.runsRaft() {
+	n.voter.catchUpTask.Start(catchUpInterval, func() time.Duration {
+		if !n.voter.runsRaft() {
 			return catchUpInterval
 		}
 		if _, err := n.reads.CatchUp(n.ctx); err != nil {
 			return catchUpInterval // the region may have no leader yet
 		}
-		n.caughtUp.Store(true)
+		n.voter.caughtUp.Store(true)
 		if detector := n.voter.loss.Load(); detector != nil {
 			detector.CaughtUp()
 		}
@@ -171,7 +163,7 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 		err = start(n.ctx)
 	}
 	if err != nil {
-		n.failUnlessClosing(err)
+		n.failures.failUnlessClosing(err)
 	}
 	return err == nil
 }
@@ -182,8 +174,8 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
 	n.voter.applied(res)
 	if res.Attested != nil && res.Attested.Kind == attestation.KindCertificate {
-		n.notifyCertified()
-		n.renewRetiredSnapshot()
+		n.certificates.notifyCertified()
+		n.pruning.renewRetiredSnapshot()
 	}
 	n.patterns.ShareResult(n.ctx, res)
 	callHook(n.cfg.Hooks.Applied, res)
@@ -202,11 +194,11 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		err = n.access.SetDocument(d)
 	}
 	if err != nil {
-		n.fail(fmt.Errorf("apply version %d of the federation document: %w", d.Version, err))
+		n.failures.fail(fmt.Errorf("apply version %d of the federation document: %w", d.Version, err))
 		return
 	}
 
-	n.schedulePeerRefresh()
+	n.peers.schedulePeerRefresh()
 	if detector := n.voter.loss.Load(); detector != nil {
 		detector.DocumentChanged()
 	}
@@ -225,12 +217,12 @@ func (n *Node) onAdvance(size int64, sealed bool) {
 	n.feed.Advance(size, sealed)
 	if sealed {
 		// A snapshot has certificates, and a read replica may have had one before its seal.
-		n.certificateRequests.Notify()
+		n.certificates.requests.Notify()
 	}
 
 	// With its first entries, a new read replica learns who its neighbors are.
 	if hasFirstEntries {
-		n.peersTask.RunWithin(0)
+		n.peers.refreshTask.RunWithin(0)
 	}
 }
 
@@ -243,7 +235,7 @@ func (n *Node) startVoterDuties(r *region.Region) {
 		return // Close is under way, and would not stop duties that start now
 	}
 	if err := n.startDuties(r); err != nil {
-		n.fail(fmt.Errorf("start voter services: %w", err))
+		n.failures.fail(fmt.Errorf("start voter services: %w", err))
 	}
 }
 
@@ -251,41 +243,41 @@ func (n *Node) startDuties(replica *region.Region) error {
 	compare := voters.SealsConfig{
 		Self:       n.host.ID(),
 		Voters:     func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
-		Read:       n.readStale,
-		Ask:        n.asker.Seals,
-		OnDiverged: func(d *voters.Divergence) { n.fail(d) },
-		OnAgreed:   n.onSealAgreed,
+		Read:       n.state.readStale,
+		Ask:        n.checks.client.Seals,
+		OnDiverged: func(d *voters.Divergence) { n.failures.fail(d) },
+		OnAgreed:   n.voter.onSealAgreed,
 		Following:  func() bool { return !replica.IsLeader() },
 		Logger:     n.log,
 	}
 
 	n.voter.seals.Store(voters.NewSeals(compare))
-	compare.Read = voters.WithheldReader(n.readStale)
-	compare.Ask = n.asker.Withheld
+	compare.Read = voters.WithheldReader(n.state.readStale)
+	compare.Ask = n.checks.client.Withheld
 	compare.OnAgreed = func(int64) {}
 	n.voter.withheld.Store(voters.NewSeals(compare))
 	if n.cfg.Alone {
 		return n.startAttest(replica)
 	}
 
-	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, replica.LeaderID) })
+	n.workers.Go(func() { n.checks.voteCheck.PollWhileLeaderless(n.ctx, replica.LeaderID) })
 	sender := voters.KeySender{
 		Host:          n.host,
 		Region:        n.dataDir.Identity.Region,
 		Read:          voters.LinearizableReader(replica),
-		Keys:          n.regionKeys,
+		Keys:          n.keys.regionKeys,
 		Configuration: replica.Configuration,
 	}
 	n.voter.membership.Store(voters.New(voters.Config{
 		Region:   replica,
 		Read:     voters.LinearizableReader(replica),
-		Stale:    n.readStale,
-		Ask:      n.asker.Status,
+		Stale:    n.state.readStale,
+		Ask:      n.checks.client.Status,
 		SendKeys: sender.SendKeys,
 		Learn:    p2p.AddressRecorder(n.host),
 		Logger:   n.log,
 	}))
-	n.retireEndedMirrors()
+	n.stores.retireEndedMirrors()
 	n.startMirrors()
 	return n.startAttest(replica)
 }
@@ -294,7 +286,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 func (n *Node) serveKeys() error {
 	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
 		Region:  n.dataDir.Identity.Region,
-		Read:    n.readStale,
+		Read:    n.state.readStale,
 		Entries: n.feed.Size,
 		History: func() (voters.RaftHistory, error) {
 			return n.roster.History(n.dataDir.Identity.Role == datadir.RoleVoter, n.dataDir.Path(datadir.DirRaft))
@@ -327,11 +319,11 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	}
 
 	if err := n.stopFollowing(); err != nil {
-		n.fail(err) // the store may still be open, so following cannot start again
+		n.failures.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
 
-	if err := n.retireStore(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow)); err != nil {
+	if err := n.stores.retireStore(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow)); err != nil {
 		return err
 	}
 
@@ -358,53 +350,6 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	}
 }
 
-// A voter regularly updates the list of voters for the access rules of package p2p, because that includes Raft's
-// configuration. Raft's own RPCs are checked against the configuration itself. A read replica's state reports its
-// changes, so it polls only at the idle interval, to notice expired grants.
-const (
-	peersInterval      = 500 * time.Millisecond
-	peersIdleInterval  = 10 * time.Second
-	peersAloneInterval = time.Minute
-)
-
-// schedulePeerRefresh runs refreshPeers after a change of the voters or the grants: at once, but not more often than
-// every peersInterval, because a read replica that catches up may apply thousands of them.
-func (n *Node) schedulePeerRefresh() {
-	sinceLast := time.Since(time.Unix(0, n.peersRefreshed.Load()))
-	wait := max(0, peersInterval-sinceLast)
-	n.peersTask.RunWithin(min(wait, peersInterval)) // the clock may have been set back
-}
-
-// refreshPeers refreshes the roster. A read replica may have become a voter.
-func (n *Node) refreshPeers() time.Duration {
-	n.peersRefreshed.Store(time.Now().UnixNano())
-	n.status.LogReadiness()
-
-	changed := n.newVoters.Swap(false)
-	n.keeper.Expect(n.dataDir.Identity.Region, listedVoters(n.roster.Refresh()))
-	n.peers.DisconnectRetired()
-	n.recheckMembers()
-	if changed {
-		n.peers.VotersChanged()
-	}
-
-	if n.voter.raft.Load() == nil {
-		return peersIdleInterval
-	}
-	if n.cfg.Alone && n.caughtUp.Load() {
-		return peersAloneInterval
-	}
-	return peersInterval
-}
-
-// nearestVoter returns a voter of the region, preferably a connected one, or "" if it knows none.
-func (n *Node) nearestVoter() peer.ID {
-	if near := n.peers.Region(); len(near) > 0 && n.access.Role(near[0]) == p2p.Voter {
-		return near[0]
-	}
-	return ""
-}
-
 // startReadReplica opens the state of a node that does not vote, and follows the region's ledger until
 // n.stopReadReplica is called.
 func (n *Node) startReadReplica() error {
@@ -413,22 +358,22 @@ func (n *Node) startReadReplica() error {
 	own := n.dataDir.Identity.Region
 	err := n.readReplica.Open(ctx, readreplica.Config{
 		Open:   func() (readreplica.State, error) { return n.state.openReadReplica(dir) },
-		Remove: n.discardMemberState,
+		Remove: n.stores.discardMemberState,
 		Follow: follow.Config{
 			Host:          n.host,
 			Region:        own,
-			Sync:          n.memberSync(),
-			Peers:         n.peers.Region,
+			Sync:          n.stores.memberSync(),
+			Peers:         n.peers.manager.Region,
 			Voters:        n.roster.OtherVoters,
 			OnAdvance:     n.onAdvance,
 			OnExecuted:    func(*entry.Seal) {},
-			OnCertificate: n.onFollowedCertificate,
+			OnCertificate: n.certificates.onFollowedCertificate,
 			OpenEntries:   n.cfg.Memo.OpenEntries,
 			Frames:        n.cfg.Memo.Frames,
 			Metrics:       n.registry,
 			Logger:        n.log,
 		},
-		LatestCertificate: func() attest.NewCertificate { return n.certificates.Latest(own) },
+		LatestCertificate: func() attest.NewCertificate { return n.certificates.cache.Latest(own) },
 		RegionPrefix:      n.reads.RegionPrefix,
 	})
 	if err != nil {
@@ -440,7 +385,7 @@ func (n *Node) startReadReplica() error {
 	n.workers.Go(func() {
 		defer close(done)
 		if err := n.readReplica.Run(ctx); err != nil && ctx.Err() == nil {
-			n.fail(err)
+			n.failures.fail(err)
 		}
 	})
 
@@ -469,7 +414,7 @@ func (n *Node) stopFollowing() error {
 
 // compareWithRegion compares the ledger of a read replica that follows another read replica with the region's.
 func (n *Node) compareWithRegion(ctx context.Context) error {
-	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.nearestVoter()) {
+	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.peers.nearestVoter()) {
 		return nil
 	}
 	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })

@@ -1,22 +1,26 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
-	"path/filepath"
+	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 const (
@@ -24,6 +28,27 @@ const (
 	pruneInterval   = time.Minute
 	measureInterval = 5 * time.Minute
 )
+
+// pruning runs the node's [retention.Pruner], tells it which entries are still needed, and measures the data directory.
+type pruning struct {
+	cfg       *Config
+	dataDir   *datadir.DataDir
+	log       *slog.Logger
+	document  func() *federation.Document
+	state     *state
+	voter     *voter
+	stores    *stores
+	callIndex *atomic.Pointer[callindex.Index]
+	votes     func() bool
+	access    *p2p.Access   // set by startRetention
+	relay     *anchor.Relay // set by startRetention
+
+	pruner         *retention.Pruner
+	pruneTask      periodic.Task        // runs [Node.Prune]
+	prunedDocument atomic.Int64         // version in the latest certificate at the last Prune; 0 before the first
+	meter          *retention.DiskMeter // nil without a real disk
+	measureTask    periodic.Task        // runs measureHome
+}
 
 // openRetention makes the parts that the status reads.
 func (n *Node) openRetention() error {
@@ -36,36 +61,41 @@ func (n *Node) openRetention() error {
 		return err
 	}
 
-	n.pruner = &retention.Pruner{
+	n.stores = stores{
+		cfg: &n.cfg, dataDir: n.dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
+		aside: aside, pruneTask: &n.pruning.pruneTask,
+	}
+	n.pruning = pruning{
+		cfg: &n.cfg, dataDir: n.dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
+		stores: &n.stores, callIndex: &n.callIndex, votes: n.votes,
+	}
+	n.pruning.pruner = &retention.Pruner{
 		Keep:        n.cfg.Keep,
 		Archive:     n.cfg.Archive,
 		Journal:     n.dataDir.Path(datadir.FileRetention),
 		Aside:       aside,
 		Wall:        n.cfg.Env.Wall,
-		HistoryDays: n.historyDays,
-		ReadStore:   n.readStore,
-		Attested:    n.attestedIn,
+		HistoryDays: n.pruning.historyDays,
+		ReadStore:   n.stores.readStore,
+		Attested:    n.ledgers.attestedIn,
 		Log:         n.log,
 	}
-	if n.isOneOfMany() {
+	if n.cfg.isOneOfMany() {
 		return nil
 	}
 
-	n.meter = retention.OpenDiskMeter(n.dataDir.Dir)
+	n.pruning.meter = retention.OpenDiskMeter(n.dataDir.Dir)
 	set := instrument.New(n.registry, "bizra", nil)
-	n.pruner.RegisterMetrics(set)
+	n.pruning.pruner.RegisterMetrics(set)
 	set.GaugeFunc("disk_used_bytes", "Size of the node's data directory in bytes.", func() float64 {
-		return float64(n.meter.Used())
+		return float64(n.pruning.meter.Used())
 	})
 	return nil
 }
 
-// isOneOfMany reports whether the node shares its process and its metrics with others, and has no real disk.
-func (n *Node) isOneOfMany() bool { return n.cfg.HTTP == HTTPInMemory || n.cfg.HTTP == HTTPDisabled }
-
 // dirMissing reports whether the data directory has vanished under the node.
 func (n *Node) dirMissing() bool {
-	if n.isOneOfMany() {
+	if n.cfg.isOneOfMany() {
 		return false
 	}
 	_, err := os.Stat(n.dataDir.Dir)
@@ -74,26 +104,31 @@ func (n *Node) dirMissing() bool {
 
 // votes reports whether the node is a voter. Its data directory says so before Raft starts, and Raft says so whatever
 // happens to the directory. A voter must never get a read replica's retention period.
-func (n *Node) votes() bool { return n.runsRaft() || n.dataDir.Votes() }
+func (n *Node) votes() bool { return n.voter.runsRaft() || n.dataDir.Votes() }
 
 // startRetention starts to write snapshots, to prune and to measure the data directory.
 func (n *Node) startRetention() error {
+	n.pruning.access = n.access
+	n.pruning.relay = n.relay
+
 	// Nodes that share their ledgers neither prune nor sync, and thousands of them must not write snapshots.
 	if n.cfg.Memo.OpenMirror != nil {
 		return nil
 	}
 
-	n.pruneTask.Start(pruneFirstDelay, func() time.Duration {
+	n.pruning.pruneTask.Start(pruneFirstDelay, func() time.Duration {
 		n.Prune(n.ctx)
 		return pruneInterval
 	})
-	if n.meter != nil {
-		n.measureTask.Start(0, n.measureHome)
+	if n.pruning.meter != nil {
+		n.pruning.measureTask.Start(0, func() time.Duration {
+			return n.pruning.measureHome(n.NotReady() == "", n.started)
+		})
 	}
 
 	n.closers.Add(func() error {
-		n.pruneTask.Stop()
-		n.measureTask.Stop()
+		n.pruning.pruneTask.Stop()
+		n.pruning.measureTask.Stop()
 		return nil
 	})
 	return nil
@@ -102,123 +137,113 @@ func (n *Node) startRetention() error {
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
-	n.noteCertifiedDocument()
+	n.pruning.noteCertifiedDocument()
 
 	votes := n.votes()
-	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
-	return n.pruner.Progress().RetentionStatus
+	n.pruning.pruner.Run(ctx, votes, n.pruning.prunedLedgers(votes))
+	return n.pruning.pruner.Progress().RetentionStatus
 }
 
 // noteCertifiedDocument remembers the document under which a round of [Node.Prune] can write a snapshot.
-func (n *Node) noteCertifiedDocument() {
+func (p *pruning) noteCertifiedDocument() {
 	version := int64(1)
 
 	// The round itself reports a state that cannot be read.
-	_ = n.Read(func(v *fsm.View) error {
+	_ = fsm.WithView(p.state, func(v *fsm.View) error {
 		seal, _, err := v.LatestCertificate()
 		if seal != nil {
 			version = seal.Document
 		}
 		return err
 	})
-	n.prunedDocument.Store(version)
+	p.prunedDocument.Store(version)
 }
 
 // renewRetiredSnapshot is called for each applied certificate. After a change of keys, new nodes refuse all earlier
 // snapshots, so the next one must not wait for the next round.
-func (n *Node) renewRetiredSnapshot() {
-	if version := n.prunedDocument.Load(); version > 0 && version < n.Document().KeysSince() {
-		n.pruneTask.RunWithin(0)
+func (p *pruning) renewRetiredSnapshot() {
+	if version := p.prunedDocument.Load(); version > 0 && version < p.document().KeysSince() {
+		p.pruneTask.RunWithin(0)
 	}
 }
 
-func (n *Node) historyDays() int { return int(n.Document().Constitution.Limits.HistoryDays) }
+func (p *pruning) historyDays() int { return int(p.document().Constitution.Limits.HistoryDays) }
 
 // measureHome returns the delay until the next call.
-func (n *Node) measureHome() time.Duration {
-	ready := n.NotReady() == ""
-	if err := n.meter.Measure(n.cfg.Env.Wall(), ready); err != nil {
-		n.log.Warn("failed to save the size of the data directory", "error", err)
+func (p *pruning) measureHome(ready bool, started time.Time) time.Duration {
+	if err := p.meter.Measure(p.cfg.Env.Wall(), ready); err != nil {
+		p.log.Warn("failed to save the size of the data directory", "error", err)
 	}
 	if !ready {
-		return min(measureInterval, max(time.Second, time.Since(n.started)))
+		return min(measureInterval, max(time.Second, time.Since(started)))
 	}
 	return measureInterval
 }
 
-// retentionOptions returns --keep and --archive as they apply to a voter, in a form that voters can compare.
-func (n *Node) retentionOptions() string {
-	text := "--keep " + cmp.Or(n.cfg.Keep, retention.All).String()
-	if n.cfg.Archive != "" {
-		text += " --archive " + filepath.Clean(n.cfg.Archive)
-	}
-	return voters.CutOptions(text)
-}
-
 // addRetention adds to a status what the node keeps, and how its disk grows.
-func (n *Node) addRetention(status *wire.Status) {
-	progress := n.pruner.Progress()
+func (p *pruning) addRetention(status *wire.Status) {
+	progress := p.pruner.Progress()
 	status.Retention = progress.RetentionStatus
-	status.SetAside = n.pruner.Aside.List()
+	status.SetAside = p.pruner.Aside.List()
 	for i := range status.Voters {
 		if status.Voters[i].PeerID == status.PeerID {
-			status.Voters[i].Retention = n.retentionOptions()
+			status.Voters[i].Retention = p.cfg.retentionOptions()
 		}
 	}
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	status.Retention.KeepDays = 0
-	if n.cfg.Keep.Prunes(n.votes()) {
-		status.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
+	if p.cfg.Keep.Prunes(p.votes()) {
+		status.Retention.KeepDays = max(progress.KeepDays, int(p.cfg.Keep), p.historyDays())
 	}
 
-	if n.meter == nil {
+	if p.meter == nil {
 		return
 	}
 
 	if status.Disk == nil { // only a voter watches its free space
-		free, err := n.freeSpace()
+		free, err := p.stores.freeSpace()
 		if err != nil {
 			return
 		}
 		status.Disk = &wire.DiskStatus{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: -1}
 	}
-	n.meter.Forecast(status.Disk, n.cfg.Env.Wall(), progress.GrowingDays)
+	p.meter.Forecast(status.Disk, p.cfg.Env.Wall(), progress.GrowingDays)
 }
 
 // prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
-func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
-	if !votes && n.cfg.Memo.OpenReadReplicaState != nil {
+func (p *pruning) prunedLedgers(votes bool) []retention.Ledger {
+	if !votes && p.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
 	}
 
 	ledgers := []retention.Ledger{{
-		Region:    n.dataDir.Identity.Region,
-		State:     n.state,
-		Snapshots: n.snapshots(),
+		Region:    p.dataDir.Identity.Region,
+		State:     p.state,
+		Snapshots: p.stores.snapshots(),
 		Holds: []retention.Hold{
-			{Name: wire.WaitsForExport, Reached: n.exported},
-			{Name: wire.WaitsForParent, Reached: n.anchored},
-			{Name: wire.WaitsForArchive, Reached: n.archived}, // last, because it reads every entry
+			{Name: wire.WaitsForExport, Reached: p.exported},
+			{Name: wire.WaitsForParent, Reached: p.anchored},
+			{Name: wire.WaitsForArchive, Reached: p.archived}, // last, because it reads every entry
 		},
-		FindArchive:     n.findArchive,
-		TrimIndex:       n.trimIndex,
-		TrimAttachments: n.trimTexts,
-		TrimLog:         n.trimLog,
+		FindArchive:     p.findArchive,
+		TrimIndex:       p.trimIndex,
+		TrimAttachments: p.trimTexts,
+		TrimLog:         p.trimLog,
 	}}
 
-	lacksArchive := votes && n.cfg.Keep.CheckArchive(n.cfg.Archive) != nil
-	if n.cfg.archiveFolder() != "" || lacksArchive {
-		ledgers[0].Archived = n.archived
+	lacksArchive := votes && p.cfg.Keep.CheckArchive(p.cfg.Archive) != nil
+	if p.cfg.archiveFolder() != "" || lacksArchive {
+		ledgers[0].Archived = p.archived
 	}
 
-	for _, region := range n.access.ForeignRegions() {
-		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
+	for _, region := range p.access.ForeignRegions() {
+		if mirror := p.voter.mirrorOf(region); mirror != nil && p.cfg.Memo.OpenMirror == nil {
 			ledgers = append(ledgers, retention.Ledger{
 				Region:    region,
 				State:     mirror,
-				Snapshots: n.mirrorSnapshots(region),
-				Keys:      n.Document(),
+				Snapshots: p.stores.mirrorSnapshots(region),
+				Keys:      p.document(),
 			})
 		}
 	}
@@ -240,30 +265,30 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 }
 
 // archived implements [retention.Hold] for the backup.
-func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
+func (p *pruning) archived(ctx context.Context, from, to int64) (int64, error) {
 	var texts backup.AttachmentReader
-	if voter := n.voter.raft.Load(); voter != nil {
+	if voter := p.voter.raft.Load(); voter != nil {
 		// A read replica may have become a voter since this round began, or since its options were checked.
-		if !n.cfg.Keep.Prunes(true) {
+		if !p.cfg.Keep.Prunes(true) {
 			return from, fsm.ErrNoState
 		}
-		if n.cfg.Archive == "" {
+		if p.cfg.Archive == "" {
 			return from, retention.ErrNeedsArchive
 		}
 		texts = voter.AttachmentsFrom
 	}
 
-	folder := n.cfg.archiveFolder()
+	folder := p.cfg.archiveFolder()
 	if folder == "" {
 		return to, nil
 	}
 
-	return backup.Dir(folder).Covers(ctx, n.state, texts, from, to)
+	return backup.Dir(folder).Covers(ctx, p.state, texts, from, to)
 }
 
 // findArchive implements [retention.Ledger.FindArchive].
-func (n *Node) findArchive(ctx context.Context) (first int64, err error) {
-	archive := backup.Dir(n.cfg.archiveFolder())
+func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
+	archive := backup.Dir(p.cfg.archiveFolder())
 	if archive == "" {
 		return 0, nil
 	}
@@ -276,10 +301,10 @@ func (n *Node) findArchive(ctx context.Context) (first int64, err error) {
 }
 
 // exported implements [retention.Hold] for the receiver of logs.
-func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
-	index := n.callIndex.Load()
+func (p *pruning) exported(ctx context.Context, from, to int64) (int64, error) {
+	index := p.callIndex.Load()
 	switch {
-	case n.cfg.Logs.URL == "" && n.cfg.API.CallIndex == nil: // whoever passes in an index may export it
+	case p.cfg.Logs.URL == "" && p.cfg.API.CallIndex == nil: // whoever passes in an index may export it
 		return to, nil
 	case index == nil:
 		return from, errors.New("calls cannot be exported without the call index")
@@ -296,11 +321,11 @@ func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
 }
 
 // anchored implements [retention.Hold] for the parent.
-func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
-	if n.relay.ParentStatus() == nil {
+func (p *pruning) anchored(ctx context.Context, from, to int64) (int64, error) {
+	if p.relay.ParentStatus() == nil {
 		return to, nil
 	}
-	status, err := n.relay.Status(ctx)
+	status, err := p.relay.Status(ctx)
 	if err != nil {
 		return from, fmt.Errorf("failed to determine the last anchor: %w", err)
 	}
@@ -319,24 +344,24 @@ func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
 }
 
 // trimIndex deletes the calls of pruned entries.
-func (n *Node) trimIndex(ctx context.Context, first int64) error {
-	if index := n.callIndex.Load(); index != nil {
+func (p *pruning) trimIndex(ctx context.Context, first int64) error {
+	if index := p.callIndex.Load(); index != nil {
 		return index.PruneBefore(ctx, first)
 	}
 	return nil
 }
 
 // trimLog implements [retention.Ledger.TrimLog].
-func (n *Node) trimLog(ctx context.Context) error {
-	if voter := n.voter.raft.Load(); voter != nil {
+func (p *pruning) trimLog(ctx context.Context) error {
+	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.CutLog(ctx)
 	}
 	return nil
 }
 
 // trimTexts deletes the texts of pruned entries.
-func (n *Node) trimTexts(ctx context.Context, first int64) error {
-	if voter := n.voter.raft.Load(); voter != nil {
+func (p *pruning) trimTexts(ctx context.Context, first int64) error {
+	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.PruneAttachments(ctx, first)
 	}
 	return nil

@@ -10,7 +10,10 @@ import (
 	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
@@ -83,7 +86,7 @@ func (s *state) openReadReplicaState(dir string) (ReadReplicaState, error) {
 }
 
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
-	onFatal := func(err error) { go s.node.fail(err) } // the caller may hold the store's mutexes
+	onFatal := func(err error) { go s.node.failures.fail(err) } // the caller may hold the store's mutexes
 	return pebblestore.Options{
 		Series:             fsm.Series(),
 		MemTableBytes:      memTableBytes,
@@ -109,9 +112,9 @@ func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.owner = s
 	o.close = s.Set(o.machine)
 	o.reportDocument()
-	s.node.restoreCertificate()
+	s.node.certificates.restoreCertificate()
 	s.node.onAdvance(size, true)
-	s.node.peersTask.RunWithin(peersInterval)
+	s.node.peers.refreshTask.RunWithin(peersInterval)
 	return o
 }
 
@@ -200,7 +203,7 @@ func (m sharedReadReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) 
 	n := m.shared.owner.node
 	m.shared.reportDocument()
 	if m.AccessVersion() != accessBefore || slices.ContainsFunc(parsed, changesVoters) {
-		n.schedulePeerRefresh()
+		n.peers.schedulePeerRefresh()
 	}
 
 	n.patterns.ShareEntries(n.ctx, parsed)
@@ -216,4 +219,55 @@ func changesVoters(e *entry.Entry) bool {
 
 	name := e.Envelope.Payload.Action
 	return name == action.RegionVoter || name == action.RegionRecover
+}
+
+func (s *state) readStale(_ context.Context, fn func(voters.StateView) error) error {
+	return fsm.WithView(s, func(v *fsm.View) error { return fn(v) })
+}
+
+func (s *state) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
+	return fsm.Query(s, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
+}
+
+// screen implements submit.Config.Screen.
+func (s *state) screen(calls []*pci.Envelope) (submit.Screening, error) {
+	return fsm.Query(s, func(v *fsm.View) (submit.Screening, error) {
+		return submit.Screen(v, s.node.cfg.Env.Wall(), calls)
+	})
+}
+
+// sealedSize returns the number of sealed entries, or 0 if it cannot be read.
+func (s *state) sealedSize() int64 {
+	seal, err := fsm.Query(s, (*fsm.View).LastSeal)
+	if err != nil || seal == nil {
+		return 0
+	}
+	return seal.Size
+}
+
+// certifiedSize returns the number of certified entries, or 0 if it cannot be read.
+func (s *state) certifiedSize() int64 {
+	size, _ := fsm.Query(s, (*fsm.View).CertifiedSize)
+	return size
+}
+
+// readRecoveries returns how often the region continued from one disk, according to this node's ledger.
+func (s *state) readRecoveries() (int64, error) {
+	return fsm.Query(s, func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() })
+}
+
+// recoveries is readRecoveries, or 0 without a ledger.
+func (s *state) recoveries() int64 {
+	times, _ := s.readRecoveries()
+	return times
+}
+
+func (s *state) recoveryState() (documents.RecoveryState, error) {
+	return fsm.Query(s, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
+}
+
+// operatorsOnly implements [api.Config.OperatorsOnly].
+func (s *state) operatorsOnly() (bool, error) {
+	recovered, err := s.recoveryState()
+	return recovered.OperatorsOnly, apiError(err)
 }

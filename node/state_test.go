@@ -43,12 +43,12 @@ func newFollowedRegion(t *testing.T) *followedRegion {
 	shared := &sharedMachine{machine: opened, owner: &state{node: r.node}, reported: opened.ActiveDocument()}
 	r.replica = sharedReadReplica{opened, shared}
 
-	r.node.peersTask.Start(time.Hour, func() time.Duration {
-		r.node.peersRefreshed.Store(time.Now().UnixNano())
+	r.node.peers.refreshTask.Start(time.Hour, func() time.Duration {
+		r.node.peers.lastRefresh.Store(time.Now().UnixNano())
 		r.refreshes.Add(1)
 		return time.Hour
 	})
-	t.Cleanup(r.node.peersTask.Stop)
+	t.Cleanup(r.node.peers.refreshTask.Stop)
 	return r
 }
 

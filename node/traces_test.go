@@ -29,16 +29,16 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 		"both of them are attested": {[]submit.Result{entry(4), entry(5)}, 6, 2},
 	} {
 		spans := trace.NewRecorder()
-		n := &Node{tracker: trace.NewTracker(spans)}
-		n.trackTrace(traced, c.outcomes)
+		s := &httpServer{tracker: trace.NewTracker(spans)}
+		s.trackTrace(traced, c.outcomes)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel() // Run checks before it waits
 		size := func() int64 { return c.certified }
-		n.tracker.Run(ended, func() <-chan struct{} { return nil }, size, size)
+		s.tracker.Run(ended, func() <-chan struct{} { return nil }, size, size)
 		if steps := len(spans.Take(10)); steps != c.steps {
 			t.Errorf("%s: %d steps were recorded, want %d", name, steps, c.steps)
 		}
 	}
 
-	new(Node).trackTrace(traced, []submit.Result{entry(1)}) // a node without a receiver of traces
+	new(httpServer).trackTrace(traced, []submit.Result{entry(1)}) // a node without a receiver of traces
 }

@@ -16,6 +16,10 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // voter has the parts that only a voter runs. On a read replica, all are nil.
@@ -26,6 +30,9 @@ type voter struct {
 	starting sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	raft     atomic.Pointer[region.Region]
 	loss     atomic.Pointer[attester.LossDetector] // set before raft; stays nil with [Config.Alone]
+
+	catchUpTask periodic.Task // runs until the voter has caught up once
+	caughtUp    atomic.Bool   // the voter has applied everything that was committed before it started
 
 	// The duties; see [Node.startVoterDuties].
 	seals      atomic.Pointer[voters.Seals]
@@ -110,4 +117,70 @@ func (v *voter) acknowledged(p peer.ID) uint64 {
 		return r.Acknowledged(raft.ServerID(p.String()))
 	}
 	return 0
+}
+
+func (v *voter) runsRaft() bool { return v.raft.Load() != nil }
+
+func (v *voter) leads() bool {
+	r := v.raft.Load()
+	return r != nil && r.IsLeader()
+}
+
+// onSealAgreed is called when a majority of the voters has the same result for a seal.
+func (v *voter) onSealAgreed(number int64) {
+	if d := v.attester.Load(); d != nil {
+		d.Agreed(number)
+	}
+}
+
+// onMirrorSealed is called when the mirror of a region's ledger has one more seal, or has been opened.
+func (v *voter) onMirrorSealed(origin string, _ *entry.Seal) {
+	if d := v.attester.Load(); d != nil {
+		d.Executed(origin)
+	}
+}
+
+// onMirrorRefused is called when a region sends entries that fail verification or re-execution.
+func (v *voter) onMirrorRefused(r *follow.Refusal) {
+	if d := v.attester.Load(); d != nil {
+		d.Diverged(r)
+	}
+}
+
+// onCheckpoint is called with each new checkpoint that another region has signed.
+func (v *voter) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
+	if c := v.mirrorOf(origin); c != nil {
+		c.ExpectCheckpoint(signed)
+	}
+}
+
+// mirrorOf returns the mirror of another region's ledger, or nil.
+func (v *voter) mirrorOf(region string) *follow.Mirror {
+	if copies := v.mirrors.Load(); copies != nil {
+		return copies.Of(region)
+	}
+	return nil
+}
+
+func (v *voter) mirrorSource(region string) (follow.Source, bool) {
+	if c := v.mirrors.Load(); c != nil {
+		return c.Source(region)
+	}
+	return follow.Source{}, false
+}
+
+func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
+	if c := v.mirrors.Load(); c != nil {
+		return c.Voters()
+	}
+	return nil
+}
+
+// pace implements submit.Config.Pace.
+func (v *voter) pace() float64 {
+	copies := v.mirrors.Load()
+	if copies == nil {
+		return 0
+	}
+	return copies.Pace()
 }

@@ -13,8 +13,8 @@ import (
 type historyLedger struct{ *fsm.View }
 
 // readVoterHistory is [discover.Source.Read] for the node's own ledger.
-func (n *Node) readVoterHistory(read func(discover.Ledger) error) error {
-	err := n.Read(func(v *fsm.View) error { return read(historyLedger{v}) })
+func (s *state) readVoterHistory(read func(discover.Ledger) error) error {
+	err := fsm.WithView(s, func(v *fsm.View) error { return read(historyLedger{v}) })
 	if errors.Is(err, fsm.ErrNoState) {
 		return discover.ErrNoLedger
 	}

@@ -70,7 +70,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 
 	dir, _ := newHome(t)
 	told := func(n *Node) bool {
-		return check.Within(check.Patience, func() bool { return n.certificates.Size(n.dataDir.Identity.Region) > 0 })
+		return check.Within(check.Patience, func() bool { return n.certificates.cache.Size(n.dataDir.Identity.Region) > 0 })
 	}
 	n := startNode(t, dir)
 	awaitReady(t, n)
@@ -78,7 +78,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 		t.Fatal("nothing is attested: the test does not test")
 	}
 
-	size := n.certifiedSize()
+	size := n.state.certifiedSize()
 	closeNode(t, n)
 	n = startNode(t, dir)
 	defer closeNode(t, n)

@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/bizra/bizra/consensus/attester"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// stateRetry is how often attestation tries to open the state while a snapshot is installed.
+const stateRetry = 50 * time.Millisecond
+
+// ledgers reads the ledger of any region: the node's own state, or a mirror. It implements [attest.Config.Views].
+type ledgers struct {
+	ctx          context.Context // ends when the node closes
+	ownRegion    string
+	log          *slog.Logger
+	state        *state
+	voter        *voter
+	certificates *attester.CertificateCache
+}
+
+func (l *ledgers) Own(fn func(*fsm.View) error) error {
+	for {
+		v, err := l.state.View()
+		if err == nil {
+			return errors.Join(fn(v), v.Close())
+		}
+		if !errors.Is(err, fsm.ErrNoState) {
+			return err
+		}
+		if err := periodic.Sleep(l.ctx, stateRetry); err != nil { // until the new snapshot is installed
+			return err
+		}
+	}
+}
+
+func (l *ledgers) Mirror(origin string, fn func(*fsm.View) error) error {
+	if c := l.voter.mirrorOf(origin); c != nil {
+		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
+			l.log.Error("failed to read the mirror of another region's ledger", "region", origin, "error", err)
+			c.Suspect(err)
+		}
+	}
+	return nil
+}
+
+// storedCertificates implements [attester.ServeConfig.Stored].
+func (l *ledgers) storedCertificates(region string) (notes [][]byte, err error) {
+	if detector := l.voter.loss.Load(); detector != nil && region == l.ownRegion {
+		if missing := detector.Missing(); missing != nil {
+			return [][]byte{missing}, nil
+		}
+	}
+
+	err = l.readLedger(region, func(v *fsm.View) error {
+		_, note, err := v.LatestCertificate()
+		notes = [][]byte{note}
+		return err
+	})
+	return notes, err
+}
+
+// readLedger reads this node's state or its mirror of another region's ledger. It returns [follow.ErrNoMirror] if there
+// is no such mirror.
+func (l *ledgers) readLedger(region string, read func(*fsm.View) error) error {
+	if region == l.ownRegion {
+		return fsm.WithView(l.state, read)
+	}
+	if c := l.voter.mirrorOf(region); c != nil {
+		return c.Read(read)
+	}
+	return follow.ErrNoMirror
+}
+
+// keepMirror implements follow.CopiesConfig.Keep.
+func (l *ledgers) keepMirror(region string, v *fsm.View) (int64, error) {
+	return follow.EntriesToKeep(region, v, l.certificates.Checkpoint(region), l.Own)
+}
+
+// attestedIn implements [retention.Pruner.Attested].
+func (l *ledgers) attestedIn(region string, v *fsm.View) (int64, error) {
+	if region == l.ownRegion {
+		return 0, nil // a replica of the node's own region records each certificate itself
+	}
+	return l.keepMirror(region, v)
+}

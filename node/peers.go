@@ -1,0 +1,173 @@
+package node
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+)
+
+// peering keeps the node's connections and access rules in step with the voters and grants in the ledger.
+type peering struct {
+	alone        bool // see [Config.Alone]
+	access       *p2p.Access
+	roster       *voters.Roster
+	state        *state
+	voter        *voter
+	logReadiness func()
+
+	source      *discover.Source
+	keeper      *discover.Keeper
+	manager     *p2p.PeerManager
+	refreshTask periodic.Task // runs refreshPeers
+	newVoters   atomic.Bool   // the keeper has learned something since refreshPeers
+	lastRefresh atomic.Int64  // when refreshPeers last began, in Unix nanoseconds
+}
+
+// startKeeper loads the voters that have joined and left since the document.
+func (n *Node) startKeeper() error {
+	named, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
+	if err != nil {
+		return fmt.Errorf("bootstrap addresses: %w", err)
+	}
+
+	n.peers = peering{
+		alone: n.cfg.Alone, access: n.access, roster: n.roster, state: n.state, voter: &n.voter,
+		logReadiness: func() { n.status.LogReadiness() },
+		source:       &discover.Source{Read: n.state.readVoterHistory, LogKey: n.keys.logKey},
+	}
+
+	startsAsVoter := n.dataDir.Votes()
+	n.peers.keeper, err = discover.OpenKeeper(discover.KeeperConfig{
+		Host:   n.host,
+		Access: n.access,
+		Source: n.peers.source,
+		Path:   n.dataDir.Path(datadir.FileVoters),
+		Votes:  func() bool { return startsAsVoter || n.voter.runsRaft() },
+		Named:  peer.AddrInfosToIDs(named),
+		OnChange: func() {
+			n.peers.newVoters.Store(true)
+			n.peers.refreshTask.RunWithin(0)
+		},
+		Log: n.log,
+	})
+	if err != nil {
+		return err
+	}
+
+	n.closers.Add(n.peers.keeper.Close)
+	n.roster.Refresh()
+	return nil
+}
+
+func (n *Node) startPeerManager() (err error) {
+	n.peers.manager, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
+		Alone:          n.cfg.Alone,
+		BookPath:       n.cfg.Env.CachePath(n.dataDir, datadir.FilePeers),
+		Bootstrap:      n.cfg.Join,
+		AccessRequests: n.answerApplicant,
+		Voters:         n.peers.source.Respond,
+		Documents:      n.peers.source.Documents,
+		Histories:      n.peers.keeper,
+		Standby:        n.isStandby,
+		Logger:         n.log,
+	})
+	if err != nil {
+		return err
+	}
+	n.closers.Add(n.peers.manager.Close)
+	return nil
+}
+
+// A voter regularly updates the list of voters for the access rules of package p2p, because that includes Raft's
+// configuration. Raft's own RPCs are checked against the configuration itself. A read replica's state reports its
+// changes, so it polls only at the idle interval, to notice expired grants.
+const (
+	peersInterval      = 500 * time.Millisecond
+	peersIdleInterval  = 10 * time.Second
+	peersAloneInterval = time.Minute
+)
+
+// schedulePeerRefresh runs refreshPeers after a change of the voters or the grants: at once, but not more often than
+// every peersInterval, because a read replica that catches up may apply thousands of them.
+func (p *peering) schedulePeerRefresh() {
+	sinceLast := time.Since(time.Unix(0, p.lastRefresh.Load()))
+	wait := max(0, peersInterval-sinceLast)
+	p.refreshTask.RunWithin(min(wait, peersInterval)) // the clock may have been set back
+}
+
+// refreshPeers refreshes the roster. A read replica may have become a voter.
+func (p *peering) refreshPeers() time.Duration {
+	p.lastRefresh.Store(time.Now().UnixNano())
+	p.logReadiness()
+
+	changed := p.newVoters.Swap(false)
+	p.expectVoters(p.roster.Region, p.roster.Refresh())
+	p.manager.DisconnectRetired()
+	p.recheckMembers()
+	if changed {
+		p.manager.VotersChanged()
+	}
+
+	if p.voter.raft.Load() == nil {
+		return peersIdleInterval
+	}
+	if p.alone && p.voter.caughtUp.Load() {
+		return peersAloneInterval
+	}
+	return peersInterval
+}
+
+// recheckMembers applies the ledger's grants to the node's connections.
+func (p *peering) recheckMembers() {
+	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil }) // or 0
+	p.manager.RecheckReadReplicas(version)
+}
+
+// expectVoters tells the keeper which voters a region's ledger lists.
+func (p *peering) expectVoters(region string, voters []registry.Voter) {
+	p.keeper.Expect(region, listedVoters(voters))
+}
+
+// nearestVoter returns a voter of the region, preferably a connected one, or "" if it knows none.
+func (p *peering) nearestVoter() peer.ID {
+	if near := p.manager.Region(); len(near) > 0 && p.access.Role(near[0]) == p2p.Voter {
+		return near[0]
+	}
+	return ""
+}
+
+// allVoters returns the other voters of the federation, with the regions that list them.
+func (p *peering) allVoters() map[peer.ID][]string {
+	voters := map[peer.ID][]string{}
+	for _, id := range p.roster.OtherVoters() {
+		voters[id] = []string{p.roster.Region}
+	}
+
+	// A dishonest region can list another one's voter as its own.
+	for _, region := range p.access.ForeignRegions() {
+		for _, id := range p.access.ForeignVoters(region) {
+			voters[id] = append(voters[id], region)
+		}
+	}
+	return voters
+}
+
+// otherVoterAddresses returns the multiaddrs of the region's other voters, with /p2p/ID.
+func (p *peering) otherVoterAddresses() (addresses []string) {
+	for _, id := range p.roster.OtherVoters() {
+		for _, address := range p.manager.Peer(id).Addresses {
+			addresses = append(addresses, fmt.Sprintf("%s/p2p/%v", address, id))
+		}
+	}
+	return addresses
+}

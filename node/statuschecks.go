@@ -1,0 +1,94 @@
+package node
+
+import (
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// statusChecks exchanges statuses with the region's other nodes. It uses them to detect stale disks and cloned nodes,
+// and to agree on the state version.
+type statusChecks struct {
+	raftStatus func() region.ReplicaStatus
+	failures   *failureHandler
+
+	client       *voters.StatusClient
+	voteCheck    *voters.VoteCheck
+	twins        *voters.Twins
+	versions     voters.Versions
+	versionsTask periodic.Task // runs versions.Poll
+}
+
+// startStatusChecks creates the checks, and serves this node's status. Raft needs that to bootstrap a region.
+func (n *Node) startStatusChecks() error {
+	name := n.dataDir.Identity.Region
+	n.checks = statusChecks{raftStatus: n.RaftStatus, failures: &n.failures}
+	n.checks.client = &voters.StatusClient{Host: n.host, Region: name, OnStatus: n.checks.onStatus}
+	n.checks.voteCheck = &voters.VoteCheck{
+		Others:     n.roster.OtherUnretired,
+		Recoveries: n.state.readRecoveries,
+		Ask:        n.checks.client.Status,
+		Name:       n.roster.Name,
+		Logger:     n.log,
+	}
+
+	n.checks.versions = voters.Versions{
+		Self:     n.host.ID(),
+		Region:   name,
+		Known:    n.cfg.newestVersion(),
+		Release:  n.cfg.Version,
+		State:    n.state,
+		Raft:     n.voter.versionRaft,
+		Document: n.Document,
+		Regions:  n.regionVersions,
+		Name:     n.roster.Name,
+		Logger:   n.log,
+	}
+	n.checks.twins = &voters.Twins{
+		Host:       n.host,
+		Access:     n.access,
+		Started:    n.started,
+		Recoveries: n.state.recoveries,
+		Stop:       n.failures.failUnlessClosing,
+		Logger:     n.log,
+		Led:        func() bool { return n.RaftStatus().Leader != "" },
+	}
+
+	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
+		Version:              n.cfg.Version,
+		StateVersion:         n.checks.versions.Known,
+		Region:               name,
+		Raft:                 n.RaftStatus,
+		Retention:            n.cfg.retentionOptions(),
+		Read:                 n.state.readStale,
+		Changed:              n.feed.Changed,
+		Wall:                 n.cfg.Env.Wall,
+		Recoveries:           n.state.recoveries,
+		Acknowledged:         n.voter.acknowledged,
+		Twins:                n.checks.twins,
+		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
+		Addresses:            func(p peer.ID) []string { return n.peers.manager.Peer(p).Addresses },
+	})
+	if err != nil {
+		return err
+	}
+
+	n.closers.Add(srv.Close)
+	return nil
+}
+
+// onStatus is called with each status from another node of the region.
+func (c *statusChecks) onStatus(from peer.ID, s *voters.NodeStatus) {
+	c.versions.Observe(from, s)
+
+	// A read replica learns of a recovery from the ledger. A voter that is starting asks with MayVote, which first
+	// finds out whether the sender is still a voter.
+	if c.raftStatus().Role == "" {
+		return
+	}
+	if err := c.voteCheck.CheckStatus(from, s); err != nil {
+		c.failures.fail(err)
+	}
+}

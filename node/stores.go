@@ -1,0 +1,79 @@
+package node
+
+import (
+	"log/slog"
+
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// stores manages the ledger stores in the data directory: it opens those of the mirrors, finds snapshots, configures
+// state sync, and sets aside each store that goes out of use.
+type stores struct {
+	cfg       *Config
+	dataDir   *datadir.DataDir
+	log       *slog.Logger
+	document  func() *federation.Document
+	state     *state
+	voter     *voter
+	aside     *retention.Aside
+	pruneTask *periodic.Task // of [pruning]
+}
+
+const (
+	// mirrorsCacheBytes is shared by the stores of all mirrors. Each gets at least mirrorCacheBytesLeast.
+	mirrorsCacheBytes     = 64 << 20
+	mirrorCacheBytesLeast = 2 << 20
+)
+
+func (s *stores) mirrorFolder(region string) string {
+	return s.dataDir.Path(datadir.MirrorDir(s.document(), region))
+}
+
+func (s *stores) openMirror(region string) (follow.MirrorReplica, error) {
+	dir := s.mirrorFolder(region)
+	cfg := s.replicaConfig(region)
+	if open := s.cfg.Memo.OpenMirror; open != nil {
+		return open(dir, cfg)
+	}
+
+	cache := max(mirrorsCacheBytes/(len(s.document().Regions)-1), mirrorCacheBytesLeast)
+	st, err := s.cfg.Env.OpenStore(dir, pebblestore.Options{
+		Series:     fsm.Series(),
+		CacheBytes: int64(cache),
+		Logger:     s.log,
+	})
+	if err != nil {
+		return nil, follow.StoreError(err)
+	}
+	return follow.OpenMirror(st, cfg)
+}
+
+// replicaConfig configures a state machine beside the node's own: a mirror, or one that state sync builds.
+func (s *stores) replicaConfig(region string) fsm.Config {
+	return fsm.Config{Region: region, Own: s.document(), StateVersions: s.cfg.StateVersions}
+}
+
+// pauseMirror implements follow.CopiesConfig.Pause.
+func (s *stores) pauseMirror(region string) string {
+	return follow.PauseReason(region, s.mirrorFolder(region), s.aside.Bytes(region), s.state, s.freeBytes)
+}
+
+func (s *stores) freeBytes() (int64, error) {
+	free, err := s.freeSpace()
+	return free.Bytes, err
+}
+
+func (s *stores) freeSpace() (region.DiskSpace, error) {
+	measure := s.cfg.Raft.FreeSpace
+	if measure == nil {
+		measure = region.FreeSpace
+	}
+	return measure(s.dataDir.Dir)
+}
