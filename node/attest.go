@@ -12,10 +12,10 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 )
 
-// startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
-// for certificates.
-func (n *Node) startAttest(replica *region.Region) error {
-	muted := func() bool { return n.voter.entriesLost() != nil }
+// startAttestation starts the attestation of all regions. A federation of one region needs it too, because its seals
+// wait for certificates.
+func (n *Node) startAttestation(replica *region.Region) error {
+	isMuted := func() bool { return n.voter.entriesLostError() != nil }
 	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
 		Host:   n.host,
 		Access: n.access,
@@ -25,18 +25,18 @@ func (n *Node) startAttest(replica *region.Region) error {
 				d.Received(data)
 			}
 		},
-		Muted:  muted,
+		Muted:  isMuted,
 		Logger: n.log,
 	})
 	n.voter.dispatcher.Store(dispatcher)
 
-	own := n.dataDir.Identity.Region
+	ownRegion := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
-			Region:           own,
+			Region:           ownRegion,
 			Document:         n.Document(),
 			Views:            &n.ledgers,
-			Signer:           attester.NewSigner(own, n.Document, n.state, n.keys.attestationKeys),
+			Signer:           attester.NewSigner(ownRegion, n.Document, n.state, n.keys.attestationKeys),
 			Open:             n.cfg.Memo.OpenStatement,
 			OnCheckpoint:     n.voter.onCheckpoint,
 			OnOwnCertificate: n.voter.observeCertificate,
@@ -46,13 +46,13 @@ func (n *Node) startAttest(replica *region.Region) error {
 		Access:   n.access,
 		Leading:  replica.IsLeader,
 		Alone:    n.cfg.Alone,
-		Muted:    muted,
+		Muted:    isMuted,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := replica.Attest(ctx, command)
 			return err
 		},
-		Publish:       n.publish,
-		OnCertificate: n.certificates.certificateReceived,
+		Publish:       n.publishAttestation,
+		OnCertificate: n.certificates.handleCertificate,
 		OnAlarm:       n.onAlarm,
 		OnFailure:     n.failures.failUnlessClosing,
 		Wall:          n.cfg.Env.Wall,
@@ -78,21 +78,21 @@ func (n *Node) onAlarm(a attest.Alarm) {
 	callHook(n.cfg.Hooks.Alarm, a)
 }
 
-// startRelay anchors the region's certificates in its parent. A node without a parent only answers other nodes.
-func (n *Node) startRelay() (err error) {
-	n.relay, err = anchor.Start(anchor.Config{
+// startAnchorRelay anchors the region's certificates in its parent. A node without a parent only answers other nodes.
+func (n *Node) startAnchorRelay() (err error) {
+	n.anchorRelay, err = anchor.Start(anchor.Config{
 		Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.dataDir.Identity.Region, State: n.state,
-		CosignKey: n.keys.cosignKeyIn, Leading: n.voter.leads, Upstream: n.upstream,
+		CosignKey: n.keys.cosignKeyFor, Leading: n.voter.isLeader, Upstream: n.anchorUpstream,
 		Exchange: anchor.ExchangePatterns(n.patterns), Host: n.host, Access: n.access, Metrics: n.registry, Log: n.log,
 	})
 	if err == nil {
-		n.closers.Add(n.relay.Close)
+		n.closers.Add(n.anchorRelay.Close)
 	}
 	return err
 }
 
-// upstream implements [anchor.Config.Upstream].
-func (n *Node) upstream() (from peer.ID, voter bool) {
+// anchorUpstream implements [anchor.Config.Upstream].
+func (n *Node) anchorUpstream() (from peer.ID, voter bool) {
 	if n.voter.raft.Load() != nil {
 		return n.queue.RaftLeader(), true
 	}
@@ -102,7 +102,7 @@ func (n *Node) upstream() (from peer.ID, voter bool) {
 	return n.peers.nearestVoter(), false
 }
 
-func (n *Node) publish(t attest.Topic, data []byte) error {
+func (n *Node) publishAttestation(t attest.Topic, data []byte) error {
 	callHook(n.cfg.Hooks.Publish, t)
 	return n.voter.dispatcher.Load().Publish(t, data)
 }

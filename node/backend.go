@@ -31,8 +31,8 @@ type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
-// noAttachments returns the response of a read replica to a request for attachments.
-func noAttachments() error {
+// noAttachmentsError returns the response of a read replica to a request for attachments.
+func noAttachmentsError() error {
 	return &api.UnavailableError{
 		Reason:     "only voters store attachments, and this node is not a voter",
 		ReadAdvice: "Query a voter instead; `bizra status` lists them.",
@@ -42,53 +42,53 @@ func noAttachments() error {
 
 func (b backend) Login(key [32]byte) (auth.Identity, error) {
 	id, err := auth.Grants{State: b.n.state}.Login(key)
-	return id, apiError(err)
+	return id, toAPIError(err)
 }
 
 func (b backend) Token(secret string) (auth.Identity, error) {
 	id, err := auth.Grants{State: b.n.state}.Token(secret)
-	return id, apiError(err)
+	return id, toAPIError(err)
 }
 
 func (b backend) OpenRegistration() bool { return b.n.Document().Constitution.Limits.OpenRegistration }
 
 func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
-	outcomes, err := b.n.Submit(withSource(ctx), raw)
+	results, err := b.n.Submit(withSender(ctx), raw)
 	if err != nil {
-		return nil, apiError(err)
+		return nil, toAPIError(err)
 	}
-	b.n.http.trackTrace(ctx, outcomes)
-	shown := make([]api.ProofResult, len(outcomes))
-	for i := range outcomes {
-		shown[i] = b.outcome(&outcomes[i])
+	b.n.http.trackTrace(ctx, results)
+	converted := make([]api.ProofResult, len(results))
+	for i := range results {
+		converted[i] = b.toProofResult(&results[i])
 	}
-	return shown, nil
+	return converted, nil
 }
 
-// outcome converts an outcome. A repeated receipt may be attested by now.
-func (b backend) outcome(o *submit.Result) api.ProofResult {
-	if o.Reject != nil {
-		return api.ProofResult{Err: o.Reject}
+// toProofResult converts an outcome. A repeated receipt may be attested by now.
+func (b backend) toProofResult(result *submit.Result) api.ProofResult {
+	if result.Reject != nil {
+		return api.ProofResult{Err: result.Reject}
 	}
 	attested := int64(0)
-	if o.Receipt.Repeated {
+	if result.Receipt.Repeated {
 		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
 	}
-	return api.ProofResult{Receipt: o.Receipt.Public(attested)}
+	return api.ProofResult{Receipt: result.Receipt.Public(attested)}
 }
 
 func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error) {
-	o, err := b.n.Adopt(withSource(ctx), envelope, document)
+	result, err := b.n.Adopt(withSender(ctx), envelope, document)
 	if err != nil {
-		return nil, apiError(err)
+		return nil, toAPIError(err)
 	}
-	shown := b.outcome(&o)
-	return shown.Receipt, shown.Err
+	converted := b.toProofResult(&result)
+	return converted.Receipt, converted.Err
 }
 
-// withSource identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
+// withSender identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
 // agents share an address and are not identified. It also passes on the client's token.
-func withSource(ctx context.Context) context.Context {
+func withSender(ctx context.Context) context.Context {
 	sender := auth.FromContext(ctx)
 	if sender == nil {
 		return ctx
@@ -101,13 +101,13 @@ func withSource(ctx context.Context) context.Context {
 	return submit.WithSource(ctx, sender.Address())
 }
 
-func apiError(err error) error {
-	var over *region.OverloadedError
+func toAPIError(err error) error {
+	var overloaded *region.OverloadedError
 	switch {
-	case errors.As(err, &over) && errors.Is(err, region.ErrDiskLow):
-		return &api.UnavailableError{Reason: over.Reason(), RetryAfter: over.RetryAfter, Err: err}
-	case errors.As(err, &over):
-		return &api.OverloadedError{Reason: over.Reason(), RetryAfter: over.RetryAfter}
+	case errors.As(err, &overloaded) && errors.Is(err, region.ErrDiskLow):
+		return &api.UnavailableError{Reason: overloaded.Reason(), RetryAfter: overloaded.RetryAfter, Err: err}
+	case errors.As(err, &overloaded):
+		return &api.OverloadedError{Reason: overloaded.Reason(), RetryAfter: overloaded.RetryAfter}
 	case errors.Is(err, p2p.ErrBusy) && errors.Is(err, region.ErrNotCommitted):
 		return &api.OverloadedError{Reason: "the voters are receiving too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
@@ -128,8 +128,9 @@ func apiError(err error) error {
 	}
 }
 
-// noLeader explains a read that no leader has confirmed. The error of the last peer that was tried is only for the log.
-func (b backend) noLeader(err error) error {
+// noLeaderError explains a read that no leader has confirmed. The error of the last peer that was tried is only for the
+// log.
+func (b backend) noLeaderError(err error) error {
 	refusal := b.n.peers.manager.Refusal()
 	if refusal == nil || b.n.voter.runsRaft() {
 		return &api.UnavailableError{Reason: readindex.ErrNoLeader.Error(), Err: err}
@@ -149,10 +150,10 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	}
 
 	if errors.Is(err, readindex.ErrNoLeader) {
-		return nil, b.noLeader(err)
+		return nil, b.noLeaderError(err)
 	}
 	if err != nil {
-		return nil, apiError(err)
+		return nil, toAPIError(err)
 	}
 
 	// An empty ledger would answer every read with "not found", which clients take as final.
@@ -173,27 +174,27 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) {
 	records, _, err := b.Attachments(index, index, attachment.SubmissionBytesMax)
 
-	texts := make([]attachment.Attachment, len(records))
+	attachments := make([]attachment.Attachment, len(records))
 	for i := range records {
-		texts[i] = records[i].Text
+		attachments[i] = records[i].Text
 	}
-	return texts, err
+	return attachments, err
 }
 
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return nil, 0, noAttachments()
+		return nil, 0, noAttachmentsError()
 	}
 	records, next, err := voter.AttachmentsFrom(first, last, bytesMax)
 	if err != nil {
-		return nil, 0, apiError(err)
+		return nil, 0, toAPIError(err)
 	}
 
 	// Texts are pruned after their entries. So the records are complete if the entries are still there now.
 	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]attachmentstore.Record, error) {
-		begins, err := v.Ledger().First()
-		if err != nil || first >= begins {
+		firstRetained, err := v.Ledger().First()
+		if err != nil || first >= firstRetained {
 			return records, err
 		}
 
@@ -202,7 +203,7 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 			return nil, err
 		}
 
-		archive := backup.Dir(b.n.cfg.archiveFolder())
+		archive := backup.Dir(b.n.cfg.archiveDir())
 		archived, end, err := archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
 		outlivesEntry := first == last && len(records) > 0 // as the text of a memory does
 		if errors.Is(err, merkle.ErrPruned) && outlivesEntry {
@@ -212,43 +213,43 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 		next = end
 		return archived, err
 	})
-	return records, next, apiError(err)
+	return records, next, toAPIError(err)
 }
 
 func (b backend) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return attachmentstore.Count{}, noAttachments()
+		return attachmentstore.Count{}, noAttachmentsError()
 	}
 
 	count, err := voter.CountAttachments(ctx, erasure)
-	return count, apiError(err)
+	return count, toAPIError(err)
 }
 
-func (b backend) Snapshots() *snapshot.Dir { return b.n.stores.snapshots() }
+func (b backend) Snapshots() *snapshot.Dir { return b.n.stores.ownSnapshots() }
 
 func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 	m, release, err := b.n.state.Acquire()
 	if err != nil {
-		return nil, apiError(err)
+		return nil, toAPIError(err)
 	}
 	defer release()
 	return m.ProveCertified(id)
 }
 
 func (b backend) Document(digest [32]byte) ([]byte, error) {
-	if text := b.n.amendments.requests.Text(digest); text != nil {
-		return text, nil
+	if canonical := b.n.amendments.requests.Text(digest); canonical != nil {
+		return canonical, nil
 	}
 
-	text, err := b.n.amendments.chooser.Ledgers.DocumentText(digest)
-	return text, apiError(err)
+	canonical, err := b.n.amendments.chooser.Ledgers.DocumentText(digest)
+	return canonical, toAPIError(err)
 }
 
 func (b backend) Witnessed(body []byte) [][]byte { return b.n.http.witnesses.Lines(body) }
 
 func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
-	s, err := b.n.relay.Status(ctx)
+	s, err := b.n.anchorRelay.Status(ctx)
 	if err != nil {
 		return nil, &api.UnavailableError{
 			Reason: "this node cannot tell yet whether its region has a parent because no voter has responded",
@@ -266,7 +267,7 @@ func (b backend) Ready(context.Context) error {
 }
 
 func (b backend) Status(ctx context.Context) (*wire.Status, error) {
-	unconfirmed := b.confirm(ctx)
+	unconfirmed := b.probeLinearizableRead(ctx)
 	s, err := b.n.Status()
 	if err != nil {
 		return s, err
@@ -277,8 +278,8 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 		return s, err
 	}
 	if b.n.voter.raft.Load() == nil { // a member learns of the parent from a voter
-		if standing, err := b.n.relay.Status(ctx); err == nil {
-			s.Parent = standing.Parent
+		if anchorStatus, err := b.n.anchorRelay.Status(ctx); err == nil {
+			s.Parent = anchorStatus.Parent
 		}
 	}
 
@@ -286,17 +287,17 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	return s, nil
 }
 
-// confirmTimeout is short enough for a page that waits for the status.
-const confirmTimeout = 2 * time.Second
+// readProbeTimeout is short enough for a page that waits for the status.
+const readProbeTimeout = 2 * time.Second
 
-// confirm returns why a ready node cannot do a linearizable read, or "". A node that is cut off or far behind can stay
-// ready for a while, and its status alone would show nothing wrong.
-func (b backend) confirm(ctx context.Context) (problem string) {
+// probeLinearizableRead returns why a ready node cannot do a linearizable read, or "". A node that is cut off or far
+// behind can stay ready for a while, and its status alone would show nothing wrong.
+func (b backend) probeLinearizableRead(ctx context.Context) (problem string) {
 	if b.n.NotReady() != "" {
 		return ""
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readProbeTimeout)
 	defer cancel()
 
 	v, err := b.n.reads.View(ctx)
@@ -308,7 +309,7 @@ func (b backend) confirm(ctx context.Context) (problem string) {
 	case err == nil:
 		return ""
 	case ctx.Err() != nil:
-		return "a linearizable read took longer than " + confirmTimeout.String()
+		return "a linearizable read took longer than " + readProbeTimeout.String()
 	default:
 		return "a linearizable read failed: " + err.Error()
 	}
@@ -335,13 +336,13 @@ func (b backend) RequestCertificate(size int64) (<-chan struct{}, error) {
 }
 
 func (b backend) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
-	o, err := b.n.status.EventSnapshot()
-	return o, apiError(err)
+	events, err := b.n.status.EventSnapshot()
+	return events, toAPIError(err)
 }
 
 func (b backend) FederationStatus(context.Context) (*wire.FederationStatus, error) {
 	s, err := b.n.status.Federation()
-	return s, apiError(err)
+	return s, toAPIError(err)
 }
 
 func (b backend) Peers(context.Context) (*wire.Peers, error) { return b.n.status.Peers(), nil }

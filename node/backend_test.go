@@ -24,24 +24,24 @@ func TestAPIErrors(t *testing.T) {
 		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, readindex.ErrNoLeader, voters.ErrRemoved,
 	} {
 		var un *api.UnavailableError
-		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
+		if got := toAPIError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
 			t.Errorf("%v became %v", err, got)
 		}
 	}
 
 	var over *api.OverloadedError
-	if got := apiError(fmt.Errorf("deep: %w", &region.OverloadedError{RetryAfter: 2})); !errors.As(got, &over) || over.RetryAfter != 2 {
+	if got := toAPIError(fmt.Errorf("deep: %w", &region.OverloadedError{RetryAfter: 2})); !errors.As(got, &over) || over.RetryAfter != 2 {
 		t.Errorf("an overload became %v", got)
 	}
 
 	var un *api.UnavailableError
-	if got := apiError(&region.OverloadedError{Cause: region.ErrDiskLow, RetryAfter: 2}); !errors.As(got, &un) || un.RetryAfter != 2 {
+	if got := toAPIError(&region.OverloadedError{Cause: region.ErrDiskLow, RetryAfter: 2}); !errors.As(got, &un) || un.RetryAfter != 2 {
 		t.Errorf("a full disk became %v", got)
 	}
-	if got := apiError(submit.ErrTooLarge); pci.CodeOf(got) != pci.RejectSchema {
+	if got := toAPIError(submit.ErrTooLarge); pci.CodeOf(got) != pci.RejectSchema {
 		t.Errorf("too large became %v", got)
 	}
-	if got := apiError(context.Canceled); !errors.Is(got, context.Canceled) {
+	if got := toAPIError(context.Canceled); !errors.Is(got, context.Canceled) {
 		t.Errorf("a context's end became %v", got)
 	}
 }

@@ -33,38 +33,38 @@ type certificateTracker struct {
 	feed        *follow.Feed
 	failures    *failureHandler
 
-	cache    *attester.CertificateCache
-	requests *readindex.CertificateRequester // set by startServices
-	saveTask periodic.Task                   // see keepCertificates
-	unsaved  atomic.Bool                     // saveTask has work
+	cache      *attester.CertificateCache
+	requester  *readindex.CertificateRequester // set by startServices
+	saveTask   periodic.Task                   // see keepCertificates
+	hasUnsaved atomic.Bool                     // saveTask has work
 }
 
 const (
-	certificatesDelay     = 5 * time.Second // after the start of the node
-	certificatesInterval  = 30 * time.Second
-	certificatesSaveDelay = time.Second // after another region's new certificate
-	certificatesSaveIdle  = time.Hour   // or until the next one
+	certificatePollDelay        = 5 * time.Second // after the start of the node
+	certificatePollInterval     = 30 * time.Second
+	certificateSaveDelay        = time.Second // after another region's new certificate
+	certificateSaveIdleInterval = time.Hour   // or until the next one
 )
 
-// certificateReceived stores a verified certificate if it is the region's newest.
-func (c *certificateTracker) certificateReceived(l attest.NewCertificate) {
-	callHook(c.cfg.Hooks.Certificate, l)
-	if !c.cache.Add(l) {
+// handleCertificate stores a verified certificate if it is the region's newest.
+func (c *certificateTracker) handleCertificate(cert attest.NewCertificate) {
+	callHook(c.cfg.Hooks.Certificate, cert)
+	if !c.cache.Add(cert) {
 		return
 	}
-	if l.Origin != c.dataDir.Identity.Region {
-		c.unsaved.Store(true)
-		c.saveTask.RunWithin(certificatesSaveDelay)
+	if cert.Origin != c.dataDir.Identity.Region {
+		c.hasUnsaved.Store(true)
+		c.saveTask.RunWithin(certificateSaveDelay)
 		return
 	}
 
-	c.voter.observeCertificate(l.Note)
-	c.readReplica.Expect(l.Size)
-	c.recordCertificate(l)
+	c.voter.observeCertificate(cert.Note)
+	c.readReplica.Expect(cert.Size)
+	c.recordOnReadReplica(cert)
 }
 
-// recordCertificate records a verified certificate of this region in a read replica's state.
-func (c *certificateTracker) recordCertificate(cert attest.NewCertificate) {
+// recordOnReadReplica records a verified certificate of this region in a read replica's state.
+func (c *certificateTracker) recordOnReadReplica(cert attest.NewCertificate) {
 	if c.voter.runsRaft() {
 		return // Raft brings it
 	}
@@ -77,15 +77,15 @@ func (c *certificateTracker) recordCertificate(cert attest.NewCertificate) {
 
 // notifyCertified wakes the clients and the read replicas that wait for a certificate.
 func (c *certificateTracker) notifyCertified() {
-	c.requests.Notify()
+	c.requester.Notify()
 	c.feed.Certified()
 }
 
-// onFollowedCertificate implements [follow.Config.OnCertificate]. It leaves the cache to gossip, which relays fewer
+// handleStreamedCertificate implements [follow.Config.OnCertificate]. It leaves the cache to gossip, which relays fewer
 // certificates once it knows a later one.
-func (c *certificateTracker) onFollowedCertificate(note []byte) error {
+func (c *certificateTracker) handleStreamedCertificate(note []byte) error {
 	message := attest.Message{Kind: attest.KindCertificate, Document: c.document().Version, Payload: note}
-	st, err := c.openStatement(message.Encode())
+	st, err := c.verifyStatement(message.Encode())
 	if errors.Is(err, attest.ErrOtherDocument) {
 		return nil
 	}
@@ -96,53 +96,53 @@ func (c *certificateTracker) onFollowedCertificate(note []byte) error {
 		return fmt.Errorf("it is for region %q", st.Origin)
 	}
 
-	c.recordCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+	c.recordOnReadReplica(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
 	return nil
 }
 
-// keepForeignCertificate stores a statement if it is another region's certificate and this node is a read replica, and
-// reports whether it did. These are most of a read replica's messages, and they change only its memory.
-func (c *certificateTracker) keepForeignCertificate(st *attest.Statement) bool {
+// tryStoreForeignCertificate stores a statement if it is another region's certificate and this node is a read replica,
+// and reports whether it did. These are most of a read replica's messages, and they change only its memory.
+func (c *certificateTracker) tryStoreForeignCertificate(st *attest.Statement) bool {
 	isForeign := st.Kind == attest.KindCertificate && st.Origin != c.dataDir.Identity.Region
 	if !isForeign || c.voter.runsRaft() {
 		return false
 	}
 
-	c.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+	c.handleCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
 	return true
 }
 
-func (c *certificateTracker) attestationReceived(payload []byte) {
+func (c *certificateTracker) handleAttestationMessage(payload []byte) {
 	if d := c.voter.attester.Load(); d != nil {
 		d.Received(payload)
 		return
 	}
 
-	st, err := c.openStatement(payload)
+	st, err := c.verifyStatement(payload)
 	if err != nil {
 		return // the document has changed since the message was verified
 	}
 
 	switch st.Kind {
 	case attest.KindCertificate:
-		c.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+		c.handleCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
 	case attest.KindEvidence:
 		c.cache.AddEvidence(st.Origin)
 	}
 }
 
-func (c *certificateTracker) openStatement(payload []byte) (*attest.Statement, error) {
+func (c *certificateTracker) verifyStatement(payload []byte) (*attest.Statement, error) {
 	return c.cfg.Memo.OpenStatement(payload, c.document())
 }
 
-func (c *certificateTracker) newestCertificate(region string) (size int64, note []byte) {
+func (c *certificateTracker) latestCertificate(region string) (size int64, note []byte) {
 	newest := c.cache.Latest(region)
 	return newest.Size, newest.Note
 }
 
-// restoreCertificate loads the newest certificate from the state. After a restart of a whole idle region, no other
+// loadFromState loads the newest certificate from the state. After a restart of a whole idle region, no other
 // node may have it.
-func (c *certificateTracker) restoreCertificate() {
+func (c *certificateTracker) loadFromState() {
 	err := fsm.WithView(c.state, func(v *fsm.View) error {
 		seal, note, err := v.LatestCertificate()
 		if err == nil && seal != nil {
@@ -155,8 +155,8 @@ func (c *certificateTracker) restoreCertificate() {
 	}
 }
 
-// keepCertificates lets the latest certificates of the other regions outlast a restart of this voter.
-func (c *certificateTracker) keepCertificates(onClose *closers.List) error {
+// startPersisting lets the latest certificates of the other regions outlast a restart of this voter.
+func (c *certificateTracker) startPersisting(onClose *closers.List) error {
 	path := c.cfg.Env.CachePath(c.dataDir, datadir.FileCertificates)
 	if path == "" {
 		return nil
@@ -166,19 +166,19 @@ func (c *certificateTracker) keepCertificates(onClose *closers.List) error {
 	}
 
 	save := func() error {
-		if !c.unsaved.Swap(false) || !c.dataDir.Votes() {
+		if !c.hasUnsaved.Swap(false) || !c.dataDir.Votes() {
 			return nil
 		}
 		return c.cache.Save(path, c.dataDir.Identity.Region)
 	}
 
-	c.saveTask.Start(certificatesSaveIdle, func() time.Duration {
+	c.saveTask.Start(certificateSaveIdleInterval, func() time.Duration {
 		if err := save(); err != nil {
 			c.log.Warn("failed to save the certificates of other regions; retrying", "error", err)
-			c.unsaved.Store(true)
-			return certificatesInterval
+			c.hasUnsaved.Store(true)
+			return certificatePollInterval
 		}
-		return certificatesSaveIdle
+		return certificateSaveIdleInterval
 	})
 	onClose.Add(func() error {
 		c.saveTask.Stop()
@@ -190,21 +190,21 @@ func (c *certificateTracker) keepCertificates(onClose *closers.List) error {
 // startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
 // ledger with the region's.
 func (n *Node) startCertificatePoll() {
-	fetcher := &attester.CertificateFetcher{
+	certificateFetcher := &attester.CertificateFetcher{
 		Cache: n.certificates.cache, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
 		OnCertificate: func(cert attest.NewCertificate, message []byte) {
 			if d := n.voter.attester.Load(); d != nil {
 				d.Received(message)
 			}
-			n.certificates.certificateReceived(cert)
+			n.certificates.handleCertificate(cert)
 		},
 	}
 
 	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
 
 	// The delay varies, because a voter cannot answer all its read replicas at once.
-	n.certificatesTask.Start(periodic.Vary(certificatesDelay), func() time.Duration {
-		if err := fetcher.Fetch(n.ctx, n.peers.manager.Sources()); err != nil {
+	n.certificatePollTask.Start(periodic.Vary(certificatePollDelay), func() time.Duration {
+		if err := certificateFetcher.Fetch(n.ctx, n.peers.manager.Sources()); err != nil {
 			n.log.Debug("no certificates received", "error", err)
 		}
 		if err := n.compareWithRegion(n.ctx); err != nil {
@@ -213,6 +213,6 @@ func (n *Node) startCertificatePoll() {
 		if err := patternFetcher.Fetch(n.ctx, n.peers.manager.Sources()); err != nil {
 			n.log.Debug("no patterns received", "error", err)
 		}
-		return periodic.Vary(certificatesInterval)
+		return periodic.Vary(certificatePollInterval)
 	})
 }

@@ -128,9 +128,9 @@ func (c Config) withDefaults() Config {
 
 // OnLoopback reports whether the node listens only on loopback, and tells nobody of another address.
 func (c Config) OnLoopback() bool {
-	name, _, _ := net.SplitHostPort(c.HTTP)
+	hostname, _, _ := net.SplitHostPort(c.HTTP)
 	offNetwork := !c.listensForHTTP() || strings.HasPrefix(c.HTTP, "unix://")
-	local := offNetwork || name == "localhost" || net.ParseIP(name).IsLoopback()
+	local := offNetwork || hostname == "localhost" || net.ParseIP(hostname).IsLoopback()
 	return local && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
 }
 
@@ -138,8 +138,8 @@ func (c Config) listensForHTTP() bool {
 	return c.HTTP != "" && c.HTTP != HTTPInMemory && c.HTTP != HTTPDisabled
 }
 
-// archiveFolder returns the directory of the archive, or "" if there is none.
-func (c Config) archiveFolder() string {
+// archiveDir returns the directory of the archive, or "" if there is none.
+func (c Config) archiveDir() string {
 	if c.Archive == retention.NoArchive {
 		return ""
 	}
@@ -218,10 +218,10 @@ type osEnv struct{}
 func (osEnv) OpenDataDir(dir string) (*datadir.DataDir, error) { return datadir.Lock(dir) }
 func (osEnv) NewHost(cfg p2p.Config) (host.Host, error)        { return p2p.NewHost(cfg) }
 
-func (osEnv) RemoveStore(dir string) error                     { return os.RemoveAll(dir) }
-func (osEnv) Registry() instrument.Registry                    { return prometheus.NewRegistry() }
-func (osEnv) Wall() time.Time                                  { return time.Now() }
-func (osEnv) CachePath(h *datadir.DataDir, name string) string { return h.Path(name) }
+func (osEnv) RemoveStore(dir string) error                           { return os.RemoveAll(dir) }
+func (osEnv) Registry() instrument.Registry                          { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time                                        { return time.Now() }
+func (osEnv) CachePath(dataDir *datadir.DataDir, name string) string { return dataDir.Path(name) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
@@ -230,10 +230,10 @@ func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	return pebblestore.Open(dir, o)
 }
 
-type storedMember struct{ fsm.Stored }
+type storedReadReplica struct{ fsm.Stored }
 
-func (f *storedMember) Certify(signed []byte) error {
-	_, err := f.ApplyCertificate(signed) // an error means that the seal is missing or already certified
+func (s *storedReadReplica) Certify(signed []byte) error {
+	_, err := s.ApplyCertificate(signed) // an error means that the seal is missing or already certified
 	return err
 }
 
@@ -244,7 +244,7 @@ func OpenReadReplicaState(st store.Store, cfg fsm.Config) (ReadReplicaState, err
 	if err != nil {
 		return nil, errors.Join(err, st.Close())
 	}
-	return &storedMember{fsm.Stored{Machine: m, Store: st}}, nil
+	return &storedReadReplica{fsm.Stored{Machine: m, Store: st}}, nil
 }
 
 // Hooks are called when something happens in the node. They must not block. Each may be nil.
@@ -270,11 +270,11 @@ func callHook[T any](hook func(T), event T) {
 // A voter stops at a stalled write so that another one can lead, and here none could.
 const SharedDiskStall = time.Hour
 
-// isOneOfMany reports whether the node shares its process and its metrics with others, and has no real disk.
-func (c Config) isOneOfMany() bool { return c.HTTP == HTTPInMemory || c.HTTP == HTTPDisabled }
+// sharesProcess reports whether the node shares its process and its metrics with others, and has no real disk.
+func (c Config) sharesProcess() bool { return c.HTTP == HTTPInMemory || c.HTTP == HTTPDisabled }
 
-// newestVersion returns the newest state version that this program knows.
-func (c Config) newestVersion() int64 {
+// latestStateVersion returns the newest state version that this program knows.
+func (c Config) latestStateVersion() int64 {
 	known := c.StateVersions
 	if known == nil {
 		known = fsm.KnownStateVersions()

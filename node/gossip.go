@@ -22,12 +22,12 @@ func (n *Node) startGossip() (err error) {
 
 	router := n.router
 	certs := &n.certificates
-	certs.cache.Handle(router, certs.openStatement, certs.keepForeignCertificate, certs.attestationReceived)
+	certs.cache.Handle(router, certs.verifyStatement, certs.tryStoreForeignCertificate, certs.handleAttestationMessage)
 	n.patterns = patterns.New(patterns.Config{
 		Gossip:    router,
 		Validate:  patterns.Registered(n.Document, n.ledgers.readLedger),
 		State:     n.state,
-		Leading:   n.voter.leads,
+		Leading:   n.voter.isLeader,
 		Go:        n.workers.Go,
 		Metrics:   n.registry,
 		Logger:    n.log,
@@ -50,7 +50,7 @@ func (n *Node) startGossip() (err error) {
 		Name:         n.Name(),
 		Version:      n.cfg.Version,
 		Entries:      func() uint64 { return uint64(n.feed.Size()) }, //nolint:gosec // a size is never negative
-		Leading:      n.voter.leads,
+		Leading:      n.voter.isLeader,
 		StateVersion: n.checks.versions.OfRegion,
 		Verify:       n.cfg.Memo.Verify,
 		Metrics:      n.registry,
@@ -70,8 +70,8 @@ func (n *Node) startGossip() (err error) {
 	return nil
 }
 
-// regionVersions implements voters.Versions.Regions.
-func (n *Node) regionVersions() map[string]int64 {
+// regionStateVersions implements voters.Versions.Regions.
+func (n *Node) regionStateVersions() map[string]int64 {
 	versions := map[string]int64{}
 	for _, r := range n.liveness.Regions() {
 		versions[r.Name] = r.StateVersion

@@ -33,8 +33,8 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// requestsGrace is how long active HTTP requests may continue while the node closes.
-const requestsGrace = 5 * time.Second
+// shutdownGracePeriod is how long active HTTP requests may continue while the node closes.
+const shutdownGracePeriod = 5 * time.Second
 
 // httpServer serves the API on the node's listeners, and holds the parts that only the API uses.
 type httpServer struct {
@@ -60,7 +60,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.Traces = n.traces
 	cfg.Log = n.log
 	cfg.Votes = n.hasVote
-	cfg.OperatorsOnly = n.state.operatorsOnly
+	cfg.OperatorsOnly = n.state.isOperatorsOnly
 	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
@@ -74,7 +74,7 @@ func (n *Node) startHTTP() (err error) {
 		return err
 	}
 
-	n.memories = n.startMemories()
+	n.memories = n.startMemoryIndex()
 	cfg.Memories = n.memories
 	if err := n.serveHTTP(cfg); err != nil {
 		return err
@@ -115,9 +115,9 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
 		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 64}, streams.Handle).Close)
 
-	var served sync.WaitGroup
+	var servers sync.WaitGroup
 	serve := func(run func() error) {
-		served.Go(func() {
+		servers.Go(func() {
 			// A server returns nil only after Shutdown.
 			if err := run(); err != nil {
 				n.failures.fail(err)
@@ -142,7 +142,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	}
 
 	n.closers.Add(func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), requestsGrace)
+		ctx, cancel := context.WithTimeout(context.Background(), shutdownGracePeriod)
 		defer cancel()
 		err := n.http.api.Shutdown(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -150,7 +150,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 			n.log.Warn("in-flight HTTP requests were interrupted", "error", err)
 			err = nil
 		}
-		served.Wait()
+		servers.Wait()
 		return err
 	})
 
@@ -231,15 +231,15 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 
 	index.UseAttachments(backend{n}.entryAttachments)
 	n.callIndex.Store(index)
-	var work sync.WaitGroup
+	var workers sync.WaitGroup
 	// The wait ends, because n.ctx has ended before the closers run.
-	n.closers.Add(func() error { work.Wait(); return nil })
-	work.Go(func() {
-		last := ""
+	n.closers.Add(func() error { workers.Wait(); return nil })
+	workers.Go(func() {
+		lastError := ""
 		index.Follow(n.ctx, n.state, func(err error) {
 			// Follow tries again every second, so an error is logged only when it changes.
-			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last {
-				last = text
+			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != lastError {
+				lastError = text
 				n.log.Warn("the call index is behind the ledger", "error", err)
 			}
 		})
@@ -263,30 +263,30 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 		return nil, err
 	}
 
-	work.Go(func() { exporter.Run(n.ctx) })
+	workers.Go(func() { exporter.Run(n.ctx) })
 	return index, nil
 }
 
-// startMemories starts to follow the ledger into the index of memories.
-func (n *Node) startMemories() *memoryindex.Follower {
+// startMemoryIndex starts to follow the ledger into the index of memories.
+func (n *Node) startMemoryIndex() *memoryindex.Follower {
 	options := memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}
-	f := memoryindex.NewFollower(n.dataDir.Path(datadir.FileMemory), options, n.state,
+	follower := memoryindex.NewFollower(n.dataDir.Path(datadir.FileMemory), options, n.state,
 		func() memoryindex.Attachments {
 			if r := n.voter.raft.Load(); r != nil {
 				return r
 			}
 			return nil
 		})
-	var work sync.WaitGroup
-	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
-	work.Go(func() { f.Run(n.ctx) })
-	return f
+	var workers sync.WaitGroup
+	n.closers.Add(func() error { workers.Wait(); return nil }) // n.ctx has ended by then
+	workers.Go(func() { follower.Run(n.ctx) })
+	return follower
 }
 
 func (n *Node) startWebhooks() error {
 	for _, receiver := range n.cfg.Webhooks {
 		file := n.dataDir.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
-		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.voter.leads, File: file, Log: n.log}
+		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.voter.isLeader, File: file, Log: n.log}
 		n.workers.Go(func() { webhook.Run(n.ctx, cfg) })
 	}
 	return nil
@@ -316,20 +316,20 @@ func (n *Node) startTraces() error {
 }
 
 // trackTrace continues the trace of a request, if it has one, until its entries are certified.
-func (s *httpServer) trackTrace(ctx context.Context, outcomes []submit.Result) {
+func (s *httpServer) trackTrace(ctx context.Context, results []submit.Result) {
 	if s.tracker == nil {
 		return
 	}
 
-	last := int64(-1)
-	for i := range outcomes {
-		if r := &outcomes[i].Receipt; outcomes[i].Reject == nil && r.HasEntry && !r.Repeated {
-			last = max(last, r.Index)
+	lastIndex := int64(-1)
+	for i := range results {
+		if r := &results[i].Receipt; results[i].Reject == nil && r.HasEntry && !r.Repeated {
+			lastIndex = max(lastIndex, r.Index)
 		}
 	}
 
-	if last >= 0 {
-		s.tracker.Add(oteltrace.SpanContextFromContext(ctx), last)
+	if lastIndex >= 0 {
+		s.tracker.Add(oteltrace.SpanContextFromContext(ctx), lastIndex)
 	}
 }
 

@@ -28,10 +28,10 @@ func (k *keyring) logKey() (pci.Signer, error) {
 	return keys.Log, err
 }
 
-func (k *keyring) cosignKey() (pci.Signer, error) { return k.cosignKeyIn(k.document()) }
+func (k *keyring) cosignKey() (pci.Signer, error) { return k.cosignKeyFor(k.document()) }
 
-func (k *keyring) cosignKeyIn(d *federation.Document) (pci.Signer, error) {
-	if err := k.voter.maySign(); err != nil {
+func (k *keyring) cosignKeyFor(d *federation.Document) (pci.Signer, error) {
+	if err := k.voter.checkMaySign(); err != nil {
 		return nil, err
 	}
 
@@ -41,7 +41,7 @@ func (k *keyring) cosignKeyIn(d *federation.Document) (pci.Signer, error) {
 
 // attestationKeys returns the keys for checkpoints and votes, while the region may sign them.
 func (k *keyring) attestationKeys() (voters.RegionKeys, error) {
-	if err := k.voter.maySign(); err != nil {
+	if err := k.voter.checkMaySign(); err != nil {
 		return voters.RegionKeys{}, errors.Join(attest.ErrUnsigned, err)
 	}
 	return k.regionKeys()

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// stateRetry is how often attestation tries to open the state while a snapshot is installed.
-const stateRetry = 50 * time.Millisecond
+// stateRetryInterval is how often attestation tries to open the state while a snapshot is installed.
+const stateRetryInterval = 50 * time.Millisecond
 
 // ledgers reads the ledger of any region: the node's own state, or a mirror. It implements [attest.Config.Views].
 type ledgers struct {
@@ -34,17 +34,17 @@ func (l *ledgers) Own(fn func(*fsm.View) error) error {
 		if !errors.Is(err, fsm.ErrNoState) {
 			return err
 		}
-		if err := periodic.Sleep(l.ctx, stateRetry); err != nil { // until the new snapshot is installed
+		if err := periodic.Sleep(l.ctx, stateRetryInterval); err != nil { // until the new snapshot is installed
 			return err
 		}
 	}
 }
 
 func (l *ledgers) Mirror(origin string, fn func(*fsm.View) error) error {
-	if c := l.voter.mirrorOf(origin); c != nil {
-		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
+	if mirror := l.voter.mirrorOf(origin); mirror != nil {
+		if err := mirror.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
 			l.log.Error("failed to read the mirror of another region's ledger", "region", origin, "error", err)
-			c.Suspect(err)
+			mirror.Suspect(err)
 		}
 	}
 	return nil
@@ -52,7 +52,7 @@ func (l *ledgers) Mirror(origin string, fn func(*fsm.View) error) error {
 
 // storedCertificates implements [attester.ServeConfig.Stored].
 func (l *ledgers) storedCertificates(region string) (notes [][]byte, err error) {
-	if detector := l.voter.loss.Load(); detector != nil && region == l.ownRegion {
+	if detector := l.voter.lossDetector.Load(); detector != nil && region == l.ownRegion {
 		if missing := detector.Missing(); missing != nil {
 			return [][]byte{missing}, nil
 		}
@@ -72,21 +72,21 @@ func (l *ledgers) readLedger(region string, read func(*fsm.View) error) error {
 	if region == l.ownRegion {
 		return fsm.WithView(l.state, read)
 	}
-	if c := l.voter.mirrorOf(region); c != nil {
-		return c.Read(read)
+	if mirror := l.voter.mirrorOf(region); mirror != nil {
+		return mirror.Read(read)
 	}
 	return follow.ErrNoMirror
 }
 
-// keepMirror implements follow.CopiesConfig.Keep.
-func (l *ledgers) keepMirror(region string, v *fsm.View) (int64, error) {
+// entriesToKeep implements follow.CopiesConfig.Keep.
+func (l *ledgers) entriesToKeep(region string, v *fsm.View) (int64, error) {
 	return follow.EntriesToKeep(region, v, l.certificates.Checkpoint(region), l.Own)
 }
 
-// attestedIn implements [retention.Pruner.Attested].
-func (l *ledgers) attestedIn(region string, v *fsm.View) (int64, error) {
+// attestedSize implements [retention.Pruner.Attested].
+func (l *ledgers) attestedSize(region string, v *fsm.View) (int64, error) {
 	if region == l.ownRegion {
 		return 0, nil // a replica of the node's own region records each certificate itself
 	}
-	return l.keepMirror(region, v)
+	return l.entriesToKeep(region, v)
 }

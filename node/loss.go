@@ -20,7 +20,7 @@ func (n *Node) startLossDetector() error {
 		Region:     n.dataDir.Identity.Region,
 		Document:   n.Document,
 		State:      n.state,
-		CatchUp:    n.awaitRegion,
+		CatchUp:    n.catchUpWithRegion,
 		Path:       n.dataDir.Path(datadir.FileLost),
 		Host:       n.host,
 		Access:     n.access,
@@ -32,39 +32,40 @@ func (n *Node) startLossDetector() error {
 		return err
 	}
 
-	n.voter.loss.Store(detector)
+	n.voter.lossDetector.Store(detector)
 	return nil
 }
 
 // observeCertificate is called with each certificate of the own region that arrives.
 func (v *voter) observeCertificate(note []byte) {
-	if detector := v.loss.Load(); detector != nil {
+	if detector := v.lossDetector.Load(); detector != nil {
 		detector.Observe(note)
 	}
 }
 
-// maySign returns an error unless this node can rule out, as far as its peers know, that its region has lost entries.
-func (v *voter) maySign() error {
-	if detector := v.loss.Load(); detector != nil {
+// checkMaySign returns an error unless this node can rule out, as far as its peers know, that its region has lost
+// entries.
+func (v *voter) checkMaySign() error {
+	if detector := v.lossDetector.Load(); detector != nil {
 		return detector.Check()
 	}
 	return nil
 }
 
-// mayExtend implements [region.Config.MayExtend].
-func (n *Node) mayExtend(ctx context.Context) error {
+// awaitMayExtend implements [region.Config.MayExtend].
+func (n *Node) awaitMayExtend(ctx context.Context) error {
 	if err := n.amendments.checkNotReplaced(); err != nil {
 		return err
 	}
-	if detector := n.voter.loss.Load(); detector != nil {
+	if detector := n.voter.lossDetector.Load(); detector != nil {
 		return detector.Await(ctx)
 	}
 	return nil
 }
 
-// entriesLost returns an error if this voter knows that its region has lost entries.
-func (v *voter) entriesLost() error {
-	if detector := v.loss.Load(); detector != nil {
+// entriesLostError returns an error if this voter knows that its region has lost entries.
+func (v *voter) entriesLostError() error {
+	if detector := v.lossDetector.Load(); detector != nil {
 		return detector.Lost()
 	}
 	return nil

@@ -11,26 +11,26 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// mirrorFetches returns the service by which another region recovers its ledger from this node's mirror.
-func (n *Node) mirrorFetches() *mirrorfetch.Server {
+// newMirrorFetchServer returns the service by which another region recovers its ledger from this node's mirror.
+func (n *Node) newMirrorFetchServer() *mirrorfetch.Server {
 	return &mirrorfetch.Server{
 		Region:      n.dataDir.Identity.Region,
 		Document:    n.Document,
 		Read:        n.ledgers.readLedger,
 		Snapshots:   n.stores.mirrorSnapshots,
-		Certificate: n.certificates.newestCertificate,
+		Certificate: n.certificates.latestCertificate,
 		Vouch: func(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
-			return n.mirrorQueries().Vouch(ctx, version, point)
+			return n.newMirrorQueryService().Vouch(ctx, version, point)
 		},
 		Voters:    n.peers.otherVoterAddresses,
-		OnRequest: n.onMirrorRequest,
+		OnRequest: n.onMirrorFetchRequest,
 		Wall:      n.cfg.Env.Wall,
 	}
 }
 
-// onMirrorRequest shows the operators that a recovery waits for their approval.
-func (n *Node) onMirrorRequest(origin string, key federation.Key) {
-	if n.takesRequests() {
+// onMirrorFetchRequest shows the operators that a recovery waits for their approval.
+func (n *Node) onMirrorFetchRequest(origin string, key federation.Key) {
+	if n.acceptsAccessRequests() {
 		n.admission.Pending.Add(auth.PendingRequest{Key: key, Role: grant.Recovery, Owner: origin})
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func (n *Node) isStandby() bool {
-	return !n.voter.leads() && follow.UsesStandbys(len(n.Document().Regions))
+func (n *Node) mirrorsAreStandbys() bool {
+	return !n.voter.isLeader() && follow.UsesStandbys(len(n.Document().Regions))
 }
 
 func (n *Node) startMirrors() {
@@ -22,27 +22,27 @@ func (n *Node) startMirrors() {
 		return
 	}
 
-	copies := follow.NewMirrors(follow.MirrorsConfig{
+	mirrors := follow.NewMirrors(follow.MirrorsConfig{
 		Host:        n.host,
 		Regions:     regions,
 		Open:        n.stores.openMirror,
 		Discard:     n.stores.discardMirror,
-		Sync:        n.stores.mirrorSync,
-		Keep:        n.ledgers.keepMirror,
-		Pause:       n.stores.pauseMirror,
+		Sync:        n.stores.mirrorStateSync,
+		Keep:        n.ledgers.entriesToKeep,
+		Pause:       n.stores.mirrorPauseReason,
 		Peers:       n.peers.manager.Foreign,
-		Connected:   n.connected,
+		Connected:   n.isConnected,
 		Own:         n.state,
 		OwnRegion:   n.dataDir.Identity.Region,
-		AwaitOwn:    n.awaitRegion,
-		Vouchers:    n.mirrorQueries().Vouchers,
+		AwaitOwn:    n.catchUpWithRegion,
+		Vouchers:    n.newMirrorQueryService().Vouchers,
 		OnExecuted:  n.voter.onMirrorSealed,
 		OnRefused:   n.voter.onMirrorRefused,
 		OnOpened:    func(region string) { n.voter.onMirrorSealed(region, nil) },
 		OnVoters:    n.peers.expectVoters,
-		Standby:     n.isStandby(),
+		Standby:     n.mirrorsAreStandbys(),
 		LocalVoters: n.roster.LeaderFirst,
-		Certificate: n.certificates.newestCertificate,
+		Certificate: n.certificates.latestCertificate,
 		Certified:   n.certificates.cache.Size,
 		Wall:        n.cfg.Env.Wall,
 		OpenEntries: n.cfg.Memo.OpenEntries,
@@ -51,34 +51,36 @@ func (n *Node) startMirrors() {
 		Logger:      n.log,
 	})
 
-	n.voter.mirrors.Store(copies)
-	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
+	n.voter.mirrors.Store(mirrors)
+	mirrors.SetStandby(n.mirrorsAreStandbys()) // leadership may have changed in the meantime
 }
 
-// mirrorQueries returns the service by which voters use each other's mirrors. It needs the node's host.
-func (n *Node) mirrorQueries() *mirrorquery.Service {
+// newMirrorQueryService returns the service by which voters use each other's mirrors. It needs the node's host.
+func (n *Node) newMirrorQueryService() *mirrorquery.Service {
 	return &mirrorquery.Service{
 		Host:      n.host,
 		Region:    n.dataDir.Identity.Region,
-		Voters:    n.peers.allVoters,
+		Voters:    n.peers.federationVoters,
 		Read:      n.ledgers.readLedger,
-		ReadAside: n.stores.readAside,
+		ReadAside: n.stores.readSetAside,
 		CosignKey: n.keys.cosignKey,
 	}
 }
 
-// awaitRegion waits until this voter has applied all that its region has acknowledged.
-func (n *Node) awaitRegion(ctx context.Context) error {
+// catchUpWithRegion waits until this voter has applied all that its region has acknowledged.
+func (n *Node) catchUpWithRegion(ctx context.Context) error {
 	_, err := n.reads.CatchUp(ctx)
 	return err
 }
 
-func (n *Node) fetchProof(ctx context.Context, origin string, a, b checkpoint.TreeHead) (tlog.TreeProof, bool) {
-	return n.mirrorQueries().Proof(ctx, origin, a, b)
+func (n *Node) fetchConsistencyProof(
+	ctx context.Context, origin string, a, b checkpoint.TreeHead,
+) (tlog.TreeProof, bool) {
+	return n.newMirrorQueryService().Proof(ctx, origin, a, b)
 }
 
 // restartMirrors starts to mirror the regions of a new federation document, if it has other regions than the last one.
-func (n *Node) restartMirrors(was *federation.Document) {
+func (n *Node) restartMirrors(previous *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
@@ -91,12 +93,13 @@ func (n *Node) restartMirrors(was *federation.Document) {
 		}
 	}
 
-	now := n.Document()
-	for i := range was.Regions {
-		name := was.Regions[i].Name
-		if folder := datadir.MirrorDir(was, name); name != n.dataDir.Identity.Region && !was.SameLedger(now, name) {
+	current := n.Document()
+	for i := range previous.Regions {
+		name := previous.Regions[i].Name
+		if dir := datadir.MirrorDir(previous, name); name != n.dataDir.Identity.Region &&
+			!previous.SameLedger(current, name) {
 			n.certificates.cache.Forget(name)
-			n.stores.retireMirror(name, folder)
+			n.stores.retireMirror(name, dir)
 		}
 	}
 

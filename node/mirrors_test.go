@@ -93,7 +93,7 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	}
 
 	closeNode(t, nodes[5])
-	if err := os.RemoveAll(nodes[5].stores.mirrorFolder("b")); err != nil {
+	if err := os.RemoveAll(nodes[5].stores.mirrorDir("b")); err != nil {
 		t.Fatal(err)
 	}
 

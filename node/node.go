@@ -43,15 +43,15 @@ import (
 
 // Node is a running node.
 type Node struct {
-	cfg      Config
-	dataDir  *datadir.DataDir
-	log      *slog.Logger
-	started  time.Time
-	registry instrument.Registry
-	metrics  *status.Metrics
-	status   *status.Reporter
-	history  status.History  // empty without the HTTP API
-	traces   *trace.Recorder // nil if there is no receiver of traces
+	cfg       Config
+	dataDir   *datadir.DataDir
+	log       *slog.Logger
+	startedAt time.Time
+	registry  instrument.Registry
+	metrics   *status.Metrics
+	status    *status.Reporter
+	history   status.History  // empty without the HTTP API
+	traces    *trace.Recorder // nil if there is no receiver of traces
 
 	// The subsystems of this package. They refer to each other by address, so one can be wired before another is set.
 	voter        voter // empty on a read replica
@@ -66,18 +66,18 @@ type Node struct {
 	amendments   amendments
 	http         httpServer
 
-	host      host.Host
-	access    *p2p.Access
-	admission *auth.AdmissionServer
-	roster    *voters.Roster
-	state     *state
-	feed      *follow.Feed
-	queue     *submit.Queue
-	reads     *readindex.Reader
-	relay     *anchor.Relay
-	router    *gossip.Router
-	liveness  *members.Service
-	patterns  *patterns.Store
+	host        host.Host
+	access      *p2p.Access
+	admission   *auth.AdmissionServer
+	roster      *voters.Roster
+	state       *state
+	feed        *follow.Feed
+	queue       *submit.Queue
+	reads       *readindex.Reader
+	anchorRelay *anchor.Relay
+	router      *gossip.Router
+	liveness    *members.Service
+	patterns    *patterns.Store
 
 	readReplica readreplica.Replica             // has no state on a voter
 	callIndex   atomic.Pointer[callindex.Index] // nil without an index of calls
@@ -86,12 +86,12 @@ type Node struct {
 	mu              sync.Mutex
 	stopReadReplica func() error // under mu; nil on a voter
 
-	ctx              context.Context // ends with Close
-	cancel           context.CancelFunc
-	running          atomic.Bool // Start has made all parts
-	workers          sync.WaitGroup
-	certificatesTask periodic.Task // see startCertificatePoll
-	closers          closers.List
+	ctx                 context.Context // ends with Close
+	cancel              context.CancelFunc
+	running             atomic.Bool // Start has made all parts
+	workers             sync.WaitGroup
+	certificatePollTask periodic.Task // see startCertificatePoll
+	closers             closers.List
 }
 
 // Start starts the node of a data directory. It returns when the node listens. The node can serve when [Node.NotReady]
@@ -102,12 +102,12 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, err
 	}
 
-	opened, err := cfg.Env.OpenDataDir(cfg.DataDir)
+	dataDir, err := cfg.Env.OpenDataDir(cfg.DataDir)
 	if err != nil {
 		return nil, datadir.WithAdvice(cfg.DataDir, err)
 	}
 
-	n = newNode(cfg, opened)
+	n = newNode(cfg, dataDir)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.Close())
@@ -116,16 +116,17 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	}()
 
 	loadDocument := func() error { return n.loadDocument(ctx) }
-	keepCertificates := func() error { return n.certificates.keepCertificates(&n.closers) }
+	persistCertificates := func() error { return n.certificates.startPersisting(&n.closers) }
 	for _, start := range []func() error{
-		n.failures.checkNotRejected, n.openRetention,
-		n.startHost, loadDocument, keepCertificates,
-		n.startKeeper, n.startPeerManager, n.startStatusChecks, n.startServices,
-		n.startGossip, n.startRelay, n.startReadmissions,
-		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
+		n.failures.checkNotRejected, n.initRetention,
+		n.startHost, loadDocument, persistCertificates,
+		n.startVoterTracking, n.startPeerManager, n.startStatusChecks, n.startServices,
+		n.startGossip, n.startAnchorRelay, n.startReadmissions,
+		n.initStatusReporter, n.startTraces, n.startHTTP, n.startReplica,
+		n.startLease, n.startWebhooks, n.startRetention,
 	} {
 		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, n.failures.recordFailure(err))
+			return n, fmt.Errorf("start node %s: %w", dataDir.Identity.Name, n.failures.recordFailure(err))
 		}
 	}
 
@@ -136,12 +137,12 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 // newNode returns a node with the parts that need neither the disk nor the network. It starts nothing.
 func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 	n := &Node{
-		cfg:      cfg,
-		dataDir:  dataDir,
-		log:      cfg.Log.With("node", dataDir.Identity.Name),
-		started:  time.Now(),
-		registry: cfg.Env.Registry(),
-		feed:     follow.NewFeed(0),
+		cfg:       cfg,
+		dataDir:   dataDir,
+		log:       cfg.Log.With("node", dataDir.Identity.Name),
+		startedAt: time.Now(),
+		registry:  cfg.Env.Registry(),
+		feed:      follow.NewFeed(0),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := datadir.CheckAgent(dataDir.Keys); err != nil {
@@ -183,7 +184,7 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 		keys: &n.keys,
 		chooser: &amend.Driver{
 			Ledgers:    amend.Ledgers{Region: own, Document: n.Document, Read: n.ledgers.readLedger},
-			FetchProof: n.fetchProof,
+			FetchProof: n.fetchConsistencyProof,
 			CosignKey:  n.keys.cosignKey,
 			Log:        n.log,
 		},
@@ -196,7 +197,7 @@ func (n *Node) startHost() (err error) {
 		Node:   n,
 		Region: n.dataDir.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
-		Votes:  n.takesRequests,
+		Votes:  n.acceptsAccessRequests,
 		LogKey: n.keys.logKey,
 		Open:   n.cfg.OpenAdmission,
 	})
@@ -209,7 +210,7 @@ func (n *Node) startHost() (err error) {
 		Foreign:     n.voter.foreignVoters,
 		NoRaft:      func() bool { return !n.voter.runsRaft() },
 		ReadReplica: n.admission.ReadReplica,
-		Recovery:    n.mirrorFetches().IsApproved,
+		Recovery:    n.newMirrorFetchServer().IsApproved,
 		Directory:   n.cfg.Memo.Directory,
 		Logger:      n.log,
 	})
@@ -264,18 +265,18 @@ func (n *Node) loadDocument(ctx context.Context) error {
 	return n.access.SetDocument(n.dataDir.Document)
 }
 
-func (n *Node) startStatus() error {
+func (n *Node) initStatusReporter() error {
 	n.status = &status.Reporter{
 		ClockOff:     n.metrics.ClockOff,
 		Program:      n.cfg.Version,
-		Started:      n.started,
+		Started:      n.startedAt,
 		DataDir:      n.dataDir,
 		Host:         n.host,
 		HTTPAddress:  n.HTTPAddress,
 		Wall:         n.cfg.Env.Wall,
 		Failure:      n.Failure,
 		CaughtUp:     n.voter.caughtUp.Load,
-		MaySign:      n.voter.maySign,
+		MaySign:      n.voter.checkMaySign,
 		State:        n.state,
 		Roster:       n.roster,
 		ReadReplica:  &n.readReplica,
@@ -291,13 +292,13 @@ func (n *Node) startStatus() error {
 		Twins:        n.checks.twins,
 		Logger:       n.log,
 		WordsOnly:    n.cfg.Embeddings.Failing,
-		DirMissing:   n.dirMissing,
+		DirMissing:   n.isDataDirMissing,
 	}
 
 	n.status.TLS = n.cfg.TLS
 	n.status.Requests = n.amendments.requests
 	n.status.Requester = n.amendments.requester
-	n.status.ReplacedBy = n.amendments.replacedBy
+	n.status.ReplacedBy = n.amendments.replacedByVersion
 	n.status.History = &n.history
 	n.status.Certificates = n.certificates.cache
 	n.status.OpenAdmission = n.cfg.OpenAdmission != nil
@@ -312,8 +313,8 @@ func (n *Node) NotReady() string {
 }
 
 const (
-	readyTimeout = 2 * time.Minute
-	readyPoll    = 20 * time.Millisecond
+	readyTimeout      = 2 * time.Minute
+	readyPollInterval = 20 * time.Millisecond
 )
 
 // AwaitReady waits until all nodes can serve. It fails if one of them stops, or after two minutes.
@@ -326,7 +327,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 			if err := n.Failure(); err != nil {
 				return err
 			}
-			if periodic.Sleep(ctx, readyPoll) != nil {
+			if periodic.Sleep(ctx, readyPollInterval) != nil {
 				return fmt.Errorf("node %s is not ready: %s: %w", n.Name(), reason, context.Cause(ctx))
 			}
 		}
@@ -338,12 +339,12 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 // Status returns the node's status as it sees it. It asks no other node, so it has no findings.
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
-	s.Parent = n.relay.ParentStatus()
-	n.pruning.addRetention(s)
+	s.Parent = n.anchorRelay.ParentStatus()
+	n.pruning.addToStatus(s)
 
-	digest, digestErr := n.peers.source.Digest()
+	digest, historyErr := n.peers.source.Digest()
 	s.VoterHistory = digest
-	return s, errors.Join(err, digestErr)
+	return s, errors.Join(err, historyErr)
 }
 
 // Document returns the newest federation document that the node has, from its ledger or its data directory. It is nil
@@ -372,7 +373,7 @@ func (n *Node) Failure() error {
 	}
 }
 
-func (n *Node) connected(p peer.ID) bool { return p2p.Connected(n.host, p) }
+func (n *Node) isConnected(p peer.ID) bool { return p2p.Connected(n.host, p) }
 
 // Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all
 // goroutines.
@@ -380,7 +381,7 @@ func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
-		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatesTask, &n.checks.versionsTask,
+		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatePollTask, &n.checks.versionsTask,
 		&n.amendments.chooseTask, &n.amendments.readmissionTask,
 	} {
 		task.Stop()
@@ -405,7 +406,7 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 
 // RequestCertificate is [readindex.CertificateRequester.Request].
 func (n *Node) RequestCertificate(size int64) (next <-chan struct{}, err error) {
-	return n.certificates.requests.Request(size)
+	return n.certificates.requester.Request(size)
 }
 
 // ReadMirror calls fn with the mirror of another region's ledger, if the node has one.

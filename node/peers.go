@@ -25,17 +25,17 @@ type peering struct {
 	voter        *voter
 	logReadiness func()
 
-	source      *discover.Source
-	keeper      *discover.Keeper
-	manager     *p2p.PeerManager
-	refreshTask periodic.Task // runs refreshPeers
-	newVoters   atomic.Bool   // the keeper has learned something since refreshPeers
-	lastRefresh atomic.Int64  // when refreshPeers last began, in Unix nanoseconds
+	source        *discover.Source
+	keeper        *discover.Keeper
+	manager       *p2p.PeerManager
+	refreshTask   periodic.Task // runs refresh
+	votersChanged atomic.Bool   // the keeper has learned something since refresh
+	lastRefresh   atomic.Int64  // when refresh last began, in Unix nanoseconds
 }
 
-// startKeeper loads the voters that have joined and left since the document.
-func (n *Node) startKeeper() error {
-	named, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
+// startVoterTracking loads the voters that have joined and left since the document.
+func (n *Node) startVoterTracking() error {
+	bootstrapPeers, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
 	if err != nil {
 		return fmt.Errorf("bootstrap addresses: %w", err)
 	}
@@ -53,9 +53,9 @@ func (n *Node) startKeeper() error {
 		Source: n.peers.source,
 		Path:   n.dataDir.Path(datadir.FileVoters),
 		Votes:  func() bool { return startsAsVoter || n.voter.runsRaft() },
-		Named:  peer.AddrInfosToIDs(named),
+		Named:  peer.AddrInfosToIDs(bootstrapPeers),
 		OnChange: func() {
-			n.peers.newVoters.Store(true)
+			n.peers.votersChanged.Store(true)
 			n.peers.refreshTask.RunWithin(0)
 		},
 		Log: n.log,
@@ -74,11 +74,11 @@ func (n *Node) startPeerManager() (err error) {
 		Alone:          n.cfg.Alone,
 		BookPath:       n.cfg.Env.CachePath(n.dataDir, datadir.FilePeers),
 		Bootstrap:      n.cfg.Join,
-		AccessRequests: n.answerApplicant,
+		AccessRequests: n.handleAccessRequest,
 		Voters:         n.peers.source.Respond,
 		Documents:      n.peers.source.Documents,
 		Histories:      n.peers.keeper,
-		Standby:        n.isStandby,
+		Standby:        n.mirrorsAreStandbys,
 		Logger:         n.log,
 	})
 	if err != nil {
@@ -92,50 +92,50 @@ func (n *Node) startPeerManager() (err error) {
 // configuration. Raft's own RPCs are checked against the configuration itself. A read replica's state reports its
 // changes, so it polls only at the idle interval, to notice expired grants.
 const (
-	peersInterval      = 500 * time.Millisecond
-	peersIdleInterval  = 10 * time.Second
-	peersAloneInterval = time.Minute
+	peerRefreshInterval      = 500 * time.Millisecond
+	peerRefreshIdleInterval  = 10 * time.Second
+	peerRefreshAloneInterval = time.Minute
 )
 
-// schedulePeerRefresh runs refreshPeers after a change of the voters or the grants: at once, but not more often than
-// every peersInterval, because a read replica that catches up may apply thousands of them.
-func (p *peering) schedulePeerRefresh() {
+// scheduleRefresh runs refresh after a change of the voters or the grants: at once, but not more often than
+// every peerRefreshInterval, because a read replica that catches up may apply thousands of them.
+func (p *peering) scheduleRefresh() {
 	sinceLast := time.Since(time.Unix(0, p.lastRefresh.Load()))
-	wait := max(0, peersInterval-sinceLast)
-	p.refreshTask.RunWithin(min(wait, peersInterval)) // the clock may have been set back
+	wait := max(0, peerRefreshInterval-sinceLast)
+	p.refreshTask.RunWithin(min(wait, peerRefreshInterval)) // the clock may have been set back
 }
 
-// refreshPeers refreshes the roster. A read replica may have become a voter.
-func (p *peering) refreshPeers() time.Duration {
+// refresh refreshes the roster. A read replica may have become a voter.
+func (p *peering) refresh() time.Duration {
 	p.lastRefresh.Store(time.Now().UnixNano())
 	p.logReadiness()
 
-	changed := p.newVoters.Swap(false)
+	changed := p.votersChanged.Swap(false)
 	p.expectVoters(p.roster.Region, p.roster.Refresh())
 	p.manager.DisconnectRetired()
-	p.recheckMembers()
+	p.recheckReadReplicas()
 	if changed {
 		p.manager.VotersChanged()
 	}
 
 	if p.voter.raft.Load() == nil {
-		return peersIdleInterval
+		return peerRefreshIdleInterval
 	}
 	if p.alone && p.voter.caughtUp.Load() {
-		return peersAloneInterval
+		return peerRefreshAloneInterval
 	}
-	return peersInterval
+	return peerRefreshInterval
 }
 
-// recheckMembers applies the ledger's grants to the node's connections.
-func (p *peering) recheckMembers() {
+// recheckReadReplicas applies the ledger's grants to the node's connections.
+func (p *peering) recheckReadReplicas() {
 	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil }) // or 0
 	p.manager.RecheckReadReplicas(version)
 }
 
 // expectVoters tells the keeper which voters a region's ledger lists.
 func (p *peering) expectVoters(region string, voters []registry.Voter) {
-	p.keeper.Expect(region, listedVoters(voters))
+	p.keeper.Expect(region, toFederationVoters(voters))
 }
 
 // nearestVoter returns a voter of the region, preferably a connected one, or "" if it knows none.
@@ -146,8 +146,8 @@ func (p *peering) nearestVoter() peer.ID {
 	return ""
 }
 
-// allVoters returns the other voters of the federation, with the regions that list them.
-func (p *peering) allVoters() map[peer.ID][]string {
+// federationVoters returns the other voters of the federation, with the regions that list them.
+func (p *peering) federationVoters() map[peer.ID][]string {
 	voters := map[peer.ID][]string{}
 	for _, id := range p.roster.OtherVoters() {
 		voters[id] = []string{p.roster.Region}

@@ -80,22 +80,22 @@ func (a *amendments) requestReadmission() time.Duration {
 // RequestedDocuments returns the federation documents with which other regions ask this node for their readmission.
 func (n *Node) RequestedDocuments() []*federation.Document { return n.amendments.requests.Pending() }
 
-// replacedBy returns the version of the decided document that gave this voter's region to other voters, or 0.
-func (a *amendments) replacedBy() int64 {
+// replacedByVersion returns the version of the decided document that gave this voter's region to other voters, or 0.
+func (a *amendments) replacedByVersion() int64 {
 	if version := a.chooser.ReplacedBy(); version > 0 {
 		return version
 	}
 
 	// A region also adopts a readmission that was requested elsewhere, if its ledger has the kept entries. Then it has
 	// neither that recovery in its ledger, nor the new keys.
-	own, listed := a.document().Region(a.dataDir.Identity.Region)
-	if !listed || own.Keeps.Entries == 0 || a.cfg.Alone || !a.voter.runsRaft() {
+	own, isListed := a.document().Region(a.dataDir.Identity.Region)
+	if !isListed || own.Keeps.Entries == 0 || a.cfg.Alone || !a.voter.runsRaft() {
 		return 0
 	}
 
 	recovered, err := a.state.recoveryState()
-	beganIt := func(r documents.Recovery) bool { return r.Kept >= own.Keeps.Entries }
-	if err != nil || slices.ContainsFunc(recovered.Began, beganIt) {
+	keptThoseEntries := func(r documents.Recovery) bool { return r.Kept >= own.Keeps.Entries }
+	if err != nil || slices.ContainsFunc(recovered.Began, keptThoseEntries) {
 		return 0
 	}
 	if _, err := a.keys.regionKeys(); err == nil {
@@ -106,7 +106,7 @@ func (a *amendments) replacedBy() int64 {
 
 // checkNotReplaced returns an error if no new proof of this voter can ever be attested.
 func (a *amendments) checkNotReplaced() error {
-	version := a.replacedBy()
+	version := a.replacedByVersion()
 	if version == 0 || (a.cfg.Hooks.Byzantine != nil && a.cfg.Hooks.Byzantine()) {
 		return nil
 	}

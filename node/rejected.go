@@ -29,10 +29,10 @@ type failureHandler struct {
 	voter   *voter
 	roster  *voters.Roster
 
-	recording sync.Mutex // held while fail calls recordFailure
-	once      sync.Once
-	failed    chan struct{}
-	err       error // set before failed is closed
+	recordMu sync.Mutex // held while fail calls recordFailure
+	once     sync.Once
+	failed   chan struct{}
+	err      error // set before failed is closed
 }
 
 // checkNotRejected refuses a data directory that an earlier run has found stale or damaged. If that rests on the word
@@ -103,11 +103,11 @@ func (f *failureHandler) recordFailure(err error) error {
 // isTransient reports whether the operating system has refused a call. That says nothing about the data on the disk,
 // whatever a store has concluded from it.
 func isTransient(err error) bool {
-	refusals := []error{
+	transient := []error{
 		syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EIO, syscall.EROFS,
 		syscall.EACCES, syscall.EPERM,
 	}
-	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
+	return slices.ContainsFunc(transient, func(errno error) bool { return errors.Is(err, errno) })
 }
 
 func (f *failureHandler) rejectDamaged(err error) error {
@@ -133,9 +133,9 @@ func (f *failureHandler) damageAdvice() string {
 
 func (f *failureHandler) fail(err error) {
 	// Only a later failure may show the cause, so each one is recorded.
-	f.recording.Lock()
+	f.recordMu.Lock()
 	err = f.recordFailure(err)
-	f.recording.Unlock()
+	f.recordMu.Unlock()
 
 	// Raft must neither vote nor acknowledge until the program gets around to closing the node.
 	if r := f.voter.raft.Load(); r != nil && errors.Is(err, datadir.ErrRejected) {

@@ -26,7 +26,7 @@ import (
 )
 
 func (n *Node) startReplica() error {
-	n.peers.refreshTask.Start(0, n.peers.refreshPeers)
+	n.peers.refreshTask.Start(0, n.peers.refresh)
 	n.checks.twins.Start(n.ctx)
 	n.closers.Add(n.checks.twins.Close)
 	n.checks.versionsTask.Start(voters.VersionsFirstPoll, n.checks.versions.Poll)
@@ -50,7 +50,7 @@ func (n *Node) startReplica() error {
 
 // newRegion creates the voter's Raft without starting it.
 func (n *Node) newRegion() (*region.Region, error) {
-	own, err := n.dataDir.Region(n.Document())
+	listed, err := n.dataDir.Region(n.Document())
 	if err != nil {
 		return nil, err
 	}
@@ -61,12 +61,12 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.Document = n.Document().Canonical()
 	cfg.Logger = n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
-	for _, v := range own.Voters {
+	for _, v := range listed.Voters {
 		cfg.InitialVoters = append(cfg.InitialVoters, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
 	}
 
 	cfg.OpenState = func(dir string) (region.StateMachine, error) {
-		o, err := n.state.open(dir)
+		o, err := n.state.openVoter(dir)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +77,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		return o, nil
 	}
 
-	cfg.VerifyState = n.state.verify
+	cfg.VerifyState = n.state.verifyIncoming
 	cfg.LosesEntries = n.state.losesEntries
 	cfg.SetAside = func(dir string) error { return n.stores.setAside(n.dataDir.Identity.Region, dir) }
 	cfg.AskPeer = n.checks.client.Peer
@@ -87,13 +87,13 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.KnownVoter = n.roster.KnownVoter
 	cfg.MayStart = n.failures.reviewRejection
 	cfg.MayVote = n.checks.voteCheck.MayVote
-	cfg.MayExtend = n.mayExtend
+	cfg.MayExtend = n.awaitMayExtend
 	if cfg.SealGap == nil {
 		cfg.SealGap = func() time.Duration { return n.Document().CheckpointGap() }
 	}
 	cfg.PeerText = n.status.PeerText
 	cfg.Hooks = region.Hooks{
-		Leading:    n.onLeading,
+		Leading:    n.onLeadershipChanged,
 		Snapshot:   n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
 		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
@@ -106,17 +106,17 @@ func (n *Node) newRegion() (*region.Region, error) {
 	return region.New(cfg)
 }
 
-// onLeading is called when this node gains or loses leadership.
-func (n *Node) onLeading(leading bool) {
+// onLeadershipChanged is called when this node gains or loses leadership.
+func (n *Node) onLeadershipChanged(leading bool) {
 	n.metrics.Leading.Set(instrument.Bool(leading))
-	if c := n.voter.mirrors.Load(); c != nil {
-		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
+	if mirrors := n.voter.mirrors.Load(); mirrors != nil {
+		mirrors.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
-	if d := n.voter.attester.Load(); d != nil {
-		d.LeaderChanged()
+	if driver := n.voter.attester.Load(); driver != nil {
+		driver.LeaderChanged()
 	}
-	if s := n.voter.seals.Load(); s != nil {
-		s.Sealed()
+	if seals := n.voter.seals.Load(); seals != nil {
+		seals.Sealed()
 	}
 	if leading {
 		n.checks.twins.Check() // the state of a recovered region is open now
@@ -135,7 +135,7 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 			return catchUpInterval // the region may have no leader yet
 		}
 		n.voter.caughtUp.Store(true)
-		if detector := n.voter.loss.Load(); detector != nil {
+		if detector := n.voter.lossDetector.Load(); detector != nil {
 			detector.CaughtUp()
 		}
 		return periodic.Done
@@ -147,8 +147,8 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 
 // startRaft starts Raft unless the node is closing. A region must not be closed while it starts.
 func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bool {
-	n.voter.starting.Lock()
-	defer n.voter.starting.Unlock()
+	n.voter.startMu.Lock()
+	defer n.voter.startMu.Unlock()
 
 	if n.voter.raft.Load() != nil {
 		return false // another call has started it
@@ -172,20 +172,20 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
-	n.voter.applied(res)
+	n.voter.notifyApplied(res)
 	if res.Attested != nil && res.Attested.Kind == attestation.KindCertificate {
 		n.certificates.notifyCertified()
-		n.pruning.renewRetiredSnapshot()
+		n.pruning.renewSnapshotAfterKeyChange()
 	}
 	n.patterns.ShareResult(n.ctx, res)
 	callHook(n.cfg.Hooks.Applied, res)
 }
 
-// adoptDocument saves and uses a document that is now in force. It ignores older versions, which appear again when the
-// log is replayed.
-func (n *Node) adoptDocument(d *federation.Document) {
-	own := n.Document()
-	if d.Version <= own.Version {
+// activateDocument saves and uses a document that is now in force. It ignores older versions, which appear again when
+// the log is replayed.
+func (n *Node) activateDocument(d *federation.Document) {
+	previous := n.Document()
+	if d.Version <= previous.Version {
 		return
 	}
 
@@ -198,12 +198,12 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		return
 	}
 
-	n.peers.schedulePeerRefresh()
-	if detector := n.voter.loss.Load(); detector != nil {
+	n.peers.scheduleRefresh()
+	if detector := n.voter.lossDetector.Load(); detector != nil {
 		detector.DocumentChanged()
 	}
-	if !own.SameLedgers(d) {
-		n.workers.Go(func() { n.restartMirrors(own) })
+	if !previous.SameLedgers(d) {
+		n.workers.Go(func() { n.restartMirrors(previous) })
 	}
 	n.log.Info("activated a new version of the federation document",
 		"version", d.Version,
@@ -211,13 +211,13 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		"policy_hash", d.Constitution.PolicyHash())
 }
 
-// onAdvance is called when the size of the ledger changes. sealed is true if there may be a new seal.
-func (n *Node) onAdvance(size int64, sealed bool) {
+// onLedgerAdvanced is called when the size of the ledger changes. sealed is true if there may be a new seal.
+func (n *Node) onLedgerAdvanced(size int64, sealed bool) {
 	hasFirstEntries := n.feed.Size() == 0 && size > 0
 	n.feed.Advance(size, sealed)
 	if sealed {
 		// A snapshot has certificates, and a read replica may have had one before its seal.
-		n.certificates.requests.Notify()
+		n.certificates.requester.Notify()
 	}
 
 	// With its first entries, a new read replica learns who its neighbors are.
@@ -234,13 +234,13 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	if n.ctx.Err() != nil {
 		return // Close is under way, and would not stop duties that start now
 	}
-	if err := n.startDuties(r); err != nil {
+	if err := n.startVoterDutiesLocked(r); err != nil {
 		n.failures.fail(fmt.Errorf("start voter services: %w", err))
 	}
 }
 
-func (n *Node) startDuties(replica *region.Region) error {
-	compare := voters.SealsConfig{
+func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
+	sealsConfig := voters.SealsConfig{
 		Self:       n.host.ID(),
 		Voters:     func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
 		Read:       n.state.readStale,
@@ -251,13 +251,13 @@ func (n *Node) startDuties(replica *region.Region) error {
 		Logger:     n.log,
 	}
 
-	n.voter.seals.Store(voters.NewSeals(compare))
-	compare.Read = voters.WithheldReader(n.state.readStale)
-	compare.Ask = n.checks.client.Withheld
-	compare.OnAgreed = func(int64) {}
-	n.voter.withheld.Store(voters.NewSeals(compare))
+	n.voter.seals.Store(voters.NewSeals(sealsConfig))
+	sealsConfig.Read = voters.WithheldReader(n.state.readStale)
+	sealsConfig.Ask = n.checks.client.Withheld
+	sealsConfig.OnAgreed = func(int64) {}
+	n.voter.withheldSeals.Store(voters.NewSeals(sealsConfig))
 	if n.cfg.Alone {
-		return n.startAttest(replica)
+		return n.startAttestation(replica)
 	}
 
 	n.workers.Go(func() { n.checks.voteCheck.PollWhileLeaderless(n.ctx, replica.LeaderID) })
@@ -279,7 +279,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 	}))
 	n.stores.retireEndedMirrors()
 	n.startMirrors()
-	return n.startAttest(replica)
+	return n.startAttestation(replica)
 }
 
 // serveKeys receives the region's keys when this read replica becomes a voter.
@@ -318,7 +318,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return errStillStarting
 	}
 
-	if err := n.stopFollowing(); err != nil {
+	if err := n.closeReadReplica(); err != nil {
 		n.failures.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
@@ -327,7 +327,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return err
 	}
 
-	n.onAdvance(0, true)
+	n.onLedgerAdvanced(0, true)
 	r, err := n.newRegion()
 	if err != nil {
 		return err
@@ -355,25 +355,25 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 func (n *Node) startReadReplica() error {
 	ctx, cancel := context.WithCancel(n.ctx)
 	dir := n.dataDir.Path(datadir.DirFollow)
-	own := n.dataDir.Identity.Region
+	ownRegion := n.dataDir.Identity.Region
 	err := n.readReplica.Open(ctx, readreplica.Config{
 		Open:   func() (readreplica.State, error) { return n.state.openReadReplica(dir) },
-		Remove: n.stores.discardMemberState,
+		Remove: n.stores.discardReadReplicaState,
 		Follow: follow.Config{
 			Host:          n.host,
-			Region:        own,
-			Sync:          n.stores.memberSync(),
+			Region:        ownRegion,
+			Sync:          n.stores.readReplicaStateSync(),
 			Peers:         n.peers.manager.Region,
 			Voters:        n.roster.OtherVoters,
-			OnAdvance:     n.onAdvance,
+			OnAdvance:     n.onLedgerAdvanced,
 			OnExecuted:    func(*entry.Seal) {},
-			OnCertificate: n.certificates.onFollowedCertificate,
+			OnCertificate: n.certificates.handleStreamedCertificate,
 			OpenEntries:   n.cfg.Memo.OpenEntries,
 			Frames:        n.cfg.Memo.Frames,
 			Metrics:       n.registry,
 			Logger:        n.log,
 		},
-		LatestCertificate: func() attest.NewCertificate { return n.certificates.cache.Latest(own) },
+		LatestCertificate: func() attest.NewCertificate { return n.certificates.cache.Latest(ownRegion) },
 		RegionPrefix:      n.reads.RegionPrefix,
 	})
 	if err != nil {
@@ -401,7 +401,7 @@ func (n *Node) startReadReplica() error {
 	return nil
 }
 
-func (n *Node) stopFollowing() error {
+func (n *Node) closeReadReplica() error {
 	n.mu.Lock()
 	stop := n.stopReadReplica
 	n.stopReadReplica = nil
@@ -414,7 +414,7 @@ func (n *Node) stopFollowing() error {
 
 // compareWithRegion compares the ledger of a read replica that follows another read replica with the region's.
 func (n *Node) compareWithRegion(ctx context.Context) error {
-	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.peers.nearestVoter()) {
+	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.isConnected(n.peers.nearestVoter()) {
 		return nil
 	}
 	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })

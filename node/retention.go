@@ -31,27 +31,27 @@ const (
 
 // pruning runs the node's [retention.Pruner], tells it which entries are still needed, and measures the data directory.
 type pruning struct {
-	cfg       *Config
-	dataDir   *datadir.DataDir
-	log       *slog.Logger
-	document  func() *federation.Document
-	state     *state
-	voter     *voter
-	stores    *stores
-	callIndex *atomic.Pointer[callindex.Index]
-	votes     func() bool
-	access    *p2p.Access   // set by startRetention
-	relay     *anchor.Relay // set by startRetention
+	cfg         *Config
+	dataDir     *datadir.DataDir
+	log         *slog.Logger
+	document    func() *federation.Document
+	state       *state
+	voter       *voter
+	stores      *stores
+	callIndex   *atomic.Pointer[callindex.Index]
+	isVoter     func() bool
+	access      *p2p.Access   // set by startRetention
+	anchorRelay *anchor.Relay // set by startRetention
 
-	pruner         *retention.Pruner
-	pruneTask      periodic.Task        // runs [Node.Prune]
-	prunedDocument atomic.Int64         // version in the latest certificate at the last Prune; 0 before the first
-	meter          *retention.DiskMeter // nil without a real disk
-	measureTask    periodic.Task        // runs measureHome
+	pruner                *retention.Pruner
+	pruneTask             periodic.Task        // runs [Node.Prune]
+	prunedDocumentVersion atomic.Int64         // see recordCertifiedDocumentVersion; 0 before the first round
+	meter                 *retention.DiskMeter // nil without a real disk
+	measureTask           periodic.Task        // runs measureDataDir
 }
 
-// openRetention makes the parts that the status reads.
-func (n *Node) openRetention() error {
+// initRetention makes the parts that the status reads.
+func (n *Node) initRetention() error {
 	if err := n.cfg.Keep.CheckArchive(n.cfg.Archive); err != nil && n.dataDir.Votes() {
 		return err
 	}
@@ -67,7 +67,7 @@ func (n *Node) openRetention() error {
 	}
 	n.pruning = pruning{
 		cfg: &n.cfg, dataDir: n.dataDir, log: n.log, document: n.Document, state: n.state, voter: &n.voter,
-		stores: &n.stores, callIndex: &n.callIndex, votes: n.votes,
+		stores: &n.stores, callIndex: &n.callIndex, isVoter: n.isVoter,
 	}
 	n.pruning.pruner = &retention.Pruner{
 		Keep:        n.cfg.Keep,
@@ -77,10 +77,10 @@ func (n *Node) openRetention() error {
 		Wall:        n.cfg.Env.Wall,
 		HistoryDays: n.pruning.historyDays,
 		ReadStore:   n.stores.readStore,
-		Attested:    n.ledgers.attestedIn,
+		Attested:    n.ledgers.attestedSize,
 		Log:         n.log,
 	}
-	if n.cfg.isOneOfMany() {
+	if n.cfg.sharesProcess() {
 		return nil
 	}
 
@@ -93,23 +93,23 @@ func (n *Node) openRetention() error {
 	return nil
 }
 
-// dirMissing reports whether the data directory has vanished under the node.
-func (n *Node) dirMissing() bool {
-	if n.cfg.isOneOfMany() {
+// isDataDirMissing reports whether the data directory has vanished under the node.
+func (n *Node) isDataDirMissing() bool {
+	if n.cfg.sharesProcess() {
 		return false
 	}
 	_, err := os.Stat(n.dataDir.Dir)
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// votes reports whether the node is a voter. Its data directory says so before Raft starts, and Raft says so whatever
+// isVoter reports whether the node is a voter. Its data directory says so before Raft starts, and Raft says so whatever
 // happens to the directory. A voter must never get a read replica's retention period.
-func (n *Node) votes() bool { return n.voter.runsRaft() || n.dataDir.Votes() }
+func (n *Node) isVoter() bool { return n.voter.runsRaft() || n.dataDir.Votes() }
 
 // startRetention starts to write snapshots, to prune and to measure the data directory.
 func (n *Node) startRetention() error {
 	n.pruning.access = n.access
-	n.pruning.relay = n.relay
+	n.pruning.anchorRelay = n.anchorRelay
 
 	// Nodes that share their ledgers neither prune nor sync, and thousands of them must not write snapshots.
 	if n.cfg.Memo.OpenMirror != nil {
@@ -122,7 +122,7 @@ func (n *Node) startRetention() error {
 	})
 	if n.pruning.meter != nil {
 		n.pruning.measureTask.Start(0, func() time.Duration {
-			return n.pruning.measureHome(n.NotReady() == "", n.started)
+			return n.pruning.measureDataDir(n.NotReady() == "", n.startedAt)
 		})
 	}
 
@@ -137,15 +137,15 @@ func (n *Node) startRetention() error {
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
-	n.pruning.noteCertifiedDocument()
+	n.pruning.recordCertifiedDocumentVersion()
 
-	votes := n.votes()
-	n.pruning.pruner.Run(ctx, votes, n.pruning.prunedLedgers(votes))
+	isVoter := n.isVoter()
+	n.pruning.pruner.Run(ctx, isVoter, n.pruning.ledgersToPrune(isVoter))
 	return n.pruning.pruner.Progress().RetentionStatus
 }
 
-// noteCertifiedDocument remembers the document under which a round of [Node.Prune] can write a snapshot.
-func (p *pruning) noteCertifiedDocument() {
+// recordCertifiedDocumentVersion remembers the document under which a round of [Node.Prune] can write a snapshot.
+func (p *pruning) recordCertifiedDocumentVersion() {
 	version := int64(1)
 
 	// The round itself reports a state that cannot be read.
@@ -156,32 +156,32 @@ func (p *pruning) noteCertifiedDocument() {
 		}
 		return err
 	})
-	p.prunedDocument.Store(version)
+	p.prunedDocumentVersion.Store(version)
 }
 
-// renewRetiredSnapshot is called for each applied certificate. After a change of keys, new nodes refuse all earlier
-// snapshots, so the next one must not wait for the next round.
-func (p *pruning) renewRetiredSnapshot() {
-	if version := p.prunedDocument.Load(); version > 0 && version < p.document().KeysSince() {
+// renewSnapshotAfterKeyChange is called for each applied certificate. After a change of keys, new nodes refuse all
+// earlier snapshots, so the next one must not wait for the next round.
+func (p *pruning) renewSnapshotAfterKeyChange() {
+	if version := p.prunedDocumentVersion.Load(); version > 0 && version < p.document().KeysSince() {
 		p.pruneTask.RunWithin(0)
 	}
 }
 
 func (p *pruning) historyDays() int { return int(p.document().Constitution.Limits.HistoryDays) }
 
-// measureHome returns the delay until the next call.
-func (p *pruning) measureHome(ready bool, started time.Time) time.Duration {
+// measureDataDir returns the delay until the next call.
+func (p *pruning) measureDataDir(ready bool, startedAt time.Time) time.Duration {
 	if err := p.meter.Measure(p.cfg.Env.Wall(), ready); err != nil {
 		p.log.Warn("failed to save the size of the data directory", "error", err)
 	}
 	if !ready {
-		return min(measureInterval, max(time.Second, time.Since(started)))
+		return min(measureInterval, max(time.Second, time.Since(startedAt)))
 	}
 	return measureInterval
 }
 
-// addRetention adds to a status what the node keeps, and how its disk grows.
-func (p *pruning) addRetention(status *wire.Status) {
+// addToStatus adds to a status what the node keeps, and how its disk grows.
+func (p *pruning) addToStatus(status *wire.Status) {
 	progress := p.pruner.Progress()
 	status.Retention = progress.RetentionStatus
 	status.SetAside = p.pruner.Aside.List()
@@ -193,7 +193,7 @@ func (p *pruning) addRetention(status *wire.Status) {
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	status.Retention.KeepDays = 0
-	if p.cfg.Keep.Prunes(p.votes()) {
+	if p.cfg.Keep.Prunes(p.isVoter()) {
 		status.Retention.KeepDays = max(progress.KeepDays, int(p.cfg.Keep), p.historyDays())
 	}
 
@@ -211,30 +211,30 @@ func (p *pruning) addRetention(status *wire.Status) {
 	p.meter.Forecast(status.Disk, p.cfg.Env.Wall(), progress.GrowingDays)
 }
 
-// prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
-func (p *pruning) prunedLedgers(votes bool) []retention.Ledger {
-	if !votes && p.cfg.Memo.OpenReadReplicaState != nil {
+// ledgersToPrune returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
+func (p *pruning) ledgersToPrune(isVoter bool) []retention.Ledger {
+	if !isVoter && p.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
 	}
 
 	ledgers := []retention.Ledger{{
 		Region:    p.dataDir.Identity.Region,
 		State:     p.state,
-		Snapshots: p.stores.snapshots(),
+		Snapshots: p.stores.ownSnapshots(),
 		Holds: []retention.Hold{
-			{Name: wire.WaitsForExport, Reached: p.exported},
-			{Name: wire.WaitsForParent, Reached: p.anchored},
-			{Name: wire.WaitsForArchive, Reached: p.archived}, // last, because it reads every entry
+			{Name: wire.WaitsForExport, Reached: p.exportedUpTo},
+			{Name: wire.WaitsForParent, Reached: p.anchoredUpTo},
+			{Name: wire.WaitsForArchive, Reached: p.archivedUpTo}, // last, because it reads every entry
 		},
 		FindArchive:     p.findArchive,
-		TrimIndex:       p.trimIndex,
-		TrimAttachments: p.trimTexts,
-		TrimLog:         p.trimLog,
+		TrimIndex:       p.trimCallIndex,
+		TrimAttachments: p.trimAttachments,
+		TrimLog:         p.trimRaftLog,
 	}}
 
-	lacksArchive := votes && p.cfg.Keep.CheckArchive(p.cfg.Archive) != nil
-	if p.cfg.archiveFolder() != "" || lacksArchive {
-		ledgers[0].Archived = p.archived
+	lacksArchive := isVoter && p.cfg.Keep.CheckArchive(p.cfg.Archive) != nil
+	if p.cfg.archiveDir() != "" || lacksArchive {
+		ledgers[0].Archived = p.archivedUpTo
 	}
 
 	for _, region := range p.access.ForeignRegions() {
@@ -264,9 +264,9 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 	return nil
 }
 
-// archived implements [retention.Hold] for the backup.
-func (p *pruning) archived(ctx context.Context, from, to int64) (int64, error) {
-	var texts backup.AttachmentReader
+// archivedUpTo implements [retention.Hold] for the backup.
+func (p *pruning) archivedUpTo(ctx context.Context, from, to int64) (int64, error) {
+	var attachments backup.AttachmentReader
 	if voter := p.voter.raft.Load(); voter != nil {
 		// A read replica may have become a voter since this round began, or since its options were checked.
 		if !p.cfg.Keep.Prunes(true) {
@@ -275,20 +275,20 @@ func (p *pruning) archived(ctx context.Context, from, to int64) (int64, error) {
 		if p.cfg.Archive == "" {
 			return from, retention.ErrNeedsArchive
 		}
-		texts = voter.AttachmentsFrom
+		attachments = voter.AttachmentsFrom
 	}
 
-	folder := p.cfg.archiveFolder()
-	if folder == "" {
+	dir := p.cfg.archiveDir()
+	if dir == "" {
 		return to, nil
 	}
 
-	return backup.Dir(folder).Covers(ctx, p.state, texts, from, to)
+	return backup.Dir(dir).Covers(ctx, p.state, attachments, from, to)
 }
 
 // findArchive implements [retention.Ledger.FindArchive].
 func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
-	archive := backup.Dir(p.cfg.archiveFolder())
+	archive := backup.Dir(p.cfg.archiveDir())
 	if archive == "" {
 		return 0, nil
 	}
@@ -300,8 +300,8 @@ func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
 	return start.First, err
 }
 
-// exported implements [retention.Hold] for the receiver of logs.
-func (p *pruning) exported(ctx context.Context, from, to int64) (int64, error) {
+// exportedUpTo implements [retention.Hold] for the receiver of logs.
+func (p *pruning) exportedUpTo(ctx context.Context, from, to int64) (int64, error) {
 	index := p.callIndex.Load()
 	switch {
 	case p.cfg.Logs.URL == "" && p.cfg.API.CallIndex == nil: // whoever passes in an index may export it
@@ -320,12 +320,12 @@ func (p *pruning) exported(ctx context.Context, from, to int64) (int64, error) {
 	return to, nil
 }
 
-// anchored implements [retention.Hold] for the parent.
-func (p *pruning) anchored(ctx context.Context, from, to int64) (int64, error) {
-	if p.relay.ParentStatus() == nil {
+// anchoredUpTo implements [retention.Hold] for the parent.
+func (p *pruning) anchoredUpTo(ctx context.Context, from, to int64) (int64, error) {
+	if p.anchorRelay.ParentStatus() == nil {
 		return to, nil
 	}
-	status, err := p.relay.Status(ctx)
+	status, err := p.anchorRelay.Status(ctx)
 	if err != nil {
 		return from, fmt.Errorf("failed to determine the last anchor: %w", err)
 	}
@@ -343,24 +343,24 @@ func (p *pruning) anchored(ctx context.Context, from, to int64) (int64, error) {
 	return to, nil
 }
 
-// trimIndex deletes the calls of pruned entries.
-func (p *pruning) trimIndex(ctx context.Context, first int64) error {
+// trimCallIndex deletes the calls of pruned entries.
+func (p *pruning) trimCallIndex(ctx context.Context, first int64) error {
 	if index := p.callIndex.Load(); index != nil {
 		return index.PruneBefore(ctx, first)
 	}
 	return nil
 }
 
-// trimLog implements [retention.Ledger.TrimLog].
-func (p *pruning) trimLog(ctx context.Context) error {
+// trimRaftLog implements [retention.Ledger.TrimLog].
+func (p *pruning) trimRaftLog(ctx context.Context) error {
 	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.CutLog(ctx)
 	}
 	return nil
 }
 
-// trimTexts deletes the texts of pruned entries.
-func (p *pruning) trimTexts(ctx context.Context, first int64) error {
+// trimAttachments deletes the texts of pruned entries.
+func (p *pruning) trimAttachments(ctx context.Context, first int64) error {
 	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.PruneAttachments(ctx, first)
 	}

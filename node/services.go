@@ -20,12 +20,12 @@ import (
 
 // startServices starts the other protocols between the nodes of a region.
 func (n *Node) startServices() (err error) {
-	n.closers.Add(readindex.Serve(n.host, n.access, n.voter.readRaft).Close)
+	n.closers.Add(readindex.Serve(n.host, n.access, n.voter.raftForReads).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
 		Host:    n.host,
 		Access:  n.access,
 		Region:  n.dataDir.Identity.Region,
-		Source:  follow.Source{Read: n.Read, Feed: n.feed, Age: n.age, Snapshots: n.stores.snapshots},
+		Source:  follow.Source{Read: n.Read, Feed: n.feed, Age: n.staleness, Snapshots: n.stores.ownSnapshots},
 		Mirror:  n.voter.mirrorSource,
 		Metrics: n.registry,
 		Logger:  n.log,
@@ -41,11 +41,11 @@ func (n *Node) startServices() (err error) {
 		Overloaded:        n.metrics.Overloaded,
 		Appended:          n.onAppended,
 		Traces:            n.traces,
-		Permit:            n.permit(),
-		Pace:              n.voter.pace,
+		Permit:            n.newPermitFunc(),
+		Pace:              n.voter.commitPace,
 		SealAfterProposal: n.voter.sealAfterProposal,
 		Analyzer:          leaderanalysis.NewEngine(),
-		Screen:            n.state.screen,
+		Screen:            n.state.screenCalls,
 	})
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (n *Node) startServices() (err error) {
 		Host:         n.host,
 		State:        n.state,
 		Feed:         n.feed,
-		Raft:         n.voter.readRaft,
+		Raft:         n.voter.raftForReads,
 		Leader:       n.queue.RaftLeader,
 		Voters:       n.roster.OtherVoters,
 		NearestVoter: n.peers.nearestVoter,
@@ -64,8 +64,8 @@ func (n *Node) startServices() (err error) {
 		Expect:       n.readReplica.Expect,
 		OnDiffers:    n.readReplica.Rebuild,
 	}
-	n.certificates.requests = readindex.NewCertificateRequester(n.reads)
-	n.closers.Add(n.certificates.requests.Close)
+	n.certificates.requester = readindex.NewCertificateRequester(n.reads)
+	n.closers.Add(n.certificates.requester.Close)
 
 	n.closers.Add(n.admission.Pending.Serve(n.host, n.access).Close)
 	n.closers.Add(n.certificates.cache.Serve(attester.ServeConfig{
@@ -75,8 +75,8 @@ func (n *Node) startServices() (err error) {
 		Stored:   n.ledgers.storedCertificates,
 		Observe:  n.voter.observeCertificate,
 	}).Close)
-	n.closers.Add(n.mirrorQueries().Serve(n.access).Close)
-	n.closers.Add(n.mirrorFetches().Serve(n.host, n.access).Close)
+	n.closers.Add(n.newMirrorQueryService().Serve(n.access).Close)
+	n.closers.Add(n.newMirrorFetchServer().Serve(n.host, n.access).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}
@@ -95,8 +95,8 @@ func (n *Node) onAppended(proof *pci.Envelope, analyzed *outcome.Analysis, recei
 	}
 }
 
-// permit returns the check of roles for proofs that come over libp2p without HTTP.
-func (n *Node) permit() func(context.Context, submit.Sender, []byte) *pci.Reject {
+// newPermitFunc returns the check of roles for proofs that come over libp2p without HTTP.
+func (n *Node) newPermitFunc() func(context.Context, submit.Sender, []byte) *pci.Reject {
 	cfg := n.cfg.API
 	cfg.Log = n.log
 	check := api.StreamCheck(backend{n}, cfg)
@@ -110,11 +110,11 @@ func (n *Node) permit() func(context.Context, submit.Sender, []byte) *pci.Reject
 func (n *Node) closeReplica() error {
 	// The node's context has ended, so startRaft and startVoterDuties start nothing new. Wait for what they are
 	// starting, because closing Raft during its start would leave stores open.
-	for _, mu := range []*sync.Mutex{&n.voter.starting, &n.mu} {
+	for _, mu := range []*sync.Mutex{&n.voter.startMu, &n.mu} {
 		mu.Lock()
 		mu.Unlock() //nolint:staticcheck,gocritic // only waits
 	}
-	return errors.Join(n.voter.closeDuties(), n.stopFollowing(), closeIfSet(&n.voter.raft))
+	return errors.Join(n.voter.closeDuties(), n.closeReadReplica(), closeIfSet(&n.voter.raft))
 }
 
 // Submit submits signed proofs to the region.
@@ -122,7 +122,7 @@ func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
 	}
-	if err := errors.Join(n.voter.entriesLost(), n.amendments.checkNotReplaced()); err != nil {
+	if err := errors.Join(n.voter.entriesLostError(), n.amendments.checkNotReplaced()); err != nil {
 		return nil, region.NotCommitted(err) // the queue would try again for seconds
 	}
 	return n.queue.Submit(ctx, raw)
@@ -139,8 +139,8 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Result, 
 	return n.queue.Adopt(ctx, raw, document)
 }
 
-// age returns how long ago this node last had everything that its region committed.
-func (n *Node) age() time.Duration {
+// staleness returns how long ago this node last had everything that its region committed.
+func (n *Node) staleness() time.Duration {
 	if r := n.voter.raft.Load(); r != nil {
 		return n.roster.Age(r)
 	}

@@ -29,14 +29,14 @@ func (s *stores) setAside(region, dir string) error {
 	return s.aside.Add(region, dir, s.cfg.Env.Wall())
 }
 
-// discardMemberState makes room for a read replica's next state.
-func (s *stores) discardMemberState() error {
+// discardReadReplicaState makes room for a read replica's next state.
+func (s *stores) discardReadReplicaState() error {
 	return s.setAside(s.dataDir.Identity.Region, s.dataDir.Path(datadir.DirFollow))
 }
 
 // discardMirror makes room for the next mirror of a region.
 func (s *stores) discardMirror(region string) error {
-	return s.setAside(region, s.mirrorFolder(region))
+	return s.setAside(region, s.mirrorDir(region))
 }
 
 // retireStore sets aside a store that gets no replacement. It deletes the snapshots, which are copies of its state.
@@ -44,12 +44,12 @@ func (s *stores) retireStore(region, dir string) error {
 	if err := s.setAside(region, dir); err != nil {
 		return err
 	}
-	return errors.Join(s.stateSync(region, dir, true).Abandon(), s.cfg.Env.RemoveStore(snapshot.PathOf(dir)))
+	return errors.Join(s.newStateSync(region, dir, true).Abandon(), s.cfg.Env.RemoveStore(snapshot.PathOf(dir)))
 }
 
 // retireMirror sets aside the mirror of a ledger that has ended. After a failure, the next start tries again.
-func (s *stores) retireMirror(region, folder string) {
-	if err := s.retireStore(region, s.dataDir.Path(folder)); err != nil {
+func (s *stores) retireMirror(region, dir string) {
+	if err := s.retireStore(region, s.dataDir.Path(dir)); err != nil {
 		s.log.Warn("failed to set aside the mirror of an ended ledger", "region", region, "error", err)
 	}
 }
@@ -68,9 +68,9 @@ func (s *stores) retireEndedMirrors() {
 			continue
 		}
 
-		folder := filepath.Join(datadir.DirMirrors, file.Name())
-		if _, isListed := doc.Region(region); !isListed || folder != datadir.MirrorDir(doc, region) {
-			s.retireMirror(region, folder)
+		dir := filepath.Join(datadir.DirMirrors, file.Name())
+		if _, isListed := doc.Region(region); !isListed || dir != datadir.MirrorDir(doc, region) {
+			s.retireMirror(region, dir)
 		}
 	}
 }
@@ -81,11 +81,11 @@ func (s *stores) readStore(region, dir string, read func(*fsm.View) error) error
 	if err != nil {
 		return err
 	}
-	return follow.ReadStore(st, s.replicaConfig(region), read)
+	return follow.ReadStore(st, s.machineConfig(region), read)
 }
 
-// readAside implements mirrorquery.Service.ReadAside.
-func (s *stores) readAside(ctx context.Context, region string, read func(*fsm.View) error) error {
+// readSetAside implements mirrorquery.Service.ReadAside.
+func (s *stores) readSetAside(ctx context.Context, region string, read func(*fsm.View) error) error {
 	return s.aside.VisitLatest(ctx, region, func(dir string) error { return s.readStore(region, dir, read) })
 }
 

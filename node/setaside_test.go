@@ -11,7 +11,7 @@ func TestAVoterSetsAsideWhatTheLeaderHasPruned(t *testing.T) {
 	old := testregion.NewShortHistory(t, "a")
 	for incomingFirst, want := range map[int64]bool{0: false, ledger.TileWidth: true} {
 		s := &state{node: &Node{cfg: Config{Keep: 30}}}
-		s.incomingFirst.Store(incomingFirst)
+		s.incomingFirstIndex.Store(incomingFirst)
 		if got, err := s.losesEntries(old.Machine); err != nil || got != want {
 			t.Errorf("with a snapshot from entry %d on: got %v, %v; want %v", incomingFirst, got, err, want)
 		}

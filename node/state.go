@@ -27,8 +27,8 @@ import (
 // state opens the node's state machine and has the current one.
 type state struct {
 	readindex.Current[readableMachine]
-	node          *Node
-	incomingFirst atomic.Int64 // first entry of the state that was verified last
+	node               *Node
+	incomingFirstIndex atomic.Int64 // first entry of the state that was verified last
 }
 
 // sharedMachine is a state machine that others read through [state]. It reports new documents to the node.
@@ -37,8 +37,8 @@ type sharedMachine struct {
 	machine             readableMachine
 	owner               *state
 	close               func() error // waits for active reads
-	// reported is the last document passed to adoptDocument; owned by the goroutine that applies.
-	reported *federation.Document
+	// reportedDocument is the last document passed to activateDocument; owned by the goroutine that applies.
+	reportedDocument *federation.Document
 }
 
 type readableMachine interface {
@@ -47,8 +47,8 @@ type readableMachine interface {
 	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }
 
-// open opens a voter's state and makes it the current one.
-func (s *state) open(dir string) (*sharedMachine, error) {
+// openVoter opens a voter's state and makes it the current one.
+func (s *state) openVoter(dir string) (*sharedMachine, error) {
 	// A receipt relies on Raft's log, so the apply goroutine need not wait for the store.
 	options := s.storeOptions(pebblestore.BusyMemTableBytes)
 	options.WriteBehind = true
@@ -103,41 +103,41 @@ func (s *state) machineConfig() fsm.Config {
 		Own:           n.Document(),
 		Observer:      n.metrics.NewLayerTimer(),
 		StateVersions: n.cfg.StateVersions,
-		Archive:       backup.Dir(n.cfg.archiveFolder()).Archive(),
+		Archive:       backup.Dir(n.cfg.archiveDir()).Archive(),
 	}
 }
 
 // setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
-func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
-	o.owner = s
-	o.close = s.Set(o.machine)
-	o.reportDocument()
-	s.node.certificates.restoreCertificate()
-	s.node.onAdvance(size, true)
-	s.node.peers.refreshTask.RunWithin(peersInterval)
-	return o
+func (s *state) setCurrent(machine *sharedMachine, size int64) *sharedMachine {
+	machine.owner = s
+	machine.close = s.Set(machine.machine)
+	machine.activateDocumentIfChanged()
+	s.node.certificates.loadFromState()
+	s.node.onLedgerAdvanced(size, true)
+	s.node.peers.refreshTask.RunWithin(peerRefreshInterval)
+	return machine
 }
 
-// reportDocument calls adoptDocument if the document in force has changed.
-func (o *sharedMachine) reportDocument() {
-	if d := o.machine.ActiveDocument(); d != nil && d != o.reported {
-		o.reported = d
-		o.owner.node.adoptDocument(d)
+// activateDocumentIfChanged calls activateDocument if the document in force has changed.
+func (m *sharedMachine) activateDocumentIfChanged() {
+	if d := m.machine.ActiveDocument(); d != nil && d != m.reportedDocument {
+		m.reportedDocument = d
+		m.owner.node.activateDocument(d)
 	}
 }
 
-func (o *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
+func (m *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	start := time.Now()
-	results, err := o.StateMachine.Apply(cmds)
-	o.owner.node.metrics.Apply.Observe(time.Since(start).Seconds())
+	results, err := m.StateMachine.Apply(cmds)
+	m.owner.node.metrics.Apply.Observe(time.Since(start).Seconds())
 	if err == nil {
-		o.reportDocument()
+		m.activateDocumentIfChanged()
 	}
 	return results, err
 }
 
-func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
-func (o *sharedMachine) Close() error             { return o.close() }
+func (m *sharedMachine) View() (*fsm.View, error) { return m.owner.View() }
+func (m *sharedMachine) Close() error             { return m.close() }
 
 // Changed returns a channel that is closed when the ledger changes.
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
@@ -157,8 +157,8 @@ func (s *state) Erasures(from int64) ([]entry.Erasure, error) {
 	return voter.Erasures(from)
 }
 
-// verify checks a state that another voter has sent, before it is installed.
-func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {
+// verifyIncoming checks a state that another voter has sent, before it is installed.
+func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {
 	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: s.node.log})
 	if err != nil {
 		return 0, err
@@ -171,7 +171,7 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 	}
 
 	first, err := ledger.View{Reader: st}.First()
-	s.incomingFirst.Store(first)
+	s.incomingFirstIndex.Store(first)
 	return applied, errors.Join(err, st.Close())
 }
 
@@ -180,7 +180,7 @@ func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	return fsm.Query(old, func(v *fsm.View) (bool, error) {
 		first, err1 := v.Ledger().First()
 		size, err2 := v.Ledger().Size()
-		return first < min(size, s.incomingFirst.Load()), errors.Join(err1, err2)
+		return first < min(size, s.incomingFirstIndex.Load()), errors.Join(err1, err2)
 	})
 }
 
@@ -201,9 +201,9 @@ func (m sharedReadReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) 
 	}
 
 	n := m.shared.owner.node
-	m.shared.reportDocument()
+	m.shared.activateDocumentIfChanged()
 	if m.AccessVersion() != accessBefore || slices.ContainsFunc(parsed, changesVoters) {
-		n.peers.schedulePeerRefresh()
+		n.peers.scheduleRefresh()
 	}
 
 	n.patterns.ShareEntries(n.ctx, parsed)
@@ -229,8 +229,8 @@ func (s *state) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 	return fsm.Query(s, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
 
-// screen implements submit.Config.Screen.
-func (s *state) screen(calls []*pci.Envelope) (submit.Screening, error) {
+// screenCalls implements submit.Config.Screen.
+func (s *state) screenCalls(calls []*pci.Envelope) (submit.Screening, error) {
 	return fsm.Query(s, func(v *fsm.View) (submit.Screening, error) {
 		return submit.Screen(v, s.node.cfg.Env.Wall(), calls)
 	})
@@ -251,23 +251,23 @@ func (s *state) certifiedSize() int64 {
 	return size
 }
 
-// readRecoveries returns how often the region continued from one disk, according to this node's ledger.
-func (s *state) readRecoveries() (int64, error) {
+// recoveryCount returns how often the region continued from one disk, according to this node's ledger.
+func (s *state) recoveryCount() (int64, error) {
 	return fsm.Query(s, func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() })
 }
 
-// recoveries is readRecoveries, or 0 without a ledger.
-func (s *state) recoveries() int64 {
-	times, _ := s.readRecoveries()
-	return times
+// recoveryCountOrZero is recoveryCount, or 0 without a ledger.
+func (s *state) recoveryCountOrZero() int64 {
+	count, _ := s.recoveryCount()
+	return count
 }
 
 func (s *state) recoveryState() (documents.RecoveryState, error) {
 	return fsm.Query(s, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
 }
 
-// operatorsOnly implements [api.Config.OperatorsOnly].
-func (s *state) operatorsOnly() (bool, error) {
+// isOperatorsOnly implements [api.Config.OperatorsOnly].
+func (s *state) isOperatorsOnly() (bool, error) {
 	recovered, err := s.recoveryState()
-	return recovered.OperatorsOnly, apiError(err)
+	return recovered.OperatorsOnly, toAPIError(err)
 }

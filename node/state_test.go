@@ -40,7 +40,7 @@ func newFollowedRegion(t *testing.T) *followedRegion {
 
 	// The node has no data directory in which it could adopt the first document.
 	r.applyNewEntries(opened)
-	shared := &sharedMachine{machine: opened, owner: &state{node: r.node}, reported: opened.ActiveDocument()}
+	shared := &sharedMachine{machine: opened, owner: &state{node: r.node}, reportedDocument: opened.ActiveDocument()}
 	r.replica = sharedReadReplica{opened, shared}
 
 	r.node.peers.refreshTask.Start(time.Hour, func() time.Duration {
@@ -68,7 +68,7 @@ func (r *followedRegion) applyNewEntries(replica follow.Replica) {
 		r.t.Fatal(err)
 	}
 
-	r.node.onAdvance(replica.Size(), false)
+	r.node.onLedgerAdvanced(replica.Size(), false)
 	synctest.Wait()
 }
 
@@ -95,14 +95,14 @@ func TestReadReplica_RefreshesPeersOnlyAfterChanges(t *testing.T) {
 		agent := r.Fed.Agent("alice", r.Now)
 		for _, session := range []string{"s1", "s2", "s3", "s4"} {
 			r.commit(agent, action.SessionOpen, map[string]any{"region": "a", "session": session})
-			<-time.After(2 * peersInterval)
+			<-time.After(2 * peerRefreshInterval)
 		}
 		r.expectRefreshes("ordinary entries", 0)
 
 		voter := federation.Key(r.Fed.Nodes["a"][2].Public())
 		r.commit(r.operator, action.RegionVoter, map[string]any{"region": "a", "op": "remove", "node": voter.String()})
 		r.expectRefreshes("the removal of a voter without a grant", 1)
-		<-time.After(peersInterval)
+		<-time.After(peerRefreshInterval)
 
 		invite := func(name string) grant.Ref {
 			invitation := grant.Invite{Name: name, Role: grant.ReadReplica, Key: fsmtest.Key(name).Public()}
@@ -115,9 +115,9 @@ func TestReadReplica_RefreshesPeersOnlyAfterChanges(t *testing.T) {
 
 		invite("second")
 		invite("third")
-		<-time.After(peersInterval)
+		<-time.After(peerRefreshInterval)
 		r.expectRefreshes("two more grants within the interval", 1)
-		<-time.After(peersInterval)
+		<-time.After(peerRefreshInterval)
 
 		r.commit(r.operator, action.AccessRevoke, grant.RevokeData(doc, "a", first))
 		r.expectRefreshes("a revocation", 1)

@@ -9,37 +9,37 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 )
 
-// snapshots returns the snapshots of this node's own ledger.
-func (s *stores) snapshots() *snapshot.Dir {
-	folder := datadir.DirFollow
+// ownSnapshots returns the snapshots of this node's own ledger.
+func (s *stores) ownSnapshots() *snapshot.Dir {
+	dir := datadir.DirFollow
 	if s.voter.runsRaft() {
-		folder = datadir.DirState
+		dir = datadir.DirState
 	}
-	return snapshot.NewDir(snapshot.PathOf(s.dataDir.Path(folder)))
+	return snapshot.NewDir(snapshot.PathOf(s.dataDir.Path(dir)))
 }
 
 // mirrorSnapshots returns the snapshots of the mirror of another region's ledger.
 func (s *stores) mirrorSnapshots(region string) *snapshot.Dir {
-	return snapshot.NewDir(snapshot.PathOf(s.mirrorFolder(region)))
+	return snapshot.NewDir(snapshot.PathOf(s.mirrorDir(region)))
 }
 
-// memberSync configures state sync for a read replica. It returns nil if the state has no store of its own.
-func (s *stores) memberSync() *follow.StateSync {
+// readReplicaStateSync configures state sync for a read replica. It returns nil if the state has no store of its own.
+func (s *stores) readReplicaStateSync() *follow.StateSync {
 	if s.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
 	}
-	return s.stateSync(s.dataDir.Identity.Region, s.dataDir.Path(datadir.DirFollow), false)
+	return s.newStateSync(s.dataDir.Identity.Region, s.dataDir.Path(datadir.DirFollow), false)
 }
 
-// mirrorSync does the same for a voter's mirror.
-func (s *stores) mirrorSync(region string) *follow.StateSync {
+// mirrorStateSync does the same for a voter's mirror.
+func (s *stores) mirrorStateSync(region string) *follow.StateSync {
 	if s.cfg.Memo.OpenMirror != nil {
 		return nil
 	}
-	return s.stateSync(region, s.mirrorFolder(region), true)
+	return s.newStateSync(region, s.mirrorDir(region), true)
 }
 
-func (s *stores) stateSync(region, dir string, votes bool) *follow.StateSync {
+func (s *stores) newStateSync(region, dir string, isVoter bool) *follow.StateSync {
 	return &follow.StateSync{
 		Dir: dir,
 		OpenStore: func(dir string) (store.Store, error) {
@@ -47,9 +47,9 @@ func (s *stores) stateSync(region, dir string, votes bool) *follow.StateSync {
 		},
 		RemoveStore: s.cfg.Env.RemoveStore,
 		SetAside:    func(dir string) error { return s.setAside(region, dir) },
-		Machine:     func() fsm.Config { return s.replicaConfig(region) },
+		Machine:     func() fsm.Config { return s.machineConfig(region) },
 		FreeBytes:   s.freeBytes,
-		KeepAll:     !s.cfg.Keep.Prunes(votes),
+		KeepAll:     !s.cfg.Keep.Prunes(isVoter),
 		Logger:      s.log,
 	}
 }

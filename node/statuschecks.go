@@ -23,12 +23,12 @@ type statusChecks struct {
 
 // startStatusChecks creates the checks, and serves this node's status. Raft needs that to bootstrap a region.
 func (n *Node) startStatusChecks() error {
-	name := n.dataDir.Identity.Region
+	regionName := n.dataDir.Identity.Region
 	n.checks = statusChecks{raftStatus: n.RaftStatus, failures: &n.failures}
-	n.checks.client = &voters.StatusClient{Host: n.host, Region: name, OnStatus: n.checks.onStatus}
+	n.checks.client = &voters.StatusClient{Host: n.host, Region: regionName, OnStatus: n.checks.onStatus}
 	n.checks.voteCheck = &voters.VoteCheck{
 		Others:     n.roster.OtherUnretired,
-		Recoveries: n.state.readRecoveries,
+		Recoveries: n.state.recoveryCount,
 		Ask:        n.checks.client.Status,
 		Name:       n.roster.Name,
 		Logger:     n.log,
@@ -36,21 +36,21 @@ func (n *Node) startStatusChecks() error {
 
 	n.checks.versions = voters.Versions{
 		Self:     n.host.ID(),
-		Region:   name,
-		Known:    n.cfg.newestVersion(),
+		Region:   regionName,
+		Known:    n.cfg.latestStateVersion(),
 		Release:  n.cfg.Version,
 		State:    n.state,
-		Raft:     n.voter.versionRaft,
+		Raft:     n.voter.raftForVersions,
 		Document: n.Document,
-		Regions:  n.regionVersions,
+		Regions:  n.regionStateVersions,
 		Name:     n.roster.Name,
 		Logger:   n.log,
 	}
 	n.checks.twins = &voters.Twins{
 		Host:       n.host,
 		Access:     n.access,
-		Started:    n.started,
-		Recoveries: n.state.recoveries,
+		Started:    n.startedAt,
+		Recoveries: n.state.recoveryCountOrZero,
 		Stop:       n.failures.failUnlessClosing,
 		Logger:     n.log,
 		Led:        func() bool { return n.RaftStatus().Leader != "" },
@@ -59,14 +59,14 @@ func (n *Node) startStatusChecks() error {
 	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
 		Version:              n.cfg.Version,
 		StateVersion:         n.checks.versions.Known,
-		Region:               name,
+		Region:               regionName,
 		Raft:                 n.RaftStatus,
 		Retention:            n.cfg.retentionOptions(),
 		Read:                 n.state.readStale,
 		Changed:              n.feed.Changed,
 		Wall:                 n.cfg.Env.Wall,
-		Recoveries:           n.state.recoveries,
-		Acknowledged:         n.voter.acknowledged,
+		Recoveries:           n.state.recoveryCountOrZero,
+		Acknowledged:         n.voter.acknowledgedIndex,
 		Twins:                n.checks.twins,
 		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
 		Addresses:            func(p peer.ID) []string { return n.peers.manager.Peer(p).Addresses },

@@ -27,26 +27,26 @@ type stores struct {
 }
 
 const (
-	// mirrorsCacheBytes is shared by the stores of all mirrors. Each gets at least mirrorCacheBytesLeast.
-	mirrorsCacheBytes     = 64 << 20
-	mirrorCacheBytesLeast = 2 << 20
+	// mirrorsCacheBytes is shared by the stores of all mirrors. Each gets at least mirrorCacheBytesMin.
+	mirrorsCacheBytes   = 64 << 20
+	mirrorCacheBytesMin = 2 << 20
 )
 
-func (s *stores) mirrorFolder(region string) string {
+func (s *stores) mirrorDir(region string) string {
 	return s.dataDir.Path(datadir.MirrorDir(s.document(), region))
 }
 
 func (s *stores) openMirror(region string) (follow.MirrorReplica, error) {
-	dir := s.mirrorFolder(region)
-	cfg := s.replicaConfig(region)
+	dir := s.mirrorDir(region)
+	cfg := s.machineConfig(region)
 	if open := s.cfg.Memo.OpenMirror; open != nil {
 		return open(dir, cfg)
 	}
 
-	cache := max(mirrorsCacheBytes/(len(s.document().Regions)-1), mirrorCacheBytesLeast)
+	cacheBytes := max(mirrorsCacheBytes/(len(s.document().Regions)-1), mirrorCacheBytesMin)
 	st, err := s.cfg.Env.OpenStore(dir, pebblestore.Options{
 		Series:     fsm.Series(),
-		CacheBytes: int64(cache),
+		CacheBytes: int64(cacheBytes),
 		Logger:     s.log,
 	})
 	if err != nil {
@@ -55,14 +55,14 @@ func (s *stores) openMirror(region string) (follow.MirrorReplica, error) {
 	return follow.OpenMirror(st, cfg)
 }
 
-// replicaConfig configures a state machine beside the node's own: a mirror, or one that state sync builds.
-func (s *stores) replicaConfig(region string) fsm.Config {
+// machineConfig configures a state machine beside the node's own: a mirror, or one that state sync builds.
+func (s *stores) machineConfig(region string) fsm.Config {
 	return fsm.Config{Region: region, Own: s.document(), StateVersions: s.cfg.StateVersions}
 }
 
-// pauseMirror implements follow.CopiesConfig.Pause.
-func (s *stores) pauseMirror(region string) string {
-	return follow.PauseReason(region, s.mirrorFolder(region), s.aside.Bytes(region), s.state, s.freeBytes)
+// mirrorPauseReason implements follow.CopiesConfig.Pause.
+func (s *stores) mirrorPauseReason(region string) string {
+	return follow.PauseReason(region, s.mirrorDir(region), s.aside.Bytes(region), s.state, s.freeBytes)
 }
 
 func (s *stores) freeBytes() (int64, error) {

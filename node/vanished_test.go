@@ -15,13 +15,13 @@ func TestAVoterStaysOneWithoutItsDataDirectory(t *testing.T) {
 	check.NoError(t, os.MkdirAll(filepath.Join(dir, datadir.DirRaft), 0o700))
 	n := &Node{dataDir: &datadir.DataDir{Dir: dir}}
 	n.voter.raft.Store(new(region.Region))
-	if n.dirMissing() {
+	if n.isDataDirMissing() {
 		t.Error("the data directory exists, but counts as missing")
 	}
 
 	check.NoError(t, os.RemoveAll(dir))
-	if !n.votes() || !n.dirMissing() {
-		t.Errorf("after the deletion: votes is %v and dirMissing is %v, want both true", n.votes(), n.dirMissing())
+	if !n.isVoter() || !n.isDataDirMissing() {
+		t.Errorf("after the deletion: votes is %v and dirMissing is %v, want both true", n.isVoter(), n.isDataDirMissing())
 	}
 
 	// A file in its place makes every access fail with another error.

@@ -27,28 +27,28 @@ import (
 // They start one after another while the node already serves, also when a read replica is promoted. Raft comes first,
 // and applies entries before the duties exist. So each part has its own pointer.
 type voter struct {
-	starting sync.Mutex // held while Raft starts, so that closeReplica can wait for it
-	raft     atomic.Pointer[region.Region]
-	loss     atomic.Pointer[attester.LossDetector] // set before raft; stays nil with [Config.Alone]
+	startMu      sync.Mutex // held while Raft starts, so that closeReplica can wait for it
+	raft         atomic.Pointer[region.Region]
+	lossDetector atomic.Pointer[attester.LossDetector] // set before raft; stays nil with [Config.Alone]
 
 	catchUpTask periodic.Task // runs until the voter has caught up once
 	caughtUp    atomic.Bool   // the voter has applied everything that was committed before it started
 
 	// The duties; see [Node.startVoterDuties].
-	seals      atomic.Pointer[voters.Seals]
-	withheld   atomic.Pointer[voters.Seals]   // compares the unpublished seals; see [fsm.View.WithheldAt]
-	membership atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
-	mirrors    atomic.Pointer[follow.Mirrors] // nil while there are no other regions
-	attester   atomic.Pointer[attester.Driver]
-	dispatcher atomic.Pointer[attester.Dispatcher] // set before attester
+	seals         atomic.Pointer[voters.Seals]
+	withheldSeals atomic.Pointer[voters.Seals]   // compares the unpublished seals; see [fsm.View.WithheldAt]
+	membership    atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
+	mirrors       atomic.Pointer[follow.Mirrors] // nil while there are no other regions
+	attester      atomic.Pointer[attester.Driver]
+	dispatcher    atomic.Pointer[attester.Dispatcher] // set before attester
 }
 
-// applied passes a result of the state machine to the duties that have started.
-func (v *voter) applied(res *fsm.Result) {
+// notifyApplied passes a result of the state machine to the duties that have started.
+func (v *voter) notifyApplied(res *fsm.Result) {
 	if seals := v.seals.Load(); seals != nil && res.Seal != nil {
 		seals.Sealed()
 	}
-	if withheld := v.withheld.Load(); withheld != nil && res.Withheld != nil {
+	if withheld := v.withheldSeals.Load(); withheld != nil && res.Withheld != nil {
 		withheld.Sealed()
 	}
 	if driver := v.attester.Load(); driver != nil {
@@ -68,7 +68,7 @@ func (v *voter) applied(res *fsm.Result) {
 // closeDuties closes everything but Raft, which the duties use.
 func (v *voter) closeDuties() error {
 	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.dispatcher), closeIfSet(&v.mirrors),
-		closeIfSet(&v.membership), closeIfSet(&v.seals), closeIfSet(&v.withheld), closeIfSet(&v.loss))
+		closeIfSet(&v.membership), closeIfSet(&v.seals), closeIfSet(&v.withheldSeals), closeIfSet(&v.lossDetector))
 }
 
 func closeIfSet[T any, P interface {
@@ -96,23 +96,23 @@ func (v *voter) sealAfterProposal() {
 	}
 }
 
-// readRaft returns this node's Raft, or nil on a read replica.
-func (v *voter) readRaft() readindex.Raft {
+// raftForReads returns this node's Raft, or nil on a read replica.
+func (v *voter) raftForReads() readindex.Raft {
 	if r := v.raft.Load(); r != nil {
 		return r
 	}
 	return nil
 }
 
-// versionRaft returns this node's Raft, or nil on a read replica.
-func (v *voter) versionRaft() voters.VersionRaft {
+// raftForVersions returns this node's Raft, or nil on a read replica.
+func (v *voter) raftForVersions() voters.VersionRaft {
 	if r := v.raft.Load(); r != nil {
 		return r
 	}
 	return nil
 }
 
-func (v *voter) acknowledged(p peer.ID) uint64 {
+func (v *voter) acknowledgedIndex(p peer.ID) uint64 {
 	if r := v.raft.Load(); r != nil {
 		return r.Acknowledged(raft.ServerID(p.String()))
 	}
@@ -121,7 +121,7 @@ func (v *voter) acknowledged(p peer.ID) uint64 {
 
 func (v *voter) runsRaft() bool { return v.raft.Load() != nil }
 
-func (v *voter) leads() bool {
+func (v *voter) isLeader() bool {
 	r := v.raft.Load()
 	return r != nil && r.IsLeader()
 }
@@ -149,38 +149,38 @@ func (v *voter) onMirrorRefused(r *follow.Refusal) {
 
 // onCheckpoint is called with each new checkpoint that another region has signed.
 func (v *voter) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
-	if c := v.mirrorOf(origin); c != nil {
-		c.ExpectCheckpoint(signed)
+	if mirror := v.mirrorOf(origin); mirror != nil {
+		mirror.ExpectCheckpoint(signed)
 	}
 }
 
 // mirrorOf returns the mirror of another region's ledger, or nil.
 func (v *voter) mirrorOf(region string) *follow.Mirror {
-	if copies := v.mirrors.Load(); copies != nil {
-		return copies.Of(region)
+	if mirrors := v.mirrors.Load(); mirrors != nil {
+		return mirrors.Of(region)
 	}
 	return nil
 }
 
 func (v *voter) mirrorSource(region string) (follow.Source, bool) {
-	if c := v.mirrors.Load(); c != nil {
-		return c.Source(region)
+	if mirrors := v.mirrors.Load(); mirrors != nil {
+		return mirrors.Source(region)
 	}
 	return follow.Source{}, false
 }
 
 func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
-	if c := v.mirrors.Load(); c != nil {
-		return c.Voters()
+	if mirrors := v.mirrors.Load(); mirrors != nil {
+		return mirrors.Voters()
 	}
 	return nil
 }
 
-// pace implements submit.Config.Pace.
-func (v *voter) pace() float64 {
-	copies := v.mirrors.Load()
-	if copies == nil {
+// commitPace implements submit.Config.Pace.
+func (v *voter) commitPace() float64 {
+	mirrors := v.mirrors.Load()
+	if mirrors == nil {
 		return 0
 	}
-	return copies.Pace()
+	return mirrors.Pace()
 }

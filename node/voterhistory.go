@@ -28,7 +28,7 @@ func (l historyLedger) GenerationID() (string, error) {
 
 func (l historyLedger) Voters() ([]federation.Voter, error) {
 	voters, err := l.View.Voters()
-	return listedVoters(voters), err
+	return toFederationVoters(voters), err
 }
 
 func (l historyLedger) VoterChanges() ([]int64, error) { return l.Registry().VoterChanges() }
@@ -41,8 +41,8 @@ func (l historyLedger) DocumentText(digest [32]byte) ([]byte, error) {
 	return l.Documents().Text(digest)
 }
 
-// listedVoters returns the voters of a ledger as a federation document would list them.
-func listedVoters(voters []registry.Voter) []federation.Voter {
+// toFederationVoters returns the voters of a ledger as a federation document would list them.
+func toFederationVoters(voters []registry.Voter) []federation.Voter {
 	listed := make([]federation.Voter, len(voters))
 	for i, v := range voters {
 		listed[i] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}

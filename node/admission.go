@@ -17,17 +17,18 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// answerApplicant implements [p2p.PeerManagerConfig.AccessRequests]. The peer manager starts before the parts that this
-// needs.
-func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
+// handleAccessRequest implements [p2p.PeerManagerConfig.AccessRequests]. The peer manager starts before the parts that
+// this needs.
+func (n *Node) handleAccessRequest(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	if !n.running.Load() {
 		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
 	return n.admission.Respond(ctx, from)
 }
 
-// takesRequests reports whether this node is a voter. Operators do not see the pending requests of any other node.
-func (n *Node) takesRequests() bool { return n.votes() && !n.access.Removed(n.host.ID()) }
+// acceptsAccessRequests reports whether this node is a voter. Operators do not see the pending requests of any other
+// node.
+func (n *Node) acceptsAccessRequests() bool { return n.isVoter() && !n.access.Removed(n.host.ID()) }
 
 // AccessRequests returns the pending requests of all voters that respond. With a fingerprint, it returns only the
 // request that has it, and the voters keep a place for that one.
@@ -36,12 +37,12 @@ func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.Acc
 	found := &wire.AccessRequests{Requests: []wire.AccessRequest{}}
 
 	var requests []auth.PendingRequest
-	silent := voters // they would refuse a read replica
-	if n.takesRequests() {
-		requests, silent = n.admission.Pending.Collect(ctx, n.host, voters, fingerprint)
+	unresponsive := voters // they would refuse a read replica
+	if n.acceptsAccessRequests() {
+		requests, unresponsive = n.admission.Pending.Collect(ctx, n.host, voters, fingerprint)
 	}
 
-	for _, id := range silent {
+	for _, id := range unresponsive {
 		found.Unheard = append(found.Unheard, cmp.Or(n.roster.Name(id), id.String()))
 	}
 	slices.Sort(found.Unheard)
@@ -67,7 +68,7 @@ func (n *Node) startLease() error {
 	lease := &connect.Lease{
 		Host:       n.host,
 		Key:        n.dataDir.NodeKey,
-		Voters:     &leaseVoters{node: n},
+		Voters:     &leaseVoterSelector{node: n},
 		Invitation: n.cfg.Invitation,
 		Log:        n.log,
 	}
@@ -81,14 +82,14 @@ func (n *Node) startLease() error {
 	return nil
 }
 
-// leaseVoters implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if that has
-// failed.
-type leaseVoters struct {
+// leaseVoterSelector implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if
+// that has failed.
+type leaseVoterSelector struct {
 	node   *Node
 	failed []peer.ID
 }
 
-func (l *leaseVoters) Voter(context.Context) (peer.ID, error) {
+func (l *leaseVoterSelector) Voter(context.Context) (peer.ID, error) {
 	for _, id := range l.node.peers.manager.Region() {
 		if l.node.access.Role(id) == p2p.Voter && !slices.Contains(l.failed, id) {
 			return id, nil
@@ -99,7 +100,7 @@ func (l *leaseVoters) Voter(context.Context) (peer.ID, error) {
 	return "", errors.New("no voter in the region is responding")
 }
 
-func (l *leaseVoters) Failed(voter peer.ID) { l.failed = append(l.failed, voter) }
+func (l *leaseVoterSelector) Failed(voter peer.ID) { l.failed = append(l.failed, voter) }
 
 // Use does nothing, because the peer manager keeps the connections.
-func (*leaseVoters) Use(peer.ID, bool) (done func()) { return func() {} }
+func (*leaseVoterSelector) Use(peer.ID, bool) (done func()) { return func() {} }
