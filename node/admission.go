@@ -17,27 +17,28 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// handleAccessRequest implements [p2p.PeerManagerConfig.AccessRequests]. The peer manager starts before the parts that
-// this needs.
+// handleAccessRequest responds to a peer that asks about its own access, for example to join or to renew a lease. It
+// implements [p2p.PeerManagerConfig.AccessRequests].
 func (n *Node) handleAccessRequest(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
+	// The peer manager starts before the parts that the admission server needs.
 	if !n.running.Load() {
 		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
 	return n.admission.Respond(ctx, from)
 }
 
-// acceptsAccessRequests reports whether this node is a voter. Operators do not see the pending requests of any other
-// node.
+// acceptsAccessRequests reports whether this node is a voter that has not been removed. Only voters hold pending access
+// requests, because operators would not see those on any other node.
 func (n *Node) acceptsAccessRequests() bool { return n.isVoter() && !n.access.Removed(n.host.ID()) }
 
-// AccessRequests returns the pending requests of all voters that respond. With a fingerprint, it returns only the
-// request that has it, and the voters keep a place for that one.
+// AccessRequests returns the pending join requests of all voters that respond. With a fingerprint, it returns only the
+// matching request, and the voters reserve a slot for it.
 func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.AccessRequests {
 	voters := n.roster.OtherVoters()
 	found := &wire.AccessRequests{Requests: []wire.AccessRequest{}}
 
 	var requests []auth.PendingRequest
-	unresponsive := voters // they would refuse a read replica
+	unresponsive := voters // they would reject a query from a read replica
 	if n.acceptsAccessRequests() {
 		requests, unresponsive = n.admission.Pending.Collect(ctx, n.host, voters, fingerprint)
 	}
@@ -48,7 +49,8 @@ func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.Acc
 	slices.Sort(found.Unheard)
 
 	for _, request := range requests {
-		// A request stays in memory for some seconds after its acceptance.
+		// A request stays in memory for some seconds after an operator has accepted it. Omit it once its key has a
+		// grant.
 		_, err := fsm.Query(n.state, func(v *fsm.View) (*grant.Grant, error) {
 			return v.Registry().GrantByKey(request.Key)
 		})
@@ -59,7 +61,8 @@ func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.Acc
 	return found
 }
 
-// startLease keeps the lease of a read replica with a reusable invitation, and releases it when the node closes.
+// startLease starts renewing the lease of a read replica that joined with a reusable invitation. The lease is released
+// when the node closes.
 func (n *Node) startLease() error {
 	if !n.dataDir.Identity.Leased {
 		return nil
@@ -82,13 +85,14 @@ func (n *Node) startLease() error {
 	return nil
 }
 
-// leaseVoterSelector implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if
-// that has failed.
+// leaseVoterSelector implements [connect.VoterSelector]. It is not safe for concurrent use.
 type leaseVoterSelector struct {
 	node   *Node
 	failed []peer.ID
 }
 
+// Voter returns the nearest voter that has not failed. If there is none, it returns an error and forgets the failures,
+// so that the next call tries all voters again.
 func (l *leaseVoterSelector) Voter(context.Context) (peer.ID, error) {
 	for _, id := range l.node.peers.manager.Region() {
 		if l.node.access.Role(id) == p2p.Voter && !slices.Contains(l.failed, id) {

@@ -12,9 +12,11 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 )
 
-// startAttestation starts the attestation of all regions. A federation of one region needs it too, because its seals
-// wait for certificates.
+// startAttestation starts the driver that signs this region's checkpoints and votes on those of other regions. A
+// federation of one region needs it too, because its seals also wait for certificates.
 func (n *Node) startAttestation(replica *region.Region) error {
+	// A region that has lost attested entries must not take part in attestation. See "Old disks" in
+	// docs/design/safety.md.
 	isMuted := func() bool { return n.voter.entriesLostError() != nil }
 	dispatcher := attester.NewDispatcher(attester.DispatcherConfig{
 		Host:   n.host,
@@ -64,6 +66,8 @@ func (n *Node) startAttestation(replica *region.Region) error {
 	}
 
 	n.voter.attester.Store(driver)
+
+	// The voters may have agreed on a seal before the driver existed, when onSealAgreed could not pass it on.
 	if s := n.voter.seals.Load(); s != nil {
 		if number, ok := s.Agreed(); ok {
 			driver.Agreed(number)
@@ -73,12 +77,14 @@ func (n *Node) startAttestation(replica *region.Region) error {
 	return nil
 }
 
+// onAlarm shows an attestation alarm in the node's status, and passes it to the hook.
 func (n *Node) onAlarm(a attest.Alarm) {
 	n.status.Alarms.Raise(a)
 	callHook(n.cfg.Hooks.Alarm, a)
 }
 
-// startAnchorRelay anchors the region's certificates in its parent. A node without a parent only answers other nodes.
+// startAnchorRelay starts anchoring the region's certificates in its parent federation. On a node without a parent, the
+// relay only responds to other nodes.
 func (n *Node) startAnchorRelay() (err error) {
 	n.anchorRelay, err = anchor.Start(anchor.Config{
 		Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.dataDir.Identity.Region, State: n.state,
@@ -91,7 +97,9 @@ func (n *Node) startAnchorRelay() (err error) {
 	return err
 }
 
-// anchorUpstream implements [anchor.Config.Upstream].
+// anchorUpstream returns the node to ask for the chain of anchors, and whether this node is a voter. A voter asks the
+// leader. A read replica asks its nearest voter, or a random one if it has none. It implements
+// [anchor.Config.Upstream].
 func (n *Node) anchorUpstream() (from peer.ID, voter bool) {
 	if n.voter.raft.Load() != nil {
 		return n.queue.RaftLeader(), true
@@ -102,6 +110,7 @@ func (n *Node) anchorUpstream() (from peer.ID, voter bool) {
 	return n.peers.nearestVoter(), false
 }
 
+// publishAttestation sends a message of the attestation driver through the dispatcher, which exists before the driver.
 func (n *Node) publishAttestation(t attest.Topic, data []byte) error {
 	callHook(n.cfg.Hooks.Publish, t)
 	return n.voter.dispatcher.Load().Publish(t, data)

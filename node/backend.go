@@ -27,11 +27,12 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
+// backend adapts a [Node] to [api.Backend]. It translates the errors of the node's parts with [toAPIError].
 type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
-// noAttachmentsError returns the response of a read replica to a request for attachments.
+// noAttachmentsError returns the error with which a read replica responds to a request for attachments.
 func noAttachmentsError() error {
 	return &api.UnavailableError{
 		Reason:     "only voters store attachments, and this node is not a voter",
@@ -52,6 +53,7 @@ func (b backend) Token(secret string) (auth.Identity, error) {
 
 func (b backend) OpenRegistration() bool { return b.n.Document().Constitution.Limits.OpenRegistration }
 
+// Submit submits proofs on behalf of the request's sender, and returns one result for each.
 func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	results, err := b.n.Submit(withSender(ctx), raw)
 	if err != nil {
@@ -65,14 +67,16 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, e
 	return converted, nil
 }
 
-// toProofResult converts an outcome. A repeated receipt may be attested by now.
+// toProofResult converts the queue's result into the API's, which includes the receipt's finality.
 func (b backend) toProofResult(result *submit.Result) api.ProofResult {
 	if result.Reject != nil {
 		return api.ProofResult{Err: result.Reject}
 	}
+
+	// A resent proof gets its original receipt, whose entry may be attested by now.
 	attested := int64(0)
 	if result.Receipt.Repeated {
-		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
+		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // after an error, "committed" is still true
 	}
 	return api.ProofResult{Receipt: result.Receipt.Public(attested)}
 }
@@ -86,8 +90,8 @@ func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*outcome
 	return converted.Receipt, converted.Err
 }
 
-// withSender identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
-// agents share an address and are not identified. It also passes on the client's token.
+// withSender adds the client's forwarded token and its address to ctx. The queue uses the address to reject only the
+// client that sends bad signatures.
 func withSender(ctx context.Context) context.Context {
 	sender := auth.FromContext(ctx)
 	if sender == nil {
@@ -95,12 +99,17 @@ func withSender(ctx context.Context) context.Context {
 	}
 
 	ctx = submit.WithToken(ctx, sender.ForwardedToken())
+
+	// Local agents share an address, so it would not identify one of them.
 	if sender.Address() == "" {
 		return ctx
 	}
 	return submit.WithSource(ctx, sender.Address())
 }
 
+// toAPIError translates an error of the node's parts into one that [api.Backend] documents. It returns nil and other
+// errors unchanged. The API reports an unknown error as a fault of the node, so every error that a client can retry
+// must be listed here.
 func toAPIError(err error) error {
 	var overloaded *region.OverloadedError
 	switch {
@@ -128,8 +137,8 @@ func toAPIError(err error) error {
 	}
 }
 
-// noLeaderError explains a read that no leader has confirmed. The error of the last peer that was tried is only for the
-// log.
+// noLeaderError returns the error for a linearizable read that no leader has confirmed. If the region has rejected this
+// read replica, it says that instead. err, which comes from the last peer that was tried, is only logged.
 func (b backend) noLeaderError(err error) error {
 	refusal := b.n.peers.manager.Refusal()
 	if refusal == nil || b.n.voter.runsRaft() {
@@ -142,6 +151,7 @@ func (b backend) noLeaderError(err error) error {
 	}
 }
 
+// View opens a view of the state with the given consistency. It fails while the ledger is empty.
 func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err error) {
 	if c == api.Linearizable {
 		v, err = b.n.reads.View(ctx)
@@ -156,7 +166,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 		return nil, toAPIError(err)
 	}
 
-	// An empty ledger would answer every read with "not found", which clients take as final.
+	// An empty ledger would respond to every read with "not found", which clients treat as final.
 	size, err := v.Ledger().Size()
 	if err == nil && size == 0 {
 		err = &api.UnavailableError{
@@ -170,7 +180,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	return v, nil
 }
 
-// entryAttachments is the source of the call index's texts.
+// entryAttachments returns the attachments of one entry, for the call index.
 func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) {
 	records, _, err := b.Attachments(index, index, attachment.SubmissionBytesMax)
 
@@ -181,6 +191,8 @@ func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) 
 	return attachments, err
 }
 
+// Attachments returns the attachments of the entries from first to last, up to bytesMax, and the index at which to
+// continue. If the first entry is pruned, they come from the archive. It fails on a read replica.
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
@@ -191,7 +203,7 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 		return nil, 0, toAPIError(err)
 	}
 
-	// Texts are pruned after their entries. So the records are complete if the entries are still there now.
+	// Attachments are pruned after their entries. The records are therefore complete if the entries still exist now.
 	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]attachmentstore.Record, error) {
 		firstRetained, err := v.Ledger().First()
 		if err != nil || first >= firstRetained {
@@ -205,7 +217,9 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 
 		archive := backup.Dir(b.n.cfg.archiveDir())
 		archived, end, err := archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
-		outlivesEntry := first == last && len(records) > 0 // as the text of a memory does
+
+		// The attachment of a memory stays in the store after its entry is pruned.
+		outlivesEntry := first == last && len(records) > 0
 		if errors.Is(err, merkle.ErrPruned) && outlivesEntry {
 			return records, nil
 		}
@@ -237,6 +251,8 @@ func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 	return m.ProveCertified(id)
 }
 
+// Document returns the canonical federation document with a digest, from a pending readmission request or from the
+// ledger of any region.
 func (b backend) Document(digest [32]byte) ([]byte, error) {
 	if canonical := b.n.amendments.requests.Text(digest); canonical != nil {
 		return canonical, nil
@@ -266,6 +282,7 @@ func (b backend) Ready(context.Context) error {
 	return nil
 }
 
+// Status returns [Node.Status], completed with what other nodes report and with the findings.
 func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	unconfirmed := b.probeLinearizableRead(ctx)
 	s, err := b.n.Status()
@@ -277,7 +294,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	if err := b.n.status.AddNodes(ctx, s); err != nil {
 		return s, err
 	}
-	if b.n.voter.raft.Load() == nil { // a member learns of the parent from a voter
+	if b.n.voter.raft.Load() == nil { // a read replica learns about the parent from a voter
 		if anchorStatus, err := b.n.anchorRelay.Status(ctx); err == nil {
 			s.Parent = anchorStatus.Parent
 		}
@@ -290,8 +307,8 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 // readProbeTimeout is short enough for a page that waits for the status.
 const readProbeTimeout = 2 * time.Second
 
-// probeLinearizableRead returns why a ready node cannot do a linearizable read, or "". A node that is cut off or far
-// behind can stay ready for a while, and its status alone would show nothing wrong.
+// probeLinearizableRead tries a linearizable read on a ready node, and returns why it failed, or "". A node that is
+// partitioned or far behind can stay ready for a while, so its status alone would show nothing wrong.
 func (b backend) probeLinearizableRead(ctx context.Context) (problem string) {
 	if b.n.NotReady() != "" {
 		return ""

@@ -36,22 +36,26 @@ type certificateTracker struct {
 	cache      *attester.CertificateCache
 	requester  *readindex.CertificateRequester // set by startServices
 	saveTask   periodic.Task                   // see keepCertificates
-	hasUnsaved atomic.Bool                     // saveTask has work
+	hasUnsaved atomic.Bool                     // the cache has certificates that saveTask has not saved
 }
 
 const (
 	certificatePollDelay        = 5 * time.Second // after the start of the node
 	certificatePollInterval     = 30 * time.Second
-	certificateSaveDelay        = time.Second // after another region's new certificate
-	certificateSaveIdleInterval = time.Hour   // or until the next one
+	certificateSaveDelay        = time.Second // after a new certificate of another region arrives
+	certificateSaveIdleInterval = time.Hour   // while none arrives
 )
 
-// handleCertificate stores a verified certificate if it is the region's newest.
+// handleCertificate caches a verified certificate, unless the cache has a later one of its region. It then saves
+// another region's certificate to disk, and checks one of this region against the local ledger.
 func (c *certificateTracker) handleCertificate(cert attest.NewCertificate) {
 	callHook(c.cfg.Hooks.Certificate, cert)
 	if !c.cache.Add(cert) {
 		return
 	}
+
+	// If that region is ever reverted to an old disk, this certificate proves that it has lost entries. It must
+	// therefore survive a restart. See "Old disks" in docs/design/safety.md.
 	if cert.Origin != c.dataDir.Identity.Region {
 		c.hasUnsaved.Store(true)
 		c.saveTask.RunWithin(certificateSaveDelay)
@@ -63,10 +67,11 @@ func (c *certificateTracker) handleCertificate(cert attest.NewCertificate) {
 	c.recordOnReadReplica(cert)
 }
 
-// recordOnReadReplica records a verified certificate of this region in a read replica's state.
+// recordOnReadReplica records a verified certificate of this region in a read replica's state. It does nothing on a
+// voter.
 func (c *certificateTracker) recordOnReadReplica(cert attest.NewCertificate) {
 	if c.voter.runsRaft() {
-		return // Raft brings it
+		return // a voter applies the certificate from the Raft log
 	}
 
 	if err := c.readReplica.RecordCertificate(cert); err != nil {
@@ -81,11 +86,13 @@ func (c *certificateTracker) notifyCertified() {
 	c.feed.Certified()
 }
 
-// handleStreamedCertificate implements [follow.Config.OnCertificate]. It leaves the cache to gossip, which relays fewer
-// certificates once it knows a later one.
+// handleStreamedCertificate verifies and records a certificate that a read replica has received in the ledger stream.
+// An error blames the peer that sent it. It implements [follow.Config.OnCertificate].
 func (c *certificateTracker) handleStreamedCertificate(note []byte) error {
 	message := attest.Message{Kind: attest.KindCertificate, Document: c.document().Version, Payload: note}
 	st, err := c.verifyStatement(message.Encode())
+
+	// A certificate under another version of the federation document is not the peer's fault.
 	if errors.Is(err, attest.ErrOtherDocument) {
 		return nil
 	}
@@ -96,12 +103,14 @@ func (c *certificateTracker) handleStreamedCertificate(note []byte) error {
 		return fmt.Errorf("it is for region %q", st.Origin)
 	}
 
+	// Do not add it to the cache: gossip relays fewer certificates once the cache has a later one.
 	c.recordOnReadReplica(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
 	return nil
 }
 
 // tryStoreForeignCertificate stores a statement if it is another region's certificate and this node is a read replica,
-// and reports whether it did. These are most of a read replica's messages, and they change only its memory.
+// and reports whether it did. It is a fast path that runs during gossip validation, so it must not block. Most of a
+// read replica's messages take it, and they change only its memory.
 func (c *certificateTracker) tryStoreForeignCertificate(st *attest.Statement) bool {
 	isForeign := st.Kind == attest.KindCertificate && st.Origin != c.dataDir.Identity.Region
 	if !isForeign || c.voter.runsRaft() {
@@ -112,6 +121,8 @@ func (c *certificateTracker) tryStoreForeignCertificate(st *attest.Statement) bo
 	return true
 }
 
+// handleAttestationMessage handles an attestation message from gossip. A voter passes it to its driver. A node without
+// a driver keeps only certificates and evidence.
 func (c *certificateTracker) handleAttestationMessage(payload []byte) {
 	if d := c.voter.attester.Load(); d != nil {
 		d.Received(payload)
@@ -131,17 +142,19 @@ func (c *certificateTracker) handleAttestationMessage(payload []byte) {
 	}
 }
 
+// verifyStatement decodes an attestation message, and verifies its signatures under the current federation document.
 func (c *certificateTracker) verifyStatement(payload []byte) (*attest.Statement, error) {
 	return c.cfg.Memo.OpenStatement(payload, c.document())
 }
 
+// latestCertificate returns the size and the signed note of a region's cached certificate.
 func (c *certificateTracker) latestCertificate(region string) (size int64, note []byte) {
 	newest := c.cache.Latest(region)
 	return newest.Size, newest.Note
 }
 
-// loadFromState loads the newest certificate from the state. After a restart of a whole idle region, no other
-// node may have it.
+// loadFromState adds this region's latest certificate from the state to the cache. After all nodes of an idle region
+// have restarted, no peer may have it cached.
 func (c *certificateTracker) loadFromState() {
 	err := fsm.WithView(c.state, func(v *fsm.View) error {
 		seal, note, err := v.LatestCertificate()
@@ -155,11 +168,12 @@ func (c *certificateTracker) loadFromState() {
 	}
 }
 
-// startPersisting lets the latest certificates of the other regions outlast a restart of this voter.
+// startPersisting loads the saved certificates of the other regions into the cache, and starts the task that saves new
+// ones on a voter. It adds a final save to onClose.
 func (c *certificateTracker) startPersisting(onClose *closers.List) error {
 	path := c.cfg.Env.CachePath(c.dataDir, datadir.FileCertificates)
 	if path == "" {
-		return nil
+		return nil // the environment keeps caches only in memory
 	}
 	if err := c.cache.Load(path, c.document()); err != nil {
 		c.log.Warn("failed to read the saved certificates of other regions", "error", err)
@@ -187,8 +201,8 @@ func (c *certificateTracker) startPersisting(onClose *closers.List) error {
 	return nil
 }
 
-// startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
-// ledger with the region's.
+// startCertificatePoll starts a task that pulls the certificates and patterns that gossip has dropped. On a read
+// replica, the task also compares the ledger with the region's.
 func (n *Node) startCertificatePoll() {
 	certificateFetcher := &attester.CertificateFetcher{
 		Cache: n.certificates.cache, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
@@ -202,7 +216,7 @@ func (n *Node) startCertificatePoll() {
 
 	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
 
-	// The delay varies, because a voter cannot answer all its read replicas at once.
+	// The delay varies, because a voter cannot respond to all its read replicas at once.
 	n.certificatePollTask.Start(periodic.Vary(certificatePollDelay), func() time.Duration {
 		if err := certificateFetcher.Fetch(n.ctx, n.peers.manager.Sources()); err != nil {
 			n.log.Debug("no certificates received", "error", err)

@@ -53,8 +53,8 @@ type Config struct {
 	Listen   []string // multiaddrs; without any, the node only dials out
 	Announce []string // addresses that other nodes get instead of the listen addresses
 
-	// Alone says that the node is the only one of its federation and stays so, as in the service of `bizra up`. It
-	// looks for no peers and adds no voters, so it can sleep while no proofs arrive.
+	// Alone says that the node is the only one of its federation and will remain so, as in the service of `bizra up`.
+	// It discovers no peers and adds no voters, so it can sleep while no proofs arrive.
 	Alone bool
 
 	// Socket makes the node serve its API at [datadir.FileSocket], where it counts as an operator's login.
@@ -68,28 +68,28 @@ type Config struct {
 	Pin     *[32]byte   // required digest of the federation document
 	Version string      // program version
 
-	// OpenAdmission is the key of an operator of the region. With it, the node admits every node of this machine that
-	// asks. A read replica reads every entry, so this is only for trying things out, and the node must be
-	// [Config.OnLoopback]. Nil: a new read replica needs an invitation.
+	// OpenAdmission is the key of an operator of the region. With it, the node accepts every join request from this
+	// machine. A read replica reads every entry, so this is only for trials, and the node must be [Config.OnLoopback].
+	// If it is nil, a new read replica needs an invitation.
 	OpenAdmission pci.Signer
-	// Invitation is the line with which a read replica joins again after its lease has ended. It may be nil.
+	// Invitation lets a read replica rejoin after its lease has expired. It may be nil.
 	Invitation *connect.Invitation
 
-	// Keep says when old entries are deleted, with their certificates, texts and calls. It covers mirrors too.
+	// Keep says when old entries are deleted, with their certificates, attachments and calls. It covers mirrors too.
 	Keep retention.Keep
 	// Archive is the directory of the region's backup, or [retention.NoArchive]. A voter that prunes needs one of them.
 	Archive string
 
-	// CallIndexPath is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
+	// CallIndexPath is the file of the call index, which the HTTP API searches. "" disables it,
 	// unless API.CallIndex is an open index. The node then adds its ledger to that one, and does not close it.
 	CallIndexPath string
-	// Embeddings makes vectors for the index of memories. Without it, recall ranks by words alone.
+	// Embeddings computes vectors for the memory index. Without it, searches rank by keywords alone.
 	Embeddings *memoryindex.Endpoint
-	// Logs is the receiver of the calls in that index. Without a URL there is none.
+	// Logs is the OTLP receiver to which the call index is exported. An empty URL disables the export.
 	Logs otlp.Receiver
-	// Traces is the receiver of traces of proofs. Without a URL there is none.
+	// Traces is the OTLP receiver for traces of proofs. An empty URL disables tracing.
 	Traces otlp.Receiver
-	// Webhooks are told of waiting calls while this node leads. All voters need them.
+	// Webhooks are notified of pending approvals while this node is the leader. All voters need them.
 	Webhooks []webhook.Receiver
 
 	// Witnesses cosign each new certificate. The HTTP API serves their signatures with it.
@@ -98,7 +98,7 @@ type Config struct {
 	// Parent is the federation in which this region anchors its certificates. All voters need it.
 	Parent anchor.Parent
 
-	// Raft sets Raft's times and limits; the zero value means the defaults of consensus/region. Only durations,
+	// Raft sets Raft's timeouts and limits; the zero value means the defaults of consensus/region. Only durations,
 	// counts, OpenLog and FreeSpace are used.
 	Raft region.Config
 	API  api.Config // without Registry, Log and Origin, which the node sets
@@ -126,7 +126,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// OnLoopback reports whether the node listens only on loopback, and tells nobody of another address.
+// OnLoopback reports whether the node listens only on loopback addresses, and announces no others.
 func (c Config) OnLoopback() bool {
 	hostname, _, _ := net.SplitHostPort(c.HTTP)
 	offNetwork := !c.listensForHTTP() || strings.HasPrefix(c.HTTP, "unix://")
@@ -134,6 +134,7 @@ func (c Config) OnLoopback() bool {
 	return local && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
 }
 
+// listensForHTTP reports whether HTTP names a network address or a Unix socket.
 func (c Config) listensForHTTP() bool {
 	return c.HTTP != "" && c.HTTP != HTTPInMemory && c.HTTP != HTTPDisabled
 }
@@ -146,6 +147,7 @@ func (c Config) archiveDir() string {
 	return c.Archive
 }
 
+// validate returns an error if the options conflict, or if the process cannot open enough files.
 func (c Config) validate() error {
 	if c.OpenAdmission != nil && !c.OnLoopback() {
 		return errors.New("node: OpenAdmission requires listening only on loopback addresses")
@@ -185,8 +187,8 @@ type Env interface {
 	Wall() time.Time
 }
 
-// Memo replaces functions by versions that share their results between the nodes of one process. The simulator uses it.
-// Each field may be nil.
+// Memo replaces functions with memoized versions that share their results between the nodes of one process. The
+// simulator uses it. Each field may be nil.
 type Memo struct {
 	OpenEntries   follow.OpenEntries                                            // [follow.NewEntryParser]
 	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
@@ -230,8 +232,10 @@ func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	return pebblestore.Open(dir, o)
 }
 
+// storedReadReplica is a [ReadReplicaState] in a store of its own.
 type storedReadReplica struct{ fsm.Stored }
 
+// Certify records a certificate in the state.
 func (s *storedReadReplica) Certify(signed []byte) error {
 	_, err := s.ApplyCertificate(signed) // an error means that the seal is missing or already certified
 	return err
@@ -255,8 +259,8 @@ type Hooks struct {
 	Alarm       func(a attest.Alarm)          // an alarm of attestation
 	Publish     func(t attest.Topic)          // before a message of attestation is published
 
-	// Byzantine reports whether the node plays a liar, which goes on although its region has lost attested entries.
-	// Only the simulator sets it.
+	// Byzantine reports whether the node simulates a Byzantine voter, which keeps signing after its region has lost
+	// attested entries. Only the simulator sets it.
 	Byzantine func() bool
 }
 
@@ -267,13 +271,14 @@ func callHook[T any](hook func(T), event T) {
 }
 
 // SharedDiskStall is the [region.Config.StoreTimeout] for a region whose voters all use one disk, as on a workstation.
-// A voter stops at a stalled write so that another one can lead, and here none could.
+// A voter normally stops after a stalled write so that another one can lead, but these would all stall.
 const SharedDiskStall = time.Hour
 
-// sharesProcess reports whether the node shares its process and its metrics with others, and has no real disk.
+// sharesProcess reports whether the node is one of many in its process, as in the simulator. It then shares its metrics
+// with the others, and has no real disk.
 func (c Config) sharesProcess() bool { return c.HTTP == HTTPInMemory || c.HTTP == HTTPDisabled }
 
-// latestStateVersion returns the newest state version that this program knows.
+// latestStateVersion returns the latest state version that this node supports.
 func (c Config) latestStateVersion() int64 {
 	known := c.StateVersions
 	if known == nil {
@@ -282,7 +287,7 @@ func (c Config) latestStateVersion() int64 {
 	return known[len(known)-1].Number
 }
 
-// retentionOptions returns --keep and --archive as they apply to a voter, in a form that voters can compare.
+// retentionOptions returns --keep and --archive as they apply to a voter, in a normalized form that voters can compare.
 func (c Config) retentionOptions() string {
 	text := "--keep " + cmp.Or(c.Keep, retention.All).String()
 	if c.Archive != "" {
@@ -291,18 +296,18 @@ func (c Config) retentionOptions() string {
 	return voters.CutOptions(text)
 }
 
-// checkFitsParent refuses a document that this federation's parent could not follow. The state machine cannot do that,
-// because the parent is a setting of the node.
+// checkFitsParent rejects a federation document that exceeds what the parent federation accepts from a child. The state
+// machine cannot check that, because the parent is a setting of the node.
 func (c Config) checkFitsParent(document []byte) *pci.Reject {
 	if len(c.Parent.URLs) == 0 {
 		return nil
 	}
 
-	// The sender is not verified yet, so the size comes first. The state machine reports a malformed document.
+	// The sender is not verified yet, so check the size before parsing.
 	fits := len(document) <= entry.ChildDocumentBytesMax
 	if fits {
 		next, err := federation.Parse(document)
-		fits = err != nil || entry.FitsParent(next)
+		fits = err != nil || entry.FitsParent(next) // the state machine reports a malformed document
 	}
 	if fits {
 		return nil

@@ -70,7 +70,8 @@ func (n *Node) startGossip() (err error) {
 	return nil
 }
 
-// regionStateVersions implements voters.Versions.Regions.
+// regionStateVersions returns the state version of each region, as reported by gossip. It implements
+// [voters.Versions.Regions].
 func (n *Node) regionStateVersions() map[string]int64 {
 	versions := map[string]int64{}
 	for _, r := range n.liveness.Regions() {
@@ -79,7 +80,7 @@ func (n *Node) regionStateVersions() map[string]int64 {
 	return versions
 }
 
-// Patterns returns a page of the patterns that this node keeps.
+// Patterns returns a page of the patterns that this node stores.
 func (n *Node) Patterns(f patterns.Filter, offset, limit int) []outcome.Pattern {
 	return n.patterns.List(f, offset, limit)
 }

@@ -42,9 +42,11 @@ type httpServer struct {
 	listener  net.Listener // nil if the API has no address
 	socket    string       // absolute path of the private socket; "" if the node has none
 	witnesses *witness.Client
-	tracker   *trace.Tracker // nil if there is no receiver of traces
+	tracker   *trace.Tracker // nil if tracing is disabled
 }
 
+// startHTTP starts the HTTP API and the parts that only it needs: the witness client, the call index, the memory index
+// and the status history. With [HTTPInMemory], it starts neither the indexes nor the history.
 func (n *Node) startHTTP() (err error) {
 	if n.cfg.HTTP == HTTPDisabled {
 		return nil
@@ -63,7 +65,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.OperatorsOnly = n.state.isOperatorsOnly
 	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
-		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
+		cfg.Registry = prometheus.NewRegistry() // simulated nodes share a registry, but each server needs its own
 		return n.serveHTTP(cfg)
 	}
 
@@ -85,7 +87,7 @@ func (n *Node) startHTTP() (err error) {
 	return nil
 }
 
-// hasVote reports whether Raft counts this node's vote, as far as the node knows.
+// hasVote reports whether this node is a voter in Raft's configuration, as far as it knows.
 func (n *Node) hasVote() bool {
 	status, err := n.status.Status()
 	if err != nil || n.voter.raft.Load() == nil {
@@ -110,8 +112,8 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 
 	streams := p2p.NewListener(n.host.ID())
 
-	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants. All commands and
-	// pages of a login are one peer.
+	// Each HTTP connection over libp2p is a stream, which stays open as long as the client wants. The limit per peer
+	// must allow for all commands and pages of a login, because they share one peer ID.
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
 		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 64}, streams.Handle).Close)
 
@@ -157,6 +159,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	return nil
 }
 
+// listenPrivate listens on the private socket in the data directory, and remembers its path.
 func (s *httpServer) listenPrivate(dataDir *datadir.DataDir) (net.Listener, error) {
 	path, err := filepath.Abs(dataDir.Path(datadir.FileSocket))
 	if err != nil {
@@ -203,15 +206,15 @@ func (n *Node) HTTPAddress() string {
 		scheme = "https://"
 	}
 
-	// Browsers refuse the address that stands for all interfaces.
+	// Browsers refuse to connect to the wildcard address.
 	if tcp, isTCP := n.http.listener.Addr().(*net.TCPAddr); isTCP && tcp.IP.IsUnspecified() {
 		return scheme + net.JoinHostPort("127.0.0.1", strconv.Itoa(tcp.Port))
 	}
 	return scheme + n.http.listener.Addr().String()
 }
 
-// startCallIndex starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
-// has no index.
+// startCallIndex opens the call index and starts indexing the ledger. If [Config.Logs] is set, it also starts the
+// exporter. It returns nil if the index is disabled or cannot be opened.
 func (n *Node) startCallIndex() (*callindex.Index, error) {
 	index := n.cfg.API.CallIndex
 	if n.cfg.CallIndexPath != "" {
@@ -231,13 +234,14 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 
 	index.UseAttachments(backend{n}.entryAttachments)
 	n.callIndex.Store(index)
+
+	// Closers run in reverse order, so the workers end before the index closes. Close cancels n.ctx first.
 	var workers sync.WaitGroup
-	// The wait ends, because n.ctx has ended before the closers run.
 	n.closers.Add(func() error { workers.Wait(); return nil })
 	workers.Go(func() {
 		lastError := ""
 		index.Follow(n.ctx, n.state, func(err error) {
-			// Follow tries again every second, so an error is logged only when it changes.
+			// Follow retries every second, so log an error only when it changes.
 			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != lastError {
 				lastError = text
 				n.log.Warn("the call index is behind the ledger", "error", err)
@@ -267,7 +271,7 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 	return index, nil
 }
 
-// startMemoryIndex starts to follow the ledger into the index of memories.
+// startMemoryIndex starts indexing the ledger's memories. Only a voter has the attachments that contain them.
 func (n *Node) startMemoryIndex() *memoryindex.Follower {
 	options := memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}
 	follower := memoryindex.NewFollower(n.dataDir.Path(datadir.FileMemory), options, n.state,
@@ -283,6 +287,7 @@ func (n *Node) startMemoryIndex() *memoryindex.Follower {
 	return follower
 }
 
+// startWebhooks starts one worker for each webhook receiver.
 func (n *Node) startWebhooks() error {
 	for _, receiver := range n.cfg.Webhooks {
 		file := n.dataDir.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
@@ -292,6 +297,8 @@ func (n *Node) startWebhooks() error {
 	return nil
 }
 
+// startTraces starts the trace exporter, and the tracker that extends traces until certification. It does nothing if
+// tracing is disabled.
 func (n *Node) startTraces() error {
 	if n.traces == nil {
 		return nil
@@ -315,7 +322,7 @@ func (n *Node) startTraces() error {
 	return nil
 }
 
-// trackTrace continues the trace of a request, if it has one, until its entries are certified.
+// trackTrace continues the trace of a request, if it has one, until the last of its new entries is certified.
 func (s *httpServer) trackTrace(ctx context.Context, results []submit.Result) {
 	if s.tracker == nil {
 		return

@@ -10,7 +10,7 @@ import (
 // This file connects a voter to its [attester.LossDetector]. A read replica has none, and neither has a voter that is
 // [Config.Alone].
 
-// startLossDetector must be called before Raft starts.
+// startLossDetector starts the detector of lost entries. It must be called before Raft starts.
 func (n *Node) startLossDetector() error {
 	if n.cfg.Alone {
 		return nil
@@ -36,15 +36,16 @@ func (n *Node) startLossDetector() error {
 	return nil
 }
 
-// observeCertificate is called with each certificate of the own region that arrives.
+// observeCertificate passes a certificate of this region to the loss detector, which checks that the ledger contains
+// it.
 func (v *voter) observeCertificate(note []byte) {
 	if detector := v.lossDetector.Load(); detector != nil {
 		detector.Observe(note)
 	}
 }
 
-// checkMaySign returns an error unless this node can rule out, as far as its peers know, that its region has lost
-// entries.
+// checkMaySign returns an error if the region has lost entries, or if this voter cannot rule that out yet. It returns
+// nil on a node without a loss detector.
 func (v *voter) checkMaySign() error {
 	if detector := v.lossDetector.Load(); detector != nil {
 		return detector.Check()
@@ -52,7 +53,9 @@ func (v *voter) checkMaySign() error {
 	return nil
 }
 
-// awaitMayExtend implements [region.Config.MayExtend].
+// awaitMayExtend returns an error if this leader must not append to the ledger, because its region has lost entries or
+// has moved to other voters. Shortly after the start, it waits until peers have had time to report a loss. It
+// implements [region.Config.MayExtend].
 func (n *Node) awaitMayExtend(ctx context.Context) error {
 	if err := n.amendments.checkNotReplaced(); err != nil {
 		return err

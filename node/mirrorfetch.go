@@ -28,7 +28,8 @@ func (n *Node) newMirrorFetchServer() *mirrorfetch.Server {
 	}
 }
 
-// onMirrorFetchRequest shows the operators that a recovery waits for their approval.
+// onMirrorFetchRequest adds a pending access request. It shows the operators that a recovering region awaits their
+// approval to read the mirror of its ledger.
 func (n *Node) onMirrorFetchRequest(origin string, key federation.Key) {
 	if n.acceptsAccessRequests() {
 		n.admission.Pending.Add(auth.PendingRequest{Key: key, Role: grant.Recovery, Owner: origin})

@@ -12,10 +12,13 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// mirrorsAreStandbys reports whether this node's mirrors catch up only periodically, instead of following their regions
+// live. That applies to all but the leader in a large federation (decision 0015).
 func (n *Node) mirrorsAreStandbys() bool {
 	return !n.voter.isLeader() && follow.UsesStandbys(len(n.Document().Regions))
 }
 
+// startMirrors starts a mirror of each other region's ledger. The caller must hold n.mu.
 func (n *Node) startMirrors() {
 	regions := n.access.ForeignRegions()
 	if len(regions) == 0 {
@@ -55,7 +58,8 @@ func (n *Node) startMirrors() {
 	mirrors.SetStandby(n.mirrorsAreStandbys()) // leadership may have changed in the meantime
 }
 
-// newMirrorQueryService returns the service by which voters use each other's mirrors. It needs the node's host.
+// newMirrorQueryService returns the service through which voters query each other's mirrors. The node's host must
+// exist.
 func (n *Node) newMirrorQueryService() *mirrorquery.Service {
 	return &mirrorquery.Service{
 		Host:      n.host,
@@ -67,25 +71,29 @@ func (n *Node) newMirrorQueryService() *mirrorquery.Service {
 	}
 }
 
-// catchUpWithRegion waits until this voter has applied all that its region has acknowledged.
+// catchUpWithRegion waits until this voter has applied everything that its region has acknowledged.
 func (n *Node) catchUpWithRegion(ctx context.Context) error {
 	_, err := n.reads.CatchUp(ctx)
 	return err
 }
 
+// fetchConsistencyProof asks other voters for a consistency proof between two tree heads of a region's ledger. It
+// reports whether it got one.
 func (n *Node) fetchConsistencyProof(
 	ctx context.Context, origin string, a, b checkpoint.TreeHead,
 ) (tlog.TreeProof, bool) {
 	return n.newMirrorQueryService().Proof(ctx, origin, a, b)
 }
 
-// restartMirrors starts to mirror the regions of a new federation document, if it has other regions than the last one.
+// restartMirrors reopens all mirrors after a new federation document has added or ended ledgers. It sets aside the
+// mirrors of the ledgers that are in the previous document, but not in the current one.
 func (n *Node) restartMirrors(previous *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
+	// Do not start mirrors on a closing node, or before the voter's duties have started and set voter.seals.
 	if n.ctx.Err() != nil || n.voter.seals.Load() == nil {
-		return // this node is closing, or does not mirror yet
+		return
 	}
 	if old := n.voter.mirrors.Swap(nil); old != nil {
 		if err := old.Close(); err != nil {

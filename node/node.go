@@ -51,7 +51,7 @@ type Node struct {
 	metrics   *status.Metrics
 	status    *status.Reporter
 	history   status.History  // empty without the HTTP API
-	traces    *trace.Recorder // nil if there is no receiver of traces
+	traces    *trace.Recorder // nil if tracing is disabled
 
 	// The subsystems of this package. They refer to each other by address, so one can be wired before another is set.
 	voter        voter // empty on a read replica
@@ -80,15 +80,16 @@ type Node struct {
 	patterns    *patterns.Store
 
 	readReplica readreplica.Replica             // has no state on a voter
-	callIndex   atomic.Pointer[callindex.Index] // nil without an index of calls
-	memories    *memoryindex.Follower           // nil without an HTTP listener
+	callIndex   atomic.Pointer[callindex.Index] // nil without a call index
+	memories    *memoryindex.Follower           // nil with [HTTPInMemory] and [HTTPDisabled]
 
+	// mu is held while the voter's duties or its mirrors start, and guards stopReadReplica.
 	mu              sync.Mutex
-	stopReadReplica func() error // under mu; nil on a voter
+	stopReadReplica func() error // nil on a voter
 
 	ctx                 context.Context // ends with Close
 	cancel              context.CancelFunc
-	running             atomic.Bool // Start has made all parts
+	running             atomic.Bool // Start has created all parts
 	workers             sync.WaitGroup
 	certificatePollTask periodic.Task // see startCertificatePoll
 	closers             closers.List
@@ -117,6 +118,8 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	persistCertificates := func() error { return n.certificates.startPersisting(&n.closers) }
+
+	// Each step may use the parts of the earlier ones. Close stops them in reverse order.
 	for _, start := range []func() error{
 		n.failures.checkNotRejected, n.initRetention,
 		n.startHost, loadDocument, persistCertificates,
@@ -192,6 +195,8 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 	return n
 }
 
+// startHost creates the access rules and the libp2p host, and limits the connections of unauthorized peers and of
+// clients.
 func (n *Node) startHost() (err error) {
 	n.admission = auth.NewAdmissionServer(auth.AdmissionConfig{
 		Node:   n,
@@ -231,7 +236,8 @@ func (n *Node) startHost() (err error) {
 	return nil
 }
 
-// loadDocument uses the data directory's document, or joins the federation to get it.
+// loadDocument passes the data directory's federation document to the access rules, after checking it against
+// [Config.Pin]. If the directory has none, it first fetches one from the nodes in [Config.Join].
 func (n *Node) loadDocument(ctx context.Context) error {
 	if n.dataDir.Document == nil {
 		if len(n.cfg.Join) == 0 {
@@ -265,6 +271,7 @@ func (n *Node) loadDocument(ctx context.Context) error {
 	return n.access.SetDocument(n.dataDir.Document)
 }
 
+// initStatusReporter creates the status reporter from the node's parts, and registers its gauges.
 func (n *Node) initStatusReporter() error {
 	n.status = &status.Reporter{
 		ClockOff:     n.metrics.ClockOff,
@@ -336,7 +343,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 	return nil
 }
 
-// Status returns the node's status as it sees it. It asks no other node, so it has no findings.
+// Status returns the node's own view of its status. It queries no other node, and has no findings.
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
 	s.Parent = n.anchorRelay.ParentStatus()
@@ -347,7 +354,7 @@ func (n *Node) Status() (*wire.Status, error) {
 	return s, errors.Join(err, historyErr)
 }
 
-// Document returns the newest federation document that the node has, from its ledger or its data directory. It is nil
+// Document returns the latest federation document that the node has, from its ledger or its data directory. It is nil
 // before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
@@ -414,7 +421,7 @@ func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
 	return n.ledgers.Mirror(origin, fn)
 }
 
-// RaftStatus returns the status of the node's Raft. On a read replica it only has the number of entries.
+// RaftStatus returns the status of the node's Raft. On a read replica, it has only the number of entries.
 func (n *Node) RaftStatus() region.ReplicaStatus {
 	if r := n.voter.raft.Load(); r != nil {
 		return r.Status()

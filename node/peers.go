@@ -29,11 +29,12 @@ type peering struct {
 	keeper        *discover.Keeper
 	manager       *p2p.PeerManager
 	refreshTask   periodic.Task // runs refresh
-	votersChanged atomic.Bool   // the keeper has learned something since refresh
-	lastRefresh   atomic.Int64  // when refresh last began, in Unix nanoseconds
+	votersChanged atomic.Bool   // the keeper has learned of a voter change since the last refresh
+	lastRefresh   atomic.Int64  // when the last refresh began, in Unix nanoseconds
 }
 
-// startVoterTracking loads the voters that have joined and left since the document.
+// startVoterTracking sets up [peering], and loads the voter history: the voters that were added and removed since the
+// federation document.
 func (n *Node) startVoterTracking() error {
 	bootstrapPeers, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
 	if err != nil {
@@ -69,6 +70,7 @@ func (n *Node) startVoterTracking() error {
 	return nil
 }
 
+// startPeerManager starts connecting to peers, and responding to their queries about access, voters and documents.
 func (n *Node) startPeerManager() (err error) {
 	n.peers.manager, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
 		Alone:          n.cfg.Alone,
@@ -88,24 +90,23 @@ func (n *Node) startPeerManager() (err error) {
 	return nil
 }
 
-// A voter regularly updates the list of voters for the access rules of package p2p, because that includes Raft's
-// configuration. Raft's own RPCs are checked against the configuration itself. A read replica's state reports its
-// changes, so it polls only at the idle interval, to notice expired grants.
+// Intervals of [peering.refresh].
 const (
 	peerRefreshInterval      = 500 * time.Millisecond
 	peerRefreshIdleInterval  = 10 * time.Second
 	peerRefreshAloneInterval = time.Minute
 )
 
-// scheduleRefresh runs refresh after a change of the voters or the grants: at once, but not more often than
-// every peerRefreshInterval, because a read replica that catches up may apply thousands of them.
+// scheduleRefresh schedules a refresh after a change of the voters or the grants. It runs immediately, but at most once
+// per peerRefreshInterval, because a read replica that is catching up may apply thousands of changes.
 func (p *peering) scheduleRefresh() {
 	sinceLast := time.Since(time.Unix(0, p.lastRefresh.Load()))
 	wait := max(0, peerRefreshInterval-sinceLast)
 	p.refreshTask.RunWithin(min(wait, peerRefreshInterval)) // the clock may have been set back
 }
 
-// refresh refreshes the roster. A read replica may have become a voter.
+// refresh rereads the region's voters and grants, and disconnects the peers that have lost their access. It also logs
+// changes of the node's readiness. It returns the delay until the next refresh.
 func (p *peering) refresh() time.Duration {
 	p.lastRefresh.Store(time.Now().UnixNano())
 	p.logReadiness()
@@ -118,18 +119,23 @@ func (p *peering) refresh() time.Duration {
 		p.manager.VotersChanged()
 	}
 
+	// A read replica's state reports its changes, so the replica polls only to notice expired grants.
 	if p.voter.raft.Load() == nil {
 		return peerRefreshIdleInterval
 	}
 	if p.alone && p.voter.caughtUp.Load() {
 		return peerRefreshAloneInterval
 	}
+
+	// A voter polls often, because the voters in the access rules include Raft's configuration. Raft's own RPCs are
+	// checked against that configuration directly.
 	return peerRefreshInterval
 }
 
-// recheckReadReplicas applies the ledger's grants to the node's connections.
+// recheckReadReplicas applies the ledger's current grants to the connected read replicas. If the state cannot be read,
+// it passes version 0, which means that there is no ledger.
 func (p *peering) recheckReadReplicas() {
-	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil }) // or 0
+	version, _ := fsm.Query(p.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil })
 	p.manager.RecheckReadReplicas(version)
 }
 
@@ -146,14 +152,14 @@ func (p *peering) nearestVoter() peer.ID {
 	return ""
 }
 
-// federationVoters returns the other voters of the federation, with the regions that list them.
+// federationVoters returns the other voters of the federation, each with the regions that list it.
 func (p *peering) federationVoters() map[peer.ID][]string {
 	voters := map[peer.ID][]string{}
 	for _, id := range p.roster.OtherVoters() {
 		voters[id] = []string{p.roster.Region}
 	}
 
-	// A dishonest region can list another one's voter as its own.
+	// A peer can have several regions, because a Byzantine region can list another region's voter as its own.
 	for _, region := range p.access.ForeignRegions() {
 		for _, id := range p.access.ForeignVoters(region) {
 			voters[id] = append(voters[id], region)

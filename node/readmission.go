@@ -35,8 +35,8 @@ type amendments struct {
 	readmissionTask periodic.Task    // runs requestReadmission
 }
 
-// startReadmissions receives the readmission requests of other regions. If `bizra region recover` has left one in the
-// data directory, the node sends that until its region is readmitted.
+// startReadmissions starts receiving the readmission requests of other regions. If `bizra region recover` has left a
+// request in the data directory, the node also sends that one until its region is readmitted.
 func (n *Node) startReadmissions() error {
 	n.amendments.requests = &amend.Requests{
 		Region:   n.dataDir.Identity.Region,
@@ -59,7 +59,8 @@ func (n *Node) startReadmissions() error {
 	return nil
 }
 
-// requestReadmission sends the region's request, and returns the delay until the next call.
+// requestReadmission sends the region's readmission request, and returns the delay until the next call. Once the region
+// is readmitted, it removes the request and ends the task.
 func (a *amendments) requestReadmission() time.Duration {
 	recovered, err := a.state.recoveryState()
 	if err != nil {
@@ -77,23 +78,27 @@ func (a *amendments) requestReadmission() time.Duration {
 	return periodic.Done
 }
 
-// RequestedDocuments returns the federation documents with which other regions ask this node for their readmission.
+// RequestedDocuments returns the federation documents in the readmission requests that this node has received.
 func (n *Node) RequestedDocuments() []*federation.Document { return n.amendments.requests.Pending() }
 
-// replacedByVersion returns the version of the decided document that gave this voter's region to other voters, or 0.
+// replacedByVersion returns the version of the decided federation document that moved this voter's region to other
+// voters, or 0 if there is none.
 func (a *amendments) replacedByVersion() int64 {
 	if version := a.chooser.ReplacedBy(); version > 0 {
 		return version
 	}
 
-	// A region also adopts a readmission that was requested elsewhere, if its ledger has the kept entries. Then it has
-	// neither that recovery in its ledger, nor the new keys.
+	// A region also adopts a readmission that was requested for it on other nodes, if its ledger has the entries that
+	// the readmission keeps. The rest of this function detects that case.
 	own, isListed := a.document().Region(a.dataDir.Identity.Region)
 	if !isListed || own.Keeps.Entries == 0 || a.cfg.Alone || !a.voter.runsRaft() {
 		return 0
 	}
 
 	recovered, err := a.state.recoveryState()
+
+	// The region was readmitted. If this ledger contains that recovery, or this voter has the new keys, it is one of
+	// the region's current voters.
 	keptThoseEntries := func(r documents.Recovery) bool { return r.Kept >= own.Keeps.Entries }
 	if err != nil || slices.ContainsFunc(recovered.Began, keptThoseEntries) {
 		return 0

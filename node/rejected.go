@@ -35,20 +35,23 @@ type failureHandler struct {
 	err      error // set before failed is closed
 }
 
-// checkNotRejected refuses a data directory that an earlier run has found stale or damaged. If that rests on the word
-// of another voter, it leaves the decision to [failureHandler.reviewRejection].
+// checkNotRejected returns an error if an earlier run has marked the data directory as stale or damaged.
 func (f *failureHandler) checkNotRejected() error {
 	err := datadir.Rejection(f.dataDir.Dir)
 	rejection, ok := errors.AsType[*datadir.RejectionError](err)
+
+	// The rejection rests on another voter's claim, so leave the decision to [failureHandler.reviewRejection].
 	if ok && rejection.Claimant != "" && f.dataDir.Votes() {
 		return nil
 	}
 	return err
 }
 
-// reviewRejection lifts a rejection if the voter history shows that its claimant was removed. A voter that was down
-// during the removal can learn that only from the current voters, which may have been out of reach. It
-// needs its own state to verify their history.
+// reviewRejection lifts the rejection of the data directory if the voter history shows that the voter whose claim
+// caused it was removed. Otherwise it returns the rejection, if there is one.
+//
+// A voter that was down during the removal can learn of it only from the current voters, and needs its own state to
+// verify their history. This therefore runs when the state is open, as [region.Config.MayStart].
 func (f *failureHandler) reviewRejection(ctx context.Context) error {
 	err := datadir.Rejection(f.dataDir.Dir)
 	rejection, isRejected := errors.AsType[*datadir.RejectionError](err)
@@ -61,7 +64,8 @@ func (f *failureHandler) reviewRejection(ctx context.Context) error {
 	return datadir.ClearRejection(f.dataDir.Dir)
 }
 
-// isFalseClaimant reports whether the operators have removed a peer from the voters, and have kept this node.
+// isFalseClaimant reports whether the operators have removed the peer with the given ID from the voters, but have kept
+// this node. That peer's claims about this node's disk then do not count.
 func (f *failureHandler) isFalseClaimant(id string) bool {
 	claimant, err := peer.Decode(id)
 	if err != nil {
@@ -72,23 +76,24 @@ func (f *failureHandler) isFalseClaimant(id string) bool {
 	return slices.Contains(retired, claimant) && !slices.Contains(retired, f.roster.Self)
 }
 
-// recordFailure returns an error that stops the node, with advice. If the error shows that the data directory is stale
-// or damaged, it first records that there. The voter that knew, or the record that was damaged, may be out of sight at
-// the next start.
+// recordFailure returns a fatal error with advice for the operator. If the error shows that the data directory is stale
+// or damaged, it first marks the directory as rejected, because the next start may not reach the voter or read the
+// record that showed it.
 func (f *failureHandler) recordFailure(err error) error {
 	_, diverged := errors.AsType[*voters.Divergence](err)
 	claim, isClaim := errors.AsType[*region.ClaimError](err)
 
 	switch {
 	case errors.Is(err, datadir.ErrRejected):
-		return err
+		return err // already recorded
 	case isTransient(err):
+		// This comes before the checks for damage, because a store may report a failed system call as damage.
 		return datadir.WithAdvice(f.dataDir.Dir, err)
 	case isClaim && f.isFalseClaimant(string(claim.By)):
 		return fmt.Errorf("removed voter %s has made a false claim: start this node again", claim.By)
 	case diverged, errors.Is(err, region.ErrLeaderLacksEntries):
 		// This disk may have the only copy of some proofs, so no later removal of a voter may lift the rejection.
-		return f.dataDir.Reject(err, "") // like the next one, it says what to do
+		return f.dataDir.Reject(err, "") // these errors, and claims, already contain advice
 	case isClaim:
 		return f.dataDir.Reject(err, string(claim.By))
 	case region.IsDamaged(err), pebblestore.IsDamaged(err):
@@ -100,8 +105,8 @@ func (f *failureHandler) recordFailure(err error) error {
 	}
 }
 
-// isTransient reports whether the operating system has refused a call. That says nothing about the data on the disk,
-// whatever a store has concluded from it.
+// isTransient reports whether err comes from a failed system call, such as on a full disk. That says nothing about the
+// data on the disk, whatever a store has concluded from it.
 func isTransient(err error) bool {
 	transient := []error{
 		syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EIO, syscall.EROFS,
@@ -110,10 +115,12 @@ func isTransient(err error) bool {
 	return slices.ContainsFunc(transient, func(errno error) bool { return errors.Is(err, errno) })
 }
 
+// rejectDamaged marks the data directory as damaged, and returns err with advice.
 func (f *failureHandler) rejectDamaged(err error) error {
 	return f.dataDir.Reject(fmt.Errorf("%w. %s", err, f.damageAdvice()), "")
 }
 
+// damageAdvice tells the operator how to replace a damaged data directory, depending on the node's role.
 func (f *failureHandler) damageAdvice() string {
 	recoverHere := "run `bizra region recover --data-dir " + format.Shell(f.dataDir.Dir) + "`"
 
@@ -131,13 +138,16 @@ func (f *failureHandler) damageAdvice() string {
 	}
 }
 
+// fail reports a fatal error. The first call closes [Node.Failed], upon which the program closes the node. It is safe
+// for concurrent use.
 func (f *failureHandler) fail(err error) {
-	// Only a later failure may show the cause, so each one is recorded.
+	// Record every failure, not just the first, because only a later one may reveal the damage.
 	f.recordMu.Lock()
 	err = f.recordFailure(err)
 	f.recordMu.Unlock()
 
-	// Raft must neither vote nor acknowledge until the program gets around to closing the node.
+	// The program may take a while to close the node. With a rejected disk, Raft must not vote or acknowledge entries
+	// in the meantime.
 	if r := f.voter.raft.Load(); r != nil && errors.Is(err, datadir.ErrRejected) {
 		r.Abort(err)
 	}
@@ -149,6 +159,7 @@ func (f *failureHandler) fail(err error) {
 	})
 }
 
+// failUnlessClosing is [failureHandler.fail], but ignores errors once the node has begun to close.
 func (f *failureHandler) failUnlessClosing(err error) {
 	if f.ctx.Err() == nil {
 		f.fail(err)

@@ -25,6 +25,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// startReplica starts the node's periodic tasks, and then its state machine: under Raft on a voter, or following the
+// region's ledger on a read replica. Raft starts in the background.
 func (n *Node) startReplica() error {
 	n.peers.refreshTask.Start(0, n.peers.refresh)
 	n.checks.twins.Start(n.ctx)
@@ -71,7 +73,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 			return nil, err
 		}
 		if d := n.voter.attester.Load(); d != nil {
-			// The state comes from a snapshot.
+			// The driver already runs, so this state replaces an earlier one: a Raft snapshot was installed.
 			d.Restored()
 		}
 		return o, nil
@@ -106,7 +108,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	return region.New(cfg)
 }
 
-// onLeadershipChanged is called when this node gains or loses leadership.
+// onLeadershipChanged tells the voter's duties that this node has gained or lost leadership.
 func (n *Node) onLeadershipChanged(leading bool) {
 	n.metrics.Leading.Set(instrument.Bool(leading))
 	if mirrors := n.voter.mirrors.Load(); mirrors != nil {
@@ -125,7 +127,8 @@ func (n *Node) onLeadershipChanged(leading bool) {
 
 const catchUpInterval = 100 * time.Millisecond // until the voter has caught up for the first time
 
-// runVoter starts Raft and then the voter's other duties.
+// runVoter starts Raft with start, and then the voter's other duties. It also starts the task that sets voter.caughtUp
+// once the voter has applied everything that the region has committed.
 func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 	n.voter.catchUpTask.Start(catchUpInterval, func() time.Duration {
 		if !n.voter.runsRaft() {
@@ -145,8 +148,10 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 	}
 }
 
-// startRaft starts Raft unless the node is closing. A region must not be closed while it starts.
+// startRaft starts the loss detector and then Raft, and reports whether it did. It starts nothing if Raft already runs
+// or the node is closing. Any other error stops the node.
 func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bool {
+	// A region must not be closed while it starts, so closeReplica waits for this lock.
 	n.voter.startMu.Lock()
 	defer n.voter.startMu.Unlock()
 
@@ -168,7 +173,8 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 	return err == nil
 }
 
-// onApplied is called with every result of the state machine, on the goroutine that applies Raft entries.
+// onApplied passes a result of the state machine to the metrics, the feed, the voter's duties and the pattern store. It
+// runs on the goroutine that applies Raft entries.
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
@@ -181,10 +187,12 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	callHook(n.cfg.Hooks.Applied, res)
 }
 
-// activateDocument saves and uses a document that is now in force. It ignores older versions, which appear again when
-// the log is replayed.
+// activateDocument saves a federation document that has become active in the ledger, and switches the access rules and
+// the mirrors to it.
 func (n *Node) activateDocument(d *federation.Document) {
 	previous := n.Document()
+
+	// Older versions appear again when the log is replayed.
 	if d.Version <= previous.Version {
 		return
 	}
@@ -211,23 +219,26 @@ func (n *Node) activateDocument(d *federation.Document) {
 		"policy_hash", d.Constitution.PolicyHash())
 }
 
-// onLedgerAdvanced is called when the size of the ledger changes. sealed is true if there may be a new seal.
+// onLedgerAdvanced wakes the readers of the ledger after its size has changed. sealed is true if there may be a new
+// seal.
 func (n *Node) onLedgerAdvanced(size int64, sealed bool) {
 	hasFirstEntries := n.feed.Size() == 0 && size > 0
 	n.feed.Advance(size, sealed)
 	if sealed {
-		// A snapshot has certificates, and a read replica may have had one before its seal.
+		// A seal can also bring a certificate: a snapshot contains some, and a read replica may have received one
+		// before its seal.
 		n.certificates.requester.Notify()
 	}
 
-	// With its first entries, a new read replica learns who its neighbors are.
+	// With its first entries, a new read replica learns who its peers are.
 	if hasFirstEntries {
 		n.peers.refreshTask.RunWithin(0)
 	}
 }
 
-// startVoterDuties starts what a voter does beside Raft. It compares seals, copies the ledgers of the other regions
-// and attests them. While it leads, it also updates Raft's configuration when an operator adds or removes voters.
+// startVoterDuties starts what a voter runs besides Raft: it compares seals with the other voters, mirrors the other
+// regions' ledgers, and attests them. As the leader, it also updates Raft's configuration when an operator adds or
+// removes voters. An error stops the node.
 func (n *Node) startVoterDuties(r *region.Region) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -239,6 +250,7 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	}
 }
 
+// startVoterDutiesLocked does the work of [Node.startVoterDuties]. The caller must hold n.mu.
 func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 	sealsConfig := voters.SealsConfig{
 		Self:       n.host.ID(),
@@ -252,6 +264,8 @@ func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 	}
 
 	n.voter.seals.Store(voters.NewSeals(sealsConfig))
+
+	// Withheld seals are compared in the same way. They are never published, so attestation is not told about them.
 	sealsConfig.Read = voters.WithheldReader(n.state.readStale)
 	sealsConfig.Ask = n.checks.client.Withheld
 	sealsConfig.OnAgreed = func(int64) {}
@@ -282,7 +296,8 @@ func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
 	return n.startAttestation(replica)
 }
 
-// serveKeys receives the region's keys when this read replica becomes a voter.
+// serveKeys serves the protocol by which the leader sends the region's keys to a read replica that an operator has
+// added as a voter.
 func (n *Node) serveKeys() error {
 	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
 		Region:  n.dataDir.Identity.Region,
@@ -306,8 +321,9 @@ func (n *Node) serveKeys() error {
 
 var errStillStarting = errors.New("this node is still starting")
 
-// becomeVoter turns this read replica into a voter, after the leader has sent the region's keys. It sets the read
-// replica's state aside and starts Raft, which gets all entries again.
+// becomeVoter promotes this read replica to a voter, after the leader has sent the region's keys. It sets the read
+// replica's state aside and starts Raft, which replicates all entries again. It returns when Raft has started, or when
+// ctx ends.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.voter.raft.Load() != nil {
 		return nil // repeated call
@@ -327,7 +343,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return err
 	}
 
-	n.onLedgerAdvanced(0, true)
+	n.onLedgerAdvanced(0, true) // the voter starts with an empty ledger
 	r, err := n.newRegion()
 	if err != nil {
 		return err
@@ -350,8 +366,8 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	}
 }
 
-// startReadReplica opens the state of a node that does not vote, and follows the region's ledger until
-// n.stopReadReplica is called.
+// startReadReplica opens a read replica's state, and follows the region's ledger in the background until
+// [Node.closeReadReplica] is called.
 func (n *Node) startReadReplica() error {
 	ctx, cancel := context.WithCancel(n.ctx)
 	dir := n.dataDir.Path(datadir.DirFollow)
@@ -401,6 +417,8 @@ func (n *Node) startReadReplica() error {
 	return nil
 }
 
+// closeReadReplica stops following the ledger, and closes the read replica's state. It does nothing on a voter, or if
+// it was already called.
 func (n *Node) closeReadReplica() error {
 	n.mu.Lock()
 	stop := n.stopReadReplica
@@ -412,7 +430,8 @@ func (n *Node) closeReadReplica() error {
 	return stop()
 }
 
-// compareWithRegion compares the ledger of a read replica that follows another read replica with the region's.
+// compareWithRegion checks a read replica's ledger against the region's, if it follows another read replica, which it
+// does not trust. It does nothing if the ledger is empty or no voter is connected.
 func (n *Node) compareWithRegion(ctx context.Context) error {
 	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.isConnected(n.peers.nearestVoter()) {
 		return nil

@@ -50,7 +50,8 @@ type pruning struct {
 	measureTask           periodic.Task        // runs measureDataDir
 }
 
-// initRetention makes the parts that the status reads.
+// initRetention sets up [stores] and [pruning], without starting any task. It fails on a voter that would prune without
+// an archive setting.
 func (n *Node) initRetention() error {
 	if err := n.cfg.Keep.CheckArchive(n.cfg.Archive); err != nil && n.dataDir.Votes() {
 		return err
@@ -93,7 +94,7 @@ func (n *Node) initRetention() error {
 	return nil
 }
 
-// isDataDirMissing reports whether the data directory has vanished under the node.
+// isDataDirMissing reports whether the data directory was deleted or moved while the node runs.
 func (n *Node) isDataDirMissing() bool {
 	if n.cfg.sharesProcess() {
 		return false
@@ -102,16 +103,18 @@ func (n *Node) isDataDirMissing() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// isVoter reports whether the node is a voter. Its data directory says so before Raft starts, and Raft says so whatever
-// happens to the directory. A voter must never get a read replica's retention period.
+// isVoter reports whether the node is a voter. The data directory shows that before Raft starts, and a running Raft
+// shows it even if the directory has disappeared. Both count, because a voter must never get a read replica's retention
+// period.
 func (n *Node) isVoter() bool { return n.voter.runsRaft() || n.dataDir.Votes() }
 
-// startRetention starts to write snapshots, to prune and to measure the data directory.
+// startRetention starts the tasks that write snapshots, prune the ledgers and measure the data directory.
 func (n *Node) startRetention() error {
 	n.pruning.access = n.access
 	n.pruning.anchorRelay = n.anchorRelay
 
-	// Nodes that share their ledgers neither prune nor sync, and thousands of them must not write snapshots.
+	// Simulated nodes that share their ledgers neither prune nor use state sync, and thousands of them must not write
+	// snapshots.
 	if n.cfg.Memo.OpenMirror != nil {
 		return nil
 	}
@@ -134,8 +137,8 @@ func (n *Node) startRetention() error {
 	return nil
 }
 
-// Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
-// allows. It returns what pruning waits for.
+// Prune runs a round of pruning now, as the node does every minute: it writes the snapshots that are due, and deletes
+// what [Config.Keep] allows. The result says what pruning is waiting for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	n.pruning.recordCertifiedDocumentVersion()
 
@@ -144,7 +147,8 @@ func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	return n.pruning.pruner.Progress().RetentionStatus
 }
 
-// recordCertifiedDocumentVersion remembers the document under which a round of [Node.Prune] can write a snapshot.
+// recordCertifiedDocumentVersion remembers which version of the federation document the latest certificate names. A
+// snapshot from this round of [Node.Prune] is certified under that version.
 func (p *pruning) recordCertifiedDocumentVersion() {
 	version := int64(1)
 
@@ -159,8 +163,9 @@ func (p *pruning) recordCertifiedDocumentVersion() {
 	p.prunedDocumentVersion.Store(version)
 }
 
-// renewSnapshotAfterKeyChange is called for each applied certificate. After a change of keys, new nodes refuse all
-// earlier snapshots, so the next one must not wait for the next round.
+// renewSnapshotAfterKeyChange starts a round of pruning immediately if the keys have changed since the last one. New
+// nodes reject all snapshots under the old keys, so the next snapshot must not wait. It is called for each applied
+// certificate.
 func (p *pruning) renewSnapshotAfterKeyChange() {
 	if version := p.prunedDocumentVersion.Load(); version > 0 && version < p.document().KeysSince() {
 		p.pruneTask.RunWithin(0)
@@ -169,7 +174,8 @@ func (p *pruning) renewSnapshotAfterKeyChange() {
 
 func (p *pruning) historyDays() int { return int(p.document().Constitution.Limits.HistoryDays) }
 
-// measureDataDir returns the delay until the next call.
+// measureDataDir records the size of the data directory, and returns the delay until the next measurement. While the
+// node is not ready, the delay starts at one second and grows with its uptime.
 func (p *pruning) measureDataDir(ready bool, startedAt time.Time) time.Duration {
 	if err := p.meter.Measure(p.cfg.Env.Wall(), ready); err != nil {
 		p.log.Warn("failed to save the size of the data directory", "error", err)
@@ -180,7 +186,7 @@ func (p *pruning) measureDataDir(ready bool, startedAt time.Time) time.Duration 
 	return measureInterval
 }
 
-// addToStatus adds to a status what the node keeps, and how its disk grows.
+// addToStatus adds the retention period, the stores that are set aside, and the disk forecast to a status.
 func (p *pruning) addToStatus(status *wire.Status) {
 	progress := p.pruner.Progress()
 	status.Retention = progress.RetentionStatus
@@ -211,7 +217,8 @@ func (p *pruning) addToStatus(status *wire.Status) {
 	p.meter.Forecast(status.Disk, p.cfg.Env.Wall(), progress.GrowingDays)
 }
 
-// ledgersToPrune returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
+// ledgersToPrune returns the node's own ledger, followed by its mirrors. It omits those that simulated nodes share
+// through [Memo].
 func (p *pruning) ledgersToPrune(isVoter bool) []retention.Ledger {
 	if !isVoter && p.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
@@ -232,6 +239,8 @@ func (p *pruning) ledgersToPrune(isVoter bool) []retention.Ledger {
 		TrimLog:         p.trimRaftLog,
 	}}
 
+	// A store that is set aside must also be archived before it expires. Without the required archive setting,
+	// archivedUpTo fails, so the store is kept.
 	lacksArchive := isVoter && p.cfg.Keep.CheckArchive(p.cfg.Archive) != nil
 	if p.cfg.archiveDir() != "" || lacksArchive {
 		ledgers[0].Archived = p.archivedUpTo
@@ -250,13 +259,16 @@ func (p *pruning) ledgersToPrune(isVoter bool) []retention.Ledger {
 	return ledgers
 }
 
-// Prune is [fsm.Machine.Prune] of the current machine.
+// Prune deletes the current machine's entries before first, as [fsm.Machine.Prune] does. It does nothing if the machine
+// cannot be pruned.
 func (s *state) Prune(ctx context.Context, first int64) error {
 	machine, release, err := s.Acquire()
 	if err != nil {
 		return err
 	}
-	release() // a machine that is closed ends the pruning, so its replacement need not wait
+
+	// Release the machine right away, so that replacing it need not wait for the pruning. Closing it ends the pruning.
+	release()
 
 	if stored, ok := machine.(retention.State); ok {
 		return stored.Prune(ctx, first)
@@ -264,7 +276,8 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 	return nil
 }
 
-// archivedUpTo implements [retention.Hold] for the backup.
+// archivedUpTo returns the end of the entries in [from, to) that the archive contains, or to if no archive is required.
+// On a voter, the archive must contain their attachments too. It implements [retention.Hold.Reached].
 func (p *pruning) archivedUpTo(ctx context.Context, from, to int64) (int64, error) {
 	var attachments backup.AttachmentReader
 	if voter := p.voter.raft.Load(); voter != nil {
@@ -286,7 +299,8 @@ func (p *pruning) archivedUpTo(ctx context.Context, from, to int64) (int64, erro
 	return backup.Dir(dir).Covers(ctx, p.state, attachments, from, to)
 }
 
-// findArchive implements [retention.Ledger.FindArchive].
+// findArchive returns the index of the archive's first entry, or an error if the archive is not mounted. It implements
+// [retention.Ledger.FindArchive].
 func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
 	archive := backup.Dir(p.cfg.archiveDir())
 	if archive == "" {
@@ -300,7 +314,8 @@ func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
 	return start.First, err
 }
 
-// exportedUpTo implements [retention.Hold] for the receiver of logs.
+// exportedUpTo returns the end of the entries in [from, to) whose calls have been exported, or to if nothing exports
+// them. It implements [retention.Hold.Reached].
 func (p *pruning) exportedUpTo(ctx context.Context, from, to int64) (int64, error) {
 	index := p.callIndex.Load()
 	switch {
@@ -320,7 +335,8 @@ func (p *pruning) exportedUpTo(ctx context.Context, from, to int64) (int64, erro
 	return to, nil
 }
 
-// anchoredUpTo implements [retention.Hold] for the parent.
+// anchoredUpTo returns the end of the entries in [from, to) that the parent federation has anchored, or to if there is
+// no parent. It implements [retention.Hold.Reached].
 func (p *pruning) anchoredUpTo(ctx context.Context, from, to int64) (int64, error) {
 	if p.anchorRelay.ParentStatus() == nil {
 		return to, nil
@@ -343,7 +359,7 @@ func (p *pruning) anchoredUpTo(ctx context.Context, from, to int64) (int64, erro
 	return to, nil
 }
 
-// trimCallIndex deletes the calls of pruned entries.
+// trimCallIndex deletes the calls of the entries before first from the call index.
 func (p *pruning) trimCallIndex(ctx context.Context, first int64) error {
 	if index := p.callIndex.Load(); index != nil {
 		return index.PruneBefore(ctx, first)
@@ -351,7 +367,7 @@ func (p *pruning) trimCallIndex(ctx context.Context, first int64) error {
 	return nil
 }
 
-// trimRaftLog implements [retention.Ledger.TrimLog].
+// trimRaftLog truncates a voter's Raft log after entries were pruned. It implements [retention.Ledger.TrimLog].
 func (p *pruning) trimRaftLog(ctx context.Context) error {
 	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.CutLog(ctx)
@@ -359,7 +375,7 @@ func (p *pruning) trimRaftLog(ctx context.Context) error {
 	return nil
 }
 
-// trimAttachments deletes the texts of pruned entries.
+// trimAttachments deletes a voter's attachments of the entries before first.
 func (p *pruning) trimAttachments(ctx context.Context, first int64) error {
 	if voter := p.voter.raft.Load(); voter != nil {
 		return voter.PruneAttachments(ctx, first)

@@ -18,7 +18,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// startServices starts the other protocols between the nodes of a region.
+// startServices starts the submission queue and linearizable reads, and serves the protocols that other nodes use to
+// follow the ledger, fetch certificates, query mirrors and send keys.
 func (n *Node) startServices() (err error) {
 	n.closers.Add(readindex.Serve(n.host, n.access, n.voter.raftForReads).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
@@ -81,11 +82,13 @@ func (n *Node) startServices() (err error) {
 		return err
 	}
 
+	// Closers run in reverse order. Raft closes before these services, because transferring leadership needs them.
 	n.closers.Add(n.closeReplica)
 	return nil
 }
 
-// onAppended implements submit.Config.Appended.
+// onAppended updates the metrics for a proof that has become a ledger entry, and offers it to the call index, which
+// then need not decode it again. It implements [submit.Config.Appended].
 func (n *Node) onAppended(proof *pci.Envelope, analyzed *outcome.Analysis, receipt *fsm.Receipt) {
 	n.metrics.Appended(receipt)
 
@@ -95,7 +98,7 @@ func (n *Node) onAppended(proof *pci.Envelope, analyzed *outcome.Analysis, recei
 	}
 }
 
-// newPermitFunc returns the check of roles for proofs that come over libp2p without HTTP.
+// newPermitFunc returns the role check for proofs that arrive over libp2p without HTTP; see [submit.Config.Permit].
 func (n *Node) newPermitFunc() func(context.Context, submit.Sender, []byte) *pci.Reject {
 	cfg := n.cfg.API
 	cfg.Log = n.log
@@ -105,8 +108,7 @@ func (n *Node) newPermitFunc() func(context.Context, submit.Sender, []byte) *pci
 	}
 }
 
-// closeReplica closes Raft or the follower, and the state. The services stop later, because transferring leadership
-// needs them.
+// closeReplica closes the voter's duties and Raft, or the read replica, including the state. n.ctx must have ended.
 func (n *Node) closeReplica() error {
 	// The node's context has ended, so startRaft and startVoterDuties start nothing new. Wait for what they are
 	// starting, because closing Raft during its start would leave stores open.
@@ -117,13 +119,14 @@ func (n *Node) closeReplica() error {
 	return errors.Join(n.voter.closeDuties(), n.closeReadReplica(), closeIfSet(&n.voter.raft))
 }
 
-// Submit submits signed proofs to the region.
+// Submit submits signed proofs to the region, and returns one result for each. It fails if the node has stopped, or if
+// its region can no longer accept proofs.
 func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error) {
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
 	}
 	if err := errors.Join(n.voter.entriesLostError(), n.amendments.checkNotReplaced()); err != nil {
-		return nil, region.NotCommitted(err) // the queue would try again for seconds
+		return nil, region.NotCommitted(err) // fail fast: the queue would retry for seconds
 	}
 	return n.queue.Submit(ctx, raw)
 }
@@ -139,7 +142,7 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Result, 
 	return n.queue.Adopt(ctx, raw, document)
 }
 
-// staleness returns how long ago this node last had everything that its region committed.
+// staleness returns how long ago this node last had everything that its region had committed.
 func (n *Node) staleness() time.Duration {
 	if r := n.voter.raft.Load(); r != nil {
 		return n.roster.Age(r)

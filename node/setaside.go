@@ -16,10 +16,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// expireDelay is the time after which the pruner looks at a store that was set aside. Many are empty.
+// expireDelay is how soon the pruner examines a store that was set aside. Many are empty, and can be deleted.
 const expireDelay = time.Second
 
-// setAside takes a closed store with a region's ledger out of use. Package retention decides when it is deleted.
+// setAside moves a closed store with a region's ledger out of use, without deleting it. Only package retention decides
+// when certified data is deleted; see "Deletion" in docs/design/safety.md.
 func (s *stores) setAside(region, dir string) error {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return s.cfg.Env.RemoveStore(dir) // nothing is on the disk, but a simulated store may be in memory
@@ -29,17 +30,18 @@ func (s *stores) setAside(region, dir string) error {
 	return s.aside.Add(region, dir, s.cfg.Env.Wall())
 }
 
-// discardReadReplicaState makes room for a read replica's next state.
+// discardReadReplicaState sets a read replica's state aside, so that a new one can be built in its place.
 func (s *stores) discardReadReplicaState() error {
 	return s.setAside(s.dataDir.Identity.Region, s.dataDir.Path(datadir.DirFollow))
 }
 
-// discardMirror makes room for the next mirror of a region.
+// discardMirror sets a region's mirror aside, so that a new one can be built in its place.
 func (s *stores) discardMirror(region string) error {
 	return s.setAside(region, s.mirrorDir(region))
 }
 
-// retireStore sets aside a store that gets no replacement. It deletes the snapshots, which are copies of its state.
+// retireStore sets aside a store that will not be rebuilt. It also abandons its state sync, and deletes its snapshots,
+// which are only copies of its state.
 func (s *stores) retireStore(region, dir string) error {
 	if err := s.setAside(region, dir); err != nil {
 		return err
@@ -47,7 +49,8 @@ func (s *stores) retireStore(region, dir string) error {
 	return errors.Join(s.newStateSync(region, dir, true).Abandon(), s.cfg.Env.RemoveStore(snapshot.PathOf(dir)))
 }
 
-// retireMirror sets aside the mirror of a ledger that has ended. After a failure, the next start tries again.
+// retireMirror sets aside the mirror of a ledger that has ended. dir is relative to the data directory. A failure is
+// only logged, because [stores.retireEndedMirrors] tries again at the next start.
 func (s *stores) retireMirror(region, dir string) {
 	if err := s.retireStore(region, s.dataDir.Path(dir)); err != nil {
 		s.log.Warn("failed to set aside the mirror of an ended ledger", "region", region, "error", err)
@@ -69,13 +72,17 @@ func (s *stores) retireEndedMirrors() {
 		}
 
 		dir := filepath.Join(datadir.DirMirrors, file.Name())
+
+		// A ledger has ended if its region has left the federation, or now has a ledger that is mirrored in another
+		// directory.
 		if _, isListed := doc.Region(region); !isListed || dir != datadir.MirrorDir(doc, region) {
 			s.retireMirror(region, dir)
 		}
 	}
 }
 
-// readStore implements [retention.Pruner.ReadStore].
+// readStore opens a closed store read-only, and calls read with a view of it. It implements
+// [retention.Pruner.ReadStore].
 func (s *stores) readStore(region, dir string, read func(*fsm.View) error) error {
 	st, err := s.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), ReadOnly: true, Logger: s.log})
 	if err != nil {
@@ -84,7 +91,8 @@ func (s *stores) readStore(region, dir string, read func(*fsm.View) error) error
 	return follow.ReadStore(st, s.machineConfig(region), read)
 }
 
-// readSetAside implements mirrorquery.Service.ReadAside.
+// readSetAside calls read with each of the latest stores of a region that are set aside. It implements
+// [mirrorquery.Service.ReadAside].
 func (s *stores) readSetAside(ctx context.Context, region string, read func(*fsm.View) error) error {
 	return s.aside.VisitLatest(ctx, region, func(dir string) error { return s.readStore(region, dir, read) })
 }

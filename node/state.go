@@ -24,16 +24,18 @@ import (
 	"github.com/bizra/bizra/storage/memoryindex"
 )
 
-// state opens the node's state machine and has the current one.
+// state opens the node's state machine, and holds the current one. A Raft snapshot or a read replica's rebuild replaces
+// it. In between, reads fail with [fsm.ErrNoState].
 type state struct {
 	readindex.Current[readableMachine]
 	node               *Node
-	incomingFirstIndex atomic.Int64 // first entry of the state that was verified last
+	incomingFirstIndex atomic.Int64 // first entry of the state that verifyIncoming checked last
 }
 
-// sharedMachine is a state machine that others read through [state]. It reports new documents to the node.
+// sharedMachine wraps a state machine that other goroutines read through [state]. It waits for their reads before it
+// closes, and activates new federation documents in the node.
 type sharedMachine struct {
-	region.StateMachine // nil on a member
+	region.StateMachine // nil on a read replica
 	machine             readableMachine
 	owner               *state
 	close               func() error // waits for active reads
@@ -41,6 +43,7 @@ type sharedMachine struct {
 	reportedDocument *federation.Document
 }
 
+// readableMachine is what the node reads from a state machine, on a voter or a read replica.
 type readableMachine interface {
 	readindex.Machine
 	ActiveDocument() *federation.Document
@@ -74,6 +77,7 @@ func (s *state) openReadReplica(dir string) (readreplica.State, error) {
 	return sharedReadReplica{m, s.setCurrent(&sharedMachine{machine: m}, m.Size())}, nil
 }
 
+// openReadReplicaState opens a read replica's store and state machine, or the simulator's shared replacement.
 func (s *state) openReadReplicaState(dir string) (ReadReplicaState, error) {
 	if open := s.node.cfg.Memo.OpenReadReplicaState; open != nil {
 		return open(dir, s.machineConfig())
@@ -85,6 +89,7 @@ func (s *state) openReadReplicaState(dir string) (ReadReplicaState, error) {
 	return OpenReadReplicaState(st, s.machineConfig())
 }
 
+// storeOptions returns the options for the node's own store. A fatal error of the store stops the node.
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 	onFatal := func(err error) { go s.node.failures.fail(err) } // the caller may hold the store's mutexes
 	return pebblestore.Options{
@@ -96,6 +101,7 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 	}
 }
 
+// machineConfig returns the configuration of the node's own state machine.
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
 	return fsm.Config{
@@ -107,7 +113,8 @@ func (s *state) machineConfig() fsm.Config {
 	}
 }
 
-// setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
+// setCurrent makes machine the current one, updates the node's document, certificate and peers from it, and returns it.
+// size is the number of entries in its ledger.
 func (s *state) setCurrent(machine *sharedMachine, size int64) *sharedMachine {
 	machine.owner = s
 	machine.close = s.Set(machine.machine)
@@ -118,7 +125,7 @@ func (s *state) setCurrent(machine *sharedMachine, size int64) *sharedMachine {
 	return machine
 }
 
-// activateDocumentIfChanged calls activateDocument if the document in force has changed.
+// activateDocumentIfChanged calls [Node.activateDocument] if the machine's active federation document has changed.
 func (m *sharedMachine) activateDocumentIfChanged() {
 	if d := m.machine.ActiveDocument(); d != nil && d != m.reportedDocument {
 		m.reportedDocument = d
@@ -126,6 +133,7 @@ func (m *sharedMachine) activateDocumentIfChanged() {
 	}
 }
 
+// Apply applies commands, measures how long that takes, and activates a federation document that they adopt.
 func (m *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	start := time.Now()
 	results, err := m.StateMachine.Apply(cmds)
@@ -142,7 +150,7 @@ func (m *sharedMachine) Close() error             { return m.close() }
 // Changed returns a channel that is closed when the ledger changes.
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
 
-// Erasures lists the erasures of the entries from an index on. It fails on a node that is no voter.
+// Erasures lists the erasures of the entries from an index on. It fails on a read replica.
 func (s *state) Erasures(from int64) ([]entry.Erasure, error) {
 	machine, release, err := s.Acquire()
 	if err != nil {
@@ -157,7 +165,8 @@ func (s *state) Erasures(from int64) ([]entry.Erasure, error) {
 	return voter.Erasures(from)
 }
 
-// verifyIncoming checks a state that another voter has sent, before it is installed.
+// verifyIncoming verifies a state that another voter has sent, before it is installed, and returns its applied index.
+// It remembers the state's first entry for [state.losesEntries].
 func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {
 	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: s.node.log})
 	if err != nil {
@@ -175,7 +184,8 @@ func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Pro
 	return applied, errors.Join(err, st.Close())
 }
 
-// losesEntries reports whether the verified state lacks entries of the old one.
+// losesEntries reports whether old has entries that the last verified state lacks, because its sender has pruned them.
+// The old state is then set aside instead of deleted. It implements [region.Config.LosesEntries].
 func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	return fsm.Query(old, func(v *fsm.View) (bool, error) {
 		first, err1 := v.Ledger().First()
@@ -184,8 +194,8 @@ func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	})
 }
 
-// sharedReadReplica is a read replica's state whose views are counted. It reports new documents, voters, grants and
-// patterns to the node.
+// sharedReadReplica is the counterpart of [sharedMachine] for a read replica. It reports new documents, voters, grants
+// and patterns to the node.
 type sharedReadReplica struct {
 	ReadReplicaState
 	shared *sharedMachine
@@ -194,6 +204,7 @@ type sharedReadReplica struct {
 func (m sharedReadReplica) View() (*fsm.View, error) { return m.shared.View() }
 func (m sharedReadReplica) Close() error             { return m.shared.Close() }
 
+// ApplyParsed applies entries, and then tells the node what they have changed.
 func (m sharedReadReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	accessBefore := m.AccessVersion()
 	if err := m.ReadReplicaState.ApplyParsed(parsed, entries); err != nil {
@@ -221,15 +232,18 @@ func changesVoters(e *entry.Entry) bool {
 	return name == action.RegionVoter || name == action.RegionRecover
 }
 
+// readStale calls fn with a view of the state, which may be behind the region's.
 func (s *state) readStale(_ context.Context, fn func(voters.StateView) error) error {
 	return fsm.WithView(s, func(v *fsm.View) error { return fn(v) })
 }
 
+// firstReceipt returns the receipt that a proof got when it was recorded, or an error if it has no entry.
 func (s *state) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 	return fsm.Query(s, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
 
-// screenCalls implements submit.Config.Screen.
+// screenCalls runs [submit.Screen] on the current state, before the leader analyzes the calls. It implements
+// [submit.Config.Screen].
 func (s *state) screenCalls(calls []*pci.Envelope) (submit.Screening, error) {
 	return fsm.Query(s, func(v *fsm.View) (submit.Screening, error) {
 		return submit.Screen(v, s.node.cfg.Env.Wall(), calls)
@@ -251,12 +265,12 @@ func (s *state) certifiedSize() int64 {
 	return size
 }
 
-// recoveryCount returns how often the region continued from one disk, according to this node's ledger.
+// recoveryCount returns how often the region was recovered from a single disk, according to this node's ledger.
 func (s *state) recoveryCount() (int64, error) {
 	return fsm.Query(s, func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() })
 }
 
-// recoveryCountOrZero is recoveryCount, or 0 without a ledger.
+// recoveryCountOrZero is [state.recoveryCount], or 0 if the state cannot be read.
 func (s *state) recoveryCountOrZero() int64 {
 	count, _ := s.recoveryCount()
 	return count
@@ -266,7 +280,8 @@ func (s *state) recoveryState() (documents.RecoveryState, error) {
 	return fsm.Query(s, func(v *fsm.View) (documents.RecoveryState, error) { return v.Documents().Recovery() })
 }
 
-// isOperatorsOnly implements [api.Config.OperatorsOnly].
+// isOperatorsOnly reports whether the region was recovered and has not been reopened yet. It implements
+// [api.Config.OperatorsOnly].
 func (s *state) isOperatorsOnly() (bool, error) {
 	recovered, err := s.recoveryState()
 	return recovered.OperatorsOnly, toAPIError(err)

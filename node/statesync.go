@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 )
 
-// ownSnapshots returns the snapshots of this node's own ledger.
+// ownSnapshots returns the snapshot directory of this node's own ledger, which depends on the node's role.
 func (s *stores) ownSnapshots() *snapshot.Dir {
 	dir := datadir.DirFollow
 	if s.voter.runsRaft() {
@@ -18,7 +18,7 @@ func (s *stores) ownSnapshots() *snapshot.Dir {
 	return snapshot.NewDir(snapshot.PathOf(s.dataDir.Path(dir)))
 }
 
-// mirrorSnapshots returns the snapshots of the mirror of another region's ledger.
+// mirrorSnapshots returns the snapshot directory of another region's mirror.
 func (s *stores) mirrorSnapshots(region string) *snapshot.Dir {
 	return snapshot.NewDir(snapshot.PathOf(s.mirrorDir(region)))
 }
@@ -31,7 +31,7 @@ func (s *stores) readReplicaStateSync() *follow.StateSync {
 	return s.newStateSync(s.dataDir.Identity.Region, s.dataDir.Path(datadir.DirFollow), false)
 }
 
-// mirrorStateSync does the same for a voter's mirror.
+// mirrorStateSync configures state sync for a voter's mirror. It returns nil if the mirror has no store of its own.
 func (s *stores) mirrorStateSync(region string) *follow.StateSync {
 	if s.cfg.Memo.OpenMirror != nil {
 		return nil
@@ -39,6 +39,8 @@ func (s *stores) mirrorStateSync(region string) *follow.StateSync {
 	return s.newStateSync(region, s.mirrorDir(region), true)
 }
 
+// newStateSync configures state sync for the store in dir. isVoter selects the retention setting: a node that does not
+// prune must keep all entries.
 func (s *stores) newStateSync(region, dir string, isVoter bool) *follow.StateSync {
 	return &follow.StateSync{
 		Dir: dir,

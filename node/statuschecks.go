@@ -79,12 +79,13 @@ func (n *Node) startStatusChecks() error {
 	return nil
 }
 
-// onStatus is called with each status from another node of the region.
+// onStatus handles a status from another node of the region. It records the node's state version, and stops this voter
+// if the status shows that the region was recovered without it.
 func (c *statusChecks) onStatus(from peer.ID, s *voters.NodeStatus) {
 	c.versions.Observe(from, s)
 
-	// A read replica learns of a recovery from the ledger. A voter that is starting asks with MayVote, which first
-	// finds out whether the sender is still a voter.
+	// Only a running voter acts on the status. A read replica learns of a recovery from the ledger. A starting voter
+	// uses [voters.VoteCheck.MayVote], which first checks that the sender is still a voter.
 	if c.raftStatus().Role == "" {
 		return
 	}

@@ -32,10 +32,12 @@ const (
 	mirrorCacheBytesMin = 2 << 20
 )
 
+// mirrorDir returns the path of a region's mirror under the current federation document.
 func (s *stores) mirrorDir(region string) string {
 	return s.dataDir.Path(datadir.MirrorDir(s.document(), region))
 }
 
+// openMirror opens or creates the mirror of a region's ledger, with its share of the mirrors' cache.
 func (s *stores) openMirror(region string) (follow.MirrorReplica, error) {
 	dir := s.mirrorDir(region)
 	cfg := s.machineConfig(region)
@@ -55,12 +57,14 @@ func (s *stores) openMirror(region string) (follow.MirrorReplica, error) {
 	return follow.OpenMirror(st, cfg)
 }
 
-// machineConfig configures a state machine beside the node's own: a mirror, or one that state sync builds.
+// machineConfig returns the configuration of a state machine other than the node's own: a mirror, or one that state
+// sync builds.
 func (s *stores) machineConfig(region string) fsm.Config {
 	return fsm.Config{Region: region, Own: s.document(), StateVersions: s.cfg.StateVersions}
 }
 
-// mirrorPauseReason implements follow.CopiesConfig.Pause.
+// mirrorPauseReason returns why a region's mirror must not grow now, such as its disk quota, or "". It implements
+// [follow.MirrorsConfig.Pause].
 func (s *stores) mirrorPauseReason(region string) string {
 	return follow.PauseReason(region, s.mirrorDir(region), s.aside.Bytes(region), s.state, s.freeBytes)
 }
@@ -70,6 +74,7 @@ func (s *stores) freeBytes() (int64, error) {
 	return free.Bytes, err
 }
 
+// freeSpace returns the free space on the data directory's file system.
 func (s *stores) freeSpace() (region.DiskSpace, error) {
 	measure := s.cfg.Raft.FreeSpace
 	if measure == nil {

@@ -22,10 +22,11 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// voter has the parts that only a voter runs. On a read replica, all are nil.
+// voter holds the parts that only a voter runs. On a read replica, all are nil. The methods are safe for concurrent
+// use, and skip the parts that have not started.
 //
-// They start one after another while the node already serves, also when a read replica is promoted. Raft comes first,
-// and applies entries before the duties exist. So each part has its own pointer.
+// The parts start one after another while the node already serves, also when a read replica is promoted. Raft comes
+// first, and applies entries before the duties exist. Each part therefore has its own atomic pointer.
 type voter struct {
 	startMu      sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	raft         atomic.Pointer[region.Region]
@@ -71,6 +72,7 @@ func (v *voter) closeDuties() error {
 		closeIfSet(&v.membership), closeIfSet(&v.seals), closeIfSet(&v.withheldSeals), closeIfSet(&v.lossDetector))
 }
 
+// closeIfSet closes the part that p points to, unless it is nil.
 func closeIfSet[T any, P interface {
 	*T
 	io.Closer
@@ -81,7 +83,8 @@ func closeIfSet[T any, P interface {
 	return nil
 }
 
-// proposer returns this node's Raft, or nil on a read replica.
+// proposer returns this node's Raft as an interface, which is nil on a read replica. A nil pointer in an interface
+// would not compare equal to nil.
 func (v *voter) proposer() submit.Region {
 	if r := v.raft.Load(); r != nil {
 		return r
@@ -89,14 +92,15 @@ func (v *voter) proposer() submit.Region {
 	return nil
 }
 
-// sealAfterProposal implements [submit.Config.SealAfterProposal].
+// sealAfterProposal asks Raft to propose a seal for a client that waits for a certificate. It implements
+// [submit.Config.SealAfterProposal].
 func (v *voter) sealAfterProposal() {
 	if r := v.raft.Load(); r != nil {
 		r.SealAfterProposal()
 	}
 }
 
-// raftForReads returns this node's Raft, or nil on a read replica.
+// raftForReads is [voter.proposer] for linearizable reads.
 func (v *voter) raftForReads() readindex.Raft {
 	if r := v.raft.Load(); r != nil {
 		return r
@@ -104,7 +108,7 @@ func (v *voter) raftForReads() readindex.Raft {
 	return nil
 }
 
-// raftForVersions returns this node's Raft, or nil on a read replica.
+// raftForVersions is [voter.proposer] for raising the state version.
 func (v *voter) raftForVersions() voters.VersionRaft {
 	if r := v.raft.Load(); r != nil {
 		return r
@@ -112,6 +116,7 @@ func (v *voter) raftForVersions() voters.VersionRaft {
 	return nil
 }
 
+// acknowledgedIndex returns the last committed Raft index that another voter has acknowledged to this node, or 0.
 func (v *voter) acknowledgedIndex(p peer.ID) uint64 {
 	if r := v.raft.Load(); r != nil {
 		return r.Acknowledged(raft.ServerID(p.String()))
@@ -119,6 +124,7 @@ func (v *voter) acknowledgedIndex(p peer.ID) uint64 {
 	return 0
 }
 
+// runsRaft reports whether Raft has started or is starting. See also [Node.isVoter], which is true earlier.
 func (v *voter) runsRaft() bool { return v.raft.Load() != nil }
 
 func (v *voter) isLeader() bool {
@@ -126,28 +132,28 @@ func (v *voter) isLeader() bool {
 	return r != nil && r.IsLeader()
 }
 
-// onSealAgreed is called when a majority of the voters has the same result for a seal.
+// onSealAgreed tells attestation that a majority of the voters has computed the same seal.
 func (v *voter) onSealAgreed(number int64) {
 	if d := v.attester.Load(); d != nil {
 		d.Agreed(number)
 	}
 }
 
-// onMirrorSealed is called when the mirror of a region's ledger has one more seal, or has been opened.
+// onMirrorSealed tells attestation that a region's mirror has executed another seal, or has been opened.
 func (v *voter) onMirrorSealed(origin string, _ *entry.Seal) {
 	if d := v.attester.Load(); d != nil {
 		d.Executed(origin)
 	}
 }
 
-// onMirrorRefused is called when a region sends entries that fail verification or re-execution.
+// onMirrorRefused tells attestation that a region has sent entries that fail verification or replay.
 func (v *voter) onMirrorRefused(r *follow.Refusal) {
 	if d := v.attester.Load(); d != nil {
 		d.Diverged(r)
 	}
 }
 
-// onCheckpoint is called with each new checkpoint that another region has signed.
+// onCheckpoint passes another region's new signed checkpoint to its mirror, whose entries must reproduce it.
 func (v *voter) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
 	if mirror := v.mirrorOf(origin); mirror != nil {
 		mirror.ExpectCheckpoint(signed)
@@ -162,6 +168,8 @@ func (v *voter) mirrorOf(region string) *follow.Mirror {
 	return nil
 }
 
+// mirrorSource returns a region's mirror as a source from which this region's other voters can update theirs. It
+// reports false if there is none.
 func (v *voter) mirrorSource(region string) (follow.Source, bool) {
 	if mirrors := v.mirrors.Load(); mirrors != nil {
 		return mirrors.Source(region)
@@ -169,6 +177,7 @@ func (v *voter) mirrorSource(region string) (follow.Source, bool) {
 	return follow.Source{}, false
 }
 
+// foreignVoters returns the voters that the mirrored ledgers list, for the access rules.
 func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
 	if mirrors := v.mirrors.Load(); mirrors != nil {
 		return mirrors.Voters()
@@ -176,7 +185,8 @@ func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
 	return nil
 }
 
-// commitPace implements submit.Config.Pace.
+// commitPace returns how many entries per second the leader may commit so that mirrors keep up, or 0 for no limit. It
+// implements [submit.Config.Pace].
 func (v *voter) commitPace() float64 {
 	mirrors := v.mirrors.Load()
 	if mirrors == nil {

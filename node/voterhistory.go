@@ -12,7 +12,8 @@ import (
 // historyLedger adapts a view to [discover.Ledger].
 type historyLedger struct{ *fsm.View }
 
-// readVoterHistory is [discover.Source.Read] for the node's own ledger.
+// readVoterHistory calls read with the node's own ledger, from which the voter history is built. It implements
+// [discover.Source.Read].
 func (s *state) readVoterHistory(read func(discover.Ledger) error) error {
 	err := fsm.WithView(s, func(v *fsm.View) error { return read(historyLedger{v}) })
 	if errors.Is(err, fsm.ErrNoState) {
