@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// certificateBound is the largest median time on loopback from the first application of a seal to its certificate in
-// the same region.
-const certificateBound = 150 * time.Millisecond
+// certificateLatencyMax is the largest median time on loopback from the first application of a seal to its certificate
+// in the same region.
+const certificateLatencyMax = 150 * time.Millisecond
 
 // BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets.
 // Each operation is a proof in each region, with its seal and certificate.
@@ -82,7 +82,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			})
 
 		var receipt fsm.Receipt
-		eventually(b, "a receipt of "+region, func() error {
+		retryUntilSuccess(b, "a receipt of "+region, func() error {
 			o, err := nodes[region][k%3].Submit(b.Context(), [][]byte{proof.Canonical()})
 			if err == nil && (o[0].Reject != nil || !o[0].Receipt.Accepted()) {
 				b.Fatalf("refused: %+v", o[0])
@@ -92,7 +92,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			}
 			return err
 		})
-		eventually(b, fmt.Sprintf("entry %d of %s to be attested", receipt.Index, region), func() error {
+		retryUntilSuccess(b, fmt.Sprintf("entry %d of %s to be attested", receipt.Index, region), func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			if certified[region] <= receipt.Index {
@@ -134,13 +134,13 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	p50, p99 := took[len(took)/2], took[len(took)*99/100]
 	b.ReportMetric(float64(p50)/1e6, "ms-p50")
 	b.ReportMetric(float64(p99)/1e6, "ms-p99")
-	b.Logf("%d certificates, p50 %v, bound %v", len(took), p50, certificateBound)
-	if p50 > certificateBound {
-		b.Errorf("half of the certificates took more than %v, bound %v", p50, certificateBound)
+	b.Logf("%d certificates, p50 %v, bound %v", len(took), p50, certificateLatencyMax)
+	if p50 > certificateLatencyMax {
+		b.Errorf("half of the certificates took more than %v, bound %v", p50, certificateLatencyMax)
 	}
 }
 
-func eventually(b *testing.B, what string, try func() error) {
+func retryUntilSuccess(b *testing.B, what string, try func() error) {
 	b.Helper()
 	var err error
 	if !check.Within(time.Minute, func() bool { err = try(); return err == nil }) {

@@ -149,8 +149,8 @@ func (c *certificateTracker) verifyStatement(payload []byte) (*attest.Statement,
 
 // latestCertificate returns the size and the signed note of a region's cached certificate.
 func (c *certificateTracker) latestCertificate(region string) (size int64, note []byte) {
-	newest := c.cache.Latest(region)
-	return newest.Size, newest.Note
+	latest := c.cache.Latest(region)
+	return latest.Size, latest.Note
 }
 
 // loadFromState adds this region's latest certificate from the state to the cache. After all nodes of an idle region

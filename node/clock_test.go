@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// skewedEnv is a machine whose clock is ahead. As a log, it notices one warning.
+// skewedEnv is an environment whose clock is ahead. It is also the node's log writer, and records whether one expected
+// warning was logged.
 type skewedEnv struct {
 	Env
 	ahead   time.Duration
@@ -34,7 +35,7 @@ func (e *skewedEnv) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (e *skewedEnv) start(t *testing.T, dir string, join ...string) *Node {
+func (e *skewedEnv) startNode(t *testing.T, dir string, join ...string) *Node {
 	t.Helper()
 	e.Env = OSEnv()
 	cfg := Config{
@@ -52,8 +53,8 @@ func (e *skewedEnv) start(t *testing.T, dir string, join ...string) *Node {
 	return n
 }
 
-// awaitSeconds waits until a gauge is within an hour of a number of seconds.
-func awaitSeconds(t *testing.T, n *Node, name string, want float64) {
+// awaitGaugeNear waits until a gauge is within an hour of a number of seconds.
+func awaitGaugeNear(t *testing.T, n *Node, name string, want float64) {
 	t.Helper()
 	got := math.NaN()
 	isClose := func() bool {
@@ -70,16 +71,16 @@ func awaitSeconds(t *testing.T, n *Node, name string, want float64) {
 	}
 }
 
-func TestLogTimeThatIsAheadIsReported(t *testing.T) {
+func TestClockSkew_ReportsLogTimeAhead(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
 	const ahead = 400 * 24 * time.Hour
-	dir, fed := newHome(t)
-	closeNode(t, (&skewedEnv{ahead: ahead}).start(t, dir))
+	dir, fed := newVoterDataDir(t)
+	closeNode(t, (&skewedEnv{ahead: ahead}).startNode(t, dir))
 
 	corrected := &skewedEnv{warning: "log time is ahead"}
-	n := corrected.start(t, dir)
+	n := corrected.startNode(t, dir)
 	region, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	if err != nil {
 		t.Fatal(err)
@@ -106,23 +107,23 @@ func TestLogTimeThatIsAheadIsReported(t *testing.T) {
 		t.Errorf("the problems are %+v, want log time among them", got)
 	}
 
-	awaitSeconds(t, n, "bizra_ledger_time_ahead_seconds", ahead.Seconds())
-	awaitSeconds(t, n, "bizra_ledger_time_ahead_until_timestamp_seconds", float64(now.Add(2*ahead).Unix()))
+	awaitGaugeNear(t, n, "bizra_ledger_time_ahead_seconds", ahead.Seconds())
+	awaitGaugeNear(t, n, "bizra_ledger_time_ahead_until_timestamp_seconds", float64(now.Add(2*ahead).Unix()))
 	if !check.Within(check.Patience, corrected.warned.Load) {
 		t.Errorf("the log lacks %q", corrected.warning)
 	}
 }
 
-func TestAMemberLogsItsWrongClock(t *testing.T) {
+func TestClockSkew_ReadReplicaLogsOffset(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	dir, fed := newHome(t)
-	voter := new(skewedEnv).start(t, dir)
+	dir, fed := newVoterDataDir(t)
+	voter := new(skewedEnv).startNode(t, dir)
 	wrong := &skewedEnv{ahead: 3 * time.Hour, warning: "clock skew detected"}
-	member := wrong.start(t, memberHome(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
+	replica := wrong.startNode(t, admitReadReplica(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
 
-	awaitSeconds(t, member, "bizra_raft_clock_offset_seconds", wrong.ahead.Seconds())
+	awaitGaugeNear(t, replica, "bizra_raft_clock_offset_seconds", wrong.ahead.Seconds())
 	if !wrong.warned.Load() {
 		t.Errorf("the log lacks %q", wrong.warning)
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot
-// take over the locks.
-func TestStatusShowsAPendingRegion(t *testing.T) {
+// TestFederation_StatusShowsPendingRegion: region a begins with version 2 of the document and cannot reach region b, so
+// it cannot take over the locks.
+func TestFederation_StatusShowsPendingRegion(t *testing.T) {
 	check.E2E(t)
 
 	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).DataDir(t, "a", 0))
@@ -33,16 +33,16 @@ func TestStatusShowsAPendingRegion(t *testing.T) {
 	})
 }
 
-// TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
-func TestWhatANodeShowsOfItsFederation(t *testing.T) {
+// TestFederation_StatusTracksAttestation runs two regions of one voter each.
+func TestFederation_StatusTracksAttestation(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration)
-	homeB := fed.DataDir(t, "b", 0)
+	dirB := fed.DataDir(t, "b", 0)
 	a := startNode(t, fed.DataDir(t, "a", 0))
 	defer func() { closeNode(t, a) }()
 
-	b := startNode(t, homeB, a.Addresses()...)
+	b := startNode(t, dirB, a.Addresses()...)
 	awaitReady(t, a)
 	awaitReady(t, b)
 	agent := fed.Agent("alice", time.Now().UnixMilli())
@@ -59,7 +59,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("first %s", got)
 	}
 
-	until := func(what string, n *Node, is func(*wire.Status) bool) *wire.Status {
+	awaitStatus := func(what string, n *Node, is func(*wire.Status) bool) *wire.Status {
 		t.Helper()
 		var s *wire.Status
 		var err error
@@ -70,7 +70,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	}
 
 	size := a.ledgerSize()
-	s := until("a is attested", a, func(s *wire.Status) bool {
+	s := awaitStatus("a is attested", a, func(s *wire.Status) bool {
 		return s.Attestation.Attested >= size && len(s.Regions) == 1 && s.Regions[0].Attested > 0 && s.Regions[0].Connected == 1
 	})
 	if at := s.Attestation; at.Needed != 1 || at.Time == 0 || at.Evidence || len(at.Missing) != 0 || s.Local == nil || s.Local.Local || s.Local.Since == "" {
@@ -80,7 +80,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("given again: %s", got)
 	}
 
-	s = until("b knows it", b, func(s *wire.Status) bool {
+	s = awaitStatus("b knows it", b, func(s *wire.Status) bool {
 		return len(s.Regions) == 1 && s.Regions[0].Attested >= size
 	})
 	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
@@ -110,15 +110,15 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s = until("b's votes are missing", a, func(s *wire.Status) bool { return len(s.Attestation.Missing) == 1 })
+	s = awaitStatus("b's votes are missing", a, func(s *wire.Status) bool { return len(s.Attestation.Missing) == 1 })
 	if at := s.Attestation; at.Missing[0] != "b" || at.Waiting < 1 || s.Regions[0].Missing < 1 {
 		t.Errorf("status without b's votes: got %+v, %+v, want b missing and a checkpoint waiting", at, s.Regions[0])
 	}
 }
 
-// TestEvidenceCanBeCheckedOffline: the file from the page Network convicts the region that signed it, and no region
-// with other keys.
-func TestEvidenceCanBeCheckedOffline(t *testing.T) {
+// TestFederation_EvidenceVerifiesOffline checks that the evidence file from the Network page proves the equivocation of
+// the region that signed it, and is invalid under other keys.
+func TestFederation_EvidenceVerifiesOffline(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(2, 1)

@@ -2,35 +2,25 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newHome makes the home of the only bootstrap voter of a federation.
-func newHome(t *testing.T) (string, *fsmtest.Federation) {
-	t.Helper()
-	fed := fsmtest.New(1, 1)
-	dir := fed.DataDir(t, "a", 0)
-	return dir, fed
-}
-
-func awaitReady(t *testing.T, n *Node) {
-	t.Helper()
-	check.Within(check.Patience, func() bool { return n.NotReady() == "" || n.Failure() != nil })
-	if reason := n.NotReady(); reason != "" {
-		t.Fatalf("not ready: %s", reason)
-	}
-}
-
-// A node that is stopped while it starts must leave nothing running and its home intact.
-func TestCloseWhileStarting(t *testing.T) {
+// A node that is stopped while it starts must leave nothing running and its data directory intact.
+func TestClose_WhileStarting(t *testing.T) {
 	check.E2E(t)
 
-	dir, _ := newHome(t)
+	dir, _ := newVoterDataDir(t)
 	for round := range 12 {
 		n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 		if err != nil {
@@ -59,16 +49,126 @@ func TestCloseWhileStarting(t *testing.T) {
 	}
 
 	awaitReady(t, n)
-	is, err := n.reads.CatchUp(t.Context())
-	if err != nil || is.Total < 1 || n.ledgerSize() < is.Total {
-		t.Errorf("a read as of now sees %d entries, the ledger has %d: %v", is.Total, n.ledgerSize(), err)
+	prefix, err := n.reads.CatchUp(t.Context())
+	if err != nil || prefix.Total < 1 || n.ledgerSize() < prefix.Total {
+		t.Errorf("a read as of now sees %d entries, the ledger has %d: %v", prefix.Total, n.ledgerSize(), err)
 	}
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (n *Node) ledgerSize() int64 {
-	size, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
-	return size
+func TestStart_RejectsWrongPinAndResourcesInUse(t *testing.T) {
+	check.E2E(t)
+
+	dir, fed := newVoterDataDir(t)
+	if _, err := Start(t.Context(), Config{DataDir: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "a different federation") {
+		t.Errorf("a document that is not the pinned one: %v", err)
+	}
+
+	pin := fed.Document.Digest()
+	n, err := Start(t.Context(), Config{DataDir: dir, Pin: &pin, HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	other, _ := newVoterDataDir(t)
+	if _, err := Start(t.Context(), Config{DataDir: other, HTTP: n.http.listener.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
+		t.Errorf("an address that is taken: %v", err)
+	}
+	if _, err := Start(t.Context(), Config{DataDir: dir}); !errors.Is(err, datadir.ErrInUse) {
+		t.Errorf("a data directory whose node runs: %v", err)
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestNotReady_UntilCaughtUp starts a voter and a read replica that are far behind. Rolling restarts and autoscalers
+// depend on this.
+func TestNotReady_UntilCaughtUp(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	fed := fsmtest.New(1, 3)
+	var nodes []*Node
+	for i := range 3 {
+		var join []string
+		if i > 0 {
+			join = nodes[0].Addresses()
+		}
+		nodes = append(nodes, startNode(t, fed.DataDir(t, "a", i), join...))
+	}
+
+	for _, n := range nodes {
+		awaitReady(t, n)
+	}
+
+	dir := nodes[2].dataDir.Dir
+	closeNode(t, nodes[2])
+	operator := fed.Operator("a", time.Now().UnixMilli())
+	const batches, batch = 10, 300
+	for i := range batches {
+		var proofs [][]byte
+		for j := range batch {
+			id := fmt.Sprintf("agent-%d-%d", i, j)
+			proofs = append(proofs, operator.Sign("agent.register", map[string]any{
+				"region": "a", "agent_id": id, "agent_type": "PAT", "owner": "x",
+				"public_key": federation.Key(fsmtest.Key(id).Public()).String(),
+			}, "").Canonical())
+		}
+
+		if !check.Within(check.Patience, func() bool { // an election may be under way
+			_, err := nodes[0].Submit(t.Context(), proofs)
+			return err == nil
+		}) {
+			t.Fatal("the region takes no proofs")
+		}
+	}
+
+	nodes[2] = startNode(t, dir)
+	nodes = append(nodes, startNode(t, admitReadReplica(t, fed, operator, nodes[0]), nodes[0].Addresses()...))
+	defer func() {
+		for _, n := range nodes {
+			closeNode(t, n)
+		}
+	}()
+
+	var waits sync.WaitGroup
+	for _, n := range nodes[2:] {
+		waits.Go(func() {
+			if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
+				t.Errorf("%s is not ready: %s", n.dataDir.Identity.Name, n.NotReady())
+			} else if size := n.ledgerSize(); size <= batches*batch {
+				t.Errorf("%s is ready with %d entries, of more than %d", n.dataDir.Identity.Name, size, batches*batch)
+			}
+		})
+	}
+
+	waits.Wait()
+}
+
+// TestNotReady_NamesMissingBootstrapVoters: the message has the address of a bootstrap voter that is down, or says that
+// there is none.
+func TestNotReady_NamesMissingBootstrapVoters(t *testing.T) {
+	check.E2E(t)
+
+	const deadAddress = "/ip4/127.0.0.1/tcp/1"
+	fed := fsmtest.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{deadAddress} })
+	n, err := Start(t.Context(), Config{DataDir: fed.DataDir(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+
+	namesBoth := func() bool {
+		reason := n.NotReady()
+		return strings.Contains(reason, "waiting for a-2 ("+deadAddress+": ") && strings.Contains(reason, "refused), a-3 (no known address")
+	}
+	if !check.Within(check.Patience, namesBoth) {
+		t.Errorf("it says: %s", n.NotReady())
+	}
 }

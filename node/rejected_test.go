@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 )
 
-func TestWhichFailuresRejectADataDirectory(t *testing.T) {
-	refused := func(errno syscall.Errno) error { return &fs.PathError{Op: "open", Path: "file", Err: errno} }
+func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
+	syscallError := func(errno syscall.Errno) error { return &fs.PathError{Op: "open", Path: "file", Err: errno} }
 
 	for name, c := range map[string]struct {
 		err      error
@@ -32,25 +32,25 @@ func TestWhichFailuresRejectADataDirectory(t *testing.T) {
 		"another result":           {errors.Join(follow.ErrDiverged, fsm.ErrDiverged), true},
 		"a program that is old":    {follow.ErrDiverged, false},
 		"a clone":                  {voters.ErrTwin, false},
-		"a full disk":              {errors.Join(pebblestore.ErrFailed, refused(syscall.ENOSPC)), false},
-		"too many open files":      {errors.Join(pebblestore.ErrFailed, refused(syscall.EMFILE)), false},
-		"a failed read, as damage": {errors.Join(fsm.ErrDiverged, refused(syscall.EIO)), false},
+		"a full disk":              {errors.Join(pebblestore.ErrFailed, syscallError(syscall.ENOSPC)), false},
+		"too many open files":      {errors.Join(pebblestore.ErrFailed, syscallError(syscall.EMFILE)), false},
+		"a failed read, as damage": {errors.Join(fsm.ErrDiverged, syscallError(syscall.EIO)), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
 			err := f.recordFailure(fmt.Errorf("%w: %w", region.ErrFailed, c.err))
 
-			stopsForGood := errors.Is(err, datadir.ErrRejected)
+			rejectedNow := errors.Is(err, datadir.ErrRejected)
 			staysDown := errors.Is(datadir.Rejection(f.dataDir.Dir), datadir.ErrRejected)
-			if stopsForGood != c.rejected || staysDown != c.rejected {
-				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", stopsForGood, staysDown, c.rejected, err)
+			if rejectedNow != c.rejected || staysDown != c.rejected {
+				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", rejectedNow, staysDown, c.rejected, err)
 			}
 		})
 	}
 }
 
 // Operators may replace that leader later, and the disk must then still keep the proofs that only it has.
-func TestRejectionForLostEntriesNamesNoClaimant(t *testing.T) {
+func TestRecordFailure_NamesNoClaimantForLostEntries(t *testing.T) {
 	f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
 	_ = f.recordFailure(&region.ClaimError{By: "id", Err: region.ErrLeaderLacksEntries})
 

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -122,4 +123,15 @@ func TestReadReplica_RefreshesPeersOnlyAfterChanges(t *testing.T) {
 		r.commit(r.operator, action.AccessRevoke, grant.RevokeData(doc, "a", first))
 		r.expectRefreshes("a revocation", 1)
 	})
+}
+
+func TestState_LosesEntriesIfIncomingIsPruned(t *testing.T) {
+	old := testregion.NewShortHistory(t, "a")
+	for incomingFirst, want := range map[int64]bool{0: false, ledger.TileWidth: true} {
+		s := &state{node: &Node{cfg: Config{Keep: 30}}}
+		s.incomingFirstIndex.Store(incomingFirst)
+		if got, err := s.losesEntries(old.Machine); err != nil || got != want {
+			t.Errorf("with a snapshot from entry %d on: got %v, %v; want %v", incomingFirst, got, err, want)
+		}
+	}
 }

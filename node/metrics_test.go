@@ -1,7 +1,15 @@
 package node
 
 import (
+	"errors"
+	"io"
 	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -9,13 +17,14 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/manual"
 	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestScoresAreCountedOnce compares the histograms with the receipts of an accepted and a refused step, each sent
+// TestMetrics_CountScoresOnce compares the histograms with the receipts of an accepted and a refused step, each sent
 // twice.
-func TestScoresAreCountedOnce(t *testing.T) {
+func TestMetrics_CountScoresOnce(t *testing.T) {
 	check.E2E(t)
 
 	n, err := Start(t.Context(), Config{
@@ -93,12 +102,83 @@ func TestScoresAreCountedOnce(t *testing.T) {
 		}
 
 		var count, sum float64
-		check.Within(check.Patience, func() bool { // the leader answers first
+		check.Within(check.Patience, func() bool { // the leader responds before it updates the metrics
 			count, sum = metricstest.Samples(t, n.registry, s.name, s.label)
 			return int(count) >= len(values)
 		})
 		if int(count) != len(values) || math.Abs(sum-total) > 1e-9 {
 			t.Errorf("%v has %v samples with the sum %v, want %v", s, count, sum, values)
+		}
+	}
+}
+
+// TestMetrics_MatchAlertsAndReference checks that a running node has each metric in the alerts, the dashboards and the
+// runbook, and that the reference has each metric of the node.
+func TestMetrics_MatchAlertsAndReference(t *testing.T) {
+	check.E2E(t)
+
+	files, err := filepath.Glob("../deploy/monitoring/dashboards/*.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var names []string
+	for _, file := range append(files, "../deploy/monitoring/alerts.yaml", "../docs/guides/operations.md", "../docs/guides/runbooks.md",
+		"../docs/guides/upgrade.md") {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		names = append(names, regexp.MustCompile(`\bbizra_\w+`).FindAllString(string(text), -1)...)
+	}
+
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "bizra_lake_") }) // another program's; test/repo checks them
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if len(names) < 30 {
+		t.Fatalf("only %d metrics are named", len(names))
+	}
+
+	n, err := Start(t.Context(), Config{DataDir: fsmtest.New(2, 1, fsmtest.Market).DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+
+	awaitReady(t, n)
+	var exported [][]string // the line, name and type of each metric
+	missing := func() (list []string) {
+		res, err := http.Get(n.HTTPAddress() + "/metrics")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		text, err := io.ReadAll(res.Body)
+		if err := errors.Join(err, res.Body.Close()); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, name := range names {
+			if !strings.Contains(string(text), "\n"+name) {
+				list = append(list, name)
+			}
+		}
+
+		exported = regexp.MustCompile(`(?m)^# TYPE (bizra_\w+) (\w+)`).FindAllStringSubmatch(string(text), -1)
+		return list
+	}
+	if !check.Within(check.Patience, func() bool { return len(missing()) == 0 }) { // copies are opened in the background
+		t.Fatalf("the node has no metrics %v", missing())
+	}
+
+	reference := manual.Read(t, "../docs/reference/metrics.md")
+	for _, metric := range exported {
+		if name, kind := metric[1], metric[2]; !strings.Contains(reference, "`"+name+"` | "+kind) {
+			t.Errorf("the node has the %s %s, which docs/reference/metrics.md lacks", kind, name)
 		}
 	}
 }

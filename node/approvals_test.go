@@ -22,11 +22,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAWaitingCallIsPostedReadRejectedAndErased needs a real node, because only a voter stores texts.
-func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
+// TestApproval_IsPostedReadRejectedAndErased needs a real node, because only a voter stores attachments.
+func TestApproval_IsPostedReadRejectedAndErased(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	succeed := func(err error) {
+	mustSucceed := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
@@ -46,36 +46,36 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 		DataDir: fed.DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
 		Webhooks: []webhook.Receiver{{Team: webhook.AllCalls, URL: chat.URL}},
 	})
-	succeed(err)
+	mustSucceed(err)
 	defer closeNode(t, n)
 	awaitReady(t, n)
 
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
-	succeed(err)
+	mustSucceed(err)
 	defer c.Close()
-	submit := func(proof *pci.Envelope, texts ...attachment.Attachment) *outcome.Receipt {
-		receipt, err := c.Submit(t.Context(), attachment.Join(proof.Canonical(), texts))
-		succeed(err)
+	submit := func(proof *pci.Envelope, attachments ...attachment.Attachment) *outcome.Receipt {
+		receipt, err := c.Submit(t.Context(), attachment.Join(proof.Canonical(), attachments))
+		mustSucceed(err)
 		return receipt
 	}
 
 	text := attachment.Attachment{Text: `{"tool":"refund","args":{"amount":900}}`}
 	digest, err := text.Digest()
-	succeed(err)
+	mustSucceed(err)
 	bot := fed.Agent("bot", time.Now().UnixMilli())
 	opened := submit(bot.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
 	step := fsmtest.Transition("s", "computing", "tool", "refund", "request", digest.Fields())
 	submit(bot.Sign(action.SessionTransition, step, opened.Head), text)
 
 	call := fmt.Sprintf("%x", digest.SHA256)
-	read := func(state outcome.RequestState, text, reason string) {
+	expectRequest := func(state outcome.RequestState, text, reason string) {
 		t.Helper()
 		got, err := c.Request(t.Context(), "bot", call, bot.Key)
 		if err != nil || got.State != state || got.Text != text || got.Reason != reason {
 			t.Fatalf("the request is %+v, %v; want it %s, with the text %q and the reason %q", got, err, state, text, reason)
 		}
 	}
-	read(outcome.RequestPending, text.Text, "")
+	expectRequest(outcome.RequestPending, text.Text, "")
 
 	inbox, err := c.Inbox(t.Context(), client.InboxQuery{Call: <-posted})
 	if err != nil || len(inbox) != 1 {
@@ -83,8 +83,8 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	}
 	person := client.Operator(fed.Operators["a"])
 	rejected, err := c.Reject(t.Context(), &inbox[0], "no such order", person)
-	succeed(err)
-	read(outcome.RequestRejected, text.Text, "no such order")
+	mustSucceed(err)
+	expectRequest(outcome.RequestRejected, text.Text, "no such order")
 	if got := <-posted; got != call {
 		t.Errorf("the post of the rejection names the call %q, want %q", got, call)
 	}
@@ -94,16 +94,16 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	reasons, err := c.Attachments(t.Context(), rejected.Digest, "")
-	succeed(err)
+	mustSucceed(err)
 	both := []any{call, fmt.Sprintf("%x", reasons[0].Sum())}
-	succeed(submit(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "attachments": both}, "")).Err())
+	mustSucceed(submit(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "attachments": both}, "")).Err())
 
 	// The receipt says only that the order is committed. The voter erases in the background.
 	check.Within(check.Patience, func() bool {
 		got, err := c.Request(t.Context(), "bot", call, bot.Key)
 		return err == nil && got.Text == "" && got.Reason == ""
 	})
-	read(outcome.RequestRejected, "", "")
+	expectRequest(outcome.RequestRejected, "", "")
 }
 
 func firstReceiptEvent(t *testing.T, n *Node, from int64) (event wire.ReceiptEvent) {

@@ -1,10 +1,14 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,16 +20,20 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testagent"
 )
 
-// TestReplayAcrossNewKeys: after a power failure, a voter replays entries from before its region got new keys. It must
-// not sign the seals of that time with the new keys.
-func TestReplayAcrossNewKeys(t *testing.T) {
+// TestRegionKeys_ReplayAcrossRotation: after a power failure, a voter replays entries from before its region got new
+// keys. It must not sign the seals of that time with the new keys.
+func TestRegionKeys_ReplayAcrossRotation(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Unlimited)
@@ -43,11 +51,11 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 	agent := fed.Agent("busy", 0)
 	count := 0
-	work := func(n *Node, batches int) {
+	submitBatches := func(n *Node, batches int) {
 		var senders sync.WaitGroup
 		defer senders.Wait()
 
-		places := make(chan struct{}, 32)
+		slots := make(chan struct{}, 32)
 		for range batches {
 			var raw [][]byte
 			for range 50 {
@@ -59,9 +67,9 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 				raw = append(raw, env.Canonical())
 			}
 
-			places <- struct{}{}
+			slots <- struct{}{}
 			senders.Go(func() {
-				defer func() { <-places }()
+				defer func() { <-slots }()
 				out, err := n.Submit(t.Context(), raw)
 				if err != nil || !out[0].Receipt.Accepted() {
 					t.Errorf("submit: got %+v %v, want it accepted", out, err)
@@ -71,7 +79,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 	n := start()
 	awaitReady(t, n)
-	work(n, 2)
+	submitBatches(n, 2)
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +90,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 
 	n = start()
 	awaitReady(t, n)
-	work(n, 200)
+	submitBatches(n, 200)
 	next := fed.Document.Next()
 	log, cosign := fsmtest.Key("new-log"), fsmtest.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
@@ -98,7 +106,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 		t.Fatal(err, out)
 	}
 	agent.Follow(next)
-	work(n, 1)
+	submitBatches(n, 1)
 	check.Eventually(t, check.Patience, "attested", func() bool {
 		s, err := n.Status()
 		return err == nil && s.Attestation.Attested >= s.Ledger.Size
@@ -131,9 +139,9 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 }
 
-// TestRecoveredRegionSignsNothing: the log of the survivor has a seal that the lost voters may not have had.
+// TestRegionKeys_SignNothingAfterRecovery: the log of the survivor has a seal that the lost voters may not have had.
 // They may have signed another one. So the old keys must sign nothing more.
-func TestRecoveredRegionSignsNothing(t *testing.T) {
+func TestRegionKeys_SignNothingAfterRecovery(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration, fsmtest.Unlimited)
@@ -181,4 +189,100 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if _, err := n.amendments.chooser.Ledgers.ProveKept("a", kept); err == nil {
 		t.Error("the region keeps entries that it never had")
 	}
+}
+
+// TestRegionKeys_SSHAgentFailureDelaysOnlyCertificates: an SSH agent holds the region's keys. The region commits proofs
+// even if the agent fails, and certifies them as soon as the agent signs.
+func TestRegionKeys_SSHAgentFailureDelaysOnlyCertificates(t *testing.T) {
+	check.E2E(t)
+
+	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
+	dir := fed.DataDir(t, "a", 0)
+	for name, key := range map[string]string{
+		datadir.FileLogKey:    testagent.PublicLine(fed.LogKeys["a"]),
+		datadir.FileCosignKey: testagent.PublicLine(fed.Cosign["a"]),
+	} {
+		if err := errors.Join(os.Remove(filepath.Join(dir, name)), os.WriteFile(filepath.Join(dir, name), []byte(key), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	socket := filepath.Join(t.TempDir(), "agent.sock")
+	t.Setenv("SSH_AUTH_SOCK", socket)
+	n, err := Start(t.Context(), Config{DataDir: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Version: "test"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeNode(t, n)
+	awaitReady(t, n)
+	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	status := func() *wire.Status {
+		t.Helper()
+		s, err := n.Status()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	var committed int64
+	commit := func(session string) {
+		t.Helper()
+		began := time.Now()
+		recorder, err := c.OpenSession(t.Context(), session, client.Sender{Key: fsmtest.Key("builder")})
+		if err == nil {
+			_, err = recorder.Do(t.Context(), client.Action{Tool: "build"}, func(context.Context) error { return nil })
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); check.TooSlow(took, 2*time.Second) {
+			t.Errorf("the proof of session %s took %v", session, took)
+		}
+		committed = status().Ledger.Size
+	}
+	expectUnsigned := func(reason string) {
+		t.Helper()
+		check.Eventually(t, check.Patience, "the status says "+reason, func() bool {
+			return strings.Contains(status().Attestation.Unsigned, reason)
+		})
+		if a := status().Attestation; a.Attested >= committed {
+			t.Errorf("%d entries are attested without a signature", a.Attested)
+		}
+	}
+	awaitCertified := func() {
+		t.Helper()
+		check.Eventually(t, check.Patience, "a certificate", func() bool {
+			a := status().Attestation
+			return a.Attested >= committed && a.Unsigned == ""
+		})
+	}
+
+	commit("no-agent")
+	expectUnsigned("no SSH agent is responding")
+	start := func() *testagent.Agent {
+		t.Helper()
+		a, err := testagent.Start(socket, fed.LogKeys["a"], fed.Cosign["a"])
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a
+	}
+	a := start()
+	awaitCertified()
+	a.Close()
+	commit("agent-died")
+	expectUnsigned("no SSH agent is responding")
+	silent, err := testagent.Serve(socket, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	commit("agent-hangs")
+	expectUnsigned("did not sign within 5s")
+	silent.Close()
+	a = start()
+	defer a.Close()
+	awaitCertified()
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// If there is too little free space, this must show in the answer to a proof, in the status and in the metrics.
-func TestLowDiskIsShown(t *testing.T) {
+// If there is too little free space, this must show in the response to a proof, in the status and in the metrics.
+func TestStatus_ReportsLowDisk(t *testing.T) {
 	check.E2E(t)
 
-	dir, fed := newHome(t)
+	dir, fed := newVoterDataDir(t)
 	n, err := Start(t.Context(), Config{DataDir: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Raft: region.Config{
 		DiskFreeMin: 1 << 50,
 		FreeSpace:   func(string) (region.DiskSpace, error) { return region.DiskSpace{Bytes: 1 << 30, Files: 1 << 20}, nil },
@@ -36,7 +36,7 @@ func TestLowDiskIsShown(t *testing.T) {
 	}()
 
 	awaitReady(t, n)
-	k := &keeper{t: t, n: n, agent: fed.Operator("a", 0)}
+	k := &proofSubmitter{t: t, n: n, agent: fed.Operator("a", 0)}
 	proof := k.sign("agent.register", map[string]any{
 		"region": "a", "agent_id": "x", "agent_type": "PAT",
 		"public_key": "00", "owner": "o",

@@ -11,11 +11,12 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// The leader finds what an agent hides. The breaker opens and is shown, and still no proof is held back.
-func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
+// TestCircuitBreaker_OpensOnHiddenEffects has the leader's analysis find the effects that an agent omits. The breaker
+// opens and appears in the status and the metrics, and every proof is still recorded.
+func TestCircuitBreaker_OpensOnHiddenEffects(t *testing.T) {
 	check.E2E(t)
 
-	dir, fed := newHome(t)
+	dir, fed := newVoterDataDir(t)
 	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
@@ -98,10 +99,10 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 	}
 }
 
-func TestStatusListsAtMost100Breakers(t *testing.T) {
+func TestCircuitBreaker_StatusListsAtMost100(t *testing.T) {
 	check.E2E(t)
 
-	dir, fed := newHome(t)
+	dir, fed := newVoterDataDir(t)
 	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)

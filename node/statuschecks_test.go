@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAClonedVoterIsNamedAndStops: the copy is as new as the original, so the check for old copies does not stop it.
-func TestAClonedVoterIsNamedAndStops(t *testing.T) {
+// TestClonedVoter_IsReportedAndStops: the copy is as new as the original, so the check for old copies does not stop it.
+func TestClonedVoter_IsReportedAndStops(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(1, 3)

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestAVoterStaysOneWithoutItsDataDirectory(t *testing.T) {
+func TestIsVoter_SurvivesMissingDataDir(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "joined")
 	check.NoError(t, os.MkdirAll(filepath.Join(dir, datadir.DirRaft), 0o700))
 	n := &Node{dataDir: &datadir.DataDir{Dir: dir}}
