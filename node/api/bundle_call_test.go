@@ -28,8 +28,8 @@ func approvedMail(t *testing.T) *testregion.Region {
 	r := testregion.New(t, fsmtest.New(4, 1, rules, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
 	r.Enroll("bot", "shop")
 
-	standing := map[string]any{"region": "a", "agent_id": "bot", "call": mailApproval, "rule": "mail"}
-	r.Accept(r.Enroll("ada", "shop", "support").Sign(action.ApprovalGrant, standing, ""))
+	anchorStatus := map[string]any{"region": "a", "agent_id": "bot", "call": mailApproval, "rule": "mail"}
+	r.Accept(r.Enroll("ada", "shop", "support").Sign(action.ApprovalGrant, anchorStatus, ""))
 	return r
 }
 
@@ -55,7 +55,7 @@ func TestTheBundleOfACallHasItsApprovalAndItsResult(t *testing.T) {
 		path := fmt.Sprintf("/v1/proofs/%d/bundle", mailed.Index)
 		expect := func(target, want string) {
 			t.Helper()
-			if _, body, _ := ask(t, l, target); provenIn(t, r, body) != want {
+			if _, body, _ := localRoute(t, l, target); provenIn(t, r, body) != want {
 				t.Errorf("%s proves %q, want %q", target, provenIn(t, r, body), want)
 			}
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/storage/callindex"
 )
 
-func (s *Server) calls(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, attested int64) (any, error) {
+func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
+	return s.queryIndex(r, func(ctx context.Context, attested int64) (any, error) {
 		page, err := s.cfg.CallIndex.List(ctx, a.callQuery())
 		if err != nil {
 			return nil, err
@@ -22,16 +22,16 @@ func (s *Server) calls(r *http.Request, a args) (*reply, error) {
 
 		// Whoever follows the list would take an empty page for a quiet region.
 		if len(page.Calls) == 0 && page.Next == 0 && a[afterParam] != "" {
-			if err := s.checkCurrent(ctx); err != nil {
+			if err := s.checkReceivesEntries(ctx); err != nil {
 				return nil, err
 			}
 		}
 
 		for i := range page.Calls {
-			confirm(&page.Calls[i], attested)
+			markAttested(&page.Calls[i], attested)
 		}
 		if len(page.Calls) > 0 {
-			logAttachments(r, "first", page.Calls[0].ID, "last", page.Calls[len(page.Calls)-1].ID)
+			logAttachmentAccess(r, "first", page.Calls[0].ID, "last", page.Calls[len(page.Calls)-1].ID)
 		}
 		return page, nil
 	})
@@ -41,8 +41,8 @@ type agentList struct {
 	Agents []wire.AgentCalls `json:"agents"`
 }
 
-func (s *Server) callingAgents(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
+func (s *Server) listCallingAgents(r *http.Request, a args) (*reply, error) {
+	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		agents, err := s.cfg.CallIndex.Agents(ctx, a.callQuery())
 		return agentList{append([]wire.AgentCalls{}, agents...)}, err
 	})
@@ -68,14 +68,16 @@ func (a args) callQuery() wire.CallQuery {
 	}
 }
 
-func (s *Server) fromIndex(
+func (s *Server) queryIndex(
 	r *http.Request, read func(ctx context.Context, attested int64) (any, error),
 ) (*reply, error) {
-	return s.withIndex(r, func(ctx context.Context, _ view, attested int64) (any, error) { return read(ctx, attested) })
+	return s.queryIndexWithView(r, func(ctx context.Context, _ view, attested int64) (any, error) {
+		return read(ctx, attested)
+	})
 }
 
-// withIndex calls read to search the index. If that lacks entries of the view, the reply says so.
-func (s *Server) withIndex(
+// queryIndexWithView calls read to search the index. If that lacks entries of the view, the reply says so.
+func (s *Server) queryIndexWithView(
 	r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error),
 ) (*reply, error) {
 	if s.cfg.CallIndex == nil {
@@ -83,7 +85,7 @@ func (s *Server) withIndex(
 			"This node has no call index. Either it was started with --call-index=false, or its log shows the cause. "+
 				"Try another node in the region.")
 	}
-	return s.workView(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
+	return s.withViewInSlot(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
 		lag, err := s.awaitIndex(ctx, state)
 		if err != nil {
 			return nil, err
@@ -94,12 +96,12 @@ func (s *Server) withIndex(
 			}
 		}
 
-		size, err := state.AttestedSize()
+		attested, err := state.AttestedSize()
 		if err != nil {
 			return nil, err
 		}
 
-		x, err := read(ctx, state, size)
+		result, err := read(ctx, state, attested)
 		switch {
 		case errors.Is(err, callindex.ErrNotFound) && lag != nil:
 			missing := failf(http.StatusNotFound,
@@ -107,19 +109,19 @@ func (s *Server) withIndex(
 			missing.header = lagHeaders(lag)
 			err = missing
 		case errors.Is(err, callindex.ErrNotFound):
-			err = state.explainSearch(errors.Join(fsm.ErrNotFound, err))
+			err = state.explainNotFound(errors.Join(fsm.ErrNotFound, err))
 		case errors.Is(err, callindex.ErrAmbiguous):
 			err = failf(http.StatusBadRequest, "%s.", format.Capitalize(err.Error()))
 		case errors.Is(err, callindex.ErrSlow):
 			err = failf(http.StatusBadRequest,
 				"The search timed out. Choose a shorter period, or search for whole words.")
 		case errors.Is(err, callindex.ErrDamaged):
-			err = &UnavailableError{Reason: callindex.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
+			err = &UnavailableError{Reason: callindex.ErrDamaged.Error(), RetryAfter: indexRebuildRetryAfter, Err: err}
 		}
 		if err != nil {
 			return nil, err
 		}
-		return indexReply(x, lag, state.first)
+		return indexReply(result, lag, state.first)
 	})
 }
 
@@ -140,8 +142,8 @@ func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error)
 }
 
 // indexReply returns the reply with an answer from the index. lag may be nil.
-func indexReply(answer any, lag *wire.IndexLag, first int64) (*reply, error) {
-	switch list := answer.(type) {
+func indexReply(result any, lag *wire.IndexLag, first int64) (*reply, error) {
+	switch list := result.(type) {
 	case *wire.CallPage:
 		list.Behind = lag
 		list.FirstEntry = first
@@ -152,7 +154,7 @@ func indexReply(answer any, lag *wire.IndexLag, first int64) (*reply, error) {
 		list.FirstEntry = first
 	}
 
-	rep, err := jsonReply(answer, nil)
+	rep, err := jsonReply(result, nil)
 	if err == nil && lag != nil {
 		rep.header = lagHeaders(lag)
 	}
@@ -166,28 +168,28 @@ func lagHeaders(lag *wire.IndexLag) map[string]string {
 	}
 }
 
-const indexPause = 5 * time.Second // pause for a client while the index is being rebuilt
+const indexRebuildRetryAfter = 5 * time.Second // pause for a client while the index is being rebuilt
 
-func confirm(c *wire.Call, attested int64) {
+func markAttested(c *wire.Call, attested int64) {
 	c.Attested = c.Entry != nil && *c.Entry < attested
 }
 
-func (s *Server) call(r *http.Request, a args) (*reply, error) {
-	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
-		c, err := s.cfg.CallIndex.Get(ctx, v.nameOfCall(a[idParam]))
+func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
+	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
+		c, err := s.cfg.CallIndex.Get(ctx, v.resolveCallID(a[idParam]))
 		if err != nil {
 			return nil, err
 		}
-		confirm(c, attested)
-		logAttachments(r)
+		markAttested(c, attested)
+		logAttachmentAccess(r)
 		return c, nil
 	})
 }
 
-// nameOfCall returns the index of the call that an entry is, or to which it is the result or the decision. A name that
-// identifies no entry stays as it is.
-func (v view) nameOfCall(name string) string {
-	entry, err := v.named(name)
+// resolveCallID returns the index of the call that an entry is, or to which it is the result or the decision. A name
+// that identifies no entry stays as it is.
+func (v view) resolveCallID(name string) string {
+	entry, err := v.entryByIndexOrDigest(name)
 	switch {
 	case err != nil:
 		return name
@@ -198,14 +200,14 @@ func (v view) nameOfCall(name string) string {
 	}
 }
 
-const countedDefault = 24 * time.Hour
+const statsPeriodDefault = 24 * time.Hour
 
 type callCounts struct {
 	Counts []wire.CallCount `json:"counts"`
 }
 
-func (s *Server) callCounts(r *http.Request, a args) (*reply, error) {
-	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
+func (s *Server) countCalls(r *http.Request, a args) (*reply, error) {
+	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		counts, err := s.cfg.CallIndex.Counts(ctx, since, until, step)
 		return callCounts{append([]wire.CallCount{}, counts...)}, err
 	})
@@ -215,19 +217,19 @@ type scoreSeries struct {
 	Scores []wire.AverageScores `json:"scores"`
 }
 
-func (s *Server) averageScores(r *http.Request, a args) (*reply, error) {
-	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
+func (s *Server) getAverageScores(r *http.Request, a args) (*reply, error) {
+	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		scores, err := s.cfg.CallIndex.Scores(ctx, since, until, step)
 		return scoreSeries{append([]wire.AverageScores{}, scores...)}, err
 	})
 }
 
-func (s *Server) models(r *http.Request, _ args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.CallIndex.Models(ctx) })
+func (s *Server) getModelUse(r *http.Request, _ args) (*reply, error) {
+	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.CallIndex.Models(ctx) })
 }
 
-// inSteps returns sums over the calls between two times, in time steps.
-func (s *Server) inSteps(
+// queryTimeBuckets returns sums over the calls between two times, in time steps.
+func (s *Server) queryTimeBuckets(
 	r *http.Request, a args, read func(ctx context.Context, since, until time.Time, step time.Duration) (any, error),
 ) (*reply, error) {
 	since := a.time(sinceParam)
@@ -236,7 +238,7 @@ func (s *Server) inSteps(
 		until = time.Now()
 	}
 	if since.IsZero() {
-		since = until.Add(-countedDefault)
+		since = until.Add(-statsPeriodDefault)
 	}
 
 	step, err := time.ParseDuration(a[stepParam])
@@ -246,7 +248,7 @@ func (s *Server) inSteps(
 			format.Truncate(a[stepParam], 40))
 	}
 
-	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
+	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		sums, err := read(ctx, since, until, step)
 		if errors.Is(err, callindex.ErrTooMany) {
 			err = failf(http.StatusBadRequest,

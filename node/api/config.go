@@ -19,7 +19,7 @@ const (
 	HeaderBytesMax           = 16 << 10 // request line and headers
 	pathIDBytesMax           = 256      // length of a digest, an envelope id or a session id in a path
 	RequestsPerSecondDefault = 1000
-	bundlesReadMax           = 4 // bundles of entries that are read at the same time
+	bulkReadsMax             = 4 // bundles of entries that are read at the same time
 	// net/http allows this much more than Server.MaxHeaderBytes.
 	headerSlackBytes = 4 << 10
 

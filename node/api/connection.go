@@ -50,8 +50,8 @@ func connectionOf(r *http.Request) connection {
 	return conn
 }
 
-// retireIfOld makes this response the last one of an old connection. It cuts off no request and no stream.
-func retireIfOld(w http.ResponseWriter, r *http.Request) {
+// closeIfOld makes this response the last one of an old connection. It cuts off no request and no stream.
+func closeIfOld(w http.ResponseWriter, r *http.Request) {
 	if opened := connectionOf(r).opened; !opened.IsZero() && time.Since(opened) > connectionAgeMax {
 		w.Header().Set("Connection", "close")
 	}

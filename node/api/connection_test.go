@@ -19,7 +19,7 @@ func TestAnOldConnectionEndsAfterItsResponse(t *testing.T) {
 		for i, want := range []string{"", "close"} {
 			<-time.After(connectionAgeMax)
 			w := httptest.NewRecorder()
-			retireIfOld(w, r)
+			closeIfOld(w, r)
 			if got := w.Header().Get("Connection"); got != want {
 				t.Errorf("after %d times the maximum age, Connection is %q, want %q", i+1, got, want)
 			}

@@ -27,7 +27,7 @@ func TestEndpointsDocument(t *testing.T) {
 				}
 			}
 			want += fmt.Sprintf("| `%s %s` | %s | %s | %v |\n",
-				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.about, strings.Join(names, ", "), rt.role)
+				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.summary, strings.Join(names, ", "), rt.role)
 		}
 	}
 

@@ -30,20 +30,20 @@ var entryPattern = regexp.MustCompile(`^([0-9]{1,18}|[0-9a-f]{64})$`)
 
 func (s *Server) entryRoutes() []route {
 	filter := func(name, about string, choices ...string) param {
-		return param{in: inQuery, name: name, about: about, choices: choices}
+		return param{in: inQuery, name: name, description: about, choices: choices}
 	}
 	var gates []string
 	for _, g := range wire.Gates() {
 		gates = append(gates, string(g))
 	}
 
-	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries at or after this log time"}
-	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
+	since := param{in: inQuery, name: sinceParam, isTime: true, description: "Only entries at or after this log time"}
+	until := param{in: inQuery, name: untilParam, isTime: true, description: "Only entries before this log time"}
 	return []route{
-		get(auth.Agent, "/v1/entries", "List ledger entries, including denials", wire.Entries{}, s.entries, since,
+		get(auth.Agent, "/v1/entries", "List ledger entries, including denials", wire.Entries{}, s.listEntries, since,
 			until,
-			number(fromParam, "Only entries at or after this index", numberMax),
-			number(beforeParam, "Only entries before this index", numberMax),
+			numberParam(fromParam, "Only entries at or after this index", numberMax),
+			numberParam(beforeParam, "Only entries before this index", numberMax),
 			filter("outcome", "Filter by outcome", wire.OutcomeAccepted, wire.OutcomeDenied),
 			filter("gate", "Only proofs denied by this gate", gates...),
 			filter("agent", "Filter by agent"), filter("action", "Filter by action"),
@@ -51,34 +51,40 @@ func (s *Server) entryRoutes() []route {
 			filter("search", "An entry index, a proof digest, or a session ID"),
 			filter("order", "Sort order; defaults to `newest`", "newest", "oldest"),
 			pageLimit()).
-			or(http.StatusNotFound).showing(),
+			withErrors(http.StatusNotFound).showingEntries(),
 		get(auth.Agent, "/v1/entries/counts", "Count proofs by time and denying gate",
-			wire.GateCounts{}, s.gateCounts,
-			param{in: inQuery, name: sinceParam, date: true, about: "Only proofs at or after this wall-clock time"},
-			param{in: inQuery, name: untilParam, date: true, about: "Only proofs before this wall-clock time"},
+			wire.GateCounts{}, s.countEntriesByGate,
+			param{
+				in: inQuery, name: sinceParam, isTime: true,
+				description: "Only proofs at or after this wall-clock time",
+			},
+			param{
+				in: inQuery, name: untilParam, isTime: true,
+				description: "Only proofs before this wall-clock time",
+			},
 			timeStep()).
-			or(http.StatusNotFound),
+			withErrors(http.StatusNotFound),
 		get(auth.Agent, "/v1/entries/sessions", "List sessions, most recently active first",
-			wire.ActiveSessions{}, s.activeSessions,
+			wire.ActiveSessions{}, s.listActiveSessions,
 			filter("session", "Filter by session; a trailing `*` matches the first 1,000 IDs with this prefix"),
-			number(beforeParam, "Only sessions whose latest entry is before this index", numberMax),
+			numberParam(beforeParam, "Only sessions whose latest entry is before this index", numberMax),
 			pageLimit()).
-			or(http.StatusNotFound),
+			withErrors(http.StatusNotFound),
 		get(auth.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{},
-			s.oneEntry,
-			like(id("Entry index or proof digest"), entryPattern,
+			s.getEntry,
+			withPattern(pathID("Entry index or proof digest"), entryPattern,
 				"an entry index or a proof digest"),
 			consistency()).
-			or(http.StatusNotFound, http.StatusGone).showing(),
+			withErrors(http.StatusNotFound, http.StatusGone).showingEntries(),
 	}
 }
 
-// named returns the entry with an index or a digest, or [fsm.ErrNotFound].
-func (v view) named(id string) (*entry.Entry, error) {
+// entryByIndexOrDigest returns the entry with an index or a digest, or [fsm.ErrNotFound].
+func (v view) entryByIndexOrDigest(id string) (*entry.Entry, error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], id) {
 		entry, err := v.EntryOf(digest)
-		return entry, v.explainSearch(err)
+		return entry, v.explainNotFound(err)
 	}
 	if index, err := strconv.ParseInt(id, 10, 64); err == nil && index >= 0 && index < v.size {
 		return v.Entry(index)
@@ -86,50 +92,50 @@ func (v view) named(id string) (*entry.Entry, error) {
 	return nil, fsm.ErrNotFound
 }
 
-// firstFrom returns the index of the first entry from a time on. Log time never goes back.
-func (v view) firstFrom(at time.Time) (index int64, err error) {
+// firstIndexSince returns the index of the first entry from a time on. Log time never goes back.
+func (v view) firstIndexSince(at time.Time) (index int64, err error) {
 	found := sort.Search(int(v.size-v.first), func(i int) bool {
-		e, failure := v.Entry(v.first + int64(i))
-		err = cmp.Or(err, failure)
+		e, readErr := v.Entry(v.first + int64(i))
+		err = cmp.Or(err, readErr)
 		return err != nil || !time.UnixMilli(e.TimeMillis).Before(at)
 	})
 	return v.first + int64(found), err
 }
 
 // entryQuery translates a request for [callindex.Index.Entries].
-func (v view) entryQuery(given args) (wire.EntryQuery, error) {
+func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 	query := wire.EntryQuery{
-		From:        given.number(fromParam, 0),
-		Before:      min(cmp.Or(given.number(beforeParam, 0), v.size), v.size),
-		Outcome:     given["outcome"],
-		Gate:        wire.Gate(given["gate"]),
-		Agent:       given["agent"],
-		Action:      given["action"],
-		Session:     cmp.Or(given["session"], given["search"]),
-		OldestFirst: given["order"] == "oldest",
-		Limit:       given.limit() + 1,
+		From:        params.number(fromParam, 0),
+		Before:      min(cmp.Or(params.number(beforeParam, 0), v.size), v.size),
+		Outcome:     params["outcome"],
+		Gate:        wire.Gate(params["gate"]),
+		Agent:       params["agent"],
+		Action:      params["action"],
+		Session:     cmp.Or(params["session"], params["search"]),
+		OldestFirst: params["order"] == "oldest",
+		Limit:       params.limit() + 1,
 	}
 
 	first := v.first
 	end := v.size
 	var err1, err2 error
-	if given[sinceParam] != "" {
-		first, err1 = v.firstFrom(given.time(sinceParam))
+	if params[sinceParam] != "" {
+		first, err1 = v.firstIndexSince(params.time(sinceParam))
 	}
-	if given[untilParam] != "" {
-		end, err2 = v.firstFrom(given.time(untilParam))
+	if params[untilParam] != "" {
+		end, err2 = v.firstIndexSince(params.time(untilParam))
 	}
 
-	switch e, err := v.named(given["search"]); {
+	switch e, err := v.entryByIndexOrDigest(params["search"]); {
 	case err == nil:
 		first = max(first, e.Index)
 		end = min(end, e.Index+1)
-		query.Session = given["session"]
+		query.Session = params["session"]
 	case errors.Is(err, merkle.ErrPruned):
 		// The list has no pruned entries, but the number may name a session.
 	case !errors.Is(err, fsm.ErrNotFound):
 		return query, err
-	case given["search"] != "" && given["search"] != query.Session: // two different sessions
+	case params["search"] != "" && params["search"] != query.Session: // two different sessions
 		end = 0
 	}
 
@@ -138,11 +144,12 @@ func (v view) entryQuery(given args) (wire.EntryQuery, error) {
 	return query, cmp.Or(err1, err2)
 }
 
-// reasonsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each may have 64 KiB.
-const reasonsMax = 4
+// reasonLookupsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each may have 64
+// KiB.
+const reasonLookupsMax = 4
 
-func (s *Server) entries(r *http.Request, a args) (*reply, error) {
-	return s.withIndex(r, func(ctx context.Context, v view, attested int64) (any, error) {
+func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
+	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
 		q, err := v.entryQuery(a)
 		if err != nil {
 			return nil, err
@@ -150,7 +157,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 
 		indexes, err := s.cfg.CallIndex.Entries(ctx, q)
 		page := &wire.Entries{Entries: []wire.Entry{}}
-		reasons := 0
+		reasonLookups := 0
 		if len(indexes) > a.limit() {
 			page.Next = indexes[a.limit()]
 			indexes = indexes[:a.limit()]
@@ -164,12 +171,13 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			if err != nil {
 				return nil, err
 			}
-			shown := v.entryOf(r, e, attested)
-			wantsReason := shown.Sent != nil && shown.Action == action.SessionRollback && reasons < reasonsMax
-			if wantsReason && s.addTexts(index, &shown.Sent.Reason) {
-				reasons++
+			shown := v.visibleEntry(r, e, attested)
+			wantsReason := shown.Sent != nil && shown.Action == action.SessionRollback &&
+				reasonLookups < reasonLookupsMax
+			if wantsReason && s.resolveAttachments(index, &shown.Sent.Reason) {
+				reasonLookups++
 			}
-			if err := s.addRow(ctx, e, &shown); err != nil {
+			if err := s.addCallRow(ctx, e, &shown); err != nil {
 				return nil, err
 			}
 			if shown.Call != nil {
@@ -178,36 +186,36 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			page.Entries = append(page.Entries, shown)
 		}
 
-		if reasons > 0 || slices.ContainsFunc(page.Entries, func(e wire.Entry) bool { return e.Call != nil }) {
-			logAttachments(r, "first", indexes[0], "last", indexes[len(indexes)-1])
+		if reasonLookups > 0 || slices.ContainsFunc(page.Entries, func(e wire.Entry) bool { return e.Call != nil }) {
+			logAttachmentAccess(r, "first", indexes[0], "last", indexes[len(indexes)-1])
 		}
 		return page, err
 	})
 }
 
-func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), a.consistency(), func(ctx context.Context, v view) (*reply, error) {
-		e, err1 := v.named(a[idParam])
+func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
+	return s.withViewInSlot(r.Context(), a.consistency(), func(ctx context.Context, v view) (*reply, error) {
+		e, err1 := v.entryByIndexOrDigest(a[idParam])
 		attested, err2 := v.AttestedSize()
 		if err := cmp.Or(err1, err2); err != nil {
 			return nil, err
 		}
 
-		shown := v.entryOf(r, e, attested)
-		hasReason := shown.Sent != nil && s.addTexts(e.Index, &shown.Sent.Reason)
-		if err := s.addRow(ctx, e, &shown); err != nil {
+		shown := v.visibleEntry(r, e, attested)
+		hasReason := shown.Sent != nil && s.resolveAttachments(e.Index, &shown.Sent.Reason)
+		if err := s.addCallRow(ctx, e, &shown); err != nil {
 			return nil, err
 		}
 
 		if hasReason || shown.Call != nil {
-			logAttachments(r)
+			logAttachmentAccess(r)
 		}
 		return jsonReply(shown, nil)
 	})
 }
 
-// addRow adds the row of an entry, if it is a call and the caller may see what was sent.
-func (s *Server) addRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) (err error) {
+// addCallRow adds the row of an entry, if it is a call and the caller may see what was sent.
+func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) (err error) {
 	if shown.Sent == nil || !e.IsCall() {
 		return nil
 	}
@@ -223,14 +231,14 @@ func (s *Server) addRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) 
 	return nil
 }
 
-// addTexts replaces digests by the texts beside an entry. The digests stay if this node cannot read the texts.
-// It reports whether there was a digest to look up.
-func (s *Server) addTexts(index int64, fields ...*string) bool {
+// resolveAttachments replaces digests by the texts beside an entry. The digests stay if this node cannot read the
+// texts. It reports whether there was a digest to look up.
+func (s *Server) resolveAttachments(index int64, fields ...*string) bool {
 	if !slices.ContainsFunc(fields, func(f *string) bool { return strings.HasPrefix(*f, "sha256:") }) {
 		return false
 	}
 
-	records, _, _ := s.backend.Attachments(index, index, textsBytesMax)
+	records, _, _ := s.backend.Attachments(index, index, attachmentsPageBytesMax)
 	for i := range records {
 		digest := attachment.Digest{SHA256: records[i].Text.Sum()}.String()
 		for _, f := range fields {
@@ -243,21 +251,21 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 	return true
 }
 
-// textOf returns a text, or the digest that stands for it.
-func textOf(v pci.Value) string {
+// stringOrDigest returns a text, or the digest that stands for it.
+func stringOrDigest(v pci.Value) string {
 	if d, ok := attachment.ParseDigest(v); ok {
 		return d.String()
 	}
 	return v.String()
 }
 
-// entryOf returns an entry as the sender of a request may see it.
+// visibleEntry returns an entry as the sender of a request may see it.
 // Only those who may read the entry get the texts that the agent sent.
-func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.Entry {
+func (v view) visibleEntry(r *http.Request, entry *entry.Entry, attested int64) wire.Entry {
 	shown := callindex.Keys(entry)
 	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
 	if entry.Envelope == nil {
-		shown.Summary = summaryOf(&entry.Outcome)
+		shown.Summary = summarizeOutcome(&entry.Outcome)
 		return shown
 	}
 
@@ -280,12 +288,12 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 		}
 	}
 
-	if v.mayShow(principalOf(r), entry.Index) != nil {
+	if v.checkMayView(principalOf(r), entry.Index) != nil {
 		return shown
 	}
 
 	shown.Analysis = entry.Analysis
-	shown.Sent = &wire.Sent{Name: data.At("name").String(), Reason: textOf(data.At("reason"))}
+	shown.Sent = &wire.Sent{Name: data.At("name").String(), Reason: stringOrDigest(data.At("reason"))}
 	if shown.Session == "" {
 		shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
 			data.At("scope").String(), data.At("child").String(), data.At("conversation").String())
@@ -294,8 +302,8 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 	return shown
 }
 
-// summaryOf says what happened in an entry without a proof.
-func summaryOf(o *entry.Outcome) string {
+// summarizeOutcome says what happened in an entry without a proof.
+func summarizeOutcome(o *entry.Outcome) string {
 	switch {
 	case o.Epoch != nil:
 		return fmt.Sprintf("The market settled epoch %d.", o.Epoch.Number)
@@ -307,8 +315,8 @@ func summaryOf(o *entry.Outcome) string {
 	return fmt.Sprintf("State version %d became active.", o.StateVersion)
 }
 
-func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
-	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
+func (s *Server) countEntriesByGate(r *http.Request, a args) (*reply, error) {
+	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		counts, err := s.cfg.CallIndex.GateCounts(ctx, since, until, step)
 		return wire.GateCounts{
 			Counts:     append([]wire.GateCount{}, counts...),
@@ -317,8 +325,8 @@ func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
+func (s *Server) listActiveSessions(r *http.Request, a args) (*reply, error) {
+	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		list, err := s.cfg.CallIndex.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
 			a.limit()+1)
 		if err != nil {
@@ -330,12 +338,12 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 		return page, withView(ctx, s.backend, Stale, func(v view) error {
 			// The index is pruned after the ledger.
 			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Latest < v.first })
-			page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
+			page.Sessions, page.Next = paginate(list, a, identity, func(last, _ *wire.ActiveSession) int64 {
 				return last.Latest
 			})
 
 			for i := range page.Sessions {
-				if err := s.addState(ctx, v, &page.Sessions[i]); err != nil {
+				if err := s.addSessionState(ctx, v, &page.Sessions[i]); err != nil {
 					return err
 				}
 			}
@@ -344,11 +352,11 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// addState adds a session's state. For an expired session, it adds what its last step and its opening tell.
-func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession) error {
+// addSessionState adds a session's state. For an expired session, it adds what its last step and its opening tell.
+func (s *Server) addSessionState(ctx context.Context, v view, shown *wire.ActiveSession) error {
 	state, err := v.Session(shown.ID)
 	if err == nil {
-		shown.Session = v.sessionOf(state)
+		shown.Session = v.toWireSession(state)
 	}
 	if !errors.Is(err, fsm.ErrNotFound) {
 		return err
@@ -358,13 +366,13 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 	shown.Session = wire.Session{ID: shown.ID, Region: v.Region(), Agents: []string{}, Tips: []wire.Tip{}}
 	shown.Opened = shown.Active
 
-	last, err1 := s.newestStep(ctx, v, shown.ID)
+	last, err1 := s.latestStep(ctx, v, shown.ID)
 	if last != nil {
 		shown.Last = wire.Tip{Head: last.Outcome.Head, State: last.Outcome.State, Index: last.Index}
 		shown.NTU = last.Outcome.NTU
 	}
 
-	opening, err2 := s.opening(ctx, v, shown.ID)
+	opening, err2 := s.openingEntry(ctx, v, shown.ID)
 	if opening != nil {
 		shown.Opener = opening.Envelope.Sender.AgentID
 		shown.Opened = outcome.Time(opening.TimeMillis)
@@ -372,8 +380,8 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 	return cmp.Or(err1, err2)
 }
 
-// opening returns the entry that opened a session, or nil if the node does not keep it.
-func (s *Server) opening(ctx context.Context, v view, session string) (*entry.Entry, error) {
+// openingEntry returns the entry that opened a session, or nil if the node does not keep it.
+func (s *Server) openingEntry(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	index, err := s.cfg.CallIndex.Opening(ctx, session)
 	if err != nil || index < max(v.first, 1) || index >= v.size {
 		return nil, err
@@ -381,8 +389,8 @@ func (s *Server) opening(ctx context.Context, v view, session string) (*entry.En
 	return v.Entry(index)
 }
 
-// newestStep returns the newest accepted step of a session, or nil if the node keeps none.
-func (s *Server) newestStep(ctx context.Context, v view, session string) (*entry.Entry, error) {
+// latestStep returns the newest accepted step of a session, or nil if the node keeps none.
+func (s *Server) latestStep(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	found, err := s.cfg.CallIndex.Entries(ctx, wire.EntryQuery{
 		Session: session, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
 	})

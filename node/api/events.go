@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	eventsPage      = 100 // entries that are read for one write
-	eventsPageBytes = 1 << 20
-	// outlookInterval is how often a stream checks for events that do not come from the ledger.
-	outlookInterval = time.Second
+	eventsPageEntries = 100 // entries that are read for one write
+	eventsPageBytes   = 1 << 20
+	// eventPollInterval is how often a stream checks for events that do not come from the ledger.
+	eventPollInterval = time.Second
 	// unreadyMax is how long a stream stays open on a node that is not ready. An election takes less.
 	unreadyMax = 5 * time.Second
 	// eventRetryMillis is how long a browser waits before it connects again.
@@ -37,18 +37,18 @@ func eventKinds() []string {
 	return []string{wire.EventReceipt, wire.EventCertificate, wire.EventLocal, wire.EventAlarm}
 }
 
-// events streams events until the client disconnects or the server stops.
+// streamEvents streams events until the client disconnects or the server stops.
 //
 // A stream has no queue. It stores the next entry and the last values that it sent, and looks for changes. So a slow
 // client misses no receipt and needs no memory. A client that takes longer than EventTimeout is disconnected, and can
 // continue with the last id that it received.
-func (s *Server) events(w http.ResponseWriter, r *http.Request, a args) error {
+func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request, a args) error {
 	st, err := s.openStream(w, r, a)
 	if err != nil || r.Method == http.MethodHead {
 		return err
 	}
 
-	release, err := s.streams.take(r.Context())
+	release, err := s.streams.acquire(r.Context())
 	if err != nil {
 		return err
 	}
@@ -60,34 +60,34 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request, a args) error {
 	return nil
 }
 
-type stream struct {
-	server     *Server
-	to         *http.ResponseController
-	w          http.ResponseWriter
-	who        *auth.Principal
-	kinds      []string
-	next       int64  // next entry to send
-	generation string // in which next is valid
-	told       wire.EventSnapshot
-	readyAt    time.Time // when the node was last seen to be ready
-	buf        bytes.Buffer
+type eventStream struct {
+	server      *Server
+	controller  *http.ResponseController
+	w           http.ResponseWriter
+	principal   *auth.Principal
+	kinds       []string
+	next        int64  // next entry to send
+	generation  string // in which next is valid
+	lastSent    wire.EventSnapshot
+	lastReadyAt time.Time // when the node was last seen to be ready
+	buf         bytes.Buffer
 }
 
-var errSlow = errors.New("the client disconnected or is reading too slowly")
+var errSlowClient = errors.New("the client disconnected or is reading too slowly")
 
-func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*stream, error) {
+func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*eventStream, error) {
 	who := principalOf(r)
 	_ = identifyViewer(r.Context(), who) // others get receipts with less in them
 
-	st := &stream{
-		server:     s,
-		readyAt:    time.Now(),
-		to:         http.NewResponseController(w),
-		w:          w,
-		who:        who,
-		kinds:      eventKinds(),
-		next:       a.number(fromParam, -1),
-		generation: a[wire.GenerationParam],
+	st := &eventStream{
+		server:      s,
+		lastReadyAt: time.Now(),
+		controller:  http.NewResponseController(w),
+		w:           w,
+		principal:   who,
+		kinds:       eventKinds(),
+		next:        a.number(fromParam, -1),
+		generation:  a[wire.GenerationParam],
 	}
 	if kinds, given := a[kindsParam]; given {
 		st.kinds = strings.Split(kinds, ",")
@@ -99,18 +99,18 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		st.generation = cmp.Or(generation, wire.FirstGeneration)
 	}
 
-	if err := s.checkCurrent(r.Context()); err != nil {
+	if err := s.checkReceivesEntries(r.Context()); err != nil {
 		return nil, err
 	}
 
 	// Return an error before the stream begins.
-	if _, err := s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
+	if _, err := s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		if st.next < 0 {
 			st.next = v.size
 		}
 		st.generation = cmp.Or(st.generation, v.generations.ID())
 		w.Header().Set(wire.HeaderGeneration, v.generations.ID())
-		_, err := v.since(st.generation)
+		_, err := v.restoredSince(st.generation)
 		if err == nil && st.next < v.first && st.wants(wire.EventReceipt) {
 			_, err = v.Ledger().Entry(st.next)
 		}
@@ -127,9 +127,9 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 	return st, nil
 }
 
-// checkCurrent returns an error if this node may not receive new entries. A client cannot tell that from a quiet
-// region, so it must ask another node.
-func (s *Server) checkCurrent(ctx context.Context) error {
+// checkReceivesEntries returns an error if this node may not receive new entries. A client cannot tell that from a
+// quiet region, so it must ask another node.
+func (s *Server) checkReceivesEntries(ctx context.Context) error {
 	if err := s.backend.Ready(ctx); err != nil {
 		return &UnavailableError{Reason: "This node would miss new entries: " + err.Error()}
 	}
@@ -137,25 +137,25 @@ func (s *Server) checkCurrent(ctx context.Context) error {
 }
 
 // run sends events until the context ends, the server stops or is cut off, or the client is too slow.
-func (st *stream) run(ctx context.Context) error {
-	look := time.NewTicker(outlookInterval)
-	beat := time.NewTicker(wire.HeartbeatInterval)
-	defer look.Stop()
-	defer beat.Stop()
+func (st *eventStream) run(ctx context.Context) error {
+	poll := time.NewTicker(eventPollInterval)
+	heartbeat := time.NewTicker(wire.HeartbeatInterval)
+	defer poll.Stop()
+	defer heartbeat.Stop()
 
 	fmt.Fprintf(&st.buf, "retry: %d\n", eventRetryMillis)
 	if st.next > 0 { // so that a client that reconnects before the first receipt misses none
-		fmt.Fprintf(&st.buf, "id: %s\n", st.id(st.next-1))
+		fmt.Fprintf(&st.buf, "id: %s\n", st.eventID(st.next-1))
 	}
 
 	st.buf.WriteByte('\n')
 	for {
 		changed := st.server.backend.Changed()
-		more, err := st.look(ctx)
+		more, err := st.bufferEvents(ctx)
 		if err != nil {
 			return err
 		}
-		if err := st.send(); err != nil {
+		if err := st.flush(); err != nil {
 			return err
 		}
 		if more {
@@ -171,62 +171,62 @@ func (st *stream) run(ctx context.Context) error {
 		case <-st.server.stopping:
 			return nil
 		case <-changed:
-			st.server.pause(ctx, changed)
-		case <-look.C:
+			st.server.awaitChange(ctx, changed)
+		case <-poll.C:
 			if err := st.checkReady(ctx); err != nil {
 				return err
 			}
-		case <-beat.C:
+		case <-heartbeat.C:
 			st.buf.WriteString(": beat\n\n")
 		}
 	}
 }
 
 // checkReady returns an error if the node has not been ready for unreadyMax.
-func (st *stream) checkReady(ctx context.Context) error {
+func (st *eventStream) checkReady(ctx context.Context) error {
 	err := st.server.backend.Ready(ctx)
 	if err == nil {
-		st.readyAt = time.Now()
+		st.lastReadyAt = time.Now()
 	}
-	if time.Since(st.readyAt) < unreadyMax {
+	if time.Since(st.lastReadyAt) < unreadyMax {
 		return nil
 	}
 	return err
 }
 
-// look writes pending events to the buffer. It reports whether there are more.
-func (st *stream) look(ctx context.Context) (more bool, err error) {
-	more, err = st.receipts(ctx)
+// bufferEvents writes pending events to the buffer. It reports whether there are more.
+func (st *eventStream) bufferEvents(ctx context.Context) (more bool, err error) {
+	more, err = st.bufferReceipts(ctx)
 	if more || err != nil {
 		return more, err
 	}
 
-	now, err := st.server.backend.EventSnapshot(ctx)
+	current, err := st.server.backend.EventSnapshot(ctx)
 	if err != nil {
-		return false, temporary(err)
+		return false, ignoreUnavailable(err)
 	}
 
-	st.certificates(now.Attested)
-	st.local(now.Local)
-	st.alarms(now.Alarms)
-	st.told.Alarms = now.Alarms
+	st.bufferCertificates(current.Attested)
+	st.bufferLocalMode(current.Local)
+	st.bufferAlarms(current.Alarms)
+	st.lastSent.Alarms = current.Alarms
 	return false, nil
 }
 
-// temporary returns nil for errors that may disappear, such as a state that is being replaced.
-func temporary(err error) error {
+// ignoreUnavailable returns nil for errors that may disappear, such as a state that is being replaced.
+func ignoreUnavailable(err error) error {
 	if _, ok := errors.AsType[*UnavailableError](err); ok || err == nil {
 		return nil
 	}
 	return fmt.Errorf("poll for events: %w", err)
 }
 
-func (st *stream) wants(kind string) bool {
+func (st *eventStream) wants(kind string) bool {
 	return kind == wire.EventRestored || slices.Contains(st.kinds, kind)
 }
 
-// id returns the id of the event of an entry, or "" before the first entry.
-func (st *stream) id(index int64) string {
+// eventID returns the id of the event of an entry, or "" before the first entry.
+func (st *eventStream) eventID(index int64) string {
 	switch {
 	case index < 0:
 		return ""
@@ -236,32 +236,33 @@ func (st *stream) id(index int64) string {
 	return fmt.Sprintf("%d@%s", index, st.generation)
 }
 
-// follow tells the client if the ledger is of another generation than the stream, and goes back to where it continues.
-func (st *stream) follow(v view) error {
-	restored, err := v.since(st.generation)
+// followGeneration tells the client if the ledger is of another generation than the stream, and goes back to where it
+// continues.
+func (st *eventStream) followGeneration(v view) error {
+	restored, err := v.restoredSince(st.generation)
 	if restored != nil {
 		st.next = min(st.next, restored.Continues)
 		st.generation = restored.Generation
-		st.told.Attested = nil
-		st.event(wire.EventRestored, st.id(st.next-1), restored)
+		st.lastSent.Attested = nil
+		st.bufferEvent(wire.EventRestored, st.eventID(st.next-1), restored)
 	}
 	return err
 }
 
-// receipts writes the receipts of the next entries. It closes the view before they are sent.
-func (st *stream) receipts(ctx context.Context) (more bool, err error) {
+// bufferReceipts writes the receipts of the next entries. It closes the view before they are sent.
+func (st *eventStream) bufferReceipts(ctx context.Context) (more bool, err error) {
 	err = withView(ctx, st.server.backend, Stale, func(v view) error {
-		if err := st.follow(v); err != nil || !st.wants(wire.EventReceipt) || st.next >= v.size {
+		if err := st.followGeneration(v); err != nil || !st.wants(wire.EventReceipt) || st.next >= v.size {
 			return err
 		}
 
 		// They are read together, because an archive gives only whole tiles.
-		entries, err := v.Ledger().Entries(st.next, st.next+eventsPage, eventsPageBytes)
+		entries, err := v.Ledger().Entries(st.next, st.next+eventsPageEntries, eventsPageBytes)
 		if err != nil {
 			return err
 		}
-		for _, text := range entries {
-			if err := st.receipt(v, text); err != nil {
+		for _, raw := range entries {
+			if err := st.bufferReceipt(v, raw); err != nil {
 				return err
 			}
 			st.next++
@@ -270,69 +271,71 @@ func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 		more = st.next < v.size
 		return nil
 	})
-	return more, temporary(err)
+	return more, ignoreUnavailable(err)
 }
 
-// receipt writes the receipt of an entry, if it has a proof.
-func (st *stream) receipt(v view, text []byte) error {
-	entry, err := entry.Parse(text)
+// bufferReceipt writes the receipt of an entry, if it has a proof.
+func (st *eventStream) bufferReceipt(v view, raw []byte) error {
+	entry, err := entry.Parse(raw)
 	if err != nil || entry.Envelope == nil {
 		return err
 	}
 
-	receipt, err := v.receipt(entry, st.who)
+	receipt, err := v.currentReceipt(entry, st.principal)
 	if err != nil {
 		return err
 	}
 
 	event := wire.ReceiptEvent{Receipt: *receipt}
-	decides := receipt.Action == action.ApprovalGrant || receipt.Action == action.ApprovalEnd
-	if decides && receipt.Accepted() {
+	isDecision := receipt.Action == action.ApprovalGrant || receipt.Action == action.ApprovalEnd
+	if isDecision && receipt.Accepted() {
 		event.Call = entry.Envelope.Payload.Data.At("call").String()
 	}
-	st.event(wire.EventReceipt, st.id(entry.Index), &event)
+	st.bufferEvent(wire.EventReceipt, st.eventID(entry.Index), &event)
 	return nil
 }
 
-func (st *stream) certificates(now []wire.CertificateEvent) {
-	for _, c := range now {
-		at := slices.IndexFunc(st.told.Attested, func(t wire.CertificateEvent) bool { return t.Region == c.Region })
+func (st *eventStream) bufferCertificates(current []wire.CertificateEvent) {
+	for _, c := range current {
+		at := slices.IndexFunc(st.lastSent.Attested, func(t wire.CertificateEvent) bool { return t.Region == c.Region })
 		switch {
 		case at < 0:
-			st.told.Attested = append(st.told.Attested, c)
-		case st.told.Attested[at].Size >= c.Size:
+			st.lastSent.Attested = append(st.lastSent.Attested, c)
+		case st.lastSent.Attested[at].Size >= c.Size:
 			continue
 		default:
-			st.told.Attested[at].Size = c.Size
+			st.lastSent.Attested[at].Size = c.Size
 		}
-		st.event(wire.EventCertificate, "", c)
+		st.bufferEvent(wire.EventCertificate, "", c)
 	}
 }
 
-// local reports when other regions can no longer be reached, or again.
-func (st *stream) local(now wire.LocalEvent) {
-	if now.Local != st.told.Local.Local {
-		st.told.Local = now
-		st.event(wire.EventLocal, "", now)
+// bufferLocalMode reports when other regions can no longer be reached, or again.
+func (st *eventStream) bufferLocalMode(current wire.LocalEvent) {
+	if current.Local != st.lastSent.Local.Local {
+		st.lastSent.Local = current
+		st.bufferEvent(wire.EventLocal, "", current)
 	}
 }
 
-func (st *stream) alarms(now []wire.AlarmEvent) {
-	for _, a := range now {
-		if !slices.Contains(st.told.Alarms, a) {
-			st.event(wire.EventAlarm, "", a)
+func (st *eventStream) bufferAlarms(current []wire.AlarmEvent) {
+	for _, a := range current {
+		if !slices.Contains(st.lastSent.Alarms, a) {
+			st.bufferEvent(wire.EventAlarm, "", a)
 		}
 	}
-	for _, a := range st.told.Alarms {
-		if !slices.ContainsFunc(now, func(n wire.AlarmEvent) bool { return n.Kind == a.Kind && n.Region == a.Region }) {
+	for _, a := range st.lastSent.Alarms {
+		if !slices.ContainsFunc(current, func(n wire.AlarmEvent) bool {
+			return n.Kind == a.Kind && n.Region == a.Region
+		}) {
 			a.Over = true
-			st.event(wire.EventAlarm, "", a)
+			st.bufferEvent(wire.EventAlarm, "", a)
 		}
 	}
 }
 
-// event writes an event (WHATWG HTML §9.2) if the client wants its kind. The JSON has no line breaks.
-func (st *stream) event(kind, id string, data any) {
+// bufferEvent writes an event (WHATWG HTML §9.2) if the client wants its kind. The JSON has no line breaks.
+func (st *eventStream) bufferEvent(kind, id string, data any) {
 	if !st.wants(kind) {
 		return
 	}
@@ -349,22 +352,22 @@ func (st *stream) event(kind, id string, data any) {
 	st.server.metrics.events.WithLabelValues(kind).Inc()
 }
 
-func (st *stream) send() error {
+func (st *eventStream) flush() error {
 	if st.buf.Len() == 0 {
 		return nil
 	}
 
 	// This fails only without a connection, as in tests.
-	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout + progress.Allowance(st.buf.Len())))
+	_ = st.controller.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout + progress.Allowance(st.buf.Len())))
 	_, err := st.w.Write(st.buf.Bytes()) //nolint:gosec // the content type is set, and browsers may not guess another one
 	if err == nil {
-		err = st.to.Flush()
+		err = st.controller.Flush()
 	}
 
 	st.buf.Reset()
 	if err != nil {
-		st.server.metrics.cut.Inc()
-		return fmt.Errorf("%w: %w", errSlow, err)
+		st.server.metrics.streamsClosed.Inc()
+		return fmt.Errorf("%w: %w", errSlowClient, err)
 	}
 	return nil
 }

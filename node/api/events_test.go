@@ -170,11 +170,11 @@ func TestStreamsAreBounded(t *testing.T) {
 		a, b := listen(t, l, ""), listen(t, l, "")
 		a.want(retry)
 		b.want(retry)
-		res, body, _ := ask(t, l, "/v1/events")
+		res, body, _ := localRoute(t, l, "/v1/events")
 		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 streams") {
 			t.Errorf("stream over the limit: got %+v, want Retry-After and the limit of 2 streams", p)
 		}
-		if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
+		if res, body, _ := localRoute(t, l, "/v1/policy"); res.StatusCode != 200 {
 			t.Errorf("another request: %d %s", res.StatusCode, body)
 		}
 		if err := a.conn.Close(); err != nil {
@@ -204,7 +204,7 @@ func TestSlowListener(t *testing.T) {
 
 		again := listen(t, l, "", "Last-Event-ID: 997\r\n")
 		again.want(retry, receiptEvent(998), receiptEvent(999))
-		if res, body, _ := ask(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_cut_total 1") {
+		if res, body, _ := localRoute(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_cut_total 1") {
 			t.Errorf("%d: the cut is not counted", res.StatusCode)
 		}
 	})

@@ -153,20 +153,20 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 		return f.submit(ctx, raw)
 	}
 
-	outs := make([]api.ProofResult, len(raw))
+	results := make([]api.ProofResult, len(raw))
 	for i, b := range raw {
 		env, err := pci.Decode(b)
 		if err == nil {
 			err = env.Verify()
 		}
 		if err != nil {
-			outs[i].Err = err
+			results[i].Err = err
 			continue
 		}
-		outs[i] = receipt(pci.Success, hexOf(env.Digest()))
+		results[i] = receipt(pci.Success, hexOf(env.Digest()))
 	}
 
-	return outs, nil
+	return results, nil
 }
 
 func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*outcome.Receipt, error) {

@@ -30,11 +30,11 @@ func FuzzLines(f *testing.F) {
 	}
 
 	backend := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
-		outs := make([]api.ProofResult, len(raw))
+		results := make([]api.ProofResult, len(raw))
 		for i := range raw {
-			outs[i] = receipt(pci.Success, knownDigest)
+			results[i] = receipt(pci.Success, knownDigest)
 		}
-		return outs, nil
+		return results, nil
 	}}
 
 	s, _ := newServer(f, backend, api.Config{})

@@ -13,31 +13,31 @@ import (
 // A position in the ledger is only valid in one generation: see [documents.Generations]. Each answer from the ledger
 // names its generation, and each route that takes a position takes the generation too.
 
-const generationForm = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`
+const generationSyntax = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`
 
 var (
-	generationPattern = regexp.MustCompile(`^` + generationForm + `$`)
-	eventIDPattern    = regexp.MustCompile(`^[0-9]{1,18}(@` + generationForm + `)?$`)
+	generationPattern = regexp.MustCompile(`^` + generationSyntax + `$`)
+	eventIDPattern    = regexp.MustCompile(`^[0-9]{1,18}(@` + generationSyntax + `)?$`)
 )
 
-// heldKey is the key of a context value: the generation that the request names.
-type heldKey struct{}
+// requestGenerationKey is the key of a context value: the generation that the request names.
+type requestGenerationKey struct{}
 
 // withGeneration adds the parameter for the generation to a route that takes a position in the ledger.
 func (rt route) withGeneration() route {
-	pages := slices.ContainsFunc(rt.params, func(p param) bool {
+	isPaginated := slices.ContainsFunc(rt.params, func(p param) bool {
 		return p.name == afterParam || p.name == beforeParam || p.name == fromParam
 	})
 	namesPosition := rt.path == "/v1/calls/{id}" || rt.path == "/v1/entries/{id}"
-	takesPosition := pages || namesPosition || strings.HasPrefix(rt.path, "/tile/")
+	takesPosition := isPaginated || namesPosition || strings.HasPrefix(rt.path, "/tile/")
 	if rt.path == "/v1/patterns" || !takesPosition {
 		return rt
 	}
 
-	rt.params = append(slices.Clip(rt.params), like(param{
-		in:    inQuery,
-		name:  wire.GenerationParam,
-		about: "The `X-Bizra-Generation` header of the response that this request's position came from",
+	rt.params = append(slices.Clip(rt.params), withPattern(param{
+		in:          inQuery,
+		name:        wire.GenerationParam,
+		description: "The `X-Bizra-Generation` header of the response that this request's position came from",
 	}, generationPattern, "a value of the header "+wire.HeaderGeneration))
 	if rt.serve != nil { // a stream sends an event instead
 		return rt
@@ -45,21 +45,21 @@ func (rt route) withGeneration() route {
 
 	handle := rt.handle
 	rt.handle = func(r *http.Request, a args) (*reply, error) {
-		return handle(r.WithContext(context.WithValue(r.Context(), heldKey{}, a[wire.GenerationParam])), a)
+		return handle(r.WithContext(context.WithValue(r.Context(), requestGenerationKey{}, a[wire.GenerationParam])), a)
 	}
-	return rt.or(http.StatusPreconditionFailed)
+	return rt.withErrors(http.StatusPreconditionFailed)
 }
 
-// since returns where the ledger continues for a reader of a generation. It returns nil if that is the present one, or
-// "".
-func (v view) since(held string) (*wire.Restored, error) {
-	if held == "" || held == v.generations.ID() {
+// restoredSince returns where the ledger continues for a reader of a generation. It returns nil if that is the present
+// one, or "".
+func (v view) restoredSince(generation string) (*wire.Restored, error) {
+	if generation == "" || generation == v.generations.ID() {
 		return nil, nil
 	}
-	shared, ok := v.generations.Shared(held)
+	shared, ok := v.generations.Shared(generation)
 	if !ok {
 		return nil, &UnavailableError{
-			Reason: "This node does not have generation " + held +
+			Reason: "This node does not have generation " + generation +
 				" of the ledger: either it is behind, or the region was restored without it. Try another node",
 		}
 	}
@@ -68,8 +68,8 @@ func (v view) since(held string) (*wire.Restored, error) {
 
 // checkGeneration refuses a request whose position is from another generation.
 func (v view) checkGeneration(ctx context.Context) error {
-	held, _ := ctx.Value(heldKey{}).(string)
-	restored, err := v.since(held)
+	generation, _ := ctx.Value(requestGenerationKey{}).(string)
+	restored, err := v.restoredSince(generation)
 	if restored == nil {
 		return err
 	}

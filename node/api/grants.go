@@ -19,24 +19,25 @@ var fingerprintPattern = regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`)
 // grantRoutes are for readers, who can find the same in the entries. Pending requests are in no entry.
 func (s *Server) grantRoutes() []route {
 	return []route{
-		read(s, auth.Reader, "/v1/access", "List invitations, keys and tokens, sorted by name", listGrants,
-			after(), pageLimit()),
-		read(s, auth.Reader, "/v1/access/{id}", "Get an invitation, key or token", oneGrant, id("Name of the grant")).
-			or(http.StatusNotFound),
+		viewRoute(s, auth.Reader, "/v1/access", "List invitations, keys and tokens, sorted by name", listGrants,
+			afterCursor(), pageLimit()),
+		viewRoute(s, auth.Reader, "/v1/access/{id}", "Get an invitation, key or token", getGrant,
+			pathID("Name of the grant")).
+			withErrors(http.StatusNotFound),
 		get(auth.Operator, "/v1/access-requests", "List pending join requests from nodes without an invitation",
-			wire.AccessRequests{}, s.accessRequests, param{
+			wire.AccessRequests{}, s.listAccessRequests, param{
 				in:   inQuery,
 				name: fingerprintParam,
-				about: "List only this request, and reserve a slot so that a later call finds it even during a " +
+				description: "List only this request, and reserve a slot so that a later call finds it even during a " +
 					"request flood",
-				pattern: fingerprintPattern,
-				must:    "a fingerprint such as 7KQ2-M9XD-4TPA-W3HF",
+				pattern:  fingerprintPattern,
+				expected: "a fingerprint such as 7KQ2-M9XD-4TPA-W3HF",
 			}),
 	}
 }
 
-func (s *Server) accessRequests(r *http.Request, a args) (*reply, error) {
-	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
+func (s *Server) listAccessRequests(r *http.Request, a args) (*reply, error) {
+	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
 		return jsonReply(s.backend.AccessRequests(ctx, a[fingerprintParam]))
 	})
 }
@@ -58,7 +59,7 @@ func listGrants(v view, a args) (wire.Grants, error) {
 	}
 
 	for i := range list {
-		shown, err := v.showGrant(&list[i])
+		shown, err := v.toWireGrant(&list[i])
 		if err != nil {
 			return page, err
 		}
@@ -67,15 +68,15 @@ func listGrants(v view, a args) (wire.Grants, error) {
 	return page, nil
 }
 
-func oneGrant(v view, a args) (wire.Grant, error) {
+func getGrant(v view, a args) (wire.Grant, error) {
 	record, err := v.Registry().Grant(a[idParam])
 	if err != nil {
 		return wire.Grant{}, err
 	}
-	return v.showGrant(record)
+	return v.toWireGrant(record)
 }
 
-func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
+func (v view) toWireGrant(record *grant.Grant) (shown wire.Grant, err error) {
 	now := time.Now().UnixMilli()
 	shown = wire.Grant{
 		Name:       record.Name,
@@ -100,8 +101,8 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		Addresses:  record.Addresses,
 		Agents:     record.Agents,
 		Teams:      record.Teams,
-		AcceptedBy: showIssuer(record.AcceptedBy),
-		TeamsBy:    showIssuer(record.TeamsBy),
+		AcceptedBy: toWireIssuer(record.AcceptedBy),
+		TeamsBy:    toWireIssuer(record.TeamsBy),
 	}
 
 	for purpose, key := range record.Keys {
@@ -115,7 +116,7 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		if err != nil {
 			return shown, err
 		}
-		shown.InvitedBy = showIssuer(&invitation.IssuedBy)
+		shown.InvitedBy = toWireIssuer(&invitation.IssuedBy)
 	}
 	if record.Reusable {
 		shown.Uses, err = v.Registry().CountLeases(record.Key, now)
@@ -123,7 +124,7 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 	return shown, err
 }
 
-func showIssuer(issuer *grant.Issuer) *wire.Issuer {
+func toWireIssuer(issuer *grant.Issuer) *wire.Issuer {
 	if issuer == nil {
 		return nil
 	}

@@ -50,14 +50,14 @@ func ListenSocket(path string) (net.Listener, error) {
 // because a user who can open the socket can also read the node's keys and its ledger.
 func ListenPrivate(path string) (net.Listener, error) {
 	// A new socket has the mode of the umask for a moment. It spends that time where no other user can reach it.
-	hidden, err := os.MkdirTemp(filepath.Dir(path), ".s")
+	privateDir, err := os.MkdirTemp(filepath.Dir(path), ".s")
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	defer func() { _ = os.RemoveAll(hidden) }() // an empty folder does no harm
+	defer func() { _ = os.RemoveAll(privateDir) }() // an empty folder does no harm
 
-	fresh := filepath.Join(hidden, "s")
-	l, err := netutil.WithSocketPath(fresh, ListenSocket)
+	tempPath := filepath.Join(privateDir, "s")
+	l, err := netutil.WithSocketPath(tempPath, ListenSocket)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func ListenPrivate(path string) (net.Listener, error) {
 		socket.SetUnlinkOnClose(false) // its first name may be another user's by then
 	}
 
-	if err := os.Rename(fresh, path); err != nil {
+	if err := os.Rename(tempPath, path); err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), l.Close())
 	}
 	return privateListener{l, path}, nil

@@ -10,11 +10,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ppm is the number of millionths in a percent.
-const ppm = 10_000
+// ppmPerPercent is the number of millionths in a percent.
+const ppmPerPercent = 10_000
 
-// marketNow returns the state of the market, without the resources that have neither capacity nor issued units.
-func marketNow(v view, _ args) (*wire.Market, error) {
+// getMarket returns the state of the market, without the resources that have neither capacity nor issued units.
+func getMarket(v view, _ args) (*wire.Market, error) {
 	status, err := v.Market()
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, failf(http.StatusNotFound,
@@ -34,8 +34,8 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 		Declared:     h.Declared,
 		Gini:         status.Highest.Gate.Millionths(),
 		HoldingsGini: status.Highest.Holdings.Millionths(),
-		GiniLimit:    market.GiniLimitPercent * ppm,
-		GiniAlert:    market.GiniAlertPercent * ppm,
+		GiniLimit:    market.GiniLimitPercent * ppmPerPercent,
+		GiniAlert:    market.GiniAlertPercent * ppmPerPercent,
 		Epoch:        h.Epoch,
 		NextEpoch:    outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
 		Resources:    []wire.MarketResource{},
@@ -59,7 +59,7 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 	return shown, nil
 }
 
-func holderOf(h *market.Holder) wire.Holder {
+func toWireHolder(h *market.Holder) wire.Holder {
 	return wire.Holder{
 		Owner:    h.Owner,
 		Balance:  h.Balance,
@@ -69,21 +69,21 @@ func holderOf(h *market.Holder) wire.Holder {
 	}
 }
 
-func oneHolder(v view, a args) (*wire.Holder, error) {
+func getHolder(v view, a args) (*wire.Holder, error) {
 	h, err := v.Trading().Holder(a[idParam])
 	if err != nil {
 		return nil, err
 	}
-	return new(holderOf(h)), nil
+	return new(toWireHolder(h)), nil
 }
 
-func holders(v view, a args) (page wire.Holders, err error) {
+func listHolders(v view, a args) (page wire.Holders, err error) {
 	list, err := v.Trading().Holders(a[afterParam], a.limit()+1)
-	page.Holders, page.Next = pageOf(list, a, holderOf, func(last, _ *market.Holder) string { return last.Owner })
+	page.Holders, page.Next = paginate(list, a, toWireHolder, func(last, _ *market.Holder) string { return last.Owner })
 	return page, err
 }
 
-func licenseOf(l *market.License) wire.License {
+func toWireLicense(l *market.License) wire.License {
 	return wire.License{
 		Number:   l.Number,
 		Owner:    l.Owner,
@@ -96,24 +96,24 @@ func licenseOf(l *market.License) wire.License {
 	}
 }
 
-func oneLicense(v view, a args) (*wire.License, error) {
+func getLicense(v view, a args) (*wire.License, error) {
 	l, err := v.Trading().License(a.number(idParam, 0))
 	if err != nil {
 		return nil, err
 	}
-	return new(licenseOf(l)), nil
+	return new(toWireLicense(l)), nil
 }
 
-func licenses(v view, a args) (page wire.Licenses, err error) {
+func listLicenses(v view, a args) (page wire.Licenses, err error) {
 	list, err := v.Trading().Licenses(a.number(fromParam, 0), a.limit()+1)
-	page.Licenses, page.Next = pageOf(list, a, licenseOf, func(_, first *market.License) *int64 {
+	page.Licenses, page.Next = paginate(list, a, toWireLicense, func(_, first *market.License) *int64 {
 		return &first.Number
 	})
 	return page, err
 }
 
-func epochs(v view, a args) (page wire.Epochs, err error) {
+func listEpochs(v view, a args) (page wire.Epochs, err error) {
 	list, err := v.Epochs(a.number(beforeParam, numberMax), a.limit()+1)
-	page.Epochs, page.Next = pageOf(list, a, itself, func(last, _ *outcome.Epoch) *int64 { return &last.Number })
+	page.Epochs, page.Next = paginate(list, a, identity, func(last, _ *outcome.Epoch) *int64 { return &last.Number })
 	return page, err
 }

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	memoryQueryBytesMax = 32 << 10 // JSON may need six bytes for one
-	memoryScopesMax     = 32
-	ownersReadsMax      = 32 // at a time
+	memoryQueryBytesMax    = 32 << 10 // JSON may need six bytes for one
+	memoryScopesMax        = 32
+	memoryReadsPerOwnerMax = 32 // at a time
 )
 
 var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
@@ -30,11 +30,11 @@ func (s *Server) memoryRoutes() []route {
 	return []route{
 		post(auth.Agent, "/v1/memories/search",
 			"Search the memories that the caller can read, best match first, or list the latest if there is no query",
-			wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).or(http.StatusConflict).showing(),
-		get(auth.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
-			like(id("Memory ID or ID prefix"), memoryPattern,
+			wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).withErrors(http.StatusConflict).showingEntries(),
+		get(auth.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.getMemory,
+			withPattern(pathID("Memory ID or ID prefix"), memoryPattern,
 				"a memory ID of 4 to 64 lowercase hex digits")).
-			or(http.StatusNotFound, http.StatusConflict).showing(),
+			withErrors(http.StatusNotFound, http.StatusConflict).showingEntries(),
 	}
 }
 
@@ -45,18 +45,18 @@ func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 	}
 	defer release()
 
-	q, err := readMemoryQuery(body)
+	q, err := parseMemoryQuery(body)
 	if err != nil {
 		return nil, err
 	}
 
-	return s.fromMemories(r, func(ctx context.Context, size int64, a *registry.Agent) (any, error) {
+	return s.queryMemories(r, func(ctx context.Context, size int64, a *registry.Agent) (any, error) {
 		return s.cfg.Memories.Search(ctx, size, a, q)
 	})
 }
 
-// readMemoryQuery never quotes the query in an error, because errors are logged.
-func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
+// parseMemoryQuery never quotes the query in an error, because errors are logged.
+func parseMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	malformed := d.Decode(&q) != nil || d.More() || q.After < 0
@@ -82,17 +82,17 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	return q, nil
 }
 
-func (s *Server) memory(r *http.Request, a args) (*reply, error) {
-	return s.fromMemories(r, func(ctx context.Context, size int64, agent *registry.Agent) (any, error) {
+func (s *Server) getMemory(r *http.Request, a args) (*reply, error) {
+	return s.queryMemories(r, func(ctx context.Context, size int64, agent *registry.Agent) (any, error) {
 		return s.cfg.Memories.Get(ctx, size, agent, a[idParam])
 	})
 }
 
-// fromMemories calls read with the size of a current ledger, and with the result of [view.memoryReader].
-func (s *Server) fromMemories(
+// queryMemories calls read with the size of a current ledger, and with the result of [view.memoryReader].
+func (s *Server) queryMemories(
 	r *http.Request, read func(ctx context.Context, size int64, a *registry.Agent) (any, error),
 ) (*reply, error) {
-	return s.workView(r.Context(), Linearizable, func(ctx context.Context, v view) (*reply, error) {
+	return s.withViewInSlot(r.Context(), Linearizable, func(ctx context.Context, v view) (*reply, error) {
 		agent, err := v.memoryReader(ctx, principalOf(r))
 		if err != nil {
 			return nil, err
@@ -100,15 +100,15 @@ func (s *Server) fromMemories(
 		if s.cfg.Memories == nil {
 			return nil, &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
 		}
-		release, err := s.recalls.take(agent, s.cfg.RequestsMax/2)
+		release, err := s.memoryReads.acquire(agent, s.cfg.RequestsMax/2)
 		if err != nil {
-			s.metrics.turned.WithLabelValues(turnedRequests).Inc()
+			s.metrics.rejected.WithLabelValues(limitRequests).Inc()
 			return nil, err
 		}
 		defer release()
 
-		logAttachments(r)
-		x, err := read(ctx, v.size, agent)
+		logAttachmentAccess(r)
+		result, err := read(ctx, v.size, agent)
 		switch {
 		case errors.Is(err, memoryindex.ErrNotFound):
 			err = failf(http.StatusNotFound, "Memory not found, or you do not have permission to read it.")
@@ -125,38 +125,38 @@ func (s *Server) fromMemories(
 			}
 		}
 
-		if list, ok := x.(wire.MemoryList); ok && err == nil {
+		if list, ok := result.(wire.MemoryList); ok && err == nil {
 			return indexReply(list, list.Behind, 0)
 		}
-		return jsonReply(x, err)
+		return jsonReply(result, err)
 	})
 }
 
-// memoryReads counts the reads of memories that are under way. An agent can make its own reads slow, and each one has a
-// place that a proof could use.
-type memoryReads struct {
+// memoryReadLimit counts the reads of memories that are under way. An agent can make its own reads slow, and each one
+// has a place that a proof could use.
+type memoryReadLimit struct {
 	mu      sync.Mutex
-	all     int
+	total   int
 	byOwner map[string]int // readers count as the owner ""
 }
 
-func (m *memoryReads) take(a *registry.Agent, allMax int) (release func(), err error) {
+func (m *memoryReadLimit) acquire(a *registry.Agent, totalMax int) (release func(), err error) {
 	owner := cmp.Or(a, new(registry.Agent)).Payer()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if m.all >= allMax || m.byOwner[owner] >= ownersReadsMax {
+	if m.total >= totalMax || m.byOwner[owner] >= memoryReadsPerOwnerMax {
 		return nil, busyf("This node allows %d concurrent memory reads, and %d per owner. "+
 			"Retry later, or try another voter.",
-			allMax, ownersReadsMax)
+			totalMax, memoryReadsPerOwnerMax)
 	}
 
-	m.all++
+	m.total++
 	m.byOwner[owner]++
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.all--
+		m.total--
 		m.byOwner[owner]--
 	}, nil
 }
@@ -190,6 +190,6 @@ func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.
 		}
 	}
 
-	return nil, refusal(who, "Only readers and registered agents that have not been revoked can "+
-		"read memories. "+provesKey)
+	return nil, deniedError(who, "Only readers and registered agents that have not been revoked can "+
+		"read memories. "+agentAuthAdvice)
 }

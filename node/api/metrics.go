@@ -15,16 +15,16 @@ import (
 
 // metrics are the metrics of the HTTP API. Clients cannot create new label values.
 type metrics struct {
-	requests *prometheus.CounterVec   // route, status
-	seconds  *prometheus.HistogramVec // route
-	proofs   *prometheus.CounterVec   // code
-	turned   *prometheus.CounterVec   // limit
-	panics   prometheus.Counter
-	inFlight prometheus.Gauge
-	waiting  *prometheus.GaugeVec   // what
-	events   *prometheus.CounterVec // kind
-	cut      prometheus.Counter
-	backup   prometheus.Gauge
+	requests      *prometheus.CounterVec   // route, status
+	seconds       *prometheus.HistogramVec // route
+	proofs        *prometheus.CounterVec   // code
+	rejected      *prometheus.CounterVec   // limit
+	panics        prometheus.Counter
+	inFlight      prometheus.Gauge
+	waiting       *prometheus.GaugeVec   // what
+	events        *prometheus.CounterVec // kind
+	streamsClosed prometheus.Counter
+	lastBackup    prometheus.Gauge
 
 	mu         sync.Mutex
 	unrecorded map[string]int64 // refusals that made no entry, by the name of their code
@@ -32,14 +32,14 @@ type metrics struct {
 
 // Values of the label limit.
 const (
-	turnedRequests = "requests"
+	limitRequests = "requests"
 	// Idle connections that were closed for new ones.
-	turnedConnections = "connections"
-	turnedBodies      = "bodies"
-	turnedBundles     = "bundles"
-	turnedRate        = "rate"    // of one client address or token
-	turnedWaits       = "waits"   // also a value of the label what
-	turnedStreams     = "streams" // the same
+	limitConnections = "connections"
+	limitBodies      = "bodies"
+	limitBundles     = "bundles"
+	limitRate        = "rate"    // of one client address or token
+	limitWaits       = "waits"   // also a value of the label what
+	limitStreams     = "streams" // the same
 )
 
 // newMetrics creates and registers the metrics of one server.
@@ -57,7 +57,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 		proofs: s.Counters("proofs_total",
 			"Total proofs submitted over HTTP, by outcome. UNDECIDED means that no node could "+
 				"reach a decision.", "code"),
-		turned: s.Counters("turned_away_total", "Total requests rejected because a limit was reached, by limit.",
+		rejected: s.Counters("turned_away_total", "Total requests rejected because a limit was reached, by limit.",
 			"limit"),
 		panics:   s.Counter("panics_total", "Total requests that caused a panic. Each one is a bug; please report it."),
 		inFlight: s.Gauge("requests_in_flight", "Number of requests currently being served."),
@@ -66,9 +66,9 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 			Help: "Number of requests waiting for proof finality or for events.",
 		}, []string{"what"}),
 		events: s.Counters("events_total", "Total events sent, by kind.", "kind"),
-		cut: s.Counter("streams_cut_total",
+		streamsClosed: s.Counter("streams_cut_total",
 			"Event streams closed because the client was too slow or had disconnected."),
-		backup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
+		lastBackup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
 			"Time at which bizra ledger backup last reported an up-to-date backup, or 0 if it has not since startup."),
 	}
 
@@ -76,9 +76,9 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	for _, c := range pci.Codes() {
 		all.proofs.WithLabelValues(c.String())
 	}
-	all.proofs.WithLabelValues(undecided)
-	for _, limit := range []string{turnedRequests, turnedConnections, turnedBodies, turnedBundles, turnedRate} {
-		all.turned.WithLabelValues(limit)
+	all.proofs.WithLabelValues(codeUndecided)
+	for _, limit := range []string{limitRequests, limitConnections, limitBodies, limitBundles, limitRate} {
+		all.rejected.WithLabelValues(limit)
 	}
 
 	for _, kind := range eventKinds() {
@@ -87,8 +87,8 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 
 	var errs []error
 	for _, c := range []prometheus.Collector{
-		all.requests, all.seconds, all.proofs, all.turned, all.panics, all.inFlight, all.waiting, all.events,
-		all.backup, all.cut,
+		all.requests, all.seconds, all.proofs, all.rejected, all.panics, all.inFlight, all.waiting, all.events,
+		all.lastBackup, all.streamsClosed,
 	} {
 		errs = append(errs, registry.Register(c))
 	}
@@ -96,17 +96,17 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	return all, errors.Join(errs...)
 }
 
-const undecided = "UNDECIDED"
+const codeUndecided = "UNDECIDED"
 
-func (m *metrics) answered(route string, status int, took time.Duration) {
+func (m *metrics) observeRequest(route string, status int, took time.Duration) {
 	m.requests.WithLabelValues(route, strconv.Itoa(status)).Inc()
 	m.seconds.WithLabelValues(route).Observe(took.Seconds())
 }
 
-func (m *metrics) proof(o ProofResult) {
-	name := outcomeName(o)
+func (m *metrics) observeProof(result ProofResult) {
+	name := resultCodeName(result)
 	m.proofs.WithLabelValues(name).Inc()
-	if name != undecided && (o.Err != nil || o.Receipt.Index == nil) {
+	if name != codeUndecided && (result.Err != nil || result.Receipt.Index == nil) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.unrecorded[name]++
@@ -119,12 +119,12 @@ func (m *metrics) unrecordedProofs() map[string]int64 {
 	return maps.Clone(m.unrecorded)
 }
 
-func outcomeName(o ProofResult) string {
-	if o.Err == nil {
-		return o.Receipt.Code.String()
+func resultCodeName(result ProofResult) string {
+	if result.Err == nil {
+		return result.Receipt.Code.String()
 	}
-	if r, ok := errors.AsType[*pci.Reject](o.Err); ok {
+	if r, ok := errors.AsType[*pci.Reject](result.Err); ok {
 		return r.Code.String()
 	}
-	return undecided
+	return codeUndecided
 }

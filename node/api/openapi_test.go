@@ -194,13 +194,13 @@ type describer struct {
 }
 
 func (d *describer) operation(rt *route, tag string) object {
-	op := object{"tags": []string{tag}, "summary": rt.about, "responses": d.responses(rt)}
+	op := object{"tags": []string{tag}, "summary": rt.summary, "responses": d.responses(rt)}
 	var params []object
 	for _, p := range rt.params {
 		params = append(params, object{
 			"name":        p.name,
 			"in":          p.in,
-			"description": p.about,
+			"description": p.description,
 			"required":    p.in == inPath,
 			"schema":      p.schema(),
 		})
@@ -209,8 +209,8 @@ func (d *describer) operation(rt *route, tag string) object {
 	if params != nil {
 		op["parameters"] = params
 	}
-	if rt.takes != nil {
-		op["requestBody"] = object{"required": true, "content": d.content(rt.takes)}
+	if rt.requestTypes != nil {
+		op["requestBody"] = object{"required": true, "content": d.content(rt.requestTypes)}
 	}
 	if rt.role > auth.Anonymous {
 		op["security"] = []object{{}, {"token": []string{}}}
@@ -218,17 +218,17 @@ func (d *describer) operation(rt *route, tag string) object {
 	return op
 }
 
-// schema returns the JSON schema of the values that [param.check] accepts.
+// schema returns the JSON schema of the values that [param.validate] accepts.
 func (p *param) schema() object {
 	s := object{"type": "string"}
 	switch {
 	case p.high != 0:
 		s = object{"type": "integer", "minimum": p.low, "maximum": p.high}
-	case p.longest != 0:
+	case p.durationMax != 0:
 		s["pattern"] = `^([0-9]|[12][0-9]|30)s$`
-	case p.date:
+	case p.isTime:
 		s["format"] = "date-time"
-	case p.several:
+	case p.isList:
 		one := "(" + strings.Join(p.choices, "|") + ")"
 		s["pattern"] = "^" + one + "(," + one + ")*$"
 	case p.choices != nil:
@@ -239,9 +239,9 @@ func (p *param) schema() object {
 		s["maxLength"] = pathIDBytesMax
 	}
 
-	if p.otherwise != "" {
-		s["default"] = p.otherwise
-		if n, err := strconv.Atoi(p.otherwise); err == nil {
+	if p.defaultValue != "" {
+		s["default"] = p.defaultValue
+		if n, err := strconv.Atoi(p.defaultValue); err == nil {
 			s["default"] = n
 		}
 	}
@@ -256,7 +256,7 @@ func (d *describer) responses(rt *route) object {
 		http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusServiceUnavailable,
 	}
-	if rt.role > auth.Anonymous || rt.decides {
+	if rt.role > auth.Anonymous || rt.returnsReceipt {
 		always = append(always, http.StatusUnauthorized, http.StatusForbidden)
 	}
 
@@ -266,7 +266,7 @@ func (d *describer) responses(rt *route) object {
 		d.problems[code] = object{"description": http.StatusText(status), "content": problem}
 	}
 
-	if rt.decides {
+	if rt.returnsReceipt {
 		for _, code := range pci.Codes() {
 			content := d.content(inJSON(outcome.Receipt{}))
 			maps.Copy(content, problem)
@@ -277,7 +277,7 @@ func (d *describer) responses(rt *route) object {
 		}
 	}
 
-	all["200"] = object{"description": http.StatusText(http.StatusOK), "content": d.content(rt.gives)}
+	all["200"] = object{"description": http.StatusText(http.StatusOK), "content": d.content(rt.responseTypes)}
 	return all
 }
 
@@ -305,7 +305,7 @@ func (d *describer) schema(v any) any {
 			list = append(list, d.schema(one))
 		}
 		return object{"anyOf": list}
-	case events:
+	case eventTypes:
 		for _, kind := range slices.Sorted(maps.Keys(v)) {
 			list = append(list, object{"type": "object", "required": []string{"event", "data"}, "properties": object{
 				"event": object{"const": kind}, "id": object{"type": "string"},

@@ -17,7 +17,7 @@ import (
 // addPages adds the pages for people. They use this API like any other client, so they show nothing that the user could
 // not read there.
 func (s *Server) addPages(mux *http.ServeMux) error {
-	connect := func(t inside) (*client.Client, error) {
+	connect := func(t inProcessTransport) (*client.Client, error) {
 		return client.New(client.Config{
 			URLs:       []string{"http://node"},
 			HTTPClient: &http.Client{Transport: t},
@@ -28,15 +28,15 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	}
 
 	asNode := func(r *http.Request) (*auth.Principal, error) { return s.resolver.Internal(r.URL.Path), nil }
-	c, err1 := connect(inside{handler: mux, principal: asVisitor})
-	own, err2 := connect(inside{handler: mux, principal: asNode})
+	visitorClient, err1 := connect(inProcessTransport{handler: mux, principal: delegateVisitor})
+	nodeClient, err2 := connect(inProcessTransport{handler: mux, principal: asNode})
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
 
 	pages, err := ui.New(ui.Config{
-		Region:       c,
-		Status:       own,
+		Region:       visitorClient,
+		Status:       nodeClient,
 		Approvals:    s.cfg.Visitor,
 		NoPassphrase: true,
 		RegionPort:   s.cfg.RegionPort,
@@ -62,10 +62,10 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 
 	for _, pattern := range ui.Paths() {
 		handler := s.wrap(&route{
-			method:   http.MethodGet,
-			path:     pattern,
-			anyQuery: true,
-			role:     pageRole(pattern),
+			method:         http.MethodGet,
+			path:           pattern,
+			parsesOwnQuery: true,
+			role:           pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
 				if s.sso.SessionOf(r) != "" {
@@ -83,15 +83,15 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 
 		mux.Handle(pattern, handler)
 		if strings.HasPrefix(pattern, "/memory") {
-			mux.Handle("POST "+pattern, asRead(handler))
+			mux.Handle("POST "+pattern, postAsGet(handler))
 		}
 	}
 
 	return nil
 }
 
-// asVisitor returns the principal of a page's request for its contents.
-func asVisitor(r *http.Request) (*auth.Principal, error) {
+// delegateVisitor returns the principal of a page's request for its contents.
+func delegateVisitor(r *http.Request) (*auth.Principal, error) {
 	visitor := principalOf(r)
 	if visitor == nil {
 		return nil, errors.New("page read is missing its request context")
@@ -99,9 +99,9 @@ func asVisitor(r *http.Request) (*auth.Principal, error) {
 	return visitor.Delegate(r.URL.Path, bearerToken(r)), nil
 }
 
-// asRead serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can
+// postAsGet serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can
 // change nothing, so a browser's cookie counts.
-func asRead(next http.Handler) http.Handler {
+func postAsGet(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
 		r.Method = http.MethodGet
@@ -117,10 +117,10 @@ func (s *Server) addLogin(mux *http.ServeMux) error {
 
 	for _, pattern := range auth.LoginPaths() {
 		mux.Handle(pattern, s.wrap(&route{
-			path:     pattern,
-			anyQuery: true,
-			role:     auth.Anonymous,
-			serve:    serveWith(login),
+			path:           pattern,
+			parsesOwnQuery: true,
+			role:           auth.Anonymous,
+			serve:          serveWith(login),
 		}))
 	}
 
@@ -129,7 +129,7 @@ func (s *Server) addLogin(mux *http.ServeMux) error {
 
 // streamPage serves the event stream of a page, and ends it when the server stops. The limit for event streams applies.
 func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.Handler) error {
-	release, err := s.streams.take(r.Context())
+	release, err := s.streams.acquire(r.Context())
 	if err != nil {
 		return err
 	}
@@ -157,20 +157,20 @@ type InMemory func(host string) http.Handler
 // RoundTrip implements [http.RoundTripper].
 func (find InMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	if h := find(r.URL.Host); h != nil {
-		return inside{handler: h}.RoundTrip(r)
+		return inProcessTransport{handler: h}.RoundTrip(r)
 	}
 	return nil, errors.New("connection refused")
 }
 
-// inside sends requests to a handler in this process.
-type inside struct {
+// inProcessTransport sends requests to a handler in this process.
+type inProcessTransport struct {
 	handler http.Handler
 	// principal returns the sender of a request. If it is nil, the handler sees a client on its own machine.
 	principal func(*http.Request) (*auth.Principal, error)
 }
 
-func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
-	response := &insideAnswer{header: http.Header{}, status: http.StatusOK}
+func (t inProcessTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	response := &responseBuffer{header: http.Header{}, status: http.StatusOK}
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
@@ -208,14 +208,14 @@ type withoutValues struct{ context.Context }
 
 func (withoutValues) Value(any) any { return nil }
 
-type insideAnswer struct {
+type responseBuffer struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (a *insideAnswer) Header() http.Header { return a.header }
+func (a *responseBuffer) Header() http.Header { return a.header }
 
-func (a *insideAnswer) WriteHeader(status int) { a.status = status }
+func (a *responseBuffer) WriteHeader(status int) { a.status = status }
 
-func (a *insideAnswer) Write(data []byte) (int, error) { return a.body.Write(data) }
+func (a *responseBuffer) Write(data []byte) (int, error) { return a.body.Write(data) }

@@ -49,8 +49,8 @@ func busyf(format string, args ...any) *failure {
 	return f
 }
 
-// failed converts an error to a problem document. The comment of [Backend] lists the errors.
-func failed(err error) *failure {
+// toFailure converts an error to a problem document. The comment of [Backend] lists the errors.
+func toFailure(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
@@ -68,23 +68,23 @@ func failed(err error) *failure {
 	}
 
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
-		return rejected(r)
+		return rejectionFailure(r)
 	}
 	if u, ok := errors.AsType[*UnavailableError](err); ok {
 		f := failf(http.StatusServiceUnavailable,
 			"%s Retry later. Retrying is safe because a proof is never recorded twice.",
-			sentence(u.Reason))
-		f.readDetail = sentence(u.Reason) + " " + cmp.Or(u.ReadAdvice, "Try again later.")
+			asSentence(u.Reason))
+		f.readDetail = asSentence(u.Reason) + " " + cmp.Or(u.ReadAdvice, "Try again later.")
 		f.Type = cmp.Or(u.Type, f.Type)
-		f.retryAfter = orSecond(u.RetryAfter)
+		f.retryAfter = positiveOrSecond(u.RetryAfter)
 		f.cause = err
 		return f
 	}
 
 	if o, ok := errors.AsType[*OverloadedError](err); ok {
 		f := failf(http.StatusTooManyRequests, "%s Retry after the delay in the Retry-After header.",
-			sentence(o.Reason))
-		f.retryAfter = orSecond(o.RetryAfter)
+			asSentence(o.Reason))
+		f.retryAfter = positiveOrSecond(o.RetryAfter)
 		f.cause = err
 		return f
 	}
@@ -119,11 +119,11 @@ func failed(err error) *failure {
 		return f
 	}
 
-	return internal(err)
+	return internalFailure(err)
 }
 
-func internal(cause error) *failure {
-	f := rejected(&pci.Reject{
+func internalFailure(cause error) *failure {
+	f := rejectionFailure(&pci.Reject{
 		Code: pci.RejectInternalError,
 		Detail: "The node failed to process this request. Search its log for the request ID to find the cause. " +
 			"It is safe to retry.",
@@ -132,8 +132,8 @@ func internal(cause error) *failure {
 	return f
 }
 
-// rejected returns the problem document of a refusal without a receipt.
-func rejected(r *pci.Reject) *failure {
+// rejectionFailure returns the problem document of a refusal without a receipt.
+func rejectionFailure(r *pci.Reject) *failure {
 	f := failf(r.Code.HTTPStatus(), "%s", r.Detail)
 	if r.Detail == "" {
 		f.Detail = r.Code.Explain()
@@ -152,14 +152,14 @@ func untilNextMinute(now time.Time) time.Duration {
 	return now.Truncate(time.Minute).Add(time.Minute).Sub(now)
 }
 
-func orSecond(d time.Duration) time.Duration {
+func positiveOrSecond(d time.Duration) time.Duration {
 	if d <= 0 {
 		return time.Second
 	}
 	return d
 }
 
-func sentence(s string) string {
+func asSentence(s string) string {
 	if s == "" {
 		return "The region is temporarily unavailable."
 	}
@@ -197,8 +197,8 @@ func jsonReply(v any, err error) (*reply, error) {
 	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body.Bytes(), applied: -1}, nil
 }
 
-// line returns the problem as JSON without a line break.
-func (f *failure) line(requestID string) []byte {
+// marshal returns the problem as JSON without a line break.
+func (f *failure) marshal(requestID string) []byte {
 	p := f.Problem
 	if requestID != "" {
 		p.Instance = "urn:bizra:request:" + requestID
@@ -210,18 +210,18 @@ func (f *failure) line(requestID string) []byte {
 	return b
 }
 
-func (f *failure) reply(requestID string) *reply {
+func (f *failure) toReply(requestID string) *reply {
 	return &reply{
 		status:     f.Status,
 		media:      wire.MediaProblem,
-		body:       append(f.line(requestID), '\n'),
+		body:       append(f.marshal(requestID), '\n'),
 		applied:    -1,
 		retryAfter: f.retryAfter,
 		header:     f.header,
 	}
 }
 
-func (p *reply) write(w http.ResponseWriter, head bool) {
+func (p *reply) write(w http.ResponseWriter, isHead bool) {
 	h := w.Header()
 	h.Set("Content-Type", p.media)
 	h.Set("Content-Length", strconv.Itoa(len(p.body)))
@@ -245,7 +245,7 @@ func (p *reply) write(w http.ResponseWriter, head bool) {
 	}
 
 	w.WriteHeader(p.status)
-	if !head {
+	if !isHead {
 		// An error means that the client has gone.
 		_, _ = w.Write(p.body) //nolint:gosec // the content type is set, and browsers may not guess another one
 	}

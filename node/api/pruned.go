@@ -39,8 +39,8 @@ func (v view) explainPruned(err error) error {
 	return f
 }
 
-// explainSearch adds to a search that found nothing how far back the node has looked.
-func (v view) explainSearch(err error) error {
+// explainNotFound adds to a search that found nothing how far back the node has looked.
+func (v view) explainNotFound(err error) error {
 	if v.first == 0 || !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
@@ -53,15 +53,15 @@ func (v view) explainSearch(err error) error {
 	return errors.Join(f, err) // a request that waits must still see the cause
 }
 
-// explainSession says that a session which was not found has expired, or may have.
-func (v view) explainSession(id string, err error) error {
+// explainMissingSession says that a session which was not found has expired, or may have.
+func (v view) explainMissingSession(id string, err error) error {
 	if !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
 
 	last, err := v.LastEntryOf(id)
 	if err != nil {
-		return v.explainSearch(err)
+		return v.explainNotFound(err)
 	}
 
 	// The status is that of an unknown session, because the id is free again.

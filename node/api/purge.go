@@ -12,21 +12,21 @@ const peerParam = "peer"
 // purgeRoute must not become a POST. It has no signature, and package auth expects one in a POST.
 func (s *Server) purgeRoute() route {
 	return route{
-		method: http.MethodDelete,
-		path:   "/v1/set-aside/{id}",
-		role:   auth.Operator,
-		about:  "Delete the copies of a region's ledger that this node has set aside",
+		method:  http.MethodDelete,
+		path:    "/v1/set-aside/{id}",
+		role:    auth.Operator,
+		summary: "Delete the copies of a region's ledger that this node has set aside",
 		params: []param{
-			id("Region name"),
-			{in: inQuery, name: peerParam, about: "The target node's `peer_id`, from its status (required)"},
+			pathID("Region name"),
+			{in: inQuery, name: peerParam, description: "The target node's `peer_id`, from its status (required)"},
 		},
-		gives:  inJSON(wire.SetAside{}),
-		errors: []int{http.StatusConflict},
-		handle: s.purge,
+		responseTypes: inJSON(wire.SetAside{}),
+		errors:        []int{http.StatusConflict},
+		handle:        s.purgeSetAside,
 	}
 }
 
-func (s *Server) purge(r *http.Request, a args) (*reply, error) {
+func (s *Server) purgeSetAside(r *http.Request, a args) (*reply, error) {
 	status, err := s.backend.Status(r.Context())
 	if err != nil {
 		return nil, err

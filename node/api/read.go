@@ -16,31 +16,31 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// read returns a route that answers with JSON from one view of the state.
-func read[T any](
-	s *Server, role auth.Role, path, about string, read func(v view, a args) (T, error), params ...param,
+// viewRoute returns a route that answers with JSON from one view of the state.
+func viewRoute[T any](
+	s *Server, role auth.Role, path, summary string, read func(v view, a args) (T, error), params ...param,
 ) route {
-	return get(role, path, about, *new(T), func(r *http.Request, a args) (*reply, error) {
-		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+	return get(role, path, summary, *new(T), func(r *http.Request, a args) (*reply, error) {
+		return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 			return jsonReply(read(v, a))
 		})
 	}, append(params, consistency())...)
 }
 
-// ask returns a route that answers with what only this node knows, so there is no consistency to choose.
-func ask[T any](
-	s *Server, role auth.Role, path, about string, read func(ctx context.Context) (T, error),
+// localRoute returns a route that answers with what only this node knows, so there is no consistency to choose.
+func localRoute[T any](
+	s *Server, role auth.Role, path, summary string, read func(ctx context.Context) (T, error),
 ) route {
-	return get(role, path, about, *new(T), func(r *http.Request, _ args) (*reply, error) {
-		return s.work(r.Context(), func(ctx context.Context) (*reply, error) { return jsonReply(read(ctx)) })
+	return get(role, path, summary, *new(T), func(r *http.Request, _ args) (*reply, error) {
+		return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) { return jsonReply(read(ctx)) })
 	})
 }
 
-// workView reads one view of the state in a request slot.
-func (s *Server) workView(
+// withViewInSlot reads one view of the state in a request slot.
+func (s *Server) withViewInSlot(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (*reply, error) {
-	return s.work(ctx, func(ctx context.Context) (*reply, error) { return s.fromView(ctx, c, read) })
+	return s.runInSlot(ctx, func(ctx context.Context) (*reply, error) { return s.replyFromView(ctx, c, read) })
 }
 
 // view is the state at one moment.
@@ -70,8 +70,8 @@ func withView(ctx context.Context, backend Backend, c Consistency, read func(v v
 	return v.explainPruned(read(v))
 }
 
-// fromView returns the reply from one view of the state.
-func (s *Server) fromView(
+// replyFromView returns the reply from one view of the state.
+func (s *Server) replyFromView(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (rep *reply, err error) {
 	err = withView(ctx, s.backend, c, func(v view) (err error) {
@@ -94,40 +94,40 @@ func (a args) digest() (digest [32]byte) {
 	return digest
 }
 
-// pageOf converts one page of a list. The list must have one item more than the page if there is another page. That one
-// begins at next, which begin returns for the last item of this page and the first one of the other.
-func pageOf[T, Shown, Next any](
-	list []T, a args, show func(*T) Shown, begin func(last, first *T) Next,
+// paginate converts one page of a list. The list must have one item more than the page if there is another page. That
+// one begins at next, which begin returns for the last item of this page and the first one of the other.
+func paginate[T, Shown, Next any](
+	list []T, a args, convert func(*T) Shown, cursor func(last, first *T) Next,
 ) (items []Shown, next Next) {
 	limit := a.limit()
 	if len(list) > limit {
-		next = begin(&list[limit-1], &list[limit])
+		next = cursor(&list[limit-1], &list[limit])
 		list = list[:limit]
 	}
 	items = make([]Shown, len(list))
 	for i := range list {
-		items[i] = show(&list[i])
+		items[i] = convert(&list[i])
 	}
 	return items, next
 }
 
-// itself shows an item as it is.
-func itself[T any](item *T) T { return *item }
+// identity shows an item as it is.
+func identity[T any](item *T) T { return *item }
 
-// policy gives anybody what a proof must name. The rules contain host names and limits, so only agents get them.
-func (s *Server) policy(r *http.Request, a args) (*reply, error) {
+// getPolicy gives anybody what a proof must name. The rules contain host names and limits, so only agents get them.
+func (s *Server) getPolicy(r *http.Request, a args) (*reply, error) {
 	who := principalOf(r)
-	var refused error
+	var authErr error
 	if !who.NeedsNoCredential(auth.Agent) {
-		refused = s.admitViewer(r.Context(), who, auth.Agent)
+		authErr = s.authorizeViewer(r.Context(), who, auth.Agent)
 	}
-	if _, denied := errors.AsType[*auth.DeniedError](refused); refused != nil && !denied {
-		return nil, refused
+	if _, denied := errors.AsType[*auth.DeniedError](authErr); authErr != nil && !denied {
+		return nil, authErr
 	}
 
-	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
-		policy, err := v.policy()
-		if err == nil && refused != nil {
+	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+		policy, err := v.activePolicy()
+		if err == nil && authErr != nil {
 			policy.Constitution = nil
 			policy.RegionRules = nil
 		}
@@ -135,7 +135,7 @@ func (s *Server) policy(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-func (v view) policy() (*wire.Policy, error) {
+func (v view) activePolicy() (*wire.Policy, error) {
 	d, err := v.Document()
 	if err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (v view) policy() (*wire.Policy, error) {
 	}, nil
 }
 
-func federation(v view, _ args) (*wire.Federation, error) {
+func getFederation(v view, _ args) (*wire.Federation, error) {
 	d, err := v.Document()
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func federation(v view, _ args) (*wire.Federation, error) {
 
 func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
 
-func certificates(v view, a args) (page wire.Certificates, err error) {
+func listCertificates(v view, a args) (page wire.Certificates, err error) {
 	page.FirstEntry = v.first
 	first, err := v.SealCovering(a.number(afterParam, 0) + 1)
 	if err != nil {
@@ -182,7 +182,7 @@ func certificates(v view, a args) (page wire.Certificates, err error) {
 	}
 
 	list, err := v.CertificatesFrom(first, a.limit()+1)
-	page.Certificates, page.Next = pageOf(list, a,
+	page.Certificates, page.Next = paginate(list, a,
 		func(c *fsm.SealCertificate) wire.Certificate {
 			return wire.Certificate{Size: c.Seal.Size, Note: string(c.Note)}
 		},
@@ -191,25 +191,27 @@ func certificates(v view, a args) (page wire.Certificates, err error) {
 	return page, err
 }
 
-// patterns lists the elevated patterns that the node stores, sorted by children and then by impact.
-func (s *Server) patterns(r *http.Request, a args) (*reply, error) {
-	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
+// listPatterns lists the elevated patterns that the node stores, sorted by children and then by impact.
+func (s *Server) listPatterns(r *http.Request, a args) (*reply, error) {
+	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
 		from := a.number(fromParam, 0)
 		all, err := s.backend.Patterns(ctx, wire.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]},
 			int(from), a.limit()+1)
-		list, next := pageOf(all, a, itself, func(_, _ *outcome.Pattern) *int64 { return new(from + int64(a.limit())) })
+		list, next := paginate(all, a, identity, func(_, _ *outcome.Pattern) *int64 {
+			return new(from + int64(a.limit()))
+		})
 		return jsonReply(wire.Patterns{Patterns: list, Next: next}, err)
 	})
 }
 
-func (s *Server) pattern(r *http.Request, a args) (*reply, error) {
-	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
+func (s *Server) getPattern(r *http.Request, a args) (*reply, error) {
+	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
 		digest := a.digest()
 		return jsonReply(s.backend.Pattern(ctx, digest))
 	})
 }
 
-func evidence(v view, a args) (*wire.Evidence, error) {
+func getEvidence(v view, a args) (*wire.Evidence, error) {
 	e, err := v.Attestation().Evidence(a[idParam])
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, failf(http.StatusNotFound,

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 )
 
-const operatorsOnlyRetry = 5 * time.Second
+const operatorsOnlyRetryAfter = 5 * time.Second
 
 // checkOperatorsOnly refuses everybody but operators while a recovered region may have lost revocations and erasures.
 // The refusal is temporary, so clients keep their credentials and their records.
@@ -41,7 +41,7 @@ func (s *Server) checkOperatorsOnly(r *http.Request, rt *route) error {
 		return &UnavailableError{
 			Reason: "The region was recovered and is serving only operators until an operator runs `bizra " +
 				"region reopen`",
-			RetryAfter: operatorsOnlyRetry,
+			RetryAfter: operatorsOnlyRetryAfter,
 		}
 	}
 	return err

@@ -41,21 +41,22 @@ func newResolver(backend Backend, cfg *Config) *auth.Resolver {
 // principalOf returns the sender of a request that a route handles.
 func principalOf(r *http.Request) *auth.Principal { return auth.FromContext(r.Context()) }
 
-// logAttachments logs who receives a response that contains attachments. Every route that returns one must call it.
-func logAttachments(r *http.Request, about ...any) {
-	principalOf(r).LogAttachments(r.Context(), about...)
+// logAttachmentAccess logs who receives a response that contains attachments. Every route that returns one must call
+// it.
+func logAttachmentAccess(r *http.Request, attrs ...any) {
+	principalOf(r).LogAttachments(r.Context(), attrs...)
 }
 
-// resolve counts a request against the rate of its address, and finds out who has sent it.
-func (s *Server) resolve(r *http.Request) (*auth.Principal, error) {
-	// A page's requests for its contents bring their principal; see [inside].
+// resolvePrincipal counts a request against the rate of its address, and finds out who has sent it.
+func (s *Server) resolvePrincipal(r *http.Request) (*auth.Principal, error) {
+	// A page's requests for its contents bring their principal; see [inProcessTransport].
 	if delegate := principalOf(r); delegate != nil {
 		return delegate, nil
 	}
 
 	conn := connectionOf(r).Conn
 	if conn.Address != "" {
-		if err := s.take("address " + conn.Address); err != nil {
+		if err := s.chargeRateLimit("address " + conn.Address); err != nil {
 			return nil, err
 		}
 	}
@@ -107,8 +108,8 @@ func unauthorized(format string, args ...any) *failure {
 	return f
 }
 
-// take counts a request of a sender.
-func (s *Server) take(sender string) error {
+// chargeRateLimit counts a request of a sender.
+func (s *Server) chargeRateLimit(sender string) error {
 	if s.limiter == nil {
 		return nil
 	}
@@ -118,7 +119,7 @@ func (s *Server) take(sender string) error {
 		return nil
 	}
 
-	s.metrics.turned.WithLabelValues(turnedRate).Inc()
+	s.metrics.rejected.WithLabelValues(limitRate).Inc()
 	f := failf(http.StatusTooManyRequests,
 		"Rate limit of %d requests per second exceeded for %s. Retry after the delay in the Retry-After header, "+
 			"or batch multiple proofs in one request.",

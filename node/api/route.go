@@ -16,57 +16,57 @@ import (
 
 // route is an endpoint. The server checks requests by it, and TestOpenAPI describes it in openapi.json.
 type route struct {
-	method string
-	path   string // a pattern of [http.ServeMux]
-	about  string
-	params []param
-	takes  map[string]any // by media type: a value with the Go type of the request body
-	gives  map[string]any // the same for the response with status 200
-	errors []int          // statuses of problem documents, besides those that every route can return
-	// decides is true if the response is a receipt. Its status then depends on the receipt's code.
-	decides bool
+	method        string
+	path          string // a pattern of [http.ServeMux]
+	summary       string
+	params        []param
+	requestTypes  map[string]any // by media type: a value with the Go type of the request body
+	responseTypes map[string]any // the same for the response with status 200
+	errors        []int          // statuses of problem documents, besides those that every route can return
+	// returnsReceipt is true if the response is a receipt. Its status then depends on the receipt's code.
+	returnsReceipt bool
 	// role is the least role that a request needs; see [auth.Principal.Authorize].
 	role auth.Role
-	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.mayShow].
+	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.checkMayView].
 	showsEntries bool
-	// anyQuery is true if the route parses its query itself.
-	anyQuery bool
-	handle   handler
+	// parsesOwnQuery is true if the route parses its query itself.
+	parsesOwnQuery bool
+	handle         handler
 	// serve replaces handle if the route writes the response itself. It may return an error until it has written
 	// something.
 	serve func(w http.ResponseWriter, r *http.Request, a args) error
 }
 
-func get(role auth.Role, path, about string, answer any, h handler, params ...param) route {
+func get(role auth.Role, path, summary string, response any, h handler, params ...param) route {
 	return route{
-		role:   role,
-		method: http.MethodGet,
-		path:   path,
-		about:  about,
-		gives:  inJSON(answer),
-		handle: h,
-		params: params,
+		role:          role,
+		method:        http.MethodGet,
+		path:          path,
+		summary:       summary,
+		responseTypes: inJSON(response),
+		handle:        h,
+		params:        params,
 	}
 }
 
-func post(role auth.Role, path, about string, body, answer any, h handler) route {
+func post(role auth.Role, path, summary string, body, response any, h handler) route {
 	return route{
-		role:   role,
-		method: http.MethodPost,
-		path:   path,
-		about:  about,
-		takes:  inJSON(body),
-		gives:  inJSON(answer),
-		handle: h,
+		role:          role,
+		method:        http.MethodPost,
+		path:          path,
+		summary:       summary,
+		requestTypes:  inJSON(body),
+		responseTypes: inJSON(response),
+		handle:        h,
 	}.
-		or(http.StatusRequestTimeout, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType)
+		withErrors(http.StatusRequestTimeout, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType)
 }
 
 // Types of JSON that openapi.json describes and that are no Go types.
 type (
-	form   string         // JSON that another package encodes and decodes by hand; forms_test.go has its fields
-	oneOf  []any          // a value of one of several types
-	events map[string]any // server-sent events: the type of the data by kind
+	form       string         // JSON that another package encodes and decodes by hand; forms_test.go has its fields
+	oneOf      []any          // a value of one of several types
+	eventTypes map[string]any // server-sent events: the type of the data by kind
 )
 
 // serveWith returns a [route.serve] that calls a handler.
@@ -79,21 +79,21 @@ func serveWith(h http.Handler) func(w http.ResponseWriter, r *http.Request, a ar
 
 func inJSON(v any) map[string]any { return map[string]any{wire.MediaJSON: v} }
 
-// or adds statuses of problem documents.
-func (rt route) or(statuses ...int) route {
+// withErrors adds statuses of problem documents.
+func (rt route) withErrors(statuses ...int) route {
 	rt.errors = append(slices.Clip(rt.errors), statuses...)
 	return rt
 }
 
-// showing marks a route that calls [view.mayShow].
-func (rt route) showing() route {
+// showingEntries marks a route that calls [view.checkMayView].
+func (rt route) showingEntries() route {
 	rt.showsEntries = true
 	return rt
 }
 
-// as replaces the media type of the response.
-func (rt route) as(media string) route {
-	rt.gives = map[string]any{media: rt.gives[wire.MediaJSON]}
+// withMediaType replaces the media type of the response.
+func (rt route) withMediaType(media string) route {
+	rt.responseTypes = map[string]any{media: rt.responseTypes[wire.MediaJSON]}
 	return rt
 }
 
@@ -106,35 +106,35 @@ const (
 // param is a parameter of a request. Without any of the last fields, its value is a text of at most [pathIDBytesMax]
 // bytes.
 type param struct {
-	in, name  string
-	about     string
-	otherwise string // default value
+	in, name     string
+	description  string
+	defaultValue string // default value
 
-	low, high int64          // limits of a whole number, if high is not 0
-	longest   time.Duration  // longest duration, if it is not 0
-	date      bool           // a time in RFC 3339
-	choices   []string       // valid values
-	several   bool           // several of the choices are allowed, separated by commas
-	pattern   *regexp.Regexp // pattern of a text
-	must      string         // description of pattern for people
+	low, high   int64          // limits of a whole number, if high is not 0
+	durationMax time.Duration  // longest duration, if it is not 0
+	isTime      bool           // a time in RFC 3339
+	choices     []string       // valid values
+	isList      bool           // several of the choices are allowed, separated by commas
+	pattern     *regexp.Regexp // pattern of a text
+	expected    string         // description of pattern for people
 }
 
-// check returns "" for a valid value, otherwise a description of the valid ones.
-func (p *param) check(value string) (must string) {
+// validate returns "" for a valid value, otherwise a description of the valid ones.
+func (p *param) validate(value string) (expected string) {
 	switch {
 	case p.high != 0:
 		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < p.low || n > p.high {
 			return "an integer from " + strconv.FormatInt(p.low, 10) + " to " + strconv.FormatInt(p.high, 10)
 		}
-	case p.longest != 0:
-		if d, err := time.ParseDuration(value); err != nil || d < 0 || d > p.longest {
-			return "a duration such as 10s, from 0s to " + p.longest.String()
+	case p.durationMax != 0:
+		if d, err := time.ParseDuration(value); err != nil || d < 0 || d > p.durationMax {
+			return "a duration such as 10s, from 0s to " + p.durationMax.String()
 		}
-	case p.date:
+	case p.isTime:
 		if at, err := time.Parse(time.RFC3339, value); err != nil || at.Year() < 1970 || at.Year() > 2100 {
 			return "a timestamp such as 2026-12-01T14:00:00Z"
 		}
-	case p.several:
+	case p.isList:
 		for one := range strings.SplitSeq(value, ",") {
 			if !slices.Contains(p.choices, one) {
 				return "one or more of " + strings.Join(p.choices, ",")
@@ -146,7 +146,7 @@ func (p *param) check(value string) (must string) {
 		}
 	case p.pattern != nil:
 		if !p.pattern.MatchString(value) {
-			return p.must
+			return p.expected
 		}
 	case len(value) > pathIDBytesMax:
 		return "a string of at most " + strconv.Itoa(pathIDBytesMax) + " bytes"
@@ -157,13 +157,13 @@ func (p *param) check(value string) (must string) {
 // args are the values of a request's parameters by name. They are already checked.
 type args map[string]string
 
-// read returns the parameters of a request. It refuses unknown ones, because ignoring them would return something else
-// than the client wants.
-func (rt *route) read(r *http.Request) (args, error) {
+// parseArgs returns the parameters of a request. It refuses unknown ones, because ignoring them would return something
+// else than the client wants.
+func (rt *route) parseArgs(r *http.Request) (args, error) {
 	if f := checkMethod(r, rt.method); f != nil {
 		return nil, f
 	}
-	if rt.anyQuery {
+	if rt.parsesOwnQuery {
 		return nil, nil
 	}
 
@@ -176,7 +176,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 	for name, values := range query {
 		if !slices.ContainsFunc(rt.params, func(p param) bool { return p.in == inQuery && p.name == name }) {
 			return nil, failf(http.StatusBadRequest, "Unknown query parameter %q. This endpoint accepts %s.",
-				format.Truncate(name, 40), rt.known())
+				format.Truncate(name, 40), rt.queryParamNames())
 		}
 		if len(values) != 1 {
 			return nil, failf(http.StatusBadRequest, "Query parameter %q appears %d times but is allowed only once.",
@@ -199,15 +199,15 @@ func (rt *route) read(r *http.Request) (args, error) {
 		}
 
 		if !given {
-			if p.otherwise != "" {
-				parsed[p.name] = p.otherwise
+			if p.defaultValue != "" {
+				parsed[p.name] = p.defaultValue
 			}
 			continue
 		}
 
-		if must := p.check(value); must != "" {
+		if expected := p.validate(value); expected != "" {
 			return nil, failf(http.StatusBadRequest, "Invalid value %q for %s: must be %s.",
-				format.Truncate(value, 80), p.name, must)
+				format.Truncate(value, 80), p.name, expected)
 		}
 		parsed[p.name] = value
 	}
@@ -215,7 +215,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 	return parsed, nil
 }
 
-func (rt *route) known() string {
+func (rt *route) queryParamNames() string {
 	var names []string
 	for _, p := range rt.params {
 		if p.in == inQuery {
@@ -229,11 +229,11 @@ func (rt *route) known() string {
 }
 
 // number returns a whole number, or otherwise if the request has none.
-func (a args) number(name string, otherwise int64) int64 {
+func (a args) number(name string, defaultValue int64) int64 {
 	if n, err := strconv.ParseInt(a[name], 10, 64); err == nil {
 		return n
 	}
-	return otherwise
+	return defaultValue
 }
 
 // time returns a time, or the zero time if the request has none.

@@ -39,79 +39,83 @@ var (
 	digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 	proofPattern  = regexp.MustCompile(
 		`^([0-9]{1,18}|[0-9a-f]{64}|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})$`)
-	licensePattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
+	decimalPattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
 )
 
-func id(about string) param { return param{in: inPath, name: idParam, about: about} }
+func pathID(about string) param { return param{in: inPath, name: idParam, description: about} }
 
-func like(p param, pattern *regexp.Regexp, must string) param {
+func withPattern(p param, pattern *regexp.Regexp, expected string) param {
 	p.pattern = pattern
-	p.must = must
+	p.expected = expected
 	return p
 }
 
 func digestID(of string) param {
-	return like(id("Digest of "+of), digestPattern, "the digest of "+of+" (64 lowercase hex digits)")
+	return withPattern(pathID("Digest of "+of), digestPattern, "the digest of "+of+" (64 lowercase hex digits)")
 }
 
 func proofID() param {
-	return like(id("The proof's envelope digest, `envelope_id`, or entry index"), proofPattern,
+	return withPattern(pathID("The proof's envelope digest, `envelope_id`, or entry index"), proofPattern,
 		"an envelope digest (64 lowercase hex digits), an envelope_id (UUID), or an entry index")
 }
 
-func after() param {
-	return param{in: inQuery, name: afterParam, about: "Pagination cursor: the `next` value from the previous page"}
-}
-
-func number(name, about string, high int64) param {
-	return param{in: inQuery, name: name, about: about, high: high}
-}
-
-func limit(most, otherwise int64) param {
+func afterCursor() param {
 	return param{
-		in:        inQuery,
-		name:      limitParam,
-		about:     "Maximum number of items per page",
-		low:       1,
-		high:      most,
-		otherwise: strconv.FormatInt(otherwise, 10),
+		in:          inQuery,
+		name:        afterParam,
+		description: "Pagination cursor: the `next` value from the previous page",
 	}
 }
 
-func pageLimit() param { return limit(wire.PageItemsMax, wire.PageItemsDefault) }
+func numberParam(name, about string, high int64) param {
+	return param{in: inQuery, name: name, description: about, high: high}
+}
+
+func limitUpTo(itemsMax, defaultValue int64) param {
+	return param{
+		in:           inQuery,
+		name:         limitParam,
+		description:  "Maximum number of items per page",
+		low:          1,
+		high:         itemsMax,
+		defaultValue: strconv.FormatInt(defaultValue, 10),
+	}
+}
+
+func pageLimit() param { return limitUpTo(wire.PageItemsMax, wire.PageItemsDefault) }
 
 func timeStep() param {
 	const about = "Length of each time bucket, as a multiple of `5m`"
-	return param{in: inQuery, name: stepParam, otherwise: "1h", about: about}
+	return param{in: inQuery, name: stepParam, defaultValue: "1h", description: about}
 }
 
 func consistency() param {
 	return param{
-		in:        inQuery,
-		name:      consistencyParam,
-		choices:   []string{string(Linearizable), string(Stale)},
-		otherwise: string(Linearizable),
-		about: "`linearizable` includes everything that was acknowledged before the request; " +
+		in:           inQuery,
+		name:         consistencyParam,
+		choices:      []string{string(Linearizable), string(Stale)},
+		defaultValue: string(Linearizable),
+		description: "`linearizable` includes everything that was acknowledged before the request; " +
 			"`stale` reads this node's local state and does not require a leader",
 	}
 }
 
-// waiting returns the parameters of a read that can wait for attestation.
-func waiting(first param) []param {
+// withWaitParams returns the parameters of a read that can wait for attestation.
+func withWaitParams(first param) []param {
 	return []param{
 		first, consistency(),
 		{
 			in:      inQuery,
 			name:    waitParam,
 			choices: []string{outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot},
-			about: "Wait until the proof reaches this finality or `timeout` expires. " +
+			description: "Wait until the proof reaches this finality or `timeout` expires. " +
 				"With `root`, the bundle extends to the root of the tree",
 		},
 		{
-			in:      inQuery,
-			name:    timeoutParam,
-			longest: wire.WaitMax,
-			about:   "How long to wait, such as `10s`; requires `wait`",
+			in:          inQuery,
+			name:        timeoutParam,
+			durationMax: wire.WaitMax,
+			description: "How long to wait, such as `10s`; requires `wait`",
 		},
 	}
 }
@@ -125,7 +129,7 @@ func (s *Server) sections() []section {
 	all := []section{
 		{"Proofs", s.proofRoutes()},
 		{"Sessions and agents", s.sessionRoutes()},
-		{"Approvals", s.requestRoutes()},
+		{"Approvals", s.approvalRoutes()},
 		{"Access", s.grantRoutes()},
 		{"Audit log", s.callRoutes()},
 		{"Memories", s.memoryRoutes()},
@@ -148,91 +152,93 @@ func (s *Server) sections() []section {
 func (s *Server) proofRoutes() []route {
 	submit := post(auth.Anonymous, "/v1/proofs", "Submit a proof, or a batch of up to 512 proofs, one per line",
 		oneOf{form("envelope"), form("submission")}, outcome.Receipt{}, s.submit)
-	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
-	submit.gives[wire.MediaJSON] = oneOf{outcome.Receipt{}, form("packed")}
-	submit.gives[wire.MediaNDJSON] = oneOf{outcome.Receipt{}, form("packed"), wire.Problem{}}
+	submit.requestTypes[wire.MediaNDJSON] = submit.requestTypes[wire.MediaJSON]
+	submit.responseTypes[wire.MediaJSON] = oneOf{outcome.Receipt{}, form("packed")}
+	submit.responseTypes[wire.MediaNDJSON] = oneOf{outcome.Receipt{}, form("packed"), wire.Problem{}}
 	submit.params = []param{{
-		in:    inHeader,
-		name:  wire.HeaderPrefer,
-		about: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
+		in:          inHeader,
+		name:        wire.HeaderPrefer,
+		description: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
 	}, {
-		in:      inQuery,
-		name:    waitParam,
-		choices: []string{outcome.FinalityCommitted, outcome.FinalityAttested},
-		about:   "With `attested`, wait up to 5 s for a certificate. Check the `finality` of each receipt",
+		in:          inQuery,
+		name:        waitParam,
+		choices:     []string{outcome.FinalityCommitted, outcome.FinalityAttested},
+		description: "With `attested`, wait up to 5 s for a certificate. Check the `finality` of each receipt",
 	}}
 
-	submit.decides = true
+	submit.returnsReceipt = true
 	return []route{
 		submit,
-		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a recorded proof", outcome.Receipt{}, s.receipt,
-			waiting(proofID())...).
-			or(http.StatusNotFound, http.StatusGone, http.StatusConflict),
-		read(s, auth.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle inclusion proof for a proof's ledger entry",
-			inclusion, proofID()).
-			or(http.StatusNotFound, http.StatusGone),
+		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a recorded proof", outcome.Receipt{}, s.getReceipt,
+			withWaitParams(proofID())...).
+			withErrors(http.StatusNotFound, http.StatusGone, http.StatusConflict),
+		viewRoute(s, auth.Agent, "/v1/proofs/{id}/inclusion",
+			"Get the Merkle inclusion proof for a proof's ledger entry", getInclusion, proofID()).
+			withErrors(http.StatusNotFound, http.StatusGone),
 		get(auth.Agent, "/v1/proofs/{id}/bundle", "Get a bundle to verify a proof's ledger entry offline",
 			form("bundle"),
-			s.bundle, waiting(proofID())...).
-			or(http.StatusNotFound, http.StatusGone, http.StatusConflict).showing(),
+			s.getBundle, withWaitParams(proofID())...).
+			withErrors(http.StatusNotFound, http.StatusGone, http.StatusConflict).showingEntries(),
 		get(auth.Agent, "/v1/proofs/{id}/attachments", "Get a proof's attachments", form("attachments"),
-			s.texts, proofID(), consistency()).
-			or(http.StatusNotFound, http.StatusGone).showing(),
+			s.getProofAttachments, proofID(), consistency()).
+			withErrors(http.StatusNotFound, http.StatusGone).showingEntries(),
 	}
 }
 
 func (s *Server) sessionRoutes() []route {
-	session := id("Session ID")
-	agent := id("Agent ID")
-	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
+	session := pathID("Session ID")
+	agent := pathID("Agent ID")
+	filter := func(name, about string) param { return param{in: inQuery, name: name, description: about} }
 	return []route{
-		read(s, auth.Agent, "/v1/sessions", "List sessions, sorted by ID", sessions, after(), pageLimit()),
-		read(s, auth.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession,
+		viewRoute(s, auth.Agent, "/v1/sessions", "List sessions, sorted by ID", listSessions,
+			afterCursor(), pageLimit()),
+		viewRoute(s, auth.Agent, "/v1/sessions/{id}", "Get the current state of a session", getSession,
 			session).
-			or(http.StatusNotFound),
+			withErrors(http.StatusNotFound),
 		get(auth.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{},
-			s.history,
-			session, number(fromParam, "Number of the first step", numberMax), pageLimit(),
+			s.getSessionHistory,
+			session, numberParam(fromParam, "Number of the first step", numberMax), pageLimit(),
 			consistency()).
-			or(http.StatusNotFound).showing(),
+			withErrors(http.StatusNotFound).showingEntries(),
 		get(auth.Agent, "/v1/sessions/{id}/trace",
-			"Get a session's belief and token usage over time, and its graph lanes", wire.Trace{}, s.trace,
+			"Get a session's belief and token usage over time, and its graph lanes", wire.Trace{}, s.getSessionTrace,
 			session,
-			number(beforeParam, "Entry index at which the graph page starts",
+			numberParam(beforeParam, "Entry index at which the graph page starts",
 				numberMax)).
-			or(http.StatusGone, http.StatusNotFound).showing(),
+			withErrors(http.StatusGone, http.StatusNotFound).showingEntries(),
 		get(auth.Agent, "/v1/sessions/{id}/bundle", "Get a bundle to verify a session's current state offline",
-			form("bundle"), s.sessionBundle, waiting(session)...).
-			or(http.StatusGone, http.StatusNotFound, http.StatusConflict).showing(),
-		read(s, auth.Agent, "/v1/agents", "List registered agents, sorted by ID", agents, after(), pageLimit()),
-		read(s, auth.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
+			form("bundle"), s.getSessionBundle, withWaitParams(session)...).
+			withErrors(http.StatusGone, http.StatusNotFound, http.StatusConflict).showingEntries(),
+		viewRoute(s, auth.Agent, "/v1/agents", "List registered agents, sorted by ID", listAgents,
+			afterCursor(), pageLimit()),
+		viewRoute(s, auth.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", getAgent,
 			agent).
-			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
-			approvalsOfAgent, agent),
+			withErrors(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
+			listAgentApprovals, agent),
 		s.spendingRoute(),
 		get(auth.Agent, "/v1/patterns",
 			"List the patterns stored on this node, sorted by the number of children that report them", wire.Patterns{},
-			s.patterns,
+			s.listPatterns,
 			filter("region", "Filter by region"), filter("agent", "Filter by agent"),
 			filter("name", "Filter by name"),
-			number(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
+			numberParam(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
 		get(auth.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{},
-			s.pattern, digestID("the envelope that elevated a pattern")).
-			or(http.StatusNotFound),
+			s.getPattern, digestID("the envelope that elevated a pattern")).
+			withErrors(http.StatusNotFound),
 	}
 }
 
 func (s *Server) callRoutes() []route {
 	times := []param{
-		{in: inQuery, name: sinceParam, date: true, about: "Only calls recorded at or after this time"},
-		{in: inQuery, name: untilParam, date: true, about: "Only calls recorded before this time"},
+		{in: inQuery, name: sinceParam, isTime: true, description: "Only calls recorded at or after this time"},
+		{in: inQuery, name: untilParam, isTime: true, description: "Only calls recorded before this time"},
 	}
 	filters := append(slices.Clip(times), param{
-		in:      inQuery,
-		name:    "verdict",
-		choices: outcome.Verdicts(),
-		about:   "Filter by verdict",
+		in:          inQuery,
+		name:        "verdict",
+		choices:     outcome.Verdicts(),
+		description: "Filter by verdict",
 	})
 
 	for _, f := range [][2]string{
@@ -246,119 +252,120 @@ func (s *Server) callRoutes() []route {
 		{"result", "Filter by result"},
 		{"text", "Only calls that contain these words; `ord*` matches any word that starts with `ord`"},
 	} {
-		filters = append(filters, param{in: inQuery, name: f[0], about: f[1]})
+		filters = append(filters, param{in: inQuery, name: f[0], description: f[1]})
 	}
 
 	page := append(slices.Clip(filters),
-		number(beforeParam, "Only calls before the one with this number", numberMax),
-		number(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
+		numberParam(beforeParam, "Only calls before the one with this number", numberMax),
+		numberParam(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
 		pageLimit())
 	step := timeStep()
 	return []route{
-		get(auth.Reader, "/v1/calls", "List agent calls, most recent first", wire.CallPage{}, s.calls,
+		get(auth.Reader, "/v1/calls", "List agent calls, most recent first", wire.CallPage{}, s.listCalls,
 			page...).
-			or(http.StatusNotFound),
+			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/agents", "List the agents that made matching calls, with counts", agentList{},
-			s.callingAgents, filters...).
-			or(http.StatusNotFound),
+			s.listCallingAgents, filters...).
+			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/counts", "Count calls by time, agent, verdict, rule and label", callCounts{},
-			s.callCounts, append(slices.Clip(times), step)...).
-			or(http.StatusNotFound),
+			s.countCalls, append(slices.Clip(times), step)...).
+			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/scores", "Get average measured FATE scores and reputation over time",
-			scoreSeries{}, s.averageScores, append(slices.Clip(times), step)...).
-			or(http.StatusNotFound),
+			scoreSeries{}, s.getAverageScores, append(slices.Clip(times), step)...).
+			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/models",
 			"Summarize recent model responses by tier, backend and model, and list the latest audits", wire.Models{},
-			s.models).
-			or(http.StatusNotFound),
-		get(auth.Reader, "/v1/calls/{id}", "Get a call", wire.Call{}, s.call,
-			id("Index of the call's entry, result or decision; name of its request; "+
+			s.getModelUse).
+			withErrors(http.StatusNotFound),
+		get(auth.Reader, "/v1/calls/{id}", "Get a call", wire.Call{}, s.getCall,
+			pathID("Index of the call's entry, result or decision; name of its request; "+
 				"or at least 6 digits of its call ID or proof digest")).
-			or(http.StatusNotFound),
+			withErrors(http.StatusNotFound),
 	}
 }
 
 func (s *Server) marketRoutes() []route {
 	return []route{
-		read(s, auth.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
-			marketNow).
-			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/holders", "List market owners, sorted by name", holders, after(),
+		viewRoute(s, auth.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
+			getMarket).
+			withErrors(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/market/holders", "List market owners, sorted by name", listHolders, afterCursor(),
 			pageLimit()),
-		read(s, auth.Agent, "/v1/market/holders/{id}", "Get an owner's credits and licenses", oneHolder,
-			id("Owner name")).
-			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/licenses", "List licenses in the order they were issued",
-			licenses,
-			number(fromParam, "Number of the first license", numberMax), pageLimit()),
-		read(s, auth.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense,
-			like(id("License number"), licensePattern, "a license number")).
-			or(http.StatusNotFound),
-		read(s, auth.Agent, "/v1/market/epochs", "List settlements, most recent first", epochs,
-			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
+		viewRoute(s, auth.Agent, "/v1/market/holders/{id}", "Get an owner's credits and licenses", getHolder,
+			pathID("Owner name")).
+			withErrors(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/market/licenses", "List licenses in the order they were issued",
+			listLicenses,
+			numberParam(fromParam, "Number of the first license", numberMax), pageLimit()),
+		viewRoute(s, auth.Agent, "/v1/market/licenses/{id}", "Get a license", getLicense,
+			withPattern(pathID("License number"), decimalPattern, "a license number")).
+			withErrors(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/market/epochs", "List settlements, most recent first", listEpochs,
+			numberParam(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
 }
 
 func (s *Server) ruleRoutes() []route {
 	adopt := post(auth.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document",
-		wire.Adoption{}, outcome.Receipt{}, s.adopt)
-	adopt.decides = true
+		wire.Adoption{}, outcome.Receipt{}, s.submitAdoption)
+	adopt.returnsReceipt = true
 	return []route{
 		get(auth.Anonymous, "/v1/policy", "Get the policy_hash to sign; agents also get the active constitution",
-			&wire.Policy{}, s.policy, consistency()),
-		read(s, auth.Agent, "/v1/federation", "Get the active federation document", federation),
-		ask(s, auth.Agent, "/v1/federation/status",
+			&wire.Policy{}, s.getPolicy, consistency()),
+		viewRoute(s, auth.Agent, "/v1/federation", "Get the active federation document", getFederation),
+		localRoute(s, auth.Agent, "/v1/federation/status",
 			"Get the proposed federation documents and the regions' progress toward adopting one",
 			s.backend.FederationStatus),
 		adopt,
-		read(s, auth.Agent, "/v1/federation/adoptions/{id}",
-			"Get a later version of the federation document with the signatures that activated it", adoption,
-			like(id("Version number, starting at 2"), licensePattern, "a federation document version")).
-			or(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/federation/adoptions/{id}",
+			"Get a later version of the federation document with the signatures that activated it", getAdoption,
+			withPattern(pathID("Version number, starting at 2"), decimalPattern, "a federation document version")).
+			withErrors(http.StatusNotFound),
 		get(auth.Agent, "/v1/documents/{id}",
 			"Get an active, past or proposed federation document in canonical form", map[string]any{},
-			s.document, digestID("a federation document")).
-			or(http.StatusNotFound),
+			s.getDocument, digestID("a federation document")).
+			withErrors(http.StatusNotFound),
 	}
 }
 
 func (s *Server) ledgerRoutes() []route {
 	return []route{
-		read(s, auth.Agent, "/v1/certificates", "List the region's certificates, sorted by entry count", certificates,
-			number(afterParam, "Only certificates that cover more than this many entries", math.MaxInt64),
-			limit(wire.CertificatesMax, wire.CertificatesMax)),
+		viewRoute(s, auth.Agent, "/v1/certificates", "List the region's certificates, sorted by entry count",
+			listCertificates,
+			numberParam(afterParam, "Only certificates that cover more than this many entries", math.MaxInt64),
+			limitUpTo(wire.CertificatesMax, wire.CertificatesMax)),
 		get(auth.Reader, "/v1/attachments", "List the region's attachments, sorted by entry",
-			wire.EntryAttachments{}, s.entryTexts,
-			number(fromParam, "Index of the first entry", numberMax), consistency()).
-			or(http.StatusGone),
-		s.countRoute(),
+			wire.EntryAttachments{}, s.listAttachments,
+			numberParam(fromParam, "Index of the first entry", numberMax), consistency()).
+			withErrors(http.StatusGone),
+		s.countAttachmentsRoute(),
 		{
-			method: http.MethodPost,
-			path:   "/v1/backups",
-			role:   auth.Reader,
-			about:  "Report an up-to-date backup for the metrics; only operators and the reader named `backup` may",
-			gives:  inJSON(struct{}{}),
-			handle: s.backedUp,
+			method:        http.MethodPost,
+			path:          "/v1/backups",
+			role:          auth.Reader,
+			summary:       "Report an up-to-date backup for the metrics; only operators and the reader named `backup` may",
+			responseTypes: inJSON(struct{}{}),
+			handle:        s.reportBackup,
 		},
 		get(auth.Agent, "/checkpoint", "Get the latest certificate, as specified by c2sp.org/tlog-tiles", "",
-			s.checkpoint).
-			as(mediaNote).or(http.StatusNotFound),
+			s.getCheckpoint).
+			withMediaType(mediaNote).withErrors(http.StatusNotFound),
 		get(auth.Agent, "/tile/{path...}", "Get a tile of ledger hashes, as specified by c2sp.org/tlog-tiles", []byte{},
-			s.hashTile,
+			s.getHashTile,
 			param{
-				in:    inPath,
-				name:  "path",
-				about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
+				in:          inPath,
+				name:        "path",
+				description: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
 			}).
-			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
+			withMediaType(mediaTile).withErrors(http.StatusNotFound, http.StatusGone),
 		get(auth.Reader, "/tile/entries/{path...}", "Get a tile of ledger entries, as specified by c2sp.org/tlog-tiles",
-			[]byte{}, s.entryTile,
+			[]byte{}, s.getEntryTile,
 			param{
-				in:    inPath,
-				name:  "path",
-				about: "`<number>[.p/<width>]`, such as `x001/067`",
+				in:          inPath,
+				name:        "path",
+				description: "`<number>[.p/<width>]`, such as `x001/067`",
 			}).
-			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
+			withMediaType(mediaTile).withErrors(http.StatusNotFound, http.StatusGone),
 	}
 }
 
@@ -372,13 +379,13 @@ func (s *Server) nodeRoutes() []route {
 	})
 	return []route{
 		{
-			method: http.MethodGet,
-			path:   "/v1/events",
-			role:   auth.Agent,
-			about:  "Stream live events",
-			serve:  s.events,
-			errors: []int{http.StatusGone},
-			gives: map[string]any{wire.MediaEvents: events{
+			method:  http.MethodGet,
+			path:    "/v1/events",
+			role:    auth.Agent,
+			summary: "Stream live events",
+			serve:   s.streamEvents,
+			errors:  []int{http.StatusGone},
+			responseTypes: map[string]any{wire.MediaEvents: eventTypes{
 				wire.EventReceipt:     wire.ReceiptEvent{},
 				wire.EventCertificate: wire.CertificateEvent{},
 				wire.EventLocal:       wire.LocalEvent{},
@@ -386,68 +393,70 @@ func (s *Server) nodeRoutes() []route {
 				wire.EventRestored:    wire.Restored{},
 			}},
 			params: []param{
-				number(fromParam, "Index of the first receipt; by default, the stream starts with the next new receipt",
-					math.MaxInt64),
+				numberParam(fromParam,
+					"Index of the first receipt; by default, the stream starts with the next new receipt",
+math.MaxInt64),
 				{
-					in:      inQuery,
-					name:    kindsParam,
-					choices: eventKinds(),
-					several: true,
-					about:   "Comma-separated event kinds; defaults to all",
+					in:          inQuery,
+					name:        kindsParam,
+					choices:     eventKinds(),
+					isList:      true,
+					description: "Comma-separated event kinds; defaults to all",
 				},
 				{
-					in:      inHeader,
-					name:    lastEventID,
-					pattern: eventIDPattern,
-					must:    "an event ID",
-					about:   "`id` of the last event received; overrides `from`",
+					in:          inHeader,
+					name:        lastEventID,
+					pattern:     eventIDPattern,
+					expected:    "an event ID",
+					description: "`id` of the last event received; overrides `from`",
 				},
 			},
 		},
-		ask(s, auth.Agent, "/v1/status", "Get this node's status and its view of the regions",
+		localRoute(s, auth.Agent, "/v1/status", "Get this node's status and its view of the regions",
 			s.backend.Status),
-		ask(s, auth.Agent, "/v1/peers", "List this node's known peers", s.backend.Peers),
+		localRoute(s, auth.Agent, "/v1/peers", "List this node's known peers", s.backend.Peers),
 		get(auth.Agent, "/v1/network",
 			"Get the regions and their latest certificates, this region's nodes, and rates and latencies for "+
 				"the last hour",
 			&wire.Network{},
 			func(r *http.Request, a args) (*reply, error) {
-				return s.work(r.Context(), func(context.Context) (*reply, error) {
+				return s.runInSlot(r.Context(), func(context.Context) (*reply, error) {
 					return jsonReply(s.backend.Network(a["only"] != ""), nil)
 				})
 			}, param{
-				in:      inQuery,
-				name:    "only",
-				choices: []string{"samples"},
-				about:   "Omit the entries of the region and node lists",
+				in:          inQuery,
+				name:        "only",
+				choices:     []string{"samples"},
+				description: "Omit the entries of the region and node lists",
 			}),
-		read(s, auth.Agent, "/v1/evidence/{id}", "Get evidence that a region signed conflicting checkpoints",
-			evidence, id("Region name")).
-			or(http.StatusNotFound),
-		ask(s, auth.Agent, "/v1/reachability",
+		viewRoute(s, auth.Agent, "/v1/evidence/{id}", "Get evidence that a region signed conflicting checkpoints",
+			getEvidence, pathID("Region name")).
+			withErrors(http.StatusNotFound),
+		localRoute(s, auth.Agent, "/v1/reachability",
 			"Test connectivity in both directions between this node and the region's voters",
 			s.backend.Reachability),
 		s.purgeRoute(),
-		get(auth.Anonymous, "/healthz", "Check that the process is alive", health{}, s.healthy),
-		get(auth.Anonymous, "/readyz", "Check that this node is ready to serve requests", health{}, s.ready, param{
-			in:      inQuery,
-			name:    "as",
-			choices: []string{"voter"},
-			about:   "Also require the node to be a voter",
-		}),
+		get(auth.Anonymous, "/healthz", "Check that the process is alive", health{}, s.checkHealth),
+		get(auth.Anonymous, "/readyz", "Check that this node is ready to serve requests", health{}, s.checkReadiness,
+			param{
+				in:          inQuery,
+				name:        "as",
+				choices:     []string{"voter"},
+				description: "Also require the node to be a voter",
+			}),
 		{
-			method:   http.MethodGet,
-			path:     "/metrics",
-			role:     auth.Agent,
-			about:    "Get Prometheus metrics",
-			gives:    map[string]any{"text/plain": ""},
-			anyQuery: true,
-			serve:    serveWith(metrics),
+			method:         http.MethodGet,
+			path:           "/metrics",
+			role:           auth.Agent,
+			summary:        "Get Prometheus metrics",
+			responseTypes:  map[string]any{"text/plain": ""},
+			parsesOwnQuery: true,
+			serve:          serveWith(metrics),
 		},
-		get(auth.Anonymous, "/openapi.json", "Get this OpenAPI description", map[string]any{}, s.openapi),
+		get(auth.Anonymous, "/openapi.json", "Get this OpenAPI description", map[string]any{}, s.getOpenAPI),
 	}
 }
 
-func (s *Server) openapi(*http.Request, args) (*reply, error) {
+func (s *Server) getOpenAPI(*http.Request, args) (*reply, error) {
 	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: []byte(wire.OpenAPI), applied: -1}, nil
 }

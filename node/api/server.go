@@ -21,25 +21,25 @@ import (
 
 // Server is the HTTP API of one node.
 type Server struct {
-	cfg      Config
-	backend  Backend
-	metrics  *metrics
-	http     *http.Server
-	requests *sharedLimit  // one slot for each request that the backend handles
-	bodies   *sharedLimit  // bytes
-	bundles  *sharedLimit  // bytes
-	bundling chan struct{} // one slot for each bundle that is being read
-	conns    *netutil.ConnLimit
-	resolver *auth.Resolver
-	sso      *auth.SSO     // knows cookies, and people if there is an OpenID provider
-	limiter  *auth.Limiter // nil without a limit
-	waits    places
-	looking  chan struct{} // one slot for each waiting request that looks at the state
-	streams  places
-	recalls  memoryReads
-	draining atomic.Bool
-	stop     func()        // closes stopping
-	stopping chan struct{} // closed by Shutdown
+	cfg           Config
+	backend       Backend
+	metrics       *metrics
+	http          *http.Server
+	requests      *sharedLimit  // one slot for each request that the backend handles
+	bodies        *sharedLimit  // bytes
+	bundles       *sharedLimit  // bytes
+	bulkReadSlots chan struct{} // one slot for each bundle that is being read
+	conns         *netutil.ConnLimit
+	resolver      *auth.Resolver
+	sso           *auth.SSO     // knows cookies, and people if there is an OpenID provider
+	limiter       *auth.Limiter // nil without a limit
+	waits         concurrencyLimit
+	pollSlots     chan struct{} // one slot for each waiting request that looks at the state
+	streams       concurrencyLimit
+	memoryReads   memoryReadLimit
+	draining      atomic.Bool
+	stop          func()        // closes stopping
+	stopping      chan struct{} // closed by Shutdown
 }
 
 // New creates a server. It registers its metrics with cfg.Registry, so each server needs its own registry.
@@ -57,29 +57,31 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("api: register metrics: %w", err)
 	}
 
-	server := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
+	server := &Server{cfg: cfg, backend: backend, metrics: m, bulkReadSlots: make(chan struct{}, bulkReadsMax)}
 
-	server.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
+	server.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.rejected.WithLabelValues(limitRequests))
 	server.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies",
-		m.turned.WithLabelValues(turnedBodies))
-	server.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
-	server.waits = newPlaces(m, turnedWaits, cfg.WaitsMax)
-	server.streams = newPlaces(m, turnedStreams, cfg.StreamsMax)
-	server.conns = netutil.NewConnLimit(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
+		m.rejected.WithLabelValues(limitBodies))
+	server.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.rejected.WithLabelValues(limitBundles))
+	server.waits = newConcurrencyLimit(m, limitWaits, cfg.WaitsMax)
+	server.streams = newConcurrencyLimit(m, limitStreams, cfg.StreamsMax)
+	server.conns = netutil.NewConnLimit(cfg.ConnectionsMax, m.rejected.WithLabelValues(limitConnections).Inc)
 
 	server.sso = cmp.Or(cfg.SSO, new(auth.SSO))
-	server.looking = make(chan struct{}, looksMax)
+	server.pollSlots = make(chan struct{}, concurrentPollsMax)
 	server.stopping = make(chan struct{})
 	server.stop = sync.OnceFunc(func() { close(server.stopping) })
-	server.recalls.byOwner = map[string]int{}
+	server.memoryReads.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
 		server.limiter = auth.NewLimiter(cfg.RequestsPerSecond)
 	}
 
 	server.resolver = newResolver(backend, &cfg)
-	server.resolver.Charge = func(id auth.Identity) error { return server.take("the login or token of " + id.Name) }
+	server.resolver.Charge = func(id auth.Identity) error {
+		return server.chargeRateLimit("the login or token of " + id.Name)
+	}
 
-	mux, err := server.handler()
+	mux, err := server.newMux()
 	if err != nil {
 		return nil, err
 	}
@@ -138,11 +140,13 @@ type health struct {
 	Status string `json:"status"`
 }
 
-// healthy only reports that the process answers, so that nobody restarts this node because another one is down.
-func (s *Server) healthy(*http.Request, args) (*reply, error) { return jsonReply(health{"ok"}, nil) }
+// checkHealth only reports that the process answers, so that nobody restarts this node because another one is down.
+func (s *Server) checkHealth(*http.Request, args) (*reply, error) {
+	return jsonReply(health{"ok"}, nil)
+}
 
-// ready needs no request slot, because a busy node can still get more work.
-func (s *Server) ready(r *http.Request, a args) (*reply, error) {
+// checkReadiness needs no request slot, because a busy node can still get more work.
+func (s *Server) checkReadiness(r *http.Request, a args) (*reply, error) {
 	if s.draining.Load() {
 		return nil, &UnavailableError{Reason: "This node is shutting down"}
 	}
@@ -163,7 +167,7 @@ func (s *Server) ready(r *http.Request, a args) (*reply, error) {
 	return jsonReply(health{"ready"}, nil)
 }
 
-func (s *Server) handler() (*http.ServeMux, error) {
+func (s *Server) newMux() (*http.ServeMux, error) {
 	mux := http.NewServeMux()
 	for _, section := range s.sections() {
 		for i := range section.routes {
@@ -175,14 +179,14 @@ func (s *Server) handler() (*http.ServeMux, error) {
 		}
 	}
 
-	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: auth.Anonymous}))
+	mux.Handle("/", s.wrap(&route{path: "/", parsesOwnQuery: true, handle: s.handleUnknownPath, role: auth.Anonymous}))
 	return mux, nil
 }
 
 var versionPath = regexp.MustCompile(`^/v[0-9]+(/|$)`)
 
-// unknown handles paths without a route.
-func (s *Server) unknown(r *http.Request, _ args) (*reply, error) {
+// handleUnknownPath handles paths without a route.
+func (s *Server) handleUnknownPath(r *http.Request, _ args) (*reply, error) {
 	if other := versionPath.FindString(r.URL.Path); other != "" && other != "/v1" && other != "/v1/" {
 		return nil, failf(http.StatusNotFound,
 			"This node supports API version 1, whose paths start with /v1/. A newer release may support "+

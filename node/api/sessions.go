@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func (v view) sessionOf(s *fsm.SessionState) wire.Session {
+func (v view) toWireSession(s *fsm.SessionState) wire.Session {
 	tip := func(t session.Tip) wire.Tip {
 		return wire.Tip{Head: t.Hash.String(), State: t.State.String(), Index: t.Index}
 	}
@@ -30,21 +30,23 @@ func (v view) sessionOf(s *fsm.SessionState) wire.Session {
 	return shown
 }
 
-func oneSession(v view, a args) (*wire.Session, error) {
+func getSession(v view, a args) (*wire.Session, error) {
 	s, err := v.Session(a[idParam])
 	if err != nil {
-		return nil, v.explainSession(a[idParam], err)
+		return nil, v.explainMissingSession(a[idParam], err)
 	}
-	return new(v.sessionOf(s)), nil
+	return new(v.toWireSession(s)), nil
 }
 
-func sessions(v view, a args) (page wire.Sessions, err error) {
+func listSessions(v view, a args) (page wire.Sessions, err error) {
 	list, err := v.Sessions(a[afterParam], a.limit()+1)
-	page.Sessions, page.Next = pageOf(list, a, v.sessionOf, func(last, _ *fsm.SessionState) string { return last.ID })
+	page.Sessions, page.Next = paginate(list, a, v.toWireSession, func(last, _ *fsm.SessionState) string {
+		return last.ID
+	})
 	return page, err
 }
 
-func nodeOf(s *fsm.Step) wire.Node {
+func toWireNode(s *fsm.Step) wire.Node {
 	n := wire.Node{
 		Number:   s.Number,
 		Head:     s.Hash.String(),
@@ -71,25 +73,25 @@ func nodeOf(s *fsm.Step) wire.Node {
 	return n
 }
 
-// history leaves out the reasons that the sender may not see, because agents wrote them.
-func (s *Server) history(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+// getSessionHistory leaves out the reasons that the sender may not see, because agents wrote them.
+func (s *Server) getSessionHistory(r *http.Request, a args) (*reply, error) {
+	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 		list, err := v.History(a[idParam], a.number(fromParam, 0), a.limit()+1)
-		nodes, next := pageOf(list, a, nodeOf, func(_, first *fsm.Step) *int64 { return &first.Number })
+		nodes, next := paginate(list, a, toWireNode, func(_, first *fsm.Step) *int64 { return &first.Number })
 		for i := range nodes {
-			if nodes[i].Reason != "" && v.mayShow(principalOf(r), nodes[i].Index) != nil {
+			if nodes[i].Reason != "" && v.checkMayView(principalOf(r), nodes[i].Index) != nil {
 				nodes[i].Reason = wire.ReasonWithheld
 			}
 		}
 
 		page := wire.History{Session: a[idParam], Nodes: nodes, Next: next, FirstEntry: v.first}
-		return jsonReply(page, v.explainSession(a[idParam], err))
+		return jsonReply(page, v.explainMissingSession(a[idParam], err))
 	})
 }
 
-func (s *Server) trace(r *http.Request, a args) (*reply, error) {
-	return s.withIndex(r, func(ctx context.Context, v view, _ int64) (any, error) {
-		before, err := v.named(cmp.Or(a[beforeParam], "0"))
+func (s *Server) getSessionTrace(r *http.Request, a args) (*reply, error) {
+	return s.queryIndexWithView(r, func(ctx context.Context, v view, _ int64) (any, error) {
+		before, err := v.entryByIndexOrDigest(cmp.Or(a[beforeParam], "0"))
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +119,7 @@ func withholdTokens(trace *wire.Trace) {
 	}
 }
 
-func agentOf(a *registry.Agent) wire.Agent {
+func toWireAgent(a *registry.Agent) wire.Agent {
 	return wire.Agent{
 		AgentID:        a.ID,
 		AgentType:      a.Type,
@@ -134,7 +136,7 @@ func agentOf(a *registry.Agent) wire.Agent {
 	}
 }
 
-func oneAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(a[idParam]) }
+func getAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(a[idParam]) }
 
 func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	a, err1 := v.Registry().Agent(id)
@@ -143,7 +145,7 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 		return nil, err
 	}
 	r := &wire.AgentRecord{
-		Agent:       agentOf(a),
+		Agent:       toWireAgent(a),
 		Conduct:     *c,
 		LogTime:     outcome.Time(v.LogTimeMillis()),
 		AheadMillis: v.AheadMillis(),
@@ -157,13 +159,13 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	return r, err
 }
 
-func agents(v view, a args) (page wire.Agents, err error) {
+func listAgents(v view, a args) (page wire.Agents, err error) {
 	list, err := v.Registry().Agents(a[afterParam], a.limit()+1)
-	page.Agents, page.Next = pageOf(list, a, agentOf, func(last, _ *registry.Agent) string { return last.ID })
+	page.Agents, page.Next = paginate(list, a, toWireAgent, func(last, _ *registry.Agent) string { return last.ID })
 	return page, err
 }
 
-func approvalsOfAgent(v view, a args) (wire.Approvals, error) {
+func listAgentApprovals(v view, a args) (wire.Approvals, error) {
 	list, err := v.Approvals().List(a[idParam])
 	shown := make([]wire.Approval, len(list))
 	for i, p := range list {

@@ -70,17 +70,17 @@ func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal
 	}
 
 	sender.ForwardToken()
-	about := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
+	attrs := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
 	if peer := sender.PeerKey(); role == auth.Approver && peer != nil {
 		name, err := findWorkstation(ctx, backend, *peer, e.Sender.PublicKey)
 		if err == nil {
-			sender.LogAccess(ctx, auth.Identity{Name: "agent " + name, Role: role}, role, about...)
+			sender.LogAccess(ctx, auth.Identity{Name: "agent " + name, Role: role}, role, attrs...)
 		}
 		if !errors.Is(err, fsm.ErrNotFound) {
 			return err
 		}
 	}
-	return sender.Authorize(ctx, role, about...)
+	return sender.Authorize(ctx, role, attrs...)
 }
 
 // findWorkstation is [view.workstationOf] on the node's own state.
@@ -135,7 +135,7 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 		}
 
 		if err == nil {
-			err = checkStream(ctx, backend, resolver, from, envelope)
+			err = authorizeStreamSender(ctx, backend, resolver, from, envelope)
 		}
 		if reject, ok := errors.AsType[*pci.Reject](err); ok || err == nil {
 			return reject
@@ -146,11 +146,11 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 				"A read replica cannot authenticate an operator or approver. Send this request to a voter, or "+
 					"include a token.")
 		}
-		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: failed(err).Detail}
+		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: toFailure(err).Detail}
 	}
 }
 
-func checkStream(
+func authorizeStreamSender(
 	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, envelope *pci.Envelope,
 ) error {
 	if roleForProof(envelope) == auth.Anonymous {

@@ -16,15 +16,16 @@ const offsetParam = "offset"
 // snapshotRoutes are for backups. A snapshot has entries, so they need the same role as entries.
 func (s *Server) snapshotRoutes() []route {
 	return []route{
-		ask(s, auth.Reader, "/v1/snapshots", "List this node's snapshots of the region's state", s.snapshots),
-		get(auth.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.snapshotPart,
-			like(id("Snapshot size in entries"), licensePattern, "a snapshot size"),
-			number(offsetParam, "Number of bytes to skip", numberMax)).
-			as(mediaTile).or(http.StatusNotFound),
+		localRoute(s, auth.Reader, "/v1/snapshots", "List this node's snapshots of the region's state",
+			s.listSnapshots),
+		get(auth.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.getSnapshotPart,
+			withPattern(pathID("Snapshot size in entries"), decimalPattern, "a snapshot size"),
+			numberParam(offsetParam, "Number of bytes to skip", numberMax)).
+			withMediaType(mediaTile).withErrors(http.StatusNotFound),
 	}
 }
 
-func (s *Server) snapshots(context.Context) (wire.Snapshots, error) {
+func (s *Server) listSnapshots(context.Context) (wire.Snapshots, error) {
 	shown := wire.Snapshots{Snapshots: []wire.Snapshot{}}
 	list, err := s.backend.Snapshots().List()
 	for i := range list {
@@ -33,8 +34,8 @@ func (s *Server) snapshots(context.Context) (wire.Snapshots, error) {
 	return shown, err
 }
 
-func (s *Server) snapshotPart(r *http.Request, a args) (*reply, error) {
-	return s.readBulk(r, func(view) (*reply, error) {
+func (s *Server) getSnapshotPart(r *http.Request, a args) (*reply, error) {
+	return s.readLargeReply(r, func(view) (*reply, error) {
 		file, err := s.backend.Snapshots().Open(a.number(idParam, 0))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, failf(http.StatusNotFound,

@@ -20,19 +20,19 @@ const agentsParam = "agents"
 func (s *Server) spendingRoute() route {
 	return get(auth.Agent, "/v1/spending",
 		"List daily model spending and limits by owner; an agent sees only its own owner",
-		wire.Spending{}, s.spending,
+		wire.Spending{}, s.listSpending,
 		param{
 			in:   inQuery,
 			name: agentsParam,
-			about: "Only the owners of the first 1,000 agents with this ID prefix, on a single page, " +
+			description: "Only the owners of the first 1,000 agents with this ID prefix, on a single page, " +
 				"with totals for those agents",
 		},
-		after(), pageLimit(), consistency()).showing()
+		afterCursor(), pageLimit(), consistency()).showingEntries()
 }
 
-func (s *Server) spending(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
-		only, err := v.visibleOwner(principalOf(r))
+func (s *Server) listSpending(r *http.Request, a args) (*reply, error) {
+	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+		ownerFilter, err := v.visibleOwner(principalOf(r))
 		if err != nil {
 			return nil, err
 		}
@@ -45,17 +45,16 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 		page := wire.Spending{Limits: d.Constitution.Budget.Limits}
 		switch {
 		case a[agentsParam] != "":
-			page.Owners, err = v.spendingOfAgents(a[agentsParam], only)
-		case only != "":
+			page.Owners, err = v.spendingOfAgents(a[agentsParam], ownerFilter)
+		case ownerFilter != "":
 			var own accounting.OwnerSpending
-			own, err = v.Accounting().OwnerSpending(only)
-			page.Owners = []wire.OwnerSpending{ownerSpendingOf(&own)}
+			own, err = v.Accounting().OwnerSpending(ownerFilter)
+			page.Owners = []wire.OwnerSpending{toWireOwnerSpending(&own)}
 		default:
 			var list []accounting.OwnerSpending
 			list, err = v.Accounting().Spending(a[afterParam], a.limit()+1)
-			page.Owners, page.Next = pageOf(list, a, ownerSpendingOf, func(last, _ *accounting.OwnerSpending) string {
-				return last.Owner
-			})
+			page.Owners, page.Next = paginate(list, a, toWireOwnerSpending,
+				func(last, _ *accounting.OwnerSpending) string { return last.Owner })
 		}
 
 		return jsonReply(page, err)
@@ -75,23 +74,23 @@ func (v view) visibleOwner(who *auth.Principal) (string, error) {
 		}
 	}
 
-	return "", refusal(who, "Only readers and an owner's agents can view that owner's spending. "+provesKey)
+	return "", deniedError(who, "Only readers and an owner's agents can view that owner's spending. "+agentAuthAdvice)
 }
 
 // maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must
 // ask before it returns a number of tokens or a cost.
 func (v view) maySeeSpending(who *auth.Principal, agentIDs ...string) bool {
-	only, err := v.visibleOwner(who)
+	ownerFilter, err := v.visibleOwner(who)
 	if err != nil {
 		return false
 	}
-	if only == "" {
+	if ownerFilter == "" {
 		return true
 	}
 
 	for _, id := range agentIDs {
 		agent, err := v.Registry().Agent(id)
-		if err != nil || agent.Payer() != only {
+		if err != nil || agent.Payer() != ownerFilter {
 			return false
 		}
 	}
@@ -100,7 +99,7 @@ func (v view) maySeeSpending(who *auth.Principal, agentIDs ...string) bool {
 
 // spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of
 // [view.visibleOwner].
-func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error) {
+func (v view) spendingOfAgents(prefix, ownerFilter string) ([]wire.OwnerSpending, error) {
 	agents, err := v.Registry().Agents(prefix, fsm.PageMax)
 	if err != nil {
 		return nil, err
@@ -113,7 +112,7 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 
 	owners := []wire.OwnerSpending{}
 	for _, a := range agents {
-		otherPayer := only != "" && a.Payer() != only
+		otherPayer := ownerFilter != "" && a.Payer() != ownerFilter
 		if !strings.HasPrefix(a.ID, prefix) || otherPayer {
 			continue
 		}
@@ -126,7 +125,7 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 			if err != nil {
 				return nil, err
 			}
-			owners = slices.Insert(owners, at, ownerSpendingOf(&o))
+			owners = slices.Insert(owners, at, toWireOwnerSpending(&o))
 		}
 
 		s, err := v.Accounting().AgentSpending(a.ID)
@@ -136,7 +135,7 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 
 		// If the sums name another payer, the agent has spent nothing for this owner.
 		if s.Payer == a.Payer() {
-			shown := wire.AgentSpending{AgentID: a.ID, Last: daySpendingOf(s.Day)}
+			shown := wire.AgentSpending{AgentID: a.ID, Last: toWireDaySpending(s.Day)}
 			for _, session := range s.Sessions {
 				shown.Sessions = append(shown.Sessions, wire.SessionSpending{
 					Session: session.ID,
@@ -150,14 +149,14 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 	return owners, nil
 }
 
-func ownerSpendingOf(o *accounting.OwnerSpending) wire.OwnerSpending {
+func toWireOwnerSpending(o *accounting.OwnerSpending) wire.OwnerSpending {
 	shown := wire.OwnerSpending{Owner: o.Owner, Days: []wire.DaySpending{}}
 	for _, d := range o.Days {
-		shown.Days = append(shown.Days, daySpendingOf(d))
+		shown.Days = append(shown.Days, toWireDaySpending(d))
 	}
 	return shown
 }
 
-func daySpendingOf(d accounting.DaySpending) wire.DaySpending {
+func toWireDaySpending(d accounting.DaySpending) wire.DaySpending {
 	return wire.DaySpending{Day: outcome.Time(d.StartMillis), Spent: d.Amount}
 }

@@ -108,14 +108,14 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	cfg, secrets := withRoles()
 	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
-	sees := func(who visitor, target string) bool {
+	visible := func(who visitor, target string) bool {
 		return amount.MatchString(who.ask(s, http.MethodGet, target, "").Body.String())
 	}
 
 	allowed := map[string]visitor{"a reader": {token: secrets[auth.Reader]}, "alice": {peer: alice.Key}}
 	for name, who := range allowed {
 		for _, target := range []string{"/v1/entries", "/v1/entries/" + ids[2], "/v1/sessions/alice/trace"} {
-			if !sees(who, target) {
+			if !visible(who, target) {
 				t.Errorf("%s does not see the tokens at %s", name, target)
 			}
 		}
@@ -128,7 +128,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	}
 	for name, who := range others {
 		for _, target := range everyTarget(ids...) {
-			if sees(who, target) {
+			if visible(who, target) {
 				t.Errorf("%s sees what alice has spent at %s", name, target)
 			}
 		}

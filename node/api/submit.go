@@ -28,30 +28,30 @@ import (
 
 // submit accepts one proof, or up to [wire.BatchLinesMax] proofs on lines.
 func (s *Server) submit(r *http.Request, a args) (*reply, error) {
-	media, err := bodyMedia(r)
+	media, err := bodyMediaType(r)
 	if err != nil {
 		return nil, err
 	}
 
-	waits := a[waitParam] == outcome.FinalityAttested
-	if waits {
+	waitsForAttestation := a[waitParam] == outcome.FinalityAttested
+	if waitsForAttestation {
 		r = r.WithContext(submit.WithWaitingClient(r.Context()))
 	}
 
-	outs, err := s.submitTraced(r, media)
+	results, err := s.submitTraced(r, media)
 	if err != nil {
 		return nil, err
 	}
 
 	// The request has released its body and its place by now, so waiting clients keep no other proofs out.
-	if waits {
-		s.awaitAttested(r.Context(), outs)
+	if waitsForAttestation {
+		s.awaitAttested(r.Context(), results)
 	}
 
 	if media == wire.MediaNDJSON {
-		return s.linesReply(r, outs), nil
+		return s.linesReply(r, results), nil
 	}
-	return receiptReply(outs[0].Receipt, prefersPacked(r))
+	return receiptReply(results[0].Receipt, prefersPacked(r))
 }
 
 func (s *Server) submitTraced(r *http.Request, media string) ([]ProofResult, error) {
@@ -59,15 +59,15 @@ func (s *Server) submitTraced(r *http.Request, media string) ([]ProofResult, err
 		return s.submitBody(r, media)
 	}
 
-	from := trace.Parse(r.Header.Get(trace.Header))
-	if !from.IsValid() {
+	parent := trace.Parse(r.Header.Get(trace.Header))
+	if !parent.IsValid() {
 		return s.submitBody(r, media)
 	}
 
-	span := s.cfg.Traces.Begin(from, "POST /v1/proofs", oteltrace.WithSpanKind(oteltrace.SpanKindServer))
-	outs, err := s.submitBody(r.WithContext(oteltrace.ContextWithSpan(r.Context(), span)), media)
+	span := s.cfg.Traces.Begin(parent, "POST /v1/proofs", oteltrace.WithSpanKind(oteltrace.SpanKindServer))
+	results, err := s.submitBody(r.WithContext(oteltrace.ContextWithSpan(r.Context(), span)), media)
 	trace.End(span, err)
-	return outs, err
+	return results, err
 }
 
 func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error) {
@@ -90,8 +90,8 @@ func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error
 	return []ProofResult{{Receipt: receipt}}, err
 }
 
-// bodyMedia returns the media type of the body. The default is one JSON object.
-func bodyMedia(r *http.Request) (string, error) {
+// bodyMediaType returns the media type of the body. The default is one JSON object.
+func bodyMediaType(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
 		return "", failf(http.StatusUnsupportedMediaType,
 			"Content-Encoding %q is not supported; send the body without compression.",
@@ -123,7 +123,7 @@ func bodyMedia(r *http.Request) (string, error) {
 
 // readObject reads a body that must be one JSON object, such as a "query".
 func (s *Server) readObject(r *http.Request, name string, limit int64) (body []byte, release func(), err error) {
-	media, err := bodyMedia(r)
+	media, err := bodyMediaType(r)
 	if err == nil && media != wire.MediaJSON {
 		err = failf(http.StatusUnsupportedMediaType, "Send one %s as a JSON object with Content-Type %s.",
 			name, wire.MediaJSON)
@@ -145,12 +145,12 @@ const (
 // large body and sends nothing uses none. The caller must call release.
 func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release func(), err error) {
 	if r.ContentLength > limit {
-		return nil, nil, tooLarge(limit)
+		return nil, nil, bodyTooLargeFailure(limit)
 	}
 
-	allowed := int64(freeBodyBytes)
+	reserved := int64(freeBodyBytes)
 	var releases []func()
-	give := func() {
+	releaseAll := func() {
 		for _, release := range releases {
 			release()
 		}
@@ -158,20 +158,20 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 
 	defer func() {
 		if err != nil {
-			give()
+			releaseAll()
 		}
 	}()
 
 	for {
 		if len(body) == cap(body) {
 			grown := nextCapacity(int64(len(body)), r.ContentLength, limit)
-			if grown > allowed {
-				release, err := s.bodies.take(r.Context(), grown-allowed)
+			if grown > reserved {
+				release, err := s.bodies.acquire(r.Context(), grown-reserved)
 				if err != nil {
 					return nil, nil, err
 				}
 				releases = append(releases, release)
-				allowed = grown
+				reserved = grown
 			}
 
 			body = append(make([]byte, 0, grown), body...)
@@ -182,12 +182,12 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 		body = body[:len(body)+n]
 		switch {
 		case int64(len(body)) > limit:
-			return nil, nil, tooLarge(limit)
+			return nil, nil, bodyTooLargeFailure(limit)
 		case errors.Is(err, io.EOF):
 			netutil.MarkBusy(r)
-			return body, give, nil
+			return body, releaseAll, nil
 		case err != nil:
-			return nil, nil, badBody(err)
+			return nil, nil, bodyReadFailure(err)
 		}
 	}
 }
@@ -204,14 +204,14 @@ func nextCapacity(size, contentLength, limit int64) int64 {
 	return grown
 }
 
-func tooLarge(limit int64) *failure {
+func bodyTooLargeFailure(limit int64) *failure {
 	return failf(http.StatusRequestEntityTooLarge,
 		"The request body exceeds %d bytes. An envelope and its attachments are limited to %d bytes, and a batch "+
 			"is limited to %d proofs and %d bytes. Split it into multiple requests.",
 		limit, attachment.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
 }
 
-func badBody(err error) *failure {
+func bodyReadFailure(err error) *failure {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
 		f := failf(http.StatusRequestTimeout, "Timed out reading the request body. Retry the request.")
 		f.cause = err
@@ -229,10 +229,10 @@ func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, error) {
 	envelope := trimSpace(body)
 	if len(envelope) == 0 {
-		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope as JSON."))
+		return nil, rejectionFailure(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope as JSON."))
 	}
 	if err := checkSecrets(envelope); err != nil {
-		return nil, rejected(err)
+		return nil, rejectionFailure(err)
 	}
 
 	r, err := s.checkSender(r, envelope)
@@ -240,52 +240,52 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, erro
 		return nil, err
 	}
 
-	return s.decideOne(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
-		outs, err := s.decide(ctx, [][]byte{envelope})
+	return s.submitInSlot(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
+		results, err := s.submitToBackend(ctx, [][]byte{envelope})
 		if err != nil {
 			return nil, err
 		}
-		return outs[0].Receipt, outs[0].Err
+		return results[0].Receipt, results[0].Err
 	})
 }
 
-func (s *Server) decideOne(
-	ctx context.Context, decide func(context.Context) (*outcome.Receipt, error),
+func (s *Server) submitInSlot(
+	ctx context.Context, send func(context.Context) (*outcome.Receipt, error),
 ) (*outcome.Receipt, error) {
-	var rec *outcome.Receipt
-	_, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
-		rec, err = decide(ctx)
-		if err == nil && rec == nil {
+	var receipt *outcome.Receipt
+	_, err := s.runInSlot(ctx, func(ctx context.Context) (_ *reply, err error) {
+		receipt, err = send(ctx)
+		if err == nil && receipt == nil {
 			err = errors.New("the backend returned no outcome")
 		}
 		return nil, err
 	})
-	s.metrics.proof(ProofResult{rec, err})
-	return rec, err
+	s.metrics.observeProof(ProofResult{receipt, err})
+	return receipt, err
 }
 
-func receiptReply(rec *outcome.Receipt, packed bool) (*reply, error) {
+func receiptReply(receipt *outcome.Receipt, packed bool) (*reply, error) {
 	var body bytes.Buffer
-	if err := writeReceipt(&body, rec, packed); err != nil {
+	if err := writeReceipt(&body, receipt, packed); err != nil {
 		return nil, err
 	}
 
-	rep := &reply{status: rec.Code.HTTPStatus(), media: wire.MediaJSON, body: body.Bytes(), applied: -1}
-	if rec.Code == pci.RejectRateLimited {
-		rep.retryAfter = retryAfter(rec, time.Now())
+	rep := &reply{status: receipt.Code.HTTPStatus(), media: wire.MediaJSON, body: body.Bytes(), applied: -1}
+	if receipt.Code == pci.RejectRateLimited {
+		rep.retryAfter = rateLimitRetryAfter(receipt, time.Now())
 	}
 	return rep, nil
 }
 
-// adopt accepts a federation document with the proof that adopts it.
-func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
+// submitAdoption accepts a federation document with the proof that adopts it.
+func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 	body, release, err := s.readObject(r, "adoption", wire.AdoptionBytesMax)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 
-	envelope, document, err := readAdoption(body)
+	envelope, document, err := parseAdoption(body)
 	if err != nil {
 		return nil, err
 	}
@@ -295,13 +295,13 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 		// The queue decodes a submission in the same way, so it refuses whatever fails here.
 		if proof, err := submit.DecodedFrom(r.Context()).Add(envelope); err == nil {
 			if reject := checkNotRestart(proof); reject != nil {
-				return nil, rejected(reject)
+				return nil, rejectionFailure(reject)
 			}
 		}
 	}
 
 	sender.ForwardToken()
-	receipt, err := s.decideOne(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
+	receipt, err := s.submitInSlot(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
 	if err != nil {
@@ -310,8 +310,8 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 	return receiptReply(receipt, false)
 }
 
-// readAdoption splits the body. An error is a *pci.Reject.
-func readAdoption(body []byte) (envelope, document []byte, err error) {
+// parseAdoption splits the body. An error is a *pci.Reject.
+func parseAdoption(body []byte) (envelope, document []byte, err error) {
 	v, err := pci.Parse(body, pci.Limits{BytesMax: wire.AdoptionBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, nil, err
@@ -337,31 +337,31 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 	return proof.AppendCanonical(nil), document, nil
 }
 
-// retryAfter returns how long the sender of a proof that was refused with RATE_LIMITED should wait.
-func retryAfter(r *outcome.Receipt, now time.Time) time.Duration {
+// rateLimitRetryAfter returns how long the sender of a proof that was refused with RATE_LIMITED should wait.
+func rateLimitRetryAfter(r *outcome.Receipt, now time.Time) time.Duration {
 	if r.Agent == nil || r.Agent.Until == 0 {
 		return untilNextMinute(now)
 	}
-	return orSecond(r.Agent.Until.Time().Sub(now))
+	return positiveOrSecond(r.Agent.Until.Time().Sub(now))
 }
 
-// decide submits envelopes to the backend and checks that it returns all outcomes.
-func (s *Server) decide(ctx context.Context, raw [][]byte) ([]ProofResult, error) {
-	outs, err := s.backend.Submit(ctx, raw)
+// submitToBackend submits envelopes to the backend and checks that it returns all outcomes.
+func (s *Server) submitToBackend(ctx context.Context, raw [][]byte) ([]ProofResult, error) {
+	results, err := s.backend.Submit(ctx, raw)
 	if err != nil {
 		return nil, fmt.Errorf("submit %d proofs: %w", len(raw), err)
 	}
-	if len(outs) != len(raw) {
-		return nil, fmt.Errorf("submit %d proofs: the backend returned %d outcomes", len(raw), len(outs))
+	if len(results) != len(raw) {
+		return nil, fmt.Errorf("submit %d proofs: the backend returned %d outcomes", len(raw), len(results))
 	}
 
-	for i := range outs {
-		if outs[i].Err == nil && outs[i].Receipt == nil {
-			outs[i].Err = fmt.Errorf("submit %d proofs: no outcome for number %d", len(raw), i)
+	for i := range results {
+		if results[i].Err == nil && results[i].Receipt == nil {
+			results[i].Err = fmt.Errorf("submit %d proofs: no outcome for number %d", len(raw), i)
 		}
 	}
 
-	return outs, nil
+	return results, nil
 }
 
 // splitLines returns the lines of an NDJSON body without line breaks, and without an empty last line.
@@ -408,68 +408,68 @@ func checkSecrets(envelope []byte) *pci.Reject {
 // invalid line does not keep the others from being decided.
 func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error) {
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
-		return nil, tooManyLines(n)
+		return nil, tooManyLinesFailure(n)
 	}
 
 	lines := splitLines(body)
 	if len(lines) > wire.BatchLinesMax {
-		return nil, tooManyLines(len(lines))
+		return nil, tooManyLinesFailure(len(lines))
 	}
 	if len(lines) == 0 {
-		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope per line."))
+		return nil, rejectionFailure(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope per line."))
 	}
 
-	outs := make([]ProofResult, len(lines))
-	var raw [][]byte
-	var at []int // indices of the lines that the backend gets
+	results := make([]ProofResult, len(lines))
+	var validLines [][]byte
+	var lineIndexes []int // indices of the lines that the backend gets
 	for i, line := range lines {
-		outs[i].Err = checkLine(line)
-		if outs[i].Err == nil {
-			r, outs[i].Err = s.checkSender(r, line)
+		results[i].Err = checkLine(line)
+		if results[i].Err == nil {
+			r, results[i].Err = s.checkSender(r, line)
 		}
-		if outs[i].Err == nil {
-			raw = append(raw, line)
-			at = append(at, i)
+		if results[i].Err == nil {
+			validLines = append(validLines, line)
+			lineIndexes = append(lineIndexes, i)
 		}
 	}
 
-	if len(raw) > 0 {
-		_, err := s.work(r.Context(), func(ctx context.Context) (*reply, error) {
-			decided, err := s.decide(ctx, raw)
+	if len(validLines) > 0 {
+		_, err := s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
+			decided, err := s.submitToBackend(ctx, validLines)
 			for k := range decided {
-				outs[at[k]] = decided[k]
+				results[lineIndexes[k]] = decided[k]
 			}
 			return nil, err
 		})
 		if err != nil {
-			for range raw {
-				s.metrics.proof(ProofResult{Err: err})
+			for range validLines {
+				s.metrics.observeProof(ProofResult{Err: err})
 			}
 			return nil, err
 		}
 	}
 
-	return outs, nil
+	return results, nil
 }
 
-func (s *Server) linesReply(r *http.Request, outs []ProofResult) *reply {
-	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))
+func (s *Server) linesReply(r *http.Request, results []ProofResult) *reply {
+	b := bytes.NewBuffer(make([]byte, 0, len(results)*receiptTypicalBytes))
 	packed := prefersPacked(r)
-	for _, o := range outs {
-		s.metrics.proof(o)
-		s.writeOutcome(r.Context(), b, o, packed)
+	for _, o := range results {
+		s.metrics.observeProof(o)
+		s.writeResultLine(r.Context(), b, o, packed)
 	}
 
 	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}
 }
 
-func tooManyLines(n int) *failure {
+func tooManyLinesFailure(n int) *failure {
 	return failf(http.StatusRequestEntityTooLarge,
 		"The body has %d lines, which exceeds the limit of %d. Split it into multiple requests.",
 		n, wire.BatchLinesMax)
 }
 
-const receiptUsualBytes = 768
+const receiptTypicalBytes = 768
 
 // prefersPacked reports whether the client accepts packed receipts. Other preferences are ignored, as RFC 7240 asks.
 func prefersPacked(r *http.Request) bool {
@@ -493,20 +493,20 @@ func writeReceipt(b *bytes.Buffer, receipt *outcome.Receipt, packed bool) error 
 	return b.WriteByte('\n')
 }
 
-// writeOutcome writes the line with a proof's receipt or error.
-func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResult, packed bool) {
-	if o.Err == nil {
-		o.Err = writeReceipt(b, o.Receipt, packed)
-		if o.Err == nil {
+// writeResultLine writes the line with a proof's receipt or error.
+func (s *Server) writeResultLine(ctx context.Context, b *bytes.Buffer, result ProofResult, packed bool) {
+	if result.Err == nil {
+		result.Err = writeReceipt(b, result.Receipt, packed)
+		if result.Err == nil {
 			return
 		}
 	}
 
-	f := failed(o.Err)
+	f := toFailure(result.Err)
 	if f.Status == http.StatusInternalServerError {
-		s.cfg.Log.ErrorContext(ctx, "failed to process a proof in a batch", "cause", o.Err)
+		s.cfg.Log.ErrorContext(ctx, "failed to process a proof in a batch", "cause", result.Err)
 	}
 
-	b.Write(f.line(""))
+	b.Write(f.marshal(""))
 	b.WriteByte('\n')
 }

@@ -336,11 +336,11 @@ func TestLines(t *testing.T) {
 // TestLimitsOfBodies tests both sides of every limit.
 func TestLimitsOfBodies(t *testing.T) {
 	accept := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
-		outs := make([]api.ProofResult, len(raw))
-		for i := range outs {
-			outs[i] = receipt(pci.Success, knownDigest)
+		results := make([]api.ProofResult, len(raw))
+		for i := range results {
+			results[i] = receipt(pci.Success, knownDigest)
 		}
-		return outs, nil
+		return results, nil
 	}}
 
 	lines := func(n int, text string) string { return strings.Repeat(text+"\n", n) }
@@ -467,11 +467,11 @@ func counterWith(t *testing.T, reg *prometheus.Registry, name, label, value stri
 // TestPlainCredentials: credentials must not reach the ledger, because it stores them for ever.
 func TestPlainCredentials(t *testing.T) {
 	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
-		outs := make([]api.ProofResult, len(raw))
-		for i := range outs {
-			outs[i] = receipt(pci.Success, knownDigest)
+		results := make([]api.ProofResult, len(raw))
+		for i := range results {
+			results[i] = receipt(pci.Success, knownDigest)
 		}
-		return outs, nil
+		return results, nil
 	}}
 
 	s, _ := newServer(t, f, api.Config{})

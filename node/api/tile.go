@@ -25,16 +25,18 @@ const (
 	mediaNote = "text/plain; charset=utf-8"
 	mediaTile = "application/octet-stream"
 	// Within a generation, certified entries never change.
-	cacheForEver = "public, max-age=31536000, immutable"
-	cacheReader  = "private, max-age=31536000, immutable"
+	cachePublicImmutable  = "public, max-age=31536000, immutable"
+	cachePrivateImmutable = "private, max-age=31536000, immutable"
 	// There may be a new checkpoint at any moment.
 	cacheRevalidate = "no-cache"
 )
 
-func cached(control string) map[string]string { return map[string]string{"Cache-Control": control} }
+func cacheHeader(control string) map[string]string {
+	return map[string]string{"Cache-Control": control}
+}
 
-func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
-	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
+func (s *Server) getCheckpoint(r *http.Request, _ args) (*reply, error) {
+	return s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		seal, note, err := v.LatestCertificate()
 		if err != nil {
 			return nil, fmt.Errorf("read the checkpoint: %w", err)
@@ -45,22 +47,24 @@ func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 					"cosigns a checkpoint. Check /v1/status to see which regions have not voted.")
 		}
 		note = certificate.WithWitnesses(note, s.backend.Witnessed(seal.Body())...)
-		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cached(cacheRevalidate)}, nil
+		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cacheHeader(cacheRevalidate)}, nil
 	})
 }
 
-func (s *Server) document(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), Stale, func(context.Context, view) (*reply, error) {
+func (s *Server) getDocument(r *http.Request, a args) (*reply, error) {
+	return s.withViewInSlot(r.Context(), Stale, func(context.Context, view) (*reply, error) {
 		digest := a.digest()
 		text, err := s.backend.Document(digest)
 		if err != nil {
 			return nil, err
 		}
-		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: text, header: cached(cacheForEver)}, nil
+		return &reply{
+			status: http.StatusOK, media: wire.MediaJSON, body: text, header: cacheHeader(cachePublicImmutable),
+		}, nil
 	})
 }
 
-func (s *Server) hashTile(r *http.Request, a args) (*reply, error) {
+func (s *Server) getHashTile(r *http.Request, a args) (*reply, error) {
 	t, err := parseTile("tile/" + a["path"])
 	if err != nil {
 		return nil, err
@@ -68,22 +72,22 @@ func (s *Server) hashTile(r *http.Request, a args) (*reply, error) {
 	if t.L < 0 { // an encoded slash leads here, past the role that entries need
 		return nil, failf(http.StatusNotFound, "Entries are at /tile/entries/<number>, without encoded slashes.")
 	}
-	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
-		return tileReply(r, v, t, cacheForEver)
+	return s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
+		return tileReply(r, v, t, cachePublicImmutable)
 	})
 }
 
-func (s *Server) entryTile(r *http.Request, a args) (*reply, error) {
+func (s *Server) getEntryTile(r *http.Request, a args) (*reply, error) {
 	t, err := parseTile("tile/entries/" + a["path"])
 	if err != nil {
 		return nil, err
 	}
-	cache := cacheReader
+	cache := cachePrivateImmutable
 	if s.cfg.Open {
-		cache = cacheForEver
+		cache = cachePublicImmutable
 	}
 
-	return s.readBulk(r, func(v view) (*reply, error) {
+	return s.readLargeReply(r, func(v view) (*reply, error) {
 		rep, err := tileReply(r, v, t, cache)
 		if err != nil {
 			return nil, err
@@ -109,15 +113,15 @@ func acceptsGzip(r *http.Request) bool {
 	return false
 }
 
-// readBulk returns a long reply. The memory for those that are being sent is limited.
-func (s *Server) readBulk(r *http.Request, read func(v view) (*reply, error)) (*reply, error) {
-	return s.readEntries(r, Stale, func(v view) (*reply, error) {
+// readLargeReply returns a long reply. The memory for those that are being sent is limited.
+func (s *Server) readLargeReply(r *http.Request, read func(v view) (*reply, error)) (*reply, error) {
+	return s.withBulkReadSlot(r, Stale, func(v view) (*reply, error) {
 		rep, err := read(v)
 		if err != nil {
 			return nil, err
 		}
 
-		rep.release, err = s.bundles.take(r.Context(), int64(len(rep.body)))
+		rep.release, err = s.bundles.acquire(r.Context(), int64(len(rep.body)))
 		if err != nil {
 			return nil, err
 		}
@@ -157,23 +161,23 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 	if len(v.generations) > 0 && !r.URL.Query().Has(wire.GenerationParam) { // this URL may have had other content
 		certified = min(certified, v.generations[0].Kept)
 	}
-	if entriesUnder(t) <= certified {
-		rep.header = cached(cache)
+	if entriesCoveredBy(t) <= certified {
+		rep.header = cacheHeader(cache)
 	}
 	return rep, nil
 }
 
-// entriesUnder returns the number of entries that a tile needs. The ledger has the tile, so nothing overflows.
-func entriesUnder(t tlog.Tile) int64 {
+// entriesCoveredBy returns the number of entries that a tile needs. The ledger has the tile, so nothing overflows.
+func entriesCoveredBy(t tlog.Tile) int64 {
 	return (t.N*torchwood.TileWidth + int64(t.W)) << uint(torchwood.TileHeight*max(t.L, 0))
 }
 
-// readEntries reads many entries or texts from a view. Only some requests may do that at the same time.
-func (s *Server) readEntries(r *http.Request, c Consistency, read func(v view) (*reply, error)) (*reply, error) {
-	return s.workView(r.Context(), c, func(ctx context.Context, v view) (*reply, error) {
+// withBulkReadSlot reads many entries or texts from a view. Only some requests may do that at the same time.
+func (s *Server) withBulkReadSlot(r *http.Request, c Consistency, read func(v view) (*reply, error)) (*reply, error) {
+	return s.withViewInSlot(r.Context(), c, func(ctx context.Context, v view) (*reply, error) {
 		select {
-		case s.bundling <- struct{}{}:
-			defer func() { <-s.bundling }()
+		case s.bulkReadSlots <- struct{}{}:
+			defer func() { <-s.bulkReadSlots }()
 			return read(v)
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -181,8 +185,8 @@ func (s *Server) readEntries(r *http.Request, c Consistency, read func(v view) (
 	})
 }
 
-// backedUp records when `bizra ledger backup` has last brought a backup up to date.
-func (s *Server) backedUp(r *http.Request, _ args) (*reply, error) {
+// reportBackup records when `bizra ledger backup` has last brought a backup up to date.
+func (s *Server) reportBackup(r *http.Request, _ args) (*reply, error) {
 	if http.NewCrossOriginProtection().Check(r) != nil { // the request has no signature, and may need no token
 		return nil, failf(http.StatusForbidden, "Backups cannot be reported from a website. Run `bizra ledger backup`.")
 	}
@@ -195,6 +199,6 @@ func (s *Server) backedUp(r *http.Request, _ args) (*reply, error) {
 			wire.BackupReporter)
 	}
 
-	s.metrics.backup.SetToCurrentTime()
+	s.metrics.lastBackup.SetToCurrentTime()
 	return jsonReply(struct{}{}, nil)
 }

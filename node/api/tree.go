@@ -41,26 +41,26 @@ var errNotAtRoot = errors.New("not at the root")
 func (s *Server) treeRoutes() []route {
 	return []route{
 		get(auth.Agent, "/v1/tree", "Get the region's parent and its children, sorted by name", wire.Tree{},
-			s.tree, after(), pageLimit(), consistency()),
+			s.getTree, afterCursor(), pageLimit(), consistency()),
 		get(auth.Anonymous, "/v1/tree/{child}/{region}",
 			"Get the last anchor and latest chain of a child region, using a token signed with "+
 				"its cosign key", wire.Link{},
-			s.link,
-			param{in: inPath, name: childParam, about: "Name under which the child is registered"},
-			param{in: inPath, name: regionParam, about: "A region of the child"},
-			number(haveParam, "Return a chain only if it covers more than this many of the region's entries",
+			s.getChildAnchor,
+			param{in: inPath, name: childParam, description: "Name under which the child is registered"},
+			param{in: inPath, name: regionParam, description: "A region of the child"},
+			numberParam(haveParam, "Return a chain only if it covers more than this many of the region's entries",
 				numberMax),
-			number(patternsParam,
+			numberParam(patternsParam,
 				"Set to 1 to include this federation's patterns and the IDs of the patterns that the "+
 					"region has reported", 1),
-			like(param{
-				in:    inQuery,
-				name:  pendingParam,
-				about: "Comma-separated indexes of the region's earlier anchors that have no chain yet",
+			withPattern(param{
+				in:          inQuery,
+				name:        pendingParam,
+				description: "Comma-separated indexes of the region's earlier anchors that have no chain yet",
 			}, pendingPattern,
 				fmt.Sprintf("at most %d comma-separated numbers",
 					wire.PendingAnchorsMax)), consistency()).
-			or(http.StatusUnauthorized, http.StatusForbidden),
+			withErrors(http.StatusUnauthorized, http.StatusForbidden),
 	}
 }
 
@@ -69,31 +69,31 @@ func (s *Server) treeRoutes() []route {
 func (s *Server) withAnchorStatus(
 	r *http.Request, a args, read func(view, *anchor.Status) (any, error),
 ) (*reply, error) {
-	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
-		standing, err := s.backend.AnchorStatus(ctx)
+	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
+		anchorStatus, err := s.backend.AnchorStatus(ctx)
 		if err != nil {
 			return nil, err
 		}
-		return s.fromView(ctx, a.consistency(), func(_ context.Context, v view) (*reply, error) {
-			return jsonReply(read(v, standing))
+		return s.replyFromView(ctx, a.consistency(), func(_ context.Context, v view) (*reply, error) {
+			return jsonReply(read(v, anchorStatus))
 		})
 	})
 }
 
-func (s *Server) tree(r *http.Request, a args) (*reply, error) {
-	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
+func (s *Server) getTree(r *http.Request, a args) (*reply, error) {
+	return s.withAnchorStatus(r, a, func(v view, anchorStatus *anchor.Status) (any, error) {
 		doc, err := v.Document()
 		if err != nil {
 			return nil, err
 		}
-		t := wire.Tree{Origin: doc.Origin(v.Region()), Parent: standing.Parent}
+		t := wire.Tree{Origin: doc.Origin(v.Region()), Parent: anchorStatus.Parent}
 		list, err := v.Children().List(a[afterParam], a.limit()+1)
-		t.Children, t.Next = pageOf(list, a, childOf, func(last, _ *children.Child) string { return last.Name })
+		t.Children, t.Next = paginate(list, a, toWireChild, func(last, _ *children.Child) string { return last.Name })
 		return t, err
 	})
 }
 
-func childOf(c *children.Child) wire.Child {
+func toWireChild(c *children.Child) wire.Child {
 	shown := wire.Child{
 		Name:           c.Name,
 		Federation:     c.Federation,
@@ -105,14 +105,14 @@ func childOf(c *children.Child) wire.Child {
 
 	for i := range c.Regions {
 		if a := &c.Regions[i].Anchor; a.Size > 0 {
-			shown.Anchors = append(shown.Anchors, anchorOf(a))
+			shown.Anchors = append(shown.Anchors, toWireAnchor(a))
 		}
 	}
 
 	return shown
 }
 
-func anchorOf(a *children.Anchor) wire.Anchor {
+func toWireAnchor(a *children.Anchor) wire.Anchor {
 	return wire.Anchor{
 		Origin: a.Origin,
 		Size:   a.Size,
@@ -122,7 +122,7 @@ func anchorOf(a *children.Anchor) wire.Anchor {
 	}
 }
 
-func (s *Server) link(r *http.Request, a args) (*reply, error) {
+func (s *Server) getChildAnchor(r *http.Request, a args) (*reply, error) {
 	key := principalOf(r).Key()
 	if key == nil {
 		return nil, unauthorized("This request requires a key token for %s, signed with the child region's "+
@@ -130,15 +130,15 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 			s.cfg.Origin)
 	}
 
-	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
-		child, last, err := v.childRegion(a[childParam], a[regionParam], *key)
+	return s.withAnchorStatus(r, a, func(v view, anchorStatus *anchor.Status) (any, error) {
+		child, last, err := v.authorizeChildRegion(a[childParam], a[regionParam], *key)
 		if err != nil {
 			return nil, err
 		}
 
-		link := wire.Link{Document: child.Document, Anchor: anchorOf(last), Lineage: standing.Lineage}
+		link := wire.Link{Document: child.Document, Anchor: toWireAnchor(last), Lineage: anchorStatus.Lineage}
 		if have := a.number(haveParam, 0); last.Size > have {
-			link.Chain, err = v.chainOf(standing, child.Name, last, a[pendingParam], have)
+			link.Chain, err = v.anchorChain(anchorStatus, child.Name, last, a[pendingParam], have)
 		}
 		if err == nil && a.number(patternsParam, 0) == 1 {
 			link.Patterns = s.backend.PatternsForChildren()
@@ -148,8 +148,8 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// childRegion returns a child and the last anchor of one of its regions, if the key is that region's.
-func (v view) childRegion(name, region string, key [32]byte) (*children.Child, *children.Anchor, error) {
+// authorizeChildRegion returns a child and the last anchor of one of its regions, if the key is that region's.
+func (v view) authorizeChildRegion(name, region string, key [32]byte) (*children.Child, *children.Anchor, error) {
 	child, err := v.Children().Get(name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
@@ -185,24 +185,24 @@ func (v view) childRegion(name, region string, key [32]byte) (*children.Child, *
 	return child, &child.Regions[at].Anchor, nil
 }
 
-// chainOf returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have
+// anchorChain returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have
 // entries. The state has only the last anchor, so the child names earlier ones. Any index that is not one of its
 // anchors gets no chain.
-func (v view) chainOf(
-	standing *anchor.Status, child string, last *children.Anchor, pending string, have int64,
+func (v view) anchorChain(
+	anchorStatus *anchor.Status, child string, last *children.Anchor, pending string, have int64,
 ) ([]byte, error) {
-	covered, err := standing.Size(v.View)
-	newest := int64(-1)
+	covered, err := anchorStatus.Size(v.View)
+	latest := int64(-1)
 	for text := range strings.SplitSeq(fmt.Sprint(pending, ",", last.Index), ",") {
 		if index, err := strconv.ParseInt(text, 10, 64); err == nil && index < covered {
-			newest = max(newest, index)
+			latest = max(latest, index)
 		}
 	}
-	if err != nil || newest < 0 {
+	if err != nil || latest < 0 {
 		return nil, err
 	}
 
-	e, err := v.Entry(newest)
+	e, err := v.Entry(latest)
 	if errors.Is(err, merkle.ErrPruned) {
 		return nil, nil // the child was idle for long; an error would stop its next anchor
 	}
@@ -219,7 +219,7 @@ func (v view) chainOf(
 		return nil, nil
 	}
 
-	b, err := standing.Bundle(v.View, newest)
+	b, err := anchorStatus.Bundle(v.View, latest)
 	if errors.Is(err, merkle.ErrPruned) {
 		return nil, nil
 	}
@@ -242,13 +242,13 @@ func (v view) chainOf(
 }
 
 // rootBundle returns the bundle of an entry under the root's certificate.
-func (v view) rootBundle(r *http.Request, standing *anchor.Status, index int64) (draft, error) {
-	covered, err := standing.Size(v.View)
-	err = cmp.Or(err, v.mayShow(principalOf(r), index))
+func (v view) rootBundle(r *http.Request, anchorStatus *anchor.Status, index int64) (draftBundle, error) {
+	covered, err := anchorStatus.Size(v.View)
+	err = cmp.Or(err, v.checkMayView(principalOf(r), index))
 	if err != nil || covered <= index {
-		return draft{}, cmp.Or(err, errNotAtRoot)
+		return draftBundle{}, cmp.Or(err, errNotAtRoot)
 	}
 
-	b, err := standing.Bundle(v.View, index)
-	return draft{b, covered}, err
+	b, err := anchorStatus.Bundle(v.View, index)
+	return draftBundle{b, covered}, err
 }

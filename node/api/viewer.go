@@ -13,12 +13,12 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// What an agent sent goes only to readers and to that agent. A route for a lower role must ask [view.mayShow] before it
-// returns any of it.
+// What an agent sent goes only to readers and to that agent. A route for a lower role must ask [view.checkMayView]
+// before it returns any of it.
 
-// admitViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key for
-// such a route.
-func (s *Server) admitViewer(ctx context.Context, who *auth.Principal, role auth.Role) error {
+// authorizeViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key
+// for such a route.
+func (s *Server) authorizeViewer(ctx context.Context, who *auth.Principal, role auth.Role) error {
 	err := identifyViewer(ctx, who)
 	if _, denied := errors.AsType[*auth.DeniedError](err); !denied {
 		return err
@@ -33,7 +33,7 @@ func (s *Server) admitViewer(ctx context.Context, who *auth.Principal, role auth
 	return err
 }
 
-// identifyViewer verifies what [view.mayShow] needs to know. It returns the reason if the sender is no reader.
+// identifyViewer verifies what [view.checkMayView] needs to know. It returns the reason if the sender is no reader.
 func identifyViewer(ctx context.Context, who *auth.Principal) error {
 	err := who.Authorize(ctx, auth.Reader)
 	if err != nil {
@@ -69,8 +69,8 @@ func (v view) activeApprover(key [32]byte) (*registry.Agent, error) {
 	return a, err
 }
 
-// mayShow returns an error unless the sender is a reader, or the agent that signed an entry and is not revoked.
-func (v view) mayShow(who *auth.Principal, index int64) error {
+// checkMayView returns an error unless the sender is a reader, or the agent that signed an entry and is not revoked.
+func (v view) checkMayView(who *auth.Principal, index int64) error {
 	if who.Has(auth.Reader) {
 		return nil
 	}
@@ -86,35 +86,37 @@ func (v view) mayShow(who *auth.Principal, index int64) error {
 		}
 	}
 
-	return refusal(who, fmt.Sprintf("Only readers and the agent that signed entry %d "+
-		"can view it. %s", index, provesKey))
+	return deniedError(who, fmt.Sprintf("Only readers and the agent that signed entry %d "+
+		"can view it. %s", index, agentAuthAdvice))
 }
 
-const provesKey = "To authenticate as an agent, use --key FILE or an SDK."
+const agentAuthAdvice = "To authenticate as an agent, use --key FILE or an SDK."
 
-// refusal returns the error for a sender that is neither a reader nor the right agent.
-func refusal(who *auth.Principal, rule string) error {
-	refused := &auth.DeniedError{Detail: rule}
-	if noReader, ok := errors.AsType[*auth.DeniedError](who.Check(auth.Reader)); ok {
-		refused.Unauthenticated = noReader.Unauthenticated
-		refused.Detail += " " + noReader.Detail
+// deniedError returns the error for a sender that is neither a reader nor the right agent.
+func deniedError(who *auth.Principal, rule string) error {
+	denied := &auth.DeniedError{Detail: rule}
+	if notReader, ok := errors.AsType[*auth.DeniedError](who.Check(auth.Reader)); ok {
+		denied.Unauthenticated = notReader.Unauthenticated
+		denied.Detail += " " + notReader.Detail
 	}
-	return refused
+	return denied
 }
 
-// textFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
+// attachmentFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
 // receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
-func (v view) textFilter(who *auth.Principal, proof *entry.Entry) (shows func(*attachment.Attachment) bool, _ error) {
+func (v view) attachmentFilter(
+	who *auth.Principal, proof *entry.Entry,
+) (isVisible func(*attachment.Attachment) bool, _ error) {
 	if who.Has(auth.Reader) {
 		return func(*attachment.Attachment) bool { return true }, nil
 	}
-	if err := v.mayShow(who, proof.Index); err != nil {
+	if err := v.checkMayView(who, proof.Index); err != nil {
 		return nil, err
 	}
 
 	receipt, found := attachment.ParseDigest(proof.Envelope.Payload.Data.At("meta").At("receipt"))
 	if !found {
-		return nil, refusal(who, "Only readers can view attachments other than a provider's receipt, and this "+
+		return nil, deniedError(who, "Only readers can view attachments other than a provider's receipt, and this "+
 			"proof has no provider's receipt.")
 	}
 	return func(text *attachment.Attachment) bool { return text.Sum() == receipt.SHA256 }, nil

@@ -424,15 +424,15 @@ func TestAmountsGoOnlyToReadersAndSigners(t *testing.T) {
 	cfg := withOrigin()
 	cfg.CallIndex = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
-	sees := func(token, target string) bool {
+	visible := func(token, target string) bool {
 		return regexp.MustCompile(`777\D?123`).MatchString(visitor{token: token}.ask(s, http.MethodGet, target, "").Body.String())
 	}
 
-	if !sees(readerToken, "/v1/entries") || !sees(tokenOfKey(alice.Key), "/v1/entries") {
+	if !visible(readerToken, "/v1/entries") || !visible(tokenOfKey(alice.Key), "/v1/entries") {
 		t.Errorf("a reader or the signer does not see the amount of %+v", payment)
 	}
 	for _, target := range everyTarget(hexOf(payment.Digest), fmt.Sprint(payment.Index), payment.Session, "alice") {
-		if sees(tokenOfKey(bob.Key), target) {
+		if visible(tokenOfKey(bob.Key), target) {
 			t.Errorf("bob sees the amount of alice's payment at %s", target)
 		}
 	}

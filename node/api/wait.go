@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/anchor"
@@ -18,29 +16,29 @@ import (
 const (
 	// pollInterval is the shortest time between two looks of a waiting request. The state changes much more often.
 	pollInterval = 50 * time.Millisecond
-	// looksMax limits the number of requests that look at the same time.
-	looksMax = 8
+	// concurrentPollsMax limits the number of requests that look at the same time.
+	concurrentPollsMax = 8
 	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the
 	// state.
 	rootPollInterval = 250 * time.Millisecond
-	// requestAgainAfter is the time after which a certificate is requested again, because requests can be lost.
-	requestAgainAfter = time.Second
+	// certificateRetryInterval is the time after which a certificate is requested again, because requests can be lost.
+	certificateRetryInterval = time.Second
 	// submitWaitMax limits how long a submission waits for its certificate. The client can then wait for the receipt.
 	submitWaitMax = 5 * time.Second
 )
 
-type waitFor struct {
+type waitSpec struct {
 	finality string // "" means that the request does not wait
 	timeout  time.Duration
-	// below is set if the request waits for a root above this federation. In a root, that wait is the one for
+	// anchorStatus is set if the request waits for a root above this federation. In a root, that wait is the one for
 	// attestation.
-	below *anchor.Status
+	anchorStatus *anchor.Status
 	// size is the number of entries that a certificate must cover. It is 0 until a read has found out.
 	size int64
 }
 
-func (a args) waitFor() (*waitFor, error) {
-	w := &waitFor{finality: a[waitParam], timeout: wire.WaitMax}
+func (a args) parseWait() (*waitSpec, error) {
+	w := &waitSpec{finality: a[waitParam], timeout: wire.WaitMax}
 	if text, given := a[timeoutParam]; given {
 		if w.finality == "" {
 			return nil, failf(http.StatusBadRequest,
@@ -53,16 +51,16 @@ func (a args) waitFor() (*waitFor, error) {
 
 // readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that
 // something does not exist.
-type readFunc func(v view, w *waitFor) (x any, reached bool, err error)
+type readFunc func(v view, w *waitSpec) (x any, reached bool, err error)
 
-// readWaiting reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
-func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, error) {
-	wanted, err := a.waitFor()
+// longPoll reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
+func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error) {
+	wait, err := a.parseWait()
 	if err != nil {
 		return nil, err
 	}
-	if wanted.finality != "" {
-		release, err := s.waits.take(r.Context())
+	if wait.finality != "" {
+		release, err := s.waits.acquire(r.Context())
 		if err != nil {
 			return nil, err
 		}
@@ -70,47 +68,47 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 	}
 
 	// The response must be sent before the connection's time limit.
-	ctx, cancel := context.WithTimeout(r.Context(), min(wanted.timeout, writeTimeout-requestTimeout))
+	ctx, cancel := context.WithTimeout(r.Context(), min(wait.timeout, writeTimeout-requestTimeout))
 	defer cancel()
 
 	consistency := a.consistency()
-	from := s.workView
-	covered := int64(0) // entries under a certificate that the last look has seen
+	readView := s.withViewInSlot
+	retriedSize := int64(0) // entries under a certificate that the last look has seen
 	for {
 		// The channel is taken before the read, so that no change after the read is missed.
 		changed := s.backend.Changed()
-		if err := s.findRoot(r.Context(), wanted); err != nil {
+		if err := s.refreshAnchorStatus(r.Context(), wait); err != nil {
 			return nil, err
 		}
 
 		var reached bool
 
 		// Look once more after the timeout. The request's own context is still valid.
-		last := wanted.finality == "" || ctx.Err() != nil || s.draining.Load()
-		rep, err := from(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
-			x, done, err := read(v, wanted)
+		isLastPoll := wait.finality == "" || ctx.Err() != nil || s.draining.Load()
+		rep, err := readView(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
+			result, done, err := read(v, wait)
 			reached = done
-			return jsonReply(x, err)
+			return jsonReply(result, err)
 		})
 
 		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotAttested) || errors.Is(err, errNotAtRoot)
 		succeeded := err == nil && reached
-		failedForGood := err != nil && !notYet
-		if succeeded || failedForGood || last {
+		failedPermanently := err != nil && !notYet
+		if succeeded || failedPermanently || isLastPoll {
 			return rep, err
 		}
 
 		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
 		consistency = Stale
-		from = s.lookAgain
+		readView = s.pollView
 		switch {
-		case wanted.certified() && s.awaitCertificate(ctx, wanted.size):
-		case wanted.certified() && wanted.size > covered:
-			covered = wanted.size // the certificate may have come right after the look
-		case wanted.below != nil:
+		case wait.needsCertificate() && s.awaitCertificate(ctx, wait.size):
+		case wait.needsCertificate() && wait.size > retriedSize:
+			retriedSize = wait.size // the certificate may have come right after the look
+		case wait.anchorStatus != nil:
 			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
 		default:
-			s.pause(ctx, changed)
+			s.awaitChange(ctx, changed)
 		}
 	}
 }
@@ -123,12 +121,12 @@ func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool)
 		return false
 	}
 
-	again := time.NewTimer(requestAgainAfter)
-	defer again.Stop()
+	retry := time.NewTimer(certificateRetryInterval)
+	defer retry.Stop()
 
 	select {
 	case <-next:
-	case <-again.C:
+	case <-retry.C:
 	case <-ctx.Done():
 	case <-s.stopping:
 	}
@@ -137,10 +135,10 @@ func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool)
 
 // awaitAttested waits until a certificate covers the entries of submitted proofs, and updates their receipts. It
 // returns no error: if the wait fails, the proofs are still committed, and their receipts keep that status.
-func (s *Server) awaitAttested(ctx context.Context, outs []ProofResult) {
+func (s *Server) awaitAttested(ctx context.Context, results []ProofResult) {
 	var recorded []*outcome.Receipt
 	var size int64
-	for _, out := range outs {
+	for _, out := range results {
 		if receipt := out.Receipt; receipt != nil && receipt.Index != nil {
 			recorded = append(recorded, receipt)
 			size = max(size, *receipt.Index+1)
@@ -150,7 +148,7 @@ func (s *Server) awaitAttested(ctx context.Context, outs []ProofResult) {
 		return
 	}
 
-	release, err := s.waits.take(ctx)
+	release, err := s.waits.acquire(ctx)
 	if err != nil {
 		return
 	}
@@ -174,43 +172,43 @@ func (s *Server) awaitAttested(ctx context.Context, outs []ProofResult) {
 	}
 }
 
-// findRoot updates w.below.
-func (s *Server) findRoot(ctx context.Context, w *waitFor) (err error) {
+// refreshAnchorStatus updates w.below.
+func (s *Server) refreshAnchorStatus(ctx context.Context, w *waitSpec) (err error) {
 	if w.finality != wire.FinalityRoot {
 		return nil
 	}
-	w.below, err = s.backend.AnchorStatus(ctx)
-	if err == nil && w.below.Parent == nil {
-		w.below = nil
+	w.anchorStatus, err = s.backend.AnchorStatus(ctx)
+	if err == nil && w.anchorStatus.Parent == nil {
+		w.anchorStatus = nil
 	}
 	return err
 }
 
-// certified reports whether the request waits for a certificate.
-func (w *waitFor) certified() bool {
+// needsCertificate reports whether the request waits for a certificate.
+func (w *waitSpec) needsCertificate() bool {
 	return w.finality == outcome.FinalityAttested || w.finality == wire.FinalityRoot
 }
 
-// lookAgain is workView for waiting requests. A change wakes all of them, so only some look at the same time.
-func (s *Server) lookAgain(
+// pollView is withViewInSlot for waiting requests. A change wakes all of them, so only some look at the same time.
+func (s *Server) pollView(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {
-	case s.looking <- struct{}{}:
-		defer func() { <-s.looking }()
+	case s.pollSlots <- struct{}{}:
+		defer func() { <-s.pollSlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	return s.fromView(ctx, c, read)
+	return s.replyFromView(ctx, c, read)
 }
 
-// pause waits for a change of the state, but at least pollInterval. It returns early if the context ends or the server
-// stops.
-func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
-	soonest := time.NewTimer(pollInterval)
-	defer soonest.Stop()
+// awaitChange waits for a change of the state, but at least pollInterval. It returns early if the context ends or the
+// server stops.
+func (s *Server) awaitChange(ctx context.Context, changed <-chan struct{}) {
+	minInterval := time.NewTimer(pollInterval)
+	defer minInterval.Stop()
 
 	select {
 	case <-changed:
@@ -221,35 +219,8 @@ func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
 	}
 
 	select {
-	case <-soonest.C:
+	case <-minInterval.C:
 	case <-ctx.Done():
 	case <-s.stopping:
 	}
-}
-
-// places limits the number of concurrent requests of a kind.
-type places struct {
-	limit *sharedLimit
-	taken prometheus.Gauge
-}
-
-func newPlaces(m *metrics, what string, n int) places {
-	return places{
-		limit: newSharedLimit(int64(n), what, m.turned.WithLabelValues(what)),
-		taken: m.waiting.WithLabelValues(what),
-	}
-}
-
-// take reserves a place for the sender of a request. It returns an error if there is none.
-func (p places) take(ctx context.Context) (release func(), err error) {
-	free, err := p.limit.take(ctx, 1)
-	if err != nil {
-		return nil, err
-	}
-
-	p.taken.Inc()
-	return func() {
-		p.taken.Dec()
-		free()
-	}, nil
 }

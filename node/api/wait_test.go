@@ -32,8 +32,8 @@ func finalityOf(t *testing.T, body []byte) string {
 	return r.Finality
 }
 
-// ask sends one GET on a new connection and returns the time until the response.
-func ask(t *testing.T, l *pipeListener, target string, headers ...string) (*http.Response, []byte, time.Duration) {
+// localRoute sends one GET on a new connection and returns the time until the response.
+func localRoute(t *testing.T, l *pipeListener, target string, headers ...string) (*http.Response, []byte, time.Duration) {
 	t.Helper()
 	began := time.Now()
 	text := "GET " + target + " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n" + strings.Join(headers, "")
@@ -95,7 +95,7 @@ func TestWaitForFinality(t *testing.T) {
 					time.AfterFunc(c.at, func() { f.move(func() { f.covers = c.covers }) })
 				}
 
-				res, body, took := ask(t, l, c.target)
+				res, body, took := localRoute(t, l, c.target)
 				if res.StatusCode != c.status || took < c.within || took > c.within+time.Second {
 					t.Fatalf("%d %s after %v, want %d after %v", res.StatusCode, body, took, c.status, c.within)
 				}
@@ -118,7 +118,7 @@ func TestWaitUntilCommitted(t *testing.T) {
 	f := &fake{size: 7}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		time.AfterFunc(4*time.Second, func() { f.move(func() { f.size = 8 }) })
-		res, body, took := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=committed")
+		res, body, took := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=committed")
 		if res.StatusCode != 200 || finalityOf(t, body) != "committed" || took < 4*time.Second || took > 5*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
 		}
@@ -156,7 +156,7 @@ func TestSessionBundle(t *testing.T) {
 			"/v1/sessions/s/bundle?wait=committed":            "entry 2 of 30, session s",
 			"/v1/sessions/s/bundle?wait=attested&timeout=31s": "400",
 		} {
-			res, body, _ := ask(t, l, target)
+			res, body, _ := localRoute(t, l, target)
 			if got := bundleOf(t, res, body); got != want {
 				t.Errorf("%s: %s, want %s", target, got, want)
 			}
@@ -164,7 +164,7 @@ func TestSessionBundle(t *testing.T) {
 
 		time.AfterFunc(2*time.Second, func() { f.move(func() { f.size, f.covers = 44, 41 }) }) // not all that was there
 		time.AfterFunc(6*time.Second, func() { f.move(func() { f.covers = 43 }) })
-		res, body, took := ask(t, l, "/v1/sessions/s/bundle?wait=attested")
+		res, body, took := localRoute(t, l, "/v1/sessions/s/bundle?wait=attested")
 		if bundleOf(t, res, body) != "entry 2 of 43, session s" || took < 6*time.Second || took > 7*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
 		}
@@ -174,18 +174,18 @@ func TestSessionBundle(t *testing.T) {
 			"/v1/sessions/t42/bundle":             "entry 42 of 43, session t42",
 			"/v1/sessions/t43/bundle":             "404", // it was opened after the certificate
 		} {
-			if res, body, _ := ask(t, l, target); bundleOf(t, res, body) != want {
+			if res, body, _ := localRoute(t, l, target); bundleOf(t, res, body) != want {
 				t.Errorf("%s: %s, want %s", target, bundleOf(t, res, body), want)
 			}
 		}
 
 		f.change(func() { f.started = true })
-		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "try another voter") {
+		if res, body, _ := localRoute(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "try another voter") {
 			t.Errorf("after a start: %d %s, want 503 with advice", res.StatusCode, body)
 		}
 
 		f.move(func() { f.covers = 0 })
-		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
+		if res, body, _ := localRoute(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
 			t.Errorf("uncertified bundle: got %d %s, want 409 and the advice to wait", res.StatusCode, body)
 		}
 	})
@@ -208,19 +208,19 @@ func TestWaitsAreBounded(t *testing.T) {
 	inBubble(t, f, api.Config{WaitsMax: 2, RequestsMax: 1}, func(t *testing.T, l *pipeListener, s *api.Server) {
 		answers := make(chan int, 3)
 		wait := func() {
-			res, _, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
+			res, _, _ := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
 			answers <- res.StatusCode
 		}
 		go wait()
 		synctest.Wait()
 		go wait()
 		synctest.Wait()
-		res, body, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
+		res, body, _ := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
 		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 waits") {
 			t.Errorf("wait over the limit: got %+v, want Retry-After and the limit of 2 waits", p)
 		}
 
-		res, body, _ = ask(t, l, "/metrics")
+		res, body, _ = localRoute(t, l, "/metrics")
 		for _, want := range []string{
 			`bizra_http_waiting{what="waits"} 2`, `bizra_http_turned_away_total{limit="waits"} 1`,
 		} {
@@ -229,7 +229,7 @@ func TestWaitsAreBounded(t *testing.T) {
 			}
 		}
 
-		if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
+		if res, body, _ := localRoute(t, l, "/v1/policy"); res.StatusCode != 200 {
 			t.Errorf("another request: %d %s", res.StatusCode, body)
 		}
 
@@ -253,7 +253,7 @@ func TestManyWaits(t *testing.T) {
 		answers := make(chan string, waits)
 		for range waits {
 			go func() {
-				_, body, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
+				_, body, _ := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
 				answers <- finalityOf(t, body)
 			}()
 		}
@@ -262,7 +262,7 @@ func TestManyWaits(t *testing.T) {
 		for range 5 {
 			f.move(func() {})
 			<-time.After(time.Second)
-			if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
+			if res, body, _ := localRoute(t, l, "/v1/policy"); res.StatusCode != 200 {
 				t.Errorf("GET /v1/policy while others wait: got %d %s, want 200", res.StatusCode, body)
 			}
 		}
@@ -291,7 +291,7 @@ func TestWaitEndsWithItsClient(t *testing.T) {
 		}
 
 		synctest.Wait()
-		if res, body, took := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested&timeout=1s"); res.StatusCode != 200 || took > 2*time.Second {
+		if res, body, took := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=attested&timeout=1s"); res.StatusCode != 200 || took > 2*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
 		}
 	})
@@ -310,7 +310,7 @@ func TestShutdownAnswersWaits(t *testing.T) {
 		}
 		answers := make(chan answer, 1)
 		go func() {
-			res, body, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
+			res, body, _ := localRoute(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
 			answers <- answer{res.StatusCode, body}
 		}()
 		synctest.Wait()
@@ -434,11 +434,11 @@ func TestWaitWhileAlone(t *testing.T) {
 	})
 	target := "/v1/proofs/" + hexOf(rec.Digest) + "?wait=attested&timeout=5s"
 	inBubble(t, &fake{region: r}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
-		if res, body, _ := ask(t, l, target); res.StatusCode != http.StatusConflict {
+		if res, body, _ := localRoute(t, l, target); res.StatusCode != http.StatusConflict {
 			t.Errorf("alone: %d %s, want 409", res.StatusCode, body)
 		}
 		r.Apply(fsm.EncodeAdopt(r.Now, adoption.Canonical(), next.Document.Canonical()))
-		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != outcome.FinalityCommitted || took < 5*time.Second {
+		if res, body, took := localRoute(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != outcome.FinalityCommitted || took < 5*time.Second {
 			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s",
 				res.StatusCode, body, took)
 		}

@@ -30,50 +30,50 @@ const (
 	stateParam    = "state"
 	skipParam     = "skip"
 
-	// requestsPerPage is small, because each request can have two texts of 64 KiB.
-	requestsPerPage = 10
+	// approvalsPerPage is small, because each request can have two texts of 64 KiB.
+	approvalsPerPage = 10
 )
 
 var callPrefixPattern = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
 
-func (s *Server) requestRoutes() []route {
+func (s *Server) approvalRoutes() []route {
 	const hexDigits = "64 lowercase hex digits"
-	approver := param{in: inQuery, name: approverParam, about: "Only calls that this public key can approve"}
-	prefix := param{in: inQuery, name: callParam, about: "Filter by call ID prefix"}
-	call := param{in: inPath, name: callParam, about: "Call ID"}
-	state := param{in: inQuery, name: stateParam, about: "Filter by state", choices: []string{
+	approver := param{in: inQuery, name: approverParam, description: "Only calls that this public key can approve"}
+	prefix := param{in: inQuery, name: callParam, description: "Filter by call ID prefix"}
+	call := param{in: inPath, name: callParam, description: "Call ID"}
+	state := param{in: inQuery, name: stateParam, description: "Filter by state", choices: []string{
 		string(outcome.RequestPending), string(outcome.RequestApproved),
 		string(outcome.RequestRejected), string(outcome.RequestExpired),
 	}}
 	skip := param{
 		in: inQuery, name: skipParam, choices: []string{"agent"},
-		about: "With `after`, skip the remaining calls of the agent that the previous page ended on",
+		description: "With `after`, skip the remaining calls of the agent that the previous page ended on",
 	}
 
 	return []route{
-		get(auth.Agent, "/v1/approvals", "List approval requests", wire.Requests{}, s.inbox,
-			like(approver, digestPattern, "a public key of "+hexDigits), state,
-			like(prefix, callPrefixPattern, "a call ID of up to "+hexDigits),
-			after(), skip, limit(requestsPerPage, requestsPerPage), consistency()).showing(),
+		get(auth.Agent, "/v1/approvals", "List approval requests", wire.Requests{}, s.listApprovalRequests,
+			withPattern(approver, digestPattern, "a public key of "+hexDigits), state,
+			withPattern(prefix, callPrefixPattern, "a call ID of up to "+hexDigits),
+			afterCursor(), skip, limitUpTo(approvalsPerPage, approvalsPerPage), consistency()).showingEntries(),
 		get(auth.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of an approval request",
-			wire.Request{}, s.oneRequest,
-			id("ID of the agent or one of its instances"), like(call, digestPattern, "a call ID of "+hexDigits),
-			consistency()).
-			or(http.StatusNotFound).showing(),
+			wire.Request{}, s.getApprovalRequest,
+			pathID("ID of the agent or one of its instances"),
+			withPattern(call, digestPattern, "a call ID of "+hexDigits), consistency()).
+			withErrors(http.StatusNotFound).showingEntries(),
 	}
 }
 
 const approverNeedsLogin = "An approver's key does not grant read access on its own. Use it with a login, or on " +
 	"the approver's workstation."
 
-// sight says how much of a request a caller may see.
-type sight int
+// visibility says how much of a request a caller may see.
+type visibility int
 
 const (
-	seesNothing sight = iota
-	seesState
-	seesReason // also that of a rejection
-	seesAll
+	visibleNothing visibility = iota
+	visibleState
+	visibleReason // also that of a rejection
+	visibleAll
 )
 
 // agentWithKey returns the active agent with a key, which may be nil. found is false if there is none.
@@ -103,8 +103,8 @@ func (v view) isApproverAtWorkstation(who *auth.Principal) (bool, error) {
 	return err == nil, err
 }
 
-// deciderOf returns the key to whose requests an approver's login is limited. It returns nil for any other sender.
-func deciderOf(who *auth.Principal) *[32]byte {
+// approverKeyOf returns the key to whose requests an approver's login is limited. It returns nil for any other sender.
+func approverKeyOf(who *auth.Principal) *[32]byte {
 	id, _ := who.Identity()
 	if id.Key == [32]byte{} || who.Has(auth.Reader) {
 		return nil
@@ -112,7 +112,7 @@ func deciderOf(who *auth.Principal) *[32]byte {
 	return &id.Key
 }
 
-func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
+func (s *Server) listApprovalRequests(r *http.Request, params args) (*reply, error) {
 	filter := approvals.RequestFilter{
 		After: params[afterParam],
 		State: outcome.RequestState(params[stateParam]),
@@ -128,33 +128,33 @@ func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 	}
 
 	who := principalOf(r)
-	filter.Decider = deciderOf(who)
-	return s.readEntries(r, params.consistency(), func(v view) (*reply, error) {
-		sees, err := v.sightOfInbox(who, filter.Approver)
+	filter.Decider = approverKeyOf(who)
+	return s.withBulkReadSlot(r, params.consistency(), func(v view) (*reply, error) {
+		visible, err := v.listVisibility(who, filter.Approver)
 		if err != nil {
 			return nil, err
 		}
-		if sees == seesNothing {
-			return nil, refusal(who, "Only readers can list all approval requests. "+
+		if visible == visibleNothing {
+			return nil, deniedError(who, "Only readers can list all approval requests. "+
 				"Once an operator has accepted an approver, its login and its owner's agents and tokens can list "+
 				"that approver's requests. "+
 				approverNeedsLogin)
 		}
 
-		page, err := s.inboxPage(r.Context(), v, filter, params.limit(), sees)
+		page, err := s.approvalsPage(r.Context(), v, filter, params.limit(), visible)
 		if len(page.Requests) > 0 {
-			logAttachments(r)
+			logAttachmentAccess(r)
 		}
 		return jsonReply(page, err)
 	})
 }
 
-// inboxTextBytes ends a page of requests early. Escaping makes a text up to six times as long, and one agent must not
-// be able to make a page too long for clients.
-const inboxTextBytes = 1 << 20
+// approvalsPageBytesMax ends a page of requests early. Escaping makes a text up to six times as long, and one agent
+// must not be able to make a page too long for clients.
+const approvalsPageBytesMax = 1 << 20
 
-func (s *Server) inboxPage(
-	ctx context.Context, v view, filter approvals.RequestFilter, countMax int, sees sight,
+func (s *Server) approvalsPage(
+	ctx context.Context, v view, filter approvals.RequestFilter, countMax int, visible visibility,
 ) (wire.Requests, error) {
 	now := time.Now().UnixMilli()
 	list, next, err := v.Approvals().Requests(filter, now, countMax)
@@ -163,7 +163,7 @@ func (s *Server) inboxPage(
 	}
 
 	page := wire.Requests{Requests: make([]wire.Request, 0, len(list)), Next: next}
-	indexed := s.awaitRequests(ctx, list)
+	indexed := s.awaitIndexed(ctx, list)
 	keys, err := s.lastKeyChange(v, list)
 	if err != nil {
 		return page, err
@@ -171,12 +171,12 @@ func (s *Server) inboxPage(
 
 	size := 0
 	for i := range list {
-		if size > inboxTextBytes {
+		if size > approvalsPageBytesMax {
 			_, page.Next, err = v.Approvals().Requests(filter, now, i)
 			return page, err
 		}
 
-		shown, err := s.showRequest(&list[i], sees)
+		shown, err := s.toWireRequest(&list[i], visible)
 		if err != nil {
 			return page, err
 		}
@@ -191,8 +191,8 @@ func (s *Server) inboxPage(
 	return page, nil
 }
 
-// awaitRequests gives the call index a moment to reach some requests. It returns the number of entries in the index.
-func (s *Server) awaitRequests(ctx context.Context, list []approvals.Request) int64 {
+// awaitIndexed gives the call index a moment to reach some requests. It returns the number of entries in the index.
+func (s *Server) awaitIndexed(ctx context.Context, list []approvals.Request) int64 {
 	if s.cfg.CallIndex == nil || len(list) == 0 {
 		return 0
 	}
@@ -216,15 +216,15 @@ func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.Key
 // equalCalls returns the calls that have run under the id of a request, or nil. An approver must not take an index
 // that lacks entries, or IDs from different keys, for proof that there are none.
 func (s *Server) equalCalls(
-	ctx context.Context, asked *approvals.Request, indexed int64, keys *callindex.KeyChange,
+	ctx context.Context, request *approvals.Request, indexed int64, keys *callindex.KeyChange,
 ) *wire.EqualCalls {
-	if s.cfg.CallIndex == nil || indexed < asked.Entry {
+	if s.cfg.CallIndex == nil || indexed < request.Entry {
 		return &wire.EqualCalls{Unknown: true}
 	}
 
-	equal, err := s.cfg.CallIndex.EqualCalls(ctx, hexOf(asked.Call), asked.Agent)
+	equal, err := s.cfg.CallIndex.EqualCalls(ctx, hexOf(request.Call), request.Agent)
 	if err == nil && equal == nil {
-		equal, err = keys.Uncompared(ctx, asked.Agent, asked.Tool)
+		equal, err = keys.Uncompared(ctx, request.Agent, request.Tool)
 	}
 	if err != nil {
 		return &wire.EqualCalls{Unknown: true}
@@ -232,49 +232,49 @@ func (s *Server) equalCalls(
 	return equal
 }
 
-func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, error) {
-	if who.Has(auth.Reader) || deciderOf(who) != nil {
-		return seesAll, nil
+func (v view) listVisibility(who *auth.Principal, approverKey *[32]byte) (visibility, error) {
+	if who.Has(auth.Reader) || approverKeyOf(who) != nil {
+		return visibleAll, nil
 	}
 	if approverKey == nil {
-		return seesNothing, nil
+		return visibleNothing, nil
 	}
 
 	isApprover, err := v.isApproverAtWorkstation(who)
 	if err != nil {
-		return seesNothing, err
+		return visibleNothing, err
 	}
 	if isApprover && *who.Key() == *approverKey {
-		return seesAll, nil
+		return visibleAll, nil
 	}
 
 	approver, err := v.activeApprover(*approverKey)
 	if errors.Is(err, fsm.ErrNotFound) {
-		return seesNothing, nil
+		return visibleNothing, nil
 	}
 	if err != nil {
-		return seesNothing, err
+		return visibleNothing, err
 	}
 
 	// A request has one credential, so the holder of an approver's token cannot also prove a key.
 	if id, _ := who.Identity(); id.Owner != "" && id.Owner == approver.Owner {
-		return seesAll, nil
+		return visibleAll, nil
 	}
 
 	caller, found, err := v.agentWithKey(who.Key())
 	if !found || caller.Payer() != approver.Owner {
-		return seesNothing, err
+		return visibleNothing, err
 	}
-	return seesState, nil
+	return visibleState, nil
 }
 
-func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
+func (s *Server) getApprovalRequest(r *http.Request, a args) (*reply, error) {
 	var call [32]byte
 	pci.DecodeHex(call[:], a[callParam]) // the route has checked it
 
 	who := principalOf(r)
-	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
-		asked, err := v.Approvals().Request(a[idParam], call, time.Now().UnixMilli())
+	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+		request, err := v.Approvals().Request(a[idParam], call, time.Now().UnixMilli())
 		if errors.Is(err, fsm.ErrNotFound) {
 			return nil, failf(http.StatusNotFound,
 				"This call is not pending approval: it has already run, its request has ended, or it never "+
@@ -284,92 +284,93 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		sees, err := v.sightOfRequest(who, asked)
+		visible, err := v.requestVisibility(who, request)
 		if err != nil {
 			return nil, err
 		}
-		if sees == seesNothing {
-			return nil, refusal(who,
-				"Only readers and the call's approvers and agent can view this call. "+provesKey+" "+approverNeedsLogin)
+		if visible == visibleNothing {
+			return nil, deniedError(who,
+				"Only readers and the call's approvers and agent can view this call. "+
+					agentAuthAdvice+" "+approverNeedsLogin)
 		}
 
-		shown, err := s.showRequest(asked, sees)
+		shown, err := s.toWireRequest(request, visible)
 		if shown.Text != "" || len(shown.Attachments) > 0 {
-			logAttachments(r)
+			logAttachmentAccess(r)
 		}
 		return jsonReply(shown, err)
 	})
 }
 
-func (v view) sightOfRequest(who *auth.Principal, asked *approvals.Request) (sight, error) {
+func (v view) requestVisibility(who *auth.Principal, request *approvals.Request) (visibility, error) {
 	if who.Has(auth.Reader) {
-		return seesAll, nil
+		return visibleAll, nil
 	}
 
-	if key := deciderOf(who); key != nil {
-		decides, err := v.Approvals().MayDecide(*key, asked.Agent, asked.Rules, time.Now().UnixMilli())
+	if key := approverKeyOf(who); key != nil {
+		decides, err := v.Approvals().MayDecide(*key, request.Agent, request.Rules, time.Now().UnixMilli())
 		if !decides {
-			return seesNothing, err
+			return visibleNothing, err
 		}
-		return seesAll, nil
+		return visibleAll, nil
 	}
 
 	caller, isAgent, err := v.agentWithKey(who.Key())
 	if err != nil {
-		return seesNothing, err
+		return visibleNothing, err
 	}
 	if isAgent {
 		// One replica does not get the arguments of another, which may serve another customer.
-		isItsWorkstation := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
-		if isItsWorkstation || caller.SharesCallsWith(asked.Agent) {
-			return seesReason, nil
+		isItsWorkstation := request.Agent.Admitted != nil && request.Agent.Admitted.Holder == caller.PublicKey
+		if isItsWorkstation || caller.SharesCallsWith(request.Agent) {
+			return visibleReason, nil
 		}
-		return seesNothing, nil
+		return visibleNothing, nil
 	}
 
 	if isApprover, err := v.isApproverAtWorkstation(who); !isApprover {
-		return seesNothing, err
+		return visibleNothing, err
 	}
-	approves, err := v.Approvals().MayApprove(*who.Key(), asked.Agent, asked.Rules, time.Now().UnixMilli())
+	approves, err := v.Approvals().MayApprove(*who.Key(), request.Agent, request.Rules, time.Now().UnixMilli())
 	if !approves {
-		return seesNothing, err
+		return visibleNothing, err
 	}
-	return seesAll, nil
+	return visibleAll, nil
 }
 
-func (s *Server) showRequest(asked *approvals.Request, sees sight) (wire.Request, error) {
+func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (wire.Request, error) {
 	shown := wire.Request{
-		Call: hexOf(asked.Call), State: asked.State, Until: outcome.Time(asked.UntilMillis),
-		Entry: asked.Entry, Asked: outcome.Time(asked.AskedMillis), Session: asked.Session,
-		AgentID: asked.Agent.ID, Name: cmp.Or(asked.Agent.Name, asked.Agent.ID), Owner: asked.Agent.Payer(),
-		Tool: asked.Tool, Effects: asked.Effects, Rules: asked.Rules, Message: asked.Message, By: asked.By,
-		Approver: asked.Approver, Decided: asked.Decided, Once: asked.Once, Hidden: sees < seesAll,
-		Disclosed: asked.Data.Kind() != pci.NullKind,
+		Call: hexOf(request.Call), State: request.State, Until: outcome.Time(request.UntilMillis),
+		Entry: request.Entry, Asked: outcome.Time(request.AskedMillis), Session: request.Session,
+		AgentID: request.Agent.ID, Name: cmp.Or(request.Agent.Name, request.Agent.ID), Owner: request.Agent.Payer(),
+		Tool: request.Tool, Effects: request.Effects, Rules: request.Rules, Message: request.Message, By: request.By,
+		Approver: request.Approver, Decided: request.Decided, Once: request.Once, Hidden: visible < visibleAll,
+		Disclosed: request.Data.Kind() != pci.NullKind,
 	}
-	if sees < seesReason {
+	if visible < visibleReason {
 		return shown, nil
 	}
 
-	reason, err := s.textOf(asked.Decided, asked.ReasonText)
-	shown.Reason = cmp.Or(asked.Reason, reason.Text)
-	if err != nil || sees < seesAll {
+	reason, err := s.findAttachment(request.Decided, request.ReasonText)
+	shown.Reason = cmp.Or(request.Reason, reason.Text)
+	if err != nil || visible < visibleAll {
 		return shown, err
 	}
 
-	shown.Amounts = asked.Amounts
-	if m := asked.Memory; m != nil {
+	shown.Amounts = request.Amounts
+	if m := request.Memory; m != nil {
 		shown.Memory = &wire.RequestedMemory{
 			Scope: m.Scope, Replaces: m.Replaces, Sources: m.Sources, Until: outcome.Time(m.Until),
 		}
 	}
 
 	if shown.Disclosed {
-		if err := s.addBound(&shown, asked); err != nil {
+		if err := s.addBoundFields(&shown, request); err != nil {
 			return shown, err
 		}
 	}
 
-	text, err := s.textOf(asked.Entry, asked.Text)
+	text, err := s.findAttachment(request.Entry, request.Text)
 	if text.Text != "" {
 		shown.Salt = hexOf(text.Salt)
 		shown.Text = text.Text
@@ -377,13 +378,15 @@ func (s *Server) showRequest(asked *approvals.Request, sees sight) (wire.Request
 	return shown, err
 }
 
-// addBound adds the signed fields that an approval binds, with their attachments.
-func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
-	shown.Bound = attachment.BoundFields(asked.Data)
+// addBoundFields adds the signed fields that an approval binds, with their attachments.
+func (s *Server) addBoundFields(shown *wire.Request, request *approvals.Request) error {
+	shown.Bound = attachment.BoundFields(request.Data)
 
-	for _, field := range []pci.Value{asked.Data.At("input"), asked.Data.At("folders"), asked.Data.At("meta", "key")} {
+	for _, field := range []pci.Value{
+		request.Data.At("input"), request.Data.At("folders"), request.Data.At("meta", "key"),
+	} {
 		digest, _ := attachment.ParseDigest(field) // zero for a plain value
-		text, err := s.textOf(asked.Entry, digest.SHA256)
+		text, err := s.findAttachment(request.Entry, digest.SHA256)
 		if err != nil {
 			return err
 		}
@@ -394,15 +397,15 @@ func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
 	return nil
 }
 
-// textOf returns the text with a digest beside an entry, or the zero text if this node does not have it.
-func (s *Server) textOf(index int64, digest [32]byte) (attachment.Attachment, error) {
+// findAttachment returns the text with a digest beside an entry, or the zero text if this node does not have it.
+func (s *Server) findAttachment(index int64, digest [32]byte) (attachment.Attachment, error) {
 	if digest == [32]byte{} {
 		return attachment.Attachment{}, nil
 	}
 
 	// A read replica has no texts, but an agent that polls it must still learn the answer.
-	records, _, err := s.backend.Attachments(index, index, textsBytesMax)
-	if _, lacksTexts := errors.AsType[*UnavailableError](err); lacksTexts {
+	records, _, err := s.backend.Attachments(index, index, attachmentsPageBytesMax)
+	if _, isUnavailable := errors.AsType[*UnavailableError](err); isUnavailable {
 		return attachment.Attachment{}, nil
 	}
 

@@ -32,26 +32,26 @@ func (s *Server) wrap(rt *route) http.Handler {
 		id := requestID(r)
 		began := time.Now()
 		w.Header().Set(wire.HeaderRequestID, id)
-		retireIfOld(w, r)
-		nothingToRead(w, r)
+		closeIfOld(w, r)
+		clearReadDeadline(w, r)
 
 		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
 		if r.ContentLength == 0 {
 			netutil.MarkBusy(r)
 		} else {
 			netutil.MarkReceiving(r)
-			r = withPatientBody(w, r)
+			r = withDeadlineExtendingBody(w, r)
 		}
 
 		sw := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		cause := s.respond(sw, r, id, rt)
-		s.record(r, id, rt.path, sw.status, time.Since(began), cause)
+		s.logRequest(r, id, rt.path, sw.status, time.Since(began), cause)
 	})
 }
 
 // respond writes the response. It returns the cause of a failure, for the log.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
-	sender, err := s.resolve(r)
+	sender, err := s.resolvePrincipal(r)
 	if err != nil {
 		return writeFailure(w, r, id, rt, err)
 	}
@@ -60,7 +60,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	defer stop()
 	r = r.WithContext(auth.NewContext(ctx, sender))
 
-	a, err := s.admit(r, rt)
+	a, err := s.admitRequest(r, rt)
 	if err == nil {
 		err = s.checkOperatorsOnly(r, rt)
 	}
@@ -69,13 +69,13 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	}
 
 	if rt.serve != nil {
-		if err := rt.serve(leasedWriter{w, ctx, sender}, r, a); err != nil {
+		if err := rt.serve(recheckingWriter{w, ctx, sender}, r, a); err != nil {
 			return writeFailure(w, r, id, rt, err)
 		}
 		return nil
 	}
 
-	rep, err := s.answer(r, id, rt, a)
+	rep, err := s.callHandler(r, id, rt, a)
 	if rep != nil && rep.release != nil {
 		defer rep.release()
 	}
@@ -91,8 +91,8 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 		rep.header["Cache-Control"] = "private" + rest
 	}
 
-	if len(rep.body) > leaseWriteBytes {
-		w = patientWriter{leasedWriter{w, ctx, sender}}
+	if len(rep.body) > recheckChunkBytes {
+		w = deadlineExtendingWriter{recheckingWriter{w, ctx, sender}}
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
@@ -101,7 +101,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 
 // writeFailure writes an error as a problem document, or leads a person to the login page. It returns the cause.
 func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, err error) (cause error) {
-	f := failed(err)
+	f := toFailure(err)
 	fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
 	if rt.serve != nil && f.Status == http.StatusUnauthorized && fromBrowser {
 		http.Redirect(w, r, auth.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
@@ -111,14 +111,14 @@ func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, 
 	if f.readDetail != "" && r.Method == http.MethodGet {
 		f.Detail = f.readDetail
 	}
-	f.reply(id).write(w, r.Method == http.MethodHead)
+	f.toReply(id).write(w, r.Method == http.MethodHead)
 	return f.cause
 }
 
-// patientWriter postpones the connection's deadline for as long as the client reads.
-type patientWriter struct{ http.ResponseWriter }
+// deadlineExtendingWriter postpones the connection's deadline for as long as the client reads.
+type deadlineExtendingWriter struct{ http.ResponseWriter }
 
-func (w patientWriter) Write(data []byte) (int, error) {
+func (w deadlineExtendingWriter) Write(data []byte) (int, error) {
 	connection := http.NewResponseController(w.ResponseWriter)
 	out := progress.Writer(w.ResponseWriter, func(allowed time.Duration) {
 		_ = connection.SetWriteDeadline(time.Now().Add(writeTimeout + allowed)) // fails only without a connection
@@ -126,8 +126,8 @@ func (w patientWriter) Write(data []byte) (int, error) {
 	return out.Write(data)
 }
 
-// withPatientBody returns the request with a body whose progress postpones the connection's deadlines.
-func withPatientBody(w http.ResponseWriter, r *http.Request) *http.Request {
+// withDeadlineExtendingBody returns the request with a body whose progress postpones the connection's deadlines.
+func withDeadlineExtendingBody(w http.ResponseWriter, r *http.Request) *http.Request {
 	start := time.Now()
 	body := progress.Reader(r.Body, func(earned time.Duration) {
 		start = start.Add(earned)
@@ -139,13 +139,13 @@ func withPatientBody(w http.ResponseWriter, r *http.Request) *http.Request {
 	})
 
 	// The server needs the original body, which it also closes.
-	patient := *r
-	patient.Body = io.NopCloser(body)
-	return &patient
+	extended := *r
+	extended.Body = io.NopCloser(body)
+	return &extended
 }
 
-// nothingToRead removes the read deadline of a request that is complete. It would interrupt a waiting request.
-func nothingToRead(w http.ResponseWriter, r *http.Request) {
+// clearReadDeadline removes the read deadline of a request that is complete. It would interrupt a waiting request.
+func clearReadDeadline(w http.ResponseWriter, r *http.Request) {
 	if r.Body == http.NoBody {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // fails only without a connection, as in tests
 	}
@@ -164,8 +164,8 @@ func (w *statusWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (s *Server) record(r *http.Request, id, route string, status int, took time.Duration, cause error) {
-	s.metrics.answered(route, status, took)
+func (s *Server) logRequest(r *http.Request, id, route string, status int, took time.Duration, cause error) {
+	s.metrics.observeRequest(route, status, took)
 	attrs := []slog.Attr{
 		slog.String("id", id), slog.String("method", r.Method), slog.String("route", route),
 		slog.Int("status", status), slog.Duration("took", took), slog.String("from", r.RemoteAddr),
@@ -181,8 +181,8 @@ func (s *Server) record(r *http.Request, id, route string, status int, took time
 	s.cfg.Log.LogAttrs(r.Context(), level, "http request", attrs...)
 }
 
-// answer calls the handler. A panic becomes an error.
-func (s *Server) answer(r *http.Request, id string, rt *route, a args) (rep *reply, err error) {
+// callHandler calls the handler. A panic becomes an error.
+func (s *Server) callHandler(r *http.Request, id string, rt *route, a args) (rep *reply, err error) {
 	s.metrics.inFlight.Inc()
 	defer s.metrics.inFlight.Dec()
 	defer func() {
@@ -193,26 +193,26 @@ func (s *Server) answer(r *http.Request, id string, rt *route, a args) (rep *rep
 			s.metrics.panics.Inc()
 			s.cfg.Log.Error("http request panicked", "id", id, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 			rep = nil
-			err = internal(fmt.Errorf("panic: %v", p))
+			err = internalFailure(fmt.Errorf("panic: %v", p))
 		}
 	}()
 
 	return rt.handle(r, a)
 }
 
-// admit checks a request before it is handled: the host name, the parameters, and the sender's role.
-func (s *Server) admit(r *http.Request, rt *route) (args, error) {
+// admitRequest checks a request before it is handled: the host name, the parameters, and the sender's role.
+func (s *Server) admitRequest(r *http.Request, rt *route) (args, error) {
 	if err := s.checkHost(r); err != nil {
 		return nil, err
 	}
 
-	a, err := rt.read(r)
+	a, err := rt.parseArgs(r)
 	if err != nil {
 		return nil, err
 	}
 
 	if rt.showsEntries {
-		return a, s.admitViewer(r.Context(), principalOf(r), rt.role)
+		return a, s.authorizeViewer(r.Context(), principalOf(r), rt.role)
 	}
 	return a, principalOf(r).Authorize(r.Context(), rt.role)
 }
@@ -229,9 +229,9 @@ func checkMethod(r *http.Request, method string) *failure {
 	return f
 }
 
-// work calls do in a request slot and within the request's time limit.
-func (s *Server) work(ctx context.Context, do func(ctx context.Context) (*reply, error)) (*reply, error) {
-	release, err := s.requests.take(ctx, 1)
+// runInSlot calls do in a request slot and within the request's time limit.
+func (s *Server) runInSlot(ctx context.Context, do func(ctx context.Context) (*reply, error)) (*reply, error) {
+	release, err := s.requests.acquire(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -243,11 +243,11 @@ func (s *Server) work(ctx context.Context, do func(ctx context.Context) (*reply,
 	return do(ctx)
 }
 
-var plainID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+var requestIDPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
 // requestID returns the client's id if it is a plain word, or creates one.
 func requestID(r *http.Request) string {
-	if id := r.Header.Get(wire.HeaderRequestID); plainID.MatchString(id) {
+	if id := r.Header.Get(wire.HeaderRequestID); requestIDPattern.MatchString(id) {
 		return id
 	}
 	return rand.Text()
