@@ -20,9 +20,13 @@ import (
 	"github.com/bizra/bizra/storage/callindex"
 )
 
-// The arguments of a waiting call go only to readers, to the login or token of an approver who may decide it, and to a
-// key that may approve it if that comes over the connection of its owner's workstation. The workstation alone can list
-// the calls, but not their arguments, because its agents can read its key. The approver's key alone reads nothing.
+// The arguments of a pending call are visible only to:
+//   - readers,
+//   - the login or token of an approver who may decide the call, and
+//   - a key that may approve the call, if it is presented over the connection of its owner's workstation.
+//
+// A workstation alone can list the calls without their arguments, because its agents can read its key. An approver's
+// key alone can read nothing.
 
 const (
 	approverParam = "approver"
@@ -30,7 +34,7 @@ const (
 	stateParam    = "state"
 	skipParam     = "skip"
 
-	// approvalsPerPage is small, because each request can have two texts of 64 KiB.
+	// approvalsPerPage is small, because each request can have two attachments of 64 KiB.
 	approvalsPerPage = 10
 )
 
@@ -66,17 +70,17 @@ func (s *Server) approvalRoutes() []route {
 const approverNeedsLogin = "An approver's key does not grant read access on its own. Use it with a login, or on " +
 	"the approver's workstation."
 
-// visibility says how much of a request a caller may see.
+// visibility is how much of an approval request a caller may see. Each level includes the previous ones.
 type visibility int
 
 const (
 	visibleNothing visibility = iota
-	visibleState
-	visibleReason // also that of a rejection
-	visibleAll
+	visibleState              // the request and its state, without what the agent or the approver wrote
+	visibleReason             // also the reason for a rejection
+	visibleAll                // also the call's arguments
 )
 
-// agentWithKey returns the active agent with a key, which may be nil. found is false if there is none.
+// agentWithKey returns the active agent that signs with key. found is false if there is none, or if key is nil.
 func (v view) agentWithKey(key *[32]byte) (agent *registry.Agent, found bool, err error) {
 	if key == nil {
 		return nil, false, nil
@@ -89,8 +93,8 @@ func (v view) agentWithKey(key *[32]byte) (agent *registry.Agent, found bool, er
 	return agent, err == nil, err
 }
 
-// isApproverAtWorkstation reports whether the sender proves an approver's key, over the connection of a workstation of
-// the same owner.
+// isApproverAtWorkstation reports whether the sender has proved an approver's key over the libp2p connection of a
+// workstation with the same owner.
 func (v view) isApproverAtWorkstation(who *auth.Principal) (bool, error) {
 	if who.PeerKey() == nil {
 		return false, nil
@@ -103,7 +107,8 @@ func (v view) isApproverAtWorkstation(who *auth.Principal) (bool, error) {
 	return err == nil, err
 }
 
-// approverKeyOf returns the key to whose requests an approver's login is limited. It returns nil for any other sender.
+// approverKeyOf returns the signing key of the approver whose login sent the request. That login sees only the requests
+// which this key may decide. It returns nil for any other sender, including readers.
 func approverKeyOf(who *auth.Principal) *[32]byte {
 	id, _ := who.Identity()
 	if id.Key == [32]byte{} || who.Has(auth.Reader) {
@@ -112,6 +117,8 @@ func approverKeyOf(who *auth.Principal) *[32]byte {
 	return &id.Key
 }
 
+// listApprovalRequests handles GET /v1/approvals. It returns a page of approval requests, with as much of each as the
+// sender may see.
 func (s *Server) listApprovalRequests(r *http.Request, params args) (*reply, error) {
 	filter := approvals.RequestFilter{
 		After: params[afterParam],
@@ -122,7 +129,8 @@ func (s *Server) listApprovalRequests(r *http.Request, params args) (*reply, err
 		filter.Approver = key
 	}
 
-	// A position is an account, a hyphen, and a call in hexadecimal digits. These all sort before z.
+	// Skip the rest of an agent's requests, so that one agent's flood cannot hide the others. A cursor is an account, a
+	// hyphen, and a call ID in hex digits, which all sort before "z".
 	if account, _, found := strings.Cut(filter.After, "-"); found && params[skipParam] != "" {
 		filter.After = account + "-z"
 	}
@@ -149,10 +157,10 @@ func (s *Server) listApprovalRequests(r *http.Request, params args) (*reply, err
 	})
 }
 
-// approvalsPageBytesMax ends a page of requests early. Escaping makes a text up to six times as long, and one agent
-// must not be able to make a page too long for clients.
+// approvalsPageBytesMax is the size of arguments and attachments after which a page of requests ends early.
 const approvalsPageBytesMax = 1 << 20
 
+// approvalsPage returns up to countMax approval requests that match a filter, each with the earlier identical calls.
 func (s *Server) approvalsPage(
 	ctx context.Context, v view, filter approvals.RequestFilter, countMax int, visible visibility,
 ) (wire.Requests, error) {
@@ -171,6 +179,8 @@ func (s *Server) approvalsPage(
 
 	size := 0
 	for i := range list {
+		// One agent must not be able to make a page too large for clients, and JSON escaping can make a string six
+		// times as long. End the page here, and query again for the cursor after i requests.
 		if size > approvalsPageBytesMax {
 			_, page.Next, err = v.Approvals().Requests(filter, now, i)
 			return page, err
@@ -191,7 +201,8 @@ func (s *Server) approvalsPage(
 	return page, nil
 }
 
-// awaitIndexed gives the call index a moment to reach some requests. It returns the number of entries in the index.
+// awaitIndexed waits briefly for the call index to reach the entries of the listed requests. It returns the number of
+// entries in the index, or 0 if there is no index or no request.
 func (s *Server) awaitIndexed(ctx context.Context, list []approvals.Request) int64 {
 	if s.cfg.CallIndex == nil || len(list) == 0 {
 		return 0
@@ -201,11 +212,12 @@ func (s *Server) awaitIndexed(ctx context.Context, list []approvals.Request) int
 	for i := range list {
 		latest = max(latest, list[i].Entry)
 	}
-	indexed, _ := s.cfg.CallIndex.Await(ctx, latest) // after an error it is 0, and each request says what is unknown
+	indexed, _ := s.cfg.CallIndex.Await(ctx, latest) // 0 after an error, which equalCalls reports as unknown
 	return indexed
 }
 
-// lastKeyChange returns nil if there is no call index, or no request to compare.
+// lastKeyChange returns the last change of the region's keys, across which call IDs cannot be compared. It returns nil
+// if there is no call index, or no request to compare.
 func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.KeyChange, error) {
 	if s.cfg.CallIndex == nil || len(list) == 0 {
 		return nil, nil //nolint:nilnil // there is none
@@ -213,8 +225,9 @@ func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.Key
 	return s.cfg.CallIndex.LastKeyChange(v.View)
 }
 
-// equalCalls returns the calls that have run under the id of a request, or nil. An approver must not take an index
-// that lacks entries, or IDs from different keys, for proof that there are none.
+// equalCalls returns the earlier calls with the same call ID as a request, or nil if there are none. The result is
+// marked unknown if the node cannot tell, because an approver would take nil as proof that the call has never run.
+// indexed is the number of entries in the call index.
 func (s *Server) equalCalls(
 	ctx context.Context, request *approvals.Request, indexed int64, keys *callindex.KeyChange,
 ) *wire.EqualCalls {
@@ -223,6 +236,8 @@ func (s *Server) equalCalls(
 	}
 
 	equal, err := s.cfg.CallIndex.EqualCalls(ctx, hexOf(request.Call), request.Agent)
+
+	// An identical call from before a key change has another ID, so look for calls that cannot be compared.
 	if err == nil && equal == nil {
 		equal, err = keys.Uncompared(ctx, request.Agent, request.Tool)
 	}
@@ -232,7 +247,10 @@ func (s *Server) equalCalls(
 	return equal
 }
 
+// listVisibility returns how much the sender may see of a list of approval requests. approverKey is the approver by
+// which the list is filtered, or nil.
 func (v view) listVisibility(who *auth.Principal, approverKey *[32]byte) (visibility, error) {
+	// For an approver's login, the caller limits the list to the requests that it may decide.
 	if who.Has(auth.Reader) || approverKeyOf(who) != nil {
 		return visibleAll, nil
 	}
@@ -261,6 +279,7 @@ func (v view) listVisibility(who *auth.Principal, approverKey *[32]byte) (visibi
 		return visibleAll, nil
 	}
 
+	// An agent of the approver's owner, such as a workstation, gets the list without the arguments.
 	caller, found, err := v.agentWithKey(who.Key())
 	if !found || caller.Payer() != approver.Owner {
 		return visibleNothing, err
@@ -268,6 +287,8 @@ func (v view) listVisibility(who *auth.Principal, approverKey *[32]byte) (visibi
 	return visibleState, nil
 }
 
+// getApprovalRequest handles GET /v1/agents/{id}/requests/{call}. It returns as much of one approval request as the
+// sender may see.
 func (s *Server) getApprovalRequest(r *http.Request, a args) (*reply, error) {
 	var call [32]byte
 	pci.DecodeHex(call[:], a[callParam]) // the route has checked it
@@ -302,6 +323,8 @@ func (s *Server) getApprovalRequest(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// requestVisibility returns how much the sender may see of one approval request. Readers and the request's approvers
+// see everything. Its agent sees the state and the reason for a rejection.
 func (v view) requestVisibility(who *auth.Principal, request *approvals.Request) (visibility, error) {
 	if who.Has(auth.Reader) {
 		return visibleAll, nil
@@ -320,7 +343,8 @@ func (v view) requestVisibility(who *auth.Principal, request *approvals.Request)
 		return visibleNothing, err
 	}
 	if isAgent {
-		// One replica does not get the arguments of another, which may serve another customer.
+		// Even the request's own agent does not get the arguments. They may come from another of its instances, which
+		// may serve another customer.
 		isItsWorkstation := request.Agent.Admitted != nil && request.Agent.Admitted.Holder == caller.PublicKey
 		if isItsWorkstation || caller.SharesCallsWith(request.Agent) {
 			return visibleReason, nil
@@ -338,6 +362,8 @@ func (v view) requestVisibility(who *auth.Principal, request *approvals.Request)
 	return visibleAll, nil
 }
 
+// toWireRequest converts an approval request for the response. It includes only what visible allows, and looks up the
+// attachments for that.
 func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (wire.Request, error) {
 	shown := wire.Request{
 		Call: hexOf(request.Call), State: request.State, Until: outcome.Time(request.UntilMillis),
@@ -378,7 +404,7 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 	return shown, err
 }
 
-// addBoundFields adds the signed fields that an approval binds, with their attachments.
+// addBoundFields adds the signed fields that an approval is bound to, and the attachments that they refer to.
 func (s *Server) addBoundFields(shown *wire.Request, request *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(request.Data)
 
@@ -397,13 +423,14 @@ func (s *Server) addBoundFields(shown *wire.Request, request *approvals.Request)
 	return nil
 }
 
-// findAttachment returns the text with a digest beside an entry, or the zero text if this node does not have it.
+// findAttachment returns an entry's attachment with the given digest. It returns the zero value if the digest is zero,
+// or if this node does not have the attachment.
 func (s *Server) findAttachment(index int64, digest [32]byte) (attachment.Attachment, error) {
 	if digest == [32]byte{} {
 		return attachment.Attachment{}, nil
 	}
 
-	// A read replica has no texts, but an agent that polls it must still learn the answer.
+	// A read replica stores no attachments, but an agent that polls it must still learn the decision.
 	records, _, err := s.backend.Attachments(index, index, attachmentsPageBytesMax)
 	if _, isUnavailable := errors.AsType[*UnavailableError](err); isUnavailable {
 		return attachment.Attachment{}, nil

@@ -33,6 +33,8 @@ func (s *Server) countAttachmentsRoute() route {
 		consistency())
 }
 
+// countAttachments handles GET /v1/attachments/count. It counts the attachments that an erasure with the given filters
+// would delete on this voter.
 func (s *Server) countAttachments(r *http.Request, a args) (*reply, error) {
 	erasure := entry.Erasure{Session: a["session"], Agent: a["agent"]}
 	for text := range strings.SplitSeq(a["sha256"], ",") {
@@ -42,9 +44,9 @@ func (s *Server) countAttachments(r *http.Request, a args) (*reply, error) {
 		}
 	}
 
-	// The view only makes the count as recent as the caller wants.
+	// The view is not read. Opening it makes the count as current as the requested consistency.
 	return s.withViewInSlot(r.Context(), a.consistency(), func(ctx context.Context, _ view) (*reply, error) {
-		// A count reads all attachments, so it takes the place of a bundle.
+		// A count reads all attachments, so it needs a bulk read slot.
 		select {
 		case s.bulkReadSlots <- struct{}{}:
 			defer func() { <-s.bulkReadSlots }()
@@ -67,12 +69,14 @@ func (s *Server) countAttachments(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// Limits of a page of texts. In JSON, escaping can make a text six times as long.
+// Limits of a page of attachments. JSON escaping can make an attachment six times as long.
 const (
 	attachmentsPageEntriesMax = 4096
 	attachmentsPageBytesMax   = 1 << 20
 )
 
+// getProofAttachments handles GET /v1/proofs/{id}/attachments. It returns those of a proof's attachments that the
+// sender may see.
 func (s *Server) getProofAttachments(r *http.Request, a args) (*reply, error) {
 	return s.withBulkReadSlot(r, a.consistency(), func(v view) (*reply, error) {
 		e, err := v.proofEntry(a)
@@ -101,6 +105,8 @@ func (s *Server) getProofAttachments(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// listAttachments handles GET /v1/attachments. It returns a page of the region's attachments, in the order of their
+// entries.
 func (s *Server) listAttachments(r *http.Request, a args) (*reply, error) {
 	return s.withBulkReadSlot(r, a.consistency(), func(v view) (*reply, error) {
 		page := &wire.EntryAttachments{Attachments: []wire.EntryAttachment{}}

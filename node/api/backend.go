@@ -34,39 +34,39 @@ const (
 // context ends.
 //
 // Errors, wrapped or not, have these meanings:
-//   - [*pci.Reject]: the proof was refused.
+//   - [*pci.Reject]: the proof was rejected.
 //   - [*UnavailableError]: nothing was decided; the client may try again.
 //   - [*OverloadedError]: the same, because of too many requests.
 //   - [fsm.ErrNotFound]: the requested object does not exist yet.
 //   - [merkle.ErrPruned]: the node has deleted it.
 //   - A context's error: the outcome is unknown.
-//   - Any other error is a fault of the node. Its text is not sent to the client.
+//   - Any other error is a fault of the node. Its message is not sent to the client.
 type Backend interface {
 	auth.Directory
-	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
+	// Submit submits envelopes unchanged, and returns a result for each, in order. An error applies to all of them.
 	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
 	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical
 	// JSON.
 	Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
-	// Attachments returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
-	// reads those of pruned entries from the archive.
+	// Attachments returns the attachments of a range of entries, as [attachmentstore.Store.From] does. It reads those
+	// of pruned entries from the archive.
 	Attachments(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 	// CountAttachments is [attachmentstore.Store.Count].
 	CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error)
 	// Snapshots returns the directory with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Dir
-	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
+	// ProveSession proves the latest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*entry.SessionProof, error)
 	// Document returns a federation document that the ledger of any region names or that a recovered region requests,
 	// or [fsm.ErrNotFound].
 	Document(digest [32]byte) ([]byte, error)
-	// Witnessed returns the signature lines of outside witnesses for the text of a checkpoint.
+	// Witnessed returns the signature lines of outside witnesses for the body of a checkpoint.
 	Witnessed(body []byte) [][]byte
 	// AnchorStatus returns how far the region's ledger is anchored.
 	AnchorStatus(ctx context.Context) (*anchor.Status, error)
-	// The following methods only use this node's own knowledge.
+	// The following methods report this node's own view, so they have no consistency level.
 	Status(ctx context.Context) (*wire.Status, error)
 	FederationStatus(ctx context.Context) (*wire.FederationStatus, error)
 	Peers(ctx context.Context) (*wire.Peers, error)
@@ -103,7 +103,7 @@ type UnavailableError struct {
 	// ReadAdvice says what to do if trying a read again will not help. It may be empty.
 	ReadAdvice string
 
-	// Type is the type of the problem document, such as [wire.TypeNoAttachments]. It may be empty.
+	// Type is the type URI of the problem document, such as [wire.TypeNoAttachments]. It may be empty.
 	Type string
 }
 

@@ -12,14 +12,15 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// draftBundle is a bundle that does not have the approval and the result of its entry yet.
+// draftBundle is a bundle that does not have the approval and the result of its tool call yet.
 type draftBundle struct {
 	*certificate.Bundle
 	size int64 // number of entries that its certificate covers
 }
 
-// addApprovalAndResult adds the approval and the result of a bundle's entry. It leaves out what this node has pruned,
-// and a verifier then says so. complete is false if the ledger has a result that only a later certificate will cover.
+// addApprovalAndResult adds to a bundle the entry that approved its tool call, and the one that reports the result. It
+// omits what this node has pruned, which a verifier reports as not included. complete is false if the ledger has a
+// result that the bundle's certificate does not cover yet.
 func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundle) (complete bool, _ error) {
 	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
@@ -39,7 +40,7 @@ func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundl
 	end, err := v.EndOf(recorded)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
-		s.addStateIfLast(bundle, recorded.Outcome.Session) // it shows that no step has followed
+		s.addStateIfLast(bundle, recorded.Outcome.Session) // the state proves that no result was reported
 		return true, nil
 	case errors.Is(err, merkle.ErrPruned):
 		return true, nil
@@ -49,15 +50,16 @@ func (s *Server) addApprovalAndResult(r *http.Request, v view, bundle draftBundl
 		return false, nil
 	}
 
-	// Another agent of the session may have signed the result.
+	// Another agent of the session may have signed the result, so the sender's access must be checked again.
 	if v.checkMayView(principalOf(r), end.Index) == nil {
 		bundle.Result, err = v.includeUnlessPruned(end.Index, bundle.size)
 	}
 	return true, err
 }
 
-// addStateIfLast adds a session's state if the bundle's entry is its last step under the bundle's certificate. A node
-// cannot prove that for an expired session, or before the first certificate after its start.
+// addStateIfLast adds the proof of a session's state, if the bundle's entry is the session's last step under the
+// bundle's certificate. It adds nothing for an expired session, or before the node's first certificate after its start,
+// because the node cannot prove the state then.
 func (s *Server) addStateIfLast(bundle draftBundle, session string) {
 	state, err := s.backend.ProveSession(session)
 	if err == nil && state.Seal.Size == bundle.size && state.Index == bundle.Entry.Index {
@@ -65,7 +67,8 @@ func (s *Server) addStateIfLast(bundle draftBundle, session string) {
 	}
 }
 
-// includeUnlessPruned returns nil for an entry that is neither in the store nor in the archive.
+// includeUnlessPruned returns an entry with its inclusion proof in the tree of the given size. It returns nil if the
+// entry is neither in the store nor in the archive.
 func (v view) includeUnlessPruned(index, size int64) (*certificate.Included, error) {
 	included, err := v.Include(index, size)
 	if errors.Is(err, merkle.ErrPruned) {
@@ -74,8 +77,9 @@ func (v view) includeUnlessPruned(index, size int64) (*certificate.Included, err
 	return &included, err
 }
 
-// getBundle uses the newest certificate, because anyone with the document in force can verify it. A request that
-// waits also waits until the certificate covers the result of its call, if the ledger has one.
+// getBundle handles GET /v1/proofs/{id}/bundle. It uses the latest certificate, because anyone with the active
+// federation document can verify that one. A request that waits also waits until the certificate covers the result of
+// its call, if the ledger has one.
 func (s *Server) getBundle(
 	r *http.Request, a args,
 ) (*reply, error) {
@@ -93,13 +97,14 @@ func (s *Server) getBundle(
 	})
 }
 
-// entryBundle returns the bundle of an entry under the newest certificate, or under the root's. complete is that of
-// [Server.addApprovalAndResult].
+// entryBundle returns the encoded bundle of an entry, and sets the size that w waits for. See
+// [Server.addApprovalAndResult] for complete.
 func (s *Server) entryBundle(
 	r *http.Request, v view, w *waitSpec, index int64,
 ) (_ json.RawMessage, complete bool, _ error) {
+	// Deny an unauthorized sender now, instead of after its wait.
 	if w.finality != "" {
-		if err := v.checkMayView(principalOf(r), index); err != nil { // do not wait in vain
+		if err := v.checkMayView(principalOf(r), index); err != nil {
 			return nil, false, err
 		}
 	}
@@ -112,6 +117,8 @@ func (s *Server) entryBundle(
 	return s.finishBundle(r, v, bundle)
 }
 
+// latestBundle returns the bundle of an entry under the region's latest certificate, or under the root's if w waits for
+// a parent. It returns [errNotAttested] or [errNotAtRoot] if that certificate does not cover the entry yet.
 func (v view) latestBundle(r *http.Request, w *waitSpec, index int64) (draftBundle, error) {
 	if w.anchorStatus != nil {
 		return v.rootBundle(r, w.anchorStatus, index)
@@ -124,13 +131,13 @@ func (v view) latestBundle(r *http.Request, w *waitSpec, index int64) (draftBund
 	return v.bundleUnderSeal(r, seal, index)
 }
 
-// bundleUnderSeal returns the bundle of an entry under the certificate of a seal.
+// bundleUnderSeal returns the bundle of an entry under the certificate of a seal, if the sender may view the entry.
 func (v view) bundleUnderSeal(r *http.Request, seal *entry.Seal, index int64) (draftBundle, error) {
 	if err := v.checkMayView(principalOf(r), index); err != nil {
 		return draftBundle{}, err
 	}
 
-	// A verifier with the document in force would refuse it.
+	// A verifier with the active federation document would reject a certificate under an earlier one.
 	if doc, err := v.Document(); err != nil || seal.Document < doc.Version {
 		return draftBundle{}, cmp.Or(err, errNotAttested)
 	}
@@ -139,7 +146,7 @@ func (v view) bundleUnderSeal(r *http.Request, seal *entry.Seal, index int64) (d
 	return draftBundle{b, seal.Size}, err
 }
 
-// finishBundle is [Server.addApprovalAndResult], and encodes the bundle.
+// finishBundle calls [Server.addApprovalAndResult], and encodes the bundle.
 func (s *Server) finishBundle(
 	r *http.Request, v view, bundle draftBundle,
 ) (_ json.RawMessage, complete bool, err error) {
@@ -151,10 +158,9 @@ func (s *Server) finishBundle(
 	return bundleJSON, complete, err
 }
 
-// getSessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a
-// later one. With wait=root below a parent, it gets the last entry of this moment: see [view.rootBundle].
-//
-// Only the first look sets the goal. Otherwise a growing ledger would keep it ahead of the certificates.
+// getSessionBundle handles GET /v1/sessions/{id}/bundle. It returns a bundle with the certified state of a session. A
+// request that waits gets the state at the time of the request, or a later one. With wait=root in a child federation,
+// it gets the session's last entry at the time of the request; see [view.rootBundle].
 func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) {
 	targetSize := int64(-1)
 	lastIndex := int64(-1)
@@ -167,6 +173,8 @@ func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) 
 		if err != nil {
 			return nil, false, err
 		}
+
+		// Only the first poll sets the target. Otherwise a growing ledger would keep it ahead of the certificates.
 		if targetSize < 0 {
 			targetSize = v.size
 			wait.size = targetSize
@@ -194,7 +202,7 @@ func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) 
 	})
 }
 
-// certifiedSessionBundle returns the bundle of a session's newest certified state.
+// certifiedSessionBundle returns the encoded bundle of a session's latest certified state.
 func (s *Server) certifiedSessionBundle(r *http.Request, session string) (bundleJSON json.RawMessage, _ error) {
 	proof, err := s.backend.ProveSession(session)
 	if errors.Is(err, fsm.ErrNoSeal) {
@@ -208,7 +216,7 @@ func (s *Server) certifiedSessionBundle(r *http.Request, session string) (bundle
 		return nil, err
 	}
 
-	// The proof may be newer than the caller's view. A new view has its certificate.
+	// The session proof may be later than the caller's view, so open a new view, which has its certificate.
 	err = withView(r.Context(), s.backend, Stale, func(v view) error {
 		bundle, err := v.bundleUnderSeal(r, &proof.Seal, proof.Index)
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/storage/callindex"
 )
 
+// listCalls handles GET /v1/calls. It returns a page of the calls in the call index that match the filters.
 func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
 	return s.queryIndex(r, func(ctx context.Context, attested int64) (any, error) {
 		page, err := s.cfg.CallIndex.List(ctx, a.callQuery())
@@ -20,7 +21,7 @@ func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		// Whoever follows the list would take an empty page for a quiet region.
+		// A client that tails the list would mistake an empty page from a partitioned node for an idle region.
 		if len(page.Calls) == 0 && page.Next == 0 && a[afterParam] != "" {
 			if err := s.checkReceivesEntries(ctx); err != nil {
 				return nil, err
@@ -41,6 +42,7 @@ type agentList struct {
 	Agents []wire.AgentCalls `json:"agents"`
 }
 
+// listCallingAgents handles GET /v1/calls/agents. It lists the agents that made matching calls, with counts.
 func (s *Server) listCallingAgents(r *http.Request, a args) (*reply, error) {
 	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		agents, err := s.cfg.CallIndex.Agents(ctx, a.callQuery())
@@ -48,6 +50,7 @@ func (s *Server) listCallingAgents(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// callQuery returns the request's filters as a query for the call index.
 func (a args) callQuery() wire.CallQuery {
 	return wire.CallQuery{
 		Agent:   a["agent"],
@@ -68,6 +71,7 @@ func (a args) callQuery() wire.CallQuery {
 	}
 }
 
+// queryIndex is [Server.queryIndexWithView] for a query that needs no view.
 func (s *Server) queryIndex(
 	r *http.Request, read func(ctx context.Context, attested int64) (any, error),
 ) (*reply, error) {
@@ -76,7 +80,9 @@ func (s *Server) queryIndex(
 	})
 }
 
-// queryIndexWithView calls read to search the index. If that lacks entries of the view, the reply says so.
+// queryIndexWithView waits briefly for the call index to catch up with the node's state, and then calls read with a
+// view and the number of attested entries. It translates the index's errors for the client. If the index is still
+// behind, the reply says by how much.
 func (s *Server) queryIndexWithView(
 	r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error),
 ) (*reply, error) {
@@ -90,6 +96,8 @@ func (s *Server) queryIndexWithView(
 		if err != nil {
 			return nil, err
 		}
+
+		// After a recovery, the index may still have calls from entries that the ledger has lost.
 		if s.cfg.CallIndex.Generation() != state.generations.ID() {
 			return nil, &UnavailableError{
 				Reason: "The region was restored, and the call index is being checked against the ledger",
@@ -125,7 +133,8 @@ func (s *Server) queryIndexWithView(
 	})
 }
 
-// awaitIndex waits briefly for the index to reach a view. It returns what the index still lacks, or nil.
+// awaitIndex waits briefly for the call index to reach the size of a view. It returns how far the index is still
+// behind, or nil if it is not.
 func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error) {
 	indexed, err := s.cfg.CallIndex.Await(ctx, v.size)
 	if err != nil || indexed >= v.size {
@@ -141,7 +150,8 @@ func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error)
 	return &wire.IndexLag{Entries: v.size - indexed, AgeMillis: max(age, 0)}, nil
 }
 
-// indexReply returns the reply with an answer from the index. lag may be nil.
+// indexReply returns the JSON reply for a result from an index. It adds the index's lag, which may be nil, and the
+// first entry that the node retains.
 func indexReply(result any, lag *wire.IndexLag, first int64) (*reply, error) {
 	switch list := result.(type) {
 	case *wire.CallPage:
@@ -168,12 +178,14 @@ func lagHeaders(lag *wire.IndexLag) map[string]string {
 	}
 }
 
-const indexRebuildRetryAfter = 5 * time.Second // pause for a client while the index is being rebuilt
+const indexRebuildRetryAfter = 5 * time.Second // for clients, while the index is being rebuilt
 
+// markAttested sets c.Attested if the call's entry is among the first attested entries of the ledger.
 func markAttested(c *wire.Call, attested int64) {
 	c.Attested = c.Entry != nil && *c.Entry < attested
 }
 
+// getCall handles GET /v1/calls/{id}. It returns one call from the call index.
 func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
 	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
 		c, err := s.cfg.CallIndex.Get(ctx, v.resolveCallID(a[idParam]))
@@ -186,8 +198,8 @@ func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// resolveCallID returns the index of the call that an entry is, or to which it is the result or the decision. A name
-// that identifies no entry stays as it is.
+// resolveCallID translates an entry's index or digest into the ID of its call in the call index. For an entry that
+// reports a call's result or decides it, that is the call's entry. It returns any other name unchanged.
 func (v view) resolveCallID(name string) string {
 	entry, err := v.entryByIndexOrDigest(name)
 	switch {
@@ -206,6 +218,7 @@ type callCounts struct {
 	Counts []wire.CallCount `json:"counts"`
 }
 
+// countCalls handles GET /v1/calls/counts. It counts the calls in each time bucket.
 func (s *Server) countCalls(r *http.Request, a args) (*reply, error) {
 	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		counts, err := s.cfg.CallIndex.Counts(ctx, since, until, step)
@@ -217,6 +230,7 @@ type scoreSeries struct {
 	Scores []wire.AverageScores `json:"scores"`
 }
 
+// getAverageScores handles GET /v1/calls/scores. It averages the scores in each time bucket.
 func (s *Server) getAverageScores(r *http.Request, a args) (*reply, error) {
 	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		scores, err := s.cfg.CallIndex.Scores(ctx, since, until, step)
@@ -224,11 +238,13 @@ func (s *Server) getAverageScores(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getModelUse handles GET /v1/calls/models. It summarizes recent model responses and audits.
 func (s *Server) getModelUse(r *http.Request, _ args) (*reply, error) {
 	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) { return s.cfg.CallIndex.Models(ctx) })
 }
 
-// queryTimeBuckets returns sums over the calls between two times, in time steps.
+// queryTimeBuckets parses the parameters since, until and step, and passes them to read, which aggregates the call
+// index in buckets of that length. The period defaults to the last 24 hours.
 func (s *Server) queryTimeBuckets(
 	r *http.Request, a args, read func(ctx context.Context, since, until time.Time, step time.Duration) (any, error),
 ) (*reply, error) {

@@ -19,7 +19,7 @@ const (
 	HeaderBytesMax           = 16 << 10 // request line and headers
 	pathIDBytesMax           = 256      // length of a digest, an envelope id or a session id in a path
 	RequestsPerSecondDefault = 1000
-	bulkReadsMax             = 4 // bundles of entries that are read at the same time
+	bulkReadsMax             = 4 // concurrent requests that read many entries or attachments
 	// net/http allows this much more than Server.MaxHeaderBytes.
 	headerSlackBytes = 4 << 10
 
@@ -34,14 +34,14 @@ const (
 type Config struct {
 	// Registry gets the API's metrics, and /metrics serves it. Required.
 	Registry instrument.Registry
-	// Log gets a debug message for each request, and the node's faults as errors (no log).
+	// Log gets a debug message for each request, and the node's faults as errors (discarded).
 	Log *slog.Logger
 
-	// ConnectionsMax limits the open connections (1,024). A further one replaces the connection that has been idle
-	// for longest. If none is idle, it waits.
+	// ConnectionsMax limits the open connections (1,024). A new connection beyond the limit evicts the one that has
+	// been idle longest. If none is idle, it waits.
 	ConnectionsMax int
 	// RequestsMax limits the requests that the backend handles at the same time (256). Others get 429.
-	// Of this limit and the next ones, an address gets a quarter. Senders with a credential have a reserve.
+	// One address can use a quarter of this limit and of the next ones. Authenticated senders also have a reserve.
 	RequestsMax int
 	// BodiesBytesMax limits the memory for all request bodies, without the first 64 KiB of each (64 MiB).
 	BodiesBytesMax int64
@@ -51,7 +51,7 @@ type Config struct {
 	StreamsMax int
 	// EventTimeout is how long a client may take to receive pending events (10 s).
 	EventTimeout time.Duration
-	// BundlesBytesMax limits the memory for bundles of entries that are being sent (64 MiB).
+	// BundlesBytesMax limits the memory for entry tiles and snapshot parts that are being sent (64 MiB).
 	BundlesBytesMax int64
 
 	// RequestsPerSecond limits the requests of each client address and of each token (1,000; negative: no limit).
@@ -68,14 +68,14 @@ type Config struct {
 	Open bool
 	// RegionPort returns the HTTP port of another region on this host, or "". The pages link to it. It may be nil.
 	RegionPort func(region string) string
-	// Visitor lets everybody who reaches the pages of an Open node decide about calls. Only `bizra dev --traffic` sets
-	// it, and no option of a node does.
+	// Visitor lets anyone who reaches the web UI of an Open node approve or reject calls. Only `bizra dev --traffic`
+	// sets it, and no option of a node does.
 	Visitor ui.Approvals
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
-	// CallIndex is the index of agents' calls, or nil.
+	// CallIndex is the call index, or nil.
 	CallIndex *callindex.Index
-	// Memories reads the index of memories. It may be nil.
+	// Memories reads the memory index. It may be nil.
 	Memories *memoryindex.Follower
 
 	// Votes reports whether the node has a vote. It must not ask other nodes. nil means that it has none.

@@ -23,7 +23,8 @@ type connection struct {
 
 type connectionKey struct{}
 
-// connContext returns the context of a connection's requests.
+// connContext returns the base context for a connection's requests, which records the connection's address and kind:
+// TCP, the private socket, or libp2p with the peer's key.
 func connContext(ctx context.Context, c net.Conn) context.Context {
 	var conn connection
 	conn.Address = netutil.RemoteName(c.RemoteAddr())
@@ -44,13 +45,14 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	return netutil.WithConn(context.WithValue(ctx, connectionKey{}, conn), c)
 }
 
-// connectionOf returns the connection of a request. One from this process has the zero value.
+// connectionOf returns the connection of a request, or the zero value for an in-process request.
 func connectionOf(r *http.Request) connection {
 	conn, _ := r.Context().Value(connectionKey{}).(connection)
 	return conn
 }
 
-// closeIfOld makes this response the last one of an old connection. It cuts off no request and no stream.
+// closeIfOld makes this response the last one on a connection that is older than [connectionAgeMax]. It interrupts no
+// request and no stream.
 func closeIfOld(w http.ResponseWriter, r *http.Request) {
 	if opened := connectionOf(r).opened; !opened.IsZero() && time.Since(opened) > connectionAgeMax {
 		w.Header().Set("Connection", "close")

@@ -79,7 +79,8 @@ func (s *Server) entryRoutes() []route {
 	}
 }
 
-// entryByIndexOrDigest returns the entry with an index or a digest, or [fsm.ErrNotFound].
+// entryByIndexOrDigest returns the entry that id names, by its decimal index or its proof's digest in hex. The error
+// matches [fsm.ErrNotFound] if there is none.
 func (v view) entryByIndexOrDigest(id string) (*entry.Entry, error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], id) {
@@ -92,7 +93,8 @@ func (v view) entryByIndexOrDigest(id string) (*entry.Entry, error) {
 	return nil, fsm.ErrNotFound
 }
 
-// firstIndexSince returns the index of the first entry from a time on. Log time never goes back.
+// firstIndexSince returns the index of the first retained entry whose log time is at or after at, or the ledger's size.
+// It uses binary search, because log time never decreases.
 func (v view) firstIndexSince(at time.Time) (index int64, err error) {
 	found := sort.Search(int(v.size-v.first), func(i int) bool {
 		e, readErr := v.Entry(v.first + int64(i))
@@ -102,7 +104,8 @@ func (v view) firstIndexSince(at time.Time) (index int64, err error) {
 	return v.first + int64(found), err
 }
 
-// entryQuery translates a request for [callindex.Index.Entries].
+// entryQuery translates the parameters of GET /v1/entries into a query for [callindex.Index.Entries]. It converts the
+// time filters into a range of indexes. The query asks for one extra entry, which shows whether there is another page.
 func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 	query := wire.EntryQuery{
 		From:        params.number(fromParam, 0),
@@ -126,6 +129,7 @@ func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 		end, err2 = v.firstIndexSince(params.time(untilParam))
 	}
 
+	// The search term names either one entry or a session.
 	switch e, err := v.entryByIndexOrDigest(params["search"]); {
 	case err == nil:
 		first = max(first, e.Index)
@@ -135,8 +139,8 @@ func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 		// The list has no pruned entries, but the number may name a session.
 	case !errors.Is(err, fsm.ErrNotFound):
 		return query, err
-	case params["search"] != "" && params["search"] != query.Session: // two different sessions
-		end = 0
+	case params["search"] != "" && params["search"] != query.Session:
+		end = 0 // the filters name two different sessions, so nothing matches
 	}
 
 	query.From = max(query.From, first)
@@ -144,10 +148,11 @@ func (v view) entryQuery(params args) (wire.EntryQuery, error) {
 	return query, cmp.Or(err1, err2)
 }
 
-// reasonLookupsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each may have 64
-// KiB.
+// reasonLookupsMax is how many rollbacks on a page get their reason from an attachment. Each may have 64 KiB.
 const reasonLookupsMax = 4
 
+// listEntries handles GET /v1/entries. It finds a page of matching entries with the call index, and returns what the
+// sender may see of each.
 func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
 		q, err := v.entryQuery(a)
@@ -162,7 +167,7 @@ func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 			page.Next = indexes[a.limit()]
 			indexes = indexes[:a.limit()]
 			if !q.OldestFirst {
-				page.Next++
+				page.Next++ // the cursor is then the parameter before, which is exclusive
 			}
 		}
 
@@ -193,6 +198,7 @@ func (s *Server) listEntries(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getEntry handles GET /v1/entries/{id}. It returns what the sender may see of one entry.
 func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), a.consistency(), func(ctx context.Context, v view) (*reply, error) {
 		e, err1 := v.entryByIndexOrDigest(a[idParam])
@@ -214,13 +220,13 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// addCallRow adds the row of an entry, if it is a call and the caller may see what was sent.
+// addCallRow sets shown.Call, if the entry is a tool call and the sender may see what its agent sent.
 func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Entry) (err error) {
 	if shown.Sent == nil || !e.IsCall() {
 		return nil
 	}
 
-	// Only the index knows the erasures, and what later entries say about the call.
+	// Prefer the index, because only it knows about erasures and about later entries, such as the call's result.
 	if s.cfg.CallIndex == nil {
 		shown.Call = &calls.Of(e).Call
 	} else if shown.Call, err = s.cfg.CallIndex.Describe(ctx, e); err != nil {
@@ -231,8 +237,8 @@ func (s *Server) addCallRow(ctx context.Context, e *entry.Entry, shown *wire.Ent
 	return nil
 }
 
-// resolveAttachments replaces digests by the texts beside an entry. The digests stay if this node cannot read the
-// texts. It reports whether there was a digest to look up.
+// resolveAttachments replaces each field that holds a digest with the text of the entry's matching attachment. A digest
+// stays if this node cannot read the attachment. It reports whether any field held a digest.
 func (s *Server) resolveAttachments(index int64, fields ...*string) bool {
 	if !slices.ContainsFunc(fields, func(f *string) bool { return strings.HasPrefix(*f, "sha256:") }) {
 		return false
@@ -251,7 +257,7 @@ func (s *Server) resolveAttachments(index int64, fields ...*string) bool {
 	return true
 }
 
-// stringOrDigest returns a text, or the digest that stands for it.
+// stringOrDigest returns a string value, or the digest of the attachment that replaces it.
 func stringOrDigest(v pci.Value) string {
 	if d, ok := attachment.ParseDigest(v); ok {
 		return d.String()
@@ -259,8 +265,7 @@ func stringOrDigest(v pci.Value) string {
 	return v.String()
 }
 
-// visibleEntry returns an entry as the sender of a request may see it.
-// Only those who may read the entry get the texts that the agent sent.
+// visibleEntry returns an entry as the sender of a request may see it. attested is the number of attested entries.
 func (v view) visibleEntry(r *http.Request, entry *entry.Entry, attested int64) wire.Entry {
 	shown := callindex.Keys(entry)
 	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
@@ -288,6 +293,7 @@ func (v view) visibleEntry(r *http.Request, entry *entry.Entry, attested int64) 
 		}
 	}
 
+	// The rest was written by the agent, or derived from its input. Only readers and that agent may see it.
 	if v.checkMayView(principalOf(r), entry.Index) != nil {
 		return shown
 	}
@@ -302,7 +308,7 @@ func (v view) visibleEntry(r *http.Request, entry *entry.Entry, attested int64) 
 	return shown
 }
 
-// summarizeOutcome says what happened in an entry without a proof.
+// summarizeOutcome describes an entry that the region wrote itself, and that therefore has no proof.
 func summarizeOutcome(o *entry.Outcome) string {
 	switch {
 	case o.Epoch != nil:
@@ -315,6 +321,8 @@ func summarizeOutcome(o *entry.Outcome) string {
 	return fmt.Sprintf("State version %d became active.", o.StateVersion)
 }
 
+// countEntriesByGate handles GET /v1/entries/counts. It counts the proofs in each time bucket by the gate that denied
+// them, and adds this node's counts of rejected proofs that got no entry.
 func (s *Server) countEntriesByGate(r *http.Request, a args) (*reply, error) {
 	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		counts, err := s.cfg.CallIndex.GateCounts(ctx, since, until, step)
@@ -325,6 +333,7 @@ func (s *Server) countEntriesByGate(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// listActiveSessions handles GET /v1/entries/sessions. It lists sessions with their state, most recently active first.
 func (s *Server) listActiveSessions(r *http.Request, a args) (*reply, error) {
 	return s.queryIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		list, err := s.cfg.CallIndex.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
@@ -333,10 +342,10 @@ func (s *Server) listActiveSessions(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		// This needs a new view, because the index may be ahead of the first one.
+		// Open a new view, because the index may be ahead of the one that queryIndex opened.
 		page := new(wire.ActiveSessions)
 		return page, withView(ctx, s.backend, Stale, func(v view) error {
-			// The index is pruned after the ledger.
+			// The index is pruned after the ledger, so it may still list sessions whose entries are gone.
 			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Latest < v.first })
 			page.Sessions, page.Next = paginate(list, a, identity, func(last, _ *wire.ActiveSession) int64 {
 				return last.Latest
@@ -352,7 +361,8 @@ func (s *Server) listActiveSessions(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// addSessionState adds a session's state. For an expired session, it adds what its last step and its opening tell.
+// addSessionState adds a session's current state. An expired session has none, so it gets what its opening entry and
+// its last step show.
 func (s *Server) addSessionState(ctx context.Context, v view, shown *wire.ActiveSession) error {
 	state, err := v.Session(shown.ID)
 	if err == nil {
@@ -380,7 +390,7 @@ func (s *Server) addSessionState(ctx context.Context, v view, shown *wire.Active
 	return cmp.Or(err1, err2)
 }
 
-// openingEntry returns the entry that opened a session, or nil if the node does not keep it.
+// openingEntry returns the entry that opened a session, or nil if the view does not contain it.
 func (s *Server) openingEntry(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	index, err := s.cfg.CallIndex.Opening(ctx, session)
 	if err != nil || index < max(v.first, 1) || index >= v.size {
@@ -389,7 +399,7 @@ func (s *Server) openingEntry(ctx context.Context, v view, session string) (*ent
 	return v.Entry(index)
 }
 
-// latestStep returns the newest accepted step of a session, or nil if the node keeps none.
+// latestStep returns the latest accepted step of a session, or nil if all are pruned.
 func (s *Server) latestStep(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	found, err := s.cfg.CallIndex.Entries(ctx, wire.EntryQuery{
 		Session: session, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,

@@ -25,7 +25,7 @@ const (
 	eventsPageBytes   = 1 << 20
 	// eventPollInterval is how often a stream checks for events that do not come from the ledger.
 	eventPollInterval = time.Second
-	// unreadyMax is how long a stream stays open on a node that is not ready. An election takes less.
+	// unreadyMax is how long a stream stays open on a node that is not ready. It is longer than an election.
 	unreadyMax = 5 * time.Second
 	// eventRetryMillis is how long a browser waits before it connects again.
 	eventRetryMillis = 2000
@@ -37,11 +37,11 @@ func eventKinds() []string {
 	return []string{wire.EventReceipt, wire.EventCertificate, wire.EventLocal, wire.EventAlarm}
 }
 
-// streamEvents streams events until the client disconnects or the server stops.
+// streamEvents handles GET /v1/events. It sends server-sent events until the client disconnects or the server stops.
 //
-// A stream has no queue. It stores the next entry and the last values that it sent, and looks for changes. So a slow
-// client misses no receipt and needs no memory. A client that takes longer than EventTimeout is disconnected, and can
-// continue with the last id that it received.
+// A stream has no queue. It remembers the next entry and the last values that it sent, and polls for changes. A slow
+// client therefore misses no receipt and uses no memory. A client that takes longer than EventTimeout is disconnected,
+// and can resume from the last ID that it received.
 func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request, a args) error {
 	st, err := s.openStream(w, r, a)
 	if err != nil || r.Method == http.MethodHead {
@@ -60,6 +60,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request, a args) er
 	return nil
 }
 
+// eventStream is the state of one client's event stream. The request's goroutine owns it.
 type eventStream struct {
 	server      *Server
 	controller  *http.ResponseController
@@ -67,7 +68,7 @@ type eventStream struct {
 	principal   *auth.Principal
 	kinds       []string
 	next        int64  // next entry to send
-	generation  string // in which next is valid
+	generation  string // of the ledger that next refers to
 	lastSent    wire.EventSnapshot
 	lastReadyAt time.Time // when the node was last seen to be ready
 	buf         bytes.Buffer
@@ -75,9 +76,11 @@ type eventStream struct {
 
 var errSlowClient = errors.New("the client disconnected or is reading too slowly")
 
+// openStream validates a request for events, determines where its stream starts, and sets the response headers. It
+// writes nothing, so an error can still become a problem document.
 func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*eventStream, error) {
 	who := principalOf(r)
-	_ = identifyViewer(r.Context(), who) // others get receipts with less in them
+	_ = identifyViewer(r.Context(), who) // a sender that is not a reader gets redacted receipts
 
 	st := &eventStream{
 		server:      s,
@@ -103,7 +106,8 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*ev
 		return nil, err
 	}
 
-	// Return an error before the stream begins.
+	// Fail now if the node lacks the client's generation, or has pruned the first entry. Once the stream has begun,
+	// the status can no longer be set.
 	if _, err := s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		if st.next < 0 {
 			st.next = v.size
@@ -127,8 +131,8 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*ev
 	return st, nil
 }
 
-// checkReceivesEntries returns an error if this node may not receive new entries. A client cannot tell that from a
-// quiet region, so it must ask another node.
+// checkReceivesEntries returns an error if this node is not ready, and so may miss new entries. A client cannot
+// distinguish that from an idle region, so it must be told to use another node.
 func (s *Server) checkReceivesEntries(ctx context.Context) error {
 	if err := s.backend.Ready(ctx); err != nil {
 		return &UnavailableError{Reason: "This node would miss new entries: " + err.Error()}
@@ -136,7 +140,8 @@ func (s *Server) checkReceivesEntries(ctx context.Context) error {
 	return nil
 }
 
-// run sends events until the context ends, the server stops or is cut off, or the client is too slow.
+// run sends events until ctx ends, the server stops, the node has not been ready for a while, or the client is too
+// slow.
 func (st *eventStream) run(ctx context.Context) error {
 	poll := time.NewTicker(eventPollInterval)
 	heartbeat := time.NewTicker(wire.HeartbeatInterval)
@@ -150,6 +155,7 @@ func (st *eventStream) run(ctx context.Context) error {
 
 	st.buf.WriteByte('\n')
 	for {
+		// Get the channel before reading, so that no change after the read is missed.
 		changed := st.server.backend.Changed()
 		more, err := st.bufferEvents(ctx)
 		if err != nil {
@@ -158,6 +164,8 @@ func (st *eventStream) run(ctx context.Context) error {
 		if err := st.flush(); err != nil {
 			return err
 		}
+
+		// More receipts are pending, so skip the wait, but still stop with the request or the server.
 		if more {
 			if ctx.Err() != nil || st.server.draining.Load() {
 				return nil
@@ -194,8 +202,9 @@ func (st *eventStream) checkReady(ctx context.Context) error {
 	return err
 }
 
-// bufferEvents writes pending events to the buffer. It reports whether there are more.
+// bufferEvents writes pending events to the buffer. It reports whether more receipts are pending.
 func (st *eventStream) bufferEvents(ctx context.Context) (more bool, err error) {
+	// Send all receipts first, because a certificate event may cover them.
 	more, err = st.bufferReceipts(ctx)
 	if more || err != nil {
 		return more, err
@@ -213,7 +222,8 @@ func (st *eventStream) bufferEvents(ctx context.Context) (more bool, err error) 
 	return false, nil
 }
 
-// ignoreUnavailable returns nil for errors that may disappear, such as a state that is being replaced.
+// ignoreUnavailable returns nil for an [UnavailableError], such as while the state is being replaced, so that the
+// stream stays open and polls again. It wraps any other error.
 func ignoreUnavailable(err error) error {
 	if _, ok := errors.AsType[*UnavailableError](err); ok || err == nil {
 		return nil
@@ -221,11 +231,13 @@ func ignoreUnavailable(err error) error {
 	return fmt.Errorf("poll for events: %w", err)
 }
 
+// wants reports whether the client has subscribed to a kind of event. Every client gets "restored" events.
 func (st *eventStream) wants(kind string) bool {
 	return kind == wire.EventRestored || slices.Contains(st.kinds, kind)
 }
 
-// eventID returns the id of the event of an entry, or "" before the first entry.
+// eventID returns the event ID for an entry: its index, followed by "@" and the generation if the region was recovered.
+// It returns "" for a negative index.
 func (st *eventStream) eventID(index int64) string {
 	switch {
 	case index < 0:
@@ -236,8 +248,8 @@ func (st *eventStream) eventID(index int64) string {
 	return fmt.Sprintf("%d@%s", index, st.generation)
 }
 
-// followGeneration tells the client if the ledger is of another generation than the stream, and goes back to where it
-// continues.
+// followGeneration handles a recovery of the region. If the view has another generation than the stream, it rewinds the
+// stream to the last entry that both share, and writes a "restored" event.
 func (st *eventStream) followGeneration(v view) error {
 	restored, err := v.restoredSince(st.generation)
 	if restored != nil {
@@ -249,14 +261,15 @@ func (st *eventStream) followGeneration(v view) error {
 	return err
 }
 
-// bufferReceipts writes the receipts of the next entries. It closes the view before they are sent.
+// bufferReceipts writes the receipts of the next page of entries to the buffer, and reports whether more entries
+// follow. It closes the view before they are sent.
 func (st *eventStream) bufferReceipts(ctx context.Context) (more bool, err error) {
 	err = withView(ctx, st.server.backend, Stale, func(v view) error {
 		if err := st.followGeneration(v); err != nil || !st.wants(wire.EventReceipt) || st.next >= v.size {
 			return err
 		}
 
-		// They are read together, because an archive gives only whole tiles.
+		// Read the page in one call, because an archive returns only whole tiles.
 		entries, err := v.Ledger().Entries(st.next, st.next+eventsPageEntries, eventsPageBytes)
 		if err != nil {
 			return err
@@ -274,7 +287,8 @@ func (st *eventStream) bufferReceipts(ctx context.Context) (more bool, err error
 	return more, ignoreUnavailable(err)
 }
 
-// bufferReceipt writes the receipt of an entry, if it has a proof.
+// bufferReceipt writes the receipt event of an encoded entry, if it has a proof. For an accepted approval or rejection,
+// the event also names the call.
 func (st *eventStream) bufferReceipt(v view, raw []byte) error {
 	entry, err := entry.Parse(raw)
 	if err != nil || entry.Envelope == nil {
@@ -295,6 +309,7 @@ func (st *eventStream) bufferReceipt(v view, raw []byte) error {
 	return nil
 }
 
+// bufferCertificates writes an event for each region whose attested size is new or has grown.
 func (st *eventStream) bufferCertificates(current []wire.CertificateEvent) {
 	for _, c := range current {
 		at := slices.IndexFunc(st.lastSent.Attested, func(t wire.CertificateEvent) bool { return t.Region == c.Region })
@@ -310,7 +325,7 @@ func (st *eventStream) bufferCertificates(current []wire.CertificateEvent) {
 	}
 }
 
-// bufferLocalMode reports when other regions can no longer be reached, or again.
+// bufferLocalMode writes an event when the node loses or regains its connection to all other regions.
 func (st *eventStream) bufferLocalMode(current wire.LocalEvent) {
 	if current.Local != st.lastSent.Local.Local {
 		st.lastSent.Local = current
@@ -318,6 +333,8 @@ func (st *eventStream) bufferLocalMode(current wire.LocalEvent) {
 	}
 }
 
+// bufferAlarms writes an event for each alarm that is new or has changed, and one with Over set for each that has
+// ended. The caller updates lastSent.
 func (st *eventStream) bufferAlarms(current []wire.AlarmEvent) {
 	for _, a := range current {
 		if !slices.Contains(st.lastSent.Alarms, a) {
@@ -334,7 +351,8 @@ func (st *eventStream) bufferAlarms(current []wire.AlarmEvent) {
 	}
 }
 
-// bufferEvent writes an event (WHATWG HTML §9.2) if the client wants its kind. The JSON has no line breaks.
+// bufferEvent writes a server-sent event (WHATWG HTML §9.2) to the buffer, if the client wants its kind. The JSON has
+// no line breaks, so it fits in one data field.
 func (st *eventStream) bufferEvent(kind, id string, data any) {
 	if !st.wants(kind) {
 		return
@@ -352,6 +370,8 @@ func (st *eventStream) bufferEvent(kind, id string, data any) {
 	st.server.metrics.events.WithLabelValues(kind).Inc()
 }
 
+// flush sends the buffer to the client. It returns [errSlowClient] if that takes longer than EventTimeout plus an
+// allowance for the buffer's size.
 func (st *eventStream) flush() error {
 	if st.buf.Len() == 0 {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A position in the ledger is only valid in one generation: see [documents.Generations]. Each answer from the ledger
-// names its generation, and each route that takes a position takes the generation too.
+// A recovery may drop the last entries of a ledger, and starts a new generation; see [documents.Generations]. A
+// position in the ledger is therefore valid in only one generation. Each response from the ledger names its
+// generation, and each route that takes a position takes the generation too.
 
 const generationSyntax = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`
 
@@ -20,16 +21,19 @@ var (
 	eventIDPattern    = regexp.MustCompile(`^[0-9]{1,18}(@` + generationSyntax + `)?$`)
 )
 
-// requestGenerationKey is the key of a context value: the generation that the request names.
+// requestGenerationKey is the context key for the generation that a request names.
 type requestGenerationKey struct{}
 
-// withGeneration adds the parameter for the generation to a route that takes a position in the ledger.
+// withGeneration adds the generation parameter to a route that takes a position in the ledger, and passes its value to
+// [view.checkGeneration] through the context. It returns other routes unchanged.
 func (rt route) withGeneration() route {
 	isPaginated := slices.ContainsFunc(rt.params, func(p param) bool {
 		return p.name == afterParam || p.name == beforeParam || p.name == fromParam
 	})
 	namesPosition := rt.path == "/v1/calls/{id}" || rt.path == "/v1/entries/{id}"
 	takesPosition := isPaginated || namesPosition || strings.HasPrefix(rt.path, "/tile/")
+
+	// The cursor of /v1/patterns is an offset in a list, not a position in the ledger.
 	if rt.path == "/v1/patterns" || !takesPosition {
 		return rt
 	}
@@ -39,7 +43,7 @@ func (rt route) withGeneration() route {
 		name:        wire.GenerationParam,
 		description: "The `X-Bizra-Generation` header of the response that this request's position came from",
 	}, generationPattern, "a value of the header "+wire.HeaderGeneration))
-	if rt.serve != nil { // a stream sends an event instead
+	if rt.serve != nil { // an event stream sends a "restored" event instead of status 412
 		return rt
 	}
 
@@ -50,8 +54,8 @@ func (rt route) withGeneration() route {
 	return rt.withErrors(http.StatusPreconditionFailed)
 }
 
-// restoredSince returns where the ledger continues for a reader of a generation. It returns nil if that is the present
-// one, or "".
+// restoredSince tells a client that has read a given generation where the current ledger diverges from it. It returns
+// nil if the generation is the current one, or "". It fails if this node does not know the generation.
 func (v view) restoredSince(generation string) (*wire.Restored, error) {
 	if generation == "" || generation == v.generations.ID() {
 		return nil, nil
@@ -66,7 +70,7 @@ func (v view) restoredSince(generation string) (*wire.Restored, error) {
 	return &wire.Restored{Generation: v.generations.ID(), Continues: shared}, nil
 }
 
-// checkGeneration refuses a request whose position is from another generation.
+// checkGeneration returns status 412 if the request's position is from an earlier generation of the ledger.
 func (v view) checkGeneration(ctx context.Context) error {
 	generation, _ := ctx.Value(requestGenerationKey{}).(string)
 	restored, err := v.restoredSince(generation)

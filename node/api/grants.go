@@ -16,7 +16,8 @@ const fingerprintParam = "fingerprint"
 
 var fingerprintPattern = regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`)
 
-// grantRoutes are for readers, who can find the same in the entries. Pending requests are in no entry.
+// grantRoutes returns the routes for grants and join requests. Grants need only the reader role, because readers can
+// find the same data in the entries. Pending requests are in no entry, and need the operator role.
 func (s *Server) grantRoutes() []route {
 	return []route{
 		viewRoute(s, auth.Reader, "/v1/access", "List invitations, keys and tokens, sorted by name", listGrants,
@@ -36,12 +37,14 @@ func (s *Server) grantRoutes() []route {
 	}
 }
 
+// listAccessRequests handles GET /v1/access-requests. It lists the pending join requests of all voters.
 func (s *Server) listAccessRequests(r *http.Request, a args) (*reply, error) {
 	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
 		return jsonReply(s.backend.AccessRequests(ctx, a[fingerprintParam]))
 	})
 }
 
+// listGrants handles GET /v1/access. It returns a page of invitations, keys and tokens, sorted by name.
 func listGrants(v view, a args) (wire.Grants, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
@@ -76,6 +79,8 @@ func getGrant(v view, a args) (wire.Grant, error) {
 	return v.toWireGrant(record)
 }
 
+// toWireGrant converts a grant for the response. It also looks up who invited an operator, and how many leases a
+// reusable invitation has now.
 func (v view) toWireGrant(record *grant.Grant) (shown wire.Grant, err error) {
 	now := time.Now().UnixMilli()
 	shown = wire.Grant{

@@ -49,12 +49,13 @@ func ListenSocket(path string) (net.Listener, error) {
 // ListenPrivate is [ListenSocket] for a path of any length. A [Server] treats its connections as an operator's login,
 // because a user who can open the socket can also read the node's keys and its ledger.
 func ListenPrivate(path string) (net.Listener, error) {
-	// A new socket has the mode of the umask for a moment. It spends that time where no other user can reach it.
+	// Until its chmod, a new socket has the mode that the umask allows. Create it in a directory that no other user can
+	// enter, and then rename it.
 	privateDir, err := os.MkdirTemp(filepath.Dir(path), ".s")
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	defer func() { _ = os.RemoveAll(privateDir) }() // an empty folder does no harm
+	defer func() { _ = os.RemoveAll(privateDir) }() // an empty directory does no harm
 
 	tempPath := filepath.Join(privateDir, "s")
 	l, err := netutil.WithSocketPath(tempPath, ListenSocket)
@@ -62,7 +63,7 @@ func ListenPrivate(path string) (net.Listener, error) {
 		return nil, err
 	}
 	if socket, ok := l.(*net.UnixListener); ok {
-		socket.SetUnlinkOnClose(false) // its first name may be another user's by then
+		socket.SetUnlinkOnClose(false) // by then, the temporary path may belong to another user
 	}
 
 	if err := os.Rename(tempPath, path); err != nil {
@@ -71,6 +72,7 @@ func ListenPrivate(path string) (net.Listener, error) {
 	return privateListener{l, path}, nil
 }
 
+// privateListener marks its connections as coming from the private socket, and removes the socket when it closes.
 type privateListener struct {
 	net.Listener
 	path string

@@ -13,7 +13,8 @@ import (
 // ppmPerPercent is the number of millionths in a percent.
 const ppmPerPercent = 10_000
 
-// getMarket returns the state of the market, without the resources that have neither capacity nor issued units.
+// getMarket handles GET /v1/market. It returns the state of the market, without the resources that have neither
+// capacity nor issued units.
 func getMarket(v view, _ args) (*wire.Market, error) {
 	status, err := v.Market()
 	if errors.Is(err, fsm.ErrNotFound) {

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	memoryQueryBytesMax    = 32 << 10 // JSON may need six bytes for one
+	memoryQueryBytesMax    = 32 << 10 // JSON escaping can turn one byte into six
 	memoryScopesMax        = 32
-	memoryReadsPerOwnerMax = 32 // at a time
+	memoryReadsPerOwnerMax = 32 // concurrent reads
 )
 
 var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
@@ -38,6 +38,7 @@ func (s *Server) memoryRoutes() []route {
 	}
 }
 
+// searchMemories handles POST /v1/memories/search. It returns the matching memories that the sender may read.
 func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 	body, release, err := s.readObject(r, "query", memoryQueryBytesMax)
 	if err != nil {
@@ -55,7 +56,8 @@ func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 	})
 }
 
-// parseMemoryQuery never quotes the query in an error, because errors are logged.
+// parseMemoryQuery decodes and validates the body of a search. Its errors never quote the query, because errors are
+// logged.
 func parseMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
@@ -82,13 +84,15 @@ func parseMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	return q, nil
 }
 
+// getMemory handles GET /v1/memories/{id}. It returns a memory with its history.
 func (s *Server) getMemory(r *http.Request, a args) (*reply, error) {
 	return s.queryMemories(r, func(ctx context.Context, size int64, agent *registry.Agent) (any, error) {
 		return s.cfg.Memories.Get(ctx, size, agent, a[idParam])
 	})
 }
 
-// queryMemories calls read with the size of a current ledger, and with the result of [view.memoryReader].
+// queryMemories authorizes and limits a read of the memory index, and translates the index's errors. It calls read with
+// the ledger's size from a linearizable view, and with the agent from [view.memoryReader].
 func (s *Server) queryMemories(
 	r *http.Request, read func(ctx context.Context, size int64, a *registry.Agent) (any, error),
 ) (*reply, error) {
@@ -132,14 +136,16 @@ func (s *Server) queryMemories(
 	})
 }
 
-// memoryReadLimit counts the reads of memories that are under way. An agent can make its own reads slow, and each one
-// has a place that a proof could use.
+// memoryReadLimit bounds the concurrent memory reads, in total and per owner. An agent can make its own reads slow, and
+// each one holds a request slot that a proof could use.
 type memoryReadLimit struct {
 	mu      sync.Mutex
 	total   int
 	byOwner map[string]int // readers count as the owner ""
 }
 
+// acquire reserves a read for an agent's owner, or returns status 429. The agent is nil for a reader. The caller must
+// call release.
 func (m *memoryReadLimit) acquire(a *registry.Agent, totalMax int) (release func(), err error) {
 	owner := cmp.Or(a, new(registry.Agent)).Payer()
 	m.mu.Lock()
@@ -161,9 +167,10 @@ func (m *memoryReadLimit) acquire(a *registry.Agent, totalMax int) (release func
 	}, nil
 }
 
-// memoryReader returns the agent whose scopes a request may read, or nil if it may read all.
-// The token of an agent's key limits the request even if its connection has the role reader, as on a workstation.
+// memoryReader returns the agent to whose scopes a request is limited, or nil if it may read all memories. It returns
+// an error if the sender may read none.
 func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.Agent, error) {
+	// A key token limits the request to that agent even if its connection has the reader role, as on a workstation.
 	if who.Has(auth.Reader) && (!who.HasToken() || who.VerifyToken(ctx) == nil) {
 		return nil, nil //nolint:nilnil // a reader
 	}
@@ -174,7 +181,7 @@ func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.
 			return nil, err
 		}
 
-		// An operator's key takes nothing away from a reader. Alone, it reads nothing.
+		// An operator's key does not limit a reader. Without the reader role, it can read nothing.
 		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.Key()) && who.Has(auth.Reader) {
 			return nil, nil //nolint:nilnil // as a reader
 		}

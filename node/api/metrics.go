@@ -27,10 +27,10 @@ type metrics struct {
 	lastBackup    prometheus.Gauge
 
 	mu         sync.Mutex
-	unrecorded map[string]int64 // refusals that made no entry, by the name of their code
+	unrecorded map[string]int64 // rejected proofs that got no entry, by the name of their code
 }
 
-// Values of the label limit.
+// Values of the "limit" label.
 const (
 	limitRequests = "requests"
 	// Idle connections that were closed for new ones.
@@ -38,8 +38,8 @@ const (
 	limitBodies      = "bodies"
 	limitBundles     = "bundles"
 	limitRate        = "rate"    // of one client address or token
-	limitWaits       = "waits"   // also a value of the label what
-	limitStreams     = "streams" // the same
+	limitWaits       = "waits"   // also a value of the "what" label
+	limitStreams     = "streams" // likewise
 )
 
 // newMetrics creates and registers the metrics of one server.
@@ -96,6 +96,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	return all, errors.Join(errs...)
 }
 
+// codeUndecided is the "code" label of a proof on which no decision was reached.
 const codeUndecided = "UNDECIDED"
 
 func (m *metrics) observeRequest(route string, status int, took time.Duration) {
@@ -103,6 +104,8 @@ func (m *metrics) observeRequest(route string, status int, took time.Duration) {
 	m.seconds.WithLabelValues(route).Observe(took.Seconds())
 }
 
+// observeProof counts a submitted proof by its result code. It also counts it as unrecorded if it was rejected without
+// a ledger entry.
 func (m *metrics) observeProof(result ProofResult) {
 	name := resultCodeName(result)
 	m.proofs.WithLabelValues(name).Inc()
@@ -113,12 +116,14 @@ func (m *metrics) observeProof(result ProofResult) {
 	}
 }
 
+// unrecordedProofs returns how many proofs this server has seen rejected without a ledger entry, by code name.
 func (m *metrics) unrecordedProofs() map[string]int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.unrecorded)
 }
 
+// resultCodeName returns the name of a result's code, or [codeUndecided] for an error that is not a rejection.
 func resultCodeName(result ProofResult) string {
 	if result.Err == nil {
 		return result.Receipt.Code.String()

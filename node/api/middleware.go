@@ -23,10 +23,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// handler answers a request, or returns an error that becomes a problem document.
+// handler returns the reply to a request, or an error that becomes a problem document.
 type handler func(r *http.Request, a args) (*reply, error)
 
-// wrap adds what all routes need: checks of the sender and the parameters, a request id, metrics and the access log.
+// wrap returns the [http.Handler] of a route. It adds what all routes need: authorization, parameter validation, a
+// request ID, deadlines, metrics and the access log.
 func (s *Server) wrap(rt *route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id := requestID(r)
@@ -35,7 +36,8 @@ func (s *Server) wrap(rt *route) http.Handler {
 		closeIfOld(w, r)
 		clearReadDeadline(w, r)
 
-		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
+		// A body may never arrive, and net/http waits for it even if no handler does. The connection therefore counts
+		// as idle, and can be evicted, until [Server.readBody] has the whole body.
 		if r.ContentLength == 0 {
 			netutil.MarkBusy(r)
 		} else {
@@ -49,13 +51,15 @@ func (s *Server) wrap(rt *route) http.Handler {
 	})
 }
 
-// respond writes the response. It returns the cause of a failure, for the log.
+// respond authorizes a request, calls the route's handler, and writes the response. It returns the cause of a failure,
+// for the log.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
 	sender, err := s.resolvePrincipal(r)
 	if err != nil {
 		return writeFailure(w, r, id, rt, err)
 	}
 
+	// End the request if its credential is revoked or expires while it waits.
 	ctx, stop := sender.Watch(r.Context())
 	defer stop()
 	r = r.WithContext(auth.NewContext(ctx, sender))
@@ -85,12 +89,13 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 		return writeFailure(w, r, id, rt, err)
 	}
 
-	// A proxy's cache would give a public response to those without a credential.
+	// A shared cache would serve a public response to clients without a credential.
 	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && sender.Revocable() {
 		rep.header = maps.Clone(rep.header)
 		rep.header["Cache-Control"] = "private" + rest
 	}
 
+	// A large download may take long. Extend its deadline while it progresses, and keep checking the credential.
 	if len(rep.body) > recheckChunkBytes {
 		w = deadlineExtendingWriter{recheckingWriter{w, ctx, sender}}
 	}
@@ -99,7 +104,8 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	return nil
 }
 
-// writeFailure writes an error as a problem document, or leads a person to the login page. It returns the cause.
+// writeFailure writes an error as a problem document. It redirects an unauthenticated browser on a page or stream to
+// the login page instead. It returns the failure's cause, for the log.
 func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, err error) (cause error) {
 	f := toFailure(err)
 	fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
@@ -108,6 +114,7 @@ func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, 
 		return nil
 	}
 
+	// The usual detail advises resending a proof, which makes no sense for a read.
 	if f.readDetail != "" && r.Method == http.MethodGet {
 		f.Detail = f.readDetail
 	}
@@ -115,7 +122,7 @@ func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, 
 	return f.cause
 }
 
-// deadlineExtendingWriter postpones the connection's deadline for as long as the client reads.
+// deadlineExtendingWriter extends the connection's write deadline for as long as the client keeps reading.
 type deadlineExtendingWriter struct{ http.ResponseWriter }
 
 func (w deadlineExtendingWriter) Write(data []byte) (int, error) {
@@ -126,7 +133,8 @@ func (w deadlineExtendingWriter) Write(data []byte) (int, error) {
 	return out.Write(data)
 }
 
-// withDeadlineExtendingBody returns the request with a body whose progress postpones the connection's deadlines.
+// withDeadlineExtendingBody returns a copy of the request whose body extends the connection's deadlines as it arrives,
+// so that a large upload on a slow link can finish.
 func withDeadlineExtendingBody(w http.ResponseWriter, r *http.Request) *http.Request {
 	start := time.Now()
 	body := progress.Reader(r.Body, func(earned time.Duration) {
@@ -138,19 +146,21 @@ func withDeadlineExtendingBody(w http.ResponseWriter, r *http.Request) *http.Req
 		_ = connection.SetWriteDeadline(start.Add(writeTimeout))
 	})
 
-	// The server needs the original body, which it also closes.
+	// Copy the request, because net/http needs the original body, and also closes it.
 	extended := *r
 	extended.Body = io.NopCloser(body)
 	return &extended
 }
 
-// clearReadDeadline removes the read deadline of a request that is complete. It would interrupt a waiting request.
+// clearReadDeadline removes the read deadline of a request without a body. The deadline would otherwise interrupt a
+// long poll or an event stream.
 func clearReadDeadline(w http.ResponseWriter, r *http.Request) {
 	if r.Body == http.NoBody {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // fails only without a connection, as in tests
 	}
 }
 
+// statusWriter records the response's status, for the metrics and the log.
 type statusWriter struct {
 	http.ResponseWriter
 	status int
@@ -164,6 +174,8 @@ func (w *statusWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
+// logRequest counts a finished request in the metrics, and logs it. Only internal errors are logged above the debug
+// level.
 func (s *Server) logRequest(r *http.Request, id, route string, status int, took time.Duration, cause error) {
 	s.metrics.observeRequest(route, status, took)
 	attrs := []slog.Attr{
@@ -181,12 +193,13 @@ func (s *Server) logRequest(r *http.Request, id, route string, status int, took 
 	s.cfg.Log.LogAttrs(r.Context(), level, "http request", attrs...)
 }
 
-// callHandler calls the handler. A panic becomes an error.
+// callHandler calls the route's handler, and turns a panic into status 500.
 func (s *Server) callHandler(r *http.Request, id string, rt *route, a args) (rep *reply, err error) {
 	s.metrics.inFlight.Inc()
 	defer s.metrics.inFlight.Dec()
 	defer func() {
 		if p := recover(); p != nil {
+			// net/http uses this panic to abort a response, so let it through.
 			if err, ok := p.(error); ok && errors.Is(err, http.ErrAbortHandler) {
 				panic(p)
 			}
@@ -200,7 +213,7 @@ func (s *Server) callHandler(r *http.Request, id string, rt *route, a args) (rep
 	return rt.handle(r, a)
 }
 
-// admitRequest checks a request before it is handled: the host name, the parameters, and the sender's role.
+// admitRequest checks a request's host name, parameters and role, in that order, and returns the parameters.
 func (s *Server) admitRequest(r *http.Request, rt *route) (args, error) {
 	if err := s.checkHost(r); err != nil {
 		return nil, err
@@ -217,6 +230,8 @@ func (s *Server) admitRequest(r *http.Request, rt *route) (args, error) {
 	return a, principalOf(r).Authorize(r.Context(), rt.role)
 }
 
+// checkMethod returns status 405 unless the request has the given method. An empty method allows all, and GET also
+// allows HEAD.
 func checkMethod(r *http.Request, method string) *failure {
 	switch {
 	case method == "" || r.Method == method:
@@ -229,7 +244,8 @@ func checkMethod(r *http.Request, method string) *failure {
 	return f
 }
 
-// runInSlot calls do in a request slot and within the request's time limit.
+// runInSlot calls do in one of the [Config.RequestsMax] request slots, and within the request timeout. It returns
+// status 429 if no slot is free.
 func (s *Server) runInSlot(ctx context.Context, do func(ctx context.Context) (*reply, error)) (*reply, error) {
 	release, err := s.requests.acquire(ctx, 1)
 	if err != nil {
@@ -237,7 +253,7 @@ func (s *Server) runInSlot(ctx context.Context, do func(ctx context.Context) (*r
 	}
 	defer release()
 
-	// A read replica may have to forward the request over a slow link.
+	// Progress extends the timeout, because a read replica may have to forward the request over a slow link.
 	ctx, cancel := progress.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return do(ctx)
@@ -245,7 +261,7 @@ func (s *Server) runInSlot(ctx context.Context, do func(ctx context.Context) (*r
 
 var requestIDPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
-// requestID returns the client's id if it is a plain word, or creates one.
+// requestID returns the client's request ID if it is short and has only safe characters, or else a random one.
 func requestID(r *http.Request) string {
 	if id := r.Header.Get(wire.HeaderRequestID); requestIDPattern.MatchString(id) {
 		return id

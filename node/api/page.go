@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// addPages adds the pages for people. They use this API like any other client, so they show nothing that the user could
-// not read there.
+// addPages adds the routes of the web UI and of its login. The pages read through this API like any other client, so
+// they show nothing that the user could not read there.
 func (s *Server) addPages(mux *http.ServeMux) error {
 	connect := func(t inProcessTransport) (*client.Client, error) {
 		return client.New(client.Config{
@@ -27,6 +27,8 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		})
 	}
 
+	// All visitors share one cached status, so the node reads it with its own rights, and everything else with the
+	// visitor's.
 	asNode := func(r *http.Request) (*auth.Principal, error) { return s.resolver.Internal(r.URL.Path), nil }
 	visitorClient, err1 := connect(inProcessTransport{handler: mux, principal: delegateVisitor})
 	nodeClient, err2 := connect(inProcessTransport{handler: mux, principal: asNode})
@@ -67,9 +69,10 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			parsesOwnQuery: true,
 			role:           pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
-				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
+				// The page itself may need no credential, but its API reads may, and they carry no cookie. Verify the
+				// cookie now, so that they inherit its role.
 				if s.sso.SessionOf(r) != "" {
-					_ = principalOf(r).Authorize(r.Context(), auth.Reader) // after a refusal, the page shows less
+					_ = principalOf(r).Authorize(r.Context(), auth.Reader) // after a denial, the page shows less
 				}
 
 				r = r.WithContext(r.Context()) // a copy, because the pages have their own patterns
@@ -90,7 +93,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	return nil
 }
 
-// delegateVisitor returns the principal of a page's request for its contents.
+// delegateVisitor returns the principal for an API read that a page makes on behalf of its visitor.
 func delegateVisitor(r *http.Request) (*auth.Principal, error) {
 	visitor := principalOf(r)
 	if visitor == nil {
@@ -99,8 +102,8 @@ func delegateVisitor(r *http.Request) (*auth.Principal, error) {
 	return visitor.Delegate(r.URL.Path, bearerToken(r)), nil
 }
 
-// postAsGet serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can
-// change nothing, so a browser's cookie counts.
+// postAsGet serves a POST as a GET with a body. A search is posted only to keep its terms out of logs. As a GET, it can
+// change nothing, so a browser's cookie authenticates it.
 func postAsGet(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
@@ -109,6 +112,7 @@ func postAsGet(next http.Handler) http.Handler {
 	})
 }
 
+// addLogin adds the routes for signing in to the web UI, which need no role.
 func (s *Server) addLogin(mux *http.ServeMux) error {
 	login, err := auth.NewLoginHandler(s.sso, s.backend.Token)
 	if err != nil {
@@ -162,13 +166,14 @@ func (find InMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, errors.New("connection refused")
 }
 
-// inProcessTransport sends requests to a handler in this process.
+// inProcessTransport is an [http.RoundTripper] that calls a handler in this process, and buffers the response.
 type inProcessTransport struct {
 	handler http.Handler
 	// principal returns the sender of a request. If it is nil, the handler sees a client on its own machine.
 	principal func(*http.Request) (*auth.Principal, error)
 }
 
+// RoundTrip serves a request with a context that has only its deadline, its cancellation and the principal.
 func (t inProcessTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	response := &responseBuffer{header: http.Header{}, status: http.StatusOK}
 	if r.Body == nil {
@@ -202,12 +207,13 @@ func (t inProcessTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// withoutValues is a context that hides the principal and the connection of the page's request. That connection must
-// count as busy until the page is written.
+// withoutValues is a context that hides the principal and the connection of the page's own request. That connection
+// must count as busy until the page is written.
 type withoutValues struct{ context.Context }
 
 func (withoutValues) Value(any) any { return nil }
 
+// responseBuffer is an [http.ResponseWriter] that keeps the response in memory.
 type responseBuffer struct {
 	header http.Header
 	status int

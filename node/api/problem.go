@@ -18,9 +18,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// errNotAttested indicates that no certificate covers an entry yet. For a bundle, it must name the document in force.
+// errNotAttested means that no certificate covers an entry yet. For a bundle, the certificate must also be under the
+// active federation document.
 var errNotAttested = errors.New("no certificate covers the entry yet")
 
+// failure is an error that is sent to the client as a problem document (RFC 9457).
 type failure struct {
 	wire.Problem
 	retryAfter time.Duration     // 0: no header
@@ -31,6 +33,7 @@ type failure struct {
 
 func (f *failure) Error() string { return f.Problem.Error() }
 
+// failf returns a failure with an HTTP status and a formatted detail for the client.
 func failf(status int, format string, args ...any) *failure {
 	return &failure{
 		Problem: wire.Problem{
@@ -42,14 +45,15 @@ func failf(status int, format string, args ...any) *failure {
 	}
 }
 
-// busyf returns the failure of a node that is at a limit. The client can repeat the request after a second.
+// busyf returns a failure with status 429, for a node that is at a limit. The client may retry after a second.
 func busyf(format string, args ...any) *failure {
 	f := failf(http.StatusTooManyRequests, format, args...)
 	f.retryAfter = time.Second
 	return f
 }
 
-// toFailure converts an error to a problem document. The comment of [Backend] lists the errors.
+// toFailure converts an error to a problem document. See [Backend] for what each error means. An unknown error becomes
+// status 500, and its message goes only to the log.
 func toFailure(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
@@ -122,6 +126,7 @@ func toFailure(err error) *failure {
 	return internalFailure(err)
 }
 
+// internalFailure returns status 500 for a fault of the node. The cause is logged, but not sent to the client.
 func internalFailure(cause error) *failure {
 	f := rejectionFailure(&pci.Reject{
 		Code: pci.RejectInternalError,
@@ -132,7 +137,7 @@ func internalFailure(cause error) *failure {
 	return f
 }
 
-// rejectionFailure returns the problem document of a refusal without a receipt.
+// rejectionFailure returns the problem document for a proof that was rejected without a receipt.
 func rejectionFailure(r *pci.Reject) *failure {
 	f := failf(r.Code.HTTPStatus(), "%s", r.Detail)
 	if r.Detail == "" {
@@ -147,11 +152,12 @@ func rejectionFailure(r *pci.Reject) *failure {
 	return f
 }
 
-// untilNextMinute returns the duration of a rate limit, which counts in fixed minutes.
+// untilNextMinute returns how long a rate limit lasts, because its windows are fixed minutes.
 func untilNextMinute(now time.Time) time.Duration {
 	return now.Truncate(time.Minute).Add(time.Minute).Sub(now)
 }
 
+// positiveOrSecond returns d, or one second if d is not positive.
 func positiveOrSecond(d time.Duration) time.Duration {
 	if d <= 0 {
 		return time.Second
@@ -159,6 +165,7 @@ func positiveOrSecond(d time.Duration) time.Duration {
 	return d
 }
 
+// asSentence ends a reason with a period, unless it has final punctuation. An empty reason becomes a generic one.
 func asSentence(s string) string {
 	if s == "" {
 		return "The region is temporarily unavailable."
@@ -169,7 +176,7 @@ func asSentence(s string) string {
 	return s
 }
 
-// reply is a complete response, so that an error cannot interrupt it.
+// reply is a response that is built completely before it is written, so that an error cannot interrupt it.
 type reply struct {
 	status     int
 	media      string
@@ -182,7 +189,8 @@ type reply struct {
 	release    func()            // called after the response is written; may be nil
 }
 
-// jsonReply returns the reply with a value, or the error with which it was read.
+// jsonReply returns a reply with status 200 and v as JSON. If err is not nil, it returns err instead, so a handler can
+// pass it both results of a read.
 func jsonReply(v any, err error) (*reply, error) {
 	if err != nil {
 		return nil, err
@@ -190,14 +198,15 @@ func jsonReply(v any, err error) (*reply, error) {
 
 	var body bytes.Buffer
 	encoder := json.NewEncoder(&body)
-	encoder.SetEscapeHTML(false) // a signed text inside the response must keep its canonical form
+	encoder.SetEscapeHTML(false) // signed JSON inside the response must keep its canonical form
 	if err := encoder.Encode(v); err != nil {
 		return nil, fmt.Errorf("encode response: %w", err)
 	}
 	return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body.Bytes(), applied: -1}, nil
 }
 
-// marshal returns the problem as JSON without a line break.
+// marshal returns the problem document as one line of JSON, without a newline. A request ID, if given, becomes its
+// instance.
 func (f *failure) marshal(requestID string) []byte {
 	p := f.Problem
 	if requestID != "" {
@@ -221,6 +230,7 @@ func (f *failure) toReply(requestID string) *reply {
 	}
 }
 
+// write sends the reply, without the body if isHead is true.
 func (p *reply) write(w http.ResponseWriter, isHead bool) {
 	h := w.Header()
 	h.Set("Content-Type", p.media)
@@ -246,7 +256,7 @@ func (p *reply) write(w http.ResponseWriter, isHead bool) {
 
 	w.WriteHeader(p.status)
 	if !isHead {
-		// An error means that the client has gone.
+		// An error means that the client has disconnected.
 		_, _ = w.Write(p.body) //nolint:gosec // the content type is set, and browsers may not guess another one
 	}
 }

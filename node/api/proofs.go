@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// proofEntry returns the entry of the proof whose digest, index or envelope_id is in the path. If several entries have
-// that id, the newest one counts.
+// proofEntry returns the entry of the proof whose digest, entry index or envelope_id is in the path. If several entries
+// have that envelope_id, it returns the latest. An entry without a proof is not found.
 func (v view) proofEntry(a args) (*entry.Entry, error) {
 	if !entryPattern.MatchString(a[idParam]) {
 		entry, err := v.EntryByEnvelopeID(a[idParam])
@@ -26,17 +26,19 @@ func (v view) proofEntry(a args) (*entry.Entry, error) {
 	return entry, err
 }
 
-// currentReceipt returns the receipt of an entry that has a proof, as a viewer may see it.
+// currentReceipt is [view.visibleReceipt] with the view's number of attested entries.
 func (v view) currentReceipt(e *entry.Entry, who *auth.Principal) (*outcome.Receipt, error) {
 	size, err := v.AttestedSize()
 	return v.visibleReceipt(who, e, size), err
 }
 
-// visibleReceipt is [view.currentReceipt] for a known number of attested entries.
+// visibleReceipt returns the receipt of an entry that has a proof, as the sender may see it. attested is the number of
+// attested entries.
 func (v view) visibleReceipt(who *auth.Principal, e *entry.Entry, attested int64) *outcome.Receipt {
 	receipt := v.ReceiptOf(e)
 
-	// The added effects and the amounts come from inputs, so they are as private as those. The message quotes both.
+	// The added effects and the amounts are derived from the call's input, so they are as private as the input. Remove
+	// them before Public builds the message, which quotes both.
 	hasAmounts := receipt.Ruling != nil && receipt.Ruling.Above != nil
 	if (len(receipt.Added) > 0 || hasAmounts) && v.checkMayView(who, e.Index) != nil {
 		receipt.Added = nil
@@ -48,9 +50,10 @@ func (v view) visibleReceipt(who *auth.Principal, e *entry.Entry, attested int64
 	return receipt.Public(attested)
 }
 
+// getReceipt handles GET /v1/proofs/{id}. It returns a proof's receipt, after waiting for the requested finality.
 func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 	who := principalOf(r)
-	_ = identifyViewer(r.Context(), who) // others get a receipt with less in it
+	_ = identifyViewer(r.Context(), who) // a sender that is not a reader gets a redacted receipt
 
 	return s.longPoll(r, a, func(v view, w *waitSpec) (any, bool, error) {
 		e, err := v.proofEntry(a)
@@ -64,6 +67,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 			return receipt, true, err
 		}
 
+		// With wait=root in a child federation, the entry must have reached the root. Otherwise, attestation is enough.
 		reached := receipt.Finality == outcome.FinalityAttested
 		if w.anchorStatus != nil {
 			covered, err := w.anchorStatus.Size(v.View)
@@ -76,6 +80,7 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 			return receipt, reached, nil
 		}
 
+		// In a federation of one region, the entry cannot become attested, so fail instead of waiting.
 		doc, err := v.Document()
 		if err == nil && len(doc.Regions) == 1 {
 			return nil, false, failf(http.StatusConflict,
@@ -87,6 +92,8 @@ func (s *Server) getReceipt(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getInclusion handles GET /v1/proofs/{id}/inclusion. It returns the Merkle inclusion proof of a proof's entry in the
+// node's current ledger, which may not be certified yet.
 func getInclusion(v view, a args) (*wire.Inclusion, error) {
 	e, err := v.proofEntry(a)
 	if err != nil {

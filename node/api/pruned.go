@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// explainPruned replaces an error that matches [merkle.ErrPruned] by the answer for the client.
+// explainPruned turns an error that matches [merkle.ErrPruned] into status 410, or 503 if the archive cannot be read.
+// It returns other errors unchanged.
 func (v view) explainPruned(err error) error {
 	if _, explained := errors.AsType[*failure](err); explained || !errors.Is(err, merkle.ErrPruned) {
 		return err
@@ -19,7 +20,7 @@ func (v view) explainPruned(err error) error {
 	if pruned, ok := errors.AsType[*ledger.PrunedError](err); ok {
 		first = pruned.First
 
-		// Clients take 410 as final, but an archive can be mounted again or repaired.
+		// Clients treat 410 as final, but an archive can be mounted again or repaired.
 		if pruned.Archive != nil {
 			f := failf(http.StatusServiceUnavailable,
 				"This node has pruned the entries before %d and cannot read this one from its archive. Try another "+
@@ -39,7 +40,8 @@ func (v view) explainPruned(err error) error {
 	return f
 }
 
-// explainNotFound adds to a search that found nothing how far back the node has looked.
+// explainNotFound adds to [fsm.ErrNotFound] that the node has pruned its earlier entries, if it has. It returns other
+// errors unchanged.
 func (v view) explainNotFound(err error) error {
 	if v.first == 0 || !errors.Is(err, fsm.ErrNotFound) {
 		return err
@@ -50,10 +52,11 @@ func (v view) explainNotFound(err error) error {
 			"`bizra bundle INDEX` with the index in its receipt, or search the region's archive with "+
 			"`bizra bundle --backup DIR`.", v.first)
 	f.FirstEntry = v.first
-	return errors.Join(f, err) // a request that waits must still see the cause
+	return errors.Join(f, err) // a long poll must still match fsm.ErrNotFound
 }
 
-// explainMissingSession says that a session which was not found has expired, or may have.
+// explainMissingSession turns [fsm.ErrNotFound] for a session into a failure that says whether it has expired, or may
+// have been pruned. It returns other errors unchanged.
 func (v view) explainMissingSession(id string, err error) error {
 	if !errors.Is(err, fsm.ErrNotFound) {
 		return err
@@ -64,7 +67,7 @@ func (v view) explainMissingSession(id string, err error) error {
 		return v.explainNotFound(err)
 	}
 
-	// The status is that of an unknown session, because the id is free again.
+	// The status is 404, as for an unknown session, because the ID can be used again.
 	return failf(http.StatusNotFound,
 		"This session expired after being inactive for limits.history_days. Its last step is entry %d. "+
 			"List its entries with /v1/entries?session=ID, or prove the last one with `bizra bundle "+

@@ -9,7 +9,8 @@ import (
 
 const peerParam = "peer"
 
-// purgeRoute must not become a POST. It has no signature, and package auth expects one in a POST.
+// purgeRoute returns the route that deletes stores which were set aside. It must not become a POST: package auth
+// expects a POST to carry a signed proof, and this request has none.
 func (s *Server) purgeRoute() route {
 	return route{
 		method:  http.MethodDelete,
@@ -26,6 +27,8 @@ func (s *Server) purgeRoute() route {
 	}
 }
 
+// purgeSetAside handles DELETE /v1/set-aside/{id}. It deletes a region's stores that this node has set aside, if the
+// request names this node.
 func (s *Server) purgeSetAside(r *http.Request, a args) (*reply, error) {
 	status, err := s.backend.Status(r.Context())
 	if err != nil {

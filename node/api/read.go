@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// viewRoute returns a route that answers with JSON from one view of the state.
+// viewRoute returns a GET route that responds with the JSON that read computes from one view of the state. It adds the
+// consistency parameter.
 func viewRoute[T any](
 	s *Server, role auth.Role, path, summary string, read func(v view, a args) (T, error), params ...param,
 ) route {
@@ -27,7 +28,7 @@ func viewRoute[T any](
 	}, append(params, consistency())...)
 }
 
-// localRoute returns a route that answers with what only this node knows, so there is no consistency to choose.
+// localRoute returns a GET route that responds with this node's own information, so it has no consistency parameter.
 func localRoute[T any](
 	s *Server, role auth.Role, path, summary string, read func(ctx context.Context) (T, error),
 ) route {
@@ -36,14 +37,14 @@ func localRoute[T any](
 	})
 }
 
-// withViewInSlot reads one view of the state in a request slot.
+// withViewInSlot is [Server.replyFromView] in a request slot, and within the request timeout.
 func (s *Server) withViewInSlot(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (*reply, error) {
 	return s.runInSlot(ctx, func(ctx context.Context) (*reply, error) { return s.replyFromView(ctx, c, read) })
 }
 
-// view is the state at one moment.
+// view is a consistent view of the state, with the properties of its ledger that most handlers need.
 type view struct {
 	*fsm.View
 	size        int64 // of the ledger, in entries
@@ -51,13 +52,15 @@ type view struct {
 	generations documents.Generations
 }
 
-// withView calls read with a view of the state, and closes the view.
+// withView calls read with a view of the state, and closes the view. It explains errors about pruned entries.
 func withView(ctx context.Context, backend Backend, c Consistency, read func(v view) error) (err error) {
 	state, err := backend.View(ctx, c)
 	if err != nil {
 		return fmt.Errorf("open a %v view: %w", c, err)
 	}
-	defer func() { err = cmp.Or(err, state.Close()) }() // also after a panic, which the server survives
+
+	// The server survives a panic, and a view that stayed open would keep the node from replacing or closing its state.
+	defer func() { err = cmp.Or(err, state.Close()) }()
 
 	size, err1 := state.Ledger().Size()
 	first, err2 := state.Ledger().First()
@@ -70,7 +73,8 @@ func withView(ctx context.Context, backend Backend, c Consistency, read func(v v
 	return v.explainPruned(read(v))
 }
 
-// replyFromView returns the reply from one view of the state.
+// replyFromView calls read with one view of the state, after checking the request's generation. It adds the view's
+// size, first entry and generation to the reply.
 func (s *Server) replyFromView(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (rep *reply, err error) {
@@ -89,13 +93,15 @@ func (s *Server) replyFromView(
 	return rep, err
 }
 
+// digest returns the path's ID as a digest.
 func (a args) digest() (digest [32]byte) {
 	pci.DecodeHex(digest[:], a[idParam]) // the route has checked its form
 	return digest
 }
 
-// paginate converts one page of a list. The list must have one item more than the page if there is another page. That
-// one begins at next, which begin returns for the last item of this page and the first one of the other.
+// paginate converts the first page of a list, and returns the cursor of the next page. The caller fetches one item more
+// than the limit, which shows that there is a next page. cursor then computes next from the last item of this page and
+// the first one of that page. Otherwise, next is the zero value.
 func paginate[T, Shown, Next any](
 	list []T, a args, convert func(*T) Shown, cursor func(last, first *T) Next,
 ) (items []Shown, next Next) {
@@ -111,10 +117,11 @@ func paginate[T, Shown, Next any](
 	return items, next
 }
 
-// identity shows an item as it is.
+// identity is the conversion for [paginate] that leaves an item unchanged.
 func identity[T any](item *T) T { return *item }
 
-// getPolicy gives anybody what a proof must name. The rules contain host names and limits, so only agents get them.
+// getPolicy handles GET /v1/policy. Anyone gets the hashes that a proof must name. Only senders with at least the agent
+// role get the rules, because they contain host names and limits.
 func (s *Server) getPolicy(r *http.Request, a args) (*reply, error) {
 	who := principalOf(r)
 	var authErr error
@@ -135,6 +142,7 @@ func (s *Server) getPolicy(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// activePolicy returns the active constitution and the region's own rules, with their hashes.
 func (v view) activePolicy() (*wire.Policy, error) {
 	d, err := v.Document()
 	if err != nil {
@@ -157,6 +165,7 @@ func (v view) activePolicy() (*wire.Policy, error) {
 	}, nil
 }
 
+// getFederation handles GET /v1/federation. It returns the active federation document.
 func getFederation(v view, _ args) (*wire.Federation, error) {
 	d, err := v.Document()
 	if err != nil {
@@ -174,6 +183,8 @@ func getFederation(v view, _ args) (*wire.Federation, error) {
 
 func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
 
+// listCertificates handles GET /v1/certificates. It returns a page of the certificates that cover more entries than the
+// parameter after.
 func listCertificates(v view, a args) (page wire.Certificates, err error) {
 	page.FirstEntry = v.first
 	first, err := v.SealCovering(a.number(afterParam, 0) + 1)
@@ -191,7 +202,8 @@ func listCertificates(v view, a args) (page wire.Certificates, err error) {
 	return page, err
 }
 
-// listPatterns lists the elevated patterns that the node stores, sorted by children and then by impact.
+// listPatterns handles GET /v1/patterns. It lists the patterns that the node stores, sorted by the number of children
+// that report them, and then by impact.
 func (s *Server) listPatterns(r *http.Request, a args) (*reply, error) {
 	return s.runInSlot(r.Context(), func(ctx context.Context) (*reply, error) {
 		from := a.number(fromParam, 0)
@@ -211,6 +223,7 @@ func (s *Server) getPattern(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getEvidence handles GET /v1/evidence/{id}. It returns the evidence that a region has signed conflicting checkpoints.
 func getEvidence(v view, a args) (*wire.Evidence, error) {
 	e, err := v.Attestation().Evidence(a[idParam])
 	if errors.Is(err, fsm.ErrNotFound) {

@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 )
 
-const recheckChunkBytes = 64 << 10 // a long response is written in pieces of this size, with a check before each
+const recheckChunkBytes = 64 << 10 // a long response is written in chunks of this size, with a check before each
 
-// recheckingWriter verifies the sender's credential again before each write. So no stream and no download outlives a
+// recheckingWriter verifies the sender's credential again before each write, so that no stream or download outlives a
 // token, a login or a role.
 type recheckingWriter struct {
 	http.ResponseWriter

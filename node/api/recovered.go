@@ -11,17 +11,18 @@ import (
 
 const operatorsOnlyRetryAfter = 5 * time.Second
 
-// checkOperatorsOnly refuses everybody but operators while a recovered region may have lost revocations and erasures.
-// The refusal is temporary, so clients keep their credentials and their records.
-//
-// Routes without a role stay open. They show no entries, and the state machine refuses the proofs.
+// checkOperatorsOnly rejects everyone but operators until a recovered region is reopened, because the recovery may have
+// lost revocations and erasures. The error is temporary (503), so clients keep their credentials and their records.
 func (s *Server) checkOperatorsOnly(r *http.Request, rt *route) error {
 	sender := principalOf(r)
+
+	// Anonymous routes stay open. They show no entries, and the state machine itself rejects the proofs.
 	if rt.role == auth.Anonymous || sender.IsInternal() || s.cfg.OperatorsOnly == nil {
 		return nil
 	}
 
-	// A node without a state must be able to say why. Only readers' routes have data from elsewhere.
+	// A node without a state must still be able to report why, so allow the agent routes. Only the routes for readers
+	// return data that does not come from the state.
 	restricted, err := s.cfg.OperatorsOnly()
 	if errors.Is(err, fsm.ErrNoState) && rt.role == auth.Agent {
 		return nil
@@ -30,8 +31,8 @@ func (s *Server) checkOperatorsOnly(r *http.Request, rt *route) error {
 		return err
 	}
 
-	// In a public region, a POST from this machine counts as an operator's, because it must have a signed proof. A
-	// search has none, so it is checked as a read.
+	// With open registration, a POST from this machine has the operator role, because it normally carries a signed
+	// proof. A search carries none, so check it as a read.
 	if rt.role < auth.Operator && r.Method == http.MethodPost {
 		sender = sender.Delegate(r.URL.Path, bearerToken(r))
 	}

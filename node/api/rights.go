@@ -47,9 +47,9 @@ func logAttachmentAccess(r *http.Request, attrs ...any) {
 	principalOf(r).LogAttachments(r.Context(), attrs...)
 }
 
-// resolvePrincipal counts a request against the rate of its address, and finds out who has sent it.
+// resolvePrincipal charges a request to the rate limit of its address, and identifies its sender.
 func (s *Server) resolvePrincipal(r *http.Request) (*auth.Principal, error) {
-	// A page's requests for its contents bring their principal; see [inProcessTransport].
+	// A page's own API reads already carry their principal; see [inProcessTransport].
 	if delegate := principalOf(r); delegate != nil {
 		return delegate, nil
 	}
@@ -79,10 +79,10 @@ func bearerToken(r *http.Request) string {
 	return ""
 }
 
-// checkHost returns an error if a request without a valid token comes from this machine and uses a host name that is
-// not the machine's own. A web site can give its name the address 127.0.0.1 (DNS rebinding). In a visitor's browser, it
-// could then read what this machine shows only to its own users. HTTPS is safe, because the site has no certificate for
-// that name.
+// checkHost prevents DNS rebinding. A website can resolve its name to 127.0.0.1, and then use a visitor's browser to
+// read what this machine shows only to local users. checkHost therefore rejects a plain HTTP request on loopback that
+// names a foreign host, unless it has a valid token. HTTPS is safe, because this node has no certificate for the site's
+// name.
 func (s *Server) checkHost(r *http.Request) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	name := (&url.URL{Host: r.Host}).Hostname()
@@ -90,6 +90,8 @@ func (s *Server) checkHost(r *http.Request) error {
 	if !plainLoopback || name == "" || name == "localhost" || net.ParseIP(name) != nil {
 		return nil
 	}
+
+	// A proxy on this machine may send the host name of the OpenID callback.
 	if s.sso.IsPublicHost(name) {
 		return nil
 	}
@@ -102,13 +104,15 @@ func (s *Server) checkHost(r *http.Request) error {
 		local)
 }
 
+// unauthorized returns a failure with status 401 and a Bearer challenge.
 func unauthorized(format string, args ...any) *failure {
 	f := failf(http.StatusUnauthorized, format, args...)
 	f.header = map[string]string{"WWW-Authenticate": `Bearer realm="bizra"`}
 	return f
 }
 
-// chargeRateLimit counts a request of a sender.
+// chargeRateLimit counts a request against a sender's rate limit, and returns status 429 if that is exceeded. sender
+// identifies an address or a credential, and appears in the error.
 func (s *Server) chargeRateLimit(sender string) error {
 	if s.limiter == nil {
 		return nil

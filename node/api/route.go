@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// route is an endpoint. The server checks requests by it, and TestOpenAPI describes it in openapi.json.
+// route describes an endpoint. The server validates requests against it, and TestOpenAPI generates openapi.json from
+// it.
 type route struct {
 	method        string
 	path          string // a pattern of [http.ServeMux]
@@ -25,18 +26,19 @@ type route struct {
 	errors        []int          // statuses of problem documents, besides those that every route can return
 	// returnsReceipt is true if the response is a receipt. Its status then depends on the receipt's code.
 	returnsReceipt bool
-	// role is the least role that a request needs; see [auth.Principal.Authorize].
+	// role is the minimum role that a request needs; see [auth.Principal.Authorize].
 	role auth.Role
-	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.checkMayView].
+	// showsEntries is true if the response includes more for readers and for an entry's agent; see [view.checkMayView].
 	showsEntries bool
 	// parsesOwnQuery is true if the route parses its query itself.
 	parsesOwnQuery bool
 	handle         handler
-	// serve replaces handle if the route writes the response itself. It may return an error until it has written
-	// something.
+	// serve replaces handle if the route writes the response itself. It may return an error only before its first
+	// write.
 	serve func(w http.ResponseWriter, r *http.Request, a args) error
 }
 
+// get returns a GET route. Only the type of response matters: it describes the JSON in openapi.json.
 func get(role auth.Role, path, summary string, response any, h handler, params ...param) route {
 	return route{
 		role:          role,
@@ -49,6 +51,7 @@ func get(role auth.Role, path, summary string, response any, h handler, params .
 	}
 }
 
+// post returns a POST route. Only the types of body and response matter: they describe the JSON in openapi.json.
 func post(role auth.Role, path, summary string, body, response any, h handler) route {
 	return route{
 		role:          role,
@@ -62,7 +65,7 @@ func post(role auth.Role, path, summary string, body, response any, h handler) r
 		withErrors(http.StatusRequestTimeout, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType)
 }
 
-// Types of JSON that openapi.json describes and that are no Go types.
+// Placeholders for JSON that openapi.json describes, but that has no Go type.
 type (
 	form       string         // JSON that another package encodes and decodes by hand; forms_test.go has its fields
 	oneOf      []any          // a value of one of several types
@@ -79,7 +82,7 @@ func serveWith(h http.Handler) func(w http.ResponseWriter, r *http.Request, a ar
 
 func inJSON(v any) map[string]any { return map[string]any{wire.MediaJSON: v} }
 
-// withErrors adds statuses of problem documents.
+// withErrors adds statuses with which the route can return a problem document.
 func (rt route) withErrors(statuses ...int) route {
 	rt.errors = append(slices.Clip(rt.errors), statuses...)
 	return rt
@@ -103,20 +106,20 @@ const (
 	inHeader = "header"
 )
 
-// param is a parameter of a request. Without any of the last fields, its value is a text of at most [pathIDBytesMax]
-// bytes.
+// param describes a request parameter. At most one kind of constraint applies. Without any, the value is a string of at
+// most [pathIDBytesMax] bytes.
 type param struct {
 	in, name     string
 	description  string
-	defaultValue string // default value
+	defaultValue string
 
-	low, high   int64          // limits of a whole number, if high is not 0
-	durationMax time.Duration  // longest duration, if it is not 0
+	low, high   int64          // bounds of an integer, if high is not 0
+	durationMax time.Duration  // upper bound of a duration, if it is not 0
 	isTime      bool           // a time in RFC 3339
 	choices     []string       // valid values
 	isList      bool           // several of the choices are allowed, separated by commas
-	pattern     *regexp.Regexp // pattern of a text
-	expected    string         // description of pattern for people
+	pattern     *regexp.Regexp // pattern of a string
+	expected    string         // describes pattern in error messages
 }
 
 // validate returns "" for a valid value, otherwise a description of the valid ones.
@@ -157,8 +160,8 @@ func (p *param) validate(value string) (expected string) {
 // args are the values of a request's parameters by name. They are already checked.
 type args map[string]string
 
-// parseArgs returns the parameters of a request. It refuses unknown ones, because ignoring them would return something
-// else than the client wants.
+// parseArgs checks a request's method, and returns its validated parameters, with defaults for missing ones. It rejects
+// unknown parameters, because ignoring them would return something other than what the client wants.
 func (rt *route) parseArgs(r *http.Request) (args, error) {
 	if f := checkMethod(r, rt.method); f != nil {
 		return nil, f
@@ -215,6 +218,7 @@ func (rt *route) parseArgs(r *http.Request) (args, error) {
 	return parsed, nil
 }
 
+// queryParamNames lists the route's query parameters, for an error message.
 func (rt *route) queryParamNames() string {
 	var names []string
 	for _, p := range rt.params {
@@ -228,7 +232,7 @@ func (rt *route) queryParamNames() string {
 	return strings.Join(names, ", ")
 }
 
-// number returns a whole number, or otherwise if the request has none.
+// number returns an integer parameter, or defaultValue if the request has none.
 func (a args) number(name string, defaultValue int64) int64 {
 	if n, err := strconv.ParseInt(a[name], 10, 64); err == nil {
 		return n

@@ -42,14 +42,17 @@ var (
 	decimalPattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
 )
 
+// pathID returns the {id} parameter of a path.
 func pathID(about string) param { return param{in: inPath, name: idParam, description: about} }
 
+// withPattern restricts a parameter to values that match a pattern. expected describes them in error messages.
 func withPattern(p param, pattern *regexp.Regexp, expected string) param {
 	p.pattern = pattern
 	p.expected = expected
 	return p
 }
 
+// digestID returns an {id} parameter that must be the digest of something.
 func digestID(of string) param {
 	return withPattern(pathID("Digest of "+of), digestPattern, "the digest of "+of+" (64 lowercase hex digits)")
 }
@@ -67,10 +70,12 @@ func afterCursor() param {
 	}
 }
 
+// numberParam returns a query parameter for an integer from 0 to high.
 func numberParam(name, about string, high int64) param {
 	return param{in: inQuery, name: name, description: about, high: high}
 }
 
+// limitUpTo returns the query parameter for the page size.
 func limitUpTo(itemsMax, defaultValue int64) param {
 	return param{
 		in:           inQuery,
@@ -100,7 +105,7 @@ func consistency() param {
 	}
 }
 
-// withWaitParams returns the parameters of a read that can wait for attestation.
+// withWaitParams returns first, followed by the parameters of a long poll; see [Server.longPoll].
 func withWaitParams(first param) []param {
 	return []param{
 		first, consistency(),
@@ -120,11 +125,13 @@ func withWaitParams(first param) []param {
 	}
 }
 
+// section is a group of routes under one heading in the API reference.
 type section struct {
 	name   string
 	routes []route
 }
 
+// sections returns all routes of the API, grouped as in the API reference.
 func (s *Server) sections() []section {
 	all := []section{
 		{"Proofs", s.proofRoutes()},
@@ -395,7 +402,7 @@ func (s *Server) nodeRoutes() []route {
 			params: []param{
 				numberParam(fromParam,
 					"Index of the first receipt; by default, the stream starts with the next new receipt",
-math.MaxInt64),
+					math.MaxInt64),
 				{
 					in:          inQuery,
 					name:        kindsParam,

@@ -26,15 +26,15 @@ type Server struct {
 	metrics       *metrics
 	http          *http.Server
 	requests      *sharedLimit  // one slot for each request that the backend handles
-	bodies        *sharedLimit  // bytes
-	bundles       *sharedLimit  // bytes
-	bulkReadSlots chan struct{} // one slot for each bundle that is being read
+	bodies        *sharedLimit  // bytes of request bodies
+	bundles       *sharedLimit  // bytes of large responses that are being sent
+	bulkReadSlots chan struct{} // semaphore; see withBulkReadSlot
 	conns         *netutil.ConnLimit
 	resolver      *auth.Resolver
-	sso           *auth.SSO     // knows cookies, and people if there is an OpenID provider
+	sso           *auth.SSO     // handles cookies, and sign-in if there is an OpenID provider
 	limiter       *auth.Limiter // nil without a limit
 	waits         concurrencyLimit
-	pollSlots     chan struct{} // one slot for each waiting request that looks at the state
+	pollSlots     chan struct{} // semaphore; see pollView
 	streams       concurrencyLimit
 	memoryReads   memoryReadLimit
 	draining      atomic.Bool
@@ -110,8 +110,8 @@ func (s *Server) Handler() http.Handler { return s.http.Handler }
 // Serve handles the connections of a listener until Shutdown, and then returns nil. It closes the listener.
 func (s *Server) Serve(l net.Listener) error { return s.serve(s.conns.Listen(l)) }
 
-// ServeTLS does the same over TLS. The limits on connections apply below TLS. Closing a TLS connection sends a message,
-// which would block if the client does not read.
+// ServeTLS is [Server.Serve] over TLS. The connection limit wraps the raw listener, because closing a TLS connection
+// sends an alert, which would block if the client does not read.
 func (s *Server) ServeTLS(l net.Listener, cfg *tls.Config) error {
 	return s.serve(tls.NewListener(s.conns.Listen(l), cfg))
 }
@@ -124,8 +124,8 @@ func (s *Server) serve(l net.Listener) error {
 	return fmt.Errorf("serve HTTP on %v: %w", l.Addr(), err)
 }
 
-// Shutdown refuses new requests, reports that at /readyz, answers waiting requests and ends event streams. It waits
-// for active requests. If ctx ends first, it closes their connections and returns the context's error.
+// Shutdown stops accepting requests, makes /readyz fail, completes long polls and ends event streams. It waits for
+// active requests. If ctx ends first, it closes their connections and returns the context's error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.draining.Store(true)
 	s.stop()
@@ -140,12 +140,14 @@ type health struct {
 	Status string `json:"status"`
 }
 
-// checkHealth only reports that the process answers, so that nobody restarts this node because another one is down.
+// checkHealth handles GET /healthz. It reports only that the process responds, so that a supervisor does not restart
+// this node because another one is down.
 func (s *Server) checkHealth(*http.Request, args) (*reply, error) {
 	return jsonReply(health{"ok"}, nil)
 }
 
-// checkReadiness needs no request slot, because a busy node can still get more work.
+// checkReadiness handles GET /readyz. It fails if the node cannot serve or is shutting down, or if the request asks for
+// a voter and the node has no vote. It takes no request slot, because a busy node is still ready.
 func (s *Server) checkReadiness(r *http.Request, a args) (*reply, error) {
 	if s.draining.Load() {
 		return nil, &UnavailableError{Reason: "This node is shutting down"}
@@ -167,6 +169,7 @@ func (s *Server) checkReadiness(r *http.Request, a args) (*reply, error) {
 	return jsonReply(health{"ready"}, nil)
 }
 
+// newMux returns a mux with all API routes. It fails if a route declares no role.
 func (s *Server) newMux() (*http.ServeMux, error) {
 	mux := http.NewServeMux()
 	for _, section := range s.sections() {
@@ -185,7 +188,7 @@ func (s *Server) newMux() (*http.ServeMux, error) {
 
 var versionPath = regexp.MustCompile(`^/v[0-9]+(/|$)`)
 
-// handleUnknownPath handles paths without a route.
+// handleUnknownPath returns status 404 for a path without a route, with a hint if the path names another API version.
 func (s *Server) handleUnknownPath(r *http.Request, _ args) (*reply, error) {
 	if other := versionPath.FindString(r.URL.Path); other != "" && other != "/v1" && other != "/v1/" {
 		return nil, failf(http.StatusNotFound,

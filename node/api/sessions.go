@@ -30,6 +30,7 @@ func (v view) toWireSession(s *fsm.SessionState) wire.Session {
 	return shown
 }
 
+// getSession handles GET /v1/sessions/{id}. It returns a session's current state.
 func getSession(v view, a args) (*wire.Session, error) {
 	s, err := v.Session(a[idParam])
 	if err != nil {
@@ -46,6 +47,7 @@ func listSessions(v view, a args) (page wire.Sessions, err error) {
 	return page, err
 }
 
+// toWireNode converts a session's step, which is a node of the session DAG.
 func toWireNode(s *fsm.Step) wire.Node {
 	n := wire.Node{
 		Number:   s.Number,
@@ -73,12 +75,13 @@ func toWireNode(s *fsm.Step) wire.Node {
 	return n
 }
 
-// getSessionHistory leaves out the reasons that the sender may not see, because agents wrote them.
+// getSessionHistory handles GET /v1/sessions/{id}/history. It returns a page of a session's steps, oldest first.
 func (s *Server) getSessionHistory(r *http.Request, a args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 		list, err := v.History(a[idParam], a.number(fromParam, 0), a.limit()+1)
 		nodes, next := paginate(list, a, toWireNode, func(_, first *fsm.Step) *int64 { return &first.Number })
 		for i := range nodes {
+			// An agent wrote the reason, so only readers and that agent may see it.
 			if nodes[i].Reason != "" && v.checkMayView(principalOf(r), nodes[i].Index) != nil {
 				nodes[i].Reason = wire.ReasonWithheld
 			}
@@ -89,6 +92,8 @@ func (s *Server) getSessionHistory(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getSessionTrace handles GET /v1/sessions/{id}/trace. It returns a session's belief and token usage over time, without
+// the tokens if the sender may not see that spending.
 func (s *Server) getSessionTrace(r *http.Request, a args) (*reply, error) {
 	return s.queryIndexWithView(r, func(ctx context.Context, v view, _ int64) (any, error) {
 		before, err := v.entryByIndexOrDigest(cmp.Or(a[beforeParam], "0"))
@@ -101,7 +106,8 @@ func (s *Server) getSessionTrace(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		// The sums include the steps of every agent that may take part in the session.
+		// The totals include the steps of every agent that may take part in the session, so the sender must be allowed
+		// to see the spending of all of them.
 		state, err := v.Session(a[idParam])
 		if err != nil || !v.maySeeSpending(principalOf(r), append([]string{state.Opener}, state.Agents...)...) {
 			withholdTokens(trace)
@@ -138,6 +144,7 @@ func toWireAgent(a *registry.Agent) wire.Agent {
 
 func getAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(a[idParam]) }
 
+// agentRecord returns an agent's registration, its conduct, and the proof numbering of its machines.
 func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	a, err1 := v.Registry().Agent(id)
 	c, err2 := v.Accounting().Conduct(id, time.Now().UnixMilli())
@@ -150,6 +157,8 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 		LogTime:     outcome.Time(v.LogTimeMillis()),
 		AheadMillis: v.AheadMillis(),
 	}
+
+	// Convert log time to wall-clock time.
 	if r.Until != 0 {
 		r.Until = outcome.Time(v.ClockAt(int64(r.Until)))
 	}
@@ -165,6 +174,7 @@ func listAgents(v view, a args) (page wire.Agents, err error) {
 	return page, err
 }
 
+// listAgentApprovals handles GET /v1/agents/{id}/approvals. It lists the approvals of an agent's calls.
 func listAgentApprovals(v view, a args) (wire.Approvals, error) {
 	list, err := v.Approvals().List(a[idParam])
 	shown := make([]wire.Approval, len(list))

@@ -9,17 +9,18 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 )
 
-// sharesPerPool is the number of senders that it takes to use up a pool.
+// sharesPerPool is the number of senders that it takes to exhaust a pool.
 const sharesPerPool = 4
 
-// sharedLimit limits something that requests hold for a while, such as memory. No sender can keep the others out.
+// sharedLimit bounds a resource that requests hold for a while, such as memory, so that no sender can starve the
+// others.
 //
-// An address gets a share of the common pool. But a stranger may have several addresses, or use the same proxy as
-// everybody else. So there is also a reserve, in which each credential gets a share.
+// Each address can use a share of the common pool. But an attacker may have several addresses, or use the same proxy as
+// everyone else. There is therefore also a reserve, of which each credential can use a share.
 type sharedLimit struct {
 	common   pool
 	reserve  pool
-	unit     string // what it counts, for a refusal
+	unit     string // what it counts, for error messages
 	rejected prometheus.Counter
 }
 
@@ -32,7 +33,8 @@ func newSharedLimit(size int64, unit string, rejected prometheus.Counter) *share
 	}
 }
 
-// acquire takes an amount for the sender of a request, or returns the refusal.
+// acquire reserves an amount for the request's sender: from the common pool, or else from the reserve if the sender is
+// authenticated. It returns status 429 if neither has room. The caller must call release.
 func (l *sharedLimit) acquire(ctx context.Context, amount int64) (release func(), err error) {
 	payer := auth.FromContext(ctx).Payer()
 	address := payer.Address()
@@ -49,7 +51,7 @@ func (l *sharedLimit) acquire(ctx context.Context, amount int64) (release func()
 		"Retry later, or try another node in the region.", l.common.size, l.unit)
 }
 
-// pool counts what each sender holds of an amount.
+// pool tracks how much of a fixed amount each sender holds.
 type pool struct {
 	size int64
 
@@ -58,6 +60,7 @@ type pool struct {
 	held  map[string]int64 // by sender; "" stands for all users of this machine, and may hold everything
 }
 
+// tryAcquire reserves an amount for a sender, and reports whether both the pool and the sender's share had room.
 func (p *pool) tryAcquire(sender string, amount int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,7 +88,7 @@ func (p *pool) release(sender string, amount int64) {
 	}
 }
 
-// concurrencyLimit limits the number of concurrent requests of a kind.
+// concurrencyLimit bounds the in-flight requests of one kind, such as long polls, and reports their number in a gauge.
 type concurrencyLimit struct {
 	limit    *sharedLimit
 	inFlight prometheus.Gauge
@@ -98,7 +101,7 @@ func newConcurrencyLimit(m *metrics, kind string, n int) concurrencyLimit {
 	}
 }
 
-// acquire reserves a place for the sender of a request. It returns an error if there is none.
+// acquire reserves a slot for the request's sender, or returns status 429. The caller must call release.
 func (c concurrencyLimit) acquire(ctx context.Context) (release func(), err error) {
 	free, err := c.limit.acquire(ctx, 1)
 	if err != nil {

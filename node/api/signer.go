@@ -15,12 +15,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// What an operator or an approver signed also needs a login or a token with that role, however it reaches the node.
+// A stolen signing key must not be enough. A proof that an operator or an approver has signed therefore also needs a
+// login or a token with that role, however it reaches the node.
 
-// roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with
-// an operator's id.
+// roleForProof returns the role that the sender of a proof needs. Checking the agent ID is enough to recognize an
+// operator, because the state machine accepts an operator's key only with an operator's ID.
 func roleForProof(e *pci.Envelope) auth.Role {
-	// An agent may withdraw its own call. To reject that of another one is a decision like an approval.
+	// An agent may withdraw its own call. Rejecting another agent's call is a decision, like an approval.
 	rejects := e.Payload.Action == action.ApprovalEnd && e.Payload.Data.At("agent_id").String() != e.Sender.AgentID
 
 	switch {
@@ -34,7 +35,7 @@ func roleForProof(e *pci.Envelope) auth.Role {
 
 // checkNotRestart denies a proof that restarts the federation. Otherwise the thief of a recovery key could detach a
 // running region with one request, and then change its rules alone. Only a voter's private socket skips this check. A
-// read replica cannot pass such a proof on, because voters apply [StreamCheck] to it.
+// read replica cannot forward such a proof, because voters apply [StreamCheck] to it.
 func checkNotRestart(e *pci.Envelope) *pci.Reject {
 	if _, restarts := e.Payload.Data.Get(entry.FieldRestart); !restarts || e.Payload.Action != action.FederationAdopt {
 		return nil
@@ -44,14 +45,15 @@ func checkNotRestart(e *pci.Envelope) *pci.Reject {
 			"--node unix://DIR/api.sock, where DIR is its data directory.")
 }
 
-// checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
+// checkSender returns an error if the sender's role does not allow a proof. It does not check the signature, which the
+// leader does later. The caller must continue with the returned request, whose context has the decoded envelope.
 func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request, error) {
 	sender := principalOf(r)
-	if !sender.HasToken() && sender.NeedsNoCredential(auth.Operator) { // nothing to check, and nothing to pass on
+	if !sender.HasToken() && sender.NeedsNoCredential(auth.Operator) { // nothing to check, and no token to forward
 		return r, nil
 	}
 
-	// The queue gets the very envelope that is checked here.
+	// Cache the decoded envelope in the context, so that the queue gets exactly the one that is checked here.
 	if submit.DecodedFrom(r.Context()) == nil {
 		r = r.WithContext(submit.WithDecoded(r.Context()))
 	}
@@ -69,8 +71,11 @@ func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal
 		return nil
 	}
 
+	// If this node is a read replica, the voters check the role again, and need the token for that.
 	sender.ForwardToken()
 	attrs := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
+
+	// The connection of the approver's own workstation counts as the approver's login.
 	if peer := sender.PeerKey(); role == auth.Approver && peer != nil {
 		name, err := findWorkstation(ctx, backend, *peer, e.Sender.PublicKey)
 		if err == nil {
@@ -92,8 +97,8 @@ func findWorkstation(ctx context.Context, backend Backend, peer, approver [32]by
 	return id, err
 }
 
-// workstationOf returns the id of a peer whose connection replaces an approver's login or token, or [fsm.ErrNotFound].
-// Operators must have admitted both for the same owner.
+// workstationOf returns the agent ID of a peer if it is an approver's workstation, whose connection replaces the
+// approver's login or token. Otherwise it returns [fsm.ErrNotFound].
 func (v view) workstationOf(peer, approverKey [32]byte) (id string, err error) {
 	workstation, err := v.activeAgent(peer)
 	if err != nil {
@@ -104,6 +109,7 @@ func (v view) workstationOf(peer, approverKey [32]byte) (id string, err error) {
 		return "", err
 	}
 
+	// Operators must have registered both for the same owner. A self-registered agent could claim any owner's name.
 	if workstation.SelfRegistered || workstation.Owner != approver.Owner {
 		return "", fsm.ErrNotFound
 	}
@@ -113,12 +119,12 @@ func (v view) workstationOf(peer, approverKey [32]byte) (id string, err error) {
 // StreamSender is a peer that uses libp2p's protocol for submissions.
 type StreamSender struct {
 	Key         [32]byte
-	ReadReplica bool   // it passes on what others have sent
-	Token       string // of the peer, or of a member's client
+	ReadReplica bool   // it forwards the proofs of its clients
+	Token       string // of the peer, or of a read replica's client
 }
 
-// StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions. It works without a
-// [Server]. The context must come from [submit.WithDecoded].
+// StreamCheck returns the role check for proofs that arrive over libp2p's submission protocol, which is the counterpart
+// of the check for HTTP. It needs no [Server]. The context must come from [submit.WithDecoded].
 func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender, []byte) *pci.Reject {
 	cfg = cfg.withDefaults()
 	resolver := newResolver(backend, &cfg)
@@ -130,6 +136,8 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 				return reject
 			}
 		}
+
+		// An open node gives the operator role to read replicas; see [Config.Open].
 		if from.ReadReplica && cfg.Open {
 			return nil
 		}
@@ -150,6 +158,8 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 	}
 }
 
+// authorizeStreamSender returns an error unless a libp2p peer has the role that a proof needs. It treats the peer as if
+// it had posted the proof to /v1/proofs.
 func authorizeStreamSender(
 	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, envelope *pci.Envelope,
 ) error {

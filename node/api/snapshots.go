@@ -13,7 +13,8 @@ import (
 
 const offsetParam = "offset"
 
-// snapshotRoutes are for backups. A snapshot has entries, so they need the same role as entries.
+// snapshotRoutes returns the routes from which backups read snapshots. A snapshot contains entries, so they need the
+// reader role.
 func (s *Server) snapshotRoutes() []route {
 	return []route{
 		localRoute(s, auth.Reader, "/v1/snapshots", "List this node's snapshots of the region's state",
@@ -34,6 +35,8 @@ func (s *Server) listSnapshots(context.Context) (wire.Snapshots, error) {
 	return shown, err
 }
 
+// getSnapshotPart handles GET /v1/snapshots/{id}. It returns up to [wire.SnapshotPartBytes] of a snapshot file, from an
+// offset.
 func (s *Server) getSnapshotPart(r *http.Request, a args) (*reply, error) {
 	return s.readLargeReply(r, func(view) (*reply, error) {
 		file, err := s.backend.Snapshots().Open(a.number(idParam, 0))

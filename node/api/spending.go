@@ -30,6 +30,7 @@ func (s *Server) spendingRoute() route {
 		afterCursor(), pageLimit(), consistency()).showingEntries()
 }
 
+// listSpending handles GET /v1/spending. It lists daily model spending by owner. An agent sees only its own owner.
 func (s *Server) listSpending(r *http.Request, a args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 		ownerFilter, err := v.visibleOwner(principalOf(r))
@@ -61,7 +62,8 @@ func (s *Server) listSpending(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// visibleOwner returns the only owner whose sums the sender of a request may see, or "" if it may see all.
+// visibleOwner returns the only owner whose spending the sender may see, or "" if it may see all. It returns an error
+// if the sender is neither a reader nor an active agent.
 func (v view) visibleOwner(who *auth.Principal) (string, error) {
 	if who.Has(auth.Reader) {
 		return "", nil
@@ -77,8 +79,8 @@ func (v view) visibleOwner(who *auth.Principal) (string, error) {
 	return "", deniedError(who, "Only readers and an owner's agents can view that owner's spending. "+agentAuthAdvice)
 }
 
-// maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must
-// ask before it returns a number of tokens or a cost.
+// maySeeSpending reports whether the sender may see the spending of all the given agents. Every route must call it
+// before returning a token count or a cost.
 func (v view) maySeeSpending(who *auth.Principal, agentIDs ...string) bool {
 	ownerFilter, err := v.visibleOwner(who)
 	if err != nil {
@@ -97,15 +99,15 @@ func (v view) maySeeSpending(who *auth.Principal, agentIDs ...string) bool {
 	return true
 }
 
-// spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of
-// [view.visibleOwner].
+// spendingOfAgents returns the spending of the agents whose IDs have a prefix, grouped and sorted by owner. If
+// ownerFilter is set, only that owner's agents are returned.
 func (v view) spendingOfAgents(prefix, ownerFilter string) ([]wire.OwnerSpending, error) {
 	agents, err := v.Registry().Agents(prefix, fsm.PageMax)
 	if err != nil {
 		return nil, err
 	}
 
-	// The list begins after the prefix, so it lacks an agent with exactly that id.
+	// The list starts after the prefix, so it lacks an agent with exactly that ID.
 	if first, err := v.Registry().Agent(prefix); err == nil {
 		agents = append([]registry.Agent{*first}, agents...)
 	}
@@ -133,7 +135,7 @@ func (v view) spendingOfAgents(prefix, ownerFilter string) ([]wire.OwnerSpending
 			return nil, err
 		}
 
-		// If the sums name another payer, the agent has spent nothing for this owner.
+		// If the agent's totals name another payer, the agent has spent nothing for this owner.
 		if s.Payer == a.Payer() {
 			shown := wire.AgentSpending{AgentID: a.ID, Last: toWireDaySpending(s.Day)}
 			for _, session := range s.Sessions {

@@ -26,7 +26,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// submit accepts one proof, or up to [wire.BatchLinesMax] proofs on lines.
+// submit handles POST /v1/proofs. It accepts one proof as JSON, or up to [wire.BatchLinesMax] proofs as NDJSON, and
+// responds with their receipts. With wait=attested, it first waits briefly for a certificate.
 func (s *Server) submit(r *http.Request, a args) (*reply, error) {
 	media, err := bodyMediaType(r)
 	if err != nil {
@@ -43,7 +44,7 @@ func (s *Server) submit(r *http.Request, a args) (*reply, error) {
 		return nil, err
 	}
 
-	// The request has released its body and its place by now, so waiting clients keep no other proofs out.
+	// The request has released its body and its slot by now, so waiting clients block no other proofs.
 	if waitsForAttestation {
 		s.awaitAttested(r.Context(), results)
 	}
@@ -54,6 +55,7 @@ func (s *Server) submit(r *http.Request, a args) (*reply, error) {
 	return receiptReply(results[0].Receipt, prefersPacked(r))
 }
 
+// submitTraced is [Server.submitBody] in a span, if tracing is enabled and the request has a valid trace header.
 func (s *Server) submitTraced(r *http.Request, media string) ([]ProofResult, error) {
 	if s.cfg.Traces == nil {
 		return s.submitBody(r, media)
@@ -70,6 +72,7 @@ func (s *Server) submitTraced(r *http.Request, media string) ([]ProofResult, err
 	return results, err
 }
 
+// submitBody reads the request's body and submits the proofs in it. It returns one result for each proof.
 func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error) {
 	limit := int64(wire.ProofBytesMax)
 	if media == wire.MediaNDJSON {
@@ -90,7 +93,8 @@ func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error
 	return []ProofResult{{Receipt: receipt}}, err
 }
 
-// bodyMediaType returns the media type of the body. The default is one JSON object.
+// bodyMediaType returns the body's media type: JSON, which is the default, or NDJSON. It returns status 415 for any
+// other type, charset or content encoding.
 func bodyMediaType(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
 		return "", failf(http.StatusUnsupportedMediaType,
@@ -121,7 +125,8 @@ func bodyMediaType(r *http.Request) (string, error) {
 		format.Truncate(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
 
-// readObject reads a body that must be one JSON object, such as a "query".
+// readObject is [Server.readBody] for a body that must have the JSON media type. name says what it contains, for the
+// error message.
 func (s *Server) readObject(r *http.Request, name string, limit int64) (body []byte, release func(), err error) {
 	media, err := bodyMediaType(r)
 	if err == nil && media != wire.MediaJSON {
@@ -137,7 +142,7 @@ func (s *Server) readObject(r *http.Request, name string, limit int64) (body []b
 const (
 	firstReadBytes = 8 << 10
 	// freeBodyBytes of each body do not count against [Config.BodiesBytesMax]; the limit on connections bounds them.
-	// They have room for any envelope, so no number of unfinished uploads keeps a single proof out.
+	// Any envelope fits, so no number of unfinished uploads can block a single proof.
 	freeBodyBytes = 64 << 10
 )
 
@@ -177,6 +182,8 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 			body = append(make([]byte, 0, grown), body...)
 		}
 
+		// While the server waits for the client, the connection counts as idle, so that a stalled upload can be
+		// evicted.
 		netutil.MarkReceiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
@@ -192,11 +199,12 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 	}
 }
 
-// nextCapacity returns the size to which a full buffer grows, in bytes. contentLength is -1 if it is unknown.
+// nextCapacity returns the new capacity of a full body buffer, in bytes. It is at most limit+1, so that an oversized
+// body is detected. contentLength is -1 if it is unknown.
 func nextCapacity(size, contentLength, limit int64) int64 {
 	grown := min(max(2*size, firstReadBytes), limit+1)
 	if size > 0 {
-		grown = max(grown, min(freeBodyBytes, limit+1)) // saves copies, and takes nothing from others
+		grown = max(grown, min(freeBodyBytes, limit+1)) // saves copies, and these bytes need no reservation
 	}
 	if contentLength >= size {
 		grown = min(grown, contentLength+1) // one more byte to detect the end
@@ -211,6 +219,7 @@ func bodyTooLargeFailure(limit int64) *failure {
 		limit, attachment.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
 }
 
+// bodyReadFailure returns status 408 if reading the body timed out, and otherwise 400.
 func bodyReadFailure(err error) *failure {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
 		f := failf(http.StatusRequestTimeout, "Timed out reading the request body. Retry the request.")
@@ -226,6 +235,8 @@ func bodyReadFailure(err error) *failure {
 // envelope's size.
 func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 
+// submitOne checks a single proof for plaintext credentials and for the sender's role, submits it, and returns its
+// receipt.
 func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, error) {
 	envelope := trimSpace(body)
 	if len(envelope) == 0 {
@@ -249,6 +260,7 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, erro
 	})
 }
 
+// submitInSlot calls send, which submits one proof, in a request slot. It counts the result in the metrics.
 func (s *Server) submitInSlot(
 	ctx context.Context, send func(context.Context) (*outcome.Receipt, error),
 ) (*outcome.Receipt, error) {
@@ -264,6 +276,7 @@ func (s *Server) submitInSlot(
 	return receipt, err
 }
 
+// receiptReply returns the reply for a single receipt, with the HTTP status of the receipt's code.
 func receiptReply(receipt *outcome.Receipt, packed bool) (*reply, error) {
 	var body bytes.Buffer
 	if err := writeReceipt(&body, receipt, packed); err != nil {
@@ -277,7 +290,8 @@ func receiptReply(receipt *outcome.Receipt, packed bool) (*reply, error) {
 	return rep, nil
 }
 
-// submitAdoption accepts a federation document with the proof that adopts it.
+// submitAdoption handles POST /v1/federation/adoptions. It submits a federation document with the operator's proof that
+// adopts it.
 func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 	body, release, err := s.readObject(r, "adoption", wire.AdoptionBytesMax)
 	if err != nil {
@@ -292,7 +306,7 @@ func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 
 	sender := principalOf(r)
 	if !sender.IsOnPrivateSocket() {
-		// The queue decodes a submission in the same way, so it refuses whatever fails here.
+		// A decoding error can be ignored, because the queue decodes the proof in the same way and then rejects it.
 		if proof, err := submit.DecodedFrom(r.Context()).Add(envelope); err == nil {
 			if reject := checkNotRestart(proof); reject != nil {
 				return nil, rejectionFailure(reject)
@@ -310,7 +324,8 @@ func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 	return receiptReply(receipt, false)
 }
 
-// parseAdoption splits the body. An error is a *pci.Reject.
+// parseAdoption splits an adoption into its proof and its federation document, both in canonical form. An error is a
+// [*pci.Reject].
 func parseAdoption(body []byte) (envelope, document []byte, err error) {
 	v, err := pci.Parse(body, pci.Limits{BytesMax: wire.AdoptionBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
@@ -337,7 +352,8 @@ func parseAdoption(body []byte) (envelope, document []byte, err error) {
 	return proof.AppendCanonical(nil), document, nil
 }
 
-// rateLimitRetryAfter returns how long the sender of a proof that was refused with RATE_LIMITED should wait.
+// rateLimitRetryAfter returns how long a sender should wait after a RATE_LIMITED receipt: until the agent's limit ends,
+// if the receipt says when, or else until the next minute.
 func rateLimitRetryAfter(r *outcome.Receipt, now time.Time) time.Duration {
 	if r.Agent == nil || r.Agent.Until == 0 {
 		return untilNextMinute(now)
@@ -345,7 +361,7 @@ func rateLimitRetryAfter(r *outcome.Receipt, now time.Time) time.Duration {
 	return positiveOrSecond(r.Agent.Until.Time().Sub(now))
 }
 
-// submitToBackend submits envelopes to the backend and checks that it returns all outcomes.
+// submitToBackend submits envelopes, and makes sure that each has a receipt or an error.
 func (s *Server) submitToBackend(ctx context.Context, raw [][]byte) ([]ProofResult, error) {
 	results, err := s.backend.Submit(ctx, raw)
 	if err != nil {
@@ -376,7 +392,7 @@ func splitLines(body []byte) [][]byte {
 	return lines
 }
 
-// checkLine refuses proofs that the leader would refuse anyway.
+// checkLine rejects a line of a batch that is empty, is too long, or contains a plaintext credential.
 func checkLine(line []byte) error {
 	switch {
 	case len(line) == 0:
@@ -393,7 +409,7 @@ func checkLine(line []byte) error {
 	return nil
 }
 
-// checkSecrets refuses credentials in plain text, because every region stores the envelope for ever.
+// checkSecrets rejects a proof that contains a plaintext credential, because every region would store it permanently.
 func checkSecrets(envelope []byte) *pci.Reject {
 	if found := secret.Find(string(envelope)); len(found) > 0 {
 		return pci.Rejectf(pci.RejectSchema,
@@ -404,9 +420,10 @@ func checkSecrets(envelope []byte) *pci.Reject {
 	return nil
 }
 
-// submitLines decides a batch with one envelope a line, and returns one outcome a line, in the same order. An
-// invalid line does not keep the others from being decided.
+// submitLines submits a batch with one envelope per line, and returns one result per line, in the same order. An
+// invalid line fails on its own, and the others are still submitted.
 func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error) {
+	// Count before splitting, which allocates for every line.
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
 		return nil, tooManyLinesFailure(n)
 	}
@@ -421,7 +438,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error
 
 	results := make([]ProofResult, len(lines))
 	var validLines [][]byte
-	var lineIndexes []int // indices of the lines that the backend gets
+	var lineIndexes []int // for each of validLines, its index in lines
 	for i, line := range lines {
 		results[i].Err = checkLine(line)
 		if results[i].Err == nil {
@@ -452,6 +469,8 @@ func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error
 	return results, nil
 }
 
+// linesReply returns the NDJSON reply for a batch, and counts its results in the metrics. The status is always 200,
+// because each line has its own result.
 func (s *Server) linesReply(r *http.Request, results []ProofResult) *reply {
 	b := bytes.NewBuffer(make([]byte, 0, len(results)*receiptTypicalBytes))
 	packed := prefersPacked(r)
@@ -483,7 +502,8 @@ func prefersPacked(r *http.Request) bool {
 	return false
 }
 
-// writeReceipt writes the line with a receipt.
+// writeReceipt writes a receipt as one line. It uses the packed form if the client prefers that and the receipt allows
+// it.
 func writeReceipt(b *bytes.Buffer, receipt *outcome.Receipt, packed bool) error {
 	if !packed || !wire.CanPack(receipt) {
 		return json.NewEncoder(b).Encode(receipt)
@@ -493,7 +513,8 @@ func writeReceipt(b *bytes.Buffer, receipt *outcome.Receipt, packed bool) error 
 	return b.WriteByte('\n')
 }
 
-// writeResultLine writes the line with a proof's receipt or error.
+// writeResultLine writes a proof's receipt or problem document as one line. It logs internal errors, whose cause the
+// client does not get.
 func (s *Server) writeResultLine(ctx context.Context, b *bytes.Buffer, result ProofResult, packed bool) {
 	if result.Err == nil {
 		result.Err = writeReceipt(b, result.Receipt, packed)

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
-// Reading of tiles and checkpoints (c2sp.org/tlog-tiles). It uses the state that this node has applied, because
-// clients verify everything with a checkpoint.
+// This file serves tiles and checkpoints (c2sp.org/tlog-tiles). Stale reads are enough, because clients verify
+// everything against a checkpoint.
 
 const (
 	mediaNote = "text/plain; charset=utf-8"
@@ -35,6 +35,8 @@ func cacheHeader(control string) map[string]string {
 	return map[string]string{"Cache-Control": control}
 }
 
+// getCheckpoint handles GET /checkpoint. It returns the latest certificate as a signed note, with the cosignatures of
+// outside witnesses.
 func (s *Server) getCheckpoint(r *http.Request, _ args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		seal, note, err := v.LatestCertificate()
@@ -51,6 +53,7 @@ func (s *Server) getCheckpoint(r *http.Request, _ args) (*reply, error) {
 	})
 }
 
+// getDocument handles GET /v1/documents/{id}. It returns the canonical federation document with a digest.
 func (s *Server) getDocument(r *http.Request, a args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), Stale, func(context.Context, view) (*reply, error) {
 		digest := a.digest()
@@ -64,12 +67,15 @@ func (s *Server) getDocument(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getHashTile handles GET /tile/{path}. It returns a tile of Merkle tree hashes.
 func (s *Server) getHashTile(r *http.Request, a args) (*reply, error) {
 	t, err := parseTile("tile/" + a["path"])
 	if err != nil {
 		return nil, err
 	}
-	if t.L < 0 { // an encoded slash leads here, past the role that entries need
+
+	// A path such as /tile/entries%2F000 matches this route, and would bypass the reader role that entries need.
+	if t.L < 0 {
 		return nil, failf(http.StatusNotFound, "Entries are at /tile/entries/<number>, without encoded slashes.")
 	}
 	return s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
@@ -77,11 +83,14 @@ func (s *Server) getHashTile(r *http.Request, a args) (*reply, error) {
 	})
 }
 
+// getEntryTile handles GET /tile/entries/{path}. It returns a tile of entries, compressed if the client accepts gzip.
 func (s *Server) getEntryTile(r *http.Request, a args) (*reply, error) {
 	t, err := parseTile("tile/entries/" + a["path"])
 	if err != nil {
 		return nil, err
 	}
+
+	// Entries need the reader role, so shared caches may store them only if the node is open to everyone.
 	cache := cachePrivateImmutable
 	if s.cfg.Open {
 		cache = cachePublicImmutable
@@ -113,7 +122,8 @@ func acceptsGzip(r *http.Request) bool {
 	return false
 }
 
-// readLargeReply returns a long reply. The memory for those that are being sent is limited.
+// readLargeReply builds a large reply in a bulk read slot. It reserves the reply's size in [Config.BundlesBytesMax]
+// until the reply is sent, so that slow clients cannot exhaust the node's memory.
 func (s *Server) readLargeReply(r *http.Request, read func(v view) (*reply, error)) (*reply, error) {
 	return s.withBulkReadSlot(r, Stale, func(v view) (*reply, error) {
 		rep, err := read(v)
@@ -129,9 +139,10 @@ func (s *Server) readLargeReply(r *http.Request, read func(v view) (*reply, erro
 	})
 }
 
+// parseTile parses the canonical path of a tile, or returns status 404.
 func parseTile(path string) (tlog.Tile, error) {
 	t, err := torchwood.ParseTilePath(path)
-	// The parser also accepts tile/data/, another standard's name for bundles.
+	// The parser also accepts tile/data/, another standard's name for entry tiles. Allow only the canonical path.
 	if err != nil || torchwood.TilePath(t) != path {
 		return t, failf(http.StatusNotFound,
 			"Invalid tile path %q: c2sp.org/tlog-tiles defines /tile/<level>/<number>[.p/<width>] and "+
@@ -141,6 +152,8 @@ func parseTile(path string) (tlog.Tile, error) {
 	return t, nil
 }
 
+// tileReply returns the reply with a tile. It gets the Cache-Control value cache only if all entries under the tile are
+// certified, because only those never change.
 func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, error) {
 	data, err := v.Ledger().Tile(t)
 	if errors.Is(err, merkle.ErrOutOfRange) {
@@ -158,7 +171,10 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 	}
 
 	rep := &reply{status: http.StatusOK, media: mediaTile, body: data, header: map[string]string{}}
-	if len(v.generations) > 0 && !r.URL.Query().Has(wire.GenerationParam) { // this URL may have had other content
+
+	// After a recovery, a URL without a generation may have had other content, unless all generations share the
+	// entries.
+	if len(v.generations) > 0 && !r.URL.Query().Has(wire.GenerationParam) {
 		certified = min(certified, v.generations[0].Kept)
 	}
 	if entriesCoveredBy(t) <= certified {
@@ -167,12 +183,14 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 	return rep, nil
 }
 
-// entriesCoveredBy returns the number of entries that a tile needs. The ledger has the tile, so nothing overflows.
+// entriesCoveredBy returns the ledger size from which a tile exists. The caller has read the tile, so nothing
+// overflows.
 func entriesCoveredBy(t tlog.Tile) int64 {
 	return (t.N*torchwood.TileWidth + int64(t.W)) << uint(torchwood.TileHeight*max(t.L, 0))
 }
 
-// withBulkReadSlot reads many entries or texts from a view. Only some requests may do that at the same time.
+// withBulkReadSlot calls read, which reads many entries or attachments from a view. It waits while [bulkReadsMax] such
+// reads are in progress.
 func (s *Server) withBulkReadSlot(r *http.Request, c Consistency, read func(v view) (*reply, error)) (*reply, error) {
 	return s.withViewInSlot(r.Context(), c, func(ctx context.Context, v view) (*reply, error) {
 		select {
@@ -185,9 +203,11 @@ func (s *Server) withBulkReadSlot(r *http.Request, c Consistency, read func(v vi
 	})
 }
 
-// reportBackup records when `bizra ledger backup` has last brought a backup up to date.
+// reportBackup handles POST /v1/backups. It records in a metric that `bizra ledger backup` has brought a backup up to
+// date.
 func (s *Server) reportBackup(r *http.Request, _ args) (*reply, error) {
-	if http.NewCrossOriginProtection().Check(r) != nil { // the request has no signature, and may need no token
+	// The request has no signature and may need no token, so a form on another website could send it.
+	if http.NewCrossOriginProtection().Check(r) != nil {
 		return nil, failf(http.StatusForbidden, "Backups cannot be reported from a website. Run `bizra ledger backup`.")
 	}
 

@@ -64,8 +64,8 @@ func (s *Server) treeRoutes() []route {
 	}
 }
 
-// withAnchorStatus reads a view and the region's standing. That comes first, because it may take a request to another
-// node.
+// withAnchorStatus calls read with a view and the region's anchor status, and returns its result as JSON. It gets the
+// status before it opens the view, because that may take a request to another node.
 func (s *Server) withAnchorStatus(
 	r *http.Request, a args, read func(view, *anchor.Status) (any, error),
 ) (*reply, error) {
@@ -80,6 +80,7 @@ func (s *Server) withAnchorStatus(
 	})
 }
 
+// getTree handles GET /v1/tree. It returns the region's parent and a page of its children.
 func (s *Server) getTree(r *http.Request, a args) (*reply, error) {
 	return s.withAnchorStatus(r, a, func(v view, anchorStatus *anchor.Status) (any, error) {
 		doc, err := v.Document()
@@ -122,6 +123,9 @@ func toWireAnchor(a *children.Anchor) wire.Anchor {
 	}
 }
 
+// getChildAnchor handles GET /v1/tree/{child}/{region}, which a child region calls with a key token of its cosign key.
+// It returns that region's last anchor and, if there is a new one, a chain of anchors from the root. On request, it
+// adds this federation's patterns.
 func (s *Server) getChildAnchor(r *http.Request, a args) (*reply, error) {
 	key := principalOf(r).Key()
 	if key == nil {
@@ -148,7 +152,8 @@ func (s *Server) getChildAnchor(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// authorizeChildRegion returns a child and the last anchor of one of its regions, if the key is that region's.
+// authorizeChildRegion returns a registered child and the last anchor of one of its regions. It returns status 403 with
+// the cause unless key is that region's cosign key.
 func (v view) authorizeChildRegion(name, region string, key [32]byte) (*children.Child, *children.Anchor, error) {
 	child, err := v.Children().Get(name)
 	switch {
@@ -185,9 +190,11 @@ func (v view) authorizeChildRegion(name, region string, key [32]byte) (*children
 	return child, &child.Regions[at].Anchor, nil
 }
 
-// anchorChain returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have
-// entries. The state has only the last anchor, so the child names earlier ones. Any index that is not one of its
-// anchors gets no chain.
+// anchorChain returns the encoded chain from the root to a child region's latest anchor that has reached the root. It
+// returns nil if there is none, or if that anchor covers no more than have entries.
+//
+// The state has only the last anchor, so the child lists the entry indexes of earlier ones in pending, separated by
+// commas. An index that is not one of its anchors gets no chain.
 func (v view) anchorChain(
 	anchorStatus *anchor.Status, child string, last *children.Anchor, pending string, have int64,
 ) ([]byte, error) {
@@ -204,7 +211,7 @@ func (v view) anchorChain(
 
 	e, err := v.Entry(latest)
 	if errors.Is(err, merkle.ErrPruned) {
-		return nil, nil // the child was idle for long; an error would stop its next anchor
+		return nil, nil // the child was idle for a long time, and an error would block its next anchor
 	}
 	if err != nil {
 		return nil, err
@@ -214,7 +221,7 @@ func (v view) anchorChain(
 	c, err := checkpoint.ParseUnverified(note)
 	anchorsChild := ok && err == nil && name == child
 
-	// A child that has named a wrong index gets nothing. That is no fault of this node.
+	// The child chose the index, so a wrong one is not a fault of this node, and must not reveal another entry.
 	if !anchorsChild || c.Origin != last.Origin || c.Size <= have {
 		return nil, nil
 	}
@@ -227,11 +234,11 @@ func (v view) anchorChain(
 		return nil, err
 	}
 
-	// Any level above can make the chain too long or too large. An error would stop the child's anchors, so it only
-	// gets no chain.
+	// Any level above can make the chain too long or too large. An error would stop the child from anchoring, so
+	// return no chain instead.
 	if chain, err := b.Chain().Extend(b.Entry); err == nil {
 		text, err1 := chain.Marshal()
-		// The limit applies to the chain as it is sent, where each "<" takes six bytes.
+		// The limit applies to the chain as it is sent, where JSON escaping turns each "<" into six bytes.
 		sent, err2 := json.Marshal(json.RawMessage(text))
 		if err1 == nil && err2 == nil && len(sent) <= certificate.BundleBytesMax {
 			return text, nil
@@ -241,7 +248,8 @@ func (v view) anchorChain(
 	return nil, nil
 }
 
-// rootBundle returns the bundle of an entry under the root's certificate.
+// rootBundle returns the bundle of an entry under the root's certificate, if the sender may view the entry. It returns
+// [errNotAtRoot] if no chain of anchors covers the entry yet.
 func (v view) rootBundle(r *http.Request, anchorStatus *anchor.Status, index int64) (draftBundle, error) {
 	covered, err := anchorStatus.Size(v.View)
 	err = cmp.Or(err, v.checkMayView(principalOf(r), index))

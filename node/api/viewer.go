@@ -13,11 +13,11 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// What an agent sent goes only to readers and to that agent. A route for a lower role must ask [view.checkMayView]
-// before it returns any of it.
+// What an agent sent is visible only to readers and to that agent. A route for a lower role must call
+// [view.checkMayView] before it returns any of it.
 
-// authorizeViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key
-// for such a route.
+// authorizeViewer authorizes a request to a route that shows parts of entries. It admits readers, senders with the
+// route's role, and active agents that have proved their key.
 func (s *Server) authorizeViewer(ctx context.Context, who *auth.Principal, role auth.Role) error {
 	err := identifyViewer(ctx, who)
 	if _, denied := errors.AsType[*auth.DeniedError](err); !denied {
@@ -33,11 +33,14 @@ func (s *Server) authorizeViewer(ctx context.Context, who *auth.Principal, role 
 	return err
 }
 
-// identifyViewer verifies what [view.checkMayView] needs to know. It returns the reason if the sender is no reader.
+// identifyViewer verifies the sender's credentials, so that [view.checkMayView] can rely on them. It returns the reason
+// if the sender is not a reader.
 func identifyViewer(ctx context.Context, who *auth.Principal) error {
 	err := who.Authorize(ctx, auth.Reader)
 	if err != nil {
-		who.Key() // a key token counts if it is valid now, however long the request waits
+		// The first call of Key checks the key token's expiry. Make it now, so that the token cannot expire during a
+		// long poll.
+		who.Key()
 	}
 	return err
 }
@@ -69,7 +72,8 @@ func (v view) activeApprover(key [32]byte) (*registry.Agent, error) {
 	return a, err
 }
 
-// checkMayView returns an error unless the sender is a reader, or the agent that signed an entry and is not revoked.
+// checkMayView returns an error unless the sender may see the contents of an entry: it must be a reader, or the agent
+// that signed the entry and is still active.
 func (v view) checkMayView(who *auth.Principal, index int64) error {
 	if who.Has(auth.Reader) {
 		return nil
@@ -92,7 +96,8 @@ func (v view) checkMayView(who *auth.Principal, index int64) error {
 
 const agentAuthAdvice = "To authenticate as an agent, use --key FILE or an SDK."
 
-// deniedError returns the error for a sender that is neither a reader nor the right agent.
+// deniedError returns the error for a sender that is neither a reader nor the right agent. The message has the rule,
+// followed by why the sender is not a reader, which also decides between status 401 and 403.
 func deniedError(who *auth.Principal, rule string) error {
 	denied := &auth.DeniedError{Detail: rule}
 	if notReader, ok := errors.AsType[*auth.DeniedError](who.Check(auth.Reader)); ok {
@@ -102,8 +107,9 @@ func deniedError(who *auth.Principal, rule string) error {
 	return denied
 }
 
-// attachmentFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
-// receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
+// attachmentFilter returns a predicate for the attachments of a proof that the sender may see. A reader sees all. The
+// agent that signed the proof sees only a provider's receipt, which it needs for an audit. One key serves many
+// conversations and projects, so it must not unlock their records and memories.
 func (v view) attachmentFilter(
 	who *auth.Principal, proof *entry.Entry,
 ) (isVisible func(*attachment.Attachment) bool, _ error) {

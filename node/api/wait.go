@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// pollInterval is the shortest time between two looks of a waiting request. The state changes much more often.
+	// pollInterval is the minimum time between two state reads of one long poll. The state changes much more often.
 	pollInterval = 50 * time.Millisecond
-	// concurrentPollsMax limits the number of requests that look at the same time.
+	// concurrentPollsMax limits how many long polls read the state at once.
 	concurrentPollsMax = 8
-	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the
-	// state.
+	// rootPollInterval is the time between two reads of a long poll that waits for the root. It needs a timer, because
+	// anchors do not change this region's state.
 	rootPollInterval = 250 * time.Millisecond
 	// certificateRetryInterval is the time after which a certificate is requested again, because requests can be lost.
 	certificateRetryInterval = time.Second
@@ -27,16 +27,18 @@ const (
 	submitWaitMax = 5 * time.Second
 )
 
+// waitSpec is what a long poll waits for.
 type waitSpec struct {
 	finality string // "" means that the request does not wait
 	timeout  time.Duration
-	// anchorStatus is set if the request waits for a root above this federation. In a root, that wait is the one for
-	// attestation.
+	// anchorStatus is set if the request waits for the root, and this federation has a parent. In the root federation
+	// itself, wait=root means wait=attested.
 	anchorStatus *anchor.Status
-	// size is the number of entries that a certificate must cover. It is 0 until a read has found out.
+	// size is the number of entries that a certificate must cover. The [readFunc] sets it; until then, it is 0.
 	size int64
 }
 
+// parseWait returns what a request waits for, from its parameters wait and timeout.
 func (a args) parseWait() (*waitSpec, error) {
 	w := &waitSpec{finality: a[waitParam], timeout: wire.WaitMax}
 	if text, given := a[timeoutParam]; given {
@@ -49,11 +51,12 @@ func (a args) parseWait() (*waitSpec, error) {
 	return w, nil
 }
 
-// readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that
-// something does not exist.
+// readFunc reads one view for a long poll, and reports whether the requested finality is reached. Until then, it may
+// return [fsm.ErrNotFound], [errNotAttested] or [errNotAtRoot], and the poll continues.
 type readFunc func(v view, w *waitSpec) (x any, reached bool, err error)
 
-// longPoll reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
+// longPoll calls read until it reports that the requested finality is reached, and returns its result as JSON. If the
+// request does not wait, it reads once. After the timeout or during shutdown, it returns the current result.
 func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error) {
 	wait, err := a.parseWait()
 	if err != nil {
@@ -67,15 +70,15 @@ func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error
 		defer release()
 	}
 
-	// The response must be sent before the connection's time limit.
+	// Leave enough time to send the response before the connection's write timeout.
 	ctx, cancel := context.WithTimeout(r.Context(), min(wait.timeout, writeTimeout-requestTimeout))
 	defer cancel()
 
 	consistency := a.consistency()
 	readView := s.withViewInSlot
-	retriedSize := int64(0) // entries under a certificate that the last look has seen
+	retriedSize := int64(0) // the largest wait.size for which the poll was repeated without waiting
 	for {
-		// The channel is taken before the read, so that no change after the read is missed.
+		// Get the channel before the read, so that no change after the read is missed.
 		changed := s.backend.Changed()
 		if err := s.refreshAnchorStatus(r.Context(), wait); err != nil {
 			return nil, err
@@ -83,7 +86,7 @@ func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error
 
 		var reached bool
 
-		// Look once more after the timeout. The request's own context is still valid.
+		// Read once more after the timeout, with the request's own context, which is still valid.
 		isLastPoll := wait.finality == "" || ctx.Err() != nil || s.draining.Load()
 		rep, err := readView(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
 			result, done, err := read(v, wait)
@@ -98,15 +101,19 @@ func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error
 			return rep, err
 		}
 
-		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
+		// This node now has everything that was acknowledged before the request, so stale reads are enough from here
+		// on.
 		consistency = Stale
 		readView = s.pollView
 		switch {
 		case wait.needsCertificate() && s.awaitCertificate(ctx, wait.size):
+			// It has waited for a certificate, so read again.
 		case wait.needsCertificate() && wait.size > retriedSize:
-			retriedSize = wait.size // the certificate may have come right after the look
+			// A sufficient certificate exists, and may have arrived right after the read. Read again at once, but only
+			// once for each size, so that this does not spin.
+			retriedSize = wait.size
 		case wait.anchorStatus != nil:
-			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
+			_ = periodic.Sleep(ctx, rootPollInterval) // the next iteration checks the context
 		default:
 			s.awaitChange(ctx, changed)
 		}
@@ -114,7 +121,7 @@ func (s *Server) longPoll(r *http.Request, a args, read readFunc) (*reply, error
 }
 
 // awaitCertificate requests a certificate that covers size entries, and waits for the next one, which may cover fewer.
-// It returns false at once if there is a sufficient one, or if the state cannot be read.
+// It returns false immediately if there is a sufficient one, or if the state cannot be read.
 func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool) {
 	next, err := s.backend.RequestCertificate(size)
 	if next == nil || err != nil {
@@ -172,7 +179,8 @@ func (s *Server) awaitAttested(ctx context.Context, results []ProofResult) {
 	}
 }
 
-// refreshAnchorStatus updates w.below.
+// refreshAnchorStatus updates w.anchorStatus for a request that waits for the root. It leaves it nil if this federation
+// has no parent.
 func (s *Server) refreshAnchorStatus(ctx context.Context, w *waitSpec) (err error) {
 	if w.finality != wire.FinalityRoot {
 		return nil
@@ -184,12 +192,13 @@ func (s *Server) refreshAnchorStatus(ctx context.Context, w *waitSpec) (err erro
 	return err
 }
 
-// needsCertificate reports whether the request waits for a certificate.
+// needsCertificate reports whether the request waits for a certificate, rather than only for a commit.
 func (w *waitSpec) needsCertificate() bool {
 	return w.finality == outcome.FinalityAttested || w.finality == wire.FinalityRoot
 }
 
-// pollView is withViewInSlot for waiting requests. A change wakes all of them, so only some look at the same time.
+// pollView is [Server.withViewInSlot] for the repeated reads of a long poll. Every commit wakes all long polls, so a
+// semaphore of their own prevents a thundering herd.
 func (s *Server) pollView(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (*reply, error) {
@@ -204,7 +213,7 @@ func (s *Server) pollView(
 	return s.replyFromView(ctx, c, read)
 }
 
-// awaitChange waits for a change of the state, but at least pollInterval. It returns early if the context ends or the
+// awaitChange waits for a change of the state, but for at least pollInterval. It returns early if ctx ends or the
 // server stops.
 func (s *Server) awaitChange(ctx context.Context, changed <-chan struct{}) {
 	minInterval := time.NewTimer(pollInterval)
