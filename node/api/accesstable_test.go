@@ -43,10 +43,10 @@ const accessTableLegend = `# The response to every route and page, for every kin
 func TestAccessTable(t *testing.T) {
 	check.E2E(t) // 14,000 requests
 
-	region, ids := markedRegion(t)
-	index := indexOf(t, region)
-	sso, idToken := readersProvider(t)
-	senders := everyKindOfSender(idToken)
+	region, ids := newMarkedRegion(t)
+	index := newCallIndex(t, region)
+	sso, idToken := startOIDCProvider(t)
+	senders := allSenderKinds(idToken)
 
 	var table strings.Builder
 	table.WriteString(accessTableLegend)
@@ -67,7 +67,7 @@ func TestAccessTable(t *testing.T) {
 		node.cfg.Origin = origin
 		node.cfg.CallIndex = index
 		node.cfg.RequestsPerSecond = -1
-		backend := &fake{region: region, closed: node.closed}
+		backend := &fakeBackend{region: region, closedRegistration: node.closed}
 		s, _ := newServer(t, backend, node.cfg)
 
 		row := func(name string, cell func(i int, from *testSender) string) {
@@ -83,14 +83,14 @@ func TestAccessTable(t *testing.T) {
 
 		for _, pattern := range slices.Sorted(maps.Keys(api.RouteRoles())) {
 			method, target := requestFor(s, pattern, ids)
-			row(method+" "+pattern, func(_ int, from *testSender) string { return from.cell(s, method, target, "{}") })
+			row(method+" "+pattern, func(_ int, from *testSender) string { return from.responseCell(s, method, target, "{}") })
 		}
 
 		stream := api.StreamCheck(backend, node.cfg)
 		for _, name := range []string{action.SessionOpen, action.ApprovalGrant, action.AgentRegister} {
-			proof := proofOf(t, name)
+			proof := signedProof(t, name)
 			row("POST /v1/proofs "+name, func(_ int, from *testSender) string {
-				return from.cell(s, http.MethodPost, "/v1/proofs", proof)
+				return from.responseCell(s, http.MethodPost, "/v1/proofs", proof)
 			})
 			row("stream "+name, func(_ int, from *testSender) string { return from.streamCell(stream, false, proof) })
 			row("stream of a read replica "+name, func(_ int, from *testSender) string {
@@ -110,7 +110,7 @@ type testSender struct {
 	token, cookie, host string
 }
 
-func everyKindOfSender(idToken string) []testSender {
+func allSenderKinds(idToken string) []testSender {
 	alice := fsmtest.Key("agent-alice")
 	bob := fsmtest.Key("agent-bob")
 	rita := fsmtest.Key("agent-rita")
@@ -130,20 +130,20 @@ func everyKindOfSender(idToken string) []testSender {
 		{name: "a reader's OpenID token", token: idToken},
 		{name: "an operator's cookie", cookie: "bizra_operator"},
 		{name: "an operator's cookie and an agent's token", cookie: "bizra_operator", token: "bizra_agent"},
-		{name: "alice's key token", token: tokenOfKey(alice)},
-		{name: "alice's key token in a cookie", cookie: tokenOfKey(alice)},
+		{name: "alice's key token", token: keyToken(alice)},
+		{name: "alice's key token in a cookie", cookie: keyToken(alice)},
 		{name: "alice's expired key token", token: strings.TrimPrefix(bearer(alice, -time.Hour), "Bearer ")},
-		{name: "another agent's key token", token: tokenOfKey(bob)},
-		{name: "a revoked agent's key token", token: tokenOfKey(rita)},
-		{name: "the key token of an operator's login", token: tokenOfKey(loginKey(auth.Operator))},
+		{name: "another agent's key token", token: keyToken(bob)},
+		{name: "a revoked agent's key token", token: keyToken(rita)},
+		{name: "the key token of an operator's login", token: keyToken(loginKey(auth.Operator))},
 		{name: "libp2p: alice", peer: alice},
 		{name: "libp2p: another agent", peer: bob},
-		{name: "libp2p: another agent, with alice's key token", peer: bob, token: tokenOfKey(alice)},
+		{name: "libp2p: another agent, with alice's key token", peer: bob, token: keyToken(alice)},
 		{name: "libp2p: another agent, with an operator's token", peer: bob, token: "bizra_operator"},
 		{name: "libp2p: an operator's signing key", peer: fed.Operators["a"]},
 		{name: "libp2p: a reader's login", peer: loginKey(auth.Reader)},
 		{name: "libp2p: a reader's login, with an operator's token", peer: loginKey(auth.Reader), token: "bizra_operator"},
-		{name: "libp2p: a reader's login, with a revoked agent's key token", peer: loginKey(auth.Reader), token: tokenOfKey(rita)},
+		{name: "libp2p: a reader's login, with a revoked agent's key token", peer: loginKey(auth.Reader), token: keyToken(rita)},
 		{name: "libp2p: an operator's login", peer: loginKey(auth.Operator)},
 		{name: "libp2p: a revoked login, with an operator's token", peer: revokedLogin, token: "bizra_operator"},
 		{name: "libp2p: an approver's login", peer: approverLogin("fay")},
@@ -186,11 +186,11 @@ func (from *testSender) send(s *server, method, target, body string) *httptest.R
 	}
 
 	w := httptest.NewRecorder()
-	s.Handler().ServeHTTP(firstFlush{w, end}, r)
+	s.Handler().ServeHTTP(cancelOnFlush{w, end}, r)
 	return w
 }
 
-func (from *testSender) cell(s *server, method, target, body string) string {
+func (from *testSender) responseCell(s *server, method, target, body string) string {
 	w := from.send(s, method, target, body)
 	cell := fmt.Sprint(w.Code)
 	if hasMarker(w) {
@@ -246,8 +246,8 @@ func requestFor(s *server, pattern string, ids []string) (method, target string)
 	return method, cmp.Or(target, pattern)
 }
 
-// readersProvider starts an OpenID provider, and returns the token of a person whom a rule makes a reader.
-func readersProvider(t *testing.T) (_ *auth.SSO, token string) {
+// startOIDCProvider starts an OpenID provider, and returns the token of a person whom a rule makes a reader.
+func startOIDCProvider(t *testing.T) (_ *auth.SSO, token string) {
 	t.Helper()
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	encode := base64.RawURLEncoding.EncodeToString

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestCallsNeedWhatEntriesNeed(t *testing.T) {
+func TestCalls_ValidateQueryAndRequireReader(t *testing.T) {
 	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
 	if err != nil {
 		t.Fatal(err)
@@ -45,9 +45,9 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	}
 
 	empty := &testregion.Region{Machine: machine}
-	open, _ := newServer(t, &fake{region: empty}, api.Config{CallIndex: x, Open: true}) // the ledger is empty, so that nothing is to be read first
-	closed, _ := newServer(t, &fake{}, api.Config{CallIndex: x})
-	none, _ := newServer(t, &fake{}, api.Config{Open: true})
+	open, _ := newServer(t, &fakeBackend{region: empty}, api.Config{CallIndex: x, Open: true}) // the ledger is empty, so that nothing is to be read first
+	closed, _ := newServer(t, &fakeBackend{}, api.Config{CallIndex: x})
+	none, _ := newServer(t, &fakeBackend{}, api.Config{Open: true})
 	for _, c := range []struct {
 		server *server
 		target string
@@ -77,17 +77,17 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 		{open, "/v1/calls/models", 200, `"used":[]`},
 		{none, "/v1/calls", 404, "--call-index"},
 	} {
-		w := call(c.server, "GET", c.target, "")
+		w := doRequest(c.server, "GET", c.target, "")
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
 			t.Errorf("GET %s: %d, %s; want %d and %q", c.target, w.Code, w.Body, c.status, c.says)
 		}
 	}
 }
 
-// TestAnIndexThatIsBehindAnswers asks an index that reads nothing, and then one that follows the ledger.
-func TestAnIndexThatIsBehindAnswers(t *testing.T) {
+// TestCalls_LaggingIndexReportsLag asks an index that reads nothing, and then one that follows the ledger.
+func TestCalls_LaggingIndexReportsLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, ids := markedRegion(t)
+		r, ids := newMarkedRegion(t)
 		stuck, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
 		if err != nil {
 			t.Fatal(err)
@@ -99,8 +99,8 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 		}
 		<-time.After(time.Until(time.UnixMilli(first.ClockMillis()).Add(time.Hour)))
 
-		behind, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: stuck, Open: true})
-		current, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
+		behind, _ := newServer(t, &fakeBackend{region: r}, api.Config{CallIndex: stuck, Open: true})
+		current, _ := newServer(t, &fakeBackend{region: r}, api.Config{CallIndex: newCallIndex(t, r), Open: true})
 		missing := fmt.Sprint(r.Machine.Size())
 		for _, c := range []struct {
 			target string
@@ -123,7 +123,7 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			{"/approvals", 200, "No pending approvals"}, // it reads the state, and not the index
 			{"/sessions/alice", 503, "The index is catching up"},
 		} {
-			w := call(behind, "GET", c.target, "")
+			w := doRequest(behind, "GET", c.target, "")
 			if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
 				t.Errorf("GET %s: %d, %s; want %d and %q", c.target, w.Code, w.Body, c.status, c.says)
 			}
@@ -131,7 +131,7 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 				t.Errorf("GET %s has the headers %v, want %s missing entries", c.target, w.Header(), missing)
 			}
 
-			w = call(current, "GET", c.target, "")
+			w = doRequest(current, "GET", c.target, "")
 			saysOld := w.Header().Get(wire.HeaderIndexBehind) != "" || strings.Contains(w.Body.String(), "catching up")
 			if w.Code != 200 || saysOld {
 				t.Errorf("GET %s with a current index: %d, %v, %s", c.target, w.Code, w.Header(), w.Body)

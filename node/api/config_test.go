@@ -19,7 +19,7 @@ func TestConfig(t *testing.T) {
 		"no registry":   {api.Config{}, "Registry"},
 		"open, and not": {api.Config{Registry: reg(), Open: true, SSO: &auth.SSO{}}, "Open"},
 	} {
-		if _, err := api.New(&fake{}, c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
+		if _, err := api.New(&fakeBackend{}, c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an error that names %s", name, err, c.says)
 		}
 	}
@@ -29,10 +29,10 @@ func TestConfig(t *testing.T) {
 	}
 
 	one := reg()
-	if _, err := api.New(&fake{}, api.Config{Registry: one}); err != nil {
+	if _, err := api.New(&fakeBackend{}, api.Config{Registry: one}); err != nil {
 		t.Error(err)
 	}
-	if _, err := api.New(&fake{}, api.Config{Registry: one}); err == nil {
+	if _, err := api.New(&fakeBackend{}, api.Config{Registry: one}); err == nil {
 		t.Error("two servers on one registry would mix their metrics")
 	}
 }

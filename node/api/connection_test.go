@@ -13,7 +13,7 @@ type connFromTCP struct{ net.Conn }
 
 func (connFromTCP) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
-func TestAnOldConnectionEndsAfterItsResponse(t *testing.T) {
+func TestCloseIfOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := httptest.NewRequestWithContext(connContext(t.Context(), connFromTCP{}), http.MethodGet, "/", nil)
 		for i, want := range []string{"", "close"} {

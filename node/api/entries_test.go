@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
@@ -19,9 +18,9 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// busyRegion returns a server whose ledger has more entries than one transaction of the index, and the receipts of the
-// sessions' steps. Alice and bob share the sessions s0 and s1. A minute passes with each step.
-func busyRegion(t *testing.T) (s *server, steps []wire.Entry) {
+// newBusyServer returns a server whose ledger has more entries than one transaction of the index, and the receipts of
+// the sessions' steps. Alice and bob share the sessions s0 and s1. A minute passes with each step.
+func newBusyServer(t *testing.T) (s *server, steps []wire.Entry) {
 	t.Helper()
 	fed := fsmtest.New(1, 1, fsmtest.Lenient)
 	r := testregion.New(t, fed, "a")
@@ -71,20 +70,12 @@ func busyRegion(t *testing.T) (s *server, steps []wire.Entry) {
 			"meta", map[string]any{"description": "A step."}), *head, "")
 	}
 
-	s, _ = newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
+	s, _ = newServer(t, &fakeBackend{region: r}, api.Config{CallIndex: newCallIndex(t, r), Open: true})
 	return s, steps
 }
 
-func answerOf[T any](t interface{ Fatalf(string, ...any) }, s *server, target string) (answer T) {
-	w := call(s, "GET", target, "")
-	if err := json.Unmarshal(w.Body.Bytes(), &answer); err != nil || w.Code != 200 {
-		t.Fatalf("GET %s: %d %s (%v)", target, w.Code, w.Body, err)
-	}
-	return answer
-}
-
-// selects reports whether a query selects an entry.
-func selects(q url.Values, e *wire.Entry) bool {
+// matchesQuery reports whether a query selects an entry.
+func matchesQuery(q url.Values, e *wire.Entry) bool {
 	outcome := map[bool]string{true: "accepted", false: "denied"}[e.Gate == ""]
 	for name, is := range map[string]string{
 		"agent":   e.AgentID,
@@ -103,7 +94,7 @@ func selects(q url.Values, e *wire.Entry) bool {
 }
 
 func TestEntries(t *testing.T) {
-	s, steps := busyRegion(t)
+	s, steps := newBusyServer(t)
 	t.Run("every combination of filters", func(t *testing.T) {
 		found := 0
 		rapid.Check(t, func(t *rapid.T) {
@@ -126,7 +117,7 @@ func TestEntries(t *testing.T) {
 
 			var got, want []int64
 			for i := range steps {
-				if selects(q, &steps[i]) {
+				if matchesQuery(q, &steps[i]) {
 					want = append(want, steps[i].Index)
 				}
 			}
@@ -138,7 +129,7 @@ func TestEntries(t *testing.T) {
 			}
 
 			for q.Get(next) != "0" {
-				page := answerOf[wire.Entries](t, s, "/v1/entries?"+q.Encode())
+				page := mustGetJSON[wire.Entries](t, s, "/v1/entries?"+q.Encode())
 				for i := range page.Entries {
 					got = append(got, page.Entries[i].Index)
 				}
@@ -167,8 +158,8 @@ func TestEntries(t *testing.T) {
 	last := steps[len(steps)-1]
 	t.Run("counts", func(t *testing.T) {
 		forged := strings.Replace(string(fed.Agent("alice", testregion.Start).Sign("session.open", map[string]any{"region": "a", "session": "one"}, "").Canonical()), `"one"`, `"two"`, 1)
-		call(s, "POST", "/v1/proofs", forged, "Content-Type", wire.MediaJSON)
-		got := answerOf[wire.GateCounts](t, s, "/v1/entries/counts?since=2026-03-02T00:00:00Z&until=2026-03-03T00:00:00Z")
+		doRequest(s, "POST", "/v1/proofs", forged, "Content-Type", wire.MediaJSON)
+		got := mustGetJSON[wire.GateCounts](t, s, "/v1/entries/counts?since=2026-03-02T00:00:00Z&until=2026-03-03T00:00:00Z")
 		for _, c := range got.Counts {
 			proofs[c.Gate] -= c.Proofs
 		}
@@ -179,10 +170,10 @@ func TestEntries(t *testing.T) {
 	})
 
 	t.Run("sessions", func(t *testing.T) {
-		first := answerOf[wire.ActiveSessions](t, s, "/v1/entries/sessions?limit=1")
-		second := answerOf[wire.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
+		first := mustGetJSON[wire.ActiveSessions](t, s, "/v1/entries/sessions?limit=1")
+		second := mustGetJSON[wire.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
 		var got []string
-		for _, one := range slices.Concat(first.Sessions, second.Sessions, answerOf[wire.ActiveSessions](t, s, "/v1/entries/sessions?session=s0").Sessions) {
+		for _, one := range slices.Concat(first.Sessions, second.Sessions, mustGetJSON[wire.ActiveSessions](t, s, "/v1/entries/sessions?session=s0").Sessions) {
 			got = append(got, fmt.Sprintln(one.ID, one.Nodes, one.Denied == refused[one.ID], one.Active == last.Time))
 		}
 		if want := []string{"s1 241 true true\n", "s0 241 true false\n", "s0 241 true false\n"}; !slices.Equal(got, want) { //nolint:dupword // two fields
@@ -191,21 +182,21 @@ func TestEntries(t *testing.T) {
 	})
 
 	t.Run("one entry", func(t *testing.T) {
-		e := answerOf[wire.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
+		e := mustGetJSON[wire.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
 		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent == nil || e.Call != nil {
 			t.Errorf("the last entry is %+v", e)
 		}
-		if e := answerOf[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "started its ledger") {
+		if e := mustGetJSON[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "started its ledger") {
 			t.Errorf("the first entry is %+v", e)
 		}
-		if w := call(s, "GET", fmt.Sprint("/v1/entries/", last.Index+1), ""); w.Code != 404 {
+		if w := doRequest(s, "GET", fmt.Sprint("/v1/entries/", last.Index+1), ""); w.Code != 404 {
 			t.Errorf("the entry after the last: %d, want 404", w.Code)
 		}
 	})
 }
 
-// TestEntriesShowOnlyTextsThatTheRegionStillHas: the fake region has the text "why", and has erased all others.
-func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
+// TestEntries_ResolveOnlyStoredAttachments: the fake backend has the attachment "why", and has erased all others.
+func TestEntries_ResolveOnlyStoredAttachments(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	agent, last := r.Session("alice", "s")
 	ancestor := last.Head
@@ -224,32 +215,32 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 		want = append(want, text)
 	}
 
-	s, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{CallIndex: newCallIndex(t, r), Open: true})
 	var got []string
-	for _, e := range answerOf[wire.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
+	for _, e := range mustGetJSON[wire.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
 		got = append(got, e.Sent.Reason)
 	}
 
-	if e := answerOf[wire.Entry](t, s, fmt.Sprint("/v1/entries/", last.Index)); !slices.Equal(got, want) || e.Sent.Reason != "why" || e.Ancestor != ancestor {
+	if e := mustGetJSON[wire.Entry](t, s, fmt.Sprint("/v1/entries/", last.Index)); !slices.Equal(got, want) || e.Sent.Reason != "why" || e.Ancestor != ancestor {
 		t.Errorf("the reasons are %q, want %q; the last entry is %+v with %+v", got, want, e, e.Sent)
 	}
 }
 
-func TestEntriesOfChildrenAreListed(t *testing.T) {
+func TestEntries_ListChildActions(t *testing.T) {
 	fed, child := fsmtest.New(1, 1), fsmtest.NewChild("leaf", 13, fsmtest.DefaultRules)
 	r := testregion.New(t, fed, "a")
 	r.Accept(child.Register(fed.Operator("a", r.Now), "a"))
 	r.Accept(child.Anchor("b", fed.Document, "a", r.Now))
 	child.Ledger[7] = []byte("rewritten")
 	r.Submit(child.Anchor("b", fed.Document, "a", r.Now))
-	s, _ := newServer(t, &fake{region: r}, api.Config{CallIndex: indexOf(t, r), Open: true})
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{CallIndex: newCallIndex(t, r), Open: true})
 	for query, want := range map[string]string{
 		"action=child.register":  "child.register leaf ;",
 		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;",
 		"outcome=denied":         "child.anchor leaf action;",
 	} {
 		got := ""
-		for _, e := range answerOf[wire.Entries](t, s, "/v1/entries?"+query).Entries {
+		for _, e := range mustGetJSON[wire.Entries](t, s, "/v1/entries?"+query).Entries {
 			got += fmt.Sprintf("%s %s %s;", e.Action, e.Sent.Name, e.Gate)
 		}
 		if got != want {

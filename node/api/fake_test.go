@@ -1,18 +1,12 @@
 package api_test
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -20,14 +14,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -37,41 +31,42 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that. Its
-// state is that of a real state machine: of region if that is set, and otherwise of the [ledgerOf] size and covers.
-type fake struct {
-	t         testing.TB
-	mu        sync.Mutex
-	batches   [][][]byte // as they came
-	submit    func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error)
-	refuse    func(c api.Consistency) error // a view
-	adopt     func(envelope, document []byte) (api.ProofResult, error)
-	ready     error
-	closed    bool        // registration is
-	revoked   atomic.Bool // all logins and tokens are
-	open      int         // views
-	region    *testregion.Region
-	size      int64 // entries; 0: 42
-	covers    int64 // entries that the newest certificate covers
-	requested int64 // the largest size for which a certificate was requested
-	ledgers   map[[2]int64]*testregion.Region
-	outlook   wire.EventSnapshot
-	patterns  []outcome.Pattern
-	changed   chan struct{} // nil: never
-	gone      bool          // the state is being replaced
-	panics    bool          // when it is asked for a document
-	started   bool          // just now, so it cannot prove sessions
+// fakeBackend is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test sets
+// submit. Its state is that of a real state machine: of region if that is set, and otherwise of [newRegionOfSize] with
+// size and certifiedSize.
+type fakeBackend struct {
+	t                  testing.TB
+	mu                 sync.Mutex
+	batches            [][][]byte // the arguments of Submit
+	submit             func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error)
+	viewError          func(c api.Consistency) error // makes View fail
+	adopt              func(envelope, document []byte) (api.ProofResult, error)
+	readyErr           error
+	closedRegistration bool        // agents cannot register themselves
+	revoked            atomic.Bool // all logins and tokens are revoked
+	openViews          int
+	region             *testregion.Region
+	size               int64 // entries; 0: 42
+	certifiedSize      int64 // entries that the latest certificate covers
+	requestedSize      int64 // the largest size for which a certificate was requested
+	ledgers            map[[2]int64]*testregion.Region
+	eventSnapshot      wire.EventSnapshot
+	patterns           []outcome.Pattern
+	changed            chan struct{} // nil: never
+	stateUnavailable   bool          // the state is being replaced
+	panics             bool          // Document panics
+	justStarted        bool          // it has no certificate yet, so it cannot prove sessions
 }
 
-// change changes the backend without a signal.
-func (f *fake) change(how func()) {
+// update changes the backend under its lock, without waking long polls.
+func (f *fakeBackend) update(how func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	how()
 }
 
-// move changes the backend and signals the change.
-func (f *fake) move(how func()) {
+// updateAndNotify changes the backend under its lock, and closes the channel from Changed.
+func (f *fakeBackend) updateAndNotify(how func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	how()
@@ -81,17 +76,17 @@ func (f *fake) move(how func()) {
 	}
 }
 
-// allClosed checks that no view is open.
-func (f *fake) allClosed(t *testing.T) {
+// expectViewsClosed checks that no view is open.
+func (f *fakeBackend) expectViewsClosed(t *testing.T) {
 	t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.open != 0 {
-		t.Errorf("%d views were left open", f.open)
+	if f.openViews != 0 {
+		t.Errorf("%d views were left open", f.openViews)
 	}
 }
 
-func (f *fake) Changed() <-chan struct{} {
+func (f *fakeBackend) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.changed == nil {
@@ -100,31 +95,33 @@ func (f *fake) Changed() <-chan struct{} {
 	return f.changed
 }
 
-func (f *fake) RequestCertificate(size int64) (<-chan struct{}, error) {
+func (f *fakeBackend) RequestCertificate(size int64) (<-chan struct{}, error) {
 	next := f.Changed()
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	certified, err := fsm.Query(f.current().Machine, (*fsm.View).CertifiedSize)
+	certified, err := fsm.Query(f.currentRegion().Machine, (*fsm.View).CertifiedSize)
 	if err != nil || certified >= size {
 		return nil, err
 	}
-	f.requested = max(f.requested, size)
+	f.requestedSize = max(f.requestedSize, size)
 	return next, nil
 }
 
-func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }
+func (*fakeBackend) AnchorStatus(context.Context) (*anchor.Status, error) {
+	return &anchor.Status{}, nil
+}
 
-func (f *fake) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
+func (f *fakeBackend) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	o := f.outlook
+	o := f.eventSnapshot
 	o.Attested, o.Alarms = slices.Clone(o.Attested), slices.Clone(o.Alarms)
 	return &o, nil
 }
 
-func (f *fake) Patterns(_ context.Context, filter wire.PatternFilter, from, limit int) ([]outcome.Pattern, error) {
+func (f *fakeBackend) Patterns(_ context.Context, filter wire.PatternFilter, from, limit int) ([]outcome.Pattern, error) {
 	var list []outcome.Pattern
 	for _, p := range f.patterns {
 		if filter.Region == "" || p.Region == filter.Region {
@@ -134,9 +131,9 @@ func (f *fake) Patterns(_ context.Context, filter wire.PatternFilter, from, limi
 	return list[min(from, len(list)):min(from+limit, len(list))], nil
 }
 
-func (f *fake) PatternsForChildren() []outcome.ListedPattern { return nil }
+func (f *fakeBackend) PatternsForChildren() []outcome.ListedPattern { return nil }
 
-func (f *fake) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecord, error) {
+func (f *fakeBackend) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecord, error) {
 	for _, p := range f.patterns {
 		if p.Digest == hexOf(digest) {
 			return &wire.PatternRecord{Pattern: p, Proof: json.RawMessage(`{}`)}, nil
@@ -145,7 +142,7 @@ func (f *fake) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecord,
 	return nil, fsm.ErrNotFound
 }
 
-func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
+func (f *fakeBackend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	f.mu.Lock()
 	f.batches = append(f.batches, raw)
 	f.mu.Unlock()
@@ -163,20 +160,21 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 			results[i].Err = err
 			continue
 		}
-		results[i] = receipt(pci.Success, hexOf(env.Digest()))
+		results[i] = resultWithReceipt(pci.Success, hexOf(env.Digest()))
 	}
 
 	return results, nil
 }
 
-func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*outcome.Receipt, error) {
+func (f *fakeBackend) Adopt(_ context.Context, envelope, document []byte) (*outcome.Receipt, error) {
 	o, err := f.adopt(envelope, document)
 	return o.Receipt, errors.Join(o.Err, err)
 }
 
 func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
-func receipt(code pci.Code, digest string) api.ProofResult {
+// resultWithReceipt returns the result of a proof that was committed as entry 7, with the given code.
+func resultWithReceipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
 	return api.ProofResult{Receipt: &outcome.Receipt{
 		Version: 1, Digest: digest, Code: code, Name: code.String(),
@@ -184,56 +182,56 @@ func receipt(code pci.Code, digest string) api.ProofResult {
 	}}
 }
 
-// current returns the region. The caller holds mu.
-func (f *fake) current() *testregion.Region {
-	key := [2]int64{cmp.Or(f.size, 42), f.covers}
+// currentRegion returns the region. The caller holds mu.
+func (f *fakeBackend) currentRegion() *testregion.Region {
+	key := [2]int64{cmp.Or(f.size, 42), f.certifiedSize}
 	if f.region == nil && f.ledgers[key] == nil {
-		f.ledgers[key] = ledgerOf(f.t, key[0], key[1])
+		f.ledgers[key] = newRegionOfSize(f.t, key[0], key[1])
 	}
 	return cmp.Or(f.region, f.ledgers[key])
 }
 
-func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
+func (f *fakeBackend) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.gone {
+	if f.stateUnavailable {
 		return nil, &api.UnavailableError{Reason: "The state is being replaced"}
 	}
-	if f.refuse != nil {
-		if err := f.refuse(c); err != nil {
+	if f.viewError != nil {
+		if err := f.viewError(c); err != nil {
 			return nil, err
 		}
 	}
 
-	v, err := f.current().Machine.View()
+	v, err := f.currentRegion().Machine.View()
 	if err == nil {
-		f.open++
-		v.OnClose(func() { f.change(func() { f.open-- }) })
+		f.openViews++
+		v.OnClose(func() { f.update(func() { f.openViews-- }) })
 	}
 	return v, err
 }
 
-func (f *fake) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
+func (f *fakeBackend) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
 	return []attachmentstore.Record{{Entry: first, Text: attachment.Attachment{Text: "why"}}}, last + 1, nil
 }
 
-func (*fake) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
+func (*fakeBackend) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	return attachmentstore.Count{Unknown: erasure.Attachments}, nil
 }
 
-func (*fake) Snapshots() *snapshot.Dir { return snapshot.NewDir("testdata/no-snapshots") }
+func (*fakeBackend) Snapshots() *snapshot.Dir { return snapshot.NewDir("testdata/no-snapshots") }
 
-func (f *fake) ProveSession(id string) (*entry.SessionProof, error) {
+func (f *fakeBackend) ProveSession(id string) (*entry.SessionProof, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.started {
+	if f.justStarted {
 		return nil, fsm.ErrNoSeal
 	}
-	return f.current().Machine.ProveCertified(id)
+	return f.currentRegion().Machine.ProveCertified(id)
 }
 
-func (f *fake) Document(digest [32]byte) ([]byte, error) {
+func (f *fakeBackend) Document(digest [32]byte) ([]byte, error) {
 	if f.panics {
 		panic("a bug")
 	}
@@ -244,7 +242,7 @@ func (f *fake) Document(digest [32]byte) ([]byte, error) {
 }
 
 // Witnessed returns the signature of a witness.
-func (f *fake) Witnessed(body []byte) [][]byte {
+func (f *fakeBackend) Witnessed(body []byte) [][]byte {
 	line, err := certificate.Cosign(body, "witness", fsmtest.Key("witness"), testregion.CosignSeconds)
 	if err != nil {
 		panic(err) // the key is in this process
@@ -252,7 +250,7 @@ func (f *fake) Witnessed(body []byte) [][]byte {
 	return [][]byte{line}
 }
 
-func (f *fake) Status(context.Context) (*wire.Status, error) {
+func (f *fakeBackend) Status(context.Context) (*wire.Status, error) {
 	return &wire.Status{
 		Node:      "a-1",
 		PeerID:    "peer-1",
@@ -265,11 +263,11 @@ func (f *fake) Status(context.Context) (*wire.Status, error) {
 	}, nil
 }
 
-func (f *fake) Peers(context.Context) (*wire.Peers, error) {
+func (f *fakeBackend) Peers(context.Context) (*wire.Peers, error) {
 	return &wire.Peers{Peers: []wire.Peer{}, Regions: []wire.RegionPeers{}}, nil
 }
 
-func (f *fake) Network(bool) *wire.Network {
+func (f *fakeBackend) Network(bool) *wire.Network {
 	return &wire.Network{
 		Regions: []wire.NetworkRegion{{Region: "a", Cosigners: []string{}}},
 		Nodes:   []wire.Peer{},
@@ -277,7 +275,7 @@ func (f *fake) Network(bool) *wire.Network {
 	}
 }
 
-func (f *fake) FederationStatus(context.Context) (*wire.FederationStatus, error) {
+func (f *fakeBackend) FederationStatus(context.Context) (*wire.FederationStatus, error) {
 	return &wire.FederationStatus{
 		Version:   1,
 		Regions:   []wire.FederationRegion{},
@@ -285,15 +283,15 @@ func (f *fake) FederationStatus(context.Context) (*wire.FederationStatus, error)
 	}, nil
 }
 
-func (f *fake) Purge(_ context.Context, region string) (wire.SetAside, error) {
+func (f *fakeBackend) Purge(_ context.Context, region string) (wire.SetAside, error) {
 	return wire.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
 }
 
-func (f *fake) AccessRequests(_ context.Context, fingerprint string) (*wire.AccessRequests, error) {
+func (f *fakeBackend) AccessRequests(_ context.Context, fingerprint string) (*wire.AccessRequests, error) {
 	return &wire.AccessRequests{Requests: []wire.AccessRequest{{Fingerprint: fingerprint, Role: "read-replica"}}}, nil
 }
 
-func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {
+func (f *fakeBackend) Reachability(context.Context) (*wire.Reachability, error) {
 	return &wire.Reachability{
 		Voters: []wire.VoterReachability{
 			{
@@ -305,41 +303,43 @@ func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {
 		},
 	}, nil
 }
-func (f *fake) Ready(context.Context) error { return f.ready }
+func (f *fakeBackend) Ready(context.Context) error { return f.readyErr }
 
-// fed has four regions with markets, and a rule against deleting the home.
+// fed has four regions with markets, and a rule against deleting the user's home directory.
 var fed = fsmtest.New(4, 1, fsmtest.Market, fsmtest.Unlimited, fsmtest.Rules)
 
-// known is the proof that [ledgerOf] puts in entry 7, if the ledger is long enough.
+// knownProof is the proof that [newRegionOfSize] puts in entry 7, if the ledger is long enough.
 var (
-	known = fed.Agent("alice", testregion.Start).Sign("session.open", opening("known"), "", func(d *pci.Draft) {
+	knownProof = fed.Agent("alice", testregion.Start).Sign("session.open", openSessionData("known"), "", func(d *pci.Draft) {
 		d.Nonce = [32]byte{7}
 		d.EnvelopeID = knownUUID
 	})
-	knownDigest = hexOf(known.Digest())
+	knownDigest = hexOf(knownProof.Digest())
 )
 
 const knownUUID = "6f1c2f0e-0c39-4c5c-9d0e-3b7d6c2b9a11"
 
-func opening(session string) map[string]any { return map[string]any{"region": "a", "session": session} }
+func openSessionData(session string) map[string]any {
+	return map[string]any{"region": "a", "session": session}
+}
 
-// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and license 0. There is a
+// newRegionOfSize returns a region with size entries. Alice has the sessions s, s.1 and "..", and license 0. There is a
 // certificate for every ten entries up to covers, and one for covers.
-func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
+func newRegionOfSize(t testing.TB, size, covers int64) *testregion.Region {
 	r := testregion.New(t, fed, "a")
 	alice, operator := fed.Agent("alice", r.Now), fed.Operator("a", r.Now)
 	first := []*pci.Envelope{
 		nil, operator.Register("a", alice),
-		alice.Sign("session.open", opening("s"), ""), alice.Sign("session.open", opening("s.1"), ""),
-		alice.Sign("session.open", opening(".."), ""),
-		grant(operator, alice), issue(alice), known,
+		alice.Sign("session.open", openSessionData("s"), ""), alice.Sign("session.open", openSessionData("s.1"), ""),
+		alice.Sign("session.open", openSessionData(".."), ""),
+		payProof(operator, alice), issueLicenseProof(alice), knownProof,
 	}
 
 	for n := int64(1); n < size; {
 		if n < int64(len(first)) {
 			r.Accept(first[n])
 		} else {
-			r.Accept(alice.Sign("session.open", opening(fmt.Sprint("t", n)), ""))
+			r.Accept(alice.Sign("session.open", openSessionData(fmt.Sprint("t", n)), ""))
 		}
 		n++
 		if n == covers || n < covers && n%10 == 0 {
@@ -350,11 +350,11 @@ func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	return r
 }
 
-func grant(operator, agent *fsmtest.Sender) *pci.Envelope {
+func payProof(operator, agent *fsmtest.Sender) *pci.Envelope {
 	return operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + agent.AgentID, "amount_micro": 1_000_000_000}, "")
 }
 
-func issue(agent *fsmtest.Sender) *pci.Envelope {
+func issueLicenseProof(agent *fsmtest.Sender) *pci.Envelope {
 	return agent.Sign("market.issue", map[string]any{"region": "a", "resource": "gpu", "quantity": 1, "price_micro": 5_000_000}, "")
 }
 
@@ -363,69 +363,6 @@ func certify(r *testregion.Region) *entry.Seal {
 	seal := r.Seal()
 	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
 	return seal
-}
-
-// getJSON decodes the answer to a request, which must succeed.
-func getJSON[T any](t *testing.T, s *server, target string) (answer T) {
-	t.Helper()
-	if w := call(s, "GET", target, ""); w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
-		t.Fatalf("GET %s: %d %s, want 200 and a %T", target, w.Code, w.Body, answer)
-	}
-	return answer
-}
-
-// newServer makes a server over the backend; cfg needs no registry.
-func newServer(t testing.TB, f *fake, cfg api.Config) (*server, *prometheus.Registry) {
-	t.Helper()
-	registry := prometheus.NewRegistry()
-	cfg.Registry = registry
-	f.t = t
-	if f.ledgers == nil {
-		f.ledgers = map[[2]int64]*testregion.Region{}
-	}
-	if _, fuzz := t.(*testing.F); fuzz {
-		f.current() // a fuzz target may not use t
-	}
-
-	s, err := api.New(f, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &server{s, t}, registry
-}
-
-// call sends one request without a network. headers alternate names and values.
-func call(s *server, method, target, body string, headers ...string) *httptest.ResponseRecorder {
-	r := httptest.NewRequest(method, target, strings.NewReader(body))
-	for i := 0; i < len(headers); i += 2 {
-		r.Header.Add(headers[i], headers[i+1])
-	}
-	return serve(s, r)
-}
-
-// problemOf checks that a response is a problem document that says what to do.
-func problemOf(t *testing.T, res *http.Response, body []byte, status int) wire.Problem {
-	t.Helper()
-	if res.StatusCode != status || res.Header.Get("Content-Type") != wire.MediaProblem {
-		t.Fatalf("%d %s: %s; want a problem with status %d",
-			res.StatusCode, res.Header.Get("Content-Type"), body, status)
-	}
-
-	var p wire.Problem
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&p); err != nil {
-		t.Fatalf("problem %s: %v", body, err)
-	}
-	if p.Status != status || p.Title == "" || p.Detail == "" || p.Type == "" || p.Instance == "" {
-		t.Fatalf("problem %s: status, type, title, detail and instance must be filled in", body)
-	}
-	return p
-}
-
-func recorded(t *testing.T, w *httptest.ResponseRecorder, status int) wire.Problem {
-	t.Helper()
-	return problemOf(t, w.Result(), w.Body.Bytes(), status)
 }
 
 // envelope signs a proof with a fixed key.
@@ -446,52 +383,103 @@ func envelope(t testing.TB, data map[string]any) []byte {
 	return env.Canonical()
 }
 
-// pipeListener is a network without the kernel, so that its deadlines use virtual time.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
+const (
+	readerToken  = "bizra_reader"
+	backupToken  = "bizra_backup"
+	revokedToken = "bizra_revoked"
+
+	approverTokenOf = "bizra_approver_of_" // and an owner
+)
+
+var revokedLogin = fsmtest.Key("login-revoked")
+
+func loginKey(role auth.Role) *pci.PrivateKey { return fsmtest.Key("login-" + role.String()) }
+
+var logins = map[[32]byte]string{
+	loginKey(auth.Reader).Public():   readerToken,
+	loginKey(auth.Operator).Public(): "bizra_operator",
+	revokedLogin.Public():            revokedToken,
 }
 
-func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+// approverLogin returns the login of the approver that signs with the key of the agent with an id.
+func approverLogin(id string) *pci.PrivateKey { return fsmtest.Key("login-of-" + id) }
+
+var approverLogins = map[[32]byte][32]byte{
+	approverLogin("fay").Public():  fsmtest.Key("agent-fay").Public(),
+	approverLogin("sam").Public():  fsmtest.Key("agent-sam").Public(),
+	approverLogin("boss").Public(): fsmtest.Key("agent-boss").Public(),
 }
 
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
+func (f *fakeBackend) OpenRegistration() bool { return !f.closedRegistration }
+
+func (f *fakeBackend) Token(secret string) (auth.Identity, error) {
+	if secret == backupToken {
+		return auth.Identity{Name: "backup", Role: auth.Reader}, nil
 	}
-}
-
-func (l *pipeListener) Close() error   { l.once.Do(func() { close(l.closed) }); return nil }
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "pipe"} }
-
-// dial returns the client's end of a new connection.
-func (l *pipeListener) dial() (net.Conn, error) {
-	near, far := net.Pipe()
-	select {
-	case l.conns <- far:
-		return near, nil
-	case <-l.closed:
-		return nil, errors.Join(net.ErrClosed, near.Close(), far.Close())
+	if owner, found := strings.CutPrefix(secret, approverTokenOf); found {
+		return auth.Identity{Name: "bot of " + owner, Role: auth.Approver, Owner: owner}, nil
 	}
+	if secret == revokedToken {
+		return auth.Identity{}, auth.ErrEnded
+	}
+
+	role, err := auth.ParseRole(strings.TrimPrefix(secret, "bizra_"))
+	if err != nil {
+		return auth.Identity{}, auth.ErrUnknown
+	}
+	if f.revoked.Load() {
+		return auth.Identity{}, auth.ErrEnded
+	}
+	return auth.Identity{Name: "ada-" + role.String(), Role: role}, nil
 }
 
-// exchange sends text unchanged and reads one response.
-func exchange(t *testing.T, c net.Conn, text string) (*http.Response, []byte) {
+func (f *fakeBackend) Login(key [32]byte) (auth.Identity, error) {
+	if signs, found := approverLogins[key]; found {
+		return auth.Identity{Name: "an approver", Role: auth.Approver, Key: signs}, nil
+	}
+	return f.Token(logins[key])
+}
+
+// newCertifiedBackend returns a backend for a region with more than two tiles of entries. The last few have no
+// certificate.
+func newCertifiedBackend(t testing.TB) (*fakeBackend, *testregion.Region) {
 	t.Helper()
-	go func() { _, _ = io.WriteString(c, text) }()
-	res, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		t.Fatalf("read the answer: %v", err)
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	var step func()
+	for i := range 10 { // a session has at most 64 tips
+		id := fmt.Sprint("s", i)
+		a, last := r.Session("alice"+id, id)
+		step = func() {
+			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
+		}
+		for range 60 {
+			step()
+		}
 	}
 
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		t.Fatalf("read the body: %v", err)
+	f := &fakeBackend{region: r, certifiedSize: certify(r).Size}
+	step()
+	return f, r
+}
+
+// newPopulatedBackend returns a backend with 25 sessions, holders, licenses and epochs, and 25 steps in session s01.
+func newPopulatedBackend(t *testing.T) *fakeBackend {
+	r := testregion.New(t, fed, "a")
+	operator := fed.Operator("a", r.Now)
+	for range 25 {
+		r.Now += market.EpochMillis
+		operator.NowMillis = r.Now
+		r.Accept(payProof(operator, fed.Agent("agent0", r.Now)))
 	}
-	return res, body
+
+	for i := range 25 {
+		a, id := fed.Agent(fmt.Sprint("agent", i), r.Now), fmt.Sprintf("s%02d", i)
+		r.Submit(operator.Register("a", a), payProof(operator, a), issueLicenseProof(a))
+		last := r.Accept(a.Sign("session.open", openSessionData(id), ""))
+		for step := 1; i == 1 && step < 25; step++ {
+			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
+		}
+	}
+
+	return &fakeBackend{region: r}
 }

@@ -48,7 +48,7 @@ type envelope struct {
 	} `json:"signature"`
 }
 
-// submission is an envelope with the texts for the digests in it.
+// submission is an envelope with the attachments for the digests in it.
 type submission struct {
 	Proof envelope `json:"proof"`
 	Texts []text   `json:"attachments"`
@@ -58,7 +58,7 @@ type texts struct {
 	Texts []text `json:"attachments" jsonschema_description:"empty if the proof had none, or if they were erased"`
 }
 
-// text is a text beside a proof (docs/reference/envelope.md).
+// text is an attachment of a proof (docs/reference/envelope.md).
 type text struct {
 	Salt string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text string `json:"text"`

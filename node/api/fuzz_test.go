@@ -29,10 +29,10 @@ func FuzzLines(f *testing.F) {
 		f.Add(seed)
 	}
 
-	backend := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+	backend := &fakeBackend{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		results := make([]api.ProofResult, len(raw))
 		for i := range raw {
-			results[i] = receipt(pci.Success, knownDigest)
+			results[i] = resultWithReceipt(pci.Success, knownDigest)
 		}
 		return results, nil
 	}}
@@ -40,7 +40,7 @@ func FuzzLines(f *testing.F) {
 	s, _ := newServer(f, backend, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		backend.batches = nil
-		w := call(s, "POST", "/v1/proofs", string(body), "Content-Type", wire.MediaNDJSON)
+		w := doRequest(s, "POST", "/v1/proofs", string(body), "Content-Type", wire.MediaNDJSON)
 		lines := bytes.Split(body, []byte{'\n'})
 		if last := len(lines) - 1; len(bytes.Trim(lines[last], " \t\r")) == 0 {
 			lines = lines[:last]
@@ -83,15 +83,15 @@ func FuzzBody(f *testing.F) {
 	f.Add(good, "application/x-ndjson")
 	f.Add([]byte(`{"version":"1.0.0"`), "")
 	f.Add([]byte("\x00"), "text/plain; charset=\"")
-	s, reg := newServer(f, &fake{}, api.Config{})
+	s, reg := newServer(f, &fakeBackend{}, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte, contentType string) {
-		w := call(s, "POST", "/v1/proofs", string(body), "Content-Type", contentType)
+		w := doRequest(s, "POST", "/v1/proofs", string(body), "Content-Type", contentType)
 		for line := range bytes.Lines(w.Body.Bytes()) {
 			if !json.Valid(line) {
 				t.Fatalf("POST /v1/proofs: got %d: %q, want JSON", w.Code, line)
 			}
 		}
-		if w.Code == 500 || counter(t, reg, "bizra_http_panics_total") != 0 {
+		if w.Code == 500 || counterValue(t, reg, "bizra_http_panics_total") != 0 {
 			t.Fatalf("POST /v1/proofs: got %d: %s, want no internal error or panic", w.Code, w.Body)
 		}
 	})
@@ -106,12 +106,12 @@ func FuzzTilePath(f *testing.F) {
 		f.Add(seed)
 	}
 
-	backend, _ := certifiedLedger(f)
+	backend, _ := newCertifiedBackend(f)
 	s, _ := newServer(f, backend, api.Config{Open: true})
 	f.Fuzz(func(t *testing.T, path string) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = "/tile/" + path
-		w := serve(s, r)
+		w := serveAndValidate(s, r)
 		if w.Code == 200 {
 			tile, err := torchwood.ParseTilePath("tile/" + path)
 			if err != nil || torchwood.TilePath(tile) != "tile/"+path || tile.L >= 0 && w.Body.Len() != 32*tile.W {
@@ -140,7 +140,7 @@ func FuzzTarget(f *testing.F) {
 		f.Add(seed[0], seed[1], "Bearer x", "7")
 	}
 
-	backend, _ := certifiedLedger(f)
+	backend, _ := newCertifiedBackend(f)
 	s, reg := newServer(f, backend, api.Config{})
 	f.Fuzz(func(t *testing.T, path, query, authorization, lastEvent string) {
 		if !strings.HasPrefix(path, "/") {
@@ -153,11 +153,11 @@ func FuzzTarget(f *testing.F) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path, r.URL.RawQuery = path, query
 		r.Header["Authorization"], r.Header["Last-Event-Id"] = []string{authorization}, []string{lastEvent}
-		w := serve(s, r.WithContext(ctx))
+		w := serveAndValidate(s, r.WithContext(ctx))
 		if w.Header().Get("Content-Type") == wire.MediaProblem && !json.Valid(w.Body.Bytes()) {
 			t.Fatalf("got the problem %d: %q, want JSON", w.Code, w.Body)
 		}
-		if counter(t, reg, "bizra_http_panics_total") != 0 {
+		if counterValue(t, reg, "bizra_http_panics_total") != 0 {
 			t.Fatalf("got %d: %s, want no panic", w.Code, w.Body)
 		}
 	})

@@ -2,7 +2,6 @@ package api_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -29,43 +28,44 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// memories is a voter with real texts and a real index, and the registered agents alice, bob and rita.
-type memories struct {
-	t        testing.TB
-	region   *testregion.Region
-	texts    *attachmentstore.Store
-	follower *memoryindex.Follower
-	stall    func() // called in each step of the follower, if set
-	operator *fsmtest.Sender
-	agents   map[string]*fsmtest.Sender
+// memoryFixture is a voter with a real attachment store and a real index, and the registered agents alice, bob and
+// rita.
+type memoryFixture struct {
+	t           testing.TB
+	region      *testregion.Region
+	attachments *attachmentstore.Store
+	follower    *memoryindex.Follower
+	stall       func() // called in each step of the follower, if set
+	operator    *fsmtest.Sender
+	agents      map[string]*fsmtest.Sender
 }
 
-func (m *memories) View() (*fsm.View, error) { return m.region.Machine.View() }
-func (m *memories) Changed() <-chan struct{} { return nil }
+func (m *memoryFixture) View() (*fsm.View, error) { return m.region.Machine.View() }
+func (m *memoryFixture) Changed() <-chan struct{} { return nil }
 
-func (m *memories) Erasures(from int64) ([]entry.Erasure, error) {
+func (m *memoryFixture) Erasures(from int64) ([]entry.Erasure, error) {
 	return m.region.Machine.Erasures(from)
 }
 
-func (m *memories) AttachmentsArrived() int64 {
+func (m *memoryFixture) AttachmentsArrived() int64 {
 	if m.stall != nil {
 		m.stall()
 	}
-	return m.texts.Arrived()
+	return m.attachments.Arrived()
 }
 
-func (m *memories) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
-	return m.texts.From(first, last, bytesMax)
+func (m *memoryFixture) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
+	return m.attachments.From(first, last, bytesMax)
 }
 
-func newMemories(t testing.TB) *memories {
+func newMemoryFixture(t testing.TB) *memoryFixture {
 	t.Helper()
 	texts, err := attachmentstore.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	m := &memories{t: t, region: testregion.New(t, fed, "a"), texts: texts, agents: map[string]*fsmtest.Sender{}}
+	m := &memoryFixture{t: t, region: testregion.New(t, fed, "a"), attachments: texts, agents: map[string]*fsmtest.Sender{}}
 	m.operator = fed.Operator("a", m.region.Now)
 	for _, name := range []string{"alice", "bob", "rita"} {
 		m.agents[name] = fed.Agent(name, m.region.Now)
@@ -86,8 +86,8 @@ func newMemories(t testing.TB) *memories {
 	return m
 }
 
-// announce stores a memory without its text, which send stores.
-func (m *memories) announce(agent, scope, text, replaces string, until ...int64) (id string, send func()) {
+// storeWithoutAttachment records a memory's proof. Its attachment arrives only when the caller calls send.
+func (m *memoryFixture) storeWithoutAttachment(agent, scope, text, replaces string, until ...int64) (id string, send func()) {
 	m.t.Helper()
 	beside := attachment.Attachment{Text: text}
 	digest, _ := beside.Digest()
@@ -102,54 +102,32 @@ func (m *memories) announce(agent, scope, text, replaces string, until ...int64)
 	e := m.agents[agent].Sign("memory.store", data, "")
 	index := m.region.Accept(e).Index
 	return fmt.Sprintf("%x", e.Digest()), func() {
-		if _, err := m.texts.Append(attachmentstore.AppendRecord(nil, &attachmentstore.Record{Entry: index, Agent: agent, Text: beside})); err != nil {
+		if _, err := m.attachments.Append(attachmentstore.AppendRecord(nil, &attachmentstore.Record{Entry: index, Agent: agent, Text: beside})); err != nil {
 			m.t.Fatal(err)
 		}
 	}
 }
 
-func (m *memories) store(agent, scope, text, replaces string) string {
+func (m *memoryFixture) store(agent, scope, text, replaces string) string {
 	m.t.Helper()
-	id, send := m.announce(agent, scope, text, replaces)
+	id, send := m.storeWithoutAttachment(agent, scope, text, replaces)
 	send()
 	return id
 }
 
-func (m *memories) serve(cfg api.Config) *server {
+func (m *memoryFixture) newServer(cfg api.Config) *server {
 	cfg.Memories = m.follower
-	s, _ := newServer(m.t, &fake{region: m.region}, cfg)
+	s, _ := newServer(m.t, &fakeBackend{region: m.region}, cfg)
 	return s
 }
 
-// recalled returns the texts of a search or, for a path, of a history. It returns the status of a refusal.
-func (v visitor) recalled(s *server, query string) string {
-	method, path := http.MethodPost, "/v1/memories/search"
-	if strings.HasPrefix(query, "/") {
-		method = http.MethodGet
-		path = "/v1/memories" + query
-		query = ""
-	}
-
-	w := v.ask(s, method, path, query, "Content-Type", wire.MediaJSON)
-	var answer struct{ Memories, History []wire.Memory }
-	if w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
-		return fmt.Sprint(w.Code)
-	}
-
-	var texts []string
-	for _, m := range append(answer.Memories, answer.History...) {
-		texts = append(texts, m.Text)
-	}
-	return strings.Join(texts, " ")
-}
-
 // These entries do not name the agents that they revoke.
-func TestMemoriesEndWithTheirAuthorsGrant(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_HiddenAfterAuthorIsRevoked(t *testing.T) {
+	m := newMemoryFixture(t)
 	m.store("bob", "team:shop", "bobs", "")
 	m.store("rita", "team:shop", "ritas", "")
-	s := m.serve(api.Config{Open: true, Origin: fed.Document.Name + "/a"})
-	recalled := func() string { return visitor{}.recalled(s, `{}`) }
+	s := m.newServer(api.Config{Open: true, Origin: fed.Document.Name + "/a"})
+	recalled := func() string { return visitor{}.recallMemories(s, `{}`) }
 	if got := recalled(); got != "ritas bobs" {
 		t.Fatalf("at first, a search finds %q, want both memories", got)
 	}
@@ -171,8 +149,8 @@ func TestMemoriesEndWithTheirAuthorsGrant(t *testing.T) {
 	}
 }
 
-func TestAnApproversKeyReadsNoMemory(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_DeniedToApproverKey(t *testing.T) {
+	m := newMemoryFixture(t)
 	id := m.store("alice", "person", "secret", "")
 	approver := fed.Agent("approver", m.region.Now)
 	m.region.Accept(m.operator.Sign("agent.register", map[string]any{
@@ -180,32 +158,32 @@ func TestAnApproversKeyReadsNoMemory(t *testing.T) {
 		"public_key": hexOf(approver.Key.Public()),
 	}, ""))
 
-	cfg, _ := withRoles()
-	s := m.serve(cfg)
+	cfg, _ := configWithTokens()
+	s := m.newServer(cfg)
 	for name, want := range map[string]int{"alice": http.StatusOK, "approver": http.StatusForbidden} {
-		who := visitor{token: tokenOfKey(fsmtest.Key("agent-" + name))}
-		if got := who.ask(s, http.MethodGet, "/v1/memories/"+id, "").Code; got != want {
+		who := visitor{token: keyToken(fsmtest.Key("agent-" + name))}
+		if got := who.send(s, http.MethodGet, "/v1/memories/"+id, "").Code; got != want {
 			t.Errorf("the key of %s asks for the owner's memory and gets %d, want %d", name, got, want)
 		}
 	}
 }
 
-func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_LimitedToOwnerAndTeams(t *testing.T) {
+	m := newMemoryFixture(t)
 	old := m.store("alice", "person", "old", "")
 	m.store("alice", "person", "alices", old)
 	m.store("bob", "person", "bobs", "")
 	m.store("bob", "team:shop", "shared", "")
 	hidden := m.store("rita", "team:shop", "ritas", "")
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
-	cfg, secrets := withRoles()
-	roles := m.serve(cfg)
-	open := m.serve(api.Config{Open: true, Origin: cfg.Origin})
-	plain := m.serve(api.Config{Origin: cfg.Origin})
+	cfg, secrets := configWithTokens()
+	roles := m.newServer(cfg)
+	open := m.newServer(api.Config{Open: true, Origin: cfg.Origin})
+	plain := m.newServer(api.Config{Origin: cfg.Origin})
 	alice := fsmtest.Key("agent-alice")
 	bob := fsmtest.Key("agent-bob")
 	rita := fsmtest.Key("agent-rita")
-	reader, operator := visitor{token: secrets[auth.Reader]}, visitor{token: tokenOfKey(fed.Operators["a"])}
+	reader, operator := visitor{token: secrets[auth.Reader]}, visitor{token: keyToken(fed.Operators["a"])}
 	scopes := func(n int) string { return `{"scopes":["team:*"` + strings.Repeat(`,"project:x"`, n-1) + `]}` }
 	for i, c := range []struct {
 		at          *server
@@ -214,9 +192,9 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	}{
 		{roles, reader, `{}`, "shared bobs alices"},
 		{roles, reader, "/" + hidden, "ritas"},
-		{roles, visitor{token: tokenOfKey(alice)}, `{}`, "shared alices"},
+		{roles, visitor{token: keyToken(alice)}, `{}`, "shared alices"},
 		{roles, visitor{peer: alice}, `{"scopes":["person"]}`, "alices"},
-		{roles, visitor{peer: alice, token: tokenOfKey(bob)}, `{}`, "shared bobs"},
+		{roles, visitor{peer: alice, token: keyToken(bob)}, `{}`, "shared bobs"},
 		{roles, visitor{peer: alice}, `{"scopes":["person owner-of-bob"]}`, "400"},
 		{roles, visitor{peer: alice}, "/" + old[:8], "old alices"},
 		{roles, visitor{peer: bob}, "/" + old, "404"},
@@ -226,12 +204,12 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 		{roles, operator, `{}`, "403"},
 		{plain, operator, `{}`, "403"},
 		{roles, visitor{peer: loginKey(auth.Reader)}, `{}`, "shared bobs alices"},
-		{roles, visitor{peer: loginKey(auth.Reader), token: tokenOfKey(bob)}, `{}`, "shared bobs"},
+		{roles, visitor{peer: loginKey(auth.Reader), token: keyToken(bob)}, `{}`, "shared bobs"},
 		{open, operator, `{}`, "shared bobs alices"},
 		{plain, visitor{}, `{}`, "401"},
 		{open, visitor{}, `{}`, "shared bobs alices"},
-		{open, visitor{token: tokenOfKey(bob)}, `{}`, "shared bobs"},
-		{open, visitor{token: tokenOfKey(rita)}, `{}`, "403"},
+		{open, visitor{token: keyToken(bob)}, `{}`, "shared bobs"},
+		{open, visitor{token: keyToken(rita)}, `{}`, "403"},
 		{open, visitor{token: "expired"}, `{}`, "403"},
 		{open, visitor{}, scopes(32), "shared"},
 		{open, visitor{}, scopes(33), "400"},
@@ -245,7 +223,7 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 		{roles, visitor{peer: bob}, `{"owned":true,"query":"shared"}`, "400"},
 		{roles, reader, `{"owned":true}`, "ritas shared bobs alices old"},
 	} {
-		if got := c.who.recalled(c.at, c.query); got != c.want {
+		if got := c.who.recallMemories(c.at, c.query); got != c.want {
 			t.Errorf("case %d: %.60s gives %q, want %q", i, c.query, got, c.want)
 		}
 	}
@@ -253,7 +231,7 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	shared := m.store("bob", "team:shop", "later", "")
 	m.setTeams("alice", "finance")
 	for query, want := range map[string]string{`{}`: "alices", `{"scopes":["team:shop"]}`: "", "/" + shared: "404"} {
-		if got := (visitor{peer: alice}).recalled(roles, query); got != want {
+		if got := (visitor{peer: alice}).recallMemories(roles, query); got != want {
 			t.Errorf("after alice left the team, %s gives %q, want %q", query, got, want)
 		}
 	}
@@ -261,21 +239,21 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 
 // After `bizra up`, an SDK client has a new key, which only its first proof registers.
 func TestMemoryReader_TreatsANewKeyAsSelfRegistered(t *testing.T) {
-	m := newMemories(t)
+	m := newMemoryFixture(t)
 	alices := m.store("alice", "person", "alices", "")
 	m.store("bob", "team:shop", "bobs", "")
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 
-	cfg, _ := withRoles()
-	roles := m.serve(cfg)
-	open := m.serve(api.Config{Open: true, Origin: cfg.Origin})
-	newcomer := visitor{token: tokenOfKey(fsmtest.Key("newcomer"))}
-	if got := newcomer.recalled(open, `{}`); got != "403" {
+	cfg, _ := configWithTokens()
+	roles := m.newServer(cfg)
+	open := m.newServer(api.Config{Open: true, Origin: cfg.Origin})
+	newcomer := visitor{token: keyToken(fsmtest.Key("newcomer"))}
+	if got := newcomer.recallMemories(open, `{}`); got != "403" {
 		t.Errorf("with closed registration, a new key gets %q, want 403", got)
 	}
 
 	m.region.Adopt(fsmtest.OpenRegistration)
-	if got := newcomer.recalled(open, `{}`); got != "" {
+	if got := newcomer.recallMemories(open, `{}`); got != "" {
 		t.Errorf("before any self-registered agent stored a memory, a new key gets %q, want an empty list", got)
 	}
 
@@ -293,16 +271,16 @@ func TestMemoryReader_TreatsANewKeyAsSelfRegistered(t *testing.T) {
 		"another's memory": {open, newcomer, "/" + alices, "404"},
 		"a team":           {open, newcomer, `{"scopes":["team:shop"]}`, ""},
 		"no reader":        {roles, newcomer, `{}`, "403"},
-		"revoked key":      {open, visitor{token: tokenOfKey(fsmtest.Key("agent-rita"))}, `{}`, "403"},
+		"revoked key":      {open, visitor{token: keyToken(fsmtest.Key("agent-rita"))}, `{}`, "403"},
 	} {
-		if got := c.who.recalled(c.at, c.query); got != c.want {
+		if got := c.who.recallMemories(c.at, c.query); got != c.want {
 			t.Errorf("%s: %s gives %q, want %q", name, c.query, got, c.want)
 		}
 	}
 }
 
-func TestAnOwnerListsWhatItCanEraseButNotRead(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_OwnerListsUnreadableWithoutText(t *testing.T) {
+	m := newMemoryFixture(t)
 	ids := map[string]string{
 		"owner-of-alice": m.store("alice", "team:shop", "of a team that the caller is not in", ""),
 		"owner-of-rita":  m.store("rita", "person", "of a revoked agent", ""),
@@ -317,8 +295,8 @@ func TestAnOwnerListsWhatItCanEraseButNotRead(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatRegisteredItselfReadsNoOwnersMemories(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_SelfRegisteredAgentHasNoOwnerScope(t *testing.T) {
+	m := newMemoryFixture(t)
 	m.store("alice", "person", "alices", "")
 	for self, want := range map[bool]int{false: 1, true: 0} {
 		found, err := m.follower.Search(t.Context(), 0, &registry.Agent{Owner: "owner-of-alice", SelfRegistered: self}, wire.MemoryQuery{})
@@ -328,25 +306,25 @@ func TestAnAgentThatRegisteredItselfReadsNoOwnersMemories(t *testing.T) {
 	}
 }
 
-func TestNoRouteGivesAnAgentAnothersMemory(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_NoRouteLeaksToOtherOwner(t *testing.T) {
+	m := newMemoryFixture(t)
 	id := m.store("alice", "person", marker, "")
-	cfg, secrets := withRoles()
-	s := m.serve(cfg)
-	if !hasMarker(visitor{token: secrets[auth.Reader]}.ask(s, http.MethodGet, "/v1/memories/"+id, "")) {
+	cfg, secrets := configWithTokens()
+	s := m.newServer(cfg)
+	if !hasMarker(visitor{token: secrets[auth.Reader]}.send(s, http.MethodGet, "/v1/memories/"+id, "")) {
 		t.Fatal("a reader does not get the memory")
 	}
 
-	for _, target := range everyTarget(id, "4", "alice") {
-		if hasMarker(visitor{peer: fsmtest.Key("agent-bob")}.ask(s, http.MethodGet, target, "")) {
+	for _, target := range allRequestTargets(id, "4", "alice") {
+		if hasMarker(visitor{peer: fsmtest.Key("agent-bob")}.send(s, http.MethodGet, target, "")) {
 			t.Errorf("%s shows the memory to an agent of another owner", target)
 		}
 	}
 }
 
-func TestLateAndErasedTextsOfMemories(t *testing.T) {
+func TestMemories_LateAndErasedAttachments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemories(t)
+		m := newMemoryFixture(t)
 		expect := func(when, want string) {
 			t.Helper()
 			found, err := m.follower.Search(t.Context(), 0, nil, wire.MemoryQuery{})
@@ -359,11 +337,11 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 			}
 		}
 
-		erase := func(member string, value any) {
-			m.region.Accept(m.operator.Sign("attachment.erase", map[string]any{"region": "a", member: value}, ""))
+		erase := func(field string, value any) {
+			m.region.Accept(m.operator.Sign("attachment.erase", map[string]any{"region": "a", field: value}, ""))
 		}
-		_, sendNew := m.announce("alice", "person", "new", m.store("alice", "person", "old", ""))
-		_, sendErased := m.announce("rita", "person", "erased", "")
+		_, sendNew := m.storeWithoutAttachment("alice", "person", "new", m.store("alice", "person", "old", ""))
+		_, sendErased := m.storeWithoutAttachment("rita", "person", "erased", "")
 		m.store("bob", "person", "bobs", "")
 		expect("while texts are missing", "bobs old")
 		erase("agent_id", "rita")
@@ -375,11 +353,11 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 	})
 }
 
-func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
+func TestMemories_MissingAttachmentDoesNotBlockRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemories(t)
+		m := newMemoryFixture(t)
 		began := time.Now()
-		m.announce("alice", "person", "never sent", "")
+		m.storeWithoutAttachment("alice", "person", "never sent", "")
 
 		_, err := m.follower.Search(t.Context(), 0, nil, wire.MemoryQuery{})
 		if took := time.Since(began); err != nil || took > 0 {
@@ -388,29 +366,29 @@ func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 	})
 }
 
-func TestNoExpiryMakesAnAnswerUnreadable(t *testing.T) {
-	m := newMemories(t)
+func TestMemories_LatestExpiryIsEncodable(t *testing.T) {
+	m := newMemoryFixture(t)
 	m.store("alice", "team:shop", "honest", "")
-	id, send := m.announce("bob", "team:shop", "hostile", "", 253_402_300_799_999) // the region takes no later time
+	id, send := m.storeWithoutAttachment("bob", "team:shop", "hostile", "", 253_402_300_799_999) // the region takes no later time
 	send()
-	s, alice := m.serve(api.Config{}), visitor{peer: fsmtest.Key("agent-alice")}
-	if got := alice.recalled(s, `{}`) + ", " + alice.recalled(s, "/"+id); got != "hostile honest, hostile" {
+	s, alice := m.newServer(api.Config{}), visitor{peer: fsmtest.Key("agent-alice")}
+	if got := alice.recallMemories(s, `{}`) + ", " + alice.recallMemories(s, "/"+id); got != "hostile honest, hostile" {
 		t.Errorf("beside a memory that expires in the year 9999, a search and a history give %q", got)
 	}
 }
 
-// TestReadsOfMemoriesLeaveRoom floods a node with reads that wait for a stalled index.
-func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
+// TestMemories_LimitConcurrentReads floods a node with reads that wait for a stalled index.
+func TestMemories_LimitConcurrentReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const perOwner, requests = 32, 100
-		m := newMemories(t)
-		s := m.serve(api.Config{RequestsMax: requests})
+		m := newMemoryFixture(t)
+		s := m.newServer(api.Config{RequestsMax: requests})
 		flood := func(agent string, want int64) {
 			t.Helper()
 			var refused atomic.Int64
 			for range requests {
 				go func() {
-					if (visitor{peer: fsmtest.Key("agent-" + agent)}).recalled(s, `{}`) == "429" {
+					if (visitor{peer: fsmtest.Key("agent-" + agent)}).recallMemories(s, `{}`) == "429" {
 						refused.Add(1)
 					}
 				}()
@@ -428,13 +406,13 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 		m.stall = func() { <-resume }
 		flood("bob", perOwner)
 
-		// A search of another owner is still admitted, and takes one place.
+		// A search of another owner is still admitted, and takes one slot.
 		found := make(chan string, 1)
-		go func() { found <- alice.recalled(s, `{}`) }()
+		go func() { found <- alice.recallMemories(s, `{}`) }()
 		synctest.Wait()
 
 		flood("rita", requests/2-perOwner-1)
-		if w := alice.ask(s, http.MethodGet, "/v1/agents/alice", ""); w.Code != http.StatusOK {
+		if w := alice.send(s, http.MethodGet, "/v1/agents/alice", ""); w.Code != http.StatusOK {
 			t.Errorf("during the floods, another request gets the status %d", w.Code)
 		}
 
@@ -444,7 +422,7 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 		}
 
 		<-time.After(time.Minute)
-		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recalled(s, `{}`); got != "" {
+		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recallMemories(s, `{}`); got != "" {
 			t.Errorf("after the floods, a search gives %q", got)
 		}
 	})
@@ -459,24 +437,24 @@ func FuzzMemoryQuery(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, query string) {
-		m := newMemories(t)
+		m := newMemoryFixture(t)
 		m.store("alice", "person", marker, "")
-		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recalled(m.serve(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "409", "413"}, got) {
+		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recallMemories(m.newServer(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "409", "413"}, got) {
 			t.Errorf("the answer is %q", got)
 		}
 	})
 }
 
-func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
+func TestMemories_LaggingIndexHidesRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemories(t)
-		s := m.serve(api.Config{})
+		m := newMemoryFixture(t)
+		s := m.newServer(api.Config{})
 		alice := visitor{peer: fsmtest.Key("agent-alice")}
 		m.store("alice", "person", "kept", "")
 		forgotten := m.store("alice", "person", "forgotten", "")
 		m.store("bob", "team:shop", "erased", "")
 		m.store("rita", "team:shop", "revoked", "")
-		if got := alice.recalled(s, `{}`); got != "revoked erased forgotten kept" {
+		if got := alice.recallMemories(s, `{}`); got != "revoked erased forgotten kept" {
 			t.Fatalf("a current index gives %q", got)
 		}
 
@@ -490,22 +468,22 @@ func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
 		go m.follower.Get(t.Context(), 0, nil, forgotten)
 		synctest.Wait()
 
-		if got := alice.recalled(s, `{}`); got != "kept" {
+		if got := alice.recallMemories(s, `{}`); got != "kept" {
 			t.Errorf("an index that is behind gives %q, want only the memory that was kept", got)
 		}
-		w := alice.ask(s, http.MethodPost, "/v1/memories/search", `{}`, "Content-Type", wire.MediaJSON)
+		w := alice.send(s, http.MethodPost, "/v1/memories/search", `{}`, "Content-Type", wire.MediaJSON)
 		if w.Header().Get(wire.HeaderIndexBehind) != "4" || !strings.Contains(w.Body.String(), `"entries":4,`) {
 			t.Errorf("the answer is %v, %s; want 4 missing entries", w.Header(), w.Body)
 		}
 
 		close(resume)
 		synctest.Wait()
-		if got := alice.recalled(s, `{}`); got != "new kept" {
+		if got := alice.recallMemories(s, `{}`); got != "new kept" {
 			t.Errorf("after catching up, the index gives %q", got)
 		}
 	})
 }
 
-func (m *memories) setTeams(agent string, teams ...any) {
+func (m *memoryFixture) setTeams(agent string, teams ...any) {
 	m.region.Accept(m.operator.Sign("agent.teams", map[string]any{"region": "a", "agent_id": agent, "teams": teams}, ""))
 }

@@ -45,13 +45,13 @@ func TestOpenAPI(t *testing.T) {
 	want = append(want, '\n')
 	manual.CheckFile(t, "../../sdk/wire/openapi.json", string(want))
 	if wire.OpenAPI != string(want) {
-		wire.OpenAPI = string(want) // the old file was embedded, and TestDocs needs the new one
+		wire.OpenAPI = string(want) // the old file was embedded, and TestDocsPage needs the new one
 	}
 }
 
-// TestDocs checks that the page has every route, that its links lead somewhere, and that it may load nothing from
+// TestDocsPage checks that the page has every route, that its links lead somewhere, and that it may load nothing from
 // elsewhere.
-func TestDocs(t *testing.T) {
+func TestDocsPage(t *testing.T) {
 	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry(), Open: true}) // it panics if the page asks for the region's state
 	if err != nil {
 		t.Fatal(err)
@@ -332,7 +332,7 @@ func (d *describer) schema(v any) any {
 
 	defs, _ := s["$defs"].(object)
 	for name, def := range defs {
-		d.schemas[name] = forReaders(def.(object))
+		d.schemas[name] = adaptFieldComments(def.(object))
 		for goName, shown := range schemaNames {
 			if text, ok := d.schemas[name].(object)["description"].(string); ok && shown == name {
 				d.schemas[name].(object)["description"] = strings.Replace(text, path.Ext(goName)[1:], name, 1)
@@ -350,27 +350,27 @@ var (
 	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|says|lists|links|holds|counts|reports|selects|contains|explains|identifies) `)
 )
 
-// forReaders adapts Go comments about struct fields to the fields of a JSON object.
-func forReaders(schema object) object {
+// adaptFieldComments adapts Go comments about struct fields to the fields of a JSON object.
+func adaptFieldComments(schema object) object {
 	required, _ := schema["required"].([]any)
-	members, _ := schema["properties"].(object)
-	for name, member := range members {
+	fields, _ := schema["properties"].(object)
+	for name, field := range fields {
 		absent := "missing"
 		if slices.Contains(required, any(name)) {
 			absent = "null"
 		}
 
-		member, _ := member.(object)
-		if nullable, ok := member["oneOf"].([]any); ok {
-			member = nullable[0].(object)
-			member["type"] = []any{member["type"], "null"}
-			members[name] = member
+		field, _ := field.(object)
+		if nullable, ok := field["oneOf"].([]any); ok {
+			field = nullable[0].(object)
+			field["type"] = []any{field["type"], "null"}
+			fields[name] = field
 		}
 
-		if text, ok := member["description"].(string); ok {
+		if text, ok := field["description"].(string); ok {
 			text = strings.NewReplacer("nil", absent, `""`, absent, "\n", " ").Replace(text)
 			text = goField.ReplaceAllString(text, "`"+name+"` $1 ")
-			member["description"] = goLink.ReplaceAllString(text, "$1")
+			field["description"] = goLink.ReplaceAllString(text, "$1")
 		}
 	}
 

@@ -22,10 +22,10 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestSessionPayloadsMatchDecoder changes valid payloads in one place at a time, and expects the same verdict from
-// openapi.json and from the state machine's SCHEMA gate. It tries each limit of a schema and one step beyond. To find
-// what only the decoder knows, it tries every word of the decoder's source as a field and as a choice.
-func TestSessionPayloadsMatchDecoder(t *testing.T) {
+// TestOpenAPI_SessionPayloadsMatchDecoder changes valid payloads in one place at a time, and expects the same verdict
+// from openapi.json and from the state machine's SCHEMA gate. It tries each limit of a schema and one step beyond. To
+// find what only the decoder knows, it tries every word of the decoder's source as a field and as a choice.
+func TestOpenAPI_SessionPayloadsMatchDecoder(t *testing.T) {
 	check.E2E(t)
 
 	var api description
@@ -36,7 +36,7 @@ func TestSessionPayloadsMatchDecoder(t *testing.T) {
 	p := &prober{
 		t:        t,
 		schemas:  api.Components.Schemas,
-		payloads: resolve(object{"$ref": "#/components/schemas/Payload", "$defs": api.Components.Schemas}),
+		payloads: resolveSchema(object{"$ref": "#/components/schemas/Payload", "$defs": api.Components.Schemas}),
 		region:   region,
 		sender:   fed.Agent("stranger", region.Now),
 		words:    decoderWords(t),
@@ -56,8 +56,8 @@ func TestSessionPayloadsMatchDecoder(t *testing.T) {
 		p.probe("data", schema, smallestData(info.Name), func(data any) any { return data })
 	}
 
-	if p.accepted < 200 || p.refused < 2000 {
-		t.Errorf("only %d valid and %d invalid payloads were tried", p.accepted, p.refused)
+	if p.validCount < 200 || p.invalidCount < 2000 {
+		t.Errorf("only %d valid and %d invalid payloads were tried", p.validCount, p.invalidCount)
 	}
 }
 
@@ -127,8 +127,8 @@ type prober struct {
 	sender   *fsmtest.Sender // not registered, so that no proof changes the state
 	words    []string
 
-	action            string
-	accepted, refused int
+	action                   string
+	validCount, invalidCount int
 }
 
 // inData returns the whole data, with another value in the place that is being probed.
@@ -216,7 +216,7 @@ func (p *prober) probeFields(at string, fields, valid object, place inData) {
 			continue
 		}
 
-		p.refused++
+		p.invalidCount++
 		if fault := p.decode(with(word, nil)); fault != strings.ReplaceAll(unknown, nonsense, word) {
 			p.t.Errorf("%s: the decoder knows %s.%s, but openapi.json does not: add it to payloads_test.go",
 				p.action, at, word)
@@ -237,9 +237,9 @@ func (p *prober) compare(at string, data any) string {
 
 	fault := p.decode(data)
 	if fault == "" {
-		p.accepted++
+		p.validCount++
 	} else {
-		p.refused++
+		p.invalidCount++
 	}
 
 	if err := p.payloads.Validate(payload); (err == nil) != (fault == "") {

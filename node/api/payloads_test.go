@@ -14,7 +14,7 @@ import (
 )
 
 // The state machine decodes payloads by hand, so there are no Go types from which to derive their schemas.
-// TestSessionPayloadsMatchDecoder compares the schemas of this file with that decoder.
+// TestOpenAPI_SessionPayloadsMatchDecoder compares the schemas of this file with that decoder.
 
 const hashPattern = "^[0-9a-f]{64}$"
 

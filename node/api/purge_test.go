@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-func TestOnlyAnOperatorPurgesAndOnlyOnTheNamedNode(t *testing.T) {
+func TestPurge_RequiresOperatorAndMatchingPeer(t *testing.T) {
 	for _, closed := range []bool{false, true} {
-		s, _ := newServer(t, &fake{closed: closed}, withOrigin())
+		s, _ := newServer(t, &fakeBackend{closedRegistration: closed}, configWithOrigin())
 		for _, c := range []struct {
 			token, query string
 			want         int
@@ -18,7 +18,7 @@ func TestOnlyAnOperatorPurgesAndOnlyOnTheNamedNode(t *testing.T) {
 			{"bizra_operator", "?peer=peer-2", http.StatusConflict},
 			{"bizra_operator", "?peer=peer-1", http.StatusOK},
 		} {
-			w := call(s, http.MethodDelete, "/v1/set-aside/b"+c.query, "", "Authorization", "Bearer "+c.token)
+			w := doRequest(s, http.MethodDelete, "/v1/set-aside/b"+c.query, "", "Authorization", "Bearer "+c.token)
 			if w.Code != c.want {
 				t.Errorf("closed region: %t; %+v: got %d %s", closed, c, w.Code, w.Body)
 			}

@@ -4,27 +4,19 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/internal/auth"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func serve(s *server, r *http.Request) *httptest.ResponseRecorder {
-	w := httptest.NewRecorder()
-	s.Handler().ServeHTTP(w, r)
-	s.check(r, w)
-	return w
-}
-
 func TestReads(t *testing.T) {
-	f := &fake{}
+	f := &fakeBackend{}
 	s, _ := newServer(t, f, api.Config{})
 	cases := []struct {
 		target string
@@ -128,15 +120,15 @@ func TestReads(t *testing.T) {
 	}
 
 	for _, c := range cases {
-		w := call(s, "GET", c.target, "")
+		w := doRequest(s, "GET", c.target, "")
 		if w.Code != c.status {
 			t.Errorf("%s: %d %s, want %d", c.target, w.Code, w.Body, c.status)
 			continue
 		}
 		if c.status != 200 {
-			recorded(t, w, c.status)
+			expectRecordedProblem(t, w, c.status)
 		}
-		if h := call(s, "HEAD", c.target, ""); h.Code != c.status || (h.Body.Len() > 0 && c.target != "/metrics") {
+		if h := doRequest(s, "HEAD", c.target, ""); h.Code != c.status || (h.Body.Len() > 0 && c.target != "/metrics") {
 			t.Errorf("HEAD %s: %d with %d bytes", c.target, h.Code, h.Body.Len())
 		}
 		if c.target != "/metrics" && w.Header().Get(wire.HeaderRequestID) == "" {
@@ -144,16 +136,16 @@ func TestReads(t *testing.T) {
 		}
 	}
 
-	f.allClosed(t)
-	if p := recorded(t, call(s, "GET", "/v2/proofs", ""), 404); !strings.Contains(p.Detail, "version 1") {
+	f.expectViewsClosed(t)
+	if p := expectRecordedProblem(t, doRequest(s, "GET", "/v2/proofs", ""), 404); !strings.Contains(p.Detail, "version 1") {
 		t.Errorf("GET /v2: %s; want it to name version 1", p.Detail)
 	}
 }
 
-func TestConsistency(t *testing.T) {
+func TestReads_Consistency(t *testing.T) {
 	var asked []api.Consistency
-	f := &fake{}
-	f.refuse = func(c api.Consistency) error {
+	f := &fakeBackend{}
+	f.viewError = func(c api.Consistency) error {
 		asked = append(asked, c)
 		if c == api.Linearizable {
 			return &api.UnavailableError{Reason: "No leader"}
@@ -162,8 +154,8 @@ func TestConsistency(t *testing.T) {
 	}
 
 	s, _ := newServer(t, f, api.Config{})
-	recorded(t, call(s, "GET", "/v1/policy", ""), 503)
-	w := call(s, "GET", "/v1/policy?consistency=stale", "")
+	expectRecordedProblem(t, doRequest(s, "GET", "/v1/policy", ""), 503)
+	w := doRequest(s, "GET", "/v1/policy?consistency=stale", "")
 	if w.Code != 200 || w.Header().Get(wire.HeaderApplied) != "42" {
 		t.Errorf("stale: %d, applied %q", w.Code, w.Header().Get(wire.HeaderApplied))
 	}
@@ -172,208 +164,119 @@ func TestConsistency(t *testing.T) {
 	}
 }
 
-// crowded returns a backend with 25 sessions, holders, licenses and epochs, and 25 steps in session s01.
-func crowded(t *testing.T) *fake {
+func TestReads_CertificatesAndDocuments(t *testing.T) {
+	f := &fakeBackend{certifiedSize: 42, size: 50}
+	s, _ := newServer(t, f, api.Config{})
+	var sizes []int64
+	pages := 0
+	for after := int64(0); ; pages++ {
+		w := doRequest(s, "GET", fmt.Sprintf("/v1/certificates?after=%d&limit=3", after), "")
+		var page wire.Certificates
+		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Certificates) > 3 {
+			t.Fatalf("list certificates: got %d %s: %v, want 200 and at most 3", w.Code, w.Body, err)
+		}
+
+		for _, c := range page.Certificates {
+			sizes = append(sizes, c.Size)
+		}
+
+		if page.Next == nil {
+			break
+		}
+		after = *page.Next
+	}
+
+	if fmt.Sprint(sizes) != "[10 20 30 40 42]" || pages != 1 {
+		t.Errorf("sizes %v in %d pages", sizes, pages+1)
+	}
+
+	for _, q := range []string{
+		"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", wire.CertificatesMax+1), "from=1",
+	} {
+		expectRecordedProblem(t, doRequest(s, "GET", "/v1/certificates?"+q, ""), 400)
+	}
+
+	w := doRequest(s, "GET", "/v1/documents/"+knownDigest, "")
+	if w.Code != 200 || w.Body.String() != `{"version":3}` || w.Header().Get("Content-Type") != wire.MediaJSON || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
+		t.Errorf("get a document: got %d %s %v, want 200 and version 3 as immutable JSON", w.Code, w.Body, w.Header())
+	}
+}
+
+func TestReads_Patterns(t *testing.T) {
+	f := &fakeBackend{}
+	for i := range 5 {
+		f.patterns = append(f.patterns, outcome.Pattern{
+			Digest: fmt.Sprintf("%064x", i),
+			Region: []string{"a", "b"}[i%2],
+			Impact: float64(9 - i),
+		})
+	}
+
+	s, _ := newServer(t, f, api.Config{})
+	var seen []string
+	for from := int64(0); ; {
+		w := doRequest(s, "GET", fmt.Sprintf("/v1/patterns?region=a&limit=2&from=%d", from), "")
+		var page wire.Patterns
+		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Patterns) > 2 {
+			t.Fatalf("list patterns: got %d %s: %v, want 200 and at most 2", w.Code, w.Body, err)
+		}
+
+		for _, p := range page.Patterns {
+			seen = append(seen, p.Digest[63:])
+		}
+
+		if page.Next == nil {
+			break
+		}
+		from = *page.Next
+	}
+
+	if fmt.Sprint(seen) != "[0 2 4]" {
+		t.Errorf("patterns %v", seen)
+	}
+	if w := doRequest(s, "GET", "/v1/patterns?region=c", ""); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"patterns":[]}` {
+		t.Errorf("none: %d %s", w.Code, w.Body)
+	}
+
+	for target, status := range map[string]int{
+		"?from=-1":                           400,
+		"?limit=501":                         400,
+		"?impact=1":                          400,
+		"?consistency=stale":                 400,
+		"?agent=" + strings.Repeat("a", 257): 400,
+		"?name=" + strings.Repeat("a", 256):  200,
+		"/" + strings.Repeat("0", 63) + "3":  200,
+		"/" + knownDigest:                    404,
+		"/x":                                 400,
+	} {
+		if w := doRequest(s, "GET", "/v1/patterns"+target, ""); w.Code != status {
+			t.Errorf("%s: %d %s, want %d", target, w.Code, w.Body, status)
+		}
+	}
+}
+
+// TestWithView_ClosesOnPanic: the node cannot replace or close its state while a view is open.
+func TestWithView_ClosesOnPanic(t *testing.T) {
+	f := &fakeBackend{panics: true}
+	s, _ := newServer(t, f, api.Config{})
+	expectRecordedProblem(t, doRequest(s, "GET", "/v1/documents/"+knownDigest, ""), http.StatusInternalServerError)
+	f.expectViewsClosed(t)
+}
+
+func TestConstitution_GoesOnlyToAgents(t *testing.T) {
 	r := testregion.New(t, fed, "a")
-	operator := fed.Operator("a", r.Now)
-	for range 25 {
-		r.Now += market.EpochMillis
-		operator.NowMillis = r.Now
-		r.Accept(grant(operator, fed.Agent("agent0", r.Now)))
-	}
+	agent := r.Enroll("alice", "acme")
+	cfg, secrets := configWithTokens()
+	s, _ := newServer(t, &fakeBackend{region: r, closedRegistration: true}, cfg)
 
-	for i := range 25 {
-		a, id := fed.Agent(fmt.Sprint("agent", i), r.Now), fmt.Sprintf("s%02d", i)
-		r.Submit(operator.Register("a", a), grant(operator, a), issue(a))
-		last := r.Accept(a.Sign("session.open", opening(id), ""))
-		for step := 1; i == 1 && step < 25; step++ {
-			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
-		}
-	}
-
-	return &fake{region: r}
-}
-
-func TestPages(t *testing.T) {
-	s, _ := newServer(t, crowded(t), api.Config{})
-	for _, limit := range []int{1, 7, 24, 25, 26} {
-		var seen []string
-		for next := ""; ; {
-			var page wire.Sessions
-			w := call(s, "GET", fmt.Sprintf("/v1/sessions?limit=%d&after=%s", limit, next), "")
-			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || len(page.Sessions) > limit {
-				t.Fatalf("limit %d: %v %s", limit, err, w.Body)
-			}
-
-			for _, x := range page.Sessions {
-				seen = append(seen, x.ID)
-			}
-
-			if next = page.Next; next == "" {
-				break
-			}
-		}
-
-		if len(seen) != 25 {
-			t.Errorf("limit %d: %d sessions: %v", limit, len(seen), seen)
-		}
-
-		nodes := 0
-		for from := int64(0); ; {
-			var page wire.History
-			w := call(s, "GET", fmt.Sprintf("/v1/sessions/s01/history?limit=%d&from=%d", limit, from), "")
-			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil {
-				t.Fatal(err)
-			}
-			nodes += len(page.Nodes)
-			if page.Next == nil {
-				break
-			}
-			from = *page.Next
-		}
-
-		if nodes != 25 {
-			t.Errorf("limit %d: %d nodes", limit, nodes)
-		}
-	}
-}
-
-func TestMarketPages(t *testing.T) {
-	s, _ := newServer(t, &fake{region: testregion.New(t, fsmtest.New(1, 1), "a")}, api.Config{})
-	if p := recorded(t, call(s, "GET", "/v1/market", ""), 404); !strings.Contains(p.Detail, "has no market") {
-		t.Errorf("no market: %s", p.Detail)
-	}
-
-	s, _ = newServer(t, crowded(t), api.Config{})
-	get := func(target string, into any) {
-		t.Helper()
-		if w := call(s, "GET", target, ""); json.Unmarshal(w.Body.Bytes(), into) != nil {
-			t.Fatalf("GET %s: %d %s, want JSON", target, w.Code, w.Body)
-		}
-	}
-
-	for _, limit := range []int{1, 7, 24, 25, 26} {
-		owners := map[string]bool{}
-		licenses := map[int64]bool{}
-		epochs := map[int64]bool{}
-		for next := ""; ; {
-			var page wire.Holders
-			get(fmt.Sprintf("/v1/market/holders?limit=%d&after=%s", limit, next), &page)
-			for _, h := range page.Holders {
-				owners[h.Owner] = true
-			}
-			if next = page.Next; next == "" {
-				break
-			}
-		}
-
-		for from := int64(0); ; {
-			var page wire.Licenses
-			get(fmt.Sprintf("/v1/market/licenses?limit=%d&from=%d", limit, from), &page)
-			for _, l := range page.Licenses {
-				licenses[l.Number] = true
-			}
-			if page.Next == nil {
-				break
-			}
-			from = *page.Next
-		}
-
-		for before := int64(26); ; {
-			var page wire.Epochs
-			get(fmt.Sprintf("/v1/market/epochs?limit=%d&before=%d", limit, before), &page)
-			for _, e := range page.Epochs {
-				epochs[e.Number] = true
-			}
-			if page.Next == nil {
-				break
-			}
-			before = *page.Next
-		}
-
-		if len(owners) != 25 || len(licenses) != 25 || len(epochs) != 25 {
-			t.Errorf("limit %d: %d owners, %d licenses, %d epochs", limit, len(owners), len(licenses), len(epochs))
-		}
-	}
-}
-
-func TestMethods(t *testing.T) {
-	s, _ := newServer(t, &fake{}, api.Config{})
-	for _, c := range []struct{ method, target, allow string }{
-		{"GET", "/v1/proofs", "POST"},
-		{"PUT", "/v1/proofs", "POST"},
-		{"POST", "/v1/status", "GET, HEAD"},
-		{"DELETE", "/v1/sessions/x", "GET, HEAD"},
-		{"POST", "/metrics", "GET, HEAD"},
-		{"OPTIONS", "/v1/policy", "GET, HEAD"},
-		{"GET", "/v1/federation/adoptions", "POST"},
-		{"POST", "/v1/federation", "GET, HEAD"},
-		{"POST", "/healthz", "GET, HEAD"},
+	for token, want := range map[string]bool{
+		"": false, revokedToken: false, keyToken(fsmtest.Key("stranger")): false,
+		secrets[auth.Agent]: true, keyToken(agent.Key): true,
 	} {
-		w := call(s, c.method, c.target, "")
-		recorded(t, w, 405)
-		if got := w.Header().Get("Allow"); got != c.allow {
-			t.Errorf("%s %s: Allow %q, want %q", c.method, c.target, got, c.allow)
-		}
-	}
-}
-
-func TestRequestID(t *testing.T) {
-	s, _ := newServer(t, &fake{}, api.Config{})
-	for given, kept := range map[string]bool{
-		"job-7.A_b":             true,
-		"":                      false,
-		"a b":                   false,
-		"ü":                     false,
-		strings.Repeat("a", 64): true,
-		strings.Repeat("a", 65): false,
-	} {
-		w := call(s, "GET", "/v1/nothing", "", wire.HeaderRequestID, given)
-		id := w.Header().Get(wire.HeaderRequestID)
-		if (id == given) != kept || id == "" {
-			t.Errorf("%q became %q", given, id)
-		}
-		if p := recorded(t, w, 404); p.Instance != "urn:bizra:request:"+id {
-			t.Errorf("instance %q for %q", p.Instance, id)
-		}
-	}
-}
-
-func TestReadiness(t *testing.T) {
-	f := &fake{ready: fmt.Errorf("the ledger is being caught up")}
-	s, _ := newServer(t, f, api.Config{RequestsMax: 1})
-	if p := recorded(t, call(s, "GET", "/readyz", ""), 503); !strings.Contains(p.Detail, "caught up") {
-		t.Errorf("GET /readyz: got %s, want it to say that the node has not caught up", p.Detail)
-	}
-	if w := call(s, "GET", "/healthz", ""); w.Code != 200 {
-		t.Errorf("healthz %d", w.Code)
-	}
-
-	f.ready = nil
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	recorded(t, call(s, "GET", "/readyz", ""), 503)
-}
-
-// Once, a session in a list had no failed steps, but the same session by itself had some.
-func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(1, 1), "a")
-	a, at := r.Session("alice", "s1")
-	for _, to := range []string{"computing", "failed", "recovered"} {
-		at = r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", to), at.Head))
-	}
-
-	r.Session("bob", "s2")
-	s, _ := newServer(t, &fake{region: r}, api.Config{})
-	list := getJSON[wire.Sessions](t, s, "/v1/sessions").Sessions
-	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Budget.Calls != 1 {
-		t.Fatalf("sessions %+v, want two, and the first with a failed step, NTU and a budget", list)
-	}
-
-	for i := range list {
-		if page := getJSON[wire.Session](t, s, "/v1/sessions/"+list[i].ID); !reflect.DeepEqual(page, list[i]) {
-			t.Errorf("the list says %+v\nand its own page %+v", list[i], page)
+		w := visitor{token: token}.send(s, http.MethodGet, "/v1/policy", "")
+		hasHash := strings.Contains(w.Body.String(), fed.Document.Constitution.PolicyHash())
+		if !hasHash || strings.Contains(w.Body.String(), `"constitution"`) != want {
+			t.Errorf("the token %.20q gets %d %.200s; want the hash, and the constitution: %t", token, w.Code, w.Body, want)
 		}
 	}
 }

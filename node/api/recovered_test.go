@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 )
 
-func TestEveryRouteOfARecoveredRegionIsOnlyForOperators(t *testing.T) {
-	cfg := withOrigin()
+func TestRecoveredRegion_ServesOnlyOperators(t *testing.T) {
+	cfg := configWithOrigin()
 	cfg.OperatorsOnly = func() (bool, error) { return true, nil }
-	closed, _ := newServer(t, &fake{closed: true}, cfg)
-	public, _ := newServer(t, &fake{}, cfg)
+	closed, _ := newServer(t, &fakeBackend{closedRegistration: true}, cfg)
+	public, _ := newServer(t, &fakeBackend{}, cfg)
 	wildcard := regexp.MustCompile(`\{[a-z.]+\}`)
 
 	for who, c := range map[string]struct {
@@ -39,9 +39,9 @@ func TestEveryRouteOfARecoveredRegionIsOnlyForOperators(t *testing.T) {
 				continue
 			}
 
-			w := c.from.ask(c.at, http.MethodGet, target, "")
+			w := c.from.send(c.at, http.MethodGet, target, "")
 			if w.Code == http.StatusMethodNotAllowed {
-				w = c.from.ask(c.at, w.Header().Get("Allow"), target, "{}")
+				w = c.from.send(c.at, w.Header().Get("Allow"), target, "{}")
 			}
 
 			mustWait := w.Code == http.StatusServiceUnavailable && strings.Contains(w.Body.String(), "region reopen")

@@ -14,20 +14,20 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
+func TestSpending_VisibleToReadersAndOwnersAgents(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	operator := fed.Operator("a", r.Now)
 	for i, name := range []string{"alice", "alma", "rita"} {
 		agent := fed.Agent(name, r.Now)
 		r.Accept(operator.Register("a", agent))
-		opened := r.Accept(agent.Sign("session.open", opening(name+".1"), ""))
+		opened := r.Accept(agent.Sign("session.open", openSessionData(name+".1"), ""))
 		r.Accept(agent.Sign("session.transition", fsmtest.Transition(name+".1", "active", "spent", map[string]any{"tokens": i + 1}), opened.Head))
 	}
 
 	r.Accept(operator.Register("a", fed.Agent("bob", r.Now)))
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
-	cfg, secrets := withRoles()
-	s, _ := newServer(t, &fake{region: r}, cfg)
+	cfg, secrets := configWithTokens()
+	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 	all, alice := visitor{token: secrets[auth.Reader]}, fsmtest.Key("agent-alice")
 	for _, c := range []struct {
 		who         visitor
@@ -37,7 +37,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		{all, "limit=1&after=owner-of-alice", "alma=2 next"},
 		{all, "agents=al", "alice=1 (alice in alice: 1) alma=2 (alma in alma: 2)"},
 		{all, "agents=alma", "alma=2 (alma in alma: 2)"},
-		{visitor{token: tokenOfKey(alice)}, "", "alice=1"},
+		{visitor{token: keyToken(alice)}, "", "alice=1"},
 		{visitor{peer: alice}, "after=owner-of-alice", "alice=1"},
 		{visitor{peer: alice}, "agents=al", "alice=1 (alice in alice: 1)"},
 		{visitor{peer: alice}, "agents=rita", ""},
@@ -45,16 +45,16 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		{visitor{}, "", "refused"},
 		{visitor{token: secrets[auth.Agent]}, "agents=al", "refused"},
 		{visitor{peer: fsmtest.Key("agent-rita")}, "", "refused"},
-		{visitor{token: tokenOfKey(fsmtest.Key("unknown"))}, "", "refused"},
+		{visitor{token: keyToken(fsmtest.Key("unknown"))}, "", "refused"},
 	} {
-		w := c.who.ask(s, http.MethodGet, "/v1/spending?"+c.query, "")
+		w := c.who.send(s, http.MethodGet, "/v1/spending?"+c.query, "")
 		got := "refused"
 		if w.Code != http.StatusUnauthorized && w.Code != http.StatusForbidden {
 			var page wire.Spending
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != http.StatusOK {
 				t.Fatalf("spending with %s: %d %s, want 200 and a page", c.query, w.Code, w.Body)
 			}
-			got = spendingInWords(&page)
+			got = formatSpending(&page)
 		}
 
 		if got != c.want {
@@ -63,7 +63,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 	}
 }
 
-func spendingInWords(page *wire.Spending) string {
+func formatSpending(page *wire.Spending) string {
 	var text strings.Builder
 	for _, o := range page.Owners {
 		text.WriteString(" " + strings.TrimPrefix(o.Owner, "owner-of-"))
@@ -81,7 +81,7 @@ func spendingInWords(page *wire.Spending) string {
 	return strings.TrimSpace(text.String())
 }
 
-func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
+func TestSpending_NoRouteLeaksToOtherOwner(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	operator := fed.Operator("a", r.Now)
 	alice := fed.Agent("alice", r.Now)
@@ -94,7 +94,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	amount := regexp.MustCompile(`777\D?123\D?456`)
 	var ids []string
 	for session, opener := range map[string]*fsmtest.Sender{"alice": alice, "shared": bob} {
-		data := opening(session)
+		data := openSessionData(session)
 		if opener == bob {
 			data["agents"] = []any{"alice"}
 		}
@@ -105,17 +105,17 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	}
 	certify(r)
 
-	cfg, secrets := withRoles()
-	cfg.CallIndex = indexOf(t, r)
-	s, _ := newServer(t, &fake{region: r}, cfg)
-	visible := func(who visitor, target string) bool {
-		return amount.MatchString(who.ask(s, http.MethodGet, target, "").Body.String())
+	cfg, secrets := configWithTokens()
+	cfg.CallIndex = newCallIndex(t, r)
+	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
+	sees := func(who visitor, target string) bool {
+		return amount.MatchString(who.send(s, http.MethodGet, target, "").Body.String())
 	}
 
 	allowed := map[string]visitor{"a reader": {token: secrets[auth.Reader]}, "alice": {peer: alice.Key}}
 	for name, who := range allowed {
 		for _, target := range []string{"/v1/entries", "/v1/entries/" + ids[2], "/v1/sessions/alice/trace"} {
-			if !visible(who, target) {
+			if !sees(who, target) {
 				t.Errorf("%s does not see the tokens at %s", name, target)
 			}
 		}
@@ -123,12 +123,12 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 
 	others := map[string]visitor{
 		"the role agent":  {token: secrets[auth.Agent]},
-		"bob":             {token: tokenOfKey(bob.Key)},
+		"bob":             {token: keyToken(bob.Key)},
 		"bob over libp2p": {peer: bob.Key},
 	}
 	for name, who := range others {
-		for _, target := range everyTarget(ids...) {
-			if visible(who, target) {
+		for _, target := range allRequestTargets(ids...) {
+			if sees(who, target) {
 				t.Errorf("%s sees what alice has spent at %s", name, target)
 			}
 		}

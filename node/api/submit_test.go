@@ -14,8 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -23,8 +21,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestStatusByCode checks the table in docs/reference/http.md.
-func TestStatusByCode(t *testing.T) {
+// TestSubmit_StatusByCode checks the table in docs/reference/http.md.
+func TestSubmit_StatusByCode(t *testing.T) {
 	want := map[pci.Code]int{
 		pci.Success:               200,
 		pci.RejectSchema:          400,
@@ -43,11 +41,11 @@ func TestStatusByCode(t *testing.T) {
 			status = s
 		}
 		t.Run(code.String(), func(t *testing.T) {
-			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
-				return []api.ProofResult{receipt(code, knownDigest)}, nil
+			f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+				return []api.ProofResult{resultWithReceipt(code, knownDigest)}, nil
 			}}
 			s, _ := newServer(t, f, api.Config{})
-			w := call(s, "POST", "/v1/proofs", "{}")
+			w := doRequest(s, "POST", "/v1/proofs", "{}")
 			var r outcome.Receipt
 			if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != status || r.Code != code || r.Name != code.String() {
 				t.Errorf("receipt: %d %s (%v), want %d", w.Code, w.Body, err, status)
@@ -65,8 +63,8 @@ func TestStatusByCode(t *testing.T) {
 			f.submit = func(context.Context, [][]byte) ([]api.ProofResult, error) {
 				return []api.ProofResult{{Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}, nil
 			}
-			w = call(s, "POST", "/v1/proofs", "{}")
-			p := recorded(t, w, status)
+			w = doRequest(s, "POST", "/v1/proofs", "{}")
+			p := expectRecordedProblem(t, w, status)
 			if p.Code == nil || *p.Code != code || p.Name != code.String() || p.Detail != "change this" {
 				t.Errorf("problem %+v", p)
 			}
@@ -74,18 +72,18 @@ func TestStatusByCode(t *testing.T) {
 	}
 }
 
-// TestRetryAfterOfALimit: if the quota of the day is used up, the client need not ask every minute.
-func TestRetryAfterOfALimit(t *testing.T) {
-	out := receipt(pci.RejectRateLimited, knownDigest)
+// TestSubmit_RetryAfterOfQuota: if the quota of the day is used up, the client need not ask every minute.
+func TestSubmit_RetryAfterOfQuota(t *testing.T) {
+	out := resultWithReceipt(pci.RejectRateLimited, knownDigest)
 	out.Receipt.Agent = &outcome.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
-	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
-	w := call(s, "POST", "/v1/proofs", "{}")
+	s, _ := newServer(t, &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
+	w := doRequest(s, "POST", "/v1/proofs", "{}")
 	if seconds, err := strconv.Atoi(w.Header().Get("Retry-After")); err != nil || seconds < 17_990 || seconds > 18_000 {
 		t.Errorf("Retry-After %q, want five hours", w.Header().Get("Retry-After"))
 	}
 }
 
-func TestBackendErrors(t *testing.T) {
+func TestSubmit_BackendErrors(t *testing.T) {
 	secret := errors.New("pebble: /var/lib/secret/000012.sst")
 	cases := map[string]struct {
 		err        error
@@ -109,11 +107,11 @@ func TestBackendErrors(t *testing.T) {
 
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, c.err }}
+			f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, c.err }}
 			s, _ := newServer(t, f, api.Config{})
 			for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON} {
-				w := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media)
-				p := recorded(t, w, c.status)
+				w := doRequest(s, "POST", "/v1/proofs", "{}", "Content-Type", media)
+				p := expectRecordedProblem(t, w, c.status)
 				if got := w.Header().Get("Retry-After"); got != c.retryAfter || !strings.Contains(p.Detail, c.says) {
 					t.Errorf("%s: Retry-After %q, %q; want %q, %q", media, got, p.Detail, c.retryAfter, c.says)
 				}
@@ -132,30 +130,22 @@ func TestBackendErrors(t *testing.T) {
 			},
 			"panic": func(context.Context, [][]byte) ([]api.ProofResult, error) { panic("boom") },
 		} {
-			s, reg := newServer(t, &fake{submit: submit}, api.Config{RequestsMax: 1})
+			s, reg := newServer(t, &fakeBackend{submit: submit}, api.Config{RequestsMax: 1})
 			for range 2 { // a second time: the slot was given back
-				w := call(s, "POST", "/v1/proofs", "{}")
-				if p := recorded(t, w, 500); p.Code == nil || *p.Code != pci.RejectInternalError {
+				w := doRequest(s, "POST", "/v1/proofs", "{}")
+				if p := expectRecordedProblem(t, w, 500); p.Code == nil || *p.Code != pci.RejectInternalError {
 					t.Errorf("submit with %s: %+v, want an internal error", name, p)
 				}
 			}
-			if got := counter(t, reg, "bizra_http_panics_total"); (got == 2) != (name == "panic") {
+			if got := counterValue(t, reg, "bizra_http_panics_total"); (got == 2) != (name == "panic") {
 				t.Errorf("%s: %v panics counted", name, got)
 			}
 		}
 	})
 }
 
-// TestPanicClosesTheView: the node cannot replace or close its state while a view is open.
-func TestPanicClosesTheView(t *testing.T) {
-	f := &fake{panics: true}
-	s, _ := newServer(t, f, api.Config{})
-	recorded(t, call(s, "GET", "/v1/documents/"+knownDigest, ""), http.StatusInternalServerError)
-	f.allClosed(t)
-}
-
-func TestContentTypes(t *testing.T) {
-	s, _ := newServer(t, &fake{}, api.Config{})
+func TestSubmit_ContentTypes(t *testing.T) {
+	s, _ := newServer(t, &fakeBackend{}, api.Config{})
 	e := string(envelope(t, map[string]any{"a": 1}))
 	cases := []struct {
 		headers []string
@@ -176,19 +166,19 @@ func TestContentTypes(t *testing.T) {
 	}
 
 	for _, c := range cases {
-		w := call(s, "POST", "/v1/proofs", e, c.headers...)
+		w := doRequest(s, "POST", "/v1/proofs", e, c.headers...)
 		if w.Code != c.status {
 			t.Errorf("%q: %d %s, want %d", c.headers, w.Code, w.Body, c.status)
 		}
 		if w.Code == 415 {
-			recorded(t, w, 415)
+			expectRecordedProblem(t, w, 415)
 		}
 	}
 }
 
-// spaced writes JSON as Python's json.dumps does by default: a space after : and ,
-// and everything beyond ASCII as \u escapes; and its members in reverse order.
-func spaced(t *testing.T, text []byte) string {
+// pythonStyleJSON writes JSON as Python's json.dumps does by default: a space after : and ,
+// and everything beyond ASCII as \u escapes; and its fields in reverse order.
+func pythonStyleJSON(t *testing.T, text []byte) string {
 	t.Helper()
 	v, err := pci.Parse(text, pci.Limits{})
 	if err != nil {
@@ -200,9 +190,9 @@ func spaced(t *testing.T, text []byte) string {
 		switch v.Kind() {
 		case pci.ObjectKind:
 			b.WriteString("{")
-			members := v.Fields()
-			slices.Reverse(members)
-			for i, m := range members {
+			fields := v.Fields()
+			slices.Reverse(fields)
+			for i, m := range fields {
 				if i > 0 {
 					b.WriteString(", ")
 				}
@@ -231,7 +221,7 @@ func spaced(t *testing.T, text []byte) string {
 	return b.String()
 }
 
-func TestEnvelopesOfOtherWriters(t *testing.T) {
+func TestSubmit_AcceptsNonCanonicalJSON(t *testing.T) {
 	canonical := envelope(t, map[string]any{
 		"text": "naïve 😀 \u2028 \"quoted\"\n\x7f",
 		"n":    json.Number("1e+16"),
@@ -243,7 +233,7 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	python := spaced(t, canonical)
+	python := pythonStyleJSON(t, canonical)
 	if python == string(canonical) || !strings.Contains(python, `": `) || !strings.Contains(python, `\ud83d\ude00`) {
 		t.Fatalf("the Python form is not what the test means: %s", python)
 	}
@@ -262,8 +252,8 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 		"white space around": "\r\n\t " + python + "\n\n",
 		"upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`),
 	} {
-		s, _ := newServer(t, &fake{}, api.Config{})
-		w := call(s, "POST", "/v1/proofs", body, "Content-Type", wire.MediaJSON)
+		s, _ := newServer(t, &fakeBackend{}, api.Config{})
+		w := doRequest(s, "POST", "/v1/proofs", body, "Content-Type", wire.MediaJSON)
 		var r outcome.Receipt
 		if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != 200 || r.Digest != hexOf(env.Digest()) {
 			t.Errorf("submit %s: %d %s, want 200 and the proof's receipt", name, w.Code, w.Body)
@@ -271,9 +261,9 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 	}
 }
 
-func TestLines(t *testing.T) {
+func TestSubmit_BatchHasResultPerLine(t *testing.T) {
 	good := string(envelope(t, map[string]any{"n": 1}))
-	other := spaced(t, envelope(t, map[string]any{"n": "é"}))
+	other := pythonStyleJSON(t, envelope(t, map[string]any{"n": "é"}))
 	forged := strings.Replace(good, `"n":1`, `"n":2`, 1)
 	before, rest, _ := strings.Cut(good, `"signature":`)
 	_, after, _ := strings.Cut(rest, `,"timestamp":`)
@@ -295,7 +285,7 @@ func TestLines(t *testing.T) {
 		{good + "\r", pci.Success},
 	}
 
-	f := &fake{}
+	f := &fakeBackend{}
 	s, reg := newServer(t, f, api.Config{})
 	for _, end := range []string{"", "\n", "\r\n"} {
 		var texts []string
@@ -303,7 +293,7 @@ func TestLines(t *testing.T) {
 			texts = append(texts, l.text)
 		}
 
-		w := call(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", wire.MediaNDJSON)
+		w := doRequest(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", wire.MediaNDJSON)
 		if w.Code != 200 || w.Header().Get("Content-Type") != wire.MediaNDJSON {
 			t.Fatalf("submit a batch: got %d %s, want 200 and NDJSON", w.Code, w.Body)
 		}
@@ -328,17 +318,17 @@ func TestLines(t *testing.T) {
 		t.Errorf("the backend got %d batches, the first with %d lines; lines must go together, without those that need no leader",
 			len(f.batches), len(f.batches[0]))
 	}
-	if got := counterWith(t, reg, "bizra_http_proofs_total", "code", "SUCCESS"); got != 9 {
+	if got := labeledCounterValue(t, reg, "bizra_http_proofs_total", "code", "SUCCESS"); got != 9 {
 		t.Errorf("%v accepted counted, want 9", got)
 	}
 }
 
-// TestLimitsOfBodies tests both sides of every limit.
-func TestLimitsOfBodies(t *testing.T) {
-	accept := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+// TestSubmit_BodyLimits tests both sides of every limit.
+func TestSubmit_BodyLimits(t *testing.T) {
+	accept := &fakeBackend{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		results := make([]api.ProofResult, len(raw))
 		for i := range results {
-			results[i] = receipt(pci.Success, knownDigest)
+			results[i] = resultWithReceipt(pci.Success, knownDigest)
 		}
 		return results, nil
 	}}
@@ -373,12 +363,12 @@ func TestLimitsOfBodies(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newServer(t, accept, api.Config{})
-			w := call(s, "POST", "/v1/proofs", c.body, "Content-Type", c.media)
+			w := doRequest(s, "POST", "/v1/proofs", c.body, "Content-Type", c.media)
 			if w.Code != c.status {
 				t.Fatalf("%d %.200s, want %d", w.Code, w.Body, c.status)
 			}
 			if c.status != 200 {
-				recorded(t, w, c.status)
+				expectRecordedProblem(t, w, c.status)
 			}
 
 			// The same without a Content-Length.
@@ -389,31 +379,31 @@ func TestLimitsOfBodies(t *testing.T) {
 
 			r.ContentLength = -1
 			r.Header.Set("Content-Type", c.media)
-			if w := serve(s, r); w.Code != c.status {
+			if w := serveAndValidate(s, r); w.Code != c.status {
 				t.Errorf("chunked: %d %.200s, want %d", w.Code, w.Body, c.status)
 			}
 		})
 	}
 }
 
-// TestMemoryBudget checks that the memory limit is kept, and that all memory is returned.
-func TestMemoryBudget(t *testing.T) {
+// TestSubmit_LimitsBodyMemory checks that the memory limit is kept, and that all memory is returned.
+func TestSubmit_LimitsBodyMemory(t *testing.T) {
 	block, entered := make(chan struct{}), make(chan struct{})
-	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+	f := &fakeBackend{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		entered <- struct{}{}
 		<-block
-		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
 	}}
 
 	cfg := api.Config{BodiesBytesMax: wire.ProofBytesMax + 8<<10}
 	s, reg := newServer(t, f, cfg)
 	big := strings.Repeat("x", 200<<10)
 	done := make(chan int)
-	go func() { done <- call(s, "POST", "/v1/proofs", big).Code }()
+	go func() { done <- doRequest(s, "POST", "/v1/proofs", big).Code }()
 	<-entered
 	for range 3 {
-		w := call(s, "POST", "/v1/proofs", big)
-		recorded(t, w, 429)
+		w := doRequest(s, "POST", "/v1/proofs", big)
+		expectRecordedProblem(t, w, 429)
 		if w.Header().Get("Retry-After") == "" {
 			t.Error("no Retry-After")
 		}
@@ -424,70 +414,38 @@ func TestMemoryBudget(t *testing.T) {
 	if code := <-done; code != 200 {
 		t.Fatalf("the first: %d", code)
 	}
-	if w := call(s, "POST", "/v1/proofs", big); w.Code != 200 {
+	if w := doRequest(s, "POST", "/v1/proofs", big); w.Code != 200 {
 		t.Errorf("after the budget was given back: %d %s", w.Code, w.Body)
 	}
-	if got := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "bodies"); got != 3 {
+	if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "bodies"); got != 3 {
 		t.Errorf("%v turned away counted, want 3", got)
 	}
 }
 
-func counter(t *testing.T, reg *prometheus.Registry, name string) float64 {
-	return counterWith(t, reg, name, "", "")
-}
-
-// counterWith reads a counter from the registry, as a scrape would.
-func counterWith(t *testing.T, reg *prometheus.Registry, name, label, value string) float64 {
-	t.Helper()
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, f := range families {
-		if f.GetName() != name {
-			continue
-		}
-		for _, m := range f.GetMetric() {
-			if label == "" {
-				return m.GetCounter().GetValue()
-			}
-			for _, l := range m.GetLabel() {
-				if l.GetName() == label && l.GetValue() == value {
-					return m.GetCounter().GetValue()
-				}
-			}
-		}
-	}
-
-	t.Fatalf("no metric %s{%s=%q}", name, label, value)
-	return 0
-}
-
-// TestPlainCredentials: credentials must not reach the ledger, because it stores them for ever.
-func TestPlainCredentials(t *testing.T) {
-	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+// TestSubmit_RejectsPlaintextCredentials: credentials must not reach the ledger, because it stores them for ever.
+func TestSubmit_RejectsPlaintextCredentials(t *testing.T) {
+	f := &fakeBackend{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		results := make([]api.ProofResult, len(raw))
 		for i := range results {
-			results[i] = receipt(pci.Success, knownDigest)
+			results[i] = resultWithReceipt(pci.Success, knownDigest)
 		}
 		return results, nil
 	}}
 
 	s, _ := newServer(t, f, api.Config{})
 	leak := `{"payload":{"data":{"input":{"command":"git push https://gh` + `p_B7Ah68hBaCpSMNzMvj9dyygyaRuJuUSNfnYq@example.org"}}}}`
-	if p := recorded(t, call(s, "POST", "/v1/proofs", leak), 400); !strings.Contains(p.Detail, "GitHub token") {
+	if p := expectRecordedProblem(t, doRequest(s, "POST", "/v1/proofs", leak), 400); !strings.Contains(p.Detail, "GitHub token") {
 		t.Errorf("one proof with a token: %q, want a refusal that names the kind of credential", p.Detail)
 	}
 
-	w := call(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", wire.MediaNDJSON)
+	w := doRequest(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", wire.MediaNDJSON)
 	lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], "GitHub token") || strings.Contains(lines[0]+lines[2], "GitHub token") {
 		t.Errorf("three proofs, the second with a token: %s, want that one refused alone", w.Body)
 	}
 }
 
-func TestReceiptsArePackedOnlyOnRequest(t *testing.T) {
+func TestSubmit_PacksReceiptsOnlyOnRequest(t *testing.T) {
 	for _, test := range []struct {
 		prefer     string
 		code       pci.Code
@@ -499,13 +457,13 @@ func TestReceiptsArePackedOnlyOnRequest(t *testing.T) {
 		{"wait=5, receipts=packed-1", pci.Success, true},
 		{"receipts=packed-1", pci.RejectFateViolation, false},
 	} {
-		out := receipt(test.code, knownDigest)
+		out := resultWithReceipt(test.code, knownDigest)
 		out.Receipt.Head = knownDigest
 		submit := func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }
-		s, _ := newServer(t, &fake{submit: submit}, api.Config{})
+		s, _ := newServer(t, &fakeBackend{submit: submit}, api.Config{})
 
 		for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON} {
-			body := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media, "Prefer", test.prefer).Body.Bytes()
+			body := doRequest(s, "POST", "/v1/proofs", "{}", "Content-Type", media, "Prefer", test.prefer).Body.Bytes()
 
 			var got wire.ProofResult
 			err := json.Unmarshal(body, &got)

@@ -2,7 +2,6 @@ package api_test
 
 import (
 	"bytes"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -16,76 +15,38 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/internal/auth"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-const origin = "test/a"
-
-func withOrigin() api.Config { return api.Config{Origin: origin} }
-
-func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, origin, valid) }
-
-func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {
-	token, err := wire.KeyToken(key, origin, time.Now().Add(valid))
-	if err != nil {
-		panic(err) // the key is in this process
-	}
-	return "Bearer " + token
-}
-
-// certifiedLedger returns a backend for a region with more than two tiles of entries. The last few have no certificate.
-func certifiedLedger(t testing.TB) (*fake, *testregion.Region) {
-	t.Helper()
-	r := testregion.New(t, fsmtest.New(4, 1), "a")
-	var step func()
-	for i := range 10 { // a session has at most 64 tips
-		id := fmt.Sprint("s", i)
-		a, last := r.Session("alice"+id, id)
-		step = func() {
-			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
-		}
-		for range 60 {
-			step()
-		}
-	}
-
-	f := &fake{region: r, covers: certify(r).Size}
-	step()
-	return f, r
-}
-
 func TestCheckpoint(t *testing.T) {
-	f, r := certifiedLedger(t)
+	f, r := newCertifiedBackend(t)
 	s, _ := newServer(t, f, api.Config{})
-	w := call(s, "GET", "/checkpoint", "")
+	w := doRequest(s, "GET", "/checkpoint", "")
 	if w.Code != 200 || w.Header().Get("Content-Type") != "text/plain; charset=utf-8" || w.Header().Get("Cache-Control") != "no-cache" {
 		t.Fatalf("GET /checkpoint: got %d %v, want 200, plain text and no-cache", w.Code, w.Header())
 	}
-	if c, err := certificate.NewClient(r.Document()).Verify(w.Body.Bytes()); err != nil || c.Checkpoint().Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
+	if c, err := certificate.NewClient(r.Document()).Verify(w.Body.Bytes()); err != nil || c.Checkpoint().Size != f.certifiedSize || !strings.Contains(w.Body.String(), "witness") {
 		t.Errorf("checkpoint %+v: %v", c, err)
 	}
 
-	f.region, f.covers = nil, 0
-	p := recorded(t, call(s, "GET", "/checkpoint", ""), 404)
+	f.region, f.certifiedSize = nil, 0
+	p := expectRecordedProblem(t, doRequest(s, "GET", "/checkpoint", ""), 404)
 	if !strings.Contains(p.Detail, "no certificate yet") {
 		t.Errorf("problem %+v", p)
 	}
 
-	recorded(t, call(s, "GET", "/checkpoint?x=1", ""), 400)
-	recorded(t, call(s, "POST", "/checkpoint", ""), 405)
+	expectRecordedProblem(t, doRequest(s, "GET", "/checkpoint?x=1", ""), 400)
+	expectRecordedProblem(t, doRequest(s, "POST", "/checkpoint", ""), 405)
 }
 
 func TestTiles(t *testing.T) {
-	f, r := certifiedLedger(t)
+	f, r := newCertifiedBackend(t)
 	size, err := r.View().Ledger().Size()
-	if err != nil || size < 2*256+64 || f.covers != size-1 {
-		t.Fatalf("%d entries of which %d are attested: %v", size, f.covers, err)
+	if err != nil || size < 2*256+64 || f.certifiedSize != size-1 {
+		t.Fatalf("%d entries of which %d are attested: %v", size, f.certifiedSize, err)
 	}
 
-	s, _ := newServer(t, f, withOrigin())
+	s, _ := newServer(t, f, configWithOrigin())
 	last := size - 512
 	token := "Bearer " + readerToken
 	for _, tt := range []struct {
@@ -124,9 +85,9 @@ func TestTiles(t *testing.T) {
 			tt.path = "/" + tt.path
 		}
 
-		w := call(s, "GET", tt.path, "", "Authorization", token)
+		w := doRequest(s, "GET", tt.path, "", "Authorization", token)
 		if tt.status != 200 {
-			recorded(t, w, tt.status)
+			expectRecordedProblem(t, w, tt.status)
 			continue
 		}
 		if w.Code != 200 || w.Header().Get("Content-Type") != "application/octet-stream" || w.Header().Get("Cache-Control") != tt.cache ||
@@ -135,19 +96,20 @@ func TestTiles(t *testing.T) {
 		}
 	}
 
-	if w := call(s, "HEAD", "/tile/0/000", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Length") != "8192" {
+	if w := doRequest(s, "HEAD", "/tile/0/000", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Length") != "8192" {
 		t.Errorf("HEAD: %d %v", w.Code, w.Header())
 	}
 
-	recorded(t, call(s, "POST", "/tile/0/000", ""), 405)
-	f.allClosed(t)
+	expectRecordedProblem(t, doRequest(s, "POST", "/tile/0/000", ""), 405)
+	f.expectViewsClosed(t)
 }
 
-// TestEntriesNeedReader: entries need the role reader. With open registration, everybody may read tiles of hashes.
-func TestEntriesNeedReader(t *testing.T) {
+// TestTiles_EntriesRequireReader: entries need the role reader. With open registration, everybody may read tiles of
+// hashes.
+func TestTiles_EntriesRequireReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := certifiedLedger(t)
-		s, _ := newServer(t, f, withOrigin())
+		f, _ := newCertifiedBackend(t)
+		s, _ := newServer(t, f, configWithOrigin())
 		token := "Bearer " + readerToken
 		for name, tt := range map[string]struct {
 			header string
@@ -161,7 +123,7 @@ func TestEntriesNeedReader(t *testing.T) {
 			"a reader":         {token, 200},
 			"in small letters": {"bearer" + strings.TrimPrefix(token, "Bearer"), 200},
 		} {
-			w := call(s, "GET", "/tile/entries/000", "", "Authorization", tt.header)
+			w := doRequest(s, "GET", "/tile/entries/000", "", "Authorization", tt.header)
 			if tt.status == 200 {
 				if w.Code != 200 {
 					t.Errorf("%s: %d %s, want 200", name, w.Code, w.Body)
@@ -169,7 +131,7 @@ func TestEntriesNeedReader(t *testing.T) {
 				continue
 			}
 
-			p := recorded(t, w, tt.status)
+			p := expectRecordedProblem(t, w, tt.status)
 			if challenge := w.Header().Get("WWW-Authenticate"); (challenge == `Bearer realm="bizra"`) != (tt.status == 401) {
 				t.Errorf("%s: WWW-Authenticate %q", name, challenge)
 			}
@@ -179,41 +141,41 @@ func TestEntriesNeedReader(t *testing.T) {
 		}
 
 		f.revoked.Store(true)
-		recorded(t, call(s, "GET", "/tile/entries/000", "", "Authorization", token), 401)
-		if w := call(s, "GET", "/tile/0/000", ""); w.Code != 200 {
+		expectRecordedProblem(t, doRequest(s, "GET", "/tile/entries/000", "", "Authorization", token), 401)
+		if w := doRequest(s, "GET", "/tile/0/000", ""); w.Code != 200 {
 			t.Errorf("a tile of hashes: %d", w.Code)
 		}
 
 		open, _ := newServer(t, f, api.Config{Open: true})
-		if w := call(open, "GET", "/tile/entries/000", ""); w.Code != 200 || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
+		if w := doRequest(open, "GET", "/tile/entries/000", ""); w.Code != 200 || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
 			t.Errorf("where entries are open: %d %v", w.Code, w.Header())
 		}
 
 		// The zero configuration opens nothing.
 		closed, _ := newServer(t, f, api.Config{})
-		recorded(t, call(closed, "GET", "/tile/entries/000", "", "Authorization", token), 401)
+		expectRecordedProblem(t, doRequest(closed, "GET", "/tile/entries/000", "", "Authorization", token), 401)
 	})
 }
 
-// withToken sends a reader token with each request.
-type withToken struct{ token string }
+// tokenTransport sends a reader token with each request.
+type tokenTransport struct{ token string }
 
-func (c withToken) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("Authorization", c.token)
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// TestTorchwoodReadsServer reads checkpoint and ledger with torchwood's client, and checks every entry against the
+// TestTiles_ReadableByTorchwood reads checkpoint and ledger with torchwood's client, and checks every entry against the
 // certified root.
-func TestTorchwoodReadsServer(t *testing.T) {
-	f, r := certifiedLedger(t)
-	s, _ := newServer(t, f, withOrigin())
+func TestTiles_ReadableByTorchwood(t *testing.T) {
+	f, r := newCertifiedBackend(t)
+	s, _ := newServer(t, f, configWithOrigin())
 	srv := httptest.NewServer(s.Handler())
 	defer srv.Close()
 
 	fetcher, err := torchwood.NewTileFetcher(srv.URL, torchwood.WithHTTPClient(&http.Client{
-		Transport: withToken{"Bearer " + readerToken},
+		Transport: tokenTransport{"Bearer " + readerToken},
 	}))
 	if err != nil {
 		t.Fatal(err)
@@ -248,22 +210,22 @@ func TestTorchwoodReadsServer(t *testing.T) {
 		read++
 	}
 
-	if err := c.Err(); err != nil || read != f.covers {
-		t.Errorf("%d of %d entries were read: %v", read, f.covers, err)
+	if err := c.Err(); err != nil || read != f.certifiedSize {
+		t.Errorf("%d of %d entries were read: %v", read, f.certifiedSize, err)
 	}
 }
 
-// TestBundlesBounded checks the memory limit for bundles that are being sent.
-func TestBundlesBounded(t *testing.T) {
-	f, _ := certifiedLedger(t)
+// TestTiles_LimitResponseMemory checks the memory limit for bundles that are being sent.
+func TestTiles_LimitResponseMemory(t *testing.T) {
+	f, _ := newCertifiedBackend(t)
 	s, reg := newServer(t, f, api.Config{Open: true, BundlesBytesMax: 256 * 65537})
 	block := make(chan struct{})
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		s.Handler().ServeHTTP(slow{w, block}, r)
+		s.Handler().ServeHTTP(blockingWriter{w, block}, r)
 	}))
 	defer srv.Close()
 
-	bundle := call(s, "GET", "/tile/entries/000", "").Body.Len()
+	bundle := doRequest(s, "GET", "/tile/entries/000", "").Body.Len()
 	fits := 256 * 65537 / bundle
 	answers := make(chan int, 2*fits)
 	plain := &http.Client{Transport: &http.Transport{DisableCompression: true}}
@@ -292,42 +254,42 @@ func TestBundlesBounded(t *testing.T) {
 		}
 	}
 
-	if w := call(s, "GET", "/tile/entries/000", ""); w.Code != 200 {
+	if w := doRequest(s, "GET", "/tile/entries/000", ""); w.Code != 200 {
 		t.Errorf("afterward: %d: memory was not given back", w.Code)
 	}
-	if n := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "bundles"); n != 8 {
+	if n := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "bundles"); n != 8 {
 		t.Errorf("%v were counted as turned away", n)
 	}
 }
 
-// slow writes large responses only when the test allows it.
-type slow struct {
+// blockingWriter writes large responses only when the test allows it.
+type blockingWriter struct {
 	http.ResponseWriter
 	block chan struct{}
 }
 
-func (s slow) Write(b []byte) (int, error) {
+func (s blockingWriter) Write(b []byte) (int, error) {
 	if len(b) > 4096 {
 		<-s.block
 	}
 	return s.ResponseWriter.Write(b)
 }
 
-// TestEncodedPathsReadNoEntries: an encoded slash selects the route of the hashes, which needs a lower role than that
-// of the entries.
-func TestEncodedPathsReadNoEntries(t *testing.T) {
-	withTokens, secrets := withRoles()
+// TestTiles_EncodedPathsReturnNoEntries: an encoded slash selects the route of the hashes, which needs a lower role
+// than that of the entries.
+func TestTiles_EncodedPathsReturnNoEntries(t *testing.T) {
+	withTokens, secrets := configWithTokens()
 	for who, c := range map[string]struct {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with open registration": {withOrigin(), nil},
+		"nobody, at a node with open registration": {configWithOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},
 	} {
-		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
-		if w := call(s, "GET", "/tile/0/000.p/8", "", c.headers...); w.Code != http.StatusOK {
+		s, _ := newServer(t, &fakeBackend{certifiedSize: 40}, c.cfg)
+		if w := doRequest(s, "GET", "/tile/0/000.p/8", "", c.headers...); w.Code != http.StatusOK {
 			t.Fatalf("%s: the hashes have status %d, want 200", who, w.Code)
 		}
 
@@ -335,9 +297,53 @@ func TestEncodedPathsReadNoEntries(t *testing.T) {
 			"/tile/entries/000.p/8", "/tile/entries%2F000.p/8", "/tile/entries%2f000.p%2F8", "/tile/%65ntries/000.p/8",
 			"/tile/%65ntries%2F000.p/8",
 		} {
-			if w := call(s, "GET", path, "", c.headers...); w.Code == http.StatusOK {
+			if w := doRequest(s, "GET", path, "", c.headers...); w.Code == http.StatusOK {
 				t.Errorf("%s reads %d bytes at %s", who, w.Body.Len(), path)
 			}
+		}
+	}
+}
+
+// An encoded slash selects the route of the hashes, whose handler must not return entries.
+func TestTiles_EncodedSlashReturnsNoEntries(t *testing.T) {
+	withTokens, secrets := configWithTokens()
+	for name, c := range map[string]struct {
+		cfg     api.Config
+		headers []string
+	}{
+		"nobody, at a node with open registration": {configWithOrigin(), nil},
+		"the role agent": {
+			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
+		},
+	} {
+		s, _ := newServer(t, &fakeBackend{certifiedSize: 40}, c.cfg)
+		if w := doRequest(s, "GET", "/tile/entries%2F000.p/8", "", c.headers...); w.Code == http.StatusOK {
+			t.Errorf("%s reads %d bytes of entries, with Cache-Control: %s",
+				name, w.Body.Len(), w.Header().Get("Cache-Control"))
+		}
+	}
+}
+
+// TestReportBackup_RejectsCrossOrigin sends what a form of another site does. It would silence the alert for old
+// backups.
+func TestReportBackup_RejectsCrossOrigin(t *testing.T) {
+	s, _ := newServer(t, &fakeBackend{}, api.Config{Open: true})
+	for site, want := range map[string]int{"": http.StatusOK, "cross-site": http.StatusForbidden} {
+		if w := doRequest(s, http.MethodPost, "/v1/backups", "", "Sec-Fetch-Site", site); w.Code != want {
+			t.Errorf("with Sec-Fetch-Site %q: %d, want %d", site, w.Code, want)
+		}
+	}
+}
+
+func TestReportBackup_RequiresOperatorOrBackupReader(t *testing.T) {
+	cfg, secrets := configWithTokens()
+	s, _ := newServer(t, &fakeBackend{}, cfg)
+	for token, want := range map[string]int{
+		secrets[auth.Reader]: http.StatusForbidden, secrets[auth.Approver]: http.StatusForbidden,
+		secrets[auth.Operator]: http.StatusOK, backupToken: http.StatusOK,
+	} {
+		if w := (visitor{token: token}).send(s, http.MethodPost, "/v1/backups", ""); w.Code != want {
+			t.Errorf("%s gets %d %s, want %d", token, w.Code, w.Body, want)
 		}
 	}
 }

@@ -47,9 +47,9 @@ type response struct {
 	Content map[string]struct{ Schema object } // by media type
 }
 
-// answers is a schema of {"GET /v1/status 200 application/json": the answer}, which has a member for each answer in
+// responseSchemas is a schema of {"GET /v1/status 200 application/json": the body}, with one field for each response in
 // openapi.json.
-var answers = sync.OnceValue(func() *jsonschema.Resolved {
+var responseSchemas = sync.OnceValue(func() *jsonschema.Resolved {
 	text, err := os.ReadFile("../../sdk/wire/openapi.json")
 	if err != nil {
 		panic(err)
@@ -60,7 +60,7 @@ var answers = sync.OnceValue(func() *jsonschema.Resolved {
 		panic(err)
 	}
 
-	members := object{}
+	fields := object{}
 	for target, methods := range d.Paths {
 		for method, operation := range methods {
 			for status, answer := range operation.Responses {
@@ -71,35 +71,35 @@ var answers = sync.OnceValue(func() *jsonschema.Resolved {
 					if content.Schema == nil { // bytes
 						content.Schema = object{}
 					}
-					members[strings.ToUpper(method)+" "+target+" "+status+" "+media] = content.Schema
+					fields[strings.ToUpper(method)+" "+target+" "+status+" "+media] = content.Schema
 				}
 			}
 		}
 	}
 
-	schema := object{"type": "object", "properties": members, "$defs": d.Components.Schemas}
-	forbidOthers(schema)
-	return resolve(schema)
+	schema := object{"type": "object", "properties": fields, "$defs": d.Components.Schemas}
+	forbidUnknownFields(schema)
+	return resolveSchema(schema)
 })
 
-// forbidOthers forbids fields that an object's schema does not list, so that the tests find them.
-func forbidOthers(v any) {
+// forbidUnknownFields forbids fields that an object's schema does not list, so that the tests find them.
+func forbidUnknownFields(v any) {
 	switch v := v.(type) {
 	case object:
 		if v["properties"] != nil && v["type"] == "object" {
 			v["additionalProperties"] = false
 		}
-		for _, member := range v {
-			forbidOthers(member)
+		for _, field := range v {
+			forbidUnknownFields(field)
 		}
 	case []any:
 		for _, one := range v {
-			forbidOthers(one)
+			forbidUnknownFields(one)
 		}
 	}
 }
 
-func resolve(schema object) *jsonschema.Resolved {
+func resolveSchema(schema object) *jsonschema.Resolved {
 	text, err := json.Marshal(schema)
 	if err != nil {
 		panic(err)
@@ -117,8 +117,8 @@ func resolve(schema object) *jsonschema.Resolved {
 	return r
 }
 
-// check fails the test if openapi.json does not have a response's status, media type and form.
-func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
+// validateResponse fails the test if openapi.json does not have a response's status, media type and form.
+func (s *server) validateResponse(r *http.Request, w *httptest.ResponseRecorder) {
 	if r.Pattern == "/" || slices.Contains(ui.Paths(), strings.TrimPrefix(r.Pattern, "POST ")) || slices.Contains(auth.LoginPaths(), r.Pattern) || w.Code == http.StatusMethodNotAllowed || r.Method == http.MethodHead {
 		return
 	}
@@ -141,7 +141,7 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 
 	for _, text := range texts {
 		if err := described(name, text); err != nil {
-			s.differs("%s: %.1000s differs from openapi.json: %v", r.URL, text, err)
+			s.reportMismatch("%s: %.1000s differs from openapi.json: %v", r.URL, text, err)
 		}
 	}
 }
@@ -168,19 +168,19 @@ func described(answer string, text []byte) error {
 	if err := json.Unmarshal(text, &v); err != nil {
 		return err
 	}
-	return answers().Validate(object{answer: v})
+	return responseSchemas().Validate(object{answer: v})
 }
 
-// differs fails the test. A fuzz target may not use the test that started it.
-func (s *server) differs(format string, args ...any) {
+// reportMismatch fails the test. A fuzz target may not use the test that started it.
+func (s *server) reportMismatch(format string, args ...any) {
 	if _, fuzz := s.t.(*testing.F); fuzz {
 		panic(fmt.Sprintf(format, args...))
 	}
 	s.t.Errorf(format, args...)
 }
 
-// TestOpenAPIIsValid checks openapi.json with the schema of OpenAPI 3.1 from spec.openapis.org.
-func TestOpenAPIIsValid(t *testing.T) {
+// TestOpenAPI_IsValid checks openapi.json with the schema of OpenAPI 3.1 from spec.openapis.org.
+func TestOpenAPI_IsValid(t *testing.T) {
 	var schema, description object
 	for file, into := range map[string]*object{
 		"testdata/openapi-3.1.schema.json": &schema,
@@ -195,7 +195,7 @@ func TestOpenAPIIsValid(t *testing.T) {
 		}
 	}
 
-	form := resolve(schema)
+	form := resolveSchema(schema)
 	if err := form.Validate(description); err != nil {
 		t.Error(err)
 	}
@@ -206,8 +206,8 @@ func TestOpenAPIIsValid(t *testing.T) {
 	}
 }
 
-// TestReceiptIsDescribed checks receipts with random members, as the state machine writes them.
-func TestReceiptIsDescribed(t *testing.T) {
+// TestOpenAPI_DescribesReceipts checks receipts with random fields, as the state machine writes them.
+func TestOpenAPI_DescribesReceipts(t *testing.T) {
 	random := rapid.Make[fsm.Receipt]()
 	var all []byte
 	rapid.Check(t, func(t *rapid.T) {
@@ -222,9 +222,9 @@ func TestReceiptIsDescribed(t *testing.T) {
 		all = append(all, text...)
 	})
 
-	for _, member := range []string{"fate", "added", "budget", "market", "unlicensed"} {
-		if !bytes.Contains(all, []byte(`"`+member+`":`)) {
-			t.Errorf("no receipt had the member %s", member)
+	for _, field := range []string{"fate", "added", "budget", "market", "unlicensed"} {
+		if !bytes.Contains(all, []byte(`"`+field+`":`)) {
+			t.Errorf("no receipt had the field %s", field)
 		}
 	}
 }

@@ -25,22 +25,22 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// refundsRegion returns a region at the present time, in which refunds wait for the team finance.
-func refundsRegion(t *testing.T) (*testregion.Region, *server) {
+// newRefundsRegion returns a region at the present time, in which refunds wait for the team finance.
+func newRefundsRegion(t *testing.T) (*testregion.Region, *server) {
 	t.Helper()
 	r := testregion.NewAt(t, fsmtest.New(1, 1, func(d *federation.Document) {
 		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: r, ask: {tool: refund}, by: 'team:finance'}]")
 	}), "a", time.Now().UnixMilli())
 
-	cfg, _ := withRoles()
+	cfg, _ := configWithTokens()
 	cfg.Origin = r.Fed.Document.Name + "/a"
-	s, _ := newServer(t, &fake{region: r}, cfg)
+	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 	return r, s
 }
 
-func TestWhoSeesAWaitingCall(t *testing.T) {
-	r, s := refundsRegion(t)
-	_, tokens := withRoles()
+func TestApprovals_VisibilityBySender(t *testing.T) {
+	r, s := newRefundsRegion(t)
+	_, tokens := configWithTokens()
 	bot := r.Enroll("bot", "shop")
 	fay := r.Enroll("fay", "fay", "finance")
 	sam := r.Enroll("sam", "sam", "sales")
@@ -50,7 +50,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	r.Accept(r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "gone"}, "",
 		func(d *pci.Draft) { d.Nonce[0]++ }))
 
-	// The fake backend has this text beside every entry.
+	// The fake backend has this attachment for every entry.
 	call, _ := r.Ask(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
 	why := attachment.Digest{SHA256: (&attachment.Attachment{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
@@ -71,18 +71,18 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		"the owner's login":          {visitor{peer: approverLogin("boss")}, []string{all, all, "", "", all}},
 		"her token":                  {visitor{token: approverTokenOf + "fay"}, []string{none, all, none, none, none}},
 		"a token without owner":      {visitor{token: tokens[auth.Approver]}, []string{none, none, none, none, none}},
-		"her key alone":              {visitor{token: tokenOfKey(fay.Key)}, []string{none, none, none, none, none}},
+		"her key alone":              {visitor{token: keyToken(fay.Key)}, []string{none, none, none, none, none}},
 		"her key as a peer":          {visitor{peer: fay.Key}, []string{none, none, none, none, none}},
-		"her key elsewhere":          {visitor{token: tokenOfKey(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},
-		"her key on her workstation": {visitor{token: tokenOfKey(fay.Key), peer: workstation.Key}, []string{none, all, none, none, all}},
+		"her key elsewhere":          {visitor{token: keyToken(fay.Key), peer: bot.Key}, []string{none, none, none, none, none}},
+		"her key on her workstation": {visitor{token: keyToken(fay.Key), peer: workstation.Key}, []string{none, all, none, none, all}},
 		"her workstation":            {visitor{peer: workstation.Key}, []string{none, "call", none, none, none}},
-		"another approver":           {visitor{token: tokenOfKey(sam.Key), peer: r.Enroll("desk", "sam").Key}, []string{none, none, "", none, none}},
+		"another approver":           {visitor{token: keyToken(sam.Key), peer: r.Enroll("desk", "sam").Key}, []string{none, none, "", none, none}},
 		"a revoked approver":         {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
 		"the agent":                  {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
 		"another agent":              {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
 	} {
 		for i, target := range targets {
-			w := c.from.ask(s, http.MethodGet, target, "")
+			w := c.from.send(s, http.MethodGet, target, "")
 			var got []string
 			for field := range strings.FieldsSeq(all) {
 				if strings.Contains(w.Body.String(), `"`+field+`":`) {
@@ -99,15 +99,15 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	}
 }
 
-func TestAnApproversKeyReadsNothingAlone(t *testing.T) {
-	r, s := refundsRegion(t)
+func TestApprovals_ApproverKeyAloneReadsNothing(t *testing.T) {
+	r, s := newRefundsRegion(t)
 	bot := r.Enroll("bot", "fay")
 	fay := r.Enroll("fay", "fay", "finance")
 	call, _ := r.Ask(bot, "refund", "why")
 
 	for _, target := range []string{"/v1/spending", "/v1/agents/bot/requests/" + call} {
 		for key, wantRefusal := range map[*pci.PrivateKey]bool{fay.Key: true, bot.Key: false} {
-			code := visitor{token: tokenOfKey(key)}.ask(s, http.MethodGet, target, "").Code
+			code := visitor{token: keyToken(key)}.send(s, http.MethodGet, target, "").Code
 			if refused := code == http.StatusUnauthorized || code == http.StatusForbidden; refused != wantRefusal {
 				t.Errorf("%s with the approver's key (%t): got %d", target, wantRefusal, code)
 			}
@@ -115,8 +115,8 @@ func TestAnApproversKeyReadsNothingAlone(t *testing.T) {
 	}
 }
 
-func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
-	r, s := refundsRegion(t)
+func TestApprovals_ClientPaginatesAndVerifiesAttachments(t *testing.T) {
+	r, s := newRefundsRegion(t)
 	bot := r.Enroll("bot", "shop")
 	fay := r.Enroll("fay", "fay", "finance")
 	call, _ := r.Ask(bot, "refund", "why")
@@ -124,7 +124,7 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 		r.Ask(bot, "refund", fmt.Sprint(i))
 	}
 
-	_, tokens := withRoles()
+	_, tokens := configWithTokens()
 	nodeThatShows := func(text string) *client.Client {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			honest := httptest.NewRecorder()
@@ -162,8 +162,8 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 	}
 }
 
-func TestAFloodHidesNoOtherAgent(t *testing.T) {
-	r, s := refundsRegion(t)
+func TestApprovals_FloodHidesNoOtherAgent(t *testing.T) {
+	r, s := newRefundsRegion(t)
 	for name, calls := range map[string]int{"flood": 40, "flood-too": 40, "a": 1, "b": 1, "c": 1} {
 		agent := r.Enroll(name, "shop")
 		for i := range calls {
@@ -183,7 +183,7 @@ func TestAFloodHidesNoOtherAgent(t *testing.T) {
 	}
 	defer c.Close()
 
-	_, tokens := withRoles()
+	_, tokens := configWithTokens()
 	desk := operate.Approver{Region: c.WithToken(tokens[auth.Reader])}
 	for _, want := range []struct {
 		countMax, calls int
@@ -198,7 +198,7 @@ func TestAFloodHidesNoOtherAgent(t *testing.T) {
 	}
 }
 
-func TestApproverIsWarnedOfCallsFromBeforeNewKeys(t *testing.T) {
+func TestApprovals_WarnOfCallsBeforeKeyChange(t *testing.T) {
 	pods := testregion.NewPods(t, time.Now().UnixMilli())
 	before := pods.RunApproved(pods.Join("old"), "refund")
 	pods.AdoptNewKeys("a")
@@ -207,10 +207,10 @@ func TestApproverIsWarnedOfCallsFromBeforeNewKeys(t *testing.T) {
 	fresh.Follow(pods.Document())
 	pods.Ask(fresh, "refund", "again")
 
-	s, _ := newServer(t, &fake{region: pods.Region}, api.Config{CallIndex: indexOf(t, pods.Region), Open: true})
+	s, _ := newServer(t, &fakeBackend{region: pods.Region}, api.Config{CallIndex: newCallIndex(t, pods.Region), Open: true})
 	var page wire.Requests
 	check.Eventually(t, check.Patience, "the index has the request", func() bool {
-		check.NoError(t, json.Unmarshal(call(s, "GET", "/v1/approvals", "").Body.Bytes(), &page))
+		check.NoError(t, json.Unmarshal(doRequest(s, "GET", "/v1/approvals", "").Body.Bytes(), &page))
 		return len(page.Requests) != 1 || page.Requests[0].Equal == nil || page.Requests[0].Equal.At != ""
 	})
 

@@ -21,35 +21,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// inBubble serves on a network in virtual time.
-func inBubble(t *testing.T, f *fake, cfg api.Config, test func(t *testing.T, l *pipeListener, s *api.Server)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		s, _ := newServer(t, f, cfg)
-		l, served := newPipeListener(), make(chan error)
-		go func() { served <- s.Serve(l) }()
-		test(t, l, s.Server)
-		if err := s.Shutdown(t.Context()); err != nil {
-			t.Errorf("shut down: %v", err)
-		}
-		if err := <-served; err != nil {
-			t.Errorf("serve: %v", err)
-		}
-	})
-}
-
-func mustDial(t *testing.T, l *pipeListener) net.Conn {
-	t.Helper()
-	c, err := l.dial()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-// TestSlowClients: clients that send too slowly or nothing are disconnected in time.
-func TestSlowClients(t *testing.T) {
+// TestServer_DisconnectsSlowSenders: clients that send too slowly or nothing are disconnected in time.
+func TestServer_DisconnectsSlowSenders(t *testing.T) {
 	cases := map[string]struct {
 		send   string
 		within time.Duration
@@ -71,7 +44,7 @@ func TestSlowClients(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, &fake{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+			serveInSynctest(t, &fakeBackend{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				began := time.Now()
 				conn := mustDial(t, l)
 				go func() { _, _ = io.WriteString(conn, c.send) }()
@@ -88,10 +61,11 @@ func TestSlowClients(t *testing.T) {
 	}
 }
 
-// TestHalfOpen: a client that disconnects in the middle of a request must leave nothing behind.
-func TestHalfOpen(t *testing.T) {
-	f := &fake{}
-	inBubble(t, f, api.Config{ConnectionsMax: 1}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+// TestServer_ReleasesAbortedConnections: a client that disconnects in the middle of a request must leave nothing
+// behind.
+func TestServer_ReleasesAbortedConnections(t *testing.T) {
+	f := &fakeBackend{}
+	serveInSynctest(t, f, api.Config{ConnectionsMax: 1}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		for _, part := range []string{
 			"", "POST /v1/pr", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{",
 		} {
@@ -105,7 +79,7 @@ func TestHalfOpen(t *testing.T) {
 		}
 
 		// The limit is one connection, so this one is only served if the others are closed.
-		res, body := exchange(t, mustDial(t, l), "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+		res, body := roundTripRaw(t, mustDial(t, l), "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 		if res.StatusCode != 200 {
 			t.Errorf("GET /healthz after half-open connections: got %d %s, want 200", res.StatusCode, body)
 		}
@@ -115,9 +89,9 @@ func TestHalfOpen(t *testing.T) {
 	})
 }
 
-// TestSlowReader: a client that does not read its response must not block the server.
-func TestSlowReader(t *testing.T) {
-	inBubble(t, &fake{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+// TestServer_DisconnectsSlowReader: a client that does not read its response must not block the server.
+func TestServer_DisconnectsSlowReader(t *testing.T) {
+	serveInSynctest(t, &fakeBackend{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		began := time.Now()
 		c := mustDial(t, l)
 		if _, err := io.WriteString(c, "GET /v1/status HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
@@ -134,14 +108,15 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// TestLimitsOverTLS checks that clients which never finish a handshake, or read nothing more, do not hold up others.
-func TestLimitsOverTLS(t *testing.T) {
+// TestServer_EvictsIdleTLSConnections checks that clients which never finish a handshake, or read nothing more, do not
+// hold up others.
+func TestServer_EvictsIdleTLSConnections(t *testing.T) {
 	certified := httptest.NewTLSServer(nil) // for its certificate
 	certified.Close()
 	authority := x509.NewCertPool()
 	authority.AddCert(certified.Certificate())
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newServer(t, &fake{}, api.Config{ConnectionsMax: 1})
+		s, _ := newServer(t, &fakeBackend{}, api.Config{ConnectionsMax: 1})
 		l, served := newPipeListener(), make(chan error)
 		go func() { served <- s.ServeTLS(l, certified.TLS) }()
 		began := time.Now()
@@ -152,7 +127,7 @@ func TestLimitsOverTLS(t *testing.T) {
 				ServerName: "example.com",
 				MinVersion: tls.VersionTLS12,
 			})
-			if res, body := exchange(t, c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
+			if res, body := roundTripRaw(t, c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
 				t.Errorf("GET /healthz beside a silent connection: got %d %s, want 200", res.StatusCode, body)
 			}
 			synctest.Wait() // until the server waits for the next request
@@ -167,29 +142,30 @@ func TestLimitsOverTLS(t *testing.T) {
 	})
 }
 
-func TestHeaderLimit(t *testing.T) {
-	inBubble(t, &fake{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+func TestServer_LimitsHeaderSize(t *testing.T) {
+	serveInSynctest(t, &fakeBackend{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		request := func(size int) string {
 			const frame = "GET /healthz HTTP/1.1\r\nHost: x\r\nX-Fill: \r\n\r\n"
 			return strings.Replace(frame, "X-Fill: ", "X-Fill: "+strings.Repeat("a", size-len(frame)), 1)
 		}
-		if res, body := exchange(t, mustDial(t, l), request(api.HeaderBytesMax-4<<10)); res.StatusCode != 200 {
+		if res, body := roundTripRaw(t, mustDial(t, l), request(api.HeaderBytesMax-4<<10)); res.StatusCode != 200 {
 			t.Errorf("headers of 12 KiB: %d %s", res.StatusCode, body)
 		}
-		if res, body := exchange(t, mustDial(t, l), request(api.HeaderBytesMax+1)); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+		if res, body := roundTripRaw(t, mustDial(t, l), request(api.HeaderBytesMax+1)); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 			t.Errorf("headers beyond the limit: %d %s", res.StatusCode, body)
 		}
 
 		long := "GET /" + strings.Repeat("a", api.HeaderBytesMax) + " HTTP/1.1\r\nHost: x\r\n\r\n"
-		if res, body := exchange(t, mustDial(t, l), long); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+		if res, body := roundTripRaw(t, mustDial(t, l), long); res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 			t.Errorf("a request line beyond the limit: %d %s", res.StatusCode, body)
 		}
 	})
 }
 
-// TestMalformed: the server must answer or close invalid requests, and never panic.
-func TestMalformed(t *testing.T) {
-	inBubble(t, &fake{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+// TestServer_RejectsMalformedRequests: the server must reject invalid requests or close their connections, and never
+// panic.
+func TestServer_RejectsMalformedRequests(t *testing.T) {
+	serveInSynctest(t, &fakeBackend{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		for _, text := range []string{
 			"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n",
 			"GET / HTTP/9.9\r\n\r\n",
@@ -198,7 +174,7 @@ func TestMalformed(t *testing.T) {
 			"POST /v1/proofs HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nzz\r\n",
 			"GET /v1/sessions/%zz HTTP/1.1\r\nHost: x\r\n\r\n",
 		} {
-			res, _ := exchange(t, mustDial(t, l), text)
+			res, _ := roundTripRaw(t, mustDial(t, l), text)
 			if res.StatusCode < 400 || res.StatusCode > 505 {
 				t.Errorf("malformed request %.60q: %d, want a status from 400 to 505", text, res.StatusCode)
 			}
@@ -206,46 +182,46 @@ func TestMalformed(t *testing.T) {
 	})
 }
 
-// TestConnectionLimit: a new connection beyond the limit replaces the one that has been idle for longest. If all are
-// busy, it waits.
-func TestConnectionLimit(t *testing.T) {
+// TestServer_EvictsLongestIdleConnection: a new connection beyond the limit replaces the one that has been idle for
+// longest. If all are busy, it waits.
+func TestServer_EvictsLongestIdleConnection(t *testing.T) {
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
 	var block chan struct{} // of the bubble
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+	f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		<-block
-		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
 	}}
-	inBubble(t, f, api.Config{ConnectionsMax: 2}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+	serveInSynctest(t, f, api.Config{ConnectionsMax: 2}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		block = make(chan struct{})
 		first, second := mustDial(t, l), mustDial(t, l)
 		for _, c := range []net.Conn{first, second, first} {
-			if res, _ := exchange(t, c, get); res.StatusCode != 200 {
+			if res, _ := roundTripRaw(t, c, get); res.StatusCode != 200 {
 				t.Fatalf("connection within the limit: got %s, want 200", res.Status)
 			}
-			synctest.Wait() // a connection is idle a moment after the client has the answer
+			synctest.Wait() // a connection is idle a moment after the client has the response
 		}
 		third := mustDial(t, l)
-		if res, _ := exchange(t, third, get); res.StatusCode != 200 {
+		if res, _ := roundTripRaw(t, third, get); res.StatusCode != 200 {
 			t.Fatalf("third connection while two are idle: got %s, want 200", res.Status)
 		}
 		if n, err := second.Read(make([]byte, 1)); err == nil {
 			t.Errorf("the one that was idle for longest is open: %d bytes", n)
 		}
-		if res, _ := exchange(t, first, get); res.StatusCode != 200 {
+		if res, _ := roundTripRaw(t, first, get); res.StatusCode != 200 {
 			t.Errorf("another gave way: %s", res.Status)
 		}
 
 		answers := make(chan int, 2)
 		for _, c := range []net.Conn{first, third} {
 			go func() {
-				res, _ := exchange(t, c, post)
+				res, _ := roundTripRaw(t, c, post)
 				answers <- res.StatusCode
 			}()
 		}
 		synctest.Wait()
 		fourth, served := mustDial(t, l), make(chan time.Time, 1)
 		go func() {
-			exchange(t, fourth, get)
+			roundTripRaw(t, fourth, get)
 			served <- time.Now()
 		}()
 		<-time.After(3 * time.Second)
@@ -261,12 +237,12 @@ func TestConnectionLimit(t *testing.T) {
 	})
 }
 
-// TestTenThousandConnections opens ten times as many connections as the limit allows. They send half a request, half a
-// body or nothing. An honest client must still get its responses at once, on new and on existing connections.
-func TestTenThousandConnections(t *testing.T) {
+// TestServer_SurvivesConnectionFlood opens ten times as many connections as the limit allows. They send half a request,
+// half a body or nothing. An honest client must still get its responses at once, on new and on existing connections.
+func TestServer_SurvivesConnectionFlood(t *testing.T) {
 	const crowd = 10_000
 	synctest.Test(t, func(t *testing.T) {
-		s, reg := newServer(t, &fake{}, api.Config{})
+		s, reg := newServer(t, &fakeBackend{}, api.Config{})
 		l, served := newPipeListener(), make(chan error)
 		go func() { served <- s.Serve(l) }()
 		texts := []string{
@@ -286,7 +262,7 @@ func TestTenThousandConnections(t *testing.T) {
 			if i%100 == 0 {
 				synctest.Wait()
 				for _, honest := range []net.Conn{kept, mustDial(t, l)} {
-					if res, body := exchange(t, honest, "GET /v1/policy HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
+					if res, body := roundTripRaw(t, honest, "GET /v1/policy HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
 						t.Fatalf("with %d connections: %d %s", i, res.StatusCode, body)
 					}
 					answered++
@@ -299,7 +275,7 @@ func TestTenThousandConnections(t *testing.T) {
 		}
 
 		const limit = 1024 // of Config, unless it says otherwise
-		if got := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "connections"); got < crowd-limit {
+		if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "connections"); got < crowd-limit {
 			t.Errorf("%v gave way of %d", got, crowd)
 		}
 		if err := errors.Join(s.Shutdown(t.Context()), <-served); err != nil {
@@ -308,29 +284,29 @@ func TestTenThousandConnections(t *testing.T) {
 	})
 }
 
-// TestRequestLimit: requests beyond the limit get 429. Health and metrics still work.
-func TestRequestLimit(t *testing.T) {
+// TestServer_LimitsConcurrentRequests: requests beyond the limit get 429. Health and metrics still work.
+func TestServer_LimitsConcurrentRequests(t *testing.T) {
 	entered, block := make(chan struct{}, 2), make(chan struct{})
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+	f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		entered <- struct{}{}
 		<-block
-		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
 	}}
 
 	s, reg := newServer(t, f, api.Config{RequestsMax: 2})
 	codes := make(chan int)
 	for range 2 {
-		go func() { codes <- call(s, "POST", "/v1/proofs", "{}").Code }()
+		go func() { codes <- doRequest(s, "POST", "/v1/proofs", "{}").Code }()
 		<-entered
 	}
 
-	w := call(s, "GET", "/v1/policy", "")
-	if p := recorded(t, w, 429); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
+	w := doRequest(s, "GET", "/v1/policy", "")
+	if p := expectRecordedProblem(t, w, 429); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
 		t.Errorf("request over the limit: got %+v, want Retry-After and the limit of 2 requests", p)
 	}
 
 	for _, target := range []string{"/healthz", "/readyz", "/metrics"} {
-		if w := call(s, "GET", target, ""); w.Code != 200 {
+		if w := doRequest(s, "GET", target, ""); w.Code != 200 {
 			t.Errorf("%s under load: %d", target, w.Code)
 		}
 	}
@@ -342,35 +318,35 @@ func TestRequestLimit(t *testing.T) {
 		}
 	}
 
-	if w := call(s, "GET", "/v1/policy", ""); w.Code != 200 {
+	if w := doRequest(s, "GET", "/v1/policy", ""); w.Code != 200 {
 		t.Errorf("after the load: %d", w.Code)
 	}
-	if got := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "requests"); got != 1 {
+	if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "requests"); got != 1 {
 		t.Errorf("%v turned away", got)
 	}
 }
 
-// TestRequestTimeout: the server must not wait for ever for a backend.
-func TestRequestTimeout(t *testing.T) {
-	f := &fake{submit: func(ctx context.Context, _ [][]byte) ([]api.ProofResult, error) {
+// TestServer_TimesOutBackend: the server must not wait for ever for a backend.
+func TestServer_TimesOutBackend(t *testing.T) {
+	f := &fakeBackend{submit: func(ctx context.Context, _ [][]byte) ([]api.ProofResult, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}}
-	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+	serveInSynctest(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		began := time.Now()
-		res, body := exchange(t, mustDial(t, l), "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
-		problemOf(t, res, body, 503)
+		res, body := roundTripRaw(t, mustDial(t, l), "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
+		expectProblem(t, res, body, 503)
 		if took := time.Since(began); took != 15*time.Second {
 			t.Errorf("answered after %v", took)
 		}
 	})
 }
 
-// TestShutdown waits for active requests, but no longer than allowed.
-func TestShutdown(t *testing.T) {
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+// TestShutdown_WaitsForActiveRequests waits for active requests, but no longer than allowed.
+func TestShutdown_WaitsForActiveRequests(t *testing.T) {
+	f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		<-time.After(10 * time.Second)
-		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
 	}}
 	const post = "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
 	for _, patience := range []time.Duration{3 * time.Second, time.Minute} {
@@ -414,10 +390,10 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
-// TestShutdownDoesNotWaitForTheSilent: clients open connections before they need them.
-func TestShutdownDoesNotWaitForTheSilent(t *testing.T) {
+// TestShutdown_ClosesUnusedConnections: clients open connections before they need them.
+func TestShutdown_ClosesUnusedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newServer(t, &fake{}, api.Config{})
+		s, _ := newServer(t, &fakeBackend{}, api.Config{})
 		l, served := newPipeListener(), make(chan error, 1)
 		go func() { served <- s.Serve(l) }()
 		c := mustDial(t, l)
@@ -435,9 +411,9 @@ func TestShutdownDoesNotWaitForTheSilent(t *testing.T) {
 	})
 }
 
-// TestExpectContinue: curl asks before it sends a body above 1 MiB.
-func TestExpectContinue(t *testing.T) {
-	inBubble(t, &fake{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+// TestServer_SupportsExpectContinue: curl asks before it sends a body above 1 MiB.
+func TestServer_SupportsExpectContinue(t *testing.T) {
+	serveInSynctest(t, &fakeBackend{}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		c := mustDial(t, l)
 		r := bufio.NewReader(c)
 		body := envelope(t, map[string]any{"a": 1})
@@ -457,8 +433,90 @@ func TestExpectContinue(t *testing.T) {
 		_, _ = io.Copy(io.Discard, res.Body)
 
 		// A body that is announced too large is refused before it is sent.
-		res, text := exchange(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n",
+		res, text := roundTripRaw(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n",
 			wire.ProofBytesMax+1))
-		problemOf(t, res, text, http.StatusRequestEntityTooLarge)
+		expectProblem(t, res, text, http.StatusRequestEntityTooLarge)
+	})
+}
+
+func TestReadiness_FailsIfNotReadyOrShutDown(t *testing.T) {
+	f := &fakeBackend{readyErr: fmt.Errorf("the ledger is being caught up")}
+	s, _ := newServer(t, f, api.Config{RequestsMax: 1})
+	if p := expectRecordedProblem(t, doRequest(s, "GET", "/readyz", ""), 503); !strings.Contains(p.Detail, "caught up") {
+		t.Errorf("GET /readyz: got %s, want it to say that the node has not caught up", p.Detail)
+	}
+	if w := doRequest(s, "GET", "/healthz", ""); w.Code != 200 {
+		t.Errorf("healthz %d", w.Code)
+	}
+
+	f.readyErr = nil
+	if err := s.Shutdown(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expectRecordedProblem(t, doRequest(s, "GET", "/readyz", ""), 503)
+}
+
+func TestReadiness_AsVoterRequiresVote(t *testing.T) {
+	for votes, want := range map[bool]int{true: http.StatusOK, false: http.StatusServiceUnavailable} {
+		s, _ := newServer(t, &fakeBackend{}, api.Config{Votes: func() bool { return votes }})
+		if got := doRequest(s, "GET", "/readyz?as=voter", "").Code; got != want {
+			t.Errorf("with a vote: %v; /readyz?as=voter answers %d, want %d", votes, got, want)
+		}
+	}
+}
+
+func TestShutdown_EndsEventStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		s, _ := newServer(t, f, api.Config{})
+		l, served := newPipeListener(), make(chan error)
+		go func() { served <- s.Serve(l) }()
+		st := openEventStream(t, l, "")
+		st.expectEvents(retryEvent)
+		ended := make(chan error, 1)
+		go func() {
+			_, err := io.ReadAll(st.in)
+			ended <- err
+		}()
+		began := time.Now()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if err := <-ended; err != nil {
+			t.Errorf("the stream did not end in order: %v", err)
+		}
+		if err := <-served; err != nil || time.Since(began) > time.Second {
+			t.Errorf("%v, after %v", err, time.Since(began))
+		}
+	})
+}
+
+// TestShutdown_CompletesLongPolls: at a shutdown, waiting requests get the current state.
+func TestShutdown_CompletesLongPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		s, _ := newServer(t, f, api.Config{})
+		l, served := newPipeListener(), make(chan error)
+		go func() { served <- s.Serve(l) }()
+		type answer struct {
+			status int
+			body   []byte
+		}
+		answers := make(chan answer, 1)
+		go func() {
+			res, body, _ := timedGet(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
+			answers <- answer{res.StatusCode, body}
+		}()
+		synctest.Wait()
+		began := time.Now()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if a := <-answers; a.status != 200 || finalityOf(t, a.body) != "committed" {
+			t.Errorf("the wait ended with %d %s, want 200 and committed", a.status, a.body)
+		}
+		if err := <-served; err != nil || time.Since(began) > time.Second {
+			t.Errorf("%v, after %v", err, time.Since(began))
+		}
 	})
 }

@@ -21,20 +21,20 @@ func TestDocumentLimit(t *testing.T) {
 	}
 }
 
-func TestAdopt(t *testing.T) {
+func TestSubmitAdoption(t *testing.T) {
 	var envelope, document string
-	outcome := receipt(pci.Success, knownDigest)
-	s, _ := newServer(t, &fake{adopt: func(e, d []byte) (api.ProofResult, error) {
+	outcome := resultWithReceipt(pci.Success, knownDigest)
+	s, _ := newServer(t, &fakeBackend{adopt: func(e, d []byte) (api.ProofResult, error) {
 		envelope, document = string(e), string(d)
 		return outcome, nil
 	}}, api.Config{})
 
 	// Both arrive in canonical form, whatever the body's spacing.
-	w := call(s, "POST", "/v1/federation/adoptions", `{ "proof": {"b": 1.50, "a": [ ]}, "document": {"z":"\u00e9","y":{ }} }`)
+	w := doRequest(s, "POST", "/v1/federation/adoptions", `{ "proof": {"b": 1.50, "a": [ ]}, "document": {"z":"\u00e9","y":{ }} }`)
 	if w.Code != 200 || envelope != `{"a":[],"b":1.50}` || document != `{"y":{},"z":"\u00e9"}` {
 		t.Fatalf("%d %s: %s and %s", w.Code, w.Body, envelope, document)
 	}
-	if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`, "Content-Type", wire.MediaNDJSON); w.Code != http.StatusUnsupportedMediaType {
+	if w := doRequest(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`, "Content-Type", wire.MediaNDJSON); w.Code != http.StatusUnsupportedMediaType {
 		t.Errorf("lines: %d", w.Code)
 	}
 
@@ -52,19 +52,19 @@ func TestAdopt(t *testing.T) {
 		"without the document": {`{"proof":{}}`, 400},
 		"without the proof":    {`{"document":{}}`, 400},
 		"a valid document":     {`{"proof":{},"document":1}`, 400},
-		"another member":       {`{"proof":{},"document":{},"force":true}`, 400},
-		"a member twice":       {`{"proof":{},"document":{},"document":{}}`, 400},
+		"another field":        {`{"proof":{},"document":{},"force":true}`, 400},
+		"a field twice":        {`{"proof":{},"document":{},"document":{}}`, 400},
 	} {
-		if w := call(s, "POST", "/v1/federation/adoptions", c.body); w.Code != c.want {
+		if w := doRequest(s, "POST", "/v1/federation/adoptions", c.body); w.Code != c.want {
 			t.Errorf("%s: %d %.200s, want %d", name, w.Code, w.Body, c.want)
 		}
 	}
 
 	for want, o := range map[int]api.ProofResult{
-		403: receipt(pci.RejectRoleViolation, knownDigest), 400: {Err: pci.Rejectf(pci.RejectSchema, "x")}, 500: {},
+		403: resultWithReceipt(pci.RejectRoleViolation, knownDigest), 400: {Err: pci.Rejectf(pci.RejectSchema, "x")}, 500: {},
 	} {
 		outcome = o
-		if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`); w.Code != want {
+		if w := doRequest(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`); w.Code != want {
 			t.Errorf("%+v: %d, want %d", o, w.Code, want)
 		}
 	}
@@ -80,13 +80,13 @@ func FuzzAdopt(f *testing.F) {
 	}
 
 	var got [][]byte
-	s, _ := newServer(f, &fake{adopt: func(e, d []byte) (api.ProofResult, error) {
+	s, _ := newServer(f, &fakeBackend{adopt: func(e, d []byte) (api.ProofResult, error) {
 		got = [][]byte{e, d}
-		return receipt(pci.Success, knownDigest), nil
+		return resultWithReceipt(pci.Success, knownDigest), nil
 	}}, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		got = nil
-		w := call(s, "POST", "/v1/federation/adoptions", string(body))
+		w := doRequest(s, "POST", "/v1/federation/adoptions", string(body))
 		if (w.Code == 200) != (got != nil) || got == nil && w.Code != 400 && w.Code != 413 {
 			t.Fatalf("%d, and the backend got %q", w.Code, got)
 		}

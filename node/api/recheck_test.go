@@ -12,12 +12,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestRequestsEndWithTheirCredential takes each kind of credential back while each kind of long request is open.
-func TestRequestsEndWithTheirCredential(t *testing.T) {
+// TestRevocation_EndsLongRequests takes each kind of credential back while each kind of long request is open.
+func TestRevocation_EndsLongRequests(t *testing.T) {
 	const open = 5 * time.Second
 	for how, header := range map[string]string{
 		"a token":               "Authorization: Bearer " + readerToken,
@@ -26,9 +25,9 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 		for _, target := range []string{
 			"/v1/events", "/network", "/v1/proofs/" + strings.Repeat("0", 64) + "?wait=attested",
 		} {
-			cfg, _ := withRoles()
-			f := &fake{size: 10}
-			inBubble(t, f, cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
+			cfg, _ := configWithTokens()
+			f := &fakeBackend{size: 10}
+			serveInSynctest(t, f, cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				c, ended := mustDial(t, l), make(chan string, 1)
 				defer c.Close()
 
@@ -52,7 +51,7 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 
 				synctest.Wait()
 				f.revoked.Store(true)
-				f.move(func() { f.size = 12 })
+				f.updateAndNotify(func() { f.size = 12 })
 				select {
 				case got := <-ended:
 					refused := strings.HasPrefix(got, "401") || strings.HasPrefix(got, "403")
@@ -78,26 +77,16 @@ func (w revokingWriter) Write(text []byte) (int, error) {
 	return w.ResponseWriter.Write(text)
 }
 
-func TestADownloadEndsWithItsCredential(t *testing.T) {
-	f, _ := certifiedLedger(t)
-	s, _ := newServer(t, f, withOrigin())
+func TestRevocation_EndsDownload(t *testing.T) {
+	f, _ := newCertifiedBackend(t)
+	s, _ := newServer(t, f, configWithOrigin())
 	token := "Bearer " + readerToken
-	whole := call(s, "GET", "/tile/entries/001", "", "Authorization", token)
+	whole := doRequest(s, "GET", "/tile/entries/001", "", "Authorization", token)
 	r, w := httptest.NewRequest(http.MethodGet, "/tile/entries/001", nil), httptest.NewRecorder()
 	r.Header.Set("Authorization", token)
 	s.Handler().ServeHTTP(revokingWriter{w, func() { f.revoked.Store(true) }}, r)
 	if w.Code != http.StatusOK || w.Body.Len() >= whole.Body.Len() {
 		t.Errorf("status %d; a reader whose token was revoked during the download got %d of %d bytes",
 			w.Code, w.Body.Len(), whole.Body.Len())
-	}
-}
-
-func TestProxiesKeepNothingThatNeedsAToken(t *testing.T) {
-	f, _ := certifiedLedger(t)
-	cfg, secrets := withRoles()
-	s, _ := newServer(t, f, cfg)
-	w := call(s, "GET", "/tile/0/000", "", "Authorization", "Bearer "+secrets[auth.Agent])
-	if control := w.Header().Get("Cache-Control"); w.Code != http.StatusOK || strings.Contains(control, "public") {
-		t.Errorf("a tile has the status %d and Cache-Control: %s", w.Code, control)
 	}
 }

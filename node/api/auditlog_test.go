@@ -90,9 +90,9 @@ type disguisedShop struct {
 	audit.Source // a report reads only attachments
 	*testregion.Region
 
-	eve   *fsmtest.Sender
-	calls []disguisedCall
-	texts map[int64][]attachment.Attachment
+	eve         *fsmtest.Sender
+	calls       []disguisedCall
+	attachments map[int64][]attachment.Attachment
 }
 
 func newDisguisedShop(t *testing.T) *disguisedShop {
@@ -107,7 +107,7 @@ rules:
 		d.Constitution.Rules = rules.Rules
 	}), "a")
 	region.Enroll("victim", "victim")
-	return &disguisedShop{Region: region, texts: map[int64][]attachment.Attachment{}}
+	return &disguisedShop{Region: region, attachments: map[int64][]attachment.Attachment{}}
 }
 
 // refund submits a call with random disguises, in a new session.
@@ -153,13 +153,13 @@ func (s *disguisedShop) refund(t *rapid.T) {
 		call.rule = receipt.Ruling.Rule
 	}
 	s.calls = append(s.calls, call)
-	s.texts[call.index] = texts
+	s.attachments[call.index] = texts
 }
 
 func (s *disguisedShop) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
 	page := &wire.EntryAttachments{}
 	for index := from; index < s.Machine.Size(); index++ {
-		for _, text := range s.texts[index] {
+		for _, text := range s.attachments[index] {
 			attached := wire.EntryAttachment{Index: index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text}
 			page.Attachments = append(page.Attachments, attached)
 		}
@@ -181,9 +181,9 @@ func lineOf(call *wire.Call) string {
 	return fmt.Sprintf("%s %s %s %s", call.ID, call.Verdict, describe.Agent(call), describe.Command(call, 0))
 }
 
-// TestNoSenderFieldHidesOrRelabelsACall compares every reader with what the test knows. The lake is another module, and
-// has TestMetaDoesNotRelabelACall.
-func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
+// TestAuditLog_SenderCannotHideOrRelabelCall compares every reader with what the test knows. The lake is another
+// module, and has TestMetaDoesNotRelabelACall.
+func TestAuditLog_SenderCannotHideOrRelabelCall(t *testing.T) {
 	check.E2E(t)
 
 	// One ledger has the calls of all rounds, so that they can also try to hide each other.
@@ -192,10 +192,10 @@ func TestNoSenderFieldHidesOrRelabelsACall(t *testing.T) {
 	rapid.Check(t, shop.refund)
 	certify(shop.Region)
 
-	index := indexOf(t, shop.Region)
-	index.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return shop.texts[entry], nil })
+	index := newCallIndex(t, shop.Region)
+	index.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return shop.attachments[entry], nil })
 	check.Must(index.Await(t.Context(), shop.Machine.Size()))
-	server, _ := newServer(t, &fake{region: shop.Region}, api.Config{CallIndex: index, Open: true})
+	server, _ := newServer(t, &fakeBackend{region: shop.Region}, api.Config{CallIndex: index, Open: true})
 
 	expect := func(reader string, got, want []string) {
 		t.Helper()
@@ -254,7 +254,7 @@ func (s *disguisedShop) listAudit(t *testing.T, query wire.CallQuery) (lines []s
 
 func listEntries(t *testing.T, server *server) (lines []string) {
 	for from := int64(1); from != 0; {
-		page := answerOf[wire.Entries](t, server, fmt.Sprint("/v1/entries?order=oldest&from=", from))
+		page := mustGetJSON[wire.Entries](t, server, fmt.Sprint("/v1/entries?order=oldest&from=", from))
 		for _, entry := range page.Entries {
 			if entry.Call != nil {
 				lines = append(lines, lineOf(entry.Call))
@@ -303,7 +303,7 @@ func listExport(t *testing.T, index *callindex.Index, count int) (lines []string
 
 // expectPage checks the row of a call in the web UI.
 func expectPage(t *testing.T, server *server, want disguisedCall) {
-	page := call(server, http.MethodGet, "/calls?text="+want.order+"+refund", "").Body.String()
+	page := doRequest(server, http.MethodGet, "/calls?text="+want.order+"+refund", "").Body.String()
 	_, row, _ := strings.Cut(page, fmt.Sprintf(`id="row-%d"`, want.index))
 	row, _, _ = strings.Cut(row, "</tr>")
 	text := strings.ToLower(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(row, " ")))

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestOnlyASubmissionGetsAdviceAboutProofs(t *testing.T) {
+func TestWriteFailure_MentionsProofsOnlyForPost(t *testing.T) {
 	for _, err := range []error{&UnavailableError{Reason: "no leader"}, context.DeadlineExceeded} {
 		for method, want := range map[string]bool{http.MethodGet: false, http.MethodPost: true} {
 			w := httptest.NewRecorder()

@@ -1,0 +1,208 @@
+package api_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/internal/auth"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// mailApproval is the id of the standing approval of [newApprovedMailRegion].
+var mailApproval = fmt.Sprintf("%064d", 1)
+
+// newApprovedMailRegion returns a region in which ada has approved all mails of bot.
+func newApprovedMailRegion(t *testing.T) *testregion.Region {
+	t.Helper()
+	rules := func(d *federation.Document) {
+		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: mail, ask: {tool: mail}}]")
+	}
+	r := testregion.New(t, fsmtest.New(4, 1, rules, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
+	r.Enroll("bot", "shop")
+
+	standing := map[string]any{"region": "a", "agent_id": "bot", "call": mailApproval, "rule": "mail"}
+	r.Accept(r.Enroll("ada", "shop", "support").Sign(action.ApprovalGrant, standing, ""))
+	return r
+}
+
+// describeProvenCall returns the approver and the result that a bundle proves.
+func describeProvenCall(t *testing.T, r *testregion.Region, body []byte) string {
+	t.Helper()
+	report := certificate.VerifyBundle(body, r.Document())
+	if !report.Valid() {
+		t.Fatalf("got %s, want a valid bundle: %v", body, report.Err())
+	}
+	return fmt.Sprintf("%s %s; %s", report.Approval.Kind, report.Approval.Approver, report.Call.Result)
+}
+
+func TestBundle_IncludesApprovalAndResult(t *testing.T) {
+	f := &fakeBackend{}
+	serveInSynctest(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+		r := newApprovedMailRegion(t)
+		bot := r.Fed.Agent("bot", r.Now)
+		mailed := r.Call(bot, "mail", "approval", mailApproval)
+		certify(r)
+		f.update(func() { f.region = r })
+
+		path := fmt.Sprintf("/v1/proofs/%d/bundle", mailed.Index)
+		expect := func(target, want string) {
+			t.Helper()
+			if _, body, _ := timedGet(t, l, target); describeProvenCall(t, r, body) != want {
+				t.Errorf("%s proves %q, want %q", target, describeProvenCall(t, r, body), want)
+			}
+		}
+		expect(path, "standing ada; not reported")
+		expect("/v1/sessions/"+mailed.Session+"/bundle", "standing ada; not reported")
+
+		f.update(func() { f.justStarted = true })
+		expect(path, "standing ada; not included")
+
+		// The certified state still has no result, but the node knows better.
+		ending := fsmtest.Transition(mailed.Session, "terminated", "previous", "failed")
+		f.update(func() {
+			f.justStarted = false
+			r.Accept(bot.Sign(action.SessionTransition, ending, mailed.Head))
+		})
+		expect(path, "standing ada; not included")
+		expect(path+"?wait=attested&timeout=1s", "standing ada; not included")
+
+		time.AfterFunc(3*time.Second, func() { f.updateAndNotify(func() { certify(r) }) })
+		expect(path+"?wait=attested", "standing ada; failed")
+	})
+}
+
+func TestBundle_OmitsPrunedApproval(t *testing.T) {
+	r := newApprovedMailRegion(t)
+	r.CertifiedDay(ledger.TileWidth)
+	for range 6 {
+		r.CertifiedDay(1)
+	}
+	mailed := r.Call(r.Fed.Agent("bot", r.Now), "mail", "approval", mailApproval)
+	if err := r.Machine.Prune(t.Context(), certify(r).Size); err != nil {
+		t.Fatal(err)
+	}
+
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{Open: true})
+	got := doRequest(s, http.MethodGet, fmt.Sprintf("/v1/proofs/%d/bundle", mailed.Index), "")
+	if proven := describeProvenCall(t, r, got.Body.Bytes()); proven != "not included ; not reported" {
+		t.Errorf("the bundle proves %q, want no approval and no reported result", proven)
+	}
+}
+
+func TestBundle_OmitsResultOfOtherAgent(t *testing.T) {
+	r := newApprovedMailRegion(t)
+	bot, helper := r.Fed.Agent("bot", r.Now), r.Enroll("helper", "shop")
+	opened := r.Accept(bot.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s", "agents": []any{"helper"}}, ""))
+	step := func(by *fsmtest.Sender, after fsm.Receipt, to string, more ...any) fsm.Receipt {
+		return r.Accept(by.Sign(action.SessionTransition, fsmtest.Transition("s", to, more...), after.Head))
+	}
+	mailed := step(bot, opened, "computing", "tool", "mail", "approval", mailApproval)
+	step(helper, mailed, "terminated", "previous", "done")
+	certify(r)
+
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{})
+	got := visitor{peer: bot.Key}.send(s, http.MethodGet, fmt.Sprintf("/v1/proofs/%d/bundle", mailed.Index), "")
+	if proven := describeProvenCall(t, r, got.Body.Bytes()); proven != "standing ada; not included" {
+		t.Errorf("the bundle proves %q, want the approval, but not the step of the other agent", proven)
+	}
+}
+
+// A bundle contains the whole entry, and /v1/events?from=0 lists the digest of every entry.
+func TestBundle_RequiresReaderOrSigner(t *testing.T) {
+	withTokens, secrets := configWithTokens()
+	for name, c := range map[string]struct {
+		cfg     api.Config
+		headers []string
+	}{
+		"nobody, at a node with open registration": {configWithOrigin(), nil},
+		"the role agent": {
+			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
+		},
+	} {
+		s, _ := newServer(t, &fakeBackend{certifiedSize: 40}, c.cfg)
+		if w := doRequest(s, "GET", "/tile/entries/000.p/8", "", c.headers...); w.Code == http.StatusOK {
+			t.Fatalf("%s: the test does not test", name)
+		}
+		for _, path := range []string{"/v1/proofs/" + knownDigest + "/bundle", "/v1/sessions/known/bundle"} {
+			if w := doRequest(s, "GET", path, "", c.headers...); strings.Contains(w.Body.String(), `"payload":`) {
+				t.Errorf("%s reads what an agent sent: GET %.24s…: %d", name, path, w.Code)
+			}
+		}
+	}
+}
+
+// describeBundle verifies the bundle in a response and says what it proves. Without a bundle, it returns the status.
+func describeBundle(t *testing.T, res *http.Response, body []byte) string {
+	t.Helper()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Sprint(res.StatusCode)
+	}
+
+	v := certificate.VerifyBundle(body, fed.Document)
+	if err := v.Err(); err != nil {
+		t.Fatalf("the bundle is not valid: %v", err)
+	}
+
+	proves := fmt.Sprintf("entry %d of %d", v.Entry.Index, v.Checkpoint.Size)
+	if v.Session != nil {
+		proves += ", session " + v.Session.ID
+	}
+	return proves
+}
+
+// TestBundle_SessionState: a request that waits gets the session as it was at the request, or later.
+func TestBundle_SessionState(t *testing.T) {
+	f := &fakeBackend{certifiedSize: 30}
+	serveInSynctest(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+		for target, want := range map[string]string{
+			"/v1/sessions/s/bundle":                           "entry 2 of 30, session s",
+			"/v1/sessions/t/bundle":                           "404",
+			"/v1/sessions/t/bundle?wait=attested&timeout=1s":  "404",
+			"/v1/sessions/s/bundle?wait=attested&timeout=3s":  "409",
+			"/v1/sessions/s/bundle?wait=committed":            "entry 2 of 30, session s",
+			"/v1/sessions/s/bundle?wait=attested&timeout=31s": "400",
+		} {
+			res, body, _ := timedGet(t, l, target)
+			if got := describeBundle(t, res, body); got != want {
+				t.Errorf("%s: %s, want %s", target, got, want)
+			}
+		}
+
+		time.AfterFunc(2*time.Second, func() { f.updateAndNotify(func() { f.size, f.certifiedSize = 44, 41 }) }) // not all that was there
+		time.AfterFunc(6*time.Second, func() { f.updateAndNotify(func() { f.certifiedSize = 43 }) })
+		res, body, took := timedGet(t, l, "/v1/sessions/s/bundle?wait=attested")
+		if describeBundle(t, res, body) != "entry 2 of 43, session s" || took < 6*time.Second || took > 7*time.Second {
+			t.Errorf("%d %s after %v", res.StatusCode, body, took)
+		}
+
+		for target, want := range map[string]string{
+			"/v1/proofs/" + knownUUID + "/bundle": "entry 7 of 43",
+			"/v1/sessions/t42/bundle":             "entry 42 of 43, session t42",
+			"/v1/sessions/t43/bundle":             "404", // it was opened after the certificate
+		} {
+			if res, body, _ := timedGet(t, l, target); describeBundle(t, res, body) != want {
+				t.Errorf("%s: %s, want %s", target, describeBundle(t, res, body), want)
+			}
+		}
+
+		f.update(func() { f.justStarted = true })
+		if res, body, _ := timedGet(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "try another voter") {
+			t.Errorf("after a start: %d %s, want 503 with advice", res.StatusCode, body)
+		}
+
+		f.updateAndNotify(func() { f.certifiedSize = 0 })
+		if res, body, _ := timedGet(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
+			t.Errorf("uncertified bundle: got %d %s, want 409 and the advice to wait", res.StatusCode, body)
+		}
+	})
+}
