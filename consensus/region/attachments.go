@@ -19,24 +19,24 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// textLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine never
-// gets them. See [attachmentstore.Log] and docs/design/decisions/0024.
-type textLog struct {
+// attachmentLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine
+// never gets them. See [attachmentstore.Log] and docs/design/decisions/0024.
+type attachmentLog struct {
 	*attachmentstore.Log
 	raft.StableStore
 	backing LogBacking
 }
 
-func (l *textLog) WritesFirst() bool {
+func (l *attachmentLog) WritesFirst() bool {
 	w, ok := l.backing.(writesFirst)
 	return ok && w.WritesFirst()
 }
 
-func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
+func (l *attachmentLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
 
 // GetLog returns only the term of an entry whose attachments are unknown. Raft still compares that term, but such an
 // entry is never sent.
-func (l *textLog) GetLog(index uint64, log *raft.Log) error {
+func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.Log.GetLog(index, log)
 	if errors.Is(err, attachmentstore.ErrReleased) {
 		*log = raft.Log{Index: log.Index, Term: log.Term, Type: boundaryType}
@@ -48,13 +48,13 @@ func (l *textLog) GetLog(index uint64, log *raft.Log) error {
 // encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
 // the ledger, because a retry must not bring erased content back to the voters' disks. It also leaves out the reason of
 // a decision that arrives after the erasure of its call.
-func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.Attachment) ([]byte, error) {
-	if !slices.ContainsFunc(texts, func(attachments []attachment.Attachment) bool { return len(attachments) > 0 }) {
+func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attachment.Attachment) ([]byte, error) {
+	if !slices.ContainsFunc(attachments, func(ofProof []attachment.Attachment) bool { return len(ofProof) > 0 }) {
 		return nil, nil
 	}
 
 	var repeated []bool
-	err := r.replica.use(func(state StateMachine) (err error) {
+	err := r.replica.withState(func(state StateMachine) (err error) {
 		repeated, err = fsm.Query(state, func(v *fsm.View) ([]bool, error) { return v.HasProofs(proofs) })
 		return err
 	})
@@ -62,29 +62,29 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.
 		return nil, fmt.Errorf("check for duplicate proofs: %w", err)
 	}
 
-	ofNewProofs := slices.Clone(texts)
+	ofNewProofs := slices.Clone(attachments)
 	for i := range proofs {
-		if repeated[i] || r.decidesErasedCall(proofs[i]) {
+		if repeated[i] || r.isDecisionOnErasedCall(proofs[i]) {
 			ofNewProofs[i] = nil
 		}
 	}
 	return attachmentstore.EncodeExtensions(ofNewProofs), nil
 }
 
-// decidesErasedCall reports whether a proof is a decision about a request whose text is erased. A call's ID is the
+// isDecisionOnErasedCall reports whether a proof is a decision about a request whose text is erased. A call's ID is the
 // SHA-256 of that text.
-func (r *Region) decidesErasedCall(proof *pci.Envelope) bool {
+func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 	if name := proof.Payload.Action; name != action.ApprovalGrant && name != action.ApprovalEnd {
 		return false
 	}
 
 	var call [32]byte
 	isValid := pci.DecodeHex(call[:], proof.Payload.Data.At("call").String())
-	return isValid && r.textLog.Attachments.IsForbidden(call)
+	return isValid && r.attachmentLog.Attachments.IsForbidden(call)
 }
 
-func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
-	return r.textLog.Apply(log, receipts)
+func (r *Region) storeAttachments(log *raft.Log, receipts []fsm.Receipt) error {
+	return r.attachmentLog.Apply(log, receipts)
 }
 
 // AttachmentsFrom returns attachments of many ledger entries, as [attachmentstore.Store.From] does. It returns
@@ -93,7 +93,7 @@ func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore
 	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
 	}
-	return r.textLog.Attachments.From(first, last, bytesMax)
+	return r.attachmentLog.Attachments.From(first, last, bytesMax)
 }
 
 // CountAttachments is [attachmentstore.Store.Count].
@@ -101,13 +101,13 @@ func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (a
 	if err := r.awaitAttachments(); err != nil {
 		return attachmentstore.Count{}, err
 	}
-	return r.textLog.Attachments.Count(ctx, erasure)
+	return r.attachmentLog.Attachments.Count(ctx, erasure)
 }
 
 // awaitAttachments waits until the store has the attachments of all entries that a reader can have seen.
 func (r *Region) awaitAttachments() error {
 	select {
-	case <-r.running:
+	case <-r.raftStarted:
 	default:
 		return ErrClosed
 	}
@@ -119,8 +119,8 @@ func (r *Region) awaitAttachments() error {
 // AttachmentsArrived is [attachmentstore.Store.Arrived].
 func (r *Region) AttachmentsArrived() int64 {
 	select {
-	case <-r.running:
-		return r.textLog.Attachments.Arrived()
+	case <-r.raftStarted:
+		return r.attachmentLog.Attachments.Arrived()
 	default:
 		return 0
 	}
@@ -133,18 +133,18 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	if err != nil {
 		return fmt.Errorf("read erasure records: %w", err)
 	}
-	r.textLog.Attachments.Forbid(erasures)
-	if err := r.textLog.Attachments.MoveFrom(r.path(stateName)); err != nil {
+	r.attachmentLog.Attachments.Forbid(erasures)
+	if err := r.attachmentLog.Attachments.MoveFrom(r.path(stateName)); err != nil {
 		return err
 	}
-	r.eraseFrom(math.MaxInt64) // maintain runs after the first configuration
+	r.scheduleErasureFrom(math.MaxInt64) // maintain runs after the first configuration
 	return nil
 }
 
 // removeCopy removes a copy of the state. It first overwrites the attachments in it.
-func (s *snapshots) removeCopy(path string) (err error) {
+func (s *snapshotStore) removeCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
-		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), textsName), path)
+		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), attachmentsName), path)
 	}
 	return errors.Join(err, s.disk.remove(path))
 }
@@ -153,8 +153,8 @@ func (s *snapshots) removeCopy(path string) (err error) {
 // See [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
 func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
-	case <-r.running:
-		return r.textLog.PruneBefore(ctx, first, r.keptEntries)
+	case <-r.raftStarted:
+		return r.attachmentLog.PruneBefore(ctx, first, r.keptEntries)
 	default:
 		return nil
 	}
@@ -163,7 +163,7 @@ func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 // keptEntries returns the indexes of [fsm.View.KeptEntries].
 func (r *Region) keptEntries() (map[int64]bool, error) {
 	kept := map[int64]bool{}
-	err := r.replica.use(func(state StateMachine) error {
+	err := r.replica.withState(func(state StateMachine) error {
 		view, err := state.View()
 		if err != nil {
 			return err
@@ -179,4 +179,4 @@ func (r *Region) keptEntries() (map[int64]bool, error) {
 }
 
 // AttachmentDir returns the directory with the attachments in a voter's data directory.
-func AttachmentDir(dataDir string) string { return filepath.Join(dataDir, textsName) }
+func AttachmentDir(dataDir string) string { return filepath.Join(dataDir, attachmentsName) }

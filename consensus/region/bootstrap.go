@@ -44,14 +44,14 @@ const (
 	PhasePast                   // the log or the state has commands
 )
 
-type addedMark struct {
+type addedMarker struct {
 	Senders []raft.ServerID `json:"senders"`
 }
 
 type logState struct {
 	term, first, last uint64
-	voted             bool
-	commands          bool // there is a command or a snapshot
+	hasVoted          bool
+	hasCommands       bool // there is a command or a snapshot
 }
 
 // readLogState summarizes a Raft store. newest is the data directory's snapshot, or nil. It returns an error if the
@@ -59,7 +59,7 @@ type logState struct {
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
-}, newest *pointer,
+}, snapshot *snapshotPointer,
 ) (logState, error) {
 	var state logState
 	var err error
@@ -70,7 +70,7 @@ func readLogState(log interface {
 
 	switch vote, err := log.GetUint64([]byte(voteTermKey)); {
 	case err == nil:
-		state.voted = vote > 0
+		state.hasVoted = vote > 0
 	case !isKeyNotFound(err):
 		return state, err
 	}
@@ -82,23 +82,23 @@ func readLogState(log interface {
 		return state, err
 	}
 
-	if err := state.checkContinues(newest); err != nil {
+	if err := state.checkFollowsSnapshot(snapshot); err != nil {
 		return state, err
 	}
 
-	state.commands = newest != nil || state.last > bootstrapScanMax
-	for i := state.first; i <= state.last && state.last > 0 && !state.commands; i++ {
+	state.hasCommands = snapshot != nil || state.last > bootstrapScanMax
+	for i := state.first; i <= state.last && state.last > 0 && !state.hasCommands; i++ {
 		var entry raft.Log
 		if err := log.GetLog(i, &entry); err != nil {
 			return state, fmt.Errorf("read entry %d of the Raft log: %w", i, err)
 		}
-		state.commands = entry.Type == raft.LogCommand
+		state.hasCommands = entry.Type == raft.LogCommand
 	}
 
 	return state, nil
 }
 
-func (s logState) checkContinues(snapshot *pointer) error {
+func (s logState) checkFollowsSnapshot(snapshot *snapshotPointer) error {
 	var covered LogPosition
 	if snapshot != nil {
 		covered = LogPosition{Term: snapshot.Term, Index: snapshot.Index}
@@ -116,49 +116,49 @@ func (s logState) checkContinues(snapshot *pointer) error {
 	}
 }
 
-// prepareHome decides from the Raft store and the marker files how this node starts: by bootstrapping, with its log,
+// prepareDataDir decides from the Raft store and the marker files how this node starts: by bootstrapping, with its log,
 // or as an added node. It returns errNoStore if the voter has lost its store.
-func (r *Region) prepareHome(ctx context.Context) error {
-	stored, err := readLogState(r.logs.watchedStore, r.snapshots.newest())
+func (r *Region) prepareDataDir(ctx context.Context) error {
+	stored, err := readLogState(r.logs.watchedStore, r.snapshots.latest())
 	if err != nil {
 		return err
 	}
-	if stored.commands {
+	if stored.hasCommands {
 		r.setPhase(PhasePast)
 	}
 
-	bootstrapping, err := exists(r.path(BootstrapName))
+	hasBootstrapFile, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
 
-	snapshot := r.snapshots.newest()
+	snapshot := r.snapshots.latest()
 	hasStore := stored.term > 0 && (stored.last > 0 || snapshot != nil)
 	pastFirstEntry := stored.term > bootstrapIndexTerm || stored.last > bootstrapIndexTerm
-	storeInUse := stored.voted || pastFirstEntry || snapshot != nil
+	storeInUse := stored.hasVoted || pastFirstEntry || snapshot != nil
 	switch {
-	case bootstrapping && storeInUse:
+	case hasBootstrapFile && storeInUse:
 		// The store has voted, so it belongs to this voter, and the file is a leftover.
 		r.cfg.Logger.Warn("removing a stale bootstrap file because the Raft store is already in use")
 		return r.disk.remove(r.path(BootstrapName))
-	case bootstrapping:
+	case hasBootstrapFile:
 		return r.joinBootstrap(ctx, stored)
 	case hasStore:
 		// Without this file, a node that stopped while it was catching up waits for a voter that it knows.
-		if err := r.readSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := r.loadSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
 			r.cfg.Logger.Warn("cannot read which voters may send the log to this node",
 				"file", r.path(sendersName), "error", err)
 		}
 		return r.disk.remove(r.path(addedName))
 	default:
-		return r.prepareAdded()
+		return r.prepareAddedNode()
 	}
 }
 
-func (r *Region) prepareAdded() error {
-	err := r.readSenders(addedName)
+func (r *Region) prepareAddedNode() error {
+	err := r.loadSenders(addedName)
 	if errors.Is(err, os.ErrNotExist) {
-		return r.noStore("it contains neither a Raft store nor the file " + BootstrapName)
+		return r.noStoreError("it contains neither a Raft store nor the file " + BootstrapName)
 	}
 	if err != nil {
 		return fmt.Errorf("the file %s is damaged: remove it and add the node again (%w)",
@@ -167,31 +167,31 @@ func (r *Region) prepareAdded() error {
 	return nil
 }
 
-func (r *Region) readSenders(name string) error {
+func (r *Region) loadSenders(name string) error {
 	b, err := os.ReadFile(r.path(name))
 	if err != nil {
 		return err
 	}
-	mark, err := parseAddedMark(b)
+	marker, err := parseAddedMarker(b)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.senders = mark.Senders
+	r.senders = marker.Senders
 	return err
 }
 
-func parseAddedMark(data []byte) (mark addedMark, err error) {
-	if err := json.Unmarshal(data, &mark); err != nil {
-		return addedMark{}, fmt.Errorf("decode file: %w", err)
+func parseAddedMarker(data []byte) (marker addedMarker, err error) {
+	if err := json.Unmarshal(data, &marker); err != nil {
+		return addedMarker{}, fmt.Errorf("decode file: %w", err)
 	}
-	if len(mark.Senders) == 0 {
-		return addedMark{}, errors.New("no voters are listed")
+	if len(marker.Senders) == 0 {
+		return addedMarker{}, errors.New("no voters are listed")
 	}
-	return mark, nil
+	return marker, nil
 }
 
-func (r *Region) noStore(why string) error {
+func (r *Region) noStoreError(reason string) error {
 	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID",
-		errNoStore, r.cfg.DataDir, why)
+		errNoStore, r.cfg.DataDir, reason)
 }
 
 // StartAsAdded starts a node that joins a running region with an ID that has never voted. Its data directory must not
@@ -201,16 +201,16 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 		return errors.New("start as added: the region's voters are required")
 	}
 
-	founding, err := exists(r.path(BootstrapName))
+	hasBootstrapFile, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
-	if founding {
+	if hasBootstrapFile {
 		return fmt.Errorf("start as added: %s contains the file %s, so it belongs to an initial voter",
 			r.cfg.DataDir, BootstrapName)
 	}
 
-	b, err := json.Marshal(addedMark{senders})
+	b, err := json.Marshal(addedMarker{senders})
 	if err != nil {
 		return fmt.Errorf("start as added: %w", err)
 	}
@@ -219,7 +219,7 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	}
 
 	for _, name := range []string{sendersName, addedName} {
-		if err := r.disk.write(r.path(name), b); err != nil {
+		if err := r.disk.writeFile(r.path(name), b); err != nil {
 			return fmt.Errorf("start as added: %w", err)
 		}
 	}
@@ -228,11 +228,11 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 }
 
 // onStored is called when the log or the state has content, commands among it.
-func (r *Region) onStored(commands bool) {
-	if commands {
+func (r *Region) onStored(hasCommands bool) {
+	if hasCommands {
 		r.setPhase(PhasePast)
 	}
-	r.storedOnce.Do(func() {
+	r.removeAddedOnce.Do(func() {
 		if err := r.disk.remove(r.path(addedName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", addedName, err))
 		}
@@ -240,27 +240,27 @@ func (r *Region) onStored(commands bool) {
 }
 
 // joinBootstrap waits for the other initial voters, writes the first entry of the log and deletes the bootstrap file.
-func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
-	if index := r.replica.index.Load(); index > 0 {
-		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
+func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
+	if index := r.replica.appliedIndex.Load(); index > 0 {
+		return r.noStoreError(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
 			index, BootstrapName))
 	}
 
 	r.setPhase(PhaseBootstrap)
-	if err := r.awaitFounders(ctx, PhaseBootstrap); err != nil {
+	if err := r.awaitBootstrapVoters(ctx, PhaseBootstrap); err != nil {
 		return err
 	}
-	if s.last == 0 {
-		if err := r.bootstrap(); err != nil {
+	if stored.last == 0 {
+		if err := r.writeBootstrapEntry(); err != nil {
 			return err
 		}
 	}
 
 	// The log must be durable before the bootstrap file is deleted.
-	if err := r.disk.sync(r.path(raftName)); err != nil {
+	if err := r.disk.syncDir(r.path(raftName)); err != nil {
 		return err
 	}
-	if err := r.disk.sync(r.cfg.DataDir); err != nil {
+	if err := r.disk.syncDir(r.cfg.DataDir); err != nil {
 		return err
 	}
 	if err := r.disk.remove(r.path(BootstrapName)); err != nil {
@@ -268,26 +268,26 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	}
 
 	r.setPhase(PhaseStarted)
-	r.earlyCandidate.Store(len(r.cfg.InitialVoters) > 1 && r.id == slices.Min(r.cfg.InitialVoters))
+	r.isEarlyCandidate.Store(len(r.cfg.InitialVoters) > 1 && r.id == slices.Min(r.cfg.InitialVoters))
 	return nil
 }
 
-// bootstrap writes the configuration of the initial voters as the log's first entry. It may be repeated after a
-// crash.
-func (r *Region) bootstrap() error {
-	if err := r.disk.step("write the first term"); err != nil {
+// writeBootstrapEntry writes the configuration of the initial voters as the log's first entry. It may be repeated after
+// a crash.
+func (r *Region) writeBootstrapEntry() error {
+	if err := r.disk.crashPoint("write the first term"); err != nil {
 		return err
 	}
 	if err := r.logs.watchedStore.SetUint64([]byte(currentTermKey), bootstrapIndexTerm); err != nil {
 		return fmt.Errorf("bootstrap the Raft log: %w", err)
 	}
-	if err := r.disk.step("write the first entry"); err != nil {
+	if err := r.disk.crashPoint("write the first entry"); err != nil {
 		return err
 	}
 
 	entry := &raft.Log{
 		Index: bootstrapIndexTerm, Term: bootstrapIndexTerm, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(r.founders()),
+		Data: raft.EncodeConfiguration(r.bootstrapConfiguration()),
 	}
 	if err := r.logs.watchedStore.StoreLog(entry); err != nil {
 		return fmt.Errorf("bootstrap the Raft log: %w", err)
@@ -295,7 +295,7 @@ func (r *Region) bootstrap() error {
 	return nil
 }
 
-func (r *Region) founders() raft.Configuration {
+func (r *Region) bootstrapConfiguration() raft.Configuration {
 	var c raft.Configuration
 	for _, id := range r.cfg.InitialVoters {
 		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)})
@@ -303,25 +303,25 @@ func (r *Region) founders() raft.Configuration {
 	return c
 }
 
-// awaitFounders waits until every other initial voter has reached a phase. During the bootstrap, it returns an error if
-// one of them already has commands.
-func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
+// awaitBootstrapVoters waits until every other initial voter has reached a phase. During the bootstrap, it returns an
+// error if one of them already has commands.
+func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error {
 	waiting := slices.DeleteFunc(slices.Clone(r.cfg.InitialVoters), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
 	defer ticker.Stop()
 
 	for {
 		for _, id := range slices.Clone(waiting) {
-			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
+			peer, err := r.queryPeer(ctx, id, r.cfg.RPCTimeout)
 			switch {
 			case err != nil:
 				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
-			case peer.Phase == PhasePast && least == PhaseBootstrap:
+			case peer.Phase == PhasePast && minPhase == PhaseBootstrap:
 				return &ClaimError{By: id, Err: fmt.Errorf(
 					"%w: voter %s has proofs in its log, but this data directory has none. If its disk was lost, "+
 						"replace the voter with `bizra invite voter --replace NAME`",
-					errPastBootstrap, id)}
-			case peer.Phase >= least:
+					errAlreadyBootstrapped, id)}
+			case peer.Phase >= minPhase:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
 			}
 		}
@@ -341,7 +341,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 	}
 }
 
-func (r *Region) ask(ctx context.Context, id raft.ServerID, timeout time.Duration) (Peer, error) {
+func (r *Region) queryPeer(ctx context.Context, id raft.ServerID, timeout time.Duration) (Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return r.cfg.AskPeer(ctx, id)

@@ -116,7 +116,7 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		founding bool
 		want     error
-	}{"nothing left": {false, errNoStore}, "made anew": {true, errPastBootstrap}} {
+	}{"nothing left": {false, errNoStore}, "made anew": {true, errAlreadyBootstrapped}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil)
@@ -239,7 +239,7 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 			{"node-2", &raft.AppendEntriesRequest{}, false},
 			{"node-2", nil, false},
 		} {
-			if got := r.admit(q.from, q.command) == nil; got != q.want {
+			if got := r.admitRPC(q.from, q.command) == nil; got != q.want {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
 			}
 		}
@@ -331,7 +331,7 @@ func TestWhatAKnownVoterMaySend(t *testing.T) {
 			{"node-8", &raft.AppendEntriesRequest{}, false},
 			{"node-1", &raft.RequestVoteRequest{}, true},
 		} {
-			if got := r.admit(q.from, q.command) == nil; got != q.want {
+			if got := r.admitRPC(q.from, q.command) == nil; got != q.want {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
 			}
 		}

@@ -46,65 +46,65 @@ type clockSample struct{ monotonic, wall time.Time }
 
 func (r *Region) sampleClock() clockSample { return clockSample{time.Now(), r.cfg.Wall().Round(0)} }
 
-// jumped returns how far the wall clock was changed.
-func (l clockSample) jumped(now clockSample) time.Duration {
-	return now.wall.Sub(l.wall) - now.monotonic.Sub(l.monotonic)
+// jumpUntil returns how far the wall clock was changed.
+func (s clockSample) jumpUntil(now clockSample) time.Duration {
+	return now.wall.Sub(s.wall) - now.monotonic.Sub(s.monotonic)
 }
 
-type clock struct {
-	of    raft.ServerID
-	ahead time.Duration
+type peerClock struct {
+	id     raft.ServerID
+	offset time.Duration
 }
 
-// askClocks requests the time of the other voters. It returns when all have responded, or after clockSoftTimeout when
+// queryClocks requests the time of the other voters. It returns when all have responded, or after clockSoftTimeout when
 // it has the clocks of a majority, this node included. It ignores answers after clockTimeout.
-func (r *Region) askClocks(ctx context.Context) []clock {
+func (r *Region) queryClocks(ctx context.Context) []peerClock {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
 
 	voters := r.otherVoters()
-	answers := make(chan *clock, len(voters))
+	responses := make(chan *peerClock, len(voters))
 	for _, id := range voters {
-		go func() { answers <- r.askClock(ctx, id) }()
+		go func() { responses <- r.queryClock(ctx, id) }()
 	}
 
-	patience := time.NewTimer(clockSoftTimeout)
-	defer patience.Stop()
+	softTimeout := time.NewTimer(clockSoftTimeout)
+	defer softTimeout.Stop()
 
-	var clocks []clock
-	patient := true
-	for answered := 0; answered < len(voters); {
+	var clocks []peerClock
+	waitForAll := true
+	for responded := 0; responded < len(voters); {
 		hasMajority := 2*(len(clocks)+1) > len(voters)+1
-		if !patient && hasMajority {
+		if !waitForAll && hasMajority {
 			break
 		}
 		select {
-		case c := <-answers:
-			answered++
+		case c := <-responses:
+			responded++
 			if c != nil {
 				clocks = append(clocks, *c)
 			}
-		case <-patience.C:
-			patient = false
+		case <-softTimeout.C:
+			waitForAll = false
 		}
 	}
 
 	return clocks
 }
 
-func (r *Region) askClock(ctx context.Context, id raft.ServerID) *clock {
+func (r *Region) queryClock(ctx context.Context, id raft.ServerID) *peerClock {
 	start := time.Now()
 	wall := r.cfg.Wall()
 	peer, err := r.cfg.AskPeer(ctx, id)
-	took := time.Since(start)
-	if err != nil || took > clockTimeout {
+	roundTrip := time.Since(start)
+	if err != nil || roundTrip > clockTimeout {
 		r.cfg.Logger.Debug("a voter did not report its clock", "peer", string(id), "error", err)
 		return nil
 	}
 
 	// Assume that the peer read its clock halfway through the request.
-	ownTime := wall.Add(took / 2).Round(0)
-	return &clock{of: id, ahead: time.UnixMilli(peer.ClockMillis).Sub(ownTime)}
+	ownTime := wall.Add(roundTrip / 2).Round(0)
+	return &peerClock{id: id, offset: time.UnixMilli(peer.ClockMillis).Sub(ownTime)}
 }
 
 // checkClock compares this leader's clock with those of its voters, and stores which voter's clock is closest to the
@@ -112,24 +112,24 @@ func (r *Region) askClock(ctx context.Context, id raft.ServerID) *clock {
 func (r *Region) checkClock(ctx context.Context) error {
 	// The sample comes first, so that a change of the clock during the requests is detected later.
 	sample := r.sampleClock()
-	clocks := r.askClocks(ctx)
+	clocks := r.queryClocks(ctx)
 	offsets := make([]time.Duration, 0, len(clocks)+1)
 	for _, c := range clocks {
-		offsets = append(offsets, c.ahead)
+		offsets = append(offsets, c.offset)
 	}
 
 	// If this clock was changed, its old time counts as another clock. With only one other voter, the two then
 	// decide.
-	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumped(sample).Abs() > clockJumpMax {
-		offsets = append(offsets, -base.jumped(sample))
+	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumpUntil(sample).Abs() > clockJumpMax {
+		offsets = append(offsets, -base.jumpUntil(sample))
 	}
 
 	offset := clockOffset(offsets)
 	if len(clocks) > 0 {
-		closest := slices.MinFunc(clocks, func(a, b clock) int {
-			return cmp.Compare((a.ahead - offset).Abs(), (b.ahead - offset).Abs())
+		closest := slices.MinFunc(clocks, func(a, b peerClock) int {
+			return cmp.Compare((a.offset - offset).Abs(), (b.offset - offset).Abs())
 		})
-		r.bestClock.Store(closest.of)
+		r.bestClockVoter.Store(closest.id)
 	}
 
 	if offset.Abs() <= ClockOffMax {
@@ -140,26 +140,26 @@ func (r *Region) checkClock(ctx context.Context) error {
 
 	r.cfg.Hooks.ClockOff(-offset)
 	return fmt.Errorf("%w: %v from the median (limit %v). Synchronize the clocks with chrony or ntpd: %s",
-		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.clocksText(clocks))
+		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.describeClocks(clocks))
 }
 
-func (r *Region) clocksText(clocks []clock) string {
+func (r *Region) describeClocks(clocks []peerClock) string {
 	now := r.cfg.Wall()
 	text := "local time is " + now.UTC().Format(time.RFC3339)
 	for _, c := range clocks {
-		text += fmt.Sprintf(", on %s %s", c.of, now.Add(c.ahead).UTC().Format(time.RFC3339))
+		text += fmt.Sprintf(", on %s %s", c.id, now.Add(c.offset).UTC().Format(time.RFC3339))
 	}
 	return text
 }
 
-// clockSteady reports whether the wall clock was not changed since the last good comparison. If it was changed, the
+// isClockSteady reports whether the wall clock was not changed since the last good comparison. If it was changed, the
 // leader compares it again at once.
-func (r *Region) clockSteady() bool {
+func (r *Region) isClockSteady() bool {
 	sample, ok := r.lastGoodClock.Load().(clockSample)
-	if ok && sample.jumped(r.sampleClock()).Abs() <= clockJumpMax {
+	if ok && sample.jumpUntil(r.sampleClock()).Abs() <= clockJumpMax {
 		return true
 	}
-	periodic.Wake(r.clockCh)
+	periodic.Wake(r.clockJumpCh)
 	return false
 }
 

@@ -38,12 +38,12 @@ func TestClockOffset(t *testing.T) {
 func TestClockJumped(t *testing.T) {
 	now := time.Now()
 	at := func(t time.Time) clockSample { return clockSample{t, t.Round(0)} }
-	if got := at(now).jumped(at(now.Add(time.Hour))); got != 0 {
+	if got := at(now).jumpUntil(at(now.Add(time.Hour))); got != 0 {
 		t.Errorf("time that passes is a jump of %v", got)
 	}
 	look := at(now)
 	look.wall = look.wall.Add(-3 * time.Second) // as if the wall clock was set forward since then
-	if got := look.jumped(at(now.Add(time.Minute))); got != 3*time.Second {
+	if got := look.jumpUntil(at(now.Add(time.Minute))); got != 3*time.Second {
 		t.Errorf("a clock set forward by 3 s: %v", got)
 	}
 }

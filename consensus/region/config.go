@@ -106,15 +106,16 @@ type Hooks struct {
 	Snapshot func(took time.Duration, err error)
 }
 
-// aloneInterval replaces the timeouts and intervals of a voter that is [Config.Alone]. It leads at once all the same;
-// see [Region.checkLeader].
-const aloneInterval = time.Minute
+// singleVoterInterval replaces the timeouts and intervals of a voter that is [Config.Alone]. It leads at once all the
+// same; see [Region.maybeStartElection].
+const singleVoterInterval = time.Minute
 
 func (c Config) withDefaults() Config {
 	if c.Alone {
-		c.HeartbeatTimeout = aloneInterval
-		c.ElectionTimeout = aloneInterval
-		c.LeaseTimeout = aloneInterval - time.Second // Raft refuses a heartbeat timeout below it; see checkLeader
+		c.HeartbeatTimeout = singleVoterInterval
+		c.ElectionTimeout = singleVoterInterval
+		// Raft refuses a heartbeat timeout below it; see maybeStartElection
+		c.LeaseTimeout = singleVoterInterval - time.Second
 	}
 
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
@@ -147,27 +148,27 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) raft(id raft.ServerID) *raft.Config {
-	r := raft.DefaultConfig()
-	r.LocalID = id
-	r.HeartbeatTimeout = c.HeartbeatTimeout
-	r.ElectionTimeout = c.ElectionTimeout
-	r.LeaderLeaseTimeout = c.LeaseTimeout
-	r.CommitTimeout = c.CommitTimeout
-	r.MaxAppendEntries = maxAppendEntries
-	r.BatchApplyCh = true      // several Raft entries share a disk write
-	r.ShutdownOnRemove = false // a removed voter may continue as a read replica
-	r.TrailingLogs = 1         // logStore.cut decides how many entries to keep
+func (c Config) raftConfig(id raft.ServerID) *raft.Config {
+	config := raft.DefaultConfig()
+	config.LocalID = id
+	config.HeartbeatTimeout = c.HeartbeatTimeout
+	config.ElectionTimeout = c.ElectionTimeout
+	config.LeaderLeaseTimeout = c.LeaseTimeout
+	config.CommitTimeout = c.CommitTimeout
+	config.MaxAppendEntries = maxAppendEntries
+	config.BatchApplyCh = true      // several Raft entries share a disk write
+	config.ShutdownOnRemove = false // a removed voter may continue as a read replica
+	config.TrailingLogs = 1         // logStore.cut decides how many entries to keep
 
 	// Region.maintain takes the snapshots. Raft only takes one if that fails for long.
-	r.SnapshotThreshold = snapshotSecondLine * c.SnapshotEntries
-	r.NoSnapshotRestoreOnStart = true
-	r.NoLegacyTelemetry = true
-	r.Logger = newRaftLogger(c.Logger)
-	return r
+	config.SnapshotThreshold = fallbackSnapshotFactor * c.SnapshotEntries
+	config.NoSnapshotRestoreOnStart = true
+	config.NoLegacyTelemetry = true
+	config.Logger = newRaftLogger(c.Logger)
+	return config
 }
 
 const (
-	maxAppendEntries   = 64
-	snapshotSecondLine = 4
+	maxAppendEntries       = 64
+	fallbackSnapshotFactor = 4
 )

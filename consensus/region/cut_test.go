@@ -159,7 +159,7 @@ func (g *gated) Close() error {
 
 func (g *gated) Abort() {
 	g.once.Do(func() { close(g.closed) })
-	abort(g.Conn)
+	resetStream(g.Conn)
 }
 
 func (g *gated) SetReadDeadline(t time.Time) error {

@@ -15,22 +15,24 @@ const (
 	decodeAheadBytesMin = 16 << 10 // a smaller command is not worth waking another goroutine
 )
 
-// decoder decodes the proofs of received commands while Raft commits them, so that the apply goroutine need not.
+// proofDecoder decodes the proofs of received commands while Raft commits them, so that the apply goroutine need not.
 // It cannot change a result, because the state machine compares each proof with the bytes of its command.
-type decoder struct {
-	slots [decodeAheadMax]atomic.Pointer[decoding] // by Raft index
-	queue chan *decoding
+type proofDecoder struct {
+	slots [decodeAheadMax]atomic.Pointer[decodeJob] // by Raft index
+	queue chan *decodeJob
 }
 
-type decoding struct {
+type decodeJob struct {
 	index  uint64
 	proofs func() []*pci.Envelope // the first caller does the work
 }
 
-func newDecoder() *decoder { return &decoder{queue: make(chan *decoding, decodeAheadMax)} }
+func newProofDecoder() *proofDecoder {
+	return &proofDecoder{queue: make(chan *decodeJob, decodeAheadMax)}
+}
 
-// offer queues a stored Raft entry. It never blocks. applied is the index of the last applied command.
-func (d *decoder) offer(log *raft.Log, applied uint64) {
+// enqueue queues a stored Raft entry. It never blocks. applied is the index of the last applied command.
+func (d *proofDecoder) enqueue(log *raft.Log, applied uint64) {
 	if log.Type != raft.LogCommand || len(log.Data) < decodeAheadBytesMin {
 		return
 	}
@@ -41,20 +43,20 @@ func (d *decoder) offer(log *raft.Log, applied uint64) {
 		return
 	}
 
-	next := &decoding{log.Index, sync.OnceValue(func() []*pci.Envelope { return fsm.DecodeProofs(log.Data) })}
-	slot.Store(next)
+	job := &decodeJob{log.Index, sync.OnceValue(func() []*pci.Envelope { return fsm.DecodeProofs(log.Data) })}
+	slot.Store(job)
 	select {
-	case d.queue <- next:
+	case d.queue <- job:
 	default:
 	}
 }
 
 // run decodes the queued commands until stop is closed.
-func (d *decoder) run(stop <-chan struct{}) {
+func (d *proofDecoder) run(stop <-chan struct{}) {
 	for {
 		select {
-		case next := <-d.queue:
-			next.proofs()
+		case job := <-d.queue:
+			job.proofs()
 		case <-stop:
 			return
 		}
@@ -62,13 +64,13 @@ func (d *decoder) run(stop <-chan struct{}) {
 }
 
 // take returns and forgets the proofs of a command. It returns nil if the command has no slot.
-func (d *decoder) take(index uint64) []*pci.Envelope {
+func (d *proofDecoder) take(index uint64) []*pci.Envelope {
 	slot := &d.slots[index%decodeAheadMax]
-	found := slot.Load()
-	if found == nil || found.index != index {
+	job := slot.Load()
+	if job == nil || job.index != index {
 		return nil
 	}
 
-	slot.CompareAndSwap(found, nil)
-	return found.proofs()
+	slot.CompareAndSwap(job, nil)
+	return job.proofs()
 }

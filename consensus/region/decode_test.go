@@ -43,10 +43,10 @@ func TestFollowersDecodeBeforeTheyApply(t *testing.T) {
 }
 
 func TestTheDecoderKeepsTheNextCommands(t *testing.T) {
-	d := newDecoder()
+	d := newProofDecoder()
 	command := fsm.EncodeProofs(1, largeBatch("ada"))
 	for index := range uint64(decodeAheadMax + 1) {
-		d.offer(&raft.Log{Index: index + 1, Data: command}, 0)
+		d.enqueue(&raft.Log{Index: index + 1, Data: command}, 0)
 	}
 
 	if d.take(decodeAheadMax+1) != nil {
@@ -59,13 +59,13 @@ func TestTheDecoderKeepsTheNextCommands(t *testing.T) {
 		t.Error("an applied command is still in memory")
 	}
 
-	d.offer(&raft.Log{Index: 2, Data: fsm.EncodeProofs(1, largeBatch("bob"))}, 1)
+	d.enqueue(&raft.Log{Index: 2, Data: fsm.EncodeProofs(1, largeBatch("bob"))}, 1)
 	if got := d.take(2); len(got) == 0 || got[0].Sender.AgentID != "bob" {
 		t.Error("the command of a new leader did not replace the old one")
 	}
 
 	// A snapshot has covered command 3, so nobody takes it.
-	d.offer(&raft.Log{Index: decodeAheadMax + 3, Data: command}, 3)
+	d.enqueue(&raft.Log{Index: decodeAheadMax + 3, Data: command}, 3)
 	if d.take(decodeAheadMax+3) == nil {
 		t.Error("a skipped command blocks its slot")
 	}

@@ -18,10 +18,10 @@ const (
 	diskFilesMin       = 1024        // free inodes; the state and Raft's log create a file every few seconds
 	diskInterval       = time.Second // between checks
 	// Proofs are accepted again with a quarter more than the minimum, to avoid switching back and forth.
-	diskResumeShare  = 4
-	diskRetryAfter   = 30 * time.Second // sent to clients if no voter has enough space
-	diskMoveInterval = 10 * time.Second // between searches for a voter with enough space
-	diskAskTimeout   = time.Second      // for each voter; short, because no proofs are accepted meanwhile
+	diskHysteresisDivisor = 4
+	diskRetryAfter        = 30 * time.Second // sent to clients if no voter has enough space
+	diskTransferInterval  = 10 * time.Second // between searches for a voter with enough space
+	diskQueryTimeout      = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
 // DiskSpace is the free space of a file system.
@@ -34,74 +34,74 @@ func (s DiskSpace) String() string {
 	return fmt.Sprintf("%d MiB and %d files (inodes)", s.Bytes>>20, s.Files)
 }
 
-func (s DiskSpace) atLeast(least DiskSpace) bool {
-	return s.Bytes >= least.Bytes && s.Files >= least.Files
+func (s DiskSpace) isAtLeast(minimum DiskSpace) bool {
+	return s.Bytes >= minimum.Bytes && s.Files >= minimum.Files
 }
 
 type diskMonitor struct {
-	dir    string
-	min    int64 // bytes; negative disables the check of files too
-	space  func(dir string) (DiskSpace, error)
-	logger *slog.Logger
+	dir          string
+	freeBytesMin int64 // bytes; negative disables the check of files too
+	freeSpace    func(dir string) (DiskSpace, error)
+	logger       *slog.Logger
 
-	free    atomic.Pointer[DiskSpace] // at the last check; nil before the first
-	low     atomic.Bool
-	allLow  atomic.Bool // as far as known, no other voter has enough space either
-	askedAt time.Time   // when the other voters were last asked; owned by the goroutine that leads
+	free         atomic.Pointer[DiskSpace] // at the last check; nil before the first
+	isLow        atomic.Bool
+	allVotersLow atomic.Bool // as far as known, no other voter has enough space either
+	queriedAt    time.Time   // when the other voters were last asked; owned by the goroutine that leads
 }
 
 func newDiskMonitor(cfg Config) *diskMonitor {
-	return &diskMonitor{dir: cfg.DataDir, min: cfg.DiskFreeMin, space: cfg.FreeSpace, logger: cfg.Logger}
+	return &diskMonitor{dir: cfg.DataDir, freeBytesMin: cfg.DiskFreeMin, freeSpace: cfg.FreeSpace, logger: cfg.Logger}
 }
 
-func (r *diskMonitor) required() DiskSpace { return DiskSpace{r.min, diskFilesMin} }
+func (m *diskMonitor) lowThreshold() DiskSpace { return DiskSpace{m.freeBytesMin, diskFilesMin} }
 
-func (r *diskMonitor) resumeAt() DiskSpace {
-	l := r.required()
-	return DiskSpace{l.Bytes + l.Bytes/diskResumeShare, l.Files + l.Files/diskResumeShare}
+func (m *diskMonitor) resumeThreshold() DiskSpace {
+	low := m.lowThreshold()
+	return DiskSpace{low.Bytes + low.Bytes/diskHysteresisDivisor, low.Files + low.Files/diskHysteresisDivisor}
 }
 
 // spareBytes returns how many bytes of Raft entries may be kept for voters that are catching up.
-func (r *diskMonitor) spareBytes() uint64 {
-	free := r.free.Load()
+func (m *diskMonitor) spareBytes() uint64 {
+	free := m.free.Load()
 	if free == nil {
 		return 0
 	}
-	return uint64(max(0, free.Bytes-max(0, r.resumeAt().Bytes)))
+	return uint64(max(0, free.Bytes-max(0, m.resumeThreshold().Bytes)))
 }
 
-func (r *diskMonitor) check() {
-	free, err := r.space(r.dir)
+func (m *diskMonitor) refresh() {
+	free, err := m.freeSpace(m.dir)
 	if err != nil {
-		r.logger.Warn("cannot read the free disk space", "error", err)
+		m.logger.Warn("cannot read the free disk space", "error", err)
 		return
 	}
 
-	r.free.Store(&free)
-	switch was := r.low.Load(); {
-	case r.min >= 0 && !was && !free.atLeast(r.required()):
-		r.low.Store(true)
-		r.logger.Error("the disk is nearly full; this node will not accept proofs as leader",
-			"free", free, "least", r.required(), "until", r.resumeAt())
-	case was && (r.min < 0 || free.atLeast(r.resumeAt())):
-		r.low.Store(false)
-		r.logger.Info("disk space has recovered", "free", free)
+	m.free.Store(&free)
+	switch wasLow := m.isLow.Load(); {
+	case m.freeBytesMin >= 0 && !wasLow && !free.isAtLeast(m.lowThreshold()):
+		m.isLow.Store(true)
+		m.logger.Error("the disk is nearly full; this node will not accept proofs as leader",
+			"free", free, "least", m.lowThreshold(), "until", m.resumeThreshold())
+	case wasLow && (m.freeBytesMin < 0 || free.isAtLeast(m.resumeThreshold())):
+		m.isLow.Store(false)
+		m.logger.Info("disk space has recovered", "free", free)
 	}
 }
 
-// refusal returns the reason why no proofs are accepted, or nil if they are.
-func (r *diskMonitor) refusal() error {
-	if !r.low.Load() {
+// lowSpaceError returns the reason why no proofs are accepted, or nil if they are.
+func (m *diskMonitor) lowSpaceError() error {
+	if !m.isLow.Load() {
 		return nil
 	}
 
 	retry := diskRetryAfter
-	if !r.allLow.Load() {
+	if !m.allVotersLow.Load() {
 		retry = time.Second // another voter is about to become the leader
 	}
 
-	free := *r.free.Load()
-	enough := r.resumeAt()
+	free := *m.free.Load()
+	enough := m.resumeThreshold()
 	cause := fmt.Errorf("%w: %d MiB free, and %d MiB is required to accept proofs again: "+
 		"delete files or expand the disk",
 		ErrDiskLow, free.Bytes>>20, enough.Bytes>>20)
@@ -117,25 +117,25 @@ func (r *diskMonitor) refusal() error {
 // one system call.
 func (r *Region) checkDiskOnDemand() {
 	if r.cfg.Alone {
-		r.diskSpace.check()
+		r.diskSpace.refresh()
 	}
 }
 
 func (r *Region) watchDisk() {
 	for periodic.Sleep(r.ctx, diskInterval) == nil {
-		r.diskSpace.check()
+		r.diskSpace.refresh()
 	}
 }
 
-// moveFromFullDisk transfers leadership to a voter with enough space if this leader's disk is nearly full.
-func (r *Region) moveFromFullDisk(ctx context.Context) {
-	if !r.diskSpace.low.Load() || time.Since(r.diskSpace.askedAt) < diskMoveInterval {
+// transferIfDiskLow transfers leadership to a voter with enough space if this leader's disk is nearly full.
+func (r *Region) transferIfDiskLow(ctx context.Context) {
+	if !r.diskSpace.isLow.Load() || time.Since(r.diskSpace.queriedAt) < diskTransferInterval {
 		return
 	}
 
-	r.diskSpace.askedAt = time.Now()
+	r.diskSpace.queriedAt = time.Now()
 	for _, id := range r.otherVoters() {
-		if peer, err := r.ask(ctx, id, diskAskTimeout); err != nil || peer.DiskLow {
+		if peer, err := r.queryPeer(ctx, id, diskQueryTimeout); err != nil || peer.DiskLow {
 			continue
 		}
 		r.cfg.Logger.Info("the disk is nearly full: transferring leadership", "peer", string(id))
@@ -146,5 +146,5 @@ func (r *Region) moveFromFullDisk(ctx context.Context) {
 		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 	}
 
-	r.diskSpace.allLow.Store(ctx.Err() == nil)
+	r.diskSpace.allVotersLow.Store(ctx.Err() == nil)
 }

@@ -32,7 +32,7 @@ func TestRoom(t *testing.T) {
 		},
 	})
 
-	r.allLow.Store(true)
+	r.allVotersLow.Store(true)
 	const many = 1 << 20 // files
 	for i, c := range []struct {
 		free    DiskSpace
@@ -57,8 +57,8 @@ func TestRoom(t *testing.T) {
 		{DiskSpace{1 << 60, 1280}, false, false},
 	} {
 		free, failing = c.free, c.failing
-		r.check()
-		err := r.refusal()
+		r.refresh()
+		err := r.lowSpaceError()
 		if (err != nil) != c.short {
 			t.Errorf("look %d, %v free: %v", i, c.free, err)
 		}
@@ -78,8 +78,8 @@ func TestRoom(t *testing.T) {
 		FreeSpace:   func(string) (DiskSpace, error) { return DiskSpace{}, nil },
 	})
 
-	careless.check()
-	if careless.refusal() != nil {
+	careless.refresh()
+	if careless.lowSpaceError() != nil {
 		t.Error("a disk that may be full to the last byte is called low")
 	}
 }
@@ -115,7 +115,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 		if s := l.current().Status(); !s.DiskLow || s.Free.Bytes != 1<<30-1 || s.DiskFreeMin != 1<<30 {
 			t.Errorf("status says low %v, %d free", s.DiskLow, s.Free)
 		}
-		if sealed := l.current().sealed.Load(); sealed != l.current().Status().Entries {
+		if sealed := l.current().sealedSize.Load(); sealed != l.current().Status().Entries {
 			t.Errorf("sealed up to %d of %d entries", sealed, l.current().Status().Entries)
 		}
 
@@ -234,7 +234,7 @@ func TestAVoterThatIsAloneWaitsForEvents(t *testing.T) {
 		leader := c.leader(time.Second)
 
 		looks.Store(0)
-		<-time.After(aloneInterval + aloneInterval/2)
+		<-time.After(singleVoterInterval + singleVoterInterval/2)
 		if looks.Load() > 0 {
 			t.Errorf("the idle voter has looked at its disk %d times, want 0", looks.Load())
 		}
@@ -244,7 +244,7 @@ func TestAVoterThatIsAloneWaitsForEvents(t *testing.T) {
 		}
 		region := leader.current()
 		<-time.After(region.cfg.SealInterval + time.Millisecond)
-		if sealed, entries := region.sealed.Load(), region.Status().Entries; sealed != entries {
+		if sealed, entries := region.sealedSize.Load(), region.Status().Entries; sealed != entries {
 			t.Errorf("one interval after a proof, %d entries are sealed, want %d", sealed, entries)
 		}
 

@@ -18,7 +18,7 @@
 // marks, state/ with the state machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent
 // or received, and at most one of the marker files described in bootstrap.go.
 //
-// Besides Raft's goroutines, there is one each for: the leader's duties (duties.go), snapshots and other maintenance,
+// Besides Raft's goroutines, there is one each for: the leader's duties (leader.go), snapshots and other maintenance,
 // each pending command, each remote peer, and the leader's current log write (overlap.go). Each struct documents which
 // goroutine owns its fields.
 package region

@@ -19,16 +19,16 @@ const (
 // disk performs the steps that must survive a crash. Tests interrupt it at any step with the hook.
 type disk struct{ hook func(step string) error }
 
-func (d *disk) step(format string, args ...any) error {
+func (d *disk) crashPoint(format string, args ...any) error {
 	if d.hook == nil {
 		return nil
 	}
 	return d.hook(fmt.Sprintf(format, args...))
 }
 
-// write creates or replaces a file atomically and durably.
-func (d *disk) write(path string, content []byte) error {
-	if err := d.step("write %s", filepath.Base(path)); err != nil {
+// writeFile creates or replaces a file atomically and durably.
+func (d *disk) writeFile(path string, content []byte) error {
+	if err := d.crashPoint("write %s", filepath.Base(path)); err != nil {
 		return err
 	}
 	if err := writeSynced(path+tempSuffix, content); err != nil {
@@ -51,9 +51,9 @@ func writeSynced(path string, content []byte) (err error) {
 	return f.Sync()
 }
 
-// sync makes the file names in a directory durable.
-func (d *disk) sync(dir string) error {
-	if err := d.step("sync %s", filepath.Base(dir)); err != nil {
+// syncDir makes the file names in a directory durable.
+func (d *disk) syncDir(dir string) error {
+	if err := d.crashPoint("sync %s", filepath.Base(dir)); err != nil {
 		return err
 	}
 	return durable.SyncDirs(dir)
@@ -61,7 +61,7 @@ func (d *disk) sync(dir string) error {
 
 // mkdir does not sync the parent.
 func (d *disk) mkdir(dir string) error {
-	if err := d.step("make %s", filepath.Base(dir)); err != nil {
+	if err := d.crashPoint("make %s", filepath.Base(dir)); err != nil {
 		return err
 	}
 	if err := os.Mkdir(dir, dirMode); err != nil {
@@ -71,7 +71,7 @@ func (d *disk) mkdir(dir string) error {
 }
 
 func (d *disk) rename(from, to string) error {
-	if err := d.step("rename %s to %s", filepath.Base(from), filepath.Base(to)); err != nil {
+	if err := d.crashPoint("rename %s to %s", filepath.Base(from), filepath.Base(to)); err != nil {
 		return err
 	}
 	if err := os.Rename(from, to); err != nil {
@@ -79,13 +79,13 @@ func (d *disk) rename(from, to string) error {
 	}
 
 	// Sync the new name first. A crash in between then leaves both names rather than none.
-	if err := d.sync(filepath.Dir(to)); err != nil {
+	if err := d.syncDir(filepath.Dir(to)); err != nil {
 		return err
 	}
 	if filepath.Dir(from) == filepath.Dir(to) {
 		return nil
 	}
-	return d.sync(filepath.Dir(from))
+	return d.syncDir(filepath.Dir(from))
 }
 
 // remove durably deletes a file or a directory with its content, if it exists.
@@ -93,13 +93,13 @@ func (d *disk) remove(path string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := d.step("remove %s", filepath.Base(path)); err != nil {
+	if err := d.crashPoint("remove %s", filepath.Base(path)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(path); err != nil {
 		return fmt.Errorf("remove %s: %w", path, err)
 	}
-	return d.sync(filepath.Dir(path))
+	return d.syncDir(filepath.Dir(path))
 }
 
 func exists(path string) (bool, error) {

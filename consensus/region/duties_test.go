@@ -144,7 +144,7 @@ func TestATransferOfAnEarlierLeadershipIsNotHeldAgainstTheNext(t *testing.T) {
 			go func() { done <- from.current().LeadershipTransfer(t.Context(), to) }()
 			if write {
 				<-time.After(time.Millisecond)
-				if _, err := from.current().commit([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
+				if _, err := from.current().commitCommand([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
 					t.Errorf("a write during the hand-over: %v; the test does not test", err)
 				}
 			}
@@ -218,7 +218,7 @@ func TestATransferThatFailedIsNotHeldAgainstTheNext(t *testing.T) {
 			done := make(chan error, 1)
 			go func() { done <- l.current().LeadershipTransfer(t.Context(), dead.id) }()
 			<-time.After(100 * time.Millisecond)
-			if _, err := l.current().commit([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
+			if _, err := l.current().commitCommand([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
 				t.Errorf("a write during the hand-over: %v; the test does not test", err)
 			}
 			if err := <-done; err == nil {

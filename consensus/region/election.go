@@ -10,55 +10,55 @@ import (
 // elect a new one. Here, each follower makes Raft check after 1¼ timeouts, one after the other, so that they do not
 // split the votes.
 const (
-	leaderSilentQuarters   = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
-	earlyCandidateQuarters = 3 // the same for the first election, see [Region.firstLeaderCheck]
-	electionStepShare      = 7 // the next one follows after this part of a heartbeat timeout
+	leaderTimeoutQuarters  = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
+	earlyCandidateQuarters = 3 // the same for the first election, see [Region.firstElectionCheckDelay]
+	electionStaggerDivisor = 7 // the next one follows after this part of a heartbeat timeout
 )
 
-// firstLeaderCheck returns the delay of the first call of checkLeader. While a region is being bootstrapped, the voter
-// with the lowest ID requests votes before Raft's own timeout, and usually becomes the first leader. That avoids split
-// votes, and voters of other regions know whom to contact first ([p2p.PeerManager]).
-func (r *Region) firstLeaderCheck() time.Duration {
-	if r.earlyCandidate.Load() {
+// firstElectionCheckDelay returns the delay of the first call of maybeStartElection. While a region is being
+// bootstrapped, the voter with the lowest ID requests votes before Raft's own timeout, and usually becomes the first
+// leader. That avoids split votes, and voters of other regions know whom to contact first ([p2p.PeerManager]).
+func (r *Region) firstElectionCheckDelay() time.Duration {
+	if r.isEarlyCandidate.Load() {
 		return r.cfg.HeartbeatTimeout * earlyCandidateQuarters / 4
 	}
 	return 0
 }
 
-// checkLeader makes Raft start an election if the leader has been silent for too long, or if this node is the only
-// voter or the early candidate. It returns the delay until the next check.
-func (r *Region) checkLeader() time.Duration {
+// maybeStartElection makes Raft start an election if the leader has been silent for too long, or if this node is the
+// only voter or the early candidate. It returns the delay until the next check.
+func (r *Region) maybeStartElection() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
-	stagger := time.Duration(r.electionOrder(leader)) * r.cfg.HeartbeatTimeout / electionStepShare
-	limit := r.cfg.HeartbeatTimeout*leaderSilentQuarters/4 + stagger
+	stagger := time.Duration(r.electionRank(leader)) * r.cfg.HeartbeatTimeout / electionStaggerDivisor
+	timeout := r.cfg.HeartbeatTimeout*leaderTimeoutQuarters/4 + stagger
 
-	alone := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
-	early := r.earlyCandidate.Swap(false)
-	lossNoticed := leader == "" && !alone && !early
+	isOnlyVoter := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
+	isEarlyCandidate := r.isEarlyCandidate.Swap(false)
+	lossNoticed := leader == "" && !isOnlyVoter && !isEarlyCandidate
 	if rf.State() != raft.Follower || lossNoticed {
-		return limit
+		return timeout
 	}
-	if silent := time.Since(rf.LastContact()); silent < limit {
-		return limit - silent
+	if sinceContact := time.Since(rf.LastContact()); sinceContact < timeout {
+		return timeout - sinceContact
 	}
 
 	// A shorter timeout makes Raft check at once. ReloadConfig only fails if the timeout is at its minimum.
-	times := rf.ReloadableConfig()
-	times.HeartbeatTimeout -= time.Millisecond
-	if err := rf.ReloadConfig(times); err == nil {
-		times.HeartbeatTimeout = r.cfg.HeartbeatTimeout
-		_ = rf.ReloadConfig(times) // it was valid before
+	config := rf.ReloadableConfig()
+	config.HeartbeatTimeout -= time.Millisecond
+	if err := rf.ReloadConfig(config); err == nil {
+		config.HeartbeatTimeout = r.cfg.HeartbeatTimeout
+		_ = rf.ReloadConfig(config) // it was valid before
 	}
-	return limit
+	return timeout
 }
 
-// electionOrder returns how many other voters react to the loss of the leader before this one.
-func (r *Region) electionOrder(leader raft.ServerID) (place int) {
+// electionRank returns how many other voters react to the loss of the leader before this one.
+func (r *Region) electionRank(leader raft.ServerID) (rank int) {
 	for _, id := range r.otherVoters() {
 		if id != leader && id < r.id {
-			place++
+			rank++
 		}
 	}
-	return place
+	return rank
 }

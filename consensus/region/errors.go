@@ -39,28 +39,28 @@ var (
 	// ErrLeaderLacksEntries is returned if a leader's log lacks Raft entries that this voter has applied.
 	ErrLeaderLacksEntries = errors.New("the region has lost entries that this voter has")
 
-	errDamaged        = errors.New("the file is damaged")
-	errNoStore        = errors.New("this data directory has no Raft store")
-	errPastBootstrap  = errors.New("the region is already bootstrapped")
-	errStalled        = errors.New("the disk is not responding")
-	errBehindSnapshot = errors.New("the state is older than the snapshot at the start of the Raft log")
-	errSnapshotStream = errors.New("bad snapshot stream")
+	errDamaged             = errors.New("the file is damaged")
+	errNoStore             = errors.New("this data directory has no Raft store")
+	errAlreadyBootstrapped = errors.New("the region is already bootstrapped")
+	errStalled             = errors.New("the disk is not responding")
+	errBehindSnapshot      = errors.New("the state is older than the snapshot at the start of the Raft log")
+	errSnapshotStream      = errors.New("bad snapshot stream")
 )
 
 // OlderCopy returns the [*ClaimError] of a voter whose log ends at last, although a peer says that it has acknowledged
 // a later entry. name describes that peer.
-func OlderCopy(last, acknowledged uint64, peer raft.ServerID, name string) error {
+func OlderCopy(last, acknowledged uint64, peer raft.ServerID, peerName string) error {
 	return &ClaimError{By: peer, Err: fmt.Errorf(
 		"%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost its record of "+
 			"past votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
-		ErrOlderCopy, last, acknowledged, name)}
+		ErrOlderCopy, last, acknowledged, peerName)}
 }
 
 // IsDamaged reports whether an error shows that files of a voter are damaged or missing. The error gives no advice,
 // because that depends on the other voters.
 func IsDamaged(err error) bool {
-	signs := []error{errDamaged, errNoStore, errBehindSnapshot, attachmentstore.ErrDamaged}
-	return slices.ContainsFunc(signs, func(sign error) bool { return errors.Is(err, sign) })
+	damageErrors := []error{errDamaged, errNoStore, errBehindSnapshot, attachmentstore.ErrDamaged}
+	return slices.ContainsFunc(damageErrors, func(target error) bool { return errors.Is(err, target) })
 }
 
 // ClaimError is a failure that rests on the word of one other voter. That voter may have been removed while this one

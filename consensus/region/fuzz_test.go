@@ -41,7 +41,7 @@ func FuzzConfiguration(f *testing.F) {
 
 // FuzzAddedMark decodes the file that lists who may send entries to a new node.
 func FuzzAddedMark(f *testing.F) {
-	good, err := json.Marshal(addedMark{[]raft.ServerID{"a", "b"}})
+	good, err := json.Marshal(addedMarker{[]raft.ServerID{"a", "b"}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func FuzzAddedMark(f *testing.F) {
 	f.Add([]byte(`{}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if mark, err := parseAddedMark(b); err == nil && len(mark.Senders) == 0 {
+		if mark, err := parseAddedMarker(b); err == nil && len(mark.Senders) == 0 {
 			t.Fatal("a mark that names nobody was taken")
 		}
 	})
@@ -83,7 +83,7 @@ func FuzzMarks(f *testing.F) {
 
 		again := check.Must(openMarks(path))
 		defer again.close()
-		if got := again.found[markVoteWrites]; got != 7 {
+		if got := again.atOpen[markVoteWrites]; got != 7 {
 			t.Errorf("the raised mark is %d, want 7", got)
 		}
 	})
@@ -153,7 +153,7 @@ func FuzzRaftStream(f *testing.F) {
 	faults := make(chan string, 1)
 	go func() {
 		for rpc := range trans.Consumer() {
-			if err := trans.check(from, rpc.Command); err != nil {
+			if err := trans.checkRPC(from, rpc.Command); err != nil {
 				faults <- err.Error()
 			}
 			if rpc.Reader != nil {

@@ -48,7 +48,7 @@ func TestSnapshotCostDoesNotGrow(t *testing.T) {
 			t.Fatalf("%v in the snapshot directory, %v", files, err)
 		}
 
-		size, err := sizeOf(l.snaps.dir)
+		size, err := dirSize(l.snaps.dir)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,16 +12,18 @@ import (
 
 // Raft sends each follower ten heartbeats in every heartbeat timeout, and polls for a new commit index every
 // CommitTimeout. Neither rate can be configured by itself. So the transport holds back the goroutines that do this:
-//   - A heartbeat waits for its turn, and carries no names ([transport.awaitHeartbeat], [withoutNames]).
-//   - Once a follower knows that every entry is committed, its pipeline waits for the next entry ([transport.rest]).
+//   - A heartbeat waits for its turn, and carries no names ([transport.awaitHeartbeatDue], [withoutSender]).
+//   - Once a follower knows that every entry is committed, its pipeline waits for the next entry
+//     ([transport.pauseUntilAppend]).
 //
 // Neither delays an entry or a commit index. Followers count their timeout from the last contact, so they notice the
 // loss of a leader no later.
 
 const (
 	heartbeatIntervalMax = 500 * time.Millisecond
-	// restMax is the longest pause of a pipeline. Nothing depends on it, because a failed heartbeat ends the pause.
-	restMax = 30 * time.Second
+	// pipelinePauseMax is the longest pause of a pipeline. Nothing depends on it, because a failed heartbeat ends the
+	// pause.
+	pipelinePauseMax = 30 * time.Second
 )
 
 // heartbeatInterval leaves half of the lease for a late response.
@@ -32,9 +34,9 @@ func isHeartbeat(request *raft.AppendEntriesRequest) bool {
 	return len(request.Entries) == 0 && request.PrevLogEntry == 0 && request.LeaderCommitIndex == 0
 }
 
-// awaitHeartbeat waits until a peer is due for a heartbeat: one in each interval. All peers have the same intervals, so
-// the process wakes once for all of them.
-func (t *transport) awaitHeartbeat(to *remote) error {
+// awaitHeartbeatDue waits until a peer is due for a heartbeat: one in each interval. All peers have the same intervals,
+// so the process wakes once for all of them.
+func (t *transport) awaitHeartbeatDue(to *peerTransport) error {
 	interval := t.cfg.HeartbeatInterval
 	if interval == 0 {
 		return nil
@@ -49,13 +51,13 @@ func (t *transport) awaitHeartbeat(to *remote) error {
 	return periodic.Sleep(t.ctx, due-elapsed)
 }
 
-// withoutNames leaves out the sender's names, which are half of a heartbeat. The receiver knows who has sent it.
-func withoutNames(header raft.RPCHeader) raft.RPCHeader {
+// withoutSender leaves out the sender's names, which are half of a heartbeat. The receiver knows who has sent it.
+func withoutSender(header raft.RPCHeader) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: header.ProtocolVersion}
 }
 
-// restoreNames undoes [withoutNames] for a request, and reports whether that was needed.
-func restoreNames(from raft.ServerID, command any) bool {
+// restoreSender undoes [withoutSender] for a request, and reports whether that was needed.
+func restoreSender(from raft.ServerID, command any) bool {
 	request, ok := command.(*raft.AppendEntriesRequest)
 	if !ok || !isHeartbeat(request) || len(request.ID)+len(request.Addr) > 0 {
 		return false
@@ -66,10 +68,10 @@ func restoreNames(from raft.ServerID, command any) bool {
 	return true
 }
 
-// rest waits until the log has an entry after last, and then returns true. It returns false if the leader should repeat
-// its commit index, because a heartbeat has failed: the peer may have restarted, or have a newer term.
-func (t *transport) rest(to *remote, last uint64) (grown bool) {
-	ctx, cancel := context.WithTimeout(t.ctx, restMax)
+// pauseUntilAppend waits until the log has an entry after last, and then returns true. It returns false if the leader
+// should repeat its commit index, because a heartbeat has failed: the peer may have restarted, or have a newer term.
+func (t *transport) pauseUntilAppend(to *peerTransport, last uint64) (appended bool) {
+	ctx, cancel := context.WithTimeout(t.ctx, pipelinePauseMax)
 	defer cancel()
 
 	select {
@@ -82,37 +84,37 @@ func (t *transport) rest(to *remote, last uint64) (grown bool) {
 	return false
 }
 
-// logEnd tells waiting goroutines that Raft appends entries. The zero value is ready for use.
-type logEnd struct {
-	mu    sync.Mutex
-	last  uint64
-	moved chan struct{} // closed at the next append; nil if nobody waits
+// appendNotifier tells waiting goroutines that Raft appends entries. The zero value is ready for use.
+type appendNotifier struct {
+	mu        sync.Mutex
+	lastIndex uint64
+	appended  chan struct{} // closed at the next append; nil if nobody waits
 }
 
-func (e *logEnd) set(last uint64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (n *appendNotifier) notify(last uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 
-	e.last = last
-	if e.moved != nil {
-		close(e.moved)
-		e.moved = nil
+	n.lastIndex = last
+	if n.appended != nil {
+		close(n.appended)
+		n.appended = nil
 	}
 }
 
-// grown returns a channel that is closed if the log has an entry after last, or else at the next append.
-func (e *logEnd) grown(last uint64) <-chan struct{} {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+// appendedAfter returns a channel that is closed if the log has an entry after last, or else at the next append.
+func (n *appendNotifier) appendedAfter(last uint64) <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 
-	if e.last > last {
-		already := make(chan struct{})
-		close(already)
-		return already
+	if n.lastIndex > last {
+		closed := make(chan struct{})
+		close(closed)
+		return closed
 	}
 
-	if e.moved == nil {
-		e.moved = make(chan struct{})
+	if n.appended == nil {
+		n.appended = make(chan struct{})
 	}
-	return e.moved
+	return n.appended
 }

@@ -33,7 +33,7 @@ func TestHeartbeatDoesNotMoveTheTermUnderTheLeader(t *testing.T) {
 type besideTheMainThread struct{ *transport }
 
 func (b besideTheMainThread) SetHeartbeatHandler(handle func(raft.RPC)) {
-	if r, err := b.remote("b"); err == nil {
+	if r, err := b.peerTransport("b"); err == nil {
 		r.trans.SetHeartbeatHandler(handle)
 	}
 }
@@ -48,13 +48,13 @@ func heartbeatOfTheNextTerm(t *testing.T, offered bool) {
 		transport = besideTheMainThread{ours}
 	}
 	cfg := Config{Logger: slog.New(slog.DiscardHandler)}.withDefaults()
-	log := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute, report: func(err error) { t.Error(err) }}, func() bool { return true }, func(bool) {})
+	log := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute, onFailure: func(err error) { t.Error(err) }}, func() bool { return true }, func(bool) {})
 	snapshots := raft.NewInmemSnapshotStore()
 	alone := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
-	if err := raft.BootstrapCluster(cfg.raft("a"), log, log, snapshots, transport, alone); err != nil {
+	if err := raft.BootstrapCluster(cfg.raftConfig("a"), log, log, snapshots, transport, alone); err != nil {
 		t.Fatal(err)
 	}
-	leader, err := raft.NewRaft(cfg.raft("a"), countingFSM{}, log, log, snapshots, transport)
+	leader, err := raft.NewRaft(cfg.raftConfig("a"), countingFSM{}, log, log, snapshots, transport)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,11 +202,11 @@ func TestLogKeptForAReceiver(t *testing.T) {
 		"a conflict at the end":  {40, 100, 30, 100, 1, 29},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
+			l := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute}, func() bool { return true }, func(bool) {})
 			outrun := uint64(0)
-			l.needed = func() uint64 { return c.needed }
-			l.spare = func() uint64 { return c.max * sizeMarkBytes }
-			l.cutEarly = func(n uint64) { outrun = n }
+			l.oldestRetained = func() uint64 { return c.needed }
+			l.spareBytes = func() uint64 { return c.max * sizeMarkBytes }
+			l.onEarlyCompaction = func(n uint64) { outrun = n }
 			for i := uint64(1); i <= 100; i++ {
 				if err := l.StoreLog(&raft.Log{Index: i, Term: 1, Data: data}); err != nil {
 					t.Fatal(err)

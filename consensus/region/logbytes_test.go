@@ -27,11 +27,11 @@ func TestLogIsCutByBytes(t *testing.T) {
 		"and more of it than is kept for one": {90, 1 << 20, 40, 98},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
-			l.trailing = c.trailing
+			l := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute}, func() bool { return true }, func(bool) {})
+			l.trailingEntries = c.trailing
 			l.trailingBytes = c.bytes
-			l.spare = func() uint64 { return 8 * c.bytes }
-			l.needed = func() uint64 { return c.needed }
+			l.spareBytes = func() uint64 { return 8 * c.bytes }
+			l.oldestRetained = func() uint64 { return c.needed }
 			for i := uint64(1); i <= 100; i++ {
 				if err := l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, entryBytes)}); err != nil {
 					t.Fatal(err)
@@ -61,10 +61,10 @@ func TestLogKeptForAFollowerThatLags(t *testing.T) {
 		"pruned, but one lags":    {true, 90, 90},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
-			l.trailing = 100
+			l := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute}, func() bool { return true }, func(bool) {})
+			l.trailingEntries = 100
 			l.trailingBytes = 1 << 20
-			l.lagging = func() uint64 { return c.lagging }
+			l.slowestFollower = func() uint64 { return c.lagging }
 			l.noTrailing.Store(c.pruned)
 			for i := uint64(1); i <= 100; i++ {
 				check.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, entryBytes)}))

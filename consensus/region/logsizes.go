@@ -28,47 +28,48 @@ const logOverheadBytes = 128
 // sizeMarkBytes is the distance between marks, and so the precision of firstWithin.
 const sizeMarkBytes = 1 << 20
 
-func (w *logSizes) add(logs []*raft.Log) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (s *logSizes) add(logs []*raft.Log) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
 	for _, log := range logs {
 		// Drop the marks of Raft entries that are overwritten.
-		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index {
-			w.marks = w.marks[:len(w.marks)-1]
+		for len(s.marks) > 0 && s.marks[len(s.marks)-1].index >= log.Index {
+			s.marks = s.marks[:len(s.marks)-1]
 		}
-		w.total += uint64(logBytes(log)) //nolint:gosec // never negative
-		if len(w.marks) == 0 || w.total-w.marks[len(w.marks)-1].total >= sizeMarkBytes {
-			w.marks = append(w.marks, sizeMark{log.Index, w.total})
+		s.total += uint64(logBytes(log)) //nolint:gosec // never negative
+		if len(s.marks) == 0 || s.total-s.marks[len(s.marks)-1].total >= sizeMarkBytes {
+			s.marks = append(s.marks, sizeMark{log.Index, s.total})
 		}
 	}
 }
 
-// forget drops the marks of removed Raft entries, except the last one, because the next mark's bytes start there.
-func (w *logSizes) forget(last uint64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	beyond := 0
-	for beyond < len(w.marks)-1 && w.marks[beyond+1].index <= last {
-		beyond++
+// dropMarksThrough drops the marks of removed Raft entries, except the last one, because the next mark's bytes start
+// there.
+func (s *logSizes) dropMarksThrough(last uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	count := 0
+	for count < len(s.marks)-1 && s.marks[count+1].index <= last {
+		count++
 	}
-	w.marks = slices.Delete(w.marks, 0, beyond)
+	s.marks = slices.Delete(s.marks, 0, count)
 }
 
-func (w *logSizes) stored() uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.total
+func (s *logSizes) totalBytes() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.total
 }
 
-// firstWithin returns the index of the first of the latest Raft entries that together have at most bytesMax bytes,
+// firstIndexWithin returns the index of the first of the latest Raft entries that together have at most bytesMax bytes,
 // rounded to marks. It returns 0 if all known entries fit.
-func (w *logSizes) firstWithin(bytesMax uint64) uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	i := sort.Search(len(w.marks), func(i int) bool { return w.total-w.marks[i].total <= bytesMax })
-	if i == 0 || i == len(w.marks) {
+func (s *logSizes) firstIndexWithin(bytesMax uint64) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := sort.Search(len(s.marks), func(i int) bool { return s.total-s.marks[i].total <= bytesMax })
+	if i == 0 || i == len(s.marks) {
 		return 0
 	}
-	return w.marks[i].index + 1
+	return s.marks[i].index + 1
 }

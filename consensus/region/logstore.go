@@ -22,31 +22,31 @@ const (
 // watchedStore reports the first call of a log store that fails or takes too long. Without that, a leader whose disk
 // hangs would continue to send heartbeats (hashicorp/raft #503).
 type watchedStore struct {
-	backing LogBacking
-	limit   time.Duration
-	report  func(error)
-	times   *writeTimes // may be nil
+	backing    LogBacking
+	timeout    time.Duration
+	onFailure  func(error)
+	writeTimes *writeTimes // may be nil
 }
 
-// watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is
-// unknown.
-func watched[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
-	stop := startWatchdog(w.limit, func() {
-		w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit))
+// watchCall makes a call of the store. It reports a call that stalls, and an error after which the content of the disk
+// is unknown.
+func watchCall[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
+	stop := startWatchdog(w.timeout, func() {
+		w.onFailure(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.timeout))
 	})
 	defer stop()
 
 	value, err := call()
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !isKeyNotFound(err) {
 		err = fmt.Errorf("log store: %s: %w", op, err)
-		w.report(err)
+		w.onFailure(err)
 	}
 	return value, err
 }
 
-// do is [watched] for a call without a value.
-func (w *watchedStore) do(op string, call func() error) error {
-	_, err := watched(w, op, func() (struct{}, error) { return struct{}{}, call() })
+// watch is [watchCall] for a call without a value.
+func (w *watchedStore) watch(op string, call func() error) error {
+	_, err := watchCall(w, op, func() (struct{}, error) { return struct{}{}, call() })
 	return err
 }
 
@@ -54,44 +54,44 @@ func (w *watchedStore) do(op string, call func() error) error {
 func isKeyNotFound(err error) bool { return err.Error() == "not found" }
 
 func (w *watchedStore) FirstIndex() (uint64, error) {
-	return watched(w, "first index", w.backing.FirstIndex)
+	return watchCall(w, "first index", w.backing.FirstIndex)
 }
 
 func (w *watchedStore) LastIndex() (uint64, error) {
-	return watched(w, "last index", w.backing.LastIndex)
+	return watchCall(w, "last index", w.backing.LastIndex)
 }
 
 func (w *watchedStore) GetLog(index uint64, log *raft.Log) error {
-	return w.do("read", func() error { return w.backing.GetLog(index, log) })
+	return w.watch("read", func() error { return w.backing.GetLog(index, log) })
 }
 
 func (w *watchedStore) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
 func (w *watchedStore) StoreLogs(logs []*raft.Log) error {
-	if w.times != nil {
-		defer w.times.add(time.Now())
+	if w.writeTimes != nil {
+		defer w.writeTimes.add(time.Now())
 	}
-	return w.do("append", func() error { return w.backing.StoreLogs(logs) })
+	return w.watch("append", func() error { return w.backing.StoreLogs(logs) })
 }
 
 func (w *watchedStore) DeleteRange(first, last uint64) error {
-	return w.do("truncate", func() error { return w.backing.DeleteRange(first, last) })
+	return w.watch("truncate", func() error { return w.backing.DeleteRange(first, last) })
 }
 
 func (w *watchedStore) Set(key, value []byte) error {
-	return w.do("write a vote", func() error { return w.backing.Set(key, value) })
+	return w.watch("write a vote", func() error { return w.backing.Set(key, value) })
 }
 
 func (w *watchedStore) Get(key []byte) ([]byte, error) {
-	return watched(w, "read a vote", func() ([]byte, error) { return w.backing.Get(key) })
+	return watchCall(w, "read a vote", func() ([]byte, error) { return w.backing.Get(key) })
 }
 
 func (w *watchedStore) SetUint64(key []byte, value uint64) error {
-	return w.do("write the term", func() error { return w.backing.SetUint64(key, value) })
+	return w.watch("write the term", func() error { return w.backing.SetUint64(key, value) })
 }
 
 func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
-	return watched(w, "read the term", func() (uint64, error) { return w.backing.GetUint64(key) })
+	return watchCall(w, "read the term", func() (uint64, error) { return w.backing.GetUint64(key) })
 }
 
 // logStore is the log that Raft uses. It adds three things to the watched store: a cache, writes that overlap with
@@ -104,47 +104,47 @@ func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
 // gap.
 type logStore struct {
 	*overlappedLog
-	cache   *raft.LogCache
-	sizes   logSizes
-	end     logEnd
-	leading func() bool
-	// needed returns the first entry that a voter still needs after a snapshot, or 0 if no voter is catching up. The
-	// log keeps at most spare bytes for that voter. If it has to remove more, it calls cutEarly.
-	needed   func() uint64
-	spare    func() uint64
-	cutEarly func(needed uint64)
+	cache    *raft.LogCache
+	sizes    logSizes
+	appends  appendNotifier
+	isLeader func() bool
+	// oldestRetained returns the first entry that a voter still needs after a snapshot, or 0 if no voter is catching
+	// up. The log keeps at most spare bytes for that voter. If it has to remove more, it calls onEarlyCompaction.
+	oldestRetained    func() uint64
+	spareBytes        func() uint64
+	onEarlyCompaction func(needed uint64)
 	// limits of the Raft entries that are kept after a snapshot
-	trailing, trailingBytes uint64
-	// lagging returns the first entry that a follower in reach needs, or 0.
-	lagging func() uint64
+	trailingEntries, trailingBytes uint64
+	// slowestFollower returns the first entry that a follower in reach needs, or 0.
+	slowestFollower func() uint64
 	// noTrailing is set while the log is cut after pruning. It then keeps only what other voters need.
 	noTrailing atomic.Bool
-	// stored is called after Raft entries were stored. commands reports whether one of them is a command.
-	stored func(commands bool)
-	// storing is called before Raft entries are written. It must not block.
-	storing func(logs []*raft.Log)
+	// onStored is called after Raft entries were stored. commands reports whether one of them is a command.
+	onStored func(commands bool)
+	// onStoring is called before Raft entries are written. It must not block.
+	onStoring func(logs []*raft.Log)
 
 	voteTerm uint64 // term of the vote that Raft is writing
 
-	boundary atomic.Pointer[boundary]
-	keep     atomic.Uint64 // when Raft removes all entries, keep those after this index; 0: keep none
+	boundary  atomic.Pointer[boundaryEntry]
+	keepAfter atomic.Uint64 // when Raft removes all entries, keep those after this index; 0: keep none
 }
 
-type boundary struct{ index, term uint64 }
+type boundaryEntry struct{ index, term uint64 }
 
-func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool)) *logStore {
-	o := &overlappedLog{watchedStore: w, allowed: func() bool { return false }}
+func newLogStore(w *watchedStore, isLeader func() bool, onStored func(commands bool)) *logStore {
+	o := &overlappedLog{watchedStore: w, canOverlap: func() bool { return false }}
 	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for a Raft entry
 	return &logStore{
-		overlappedLog: o,
-		cache:         cache,
-		leading:       leading,
-		stored:        stored,
-		storing:       func([]*raft.Log) {},
-		needed:        func() uint64 { return 0 },
-		lagging:       func() uint64 { return 0 },
-		spare:         func() uint64 { return 0 },
-		cutEarly:      func(uint64) {},
+		overlappedLog:     o,
+		cache:             cache,
+		isLeader:          isLeader,
+		onStored:          onStored,
+		onStoring:         func([]*raft.Log) {},
+		oldestRetained:    func() uint64 { return 0 },
+		slowestFollower:   func() uint64 { return 0 },
+		spareBytes:        func() uint64 { return 0 },
+		onEarlyCompaction: func(uint64) {},
 	}
 }
 
@@ -157,20 +157,20 @@ func (*logStore) IsMonotonic() bool { return true }
 // shutdown would. The region has already been told to stop.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	err := l.cache.GetLog(index, log)
-	if err == nil && !l.leading() {
+	if err == nil && !l.isLeader() {
 		// The cache may have an entry that this former leader is still writing; see [overlappedLog].
-		err = l.await(index, nil)
+		err = l.awaitDurable(index, nil)
 	}
 
 	switch {
-	case err == nil && log.Type == boundaryType && l.leading():
-		// The entry's attachments are unknown (see [textLog.GetLog]), so the leader must send a snapshot.
+	case err == nil && log.Type == boundaryType && l.isLeader():
+		// The entry's attachments are unknown (see [attachmentLog.GetLog]), so the leader must send a snapshot.
 		return raft.ErrLogNotFound
 	case err == nil:
 		return nil
 	case !errors.Is(err, raft.ErrLogNotFound):
 		runtime.Goexit()
-	case l.leading():
+	case l.isLeader():
 		// Without the Raft entry, a leader sends a snapshot.
 	default:
 		if b := l.boundary.Load(); b != nil && b.index == index {
@@ -185,34 +185,34 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
-	l.keep.Store(0)
-	l.storing(logs)
+	l.keepAfter.Store(0)
+	l.onStoring(logs)
 	if len(logs) > 0 {
-		l.end.set(logs[len(logs)-1].Index)
+		l.appends.notify(logs[len(logs)-1].Index)
 	}
 
 	if err := l.cache.StoreLogs(logs); err != nil {
-		return errors.Join(err, l.awaitAll()) // the cache keeps only the text of the error
+		return errors.Join(err, l.awaitAllDurable()) // the cache keeps only the text of the error
 	}
 	l.sizes.add(logs)
-	l.stored(slices.ContainsFunc(logs, func(log *raft.Log) bool { return log.Type == raft.LogCommand }))
+	l.onStored(slices.ContainsFunc(logs, func(log *raft.Log) bool { return log.Type == raft.LogCommand }))
 	return nil
 }
 
 // DeleteRange implements raft.LogStore. It may remove fewer entries than Raft asks for; see [logStore].
 func (l *logStore) DeleteRange(first, last uint64) error {
-	end, err := l.LastIndex()
+	lastIndex, err := l.LastIndex()
 	if err != nil {
 		return err
 	}
 
 	// After a snapshot of its own, Raft never removes the last entry. A range that includes it has another reason.
-	switch keep := l.keep.Load(); {
-	case last < end:
-		return l.cutFront(first, l.cut(last, end))
-	case keep > 0:
-		l.keep.Store(0)
-		last = keep
+	switch keepAfter := l.keepAfter.Load(); {
+	case last < lastIndex:
+		return l.deletePrefix(first, l.compactionLimit(last, lastIndex))
+	case keepAfter > 0:
+		l.keepAfter.Store(0)
+		last = keepAfter
 	}
 
 	if first > last {
@@ -221,25 +221,26 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 	return l.cache.DeleteRange(first, last)
 }
 
-// cut returns the last entry to remove. last is the one that Raft would remove.
-func (l *logStore) cut(last, end uint64) uint64 {
-	first := l.firstWithin(l.trailingBytes, end)
+// compactionLimit returns the last entry to remove. last is the one that Raft would remove.
+func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
+	firstKept := l.firstTrailingIndex(l.trailingBytes, lastIndex)
 	if l.noTrailing.Load() {
-		first = end
+		firstKept = lastIndex
 	}
 
 	// A snapshot costs far more than some entries, so a follower that is only slow or restarts gets more room.
-	if lagging := l.lagging(); lagging > 0 && lagging >= l.firstWithin(laggingFactor*l.trailingBytes, end) {
-		first = min(first, lagging)
+	if slowest := l.slowestFollower(); slowest > 0 &&
+		slowest >= l.firstTrailingIndex(laggingFactor*l.trailingBytes, lastIndex) {
+		firstKept = min(firstKept, slowest)
 	}
-	if last >= first {
-		last = max(first, 1) - 1
+	if last >= firstKept {
+		last = max(firstKept, 1) - 1
 	}
 
 	// Without these Raft entries, a voter that receives a snapshot would need another one (hashicorp/raft #617).
-	if needed := l.needed(); needed > 0 && needed <= last {
-		if needed < l.sizes.firstWithin(l.spare()) {
-			l.cutEarly(needed)
+	if needed := l.oldestRetained(); needed > 0 && needed <= last {
+		if needed < l.sizes.firstIndexWithin(l.spareBytes()) {
+			l.onEarlyCompaction(needed)
 			return last
 		}
 		last = needed - 1
@@ -251,32 +252,33 @@ func (l *logStore) cut(last, end uint64) uint64 {
 // laggingFactor multiplies the limit on the trailing bytes while a follower in reach needs them.
 const laggingFactor = 8
 
-// firstWithin returns the first of the trailing entries, limited both by their bytes and by their number.
-func (l *logStore) firstWithin(bytesMax, end uint64) uint64 {
-	first := l.sizes.firstWithin(bytesMax)
-	if end >= l.trailing {
-		first = max(first, end-l.trailing+1)
+// firstTrailingIndex returns the first of the trailing entries, limited both by their bytes and by their number.
+func (l *logStore) firstTrailingIndex(bytesMax, lastIndex uint64) uint64 {
+	first := l.sizes.firstIndexWithin(bytesMax)
+	if lastIndex >= l.trailingEntries {
+		first = max(first, lastIndex-l.trailingEntries+1)
 	}
 	return first
 }
 
-// cutEntries is the number of Raft entries removed in one step. Nothing can be appended during a step, and there may be
-// millions of entries after a voter has caught up.
-const cutEntries = 8192
+// compactionBatchEntries is the number of Raft entries removed in one step. Nothing can be appended during a step, and
+// there may be millions of entries after a voter has caught up.
+const compactionBatchEntries = 8192
 
-func (l *logStore) cutFront(first, last uint64) error {
-	for ; first <= last; first += cutEntries {
-		if err := l.cache.DeleteRange(first, min(last, first+cutEntries-1)); err != nil {
+func (l *logStore) deletePrefix(first, last uint64) error {
+	for ; first <= last; first += compactionBatchEntries {
+		if err := l.cache.DeleteRange(first, min(last, first+compactionBatchEntries-1)); err != nil {
 			return err
 		}
 	}
-	l.sizes.forget(last)
+	l.sizes.dropMarksThrough(last)
 	return nil
 }
 
-// installed adapts the log to a received snapshot, and protects the entries after it from Raft's next DeleteRange.
-func (l *logStore) installed(p *pointer) error {
-	if err := l.align(p); err != nil {
+// onSnapshotInstalled adapts the log to a received snapshot, and protects the entries after it from Raft's next
+// DeleteRange.
+func (l *logStore) onSnapshotInstalled(p *snapshotPointer) error {
+	if err := l.alignWithSnapshot(p); err != nil {
 		return err
 	}
 
@@ -285,10 +287,10 @@ func (l *logStore) installed(p *pointer) error {
 		return err
 	}
 	if last > p.Index {
-		l.keep.Store(p.Index)
+		l.keepAfter.Store(p.Index)
 	}
 
-	l.stored(true)
+	l.onStored(true)
 	return nil
 }
 
@@ -322,11 +324,11 @@ func (l *logStore) SetUint64(key []byte, value uint64) error {
 	return err
 }
 
-// align makes the log match a snapshot. If the log has another term at the snapshot's last index, or no entry, then
-// the entries up to there may never have been committed, and align removes them. Later entries stay: Raft overwrites
-// them, and a running Raft has their last index in memory. align may be repeated.
-func (l *logStore) align(p *pointer) error {
-	l.boundary.Store(&boundary{p.Index, p.Term})
+// alignWithSnapshot makes the log match a snapshot. If the log has another term at the snapshot's last index, or no
+// entry, then the entries up to there may never have been committed, and align removes them. Later entries stay: Raft
+// overwrites them, and a running Raft has their last index in memory. align may be repeated.
+func (l *logStore) alignWithSnapshot(p *snapshotPointer) error {
+	l.boundary.Store(&boundaryEntry{p.Index, p.Term})
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err
@@ -335,9 +337,9 @@ func (l *logStore) align(p *pointer) error {
 		return nil
 	}
 
-	var own raft.Log
-	err = l.cache.GetLog(p.Index, &own)
-	if err == nil && own.Term == p.Term {
+	var entry raft.Log
+	err = l.cache.GetLog(p.Index, &entry)
+	if err == nil && entry.Term == p.Term {
 		return nil
 	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {

@@ -25,7 +25,7 @@ func TestStoreCallsHaveALimit(t *testing.T) {
 		}
 
 		log := newFakeLog()
-		w := &watchedStore{backing: log, limit: time.Second, report: func(err error) {
+		w := &watchedStore{backing: log, timeout: time.Second, onFailure: func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
 			reports = append(reports, err)
@@ -71,7 +71,7 @@ func TestStoreErrorsEndRaftsGoroutineInsteadOfPanic(t *testing.T) {
 			var reported error
 			log := &brokenReads{fakeLog: newFakeLog(), err: broken}
 			log.fakeLog.err = broken
-			l := newLogStore(&watchedStore{backing: log, limit: time.Minute, report: func(err error) { reported = err }},
+			l := newLogStore(&watchedStore{backing: log, timeout: time.Minute, onFailure: func(err error) { reported = err }},
 				func() bool { return false }, func(bool) {})
 			returned, ended := false, make(chan struct{})
 			go func() {
@@ -103,7 +103,7 @@ func TestAlign(t *testing.T) {
 		return logs
 	}
 
-	at := &pointer{Index: 10, Term: 3}
+	at := &snapshotPointer{Index: 10, Term: 3}
 	for name, c := range map[string]struct {
 		logs        []*raft.Log
 		first, last uint64 // afterward
@@ -131,7 +131,7 @@ func TestAlign(t *testing.T) {
 	}
 }
 
-func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wantFirst, wantLast, wantTerm uint64) {
+func checkAlign(t *testing.T, log LogBacking, at *snapshotPointer, logs []*raft.Log, wantFirst, wantLast, wantTerm uint64) {
 	if len(logs) > 0 {
 		if err := log.StoreLogs(logs); err != nil {
 			t.Fatal(err)
@@ -139,10 +139,10 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 	}
 
 	leading := false
-	l := newLogStore(&watchedStore{backing: log, limit: time.Minute, report: func(err error) { t.Error(err) }},
+	l := newLogStore(&watchedStore{backing: log, timeout: time.Minute, onFailure: func(err error) { t.Error(err) }},
 		func() bool { return leading }, func(bool) {})
 	for range 2 { // repeat it, as after a crash
-		if err := l.align(at); err != nil {
+		if err := l.alignWithSnapshot(at); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -170,7 +170,7 @@ func checkAlign(t *testing.T, log LogBacking, at *pointer, logs []*raft.Log, wan
 
 func TestStoredTellsOfCommands(t *testing.T) {
 	var told []bool
-	l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return false }, func(c bool) {
+	l := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute}, func() bool { return false }, func(c bool) {
 		told = append(told, c)
 	})
 	for _, log := range []*raft.Log{

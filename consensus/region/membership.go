@@ -12,41 +12,43 @@ import (
 // AddNonvoter adds a server that receives the log without a vote, unless it is in the configuration. It returns when
 // the change is committed.
 func (r *Region) AddNonvoter(ctx context.Context, id raft.ServerID) error {
-	return r.change(ctx, "add a non-voter", func(rf *raft.Raft, limit time.Duration) raft.IndexFuture {
-		return rf.AddNonvoter(id, raft.ServerAddress(id), 0, limit)
+	return r.changeConfiguration(ctx, "add a non-voter", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
+		return rf.AddNonvoter(id, raft.ServerAddress(id), 0, timeout)
 	})
 }
 
 // AddVoter gives a vote to a non-voter that has caught up.
 func (r *Region) AddVoter(ctx context.Context, id raft.ServerID) error {
-	return r.change(ctx, "add a voter", func(rf *raft.Raft, limit time.Duration) raft.IndexFuture {
-		return rf.AddVoter(id, raft.ServerAddress(id), 0, limit)
+	return r.changeConfiguration(ctx, "add a voter", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
+		return rf.AddVoter(id, raft.ServerAddress(id), 0, timeout)
 	})
 }
 
 // RemoveServer removes a server from the configuration.
 func (r *Region) RemoveServer(ctx context.Context, id raft.ServerID) error {
-	return r.change(ctx, "remove a server", func(rf *raft.Raft, limit time.Duration) raft.IndexFuture {
-		return rf.RemoveServer(id, 0, limit)
+	return r.changeConfiguration(ctx, "remove a server", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
+		return rf.RemoveServer(id, 0, timeout)
 	})
 }
 
-// change changes the configuration. It returns when the change is committed or ctx ends; the change may then still be
-// committed.
-func (r *Region) change(ctx context.Context, what string, do func(*raft.Raft, time.Duration) raft.IndexFuture) error {
-	if err := r.begin(); err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+// changeConfiguration changes the configuration. It returns when the change is committed or ctx ends; the change may
+// then still be committed.
+func (r *Region) changeConfiguration(
+	ctx context.Context, operation string, submit func(*raft.Raft, time.Duration) raft.IndexFuture,
+) error {
+	if err := r.beginRequest(); err != nil {
+		return fmt.Errorf("%s: %w", operation, err)
 	}
 
-	err := await(ctx, func() error {
+	err := callWithContext(ctx, func() error {
 		defer r.inFlight.Done()
-		return do(r.raft.Load(), r.cfg.RPCTimeout).Error()
+		return submit(r.raft.Load(), r.cfg.RPCTimeout).Error()
 	})
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) {
 		err = fmt.Errorf("%w (%w)", ErrNotLeader, err)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", operation, err)
 	}
 	return nil
 }
@@ -57,7 +59,7 @@ func (r *Region) LeadershipTransfer(ctx context.Context, to raft.ServerID) error
 	if to != "" && !isVoter(r.Configuration(), to) {
 		return fmt.Errorf("transfer leadership: %s is not one of the region's voters", to)
 	}
-	if err := r.begin(); err != nil {
+	if err := r.beginRequest(); err != nil {
 		return fmt.Errorf("transfer leadership: %w", err)
 	}
 	return r.transferLeadership(ctx, to)
@@ -70,7 +72,7 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 		r.inFlight.Done()
 		return fmt.Errorf("transfer leadership: %w", ErrNotLeader)
 	}
-	if !r.transfer.TryLock() {
+	if !r.transferMu.TryLock() {
 		r.inFlight.Done()
 		return errors.New("transfer leadership: a transfer is already in progress")
 	}
@@ -78,9 +80,9 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.TransferTimeout)
 	defer cancel()
 
-	err := await(ctx, func() error {
+	err := callWithContext(ctx, func() error {
 		defer r.inFlight.Done()
-		defer r.transfer.Unlock()
+		defer r.transferMu.Unlock()
 
 		var future raft.Future
 		if to == "" {
@@ -91,7 +93,7 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 
 		err := future.Error()
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-			r.writesRefused.Store(nil) // earlier refusals say nothing about the next transfer
+			r.blockedWrites.Store(nil) // earlier refusals say nothing about the next transfer
 		}
 		return err
 	})

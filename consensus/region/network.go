@@ -49,7 +49,7 @@ func (n *hostNetwork) Open(ctx context.Context, to raft.ServerID) (net.Conn, err
 
 func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func()) {
 	server := p2p.ServeStream(n.host, n.access, p2p.ProtocolRaft,
-		p2p.Limits{ConcurrentMax: remotesMax * inboundStreamsMax, PerPeerMax: inboundStreamsMax},
+		p2p.Limits{ConcurrentMax: peersMax * inboundStreamsMax, PerPeerMax: inboundStreamsMax},
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			c := p2p.NewConn(s)
 			handle(raft.ServerID(from.String()), c)
@@ -69,7 +69,7 @@ type peerAddr string
 func (peerAddr) Network() string  { return "libp2p" }
 func (a peerAddr) String() string { return string(a) }
 
-func abort(c net.Conn) {
+func resetStream(c net.Conn) {
 	if a, ok := c.(interface{ Abort() }); ok {
 		a.Abort()
 		return

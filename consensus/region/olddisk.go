@@ -33,15 +33,16 @@ type headStart struct {
 	until   time.Time
 }
 
-// mayLead reports whether this voter supports a candidate, which may be itself, whose log has this end. Between its
-// start and its first leader, it supports none that is behind the longest log.
-func (r *Region) mayLead(last LogPosition) bool {
+// supportsCandidate reports whether this voter supports a candidate, which may be itself, whose log has this end.
+// Between its start and its first leader, it supports none that is behind the longest log.
+func (r *Region) supportsCandidate(last LogPosition) bool {
 	start := r.headStart.Load()
 	return start == nil || last.Compare(start.longest) >= 0 || time.Now().After(start.until)
 }
 
-// weighCandidate makes a request for votes show an empty log unless its candidate may lead. Raft then refuses the vote.
-func (t *transport) weighCandidate(lastTerm, lastIndex *uint64) {
+// maskUnsupportedCandidate makes a request for votes show an empty log unless its candidate may lead. Raft then refuses
+// the vote.
+func (t *transport) maskUnsupportedCandidate(lastTerm, lastIndex *uint64) {
 	if t.cfg.MayLead != nil && !t.cfg.MayLead(LogPosition{Term: *lastTerm, Index: *lastIndex}) {
 		*lastTerm = 0
 		*lastIndex = 0
@@ -50,8 +51,8 @@ func (t *transport) weighCandidate(lastTerm, lastIndex *uint64) {
 
 // checkLeaderLog stops this voter if a leader would overwrite entries that it has applied. has is an entry of that
 // leader's log, and term is the leader's term.
-func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPosition) error {
-	applied := r.replica.applied.Load()
+func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries ...LogPosition) error {
+	applied := r.replica.appliedPosition.Load()
 
 	// A deposed leader may have entries that were never committed. Raft ignores it.
 	if applied == nil || term < r.raft.Load().CurrentTerm() {
@@ -59,7 +60,7 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPos
 	}
 
 	// Terms only grow along a log. So a log with a later term at or before the applied entry does not have that entry.
-	for _, entry := range has {
+	for _, entry := range leaderEntries {
 		if entry.Index <= applied.Index && entry.Term > applied.Term {
 			reason := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
 				"from older copies of their disks, so some acknowledged proofs may exist only on this disk. Stop "+
@@ -85,10 +86,10 @@ func positionsOf(request *raft.AppendEntriesRequest) []LogPosition {
 	return positions
 }
 
-// lastStored returns the end of the log, which may be that of the latest snapshot.
-func (r *Region) lastStored() (LogPosition, error) {
+// lastLogPosition returns the end of the log, which may be that of the latest snapshot.
+func (r *Region) lastLogPosition() (LogPosition, error) {
 	var last LogPosition
-	if p := r.snapshots.newest(); p != nil {
+	if p := r.snapshots.latest(); p != nil {
 		last = LogPosition{Term: p.Term, Index: p.Index}
 	}
 

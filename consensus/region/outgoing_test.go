@@ -52,8 +52,8 @@ func TestSnapshotOutlivesPackingAndPruning(t *testing.T) {
 
 	grow(0, 300, 1000)
 	sent := files(from, "*values*")
-	snaps := &snapshots{dir: t.TempDir(), current: &pointer{}}
-	snaps.checkpoint = func(dir string) (uint64, error) { return 0, sender.Checkpoint(dir) }
+	snaps := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{}}
+	snaps.copyState = func(dir string) (uint64, error) { return 0, sender.Checkpoint(dir) }
 	_, body, err := snaps.Open("newest")
 	must(err)
 

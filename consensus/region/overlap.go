@@ -17,24 +17,24 @@ import (
 //     no entry that it may lose.
 type overlappedLog struct {
 	*watchedStore
-	allowed func() bool // this node leads and needs another voter to commit
-	pending atomic.Pointer[write]
+	canOverlap func() bool // this node leads and needs another voter to commit
+	pending    atomic.Pointer[backgroundWrite]
 }
 
 // writesFirst is implemented by a [LogBacking] that may require Raft entries to be written before they are sent.
 type writesFirst interface{ WritesFirst() bool }
 
-// write is a log write in the background. A failed one stays pending, so that nothing is written after it.
-type write struct {
-	from uint64        // first index
-	done chan struct{} // closed when the write has ended
-	err  error         // valid when done is closed
+// backgroundWrite is a log write in the background. A failed one stays pending, so that nothing is written after it.
+type backgroundWrite struct {
+	firstIndex uint64        // first index
+	done       chan struct{} // closed when the write has ended
+	err        error         // valid when done is closed
 }
 
-// await waits until all Raft entries up to index are on the disk. It returns an error if they never will be.
-func (o *overlappedLog) await(index uint64, stop <-chan struct{}) error {
+// awaitDurable waits until all Raft entries up to index are on the disk. It returns an error if they never will be.
+func (o *overlappedLog) awaitDurable(index uint64, stop <-chan struct{}) error {
 	w := o.pending.Load()
-	if w == nil || index < w.from {
+	if w == nil || index < w.firstIndex {
 		return nil
 	}
 	select {
@@ -45,21 +45,21 @@ func (o *overlappedLog) await(index uint64, stop <-chan struct{}) error {
 	}
 }
 
-func (o *overlappedLog) awaitAll() error { return o.await(^uint64(0), nil) }
+func (o *overlappedLog) awaitAllDurable() error { return o.awaitDurable(^uint64(0), nil) }
 
 // StoreLogs implements raft.LogStore. Raft calls it from one goroutine.
 func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
-	if err := o.awaitAll(); err != nil {
+	if err := o.awaitAllDurable(); err != nil {
 		return err
 	}
 
 	// A new configuration may allow this node to commit alone.
 	isConfiguration := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
-	if len(logs) == 0 || !o.allowed() || slices.ContainsFunc(logs, isConfiguration) {
+	if len(logs) == 0 || !o.canOverlap() || slices.ContainsFunc(logs, isConfiguration) {
 		return o.watchedStore.StoreLogs(logs)
 	}
 
-	w := &write{from: logs[0].Index, done: make(chan struct{})}
+	w := &backgroundWrite{firstIndex: logs[0].Index, done: make(chan struct{})}
 	o.pending.Store(w)
 	go func() {
 		w.err = o.watchedStore.StoreLogs(logs)
@@ -75,36 +75,36 @@ func (o *overlappedLog) StoreLogs(logs []*raft.Log) error {
 func (o *overlappedLog) StoreLog(log *raft.Log) error { return o.StoreLogs([]*raft.Log{log}) }
 
 func (o *overlappedLog) GetLog(index uint64, log *raft.Log) error {
-	if err := o.await(index, nil); err != nil {
+	if err := o.awaitDurable(index, nil); err != nil {
 		return err
 	}
 	return o.watchedStore.GetLog(index, log)
 }
 
 func (o *overlappedLog) FirstIndex() (uint64, error) {
-	if err := o.awaitAll(); err != nil {
+	if err := o.awaitAllDurable(); err != nil {
 		return 0, err
 	}
 	return o.watchedStore.FirstIndex()
 }
 
 func (o *overlappedLog) LastIndex() (uint64, error) {
-	if err := o.awaitAll(); err != nil {
+	if err := o.awaitAllDurable(); err != nil {
 		return 0, err
 	}
 	return o.watchedStore.LastIndex()
 }
 
 func (o *overlappedLog) DeleteRange(first, last uint64) error {
-	if err := o.awaitAll(); err != nil {
+	if err := o.awaitAllDurable(); err != nil {
 		return err
 	}
 	return o.watchedStore.DeleteRange(first, last)
 }
 
-func (o *overlappedLog) close(limit time.Duration) error {
-	if !within(limit, func() { _ = o.awaitAll() }) { // a failed write was already reported
-		return fmt.Errorf("close the Raft log: a write did not complete within %v: %w", limit, errStalled)
+func (o *overlappedLog) close(timeout time.Duration) error {
+	if !finishesWithin(timeout, func() { _ = o.awaitAllDurable() }) { // a failed write was already reported
+		return fmt.Errorf("close the Raft log: a write did not complete within %v: %w", timeout, errStalled)
 	}
 	return closeNamed("the Raft log", o.backing)
 }

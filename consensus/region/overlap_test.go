@@ -17,8 +17,8 @@ func overlapping(t *testing.T) (l *logStore, disk *fakeLog, leads, may *atomic.B
 	disk = newFakeLog()
 	leads = &atomic.Bool{}
 	may = &atomic.Bool{}
-	l = newLogStore(&watchedStore{backing: disk, limit: time.Hour, report: func(error) {}}, leads.Load, func(bool) {})
-	l.allowed = may.Load
+	l = newLogStore(&watchedStore{backing: disk, timeout: time.Hour, onFailure: func(error) {}}, leads.Load, func(bool) {})
+	l.canOverlap = may.Load
 	leads.Store(true)
 	may.Store(true)
 	return l, disk, leads, may
@@ -73,9 +73,9 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 		"the previous leader reads another": {
 			func(l *logStore, leads *atomic.Bool) { leads.Store(false); _ = l.GetLog(1, &got) }, false,
 		},
-		"an answer vouches for it":   {func(l *logStore, _ *atomic.Bool) { _ = l.await(2, nil) }, true},
-		"an answer vouches for more": {func(l *logStore, _ *atomic.Bool) { _ = l.await(3, nil) }, true},
-		"an answer vouches for less": {func(l *logStore, _ *atomic.Bool) { _ = l.await(1, nil) }, false},
+		"an answer vouches for it":   {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(2, nil) }, true},
+		"an answer vouches for more": {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(3, nil) }, true},
+		"an answer vouches for less": {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(1, nil) }, false},
 		"the next write":             {func(l *logStore, _ *atomic.Bool) { _ = l.StoreLog(command(3)) }, true},
 		"a configuration": {func(l *logStore, _ *atomic.Bool) {
 			_ = l.StoreLog(&raft.Log{Index: 3, Term: 1, Type: raft.LogConfiguration})
@@ -91,7 +91,7 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l, disk, leads, _ := overlapping(t)
-				if err := errors.Join(l.StoreLog(command(1)), l.awaitAll()); err != nil {
+				if err := errors.Join(l.StoreLog(command(1)), l.awaitAllDurable()); err != nil {
 					t.Fatal(err)
 				}
 
@@ -128,7 +128,7 @@ func TestOverlapOnlyWhereAnAnswerIsNeeded(t *testing.T) {
 				if got := waits(disk.hangs(), func() { _ = l.StoreLog(entry) }); got != tc.want {
 					t.Errorf("waits for the disk: %v", got)
 				}
-				if err := l.awaitAll(); err != nil {
+				if err := l.awaitAllDurable(); err != nil {
 					t.Error(err)
 				}
 			})
@@ -150,7 +150,7 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 		disk.err = nil
 		_, last := l.LastIndex()
 		for what, err := range map[string]error{
-			"awaited":        l.await(1, nil),
+			"awaited":        l.awaitDurable(1, nil),
 			"the next write": l.StoreLog(command(2)),
 			"the end":        last,
 		} {
@@ -159,7 +159,7 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 			}
 		}
 
-		if err := l.await(0, nil); err != nil {
+		if err := l.awaitDurable(0, nil); err != nil {
 			t.Errorf("what was stored before: %v", err)
 		}
 		if err := l.close(time.Second); err != nil {

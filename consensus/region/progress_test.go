@@ -58,10 +58,10 @@ func TestTheAcknowledgmentThatCommitsAnEntryIsRemembered(t *testing.T) {
 		"committed in a later term": {request(4, 9, 0), 4}, // entry 5 may be another one now
 	} {
 		var progress voterProgress
-		progress.acknowledged("voter", request(2, 4, 1))
-		progress.acknowledged("voter", &raft.AppendEntriesRequest{Term: 2}) // a heartbeat
+		progress.recordAcknowledgment("voter", request(2, 4, 1))
+		progress.recordAcknowledgment("voter", &raft.AppendEntriesRequest{Term: 2}) // a heartbeat
 
-		if got := progress.sending("voter", c.next); got != c.want {
+		if got := progress.acknowledgedIndexFor("voter", c.next); got != c.want {
 			t.Errorf("%s: the voter must have entry %d, want %d", name, got, c.want)
 		}
 	}

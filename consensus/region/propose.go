@@ -28,7 +28,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	}
 
 	r.checkDiskOnDemand()
-	if err := r.diskSpace.refusal(); err != nil {
+	if err := r.diskSpace.lowSpaceError(); err != nil {
 		return 0, err
 	}
 	return r.stampMillis(), nil
@@ -41,38 +41,38 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // decoded may have the command's decoded proofs, so that this node's state machine does not decode them again.
 // texts is nil, or has the attachments of each of them. They commit in the same Raft entry.
 func (r *Region) Propose(
-	command []byte, decoded []*pci.Envelope, texts [][]attachment.Attachment, done func(*fsm.Result, error),
+	command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
 ) {
-	attachments, err := r.encodeAttachments(decoded, texts)
+	extensions, err := r.encodeAttachments(decoded, attachments)
 	if err != nil {
 		done(nil, NotCommitted(err))
 		return
 	}
 
-	r.replica.decoded.Store(&command[0], &proposal{decoded: decoded})
-	wait := r.submit(raft.Log{Data: command, Extensions: attachments})
+	r.replica.proposals.Store(&command[0], &proposal{decoded: decoded})
+	wait := r.submitToRaft(raft.Log{Data: command, Extensions: extensions})
 	go func() { // counts as inFlight
 		result, err := wait()
 		done(result, err)
-		r.replica.decoded.Delete(&command[0])
+		r.replica.proposals.Delete(&command[0])
 	}()
 }
 
-// submit gives a command to Raft. The returned function waits for the result, with the errors of Propose.
-func (r *Region) submit(log raft.Log) (wait func() (*fsm.Result, error)) {
-	if err := r.begin(); err != nil {
+// submitToRaft gives a command to Raft. The returned function waits for the result, with the errors of Propose.
+func (r *Region) submitToRaft(log raft.Log) (wait func() (*fsm.Result, error)) {
+	if err := r.beginRequest(); err != nil {
 		return func() (*fsm.Result, error) { return nil, NotCommitted(err) }
 	}
 	future := r.raft.Load().ApplyLog(log, r.cfg.RPCTimeout)
 	return func() (*fsm.Result, error) {
 		defer r.inFlight.Done()
-		return r.outcome(future)
+		return r.awaitResult(future)
 	}
 }
 
-// begin must be called before each request to Raft. Unless it fails, the caller must call inFlight.Done after the
-// response. Raft never answers requests that are pending when it shuts down, so the shutdown waits for them.
-func (r *Region) begin() error {
+// beginRequest must be called before each request to Raft. Unless it fails, the caller must call inFlight.Done after
+// the response. Raft never answers requests that are pending when it shuts down, so the shutdown waits for them.
+func (r *Region) beginRequest() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -104,31 +104,31 @@ func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Resul
 
 // commitContext is commit, but it returns early if ctx ends. The outcome is then unknown.
 func (r *Region) commitContext(ctx context.Context, log raft.Log) (*fsm.Result, error) {
-	wait := r.submit(log)
+	wait := r.submitToRaft(log)
 	var res *fsm.Result
 	var err error
-	ended := await(ctx, func() error {
+	ctxErr := callWithContext(ctx, func() error {
 		res, err = wait() // counts as inFlight
 		return nil
 	})
-	if ended != nil {
-		return nil, UnknownOutcome(ended)
+	if ctxErr != nil {
+		return nil, UnknownOutcome(ctxErr)
 	}
 	return res, err
 }
 
-func (r *Region) commit(data []byte) (*fsm.Result, error) {
-	wait := r.submit(raft.Log{Data: data})
+func (r *Region) commitCommand(data []byte) (*fsm.Result, error) {
+	wait := r.submitToRaft(raft.Log{Data: data})
 	return wait()
 }
 
-// outcome waits for a command's result. Only errors that Raft returns before it appends become ErrNotCommitted.
-func (r *Region) outcome(future raft.ApplyFuture) (*fsm.Result, error) {
+// awaitResult waits for a command's result. Only errors that Raft returns before it appends become ErrNotCommitted.
+func (r *Region) awaitResult(future raft.ApplyFuture) (*fsm.Result, error) {
 	switch err := future.Error(); {
 	case err == nil:
-		r.writesRefused.Store(nil)
+		r.blockedWrites.Store(nil)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		r.onWriteRefused()
+		r.onWriteBlocked()
 		return nil, NotCommitted(fmt.Errorf("%w: it is transferring leadership", ErrNotLeader))
 	case errors.Is(err, raft.ErrNotLeader):
 		return nil, NotCommitted(ErrNotLeader)
@@ -151,19 +151,19 @@ func (r *Region) outcome(future raft.ApplyFuture) (*fsm.Result, error) {
 	}
 }
 
-// writesRefused is when Raft first refused a write because of a leadership transfer.
-type writesRefused struct {
+// blockedWrites is when Raft first refused a write because of a leadership transfer.
+type blockedWrites struct {
 	term  uint64
 	since time.Time
 }
 
-// onWriteRefused stops the replica if a leadership transfer does not end, because Raft would refuse writes forever
+// onWriteBlocked stops the replica if a leadership transfer does not end, because Raft would refuse writes forever
 // (hashicorp/raft #696).
-func (r *Region) onWriteRefused() {
+func (r *Region) onWriteBlocked() {
 	term := r.raft.Load().CurrentTerm()
-	first := r.writesRefused.Load()
+	first := r.blockedWrites.Load()
 	if first == nil || first.term != term {
-		r.writesRefused.CompareAndSwap(first, &writesRefused{term, time.Now()})
+		r.blockedWrites.CompareAndSwap(first, &blockedWrites{term, time.Now()})
 		return
 	}
 	if since := time.Since(first.since); since > transferStuckFactor*r.cfg.TransferTimeout {
@@ -176,15 +176,16 @@ const transferStuckFactor = 4 // TransferTimeouts during which a transfer may bl
 // AppliedFrom returns when this node began to apply a command that it proposed, or the zero time. It forgets that after
 // the call of done.
 func (r *Region) AppliedFrom(command []byte) time.Time {
-	if p := r.replica.proposed(command); p != nil && p.applied.Load() != 0 {
-		return time.Unix(0, p.applied.Load())
+	if p := r.replica.findProposal(command); p != nil && p.applyStart.Load() != 0 {
+		return time.Unix(0, p.applyStart.Load())
 	}
 	return time.Time{}
 }
 
-// gate decides whether this node may propose proofs.
-type gate struct {
-	steady func() bool // reports whether the clock is good; if not, it is compared, and then open or refuse is called
+// proposalGate decides whether this node may propose proofs.
+type proposalGate struct {
+	// reports whether the clock is good; if not, it is compared, and then open or reject is called
+	isClockSteady func() bool
 
 	mu   sync.Mutex    // guards what follows
 	err  error         // why the gate is closed; nil while it is open or held
@@ -193,10 +194,10 @@ type gate struct {
 
 // wait blocks while the gate is held, and returns nil if it is then open. If the clock was changed, wait itself holds
 // an open gate until the leader has compared the clock again.
-func (g *gate) wait(ctx context.Context) error {
+func (g *proposalGate) wait(ctx context.Context) error {
 	for {
 		g.mu.Lock()
-		if g.err == nil && g.held == nil && !g.steady() {
+		if g.err == nil && g.held == nil && !g.isClockSteady() {
 			g.held = make(chan struct{})
 		}
 		held := g.held
@@ -215,15 +216,15 @@ func (g *gate) wait(ctx context.Context) error {
 	}
 }
 
-func (g *gate) open() { g.set(nil, nil) }
+func (g *proposalGate) open() { g.set(nil, nil) }
 
 // hold makes callers wait until the gate is opened or refuses.
-func (g *gate) hold() { g.set(nil, make(chan struct{})) }
+func (g *proposalGate) hold() { g.set(nil, make(chan struct{})) }
 
-// refuse makes callers fail. ErrClosed and ErrFailed are final.
-func (g *gate) refuse(why error) { g.set(why, nil) }
+// reject makes callers fail. ErrClosed and ErrFailed are final.
+func (g *proposalGate) reject(reason error) { g.set(reason, nil) }
 
-func (g *gate) set(err error, held chan struct{}) {
+func (g *proposalGate) set(err error, held chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if errors.Is(g.err, ErrClosed) || errors.Is(g.err, ErrFailed) {
@@ -254,9 +255,9 @@ func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
 	if err := r.cfg.MayExtend(r.ctx); err != nil {
 		return NotCommitted(err)
 	}
-	if !r.clockSteady() {
+	if !r.isClockSteady() {
 		return NotCommitted(errors.New("this leader's clock has not been checked against the other voters yet"))
 	}
-	_, err := r.commit(encode(r.stampMillis()))
+	_, err := r.commitCommand(encode(r.stampMillis()))
 	return err
 }

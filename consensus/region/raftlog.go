@@ -90,7 +90,7 @@ func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error)
 	case !hasWAL && hasTerm:
 		return fmt.Errorf("%w: its votes exist, but its Raft entries in %s are missing", errNoStore, walPath)
 	case !hasWAL:
-		if err := makeWAL(files, dir, logger); err != nil {
+		if err := createWAL(files, dir, logger); err != nil {
 			return err
 		}
 	}
@@ -104,11 +104,11 @@ func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error)
 		return err
 	case last > 0 && !hasTerm:
 		return fmt.Errorf("%w: its Raft entries exist, but its votes in %s are missing", errNoStore, votesPath)
-	case l.record.Writes < l.marks.found[markVoteWrites]:
+	case l.record.Writes < l.marks.atOpen[markVoteWrites]:
 		return fmt.Errorf("%s: %w: it has lost the latest term or vote", votesPath, errDamaged)
-	case last < l.marks.found[markLastIndex]:
+	case last < l.marks.atOpen[markLastIndex]:
 		return fmt.Errorf("%s: %w: it ends at entry %d, but this voter has stored entry %d",
-			walPath, errDamaged, last, l.marks.found[markLastIndex])
+			walPath, errDamaged, last, l.marks.atOpen[markLastIndex])
 	}
 
 	if err := l.verifyEntries(first, last); err != nil {
@@ -133,8 +133,8 @@ func (l *raftLog) verifyEntries(first, last uint64) error {
 	return nil
 }
 
-// makeWAL creates an empty write-ahead log. It gets its final name when it is complete and durable.
-func makeWAL(d *disk, dir string, logger *slog.Logger) error {
+// createWAL creates an empty write-ahead log. It gets its final name when it is complete and durable.
+func createWAL(d *disk, dir string, logger *slog.Logger) error {
 	path := filepath.Join(dir, newWALName)
 	if err := d.remove(path); err != nil {
 		return err
@@ -147,15 +147,15 @@ func makeWAL(d *disk, dir string, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(log.Close(), d.sync(path)); err != nil {
+	if err := errors.Join(log.Close(), d.syncDir(path)); err != nil {
 		return err
 	}
 	return d.rename(path, filepath.Join(dir, walName))
 }
 
-// catchDamage calls a function that reads the files at a path. bolt and raft-wal report damage with many different
+// classifyDamage calls a function that reads the files at a path. bolt and raft-wal report damage with many different
 // errors, and with panics. So the result matches errDamaged unless the cause is known to be another one.
-func catchDamage(path string, read func() error) (err error) {
+func classifyDamage(path string, read func() error) (err error) {
 	// bolt reads a memory map, which faults beyond the end of a truncated file.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

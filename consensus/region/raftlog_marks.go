@@ -30,8 +30,8 @@ const (
 // A write does not wait for the sync of its mark. So a mark is exact after a crash of the process, and up to
 // markSyncDelay old after a power failure. It is safe for concurrent use.
 type highWaterMarks struct {
-	file  *os.File
-	found [markSlots]uint64 // when the file was opened; 0 for a slot that is missing or damaged
+	file   *os.File
+	atOpen [markSlots]uint64 // when the file was opened; 0 for a slot that is missing or damaged
 
 	mu        sync.Mutex
 	syncTimer *time.Timer // nil unless a sync is scheduled
@@ -53,7 +53,7 @@ func openMarks(path string) (*highWaterMarks, error) {
 		value := binary.BigEndian.Uint64(content[slot*markBytes:])
 		complement := binary.BigEndian.Uint64(content[slot*markBytes+8:])
 		if value == ^complement {
-			marks.found[slot] = value
+			marks.atOpen[slot] = value
 		}
 	}
 	return marks, nil
@@ -61,7 +61,7 @@ func openMarks(path string) (*highWaterMarks, error) {
 
 // raise writes a mark, and schedules its sync.
 func (m *highWaterMarks) raise(slot int, value uint64) error {
-	if err := m.write(slot, value); err != nil {
+	if err := m.writeSlot(slot, value); err != nil {
 		return err
 	}
 
@@ -81,15 +81,15 @@ func (m *highWaterMarks) syncRaised() {
 	_ = m.file.Sync() // an older mark is still correct
 }
 
-// set durably writes a mark.
-func (m *highWaterMarks) set(slot int, value uint64) error {
-	if err := m.write(slot, value); err != nil {
+// setDurably durably writes a mark.
+func (m *highWaterMarks) setDurably(slot int, value uint64) error {
+	if err := m.writeSlot(slot, value); err != nil {
 		return err
 	}
 	return m.file.Sync()
 }
 
-func (m *highWaterMarks) write(slot int, value uint64) error {
+func (m *highWaterMarks) writeSlot(slot int, value uint64) error {
 	var content [markBytes]byte
 	binary.BigEndian.PutUint64(content[:], value)
 	binary.BigEndian.PutUint64(content[8:], ^value)

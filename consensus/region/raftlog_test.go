@@ -314,7 +314,7 @@ func TestOpenLog_DetectsLossAfterCut(t *testing.T) {
 
 func TestCatchDamage_BlamesOnlyTheFiles(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EMFILE, syscall.ENOSPC} {
-		err := catchDamage("wal", func() error { return &fs.PathError{Op: "read", Err: errno} })
+		err := classifyDamage("wal", func() error { return &fs.PathError{Op: "read", Err: errno} })
 		if !errors.Is(err, errno) || IsDamaged(err) {
 			t.Errorf("a failed system call gives %v, want only %v", err, errno)
 		}
@@ -342,8 +342,8 @@ func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
 				}
 			}
 
-			l := newLogStore(&watchedStore{backing: log, limit: time.Minute, report: func(err error) { t.Error(err) }}, func() bool { return false }, func(bool) {})
-			if err := l.installed(&pointer{Index: 100, Term: 3}); err != nil {
+			l := newLogStore(&watchedStore{backing: log, timeout: time.Minute, onFailure: func(err error) { t.Error(err) }}, func() bool { return false }, func(bool) {})
+			if err := l.onSnapshotInstalled(&snapshotPointer{Index: 100, Term: 3}); err != nil {
 				t.Fatal(err)
 			}
 
@@ -492,7 +492,7 @@ func TestACutLogGivesItsSpaceBack(t *testing.T) {
 func TestCatchDamage_FullDiskIsNoDamage(t *testing.T) {
 	fromBolt := errors.New("file resize error: truncate wal-meta.db: " + syscall.ENOSPC.Error())
 
-	if err := catchDamage("wal", func() error { return fromBolt }); errors.Is(err, errDamaged) {
+	if err := classifyDamage("wal", func() error { return fromBolt }); errors.Is(err, errDamaged) {
 		t.Errorf("got %v, want an error that does not reject the data directory", err)
 	}
 }

@@ -30,8 +30,8 @@ type voteRecord struct {
 
 // encode returns the record's JSON, followed by a CRC-32C.
 func (r voteRecord) encode() ([]byte, error) {
-	text, err := json.Marshal(r)
-	return binary.BigEndian.AppendUint32(text, checksum(text)), err
+	encoded, err := json.Marshal(r)
+	return binary.BigEndian.AppendUint32(encoded, checksum(encoded)), err
 }
 
 func parseVoteRecord(stored []byte) (record voteRecord, err error) {
@@ -55,7 +55,7 @@ type voteStore struct {
 
 func openVotes(path string, marks *highWaterMarks) (*voteStore, error) {
 	store := &voteStore{marks: marks}
-	err := catchDamage(path, func() (err error) {
+	err := classifyDamage(path, func() (err error) {
 		store.db, err = raftboltdb.New(raftboltdb.Options{
 			Path:        path,
 			BoltOptions: &bbolt.Options{Timeout: votesLockWait, InitialMmapSize: votesMmapBytes},

@@ -37,10 +37,10 @@ func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, 
 	log := &walLog{meta: &metadb.BoltMetaDB{}, marks: marks, path: path, logger: logger}
 	var meta types.MetaStore = log.meta
 	if marks != nil {
-		meta = markedMeta{log.meta, marks}
+		meta = markedMetaStore{log.meta, marks}
 	}
 
-	err := catchDamage(path, func() (err error) {
+	err := classifyDamage(path, func() (err error) {
 		log.WAL, err = wal.Open(path, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentBytes),
 			wal.WithLogger(newRaftLogger(logger)))
 		return err
@@ -57,28 +57,28 @@ type unopenedWALError struct{ error }
 
 func (e unopenedWALError) Unwrap() error { return e.error }
 
-// markedMeta refuses metadata that has lost its latest segment. raft-wal would delete that segment, and would restore
-// the entries that it has replaced, which have valid checksums.
-type markedMeta struct {
+// markedMetaStore refuses metadata that has lost its latest segment. raft-wal would delete that segment, and would
+// restore the entries that it has replaced, which have valid checksums.
+type markedMetaStore struct {
 	types.MetaStore
 	marks *highWaterMarks
 }
 
 // Load implements types.MetaStore.
-func (m markedMeta) Load(dir string) (types.PersistentState, error) {
+func (m markedMetaStore) Load(dir string) (types.PersistentState, error) {
 	state, err := m.MetaStore.Load(dir)
-	if err == nil && state.NextSegmentID < m.marks.found[markSegments] {
+	if err == nil && state.NextSegmentID < m.marks.atOpen[markSegments] {
 		return state, errors.New("its metadata has lost the latest segment")
 	}
 	return state, err
 }
 
 // CommitState implements types.MetaStore.
-func (m markedMeta) CommitState(state types.PersistentState) error {
+func (m markedMetaStore) CommitState(state types.PersistentState) error {
 	if err := m.MetaStore.CommitState(state); err != nil {
 		return err
 	}
-	return m.marks.set(markSegments, state.NextSegmentID)
+	return m.marks.setDurably(markSegments, state.NextSegmentID)
 }
 
 // GetLog implements raft.LogStore. The error matches errDamaged unless the disk has the entry that was stored.
@@ -94,7 +94,7 @@ func (w *walLog) GetLog(index uint64, log *raft.Log) error {
 		return raft.ErrLogNotFound
 	}
 
-	err = catchDamage(w.path, func() error { return w.readEntry(index, log) })
+	err = classifyDamage(w.path, func() error { return w.readEntry(index, log) })
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return fmt.Errorf("entry %d: %w", index, err)
 	}
@@ -165,12 +165,12 @@ func (w *walLog) DeleteRange(from, to uint64) error {
 	}
 
 	// The mark goes first. After a crash in between, it would otherwise report the removed entries as lost.
-	if cutsEnd := from <= last && to >= last; cutsEnd {
-		remaining := uint64(0)
+	if removesTail := from <= last && to >= last; removesTail {
+		newLastIndex := uint64(0)
 		if from > first {
-			remaining = from - 1
+			newLastIndex = from - 1
 		}
-		if err := w.marks.set(markLastIndex, remaining); err != nil {
+		if err := w.marks.setDurably(markLastIndex, newLastIndex); err != nil {
 			return err
 		}
 	}
@@ -181,14 +181,14 @@ func (w *walLog) DeleteRange(from, to uint64) error {
 
 	// Cutting the end of the log, as a deposed leader does, seals a segment that may be nearly empty. raft-wal would
 	// keep its reserved space until all its entries are removed.
-	if err := w.shrinkSealed(); err != nil {
+	if err := w.shrinkSealedSegments(); err != nil {
 		w.logger.Warn("failed to reclaim unused space in a Raft log file", "error", err)
 	}
 	return nil
 }
 
-// shrinkSealed gives the unused end of each sealed segment back to the file system.
-func (w *walLog) shrinkSealed() error {
+// shrinkSealedSegments gives the unused end of each sealed segment back to the file system.
+func (w *walLog) shrinkSealedSegments() error {
 	state, err := w.meta.Load(w.path)
 	if err != nil {
 		return err

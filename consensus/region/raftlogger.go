@@ -17,7 +17,7 @@ import (
 type raftLogger struct {
 	hclog.Logger // ignores everything
 	slog         *slog.Logger
-	lastLogged   *sync.Map // time.Time by message, for loggedRecently
+	lastLogged   *sync.Map // time.Time by message, for shouldThrottle
 }
 
 func newRaftLogger(l *slog.Logger) hclog.Logger {
@@ -25,7 +25,7 @@ func newRaftLogger(l *slog.Logger) hclog.Logger {
 }
 
 // isNoise reports whether a message of Raft is only logged as debug. While a voter is down, Raft writes most of them
-// several times a second. [silentVoters] logs once that a voter does not respond.
+// several times a second. [unresponsiveVoters] logs once that a voter does not respond.
 func isNoise(msg string) bool {
 	switch msg {
 	case // On a leader:
@@ -54,8 +54,8 @@ func isNoise(msg string) bool {
 // while a voter is down.
 const snapshotLogInterval = time.Minute
 
-// loggedRecently reports whether such a message about a snapshot was logged within snapshotLogInterval.
-func (l *raftLogger) loggedRecently(msg string) bool {
+// shouldThrottle reports whether such a message about a snapshot was logged within snapshotLogInterval.
+func (l *raftLogger) shouldThrottle(msg string) bool {
 	if msg != "installing snapshot on" && msg != "failed to install snapshot" {
 		return false
 	}
@@ -71,7 +71,7 @@ func (l *raftLogger) log(level slog.Level, msg string, args []any) {
 	// If the last leader's ID is empty, no leader was lost.
 	firstElection := msg == "heartbeat timeout reached, starting election" &&
 		slices.Contains(args, any(raft.ServerID("")))
-	if firstElection || isNoise(msg) || l.loggedRecently(msg) {
+	if firstElection || isNoise(msg) || l.shouldThrottle(msg) {
 		level = slog.LevelDebug
 	}
 	if !l.slog.Enabled(context.Background(), level) {

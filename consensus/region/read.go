@@ -25,10 +25,10 @@ func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 	}
 
 	term := rf.CurrentTerm()
-	if err := r.reads.wait(ctx, r.closing); err != nil {
+	if err := r.readBarrier.wait(ctx, r.closing); err != nil {
 		return errors.Join(err, r.Failed())
 	}
-	if err := r.replica.use(fn); err != nil {
+	if err := r.replica.withState(fn); err != nil {
 		return err
 	}
 	if err := r.Failed(); err != nil {
@@ -41,21 +41,21 @@ func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 }
 
 // ReadStale calls fn with this node's state, which may be behind. It works on every node, even without a leader.
-func (r *Region) ReadStale(fn func(StateMachine) error) error { return r.replica.use(fn) }
+func (r *Region) ReadStale(fn func(StateMachine) error) error { return r.replica.withState(fn) }
 
-// barrier waits until everything that was committed before the call is applied here.
-func (r *Region) barrier() error {
-	if err := r.begin(); err != nil {
+// awaitBarrier waits until everything that was committed before the call is applied here.
+func (r *Region) awaitBarrier() error {
+	if err := r.beginRequest(); err != nil {
 		return err
 	}
 	defer r.inFlight.Done()
 
 	switch err := r.raft.Load().Barrier(r.cfg.RPCTimeout).Error(); {
 	case err == nil:
-		r.writesRefused.Store(nil)
+		r.blockedWrites.Store(nil)
 		return nil
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		r.onWriteRefused()
+		r.onWriteBlocked()
 		return fmt.Errorf("%w (%w)", ErrNotLeader, err)
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost):
 		return fmt.Errorf("%w (%w)", ErrNotLeader, err)
@@ -67,8 +67,8 @@ func (r *Region) barrier() error {
 // sharedBarrier lets concurrent reads share barriers. A read does not use a barrier that was sent before the read
 // began, because another leader may have acknowledged proofs in between.
 type sharedBarrier struct {
-	barrier func() error
-	busy    chan struct{} // a mutex: one barrier at a time
+	send     func() error
+	sendLock chan struct{} // a mutex: one barrier at a time
 
 	mu   sync.Mutex
 	next *pendingBarrier // nil if no read waits for one
@@ -99,12 +99,12 @@ func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error
 }
 
 func (b *sharedBarrier) run(p *pendingBarrier) {
-	b.busy <- struct{}{}
-	defer func() { <-b.busy }()
+	b.sendLock <- struct{}{}
+	defer func() { <-b.sendLock }()
 	b.mu.Lock()
 	b.next = nil // later reads need another barrier
 	b.mu.Unlock()
 
-	p.err = b.barrier()
+	p.err = b.send()
 	close(p.done)
 }

@@ -17,16 +17,16 @@ import (
 
 // A region that has lost most of its disks can continue with one of them. The surviving voter creates a snapshot of
 // its own state, with a Raft configuration that lists only itself. It installs that like a snapshot from another
-// voter (swap.go). A crash therefore leaves the region either unchanged or recovered.
+// voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
 
 // Recovery turns the data directory of a stopped voter into that of its region's only voter.
 type Recovery struct {
-	id        raft.ServerID
-	snapshots *snapshots
-	raftDir   string
-	log       LogBacking
-	stored    logState
-	made      string // new Raft store of a read replica, which gets its name at the end; "" on a voter
+	id         raft.ServerID
+	snapshots  *snapshotStore
+	raftDir    string
+	log        LogBacking
+	stored     logState
+	newRaftDir string // new Raft store of a read replica, which gets its name at the end; "" on a voter
 
 	Dir         string // of the new state
 	Index, Term uint64 // of the next command
@@ -42,23 +42,23 @@ type Recovery struct {
 // OpenRecovery opens the Raft store of a data directory. copyState must copy the data directory's state durably into a
 // directory.
 func OpenRecovery(
-	home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+	dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
-	return openRecovery(&disk{}, home, id, copyState, logger)
+	return openRecovery(&disk{}, dataDir, id, copyState, logger)
 }
 
 func openRecovery(
-	d *disk, home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+	d *disk, dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
-	store := &snapshots{
-		dir:      filepath.Join(home, snapshotsName),
-		stateDir: filepath.Join(home, stateName),
+	store := &snapshotStore{
+		dir:      filepath.Join(dataDir, snapshotsName),
+		stateDir: filepath.Join(dataDir, stateName),
 		disk:     d,
 		logger:   logger,
 	}
-	raftDir := filepath.Join(home, raftName)
-	if there, err := exists(raftDir); err != nil || !there {
-		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, home))
+	raftDir := filepath.Join(dataDir, raftName)
+	if found, err := exists(raftDir); err != nil || !found {
+		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, dataDir))
 	}
 	if err := openSnapshots(store); err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func openRecovery(
 
 	r.Term = r.stored.term
 	r.Index = r.stored.last + 1
-	if p := store.newest(); p != nil {
+	if p := store.latest(); p != nil {
 		r.Term = max(r.Term, p.Term)
 		r.Index = max(r.Index, p.Index+1)
 	}
@@ -95,10 +95,10 @@ func (r *Recovery) openIntactLog() (err error) {
 	if r.log, err = openLog(r.snapshots.disk, r.raftDir, r.snapshots.logger); err != nil {
 		return err
 	}
-	if r.stored, err = readLogState(r.log, r.snapshots.newest()); err != nil {
+	if r.stored, err = readLogState(r.log, r.snapshots.latest()); err != nil {
 		return errors.Join(err, r.closeLog())
 	}
-	if !r.stored.commands {
+	if !r.stored.hasCommands {
 		return errors.New("this data directory's Raft log is empty: use a voter that has the ledger")
 	}
 
@@ -107,36 +107,36 @@ func (r *Recovery) openIntactLog() (err error) {
 }
 
 // OpenReadReplicaRecovery is [OpenRecovery] for the data directory of a read replica, which has never voted and has its
-// state in memberState. It makes a Raft store. The data directory remains a read replica's until that gets its name, as
+// state in stateDir. It makes a Raft store. The data directory remains a read replica's until that gets its name, as
 // the last step of [Recovery.Install].
 func OpenReadReplicaRecovery(
-	home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+	dataDir, stateDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
-	return openMemberRecovery(&disk{}, home, memberState, id, copyState, logger)
+	return openReadReplicaRecovery(&disk{}, dataDir, stateDir, id, copyState, logger)
 }
 
-func openMemberRecovery(
-	files *disk, home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
+func openReadReplicaRecovery(
+	files *disk, dataDir, stateDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
-	if there, err := exists(memberState); err != nil || !there {
+	if found, err := exists(stateDir); err != nil || !found {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s has no ledger either: use a node that has it",
-			errNoStore, home))
+			errNoStore, dataDir))
 	}
 
 	r = &Recovery{
-		id:    id,
-		made:  filepath.Join(home, newRaftName),
-		Term:  bootstrapIndexTerm,
-		Index: bootstrapIndexTerm,
-		snapshots: &snapshots{
-			dir:      filepath.Join(home, snapshotsName),
-			stateDir: filepath.Join(home, stateName),
+		id:         id,
+		newRaftDir: filepath.Join(dataDir, newRaftName),
+		Term:       bootstrapIndexTerm,
+		Index:      bootstrapIndexTerm,
+		snapshots: &snapshotStore{
+			dir:      filepath.Join(dataDir, snapshotsName),
+			stateDir: filepath.Join(dataDir, stateName),
 			disk:     files,
 			logger:   logger,
 		},
 	}
 
-	for _, leftover := range []string{r.made, r.snapshots.dir, r.snapshots.stateDir} {
+	for _, leftover := range []string{r.newRaftDir, r.snapshots.dir, r.snapshots.stateDir} {
 		if err := files.remove(leftover); err != nil {
 			return nil, err
 		}
@@ -145,14 +145,14 @@ func openMemberRecovery(
 	if err := openSnapshots(r.snapshots); err != nil {
 		return nil, err
 	}
-	if r.log, err = openLog(files, r.made, logger); err != nil {
+	if r.log, err = openLog(files, r.newRaftDir, logger); err != nil {
 		return nil, err
 	}
 
 	err = r.log.SetUint64([]byte(currentTermKey), r.Term)
 	if err == nil {
 		r.Dir = r.snapshots.path(incomingPrefix + "recovery")
-		err = copyState(memberState, r.Dir)
+		err = copyState(stateDir, r.Dir)
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -164,7 +164,7 @@ func openMemberRecovery(
 func (r *Recovery) isOnlyVoter() (bool, error) {
 	var c raft.Configuration
 	from := uint64(0)
-	if p := r.snapshots.newest(); p != nil {
+	if p := r.snapshots.latest(); p != nil {
 		c = p.Configuration
 		from = p.Index + 1
 	}
@@ -193,7 +193,7 @@ func (r *Recovery) Replay(state StateMachine) error {
 	r.Term = max(r.Term, term)
 
 	// The snapshot also covers entries that are no commands, which the state does not count.
-	if p := r.snapshots.newest(); p != nil && applied >= p.Applied {
+	if p := r.snapshots.latest(); p != nil && applied >= p.Applied {
 		applied = max(applied, p.Index)
 	}
 	if r.Damage == nil && r.stored.last > applied && r.stored.first > applied+1 {
@@ -208,7 +208,7 @@ func (r *Recovery) Replay(state StateMachine) error {
 	r.Unread = max(r.stored.last, replayed) - replayed
 
 	// The new snapshot will release all staged attachments.
-	log, err := attachmentstore.OpenLog(r.log, r.textsDir(), r.snapshots.index())
+	log, err := attachmentstore.OpenLog(r.log, r.attachmentsDir(), r.snapshots.latestIndex())
 	if err != nil {
 		return err
 	}
@@ -240,30 +240,32 @@ func (r *Recovery) applyEntries(state StateMachine, after uint64) (reached uint6
 	return reached, nil
 }
 
-func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
+func (r *Recovery) attachmentsDir() string {
+	return filepath.Join(filepath.Dir(r.snapshots.dir), attachmentsName)
+}
 
 // CopyAttachments copies the attachments of a backup into the data directory, without those that were erased. erasures
 // has every erasure of the ledger. It takes only attachments of the first kept entries, because later indexes will
 // belong to other entries.
 func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
-	texts, err := attachmentstore.Open(r.textsDir())
+	store, err := attachmentstore.Open(r.attachmentsDir())
 	if err != nil {
 		return err
 	}
-	texts.Forbid(erasures)
-	return errors.Join(texts.CopyBefore(backup, kept), texts.Close())
+	store.Forbid(erasures)
+	return errors.Join(store.CopyBefore(backup, kept), store.Close())
 }
 
 // Install replaces the data directory's state with the new one, whose store must be closed. applied is the index of its
 // last command. As soon as the file snapshots/swap exists, the region is recovered; after a crash, the node's next
 // start completes the rest.
 func (r *Recovery) Install(applied uint64) error {
-	size, err := sizeOf(r.Dir)
+	size, err := dirSize(r.Dir)
 	if err != nil {
 		return err
 	}
 
-	p := &pointer{
+	p := &snapshotPointer{
 		Index: applied, Term: r.Term, ConfigurationIndex: applied, Applied: applied, StateBytes: size,
 		Configuration: raft.Configuration{
 			Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.id, Address: raft.ServerAddress(r.id)}},
@@ -271,14 +273,14 @@ func (r *Recovery) Install(applied uint64) error {
 	}
 
 	snaps := r.snapshots
-	if err := errors.Join(snaps.disk.sync(r.Dir), snaps.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
+	if err := errors.Join(snaps.disk.syncDir(r.Dir), snaps.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
 		return err
 	}
 
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]
 	// Close must not remove the new state from now on. The next start does, unless the swap file names it.
 	r.Dir = ""
-	if err := snaps.disk.write(snaps.path(swapName), []byte(id)); err != nil {
+	if err := snaps.disk.writeFile(snaps.path(swapName), []byte(id)); err != nil {
 		return err
 	}
 
@@ -286,13 +288,13 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := snaps.finishSwap(id); err != nil {
 		return err
 	}
-	if err := snaps.clean(); err != nil {
+	if err := snaps.removeLeftovers(); err != nil {
 		return err
 	}
 	if r.Damage != nil {
 		return r.replaceDamagedLog()
 	}
-	if r.made == "" {
+	if r.newRaftDir == "" {
 		return nil
 	}
 
@@ -300,7 +302,7 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := r.closeLog(); err != nil {
 		return err
 	}
-	return snaps.disk.rename(r.made, filepath.Join(filepath.Dir(r.made), raftName))
+	return snaps.disk.rename(r.newRaftDir, filepath.Join(filepath.Dir(r.newRaftDir), raftName))
 }
 
 func (r *Recovery) closeLog() error {
@@ -320,8 +322,8 @@ func (r *Recovery) Close() error {
 	}
 
 	err = errors.Join(err, r.closeLog())
-	if r.made != "" {
-		err = errors.Join(err, os.RemoveAll(r.made), os.RemoveAll(r.snapshots.dir))
+	if r.newRaftDir != "" {
+		err = errors.Join(err, os.RemoveAll(r.newRaftDir), os.RemoveAll(r.snapshots.dir))
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func (r *Recovery) openDamagedLog() error {
 	if err != nil {
 		return err
 	}
-	r.stored = logState{last: marks.found[markLastIndex]}
+	r.stored = logState{last: marks.atOpen[markLastIndex]}
 
 	empty := raft.NewInmemStore()
 	opened := &raftLog{marks: marks}
@@ -65,13 +65,13 @@ func (r *Recovery) replaceDamagedLog() (err error) {
 	}
 
 	files := r.snapshots.disk
-	kept := filepath.Join(r.raftDir, fmt.Sprintf("%s-%d", damagedName, r.Index))
-	if err := files.mkdir(kept); err != nil {
+	keptDir := filepath.Join(r.raftDir, fmt.Sprintf("%s-%d", damagedName, r.Index))
+	if err := files.mkdir(keptDir); err != nil {
 		return err
 	}
 
 	for _, name := range []string{walName, votesName, marksName} {
-		err := files.rename(filepath.Join(r.raftDir, name), filepath.Join(kept, name))
+		err := files.rename(filepath.Join(r.raftDir, name), filepath.Join(keptDir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -190,7 +190,7 @@ func checkNothingLeft(t *testing.T, home, at string) {
 
 // recoverMember does the same as package node/recovery, with the home of a member whose ledger has two proofs.
 func recoverMember(d *disk, home string) error {
-	r, err := openMemberRecovery(d, home, filepath.Join(home, "follow"), "node-9", copyFake, slog.New(slog.DiscardHandler))
+	r, err := openReadReplicaRecovery(d, home, filepath.Join(home, "follow"), "node-9", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

@@ -20,57 +20,57 @@ import (
 
 // Region is this node's part in its region's Raft. The node is a voter, or a non-voter that will become one.
 type Region struct {
-	cfg        Config
-	id         raft.ServerID
-	disk       *disk
-	snapshots  *snapshots
-	logs       *logStore
-	replica    *replica
-	textLog    *attachmentstore.Log // opened by Start
-	erasure    pendingErasure
-	gate       gate
-	diskSpace  *diskMonitor
-	writeTimes writeTimes
-	progress   voterProgress
-	reads      sharedBarrier
-	seals      sealSchedule
-	raft       atomic.Pointer[raft.Raft] // nil before Raft runs
+	cfg           Config
+	id            raft.ServerID
+	disk          *disk
+	snapshots     *snapshotStore
+	logs          *logStore
+	replica       *replica
+	attachmentLog *attachmentstore.Log // opened by Start
+	erasure       pendingErasure
+	gate          proposalGate
+	diskSpace     *diskMonitor
+	writeTimes    writeTimes
+	progress      voterProgress
+	readBarrier   sharedBarrier
+	seals         sealSchedule
+	raft          atomic.Pointer[raft.Raft] // nil before Raft runs
 
-	ctx        context.Context // ends with Close or a failure
-	cancel     context.CancelFunc
-	closing    <-chan struct{} // ctx.Done()
-	workers    sync.WaitGroup
-	inFlight   sync.WaitGroup  // requests that Raft has not responded; see begin
-	maintainCh chan struct{}   // wakes maintain
-	cutCh      chan chan error // asks maintain to cut the log, and gets the result
-	appliedCh  chan struct{}   // wakes a leader that had nothing to seal
-	running    chan struct{}   // closed when Raft runs
-	storedOnce sync.Once
+	ctx             context.Context // ends with Close or a failure
+	cancel          context.CancelFunc
+	closing         <-chan struct{} // ctx.Done()
+	workers         sync.WaitGroup
+	inFlight        sync.WaitGroup  // requests that Raft has not responded; see begin
+	maintenanceCh   chan struct{}   // wakes maintain
+	compactCh       chan chan error // asks maintain to cut the log, and gets the result
+	appliedCh       chan struct{}   // wakes a leader that had nothing to seal
+	raftStarted     chan struct{}   // closed when Raft runs
+	removeAddedOnce sync.Once
 
-	sealed atomic.Int64 // size of the ledger at the last seal, -1 before one is seen
-	// sealAfter is set while too many seals wait for certificates. Before that time, no seal is proposed unless the
+	sealedSize atomic.Int64 // size of the ledger at the last seal, -1 before one is seen
+	// sealRetryAt is set while too many seals wait for certificates. Before that time, no seal is proposed unless the
 	// ledger grows.
-	sealAfter      atomic.Pointer[time.Time]
-	compared       atomic.Int64                  // size of the ledger when a seal was last committed or withheld
-	snapshot       atomic.Bool                   // a snapshot is due
-	snapshotAt     atomic.Uint64                 // bytes stored in the log when the last snapshot was taken
-	transfer       sync.Mutex                    // held during a leadership transfer
-	writesRefused  atomic.Pointer[writesRefused] // since when Raft refuses writes because of a transfer, or nil
-	lastEntry      atomic.Pointer[LogPosition]   // of the log; nil until it is known
-	headStart      atomic.Pointer[headStart]     // nil once there is a leader; see mayLead
-	starting       atomic.Bool                   // Start was called
-	earlyCandidate atomic.Bool                   // this voter requests votes before the others; see checkLeader
-	lastGoodClock  atomic.Value                  // clockSample of the last good comparison
-	clockCh        chan struct{}                 // wakes the leader if its clock was changed
-	bestClock      atomic.Value                  // raft.ServerID of the other voter closest to the median clock
+	sealRetryAt        atomic.Pointer[time.Time]
+	sealAttemptSize    atomic.Int64                  // size of the ledger when a seal was last committed or withheld
+	snapshotDue        atomic.Bool                   // a snapshot is due
+	logBytesAtSnapshot atomic.Uint64                 // bytes stored in the log when the last snapshot was taken
+	transferMu         sync.Mutex                    // held during a leadership transfer
+	blockedWrites      atomic.Pointer[blockedWrites] // since when Raft refuses writes because of a transfer, or nil
+	lastEntry          atomic.Pointer[LogPosition]   // of the log; nil until it is known
+	headStart          atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
+	startCalled        atomic.Bool                   // Start was called
+	isEarlyCandidate   atomic.Bool                   // this voter requests votes before the others
+	lastGoodClock      atomic.Value                  // clockSample of the last good comparison
+	clockJumpCh        chan struct{}                 // wakes the leader if its clock was changed
+	bestClockVoter     atomic.Value                  // raft.ServerID of the other voter closest to the median clock
 
-	mu        sync.Mutex // guards what follows
-	transport *transport // nil before Raft runs
-	phase     Phase
-	senders   []raft.ServerID    // voters that may send Raft entries to this added node, until a configuration lists it
-	committed raft.Configuration // last applied configuration
-	failure   error
-	closed    bool
+	mu              sync.Mutex // guards what follows
+	transport       *transport // nil before Raft runs
+	phase           Phase
+	senders         []raft.ServerID    // may send Raft entries to this added node, until a configuration lists it
+	committedConfig raft.Configuration // last applied configuration
+	failure         error
+	closed          bool
 }
 
 // New creates a Region without using the disk or the network.
@@ -81,59 +81,59 @@ func New(cfg Config) (*Region, error) {
 	}
 
 	region := &Region{
-		cfg:        cfg,
-		disk:       &disk{},
-		maintainCh: make(chan struct{}, 1),
-		cutCh:      make(chan chan error),
-		clockCh:    make(chan struct{}, 1),
-		appliedCh:  make(chan struct{}, 1),
-		running:    make(chan struct{}),
+		cfg:           cfg,
+		disk:          &disk{},
+		maintenanceCh: make(chan struct{}, 1),
+		compactCh:     make(chan chan error),
+		clockJumpCh:   make(chan struct{}, 1),
+		appliedCh:     make(chan struct{}, 1),
+		raftStarted:   make(chan struct{}),
 	}
 
 	region.id = cfg.Network.Local()
-	if err := raft.ValidateConfig(cfg.raft(region.id)); err != nil {
+	if err := raft.ValidateConfig(cfg.raftConfig(region.id)); err != nil {
 		return nil, fmt.Errorf("region: %w", err)
 	}
 
 	region.ctx, region.cancel = context.WithCancel(context.Background())
 	region.closing = region.ctx.Done()
 	region.erasure.reports = make(chan erasureReport, 1)
-	region.sealed.Store(-1)
+	region.sealedSize.Store(-1)
 	region.seals.wake = make(chan struct{}, 1)
 	region.diskSpace = newDiskMonitor(cfg)
-	region.gate.steady = region.clockSteady
-	region.gate.refuse(ErrNotLeader)
-	region.reads.barrier = region.barrier
-	region.reads.busy = make(chan struct{}, 1)
-	region.snapshots = &snapshots{
+	region.gate.isClockSteady = region.isClockSteady
+	region.gate.reject(ErrNotLeader)
+	region.readBarrier.send = region.awaitBarrier
+	region.readBarrier.sendLock = make(chan struct{}, 1)
+	region.snapshots = &snapshotStore{
 		dir: region.path(snapshotsName), stateDir: region.path(stateName), disk: region.disk, logger: cfg.Logger,
-		verify: cfg.VerifyState, space: cfg.FreeSpace,
+		verify: cfg.VerifyState, freeSpace: cfg.FreeSpace,
 	}
 	region.replica = &replica{
-		open:            func() (StateMachine, error) { return cfg.OpenState(region.path(stateName)) },
-		snapshots:       region.snapshots,
-		align:           func(p *pointer) error { return region.logs.installed(p) },
-		limit:           applyLimit,
-		decoder:         newDecoder(),
-		fail:            region.fail,
-		failed:          region.Failed,
-		onConfiguration: region.onConfiguration,
-		onApplied:       region.onApplied,
-		onReplacing:     region.setAside,
-		onOpened:        region.onStateOpened,
-		onCopied:        func(dir string) error { return region.textLog.Attachments.LinkTo(dir) },
-		applyTexts:      region.applyTexts,
-		syncTexts:       func() error { return region.textLog.Attachments.Sync() },
+		openState:        func() (StateMachine, error) { return cfg.OpenState(region.path(stateName)) },
+		snapshots:        region.snapshots,
+		alignLog:         func(p *snapshotPointer) error { return region.logs.onSnapshotInstalled(p) },
+		applyTimeout:     applyTimeout,
+		decoder:          newProofDecoder(),
+		fail:             region.fail,
+		failure:          region.Failed,
+		onConfiguration:  region.onConfiguration,
+		onApplied:        region.onApplied,
+		onReplacing:      region.setAsideOldState,
+		onOpened:         region.onStateOpened,
+		onCopied:         func(dir string) error { return region.attachmentLog.Attachments.LinkTo(dir) },
+		storeAttachments: region.storeAttachments,
+		syncAttachments:  func() error { return region.attachmentLog.Attachments.Sync() },
 	}
 
-	region.snapshots.checkpoint = region.replica.checkpoint
+	region.snapshots.copyState = region.replica.copyState
 	return region, nil
 }
 
 // Start opens the data directory and starts Raft. An initial voter first waits for the other initial voters, until ctx
 // ends. If Start fails, nothing is left running, and the Region cannot be used again.
 func (r *Region) Start(ctx context.Context) (err error) {
-	if r.starting.Swap(true) {
+	if r.startCalled.Swap(true) {
 		return errors.New("start the region: already started")
 	}
 	defer func() {
@@ -143,7 +143,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 		}
 	}()
 
-	if err := r.openHome(); err != nil {
+	if err := r.openDataDir(); err != nil {
 		return err
 	}
 	if r.cfg.MayStart != nil {
@@ -151,15 +151,15 @@ func (r *Region) Start(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := r.prepareHome(ctx); err != nil {
+	if err := r.prepareDataDir(ctx); err != nil {
 		return err
 	}
-	if p := r.snapshots.newest(); p != nil {
-		if index := r.replica.index.Load(); index < p.Applied {
+	if p := r.snapshots.latest(); p != nil {
+		if index := r.replica.appliedIndex.Load(); index < p.Applied {
 			return fmt.Errorf("%w: state at index %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 		}
 		r.onConfiguration(p.Configuration)
-		if err := r.logs.align(p); err != nil {
+		if err := r.logs.alignWithSnapshot(p); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	if r.Phase() == PhaseUnknown {
 		r.setPhase(PhaseStarted)
 	}
-	if err := r.mayVote(ctx); err != nil {
+	if err := r.checkMayVote(ctx); err != nil {
 		return err
 	}
 	if err := r.Failed(); err != nil {
@@ -176,13 +176,13 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	return r.startRaft()
 }
 
-// mayVote calls Config.MayVote if this voter may have voted before.
-func (r *Region) mayVote(ctx context.Context) error {
+// checkMayVote calls Config.MayVote if this voter may have voted before.
+func (r *Region) checkMayVote(ctx context.Context) error {
 	if r.Phase() != PhasePast {
 		return nil
 	}
 
-	last, err := r.lastStored()
+	last, err := r.lastLogPosition()
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (r *Region) mayVote(ctx context.Context) error {
 	return err
 }
 
-func (r *Region) openHome() error {
+func (r *Region) openDataDir() error {
 	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("create the data directory: %w", err)
 	}
@@ -206,45 +206,45 @@ func (r *Region) openHome() error {
 		return err
 	}
 
-	r.textLog, err = attachmentstore.OpenLog(backing, r.path(textsName), r.snapshots.index())
+	r.attachmentLog, err = attachmentstore.OpenLog(backing, r.path(attachmentsName), r.snapshots.latestIndex())
 	if err != nil {
 		return errors.Join(err, backing.Close())
 	}
 
-	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
-	store := &watchedStore{backing: backing, limit: r.cfg.StoreTimeout, report: r.fail, times: &r.writeTimes}
+	backing = &attachmentLog{Log: r.attachmentLog, StableStore: backing, backing: backing}
+	store := &watchedStore{backing: backing, timeout: r.cfg.StoreTimeout, onFailure: r.fail, writeTimes: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
-	r.logs.storing = r.onStoring
-	r.logs.needed = r.needed
-	r.logs.lagging = r.progress.lagging
-	r.logs.spare = r.diskSpace.spareBytes
-	r.logs.cutEarly = r.logCutEarly
-	r.logs.allowed = r.overlapAllowed
-	r.logs.trailing = r.cfg.TrailingEntries
+	r.logs.onStoring = r.onStoring
+	r.logs.oldestRetained = r.oldestRetainedIndex
+	r.logs.slowestFollower = r.progress.slowestLiveIndex
+	r.logs.spareBytes = r.diskSpace.spareBytes
+	r.logs.onEarlyCompaction = r.logEarlyCompaction
+	r.logs.canOverlap = r.canOverlapWrites
+	r.logs.trailingEntries = r.cfg.TrailingEntries
 	r.logs.trailingBytes = r.cfg.TrailingBytes
 
 	r.replica.mu.Lock() // ReadStale may already be called
 	defer r.replica.mu.Unlock()
 
-	if err := r.replica.start(); err != nil {
+	if err := r.replica.loadState(); err != nil {
 		return err
 	}
-	return r.textLog.Restore(r.replica.state, r.replica.index.Load())
+	return r.attachmentLog.Restore(r.replica.state, r.replica.appliedIndex.Load())
 }
 
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
 func (r *Region) startRaft() error {
 	transport := newTransport(transportConfig{
 		Network:           r.cfg.Network,
-		Admit:             r.admit,
+		Admit:             r.admitRPC,
 		CheckAcknowledged: r.checkAcknowledged,
 		CheckLeaderLog:    r.checkLeaderLog,
-		MayLead:           r.mayLead,
+		MayLead:           r.supportsCandidate,
 		RPCTimeout:        r.cfg.RPCTimeout,
 		TransferTimeout:   r.cfg.ElectionTimeout,
 		HeartbeatInterval: r.cfg.heartbeatInterval(),
-		LogGrown:          r.logs.end.grown,
-		Stored:            r.logs.await,
+		LogGrown:          r.logs.appends.appendedAfter,
+		Stored:            r.logs.awaitDurable,
 		Receive:           r.snapshots.receive,
 		Progress:          &r.progress,
 		Logger:            r.cfg.Logger,
@@ -267,10 +267,10 @@ func (r *Region) startRaft() error {
 		}()
 
 		var rf *raft.Raft
-		rf, err = raft.NewRaft(r.cfg.raft(r.id), r.replica, r.logs, r.logs, r.snapshots, transport)
+		rf, err = raft.NewRaft(r.cfg.raftConfig(r.id), r.replica, r.logs, r.logs, r.snapshots, transport)
 		if err == nil {
 			r.raft.Store(rf)
-			close(r.running)
+			close(r.raftStarted)
 		}
 	}()
 
@@ -278,19 +278,19 @@ func (r *Region) startRaft() error {
 		return errors.Join(err, r.Failed())
 	}
 
-	r.diskSpace.check()
+	r.diskSpace.refresh()
 	if !r.cfg.Alone {
 		r.workers.Go(r.watchDisk)
 	}
-	r.workers.Go(r.followLeadership)
-	r.workers.Go(r.maintain)
-	r.workers.Go(r.logErasures)
+	r.workers.Go(r.watchLeadership)
+	r.workers.Go(r.runMaintenance)
+	r.workers.Go(r.logCompletedErasures)
 	r.workers.Go(func() { r.replica.decoder.run(r.closing) })
 	return nil
 }
 
-// overlapAllowed reports whether this node may send Raft entries before it has written them; see [overlappedLog].
-func (r *Region) overlapAllowed() bool {
+// canOverlapWrites reports whether this node may send Raft entries before it has written them; see [overlappedLog].
+func (r *Region) canOverlapWrites() bool {
 	s, ok := r.logs.watchedStore.backing.(writesFirst)
 	return r.IsLeader() && !(ok && s.WritesFirst()) && len(r.otherVoters()) > 0
 }
@@ -304,18 +304,18 @@ func (r *Region) otherVoters() (ids []raft.ServerID) {
 	return ids
 }
 
-// admit reports whether a peer may send a Raft RPC. Voters of the latest or the last committed configuration may.
-func (r *Region) admit(from raft.ServerID, command any) error {
+// admitRPC reports whether a peer may send a Raft RPC. Voters of the latest or the last committed configuration may.
+func (r *Region) admitRPC(from raft.ServerID, command any) error {
 	// The transport already receives streams before NewRaft returns.
 	select {
-	case <-r.running:
+	case <-r.raftStarted:
 	case <-r.closing:
 		return ErrClosed
 	}
 
 	latest := r.raft.Load().GetConfiguration().Configuration()
 	r.mu.Lock()
-	committed := r.committed
+	committed := r.committedConfig
 	senders := r.senders
 	r.mu.Unlock()
 
@@ -333,7 +333,7 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 			return nil
 		}
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
-		sendsToAddedNode := !names(latest, r.id) && slices.Contains(senders, from)
+		sendsToAddedNode := !isInConfiguration(latest, r.id) && slices.Contains(senders, from)
 		if sendsToAddedNode || r.cfg.KnownVoter(from) {
 			return nil
 		}
@@ -351,7 +351,7 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 // Raft's dissertation (section 4.1) requires such votes, but the library refuses them. It looks up the header's ID in
 // its configuration, and gives the vote to the header's address. So admitCandidate replaces the ID with a voter's.
 func (r *Region) admitCandidate(from raft.ServerID, header *raft.RPCHeader, latest raft.Configuration) bool {
-	if !names(latest, r.id) || !r.cfg.KnownVoter(from) {
+	if !isInConfiguration(latest, r.id) || !r.cfg.KnownVoter(from) {
 		return false
 	}
 
@@ -368,38 +368,38 @@ func isVoter(c raft.Configuration, id raft.ServerID) bool {
 	return slices.ContainsFunc(c.Servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
-func names(c raft.Configuration, id raft.ServerID) bool {
+func isInConfiguration(c raft.Configuration, id raft.ServerID) bool {
 	return slices.ContainsFunc(c.Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
 // onConfiguration is called with each committed configuration.
 func (r *Region) onConfiguration(c raft.Configuration) {
 	r.mu.Lock()
-	r.committed = c.Clone()
-	caughtUp := r.senders != nil && names(c, r.id)
-	if caughtUp {
+	r.committedConfig = c.Clone()
+	isNewlyListed := r.senders != nil && isInConfiguration(c, r.id)
+	if isNewlyListed {
 		r.senders = nil
 	}
 	r.mu.Unlock()
 
-	if caughtUp {
+	if isNewlyListed {
 		if err := r.disk.remove(r.path(sendersName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", sendersName, err))
 		}
 	}
 
-	periodic.Wake(r.maintainCh)
+	periodic.Wake(r.maintenanceCh)
 }
 
 // onApplied schedules the seals, snapshots and erasures that a result calls for, and passes the result on.
 func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	if result.Sealed > 0 {
-		r.sealed.Store(result.Sealed)
-		r.compared.Store(result.Size)
-		r.sealAfter.Store(nil)
+		r.sealedSize.Store(result.Sealed)
+		r.sealAttemptSize.Store(result.Size)
+		r.sealRetryAt.Store(nil)
 		if result.Sealed < result.Size {
 			// The state machine withheld the seal, because too many wait for certificates.
-			r.sealAfter.Store(new(time.Now().Add(withheldSealInterval)))
+			r.sealRetryAt.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
 
@@ -409,21 +409,21 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.announceCommit()
 	}
 	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
-		r.sealAfter.Store(nil)
+		r.sealRetryAt.Store(nil)
 		r.seals.onCertified(a.Size)
 		r.announceCommit()
 	}
 
 	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow forever.
-	manyEntries := index >= r.snapshots.index()+r.cfg.SnapshotEntries
-	manyBytes := r.logs.sizes.stored() >= r.snapshotAt.Load()+r.cfg.SnapshotBytes
-	if manyEntries || manyBytes || r.erasure.awaitsSnapshot(index) {
-		r.snapshot.Store(true)
-		periodic.Wake(r.maintainCh)
+	manyEntries := index >= r.snapshots.latestIndex()+r.cfg.SnapshotEntries
+	manyBytes := r.logs.sizes.totalBytes() >= r.logBytesAtSnapshot.Load()+r.cfg.SnapshotBytes
+	if manyEntries || manyBytes || r.erasure.isCompletedBySnapshotAt(index) {
+		r.snapshotDue.Store(true)
+		periodic.Wake(r.maintenanceCh)
 	}
 
 	periodic.Wake(r.appliedCh)
-	r.noteErasures(result.Receipts)
+	r.scheduleErasures(result.Receipts)
 	r.cfg.OnApplied(index, result)
 }
 
@@ -434,50 +434,50 @@ func (r *Region) announceCommit() {
 	t := r.transport
 	r.mu.Unlock()
 
-	if applied := r.replica.applied.Load(); t != nil && applied != nil {
+	if applied := r.replica.appliedPosition.Load(); t != nil && applied != nil {
 		t.announceCommit(applied)
 	}
 }
 
-// maintain takes snapshots, erases attachments and closes connections to former peers. It runs on all nodes.
-func (r *Region) maintain() {
-	release := time.NewTicker(releaseInterval)
-	defer release.Stop()
+// runMaintenance takes snapshots, erases attachments and closes connections to former peers. It runs on all nodes.
+func (r *Region) runMaintenance() {
+	releaseTicker := time.NewTicker(releaseInterval)
+	defer releaseTicker.Stop()
 
 	for {
 		select {
-		case <-r.maintainCh:
-		case result := <-r.cutCh:
+		case <-r.maintenanceCh:
+		case result := <-r.compactCh:
 			r.logs.noTrailing.Store(true)
 			err := r.takeSnapshot()
 			r.logs.noTrailing.Store(false)
-			r.releaseTexts()
+			r.releaseStagedAttachments()
 			result <- err
-		case <-release.C:
-			r.snapshot.CompareAndSwap(false, r.textLog.HasStaged())
+		case <-releaseTicker.C:
+			r.snapshotDue.CompareAndSwap(false, r.attachmentLog.HasStaged())
 		case <-r.closing:
 			return
 		}
 
 		r.closeFormerPeers()
-		r.eraseTexts()
-		if r.snapshot.Swap(false) {
+		r.runScheduledErasures()
+		if r.snapshotDue.Swap(false) {
 			if err := r.takeSnapshot(); err != nil {
 				r.cfg.Logger.Warn("failed to take a snapshot; retrying after the next Raft entry", "error", err)
 			}
-			r.releaseTexts()
+			r.releaseStagedAttachments()
 		}
 	}
 }
 
 func (r *Region) takeSnapshot() error {
 	start := time.Now()
-	stored := r.logs.sizes.stored()
+	totalBytes := r.logs.sizes.totalBytes()
 	err := r.raft.Load().Snapshot().Error()
 	r.cfg.Hooks.Snapshot(time.Since(start), err)
 
 	if err == nil {
-		r.snapshotAt.Store(stored)
+		r.logBytesAtSnapshot.Store(totalBytes)
 	}
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
@@ -490,17 +490,17 @@ func (r *Region) takeSnapshot() error {
 // send both to new voters. It does nothing before Raft runs.
 func (r *Region) CutLog(ctx context.Context) error {
 	select {
-	case <-r.running:
+	case <-r.raftStarted:
 	default:
 		return nil
 	}
 
 	result := make(chan error, 1)
-	request := r.cutCh
+	requestCh := r.compactCh
 	for {
 		select {
-		case request <- result:
-			request = nil
+		case requestCh <- result:
+			requestCh = nil
 		case err := <-result:
 			return err
 		case <-r.closing:
@@ -514,14 +514,14 @@ func (r *Region) CutLog(ctx context.Context) error {
 func (r *Region) closeFormerPeers() {
 	r.mu.Lock()
 	t := r.transport
-	committed := r.committed
-	ids := slices.Clone(r.senders)
+	committed := r.committedConfig
+	currentPeers := slices.Clone(r.senders)
 	r.mu.Unlock()
 
 	for _, s := range slices.Concat(committed.Servers, r.Configuration().Servers) {
-		ids = append(ids, s.ID)
+		currentPeers = append(currentPeers, s.ID)
 	}
-	t.keepOnly(ids)
+	t.closePeersExcept(currentPeers)
 }
 
 // Phase returns the progress of the bootstrap.
@@ -567,7 +567,7 @@ func (r *Region) Configuration() raft.Configuration {
 
 // Senders returns the voters that send the log to this node, if it was added and no configuration lists it yet.
 func (r *Region) Senders() []raft.ServerID {
-	if names(r.Configuration(), r.id) {
+	if isInConfiguration(r.Configuration(), r.id) {
 		return nil
 	}
 	r.mu.Lock()

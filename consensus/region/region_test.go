@@ -204,7 +204,7 @@ func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
 		}
 
 		c.agree(5 * time.Second)
-		l.current().replica.decoded.Range(func(any, any) bool {
+		l.current().replica.proposals.Range(func(any, any) bool {
 			t.Error("proofs are kept beyond their command")
 			return false
 		})

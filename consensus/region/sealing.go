@@ -20,12 +20,12 @@ import (
 type sealSchedule struct {
 	wake chan struct{} // wakes the leader
 
-	mu          sync.Mutex // guards the fields below
-	periodic    bool       // a periodic seal is due
-	wanted      int64      // ledger size for which a client waits; 0 once a seal is proposed for it
-	uncertified int64      // size of the last seal while it waits for its certificate, or 0
-	proposing   bool       // a seal is being committed
-	proposedAt  time.Time  // of the last seal
+	mu              sync.Mutex // guards the fields below
+	isPeriodicDue   bool       // a periodic seal is due
+	wantedSize      int64      // ledger size for which a client waits; 0 once a seal is proposed for it
+	uncertifiedSize int64      // size of the last seal while it waits for its certificate, or 0
+	isProposing     bool       // a seal is being committed
+	proposedAt      time.Time  // of the last seal
 }
 
 // RequestCertificate tells this leader that a client waits for a certificate of a ledger size. It does not block.
@@ -34,8 +34,8 @@ func (r *Region) RequestCertificate(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if size = min(size, r.replica.size.Load()); size > s.wanted {
-		s.wanted = size
+	if size = min(size, r.replica.ledgerSize.Load()); size > s.wantedSize {
+		s.wantedSize = size
 		periodic.Wake(s.wake)
 	}
 }
@@ -47,68 +47,68 @@ func (r *Region) SealAfterProposal() {
 		return
 	}
 
-	wait := r.submit(raft.Log{Data: fsm.EncodeSeal()})
+	wait := r.submitToRaft(raft.Log{Data: fsm.EncodeSeal()})
 	go func() { // counts as inFlight
 		_, _ = wait() // after a failure, the clients request another seal
-		r.seals.release()
+		r.seals.releaseClaim()
 	}()
 }
 
 // sealIfDue commits a seal if one is due. If only the gap prevents that, it returns a channel that fires at its end.
-func (r *Region) sealIfDue(ctx context.Context) (gapOver <-chan time.Time) {
+func (r *Region) sealIfDue(ctx context.Context) (gapEnd <-chan time.Time) {
 	claimed, wait := r.claimSeal(false)
 	if wait > 0 {
 		return time.After(wait)
 	}
 
 	if claimed {
-		r.seal(ctx)
-		r.seals.release()
+		r.commitSeal(ctx)
+		r.seals.releaseClaim()
 	}
 	return nil
 }
 
-// claimSeal reports whether the caller must commit a seal now, and then call [sealSchedule.release]. If only the gap
-// prevents that, wait is its remainder. proposed says that a client waits for proofs that are not applied yet.
-func (r *Region) claimSeal(proposed bool) (claimed bool, wait time.Duration) {
+// claimSeal reports whether the caller must commit a seal now, and then call [sealSchedule.releaseClaim]. If only the
+// gap prevents that, wait is its remainder. proposed says that a client waits for proofs that are not applied yet.
+func (r *Region) claimSeal(forPendingProofs bool) (claimed bool, wait time.Duration) {
 	s := &r.seals
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	demanded := proposed || s.wanted > max(r.sealed.Load(), 0)
-	blocked := s.uncertified > 0 || r.sealAfter.Load() != nil
-	due := s.periodic || (demanded && !blocked)
-	if !due || s.proposing {
+	demanded := forPendingProofs || s.wantedSize > max(r.sealedSize.Load(), 0)
+	blocked := s.uncertifiedSize > 0 || r.sealRetryAt.Load() != nil
+	due := s.isPeriodicDue || (demanded && !blocked)
+	if !due || s.isProposing {
 		return false, 0
 	}
 
 	// Gossip takes only the latest checkpoint at each turn, but cosigners need every uncertified one.
 	gap := r.cfg.SealGap()
-	if s.uncertified > 0 {
+	if s.uncertifiedSize > 0 {
 		gap = max(gap, r.cfg.SealInterval*9/10) // more than one turn, and less than the next tick
 	}
 	if wait := gap - time.Since(s.proposedAt); wait > 0 {
 		return false, wait
 	}
 
-	s.periodic = false
-	s.wanted = 0
-	s.proposing = true
+	s.isPeriodicDue = false
+	s.wantedSize = 0
+	s.isProposing = true
 	s.proposedAt = time.Now()
 	return true, 0
 }
 
-func (s *sealSchedule) release() {
+func (s *sealSchedule) releaseClaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.proposing = false
+	s.isProposing = false
 	s.wakeIfPending()
 }
 
 // wakeIfPending wakes the leader if a seal may have become possible. The caller holds mu.
 func (s *sealSchedule) wakeIfPending() {
-	if s.periodic || s.wanted > 0 {
+	if s.isPeriodicDue || s.wantedSize > 0 {
 		periodic.Wake(s.wake)
 	}
 }
@@ -119,7 +119,7 @@ func (r *Region) schedulePeriodicSeal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.periodic = r.replica.size.Load() != r.sealed.Load()
+	s.isPeriodicDue = r.replica.ledgerSize.Load() != r.sealedSize.Load()
 }
 
 // setUncertified records the size of the seal that waits for a certificate, or 0 if none is known.
@@ -127,7 +127,7 @@ func (s *sealSchedule) setUncertified(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.uncertified = size
+	s.uncertifiedSize = size
 }
 
 // onCertified is called with the size of each applied certificate.
@@ -135,8 +135,8 @@ func (s *sealSchedule) onCertified(size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if size >= s.uncertified {
-		s.uncertified = 0
+	if size >= s.uncertifiedSize {
+		s.uncertifiedSize = 0
 	}
 	s.wakeIfPending()
 }
@@ -145,20 +145,20 @@ func (s *sealSchedule) onCertified(size int64) {
 // Each attempt adds an entry to the log, which must not grow without end in an isolated region.
 const withheldSealInterval = time.Minute
 
-// seal commits a seal if the ledger has entries that the last seal does not cover.
-func (r *Region) seal(ctx context.Context) {
-	size := r.replica.size.Load()
-	if size == 0 || size == r.sealed.Load() {
+// commitSeal commits a seal if the ledger has entries that the last seal does not cover.
+func (r *Region) commitSeal(ctx context.Context) {
+	size := r.replica.ledgerSize.Load()
+	if size == 0 || size == r.sealedSize.Load() {
 		return
 	}
 
-	retryAt := r.sealAfter.Load()
-	withheld := retryAt != nil && size == r.compared.Load() && time.Now().Before(*retryAt)
+	retryAt := r.sealRetryAt.Load()
+	withheld := retryAt != nil && size == r.sealAttemptSize.Load() && time.Now().Before(*retryAt)
 	if withheld || r.cfg.MayExtend(ctx) != nil {
 		return
 	}
 
-	if _, err := r.commit(fsm.EncodeSeal()); err != nil && !errors.Is(err, ErrNotLeader) {
+	if _, err := r.commitCommand(fsm.EncodeSeal()); err != nil && !errors.Is(err, ErrNotLeader) {
 		r.cfg.Logger.Warn("failed to checkpoint the ledger", "error", err)
 	}
 }

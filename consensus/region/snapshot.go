@@ -17,45 +17,45 @@ import (
 )
 
 const (
-	stateName      = "state"
-	snapshotsName  = "snapshots"
-	textsName      = "attachments"
-	pointerName    = "pointer"  // in snapshots/, like the following names
-	swapName       = "swap"     // names the received snapshot that is being installed
-	replacedName   = "replaced" // the old state during the installation
-	incomingPrefix = "incoming-"
-	outgoingPrefix = "outgoing-"
-	outgoingMax    = 8 // snapshots that are sent at the same time
+	stateName       = "state"
+	snapshotsName   = "snapshots"
+	attachmentsName = "attachments"
+	pointerName     = "pointer"  // in snapshots/, like the following names
+	swapName        = "swap"     // names the received snapshot that is being installed
+	replacedName    = "replaced" // the old state during the installation
+	incomingPrefix  = "incoming-"
+	outgoingPrefix  = "outgoing-"
+	outgoingMax     = 8 // snapshots that are sent at the same time
 )
 
-// snapshots is a raft.SnapshotStore whose snapshots are pointers to the state store on disk. Only a snapshot that is
-// being sent or received is a copy.
+// snapshotStore is a raft.SnapshotStore whose snapshots are pointers to the state store on disk. Only a snapshot that
+// is being sent or received is a copy.
 //
 // The state may be newer than the pointer. The state machine skips Raft entries that it has already applied.
-type snapshots struct {
+type snapshotStore struct {
 	dir, stateDir string
 	disk          *disk
 	logger        *slog.Logger
-	// checkpoint copies the current state into a new directory. The copy has at least the returned index.
-	checkpoint func(dir string) (applied uint64, err error)
-	verify     func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
-	space      func(dir string) (DiskSpace, error)
+	// copyState copies the current state into a new directory. The copy has at least the returned index.
+	copyState func(dir string) (applied uint64, err error)
+	verify    func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
+	freeSpace func(dir string) (DiskSpace, error)
 
 	mu        sync.Mutex                   // guards what follows
-	current   *pointer                     // nil before the first snapshot
+	current   *snapshotPointer             // nil before the first snapshot
 	receiving *snapshotReceiver            // nil if none is
 	incoming  map[string]*snapshotReceiver // being received, or being installed by Raft
 	serial    int
 	outgoing  map[*outgoingSnapshot]bool // being sent
 }
 
-func snapshotID(p *pointer) string { return fmt.Sprintf("%d-%d", p.Term, p.Index) }
+func snapshotID(p *snapshotPointer) string { return fmt.Sprintf("%d-%d", p.Term, p.Index) }
 
-func (s *snapshots) path(name string) string { return filepath.Join(s.dir, name) }
+func (s *snapshotStore) path(name string) string { return filepath.Join(s.dir, name) }
 
 // Create implements raft.SnapshotStore, for a snapshot of this node's state (sink.persist) and for a received one
 // (sink.Write).
-func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
+func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
 	if version != 1 {
@@ -64,11 +64,13 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.serial++
-	p := pointer{Index: index, Term: term, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex}
-	return &sink{store: s, pointer: p, id: fmt.Sprintf("%s-%d", snapshotID(&p), s.serial)}, nil
+	p := snapshotPointer{
+		Index: index, Term: term, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex,
+	}
+	return &snapshotSink{store: s, pointer: p, id: fmt.Sprintf("%s-%d", snapshotID(&p), s.serial)}, nil
 }
 
-func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current == nil {
@@ -79,8 +81,8 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 
 // Open implements raft.SnapshotStore. For a received snapshot it returns an *incomingSnapshot, which Restore
 // installs. Otherwise it returns a copy of the current state with the latest pointer, whichever one was requested.
-func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	p, out, err := s.reserve(id)
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	p, out, err := s.reserveOutgoing(id)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -89,7 +91,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 
 	// Do not hold mu here, because Restore locks the state first and then mu.
-	if out.packer, err = s.pack(out.dir, p); err != nil {
+	if out.packer, err = s.packState(out.dir, p); err != nil {
 		s.mu.Lock()
 		delete(s.outgoing, out)
 		s.mu.Unlock()
@@ -99,8 +101,8 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return p.meta(snapshotID(p), out.size), out, nil
 }
 
-// reserve finds the pointer. Unless the snapshot was received, it also reserves a copy to send.
-func (s *snapshots) reserve(id string) (*pointer, *outgoingSnapshot, error) {
+// reserveOutgoing finds the pointer. Unless the snapshot was received, it also reserves a copy to send.
+func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingSnapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -125,8 +127,8 @@ func (s *snapshots) reserve(id string) (*pointer, *outgoingSnapshot, error) {
 	return &p, out, nil
 }
 
-func (s *snapshots) pack(dir string, p *pointer) (*packer, error) {
-	applied, err := s.checkpoint(dir)
+func (s *snapshotStore) packState(dir string, p *snapshotPointer) (*packer, error) {
+	applied, err := s.copyState(dir)
 	if err != nil {
 		return nil, fmt.Errorf("copy the state: %w", err)
 	}
@@ -139,7 +141,7 @@ func (s *snapshots) pack(dir string, p *pointer) (*packer, error) {
 // outgoingSnapshot is a copy of the state that is sent to another voter. Close removes it.
 type outgoingSnapshot struct {
 	*packer
-	store *snapshots
+	store *snapshotStore
 	dir   string
 	index uint64 // index of its pointer
 	once  sync.Once
@@ -172,48 +174,48 @@ type incomingSnapshot struct{ id string }
 func (*incomingSnapshot) Read([]byte) (int, error) { return 0, io.EOF }
 func (*incomingSnapshot) Close() error             { return nil }
 
-// needed returns the first Raft entry that the receivers of outgoing snapshots will need, or 0.
-func (s *snapshots) needed() (first uint64) {
+// oldestOutgoingIndex returns the first Raft entry that the receivers of outgoing snapshots will need, or 0.
+func (s *snapshotStore) oldestOutgoingIndex() (oldest uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for o := range s.outgoing {
-		if first == 0 || o.index < first {
-			first = o.index
+		if oldest == 0 || o.index < oldest {
+			oldest = o.index
 		}
 	}
-	return first
+	return oldest
 }
 
-// sink creates one snapshot. Raft uses it from one goroutine.
-type sink struct {
-	store   *snapshots
-	pointer pointer
+// snapshotSink creates one snapshot. Raft uses it from one goroutine.
+type snapshotSink struct {
+	store   *snapshotStore
+	pointer snapshotPointer
 	id      string
 
-	name []byte // name of a received snapshot
-	done bool
+	receivedID []byte // name of a received snapshot
+	done       bool
 }
 
-func (s *sink) ID() string { return s.id }
+func (s *snapshotSink) ID() string { return s.id }
 
 // persist creates a snapshot of this node's state. It makes the state durable and then writes the pointer. After
 // that, Raft may truncate its log.
-func (s *sink) persist(applied uint64, sync func() error) error {
-	if err := s.store.disk.step("sync the state"); err != nil {
+func (s *snapshotSink) persist(applied uint64, sync func() error) error {
+	if err := s.store.disk.crashPoint("sync the state"); err != nil {
 		return err
 	}
 	if err := sync(); err != nil {
 		return fmt.Errorf("sync the state to disk: %w", err)
 	}
 
-	size, err := sizeOf(s.store.stateDir)
+	size, err := dirSize(s.store.stateDir)
 	if err != nil {
 		return err
 	}
 
 	s.pointer.Applied = applied
 	s.pointer.StateBytes = size
-	if err := s.store.point(&s.pointer); err != nil {
+	if err := s.store.setPointer(&s.pointer); err != nil {
 		return err
 	}
 
@@ -221,8 +223,8 @@ func (s *sink) persist(applied uint64, sync func() error) error {
 	return nil
 }
 
-// point durably makes p the current pointer.
-func (s *snapshots) point(p *pointer) error {
+// setPointer durably makes p the current pointer.
+func (s *snapshotStore) setPointer(p *snapshotPointer) error {
 	if err := s.disk.writePointer(s.path(pointerName), p); err != nil {
 		return fmt.Errorf("write the snapshot pointer: %w", err)
 	}
@@ -234,32 +236,32 @@ func (s *snapshots) point(p *pointer) error {
 
 // Write implements raft.SnapshotSink. Raft writes the name of a snapshot that [snapshotReceiver] has stored and
 // verified.
-func (s *sink) Write(b []byte) (int, error) {
-	if len(s.name)+len(b) > snapshotNameBytesMax {
+func (s *snapshotSink) Write(b []byte) (int, error) {
+	if len(s.receivedID)+len(b) > snapshotNameBytesMax {
 		return 0, errors.New("the name of a received snapshot is too long")
 	}
-	s.name = append(s.name, b...)
+	s.receivedID = append(s.receivedID, b...)
 	return len(b), nil
 }
 
 const snapshotNameBytesMax = 128
 
 // Close implements raft.SnapshotSink. It takes the ID of the received snapshot.
-func (s *sink) Close() error {
+func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
 	}
-	if err := s.store.take(string(s.name)); err != nil {
+	if err := s.store.markHandedToRaft(string(s.receivedID)); err != nil {
 		return err
 	}
-	s.id = string(s.name)
+	s.id = string(s.receivedID)
 	s.done = true
 	return nil
 }
 
-func (*sink) Cancel() error { return nil }
+func (*snapshotSink) Cancel() error { return nil }
 
-func sizeOf(dir string) (int64, error) {
+func dirSize(dir string) (int64, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return 0, nil // a state machine without files
@@ -278,21 +280,21 @@ func sizeOf(dir string) (int64, error) {
 	return total, nil
 }
 
-// leftover reports whether a file in snapshots/ is useless after a restart.
-func leftover(name string) bool {
+// isLeftover reports whether a file in snapshots/ is useless after a restart.
+func isLeftover(name string) bool {
 	return strings.HasPrefix(name, incomingPrefix) || strings.HasPrefix(name, outgoingPrefix) ||
 		strings.HasSuffix(name, tempSuffix) || name == replacedName
 }
 
-func (s *snapshots) newest() *pointer {
+func (s *snapshotStore) latest() *snapshotPointer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current
 }
 
-// index returns the last Raft entry that a snapshot covers, or 0.
-func (s *snapshots) index() uint64 {
-	if p := s.newest(); p != nil {
+// latestIndex returns the last Raft entry that a snapshot covers, or 0.
+func (s *snapshotStore) latestIndex() uint64 {
+	if p := s.latest(); p != nil {
 		return p.Index
 	}
 	return 0

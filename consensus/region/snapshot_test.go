@@ -151,7 +151,7 @@ func divergedFollower(t *testing.T, onDisk bool) {
 type lab struct {
 	t     *testing.T
 	home  string
-	snaps *snapshots
+	snaps *snapshotStore
 	state *fakeState
 	steps []string
 	stop  int // number of the step that fails; 0 for none
@@ -182,12 +182,12 @@ func (l *lab) add(e string) {
 
 // open does the same as a start.
 func (l *lab) open() error {
-	l.snaps = &snapshots{
-		dir:      filepath.Join(l.home, snapshotsName),
-		stateDir: filepath.Join(l.home, stateName),
-		verify:   verifyFake,
-		logger:   slog.New(slog.DiscardHandler),
-		space:    func(string) (DiskSpace, error) { return DiskSpace{1 << 40, 1 << 20}, nil },
+	l.snaps = &snapshotStore{
+		dir:       filepath.Join(l.home, snapshotsName),
+		stateDir:  filepath.Join(l.home, stateName),
+		verify:    verifyFake,
+		logger:    slog.New(slog.DiscardHandler),
+		freeSpace: func(string) (DiskSpace, error) { return DiskSpace{1 << 40, 1 << 20}, nil },
 		disk: &disk{hook: func(step string) error {
 			l.steps = append(l.steps, step)
 			if l.stop > 0 && len(l.steps) >= l.stop {
@@ -197,7 +197,7 @@ func (l *lab) open() error {
 		}},
 	}
 
-	l.snaps.checkpoint = func(dir string) (uint64, error) { return l.state.s.Index, l.state.Checkpoint(dir) }
+	l.snaps.copyState = func(dir string) (uint64, error) { return l.state.s.Index, l.state.Checkpoint(dir) }
 	if err := openSnapshots(l.snaps); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (l *lab) restart() {
 	if err := l.open(); err != nil {
 		l.t.Fatalf("start after the crash: %v", err)
 	}
-	if p := l.snaps.newest(); p != nil && l.state.s.Index < p.Applied {
+	if p := l.snaps.latest(); p != nil && l.state.s.Index < p.Applied {
 		l.t.Fatalf("start after the crash: state at %d, pointer at %d", l.state.s.Index, p.Applied)
 	}
 
@@ -237,12 +237,12 @@ func (l *lab) restart() {
 	}
 }
 
-func (l *lab) create(index uint64) *sink {
+func (l *lab) create(index uint64) *snapshotSink {
 	s, err := l.snaps.Create(1, index, 1, raft.Configuration{Servers: []raft.Server{{ID: "node-1", Address: "node-1"}}}, 1, nil)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return s.(*sink)
+	return s.(*snapshotSink)
 }
 
 // persist takes a snapshot of the lab's state.
@@ -274,7 +274,7 @@ func (l *lab) stream() []byte {
 
 // receive receives a snapshot and installs it.
 func (l *lab) receive(index uint64, stream []byte) error {
-	return l.take(index, stream, l.snaps.swap)
+	return l.take(index, stream, l.snaps.swapState)
 }
 
 // take receives a snapshot like the transport and passes it to Raft's sink. It calls install with the snapshot's ID.
@@ -326,7 +326,7 @@ func TestCrashWhileReceiving(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		first := *l.snaps.newest()
+		first := *l.snaps.latest()
 		own := l.state.entries()
 		l.steps, l.stop = nil, stop
 		err := l.receive(index, stream)
@@ -341,7 +341,7 @@ func TestCrashWhileReceiving(t *testing.T) {
 
 		crashed++
 		l.restart()
-		switch got, p := l.state.entries(), l.snaps.newest(); {
+		switch got, p := l.state.entries(), l.snaps.latest(); {
 		case slices.Equal(got, own) && p.Index == first.Index:
 			before++
 			if after > 0 {
@@ -423,7 +423,7 @@ func TestCrashWhilePersisting(t *testing.T) {
 
 		crashed++
 		l.restart()
-		if p := l.snaps.newest(); p.Applied > l.state.s.Index || p.Index < 2 {
+		if p := l.snaps.latest(); p.Applied > l.state.s.Index || p.Index < 2 {
 			t.Errorf("crash at step %d: pointer %+v, state at %d", stop, p, l.state.s.Index)
 		}
 	}
@@ -560,8 +560,8 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 		cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
 			if n := behind; n != nil && n.id == id { // like onApplied when a snapshot is due
 				received++
-				n.current().snapshot.Store(true)
-				periodic.Wake(n.current().maintainCh)
+				n.current().snapshotDue.Store(true)
+				periodic.Wake(n.current().maintenanceCh)
 				<-time.After(20 * time.Millisecond)
 			}
 			return verifyFake(ctx, dir, progress)
@@ -615,17 +615,17 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	opened := make(chan struct{})
 	first := true
 	r := &replica{
-		decoder:         newDecoder(),
-		syncTexts:       func() error { return nil },
+		decoder:         newProofDecoder(),
+		syncAttachments: func() error { return nil },
 		snapshots:       l.snaps,
 		onOpened:        func(StateMachine) error { return nil },
 		onReplacing:     func(StateMachine) error { return nil },
 		onCopied:        func(string) error { return nil },
-		align:           func(*pointer) error { return nil },
+		alignLog:        func(*snapshotPointer) error { return nil },
 		onConfiguration: func(raft.Configuration) {},
-		failed:          func() error { return nil },
+		failure:         func() error { return nil },
 		fail:            func(err error) { t.Error(err) },
-		open: func() (StateMachine, error) {
+		openState: func() (StateMachine, error) {
 			if !first { // the received state is being opened; the replica's lock is held
 				go func() {
 					defer close(opened)
@@ -640,11 +640,11 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 			return openFake(filepath.Join(l.home, stateName))
 		},
 	}
-	if err := r.start(); err != nil {
+	if err := r.loadState(); err != nil {
 		t.Fatal(err)
 	}
 
-	l.snaps.checkpoint = r.checkpoint
+	l.snaps.copyState = r.copyState
 	done := make(chan error, 1)
 	go func() {
 		done <- l.take(index, stream, func(id string) error { return r.Restore(&incomingSnapshot{id: id}) })
@@ -694,24 +694,24 @@ func TestReplacedStateIsSetAside(t *testing.T) {
 // Raft truncates its log in one goroutine, and sends snapshots in others. This test is for the race detector.
 func TestLogIsTruncatedWhileSnapshotsAreSent(t *testing.T) {
 	const index = 7
-	s := &snapshots{dir: t.TempDir(), current: &pointer{Index: index}}
+	s := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{Index: index}}
 
 	var running sync.WaitGroup
 	for range outgoingMax {
 		running.Go(func() {
-			if _, _, err := s.reserve("latest"); err != nil {
+			if _, _, err := s.reserveOutgoing("latest"); err != nil {
 				t.Error(err)
 			}
 		})
 		running.Go(func() {
-			if first := s.needed(); first != 0 && first != index {
+			if first := s.oldestOutgoingIndex(); first != 0 && first != index {
 				t.Errorf("the receivers need Raft entry %d, want none or %d", first, index)
 			}
 		})
 	}
 	running.Wait()
 
-	if first := s.needed(); first != index {
+	if first := s.oldestOutgoingIndex(); first != index {
 		t.Errorf("with all snapshots reserved, the receivers need Raft entry %d, want %d", first, index)
 	}
 }

@@ -43,16 +43,16 @@ func (c *realRegion) release(n *realNode) {
 	c.t.Helper()
 	r := n.current()
 	check.Eventually(c.t, check.Patience, "the release", func() bool {
-		r.snapshot.Store(true)
-		r.maintainCh <- struct{}{}
-		return !r.textLog.HasStaged()
+		r.snapshotDue.Store(true)
+		r.maintenanceCh <- struct{}{}
+		return !r.attachmentLog.HasStaged()
 	})
 }
 
 // loseUnsynced cuts a stopped voter's stored attachments, as a power failure would, and leaves its state.
 func loseUnsynced(t *testing.T, n *realNode) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(n.home, textsName, "0*"))
+	files, err := filepath.Glob(filepath.Join(n.home, attachmentsName, "0*"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("the attachments are in %v (%v), want one file", files, err)
 	}
@@ -193,7 +193,7 @@ func (unsyncableState) Erasures(int64) ([]entry.Erasure, error) {
 // If a crash lost the erasure but not the record that it is done, the restored attachments would stay.
 func TestOnlyADurableErasureIsCarriedOut(t *testing.T) {
 	r := &Region{replica: &replica{state: unsyncableState{}}}
-	if _, err := r.durableErasures(); !errors.Is(err, errCrash) {
+	if _, err := r.readDurableErasures(); !errors.Is(err, errCrash) {
 		t.Errorf("reading the erasures returned %v, want the error of the sync", err)
 	}
 }
@@ -247,7 +247,7 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "the staged attachments to shrink", func() bool {
-			staged, err := sizeOf(filepath.Join(n.home, textsName, "staged"))
+			staged, err := dirSize(filepath.Join(n.home, attachmentsName, "staged"))
 			caughtUp := n.current().Status().AppliedIndex == leader.current().Status().AppliedIndex
 			return err == nil && caughtUp && staged < 3*snapshotBytes
 		})
@@ -265,10 +265,10 @@ func TestARepeatStartsNoErasure(t *testing.T) {
 			receipt := fsm.Receipt{Action: actionName, HasEntry: true, Index: 7, Repeated: repeated}
 			receipt.Record = "a memory"
 
-			r := &Region{maintainCh: make(chan struct{}, 1)}
-			r.noteErasures([]fsm.Receipt{receipt})
+			r := &Region{maintenanceCh: make(chan struct{}, 1)}
+			r.scheduleErasures([]fsm.Receipt{receipt})
 
-			if started := r.erasure.from.Load() != 0; started == repeated {
+			if started := r.erasure.fromEntry.Load() != 0; started == repeated {
 				t.Errorf("%s, repeated: %t, started an erasure: %t", actionName, repeated, started)
 			}
 		}

@@ -44,12 +44,12 @@ var errStopped = fmt.Errorf("not applied: %w", ErrFailed)
 // Raft calls ApplyBatch, Snapshot and Restore from one goroutine. Only Restore replaces the machine, and locks mu for
 // writing. All others lock it for reading.
 type replica struct {
-	open            func() (StateMachine, error)
-	snapshots       *snapshots
-	align           func(p *pointer) error
-	limit           time.Duration // for one call of Apply
+	openState       func() (StateMachine, error)
+	snapshots       *snapshotStore
+	alignLog        func(p *snapshotPointer) error
+	applyTimeout    time.Duration // for one call of Apply
 	fail            func(error)
-	failed          func() error
+	failure         func() error
 	onConfiguration func(raft.Configuration)          // called with each committed configuration
 	onApplied       func(index uint64, r *fsm.Result) // called with each result, in order
 	// onOpened is called with a newly opened state, and onCopied with the directory of a new copy.
@@ -57,45 +57,45 @@ type replica struct {
 	onCopied func(dir string) error
 	// onReplacing is called with the state that a received snapshot is about to replace.
 	onReplacing func(StateMachine) error
-	// applyTexts stores the attachments of an applied Raft entry, and syncTexts makes them durable.
-	applyTexts func(log *raft.Log, receipts []fsm.Receipt) error
-	syncTexts  func() error
+	// storeAttachments stores the attachments of an applied Raft entry, and syncAttachments makes them durable.
+	storeAttachments func(log *raft.Log, receipts []fsm.Receipt) error
+	syncAttachments  func() error
 
-	applying sync.Mutex // held while the state may have entries whose attachments are not stored
+	applyMu sync.Mutex // held while the state may have entries whose attachments are not stored
 
 	mu    sync.RWMutex
 	state StateMachine // nil while it is being replaced and after it is closed
 
-	// decoded has the decoded proofs of commands that this node has proposed and not applied yet. The key is the
+	// proposals has the decoded proofs of commands that this node has proposed and not applied yet. The key is the
 	// address of the command's first byte. Commands from the log or from another leader have other addresses.
-	decoded sync.Map // *byte to *proposal
-	decoder *decoder // for the commands of other leaders
+	proposals sync.Map      // *byte to *proposal
+	decoder   *proofDecoder // for the commands of other leaders
 
-	index   atomic.Uint64               // last command applied
-	applied atomic.Pointer[LogPosition] // the same with its term; nil before the state is open
-	size    atomic.Int64                // entries of the ledger
+	appliedIndex    atomic.Uint64               // last command applied
+	appliedPosition atomic.Pointer[LogPosition] // the same with its term; nil before the state is open
+	ledgerSize      atomic.Int64                // entries of the ledger
 }
 
 var _ raft.BatchingFSM = (*replica)(nil)
 
-func (r *replica) start() error {
-	r.applying.Lock() // onOpened takes the attachments of a received snapshot
-	defer r.applying.Unlock()
+func (r *replica) loadState() error {
+	r.applyMu.Lock() // onOpened takes the attachments of a received snapshot
+	defer r.applyMu.Unlock()
 
-	state, err := r.open()
+	state, err := r.openState()
 	if err != nil {
 		return fmt.Errorf("open the state: %w", err)
 	}
 	r.state = state
-	r.note()
+	r.publishProgress()
 	return r.onOpened(state)
 }
 
-func (r *replica) note() {
+func (r *replica) publishProgress() {
 	index, term := r.state.AppliedIndex()
-	r.index.Store(index)
-	r.applied.Store(&LogPosition{Term: term, Index: index})
-	r.size.Store(r.state.Size())
+	r.appliedIndex.Store(index)
+	r.appliedPosition.Store(&LogPosition{Term: term, Index: index})
+	r.ledgerSize.Store(r.state.Size())
 }
 
 // ApplyBatch implements raft.BatchingFSM. Each response is a *fsm.Result, or an error where nothing was applied.
@@ -103,7 +103,7 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	commands := slices.DeleteFunc(slices.Clone(logs), func(log *raft.Log) bool { return log.Type != raft.LogCommand })
 
-	results, err := r.apply(commands)
+	results, err := r.applyCommands(commands)
 	if err != nil {
 		for i := range responses {
 			responses[i] = err
@@ -114,7 +114,7 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	next := 0
 	for i, log := range logs {
 		if log.Type != raft.LogCommand {
-			// The configuration comes from this node or was checked in check.go.
+			// The configuration comes from this node or was checked in transport_check.go.
 			if c, err := decodeConfiguration(log.Data); err == nil {
 				r.onConfiguration(c)
 			}
@@ -131,38 +131,38 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 // decodeAhead begins to decode the stored commands that another node has proposed.
 func (r *replica) decodeAhead(logs []*raft.Log) {
 	for _, log := range logs {
-		if r.proposed(log.Data) == nil {
-			r.decoder.offer(log, r.index.Load())
+		if r.findProposal(log.Data) == nil {
+			r.decoder.enqueue(log, r.appliedIndex.Load())
 		}
 	}
 }
 
-// decodedOf returns the decoded proofs of a command, or nil.
-func (r *replica) decodedOf(log *raft.Log) []*pci.Envelope {
-	p := r.proposed(log.Data)
+// takeDecodedProofs returns the decoded proofs of a command, or nil.
+func (r *replica) takeDecodedProofs(log *raft.Log) []*pci.Envelope {
+	p := r.findProposal(log.Data)
 	if p == nil {
 		return r.decoder.take(log.Index)
 	}
-	p.applied.Store(time.Now().UnixNano())
+	p.applyStart.Store(time.Now().UnixNano())
 	return p.decoded
 }
 
 type proposal struct {
-	decoded []*pci.Envelope
-	applied atomic.Int64 // when this node began to apply it, in Unix nanoseconds; 0 before
+	decoded    []*pci.Envelope
+	applyStart atomic.Int64 // when this node began to apply it, in Unix nanoseconds; 0 before
 }
 
-func (r *replica) proposed(command []byte) *proposal {
+func (r *replica) findProposal(command []byte) *proposal {
 	if len(command) == 0 {
 		return nil
 	}
-	found, _ := r.decoded.Load(&command[0])
+	found, _ := r.proposals.Load(&command[0])
 	p, _ := found.(*proposal)
 	return p
 }
 
-func (r *replica) apply(commands []*raft.Log) ([]fsm.Result, error) {
-	if r.failed() != nil {
+func (r *replica) applyCommands(commands []*raft.Log) ([]fsm.Result, error) {
+	if r.failure() != nil {
 		return nil, errStopped
 	}
 	if len(commands) == 0 {
@@ -177,12 +177,12 @@ func (r *replica) apply(commands []*raft.Log) ([]fsm.Result, error) {
 	}
 
 	results := make([]fsm.Result, 0, len(commands))
-	for part := range slices.Chunk(commands, applyCommandsMax) {
-		done, err := r.applyOrStop(part)
+	for chunk := range slices.Chunk(commands, applyCommandsMax) {
+		chunkResults, err := r.applyOrStop(chunk)
 		if err != nil {
 			return nil, err
 		}
-		results = append(results, done...)
+		results = append(results, chunkResults...)
 	}
 
 	return results, nil
@@ -190,13 +190,13 @@ func (r *replica) apply(commands []*raft.Log) ([]fsm.Result, error) {
 
 // applyOrStop stops the replica if the commands fail or take too long. The caller must hold mu.
 func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
-	r.applying.Lock()
-	defer r.applying.Unlock()
+	r.applyMu.Lock()
+	defer r.applyMu.Unlock()
 
-	stop := startWatchdog(r.limit, func() { r.fail(fmt.Errorf("apply: %w for %v", errStalled, r.limit)) })
+	stop := startWatchdog(r.applyTimeout, func() { r.fail(fmt.Errorf("apply: %w for %v", errStalled, r.applyTimeout)) })
 	defer stop()
 
-	results, err := r.applyWithTexts(logs)
+	results, err := r.applyWithAttachments(logs)
 	if err != nil {
 		// Stop acknowledging, because the store no longer matches the log.
 		r.fail(fmt.Errorf("apply Raft entries %d to %d: %w", logs[0].Index, logs[len(logs)-1].Index, err))
@@ -205,10 +205,10 @@ func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-func (r *replica) applyWithTexts(logs []*raft.Log) ([]fsm.Result, error) {
+func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	commands := make([]fsm.Command, len(logs))
 	for i, log := range logs {
-		commands[i] = fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.decodedOf(log)}
+		commands[i] = fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.takeDecodedProofs(log)}
 	}
 
 	results, err := r.state.Apply(commands)
@@ -224,39 +224,39 @@ func (r *replica) applyWithTexts(logs []*raft.Log) ([]fsm.Result, error) {
 		if len(log.Extensions) == 0 || results[i].Skipped {
 			continue
 		}
-		if err := r.applyTexts(log, results[i].Receipts); err != nil {
+		if err := r.storeAttachments(log, results[i].Receipts); err != nil {
 			return nil, err
 		}
 	}
 
-	r.note()
+	r.publishProgress()
 	return results, nil
 }
 
 // awaitApply waits until every ledger entry that the caller has seen has its attachments. It returns a Raft index that
 // covers these entries.
 func (r *replica) awaitApply() (applied uint64, err error) {
-	r.applying.Lock()
-	defer r.applying.Unlock()
-	return r.index.Load(), r.failed()
+	r.applyMu.Lock()
+	defer r.applyMu.Unlock()
+	return r.appliedIndex.Load(), r.failure()
 }
 
 // applyCommandsMax is the number of commands in one call of Apply. They share a write of the store. Even with the
-// most expensive proofs, the call must take much less than applyLimit.
+// most expensive proofs, the call must take much less than applyTimeout.
 const applyCommandsMax = 8
 
-// applyLimit is the longest time for one call of Apply, after which the replica stops. The largest market epoch must
+// applyTimeout is the longest time for one call of Apply, after which the replica stops. The largest market epoch must
 // take much less on a slow and busy machine, because every voter would repeat it after each start.
-const applyLimit = 3 * time.Minute
+const applyTimeout = 3 * time.Minute
 
 func (r *replica) Apply(log *raft.Log) any { return r.ApplyBatch([]*raft.Log{log})[0] }
 
 // Snapshot implements raft.FSM. It only stores the applied index.
 func (r *replica) Snapshot() (raft.FSMSnapshot, error) {
-	if r.failed() != nil {
+	if r.failure() != nil {
 		return nil, errStopped
 	}
-	index := r.index.Load()
+	index := r.appliedIndex.Load()
 	if index == 0 {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
@@ -269,18 +269,18 @@ type replicaSnapshot struct {
 }
 
 func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
-	sink, ok := to.(*sink)
+	sink, ok := to.(*snapshotSink)
 	if !ok {
 		return fmt.Errorf("persist into a %T", to)
 	}
 
 	// use blocks Restore, which changes the pointer too.
-	return s.replica.use(func(state StateMachine) error {
-		if p := sink.store.newest(); p != nil && p.Index > sink.pointer.Index {
+	return s.replica.withState(func(state StateMachine) error {
+		if p := sink.store.latest(); p != nil && p.Index > sink.pointer.Index {
 			return fmt.Errorf("a newer snapshot was received: new index %d, current index %d",
 				p.Index, sink.pointer.Index)
 		}
-		if err := s.replica.syncTexts(); err != nil {
+		if err := s.replica.syncAttachments(); err != nil {
 			return fmt.Errorf("sync attachments to disk: %w", err)
 		}
 		return sink.persist(s.applied, state.Sync)
@@ -289,7 +289,7 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 
 func (*replicaSnapshot) Release() {}
 
-func (r *replica) use(fn func(StateMachine) error) error {
+func (r *replica) withState(fn func(StateMachine) error) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if r.state == nil {
@@ -298,9 +298,9 @@ func (r *replica) use(fn func(StateMachine) error) error {
 	return fn(r.state)
 }
 
-func (r *replica) checkpoint(dir string) (applied uint64, err error) {
-	err = r.use(func(state StateMachine) error {
-		applied = r.index.Load()
+func (r *replica) copyState(dir string) (applied uint64, err error) {
+	err = r.withState(func(state StateMachine) error {
+		applied = r.appliedIndex.Load()
 		if err := state.Checkpoint(dir); err != nil {
 			return err
 		}
@@ -325,14 +325,14 @@ func (r *replica) Restore(source io.ReadCloser) error {
 	if !ok {
 		return fmt.Errorf("restore from a %T: only received snapshots can be restored", source)
 	}
-	if err := r.restore(incoming.id); err != nil {
+	if err := r.installSnapshot(incoming.id); err != nil {
 		r.fail(fmt.Errorf("install snapshot %s: %w", incoming.id, err))
 		return errors.Join(errStopped, err)
 	}
 	return nil
 }
 
-func (r *replica) restore(id string) error {
+func (r *replica) installSnapshot(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -347,20 +347,20 @@ func (r *replica) restore(id string) error {
 	}
 
 	r.state = nil
-	if err := r.snapshots.swap(id); err != nil {
+	if err := r.snapshots.swapState(id); err != nil {
 		return err
 	}
-	if err := r.start(); err != nil {
+	if err := r.loadState(); err != nil {
 		return err
 	}
 
-	p := r.snapshots.newest()
-	if index := r.index.Load(); index < p.Applied {
+	p := r.snapshots.latest()
+	if index := r.appliedIndex.Load(); index < p.Applied {
 		return fmt.Errorf("%w: state at %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 	}
 
 	r.onConfiguration(p.Configuration)
-	return r.align(p)
+	return r.alignLog(p)
 }
 
 func (r *replica) close() error {

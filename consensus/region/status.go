@@ -33,15 +33,15 @@ func (r *Region) Status() ReplicaStatus {
 
 	status := ReplicaStatus{
 		Phase:        r.Phase(),
-		AppliedIndex: r.replica.index.Load(),
-		Entries:      r.replica.size.Load(),
+		AppliedIndex: r.replica.appliedIndex.Load(),
+		Entries:      r.replica.ledgerSize.Load(),
 		Free:         r.diskSpace.free.Load(),
-		DiskFreeMin:  r.diskSpace.min,
-		DiskLow:      r.diskSpace.low.Load(),
+		DiskFreeMin:  r.diskSpace.freeBytesMin,
+		DiskLow:      r.diskSpace.isLow.Load(),
 		WriteTime:    r.writeTimes.median(),
-		Receiving:    r.snapshots.progress(),
+		Receiving:    r.snapshots.receiveProgress(),
 	}
-	if p := r.snapshots.newest(); p != nil {
+	if p := r.snapshots.latest(); p != nil {
 		status.SnapshotIndex = p.Index
 	}
 	if last := r.lastEntry.Load(); last != nil {

@@ -35,17 +35,17 @@ func (r *Region) fail(cause error) {
 	r.failure = fmt.Errorf("%w: %w", ErrFailed, cause)
 	r.cfg.Logger.Error("stopping this replica", "error", cause)
 	failure := r.failure
-	r.workers.Go(func() { r.shutDown(failure) })
+	r.workers.Go(func() { r.shutDownAfterFailure(failure) })
 }
 
-// shutDown disconnects from the other voters first, so that they elect another leader, and then stops Raft. It waits
-// a limited time for pending requests, because Raft cannot answer them if its disk hangs.
-func (r *Region) shutDown(failure error) {
-	r.gate.refuse(failure)
+// shutDownAfterFailure disconnects from the other voters first, so that they elect another leader, and then stops Raft.
+// It waits a limited time for pending requests, because Raft cannot answer them if its disk hangs.
+func (r *Region) shutDownAfterFailure(failure error) {
+	r.gate.reject(failure)
 	r.closeTransport()
 	r.cancel()
 	r.cfg.OnFailure(failure)
-	within(drainTimeout, r.inFlight.Wait)
+	finishesWithin(drainTimeout, r.inFlight.Wait)
 	if rf := r.raft.Load(); rf != nil {
 		rf.Shutdown()
 	}
@@ -73,7 +73,7 @@ func (r *Region) Close() error {
 	failed := r.failure != nil
 	r.mu.Unlock()
 
-	r.gate.refuse(ErrClosed)
+	r.gate.reject(ErrClosed)
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
 		r.inFlight.Add(1)
 		if err := r.transferLeadership(context.Background(), ""); err != nil {
@@ -82,7 +82,7 @@ func (r *Region) Close() error {
 	}
 
 	r.cancel()
-	drained := within(drainTimeout, r.inFlight.Wait) && within(drainTimeout, r.workers.Wait)
+	drained := finishesWithin(drainTimeout, r.inFlight.Wait) && finishesWithin(drainTimeout, r.workers.Wait)
 	if !drained {
 		r.cfg.Logger.Warn("closing with Raft requests still outstanding")
 	}
@@ -90,7 +90,7 @@ func (r *Region) Close() error {
 	if rf := r.raft.Load(); rf != nil {
 		future := rf.Shutdown()
 		r.closeTransport()
-		if !within(shutdownTimeout, func() { _ = future.Error() }) {
+		if !finishesWithin(shutdownTimeout, func() { _ = future.Error() }) {
 			// Raft is blocked in a call of the log store. Closing the store would block too.
 			return fmt.Errorf("close the region: Raft did not shut down within %v: %w", shutdownTimeout, errStalled)
 		}
@@ -121,22 +121,22 @@ func (r *Region) closeStores() error {
 	return err
 }
 
-func closeNamed(what string, c io.Closer) error {
+func closeNamed(name string, c io.Closer) error {
 	if err := c.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", what, err)
+		return fmt.Errorf("close %s: %w", name, err)
 	}
 	return nil
 }
 
-// within reports whether fn returned in time. Otherwise fn continues in the background.
-func within(limit time.Duration, fn func()) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+// finishesWithin reports whether fn returned in time. Otherwise fn continues in the background.
+func finishesWithin(timeout time.Duration, fn func()) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return await(ctx, func() error { fn(); return nil }) == nil
+	return callWithContext(ctx, func() error { fn(); return nil }) == nil
 }
 
-// await returns fn's error. If ctx ends first, it returns the cause, and fn continues in the background.
-func await(ctx context.Context, fn func() error) error {
+// callWithContext returns fn's error. If ctx ends first, it returns the cause, and fn continues in the background.
+func callWithContext(ctx context.Context, fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
 	select {

@@ -161,8 +161,8 @@ func FuzzUnpacker(f *testing.F) {
 	})
 }
 
-func somePointer() *pointer {
-	return &pointer{
+func somePointer() *snapshotPointer {
+	return &snapshotPointer{
 		Index:              9,
 		Term:               2,
 		ConfigurationIndex: 3,
@@ -213,12 +213,12 @@ func TestPointerIsChecked(t *testing.T) {
 		}
 	}
 
-	for name, change := range map[string]func(*pointer){
-		"no index":                func(p *pointer) { p.Index = 0 },
-		"state beyond it":         func(p *pointer) { p.Applied = 10 },
-		"no servers":              func(p *pointer) { p.Configuration.Servers = nil },
-		"a later configuration":   func(p *pointer) { p.ConfigurationIndex = 10 },
-		"a server without a name": func(p *pointer) { p.Configuration.Servers[0].ID = "" },
+	for name, change := range map[string]func(*snapshotPointer){
+		"no index":                func(p *snapshotPointer) { p.Index = 0 },
+		"state beyond it":         func(p *snapshotPointer) { p.Applied = 10 },
+		"no servers":              func(p *snapshotPointer) { p.Configuration.Servers = nil },
+		"a later configuration":   func(p *snapshotPointer) { p.ConfigurationIndex = 10 },
+		"a server without a name": func(p *snapshotPointer) { p.Configuration.Servers[0].ID = "" },
 	} {
 		p := somePointer()
 		change(p)

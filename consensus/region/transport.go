@@ -20,7 +20,7 @@ import (
 const (
 	inboundStreamsMax = 16        // from one peer; Raft uses about four
 	rpcBytesMax       = 128 << 20 // unanswered requests on one stream, without the data of snapshots
-	remotesMax        = 64        // peers at the same time; much more than a region has
+	peersMax          = 64        // peers at the same time; much more than a region has
 	// catchUpBytesMax limits the entries of one request to a voter that is behind. It keeps each request that has
 	// arrived, so a broken connection or a new leader costs little.
 	catchUpBytesMax = 1 << 20
@@ -34,8 +34,8 @@ const (
 	snapshotStallMax = 5 * time.Minute
 )
 
-// errRefused is sent to a refused peer. The reason is only in this node's log.
-var errRefused = errors.New("rejected: the sender is not authorized for this Raft RPC")
+// errRejected is sent to a refused peer. The reason is only in this node's log.
+var errRejected = errors.New("rejected: the sender is not authorized for this Raft RPC")
 
 type transportConfig struct {
 	Network Network
@@ -56,7 +56,7 @@ type transportConfig struct {
 	TransferTimeout time.Duration
 	// HeartbeatInterval is the interval between heartbeats to one peer; 0: as often as Raft wants.
 	HeartbeatInterval time.Duration
-	// LogGrown is [logEnd.grown]. If it is nil, pipelines do not rest.
+	// LogGrown is [appendNotifier.appendedAfter]. If it is nil, pipelines do not rest.
 	LogGrown func(last uint64) <-chan struct{}
 	// Stored waits until this node's own disk has the entry at index, or returns an error; see [overlappedLog].
 	Stored func(index uint64, stop <-chan struct{}) error
@@ -73,22 +73,22 @@ type transportConfig struct {
 // transport is a raft.Transport over authenticated streams.
 //
 // Raft's NetworkTransport does not say who sent an RPC. So transport has one of them for each peer, which only gets
-// streams of that peer. It checks each incoming RPC against the peer (check.go) and merges them for Raft. Heartbeats
-// are handled like other RPCs: SetHeartbeatHandler does nothing, because handling them outside of Raft's main
-// goroutine can make committed state diverge (hashicorp/raft #695).
+// streams of that peer. It checks each incoming RPC against the peer (transport_check.go) and merges them for Raft.
+// Heartbeats are handled like other RPCs: SetHeartbeatHandler does nothing, because handling them outside of Raft's
+// main goroutine can make committed state diverge (hashicorp/raft #695).
 type transport struct {
-	cfg     transportConfig
-	local   raft.ServerID
-	started time.Time
-	rpcs    chan raft.RPC
-	ctx     context.Context // ends with Close
-	cancel  context.CancelCauseFunc
-	workers sync.WaitGroup // goroutines that handle RPCs
-	stop    func()         // stops the network's server
+	cfg         transportConfig
+	local       raft.ServerID
+	started     time.Time
+	rpcs        chan raft.RPC
+	ctx         context.Context // ends with Close
+	cancel      context.CancelCauseFunc
+	workers     sync.WaitGroup // goroutines that handle RPCs
+	stopServing func()         // stops the network's server
 
-	mu      sync.Mutex // guards what follows
-	remotes map[raft.ServerID]*remote
-	closed  bool
+	mu     sync.Mutex // guards what follows
+	peers  map[raft.ServerID]*peerTransport
+	closed bool
 }
 
 var _ raft.WithPreVote = (*transport)(nil) // Raft finds it only at run time
@@ -97,35 +97,35 @@ func newTransport(cfg transportConfig) *transport {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	t := &transport{
 		cfg: cfg, local: cfg.Network.Local(), rpcs: make(chan raft.RPC), ctx: ctx, cancel: cancel,
-		started: time.Now(), remotes: make(map[raft.ServerID]*remote),
+		started: time.Now(), peers: make(map[raft.ServerID]*peerTransport),
 	}
-	t.stop = cfg.Network.Serve(t.serve)
+	t.stopServing = cfg.Network.Serve(t.handleStream)
 	return t
 }
 
-func (t *transport) serve(from raft.ServerID, conn net.Conn) {
-	if err := t.accept(from, conn); err != nil {
-		t.refused(from, fmt.Errorf("open a stream: %w", err))
-		abort(conn)
+func (t *transport) handleStream(from raft.ServerID, conn net.Conn) {
+	if err := t.acceptStream(from, conn); err != nil {
+		t.reportRejectedPeer(from, fmt.Errorf("open a stream: %w", err))
+		resetStream(conn)
 	}
 }
 
-// accept gives an incoming stream to the transport of its peer, if the peer may open one.
-func (t *transport) accept(from raft.ServerID, conn net.Conn) error {
+// acceptStream gives an incoming stream to the transport of its peer, if the peer may open one.
+func (t *transport) acceptStream(from raft.ServerID, conn net.Conn) error {
 	if err := t.cfg.Admit(from, nil); err != nil {
 		return err
 	}
 
-	peer, err := t.remote(from)
+	peer, err := t.peerTransport(from)
 	if err != nil {
 		return err
 	}
-	return peer.layer.offer(conn)
+	return peer.layer.enqueueInbound(conn)
 }
 
-// refused reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which says nothing
-// about the peer.
-func (t *transport) refused(from raft.ServerID, err error) {
+// reportRejectedPeer reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which
+// says nothing about the peer.
+func (t *transport) reportRejectedPeer(from raft.ServerID, err error) {
 	if errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrTransportShutdown) {
 		return
 	}
@@ -133,69 +133,69 @@ func (t *transport) refused(from raft.ServerID, err error) {
 	t.cfg.OnRefused(from, err)
 }
 
-func (t *transport) remote(id raft.ServerID) (*remote, error) {
+func (t *transport) peerTransport(id raft.ServerID) (*peerTransport, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	if t.closed {
 		return nil, raft.ErrTransportShutdown
 	}
-	if r, ok := t.remotes[id]; ok {
-		return r, nil
+	if peer, ok := t.peers[id]; ok {
+		return peer, nil
 	}
-	if len(t.remotes) >= remotesMax {
-		return nil, fmt.Errorf("more than %d Raft peers", remotesMax)
+	if len(t.peers) >= peersMax {
+		return nil, fmt.Errorf("more than %d Raft peers", peersMax)
 	}
 
-	r := newRemote(t, id)
-	t.remotes[id] = r
-	t.workers.Go(func() { t.consume(r) })
-	return r, nil
+	peer := newPeerTransport(t, id)
+	t.peers[id] = peer
+	t.workers.Go(func() { t.forwardRPCs(peer) })
+	return peer, nil
 }
 
-// keepOnly closes the transports of all other peers. They have left the configuration.
-func (t *transport) keepOnly(ids []raft.ServerID) {
+// closePeersExcept closes the transports of all other peers. They have left the configuration.
+func (t *transport) closePeersExcept(ids []raft.ServerID) {
 	t.mu.Lock()
-	var gone []*remote
-	for id, r := range t.remotes {
+	var removed []*peerTransport
+	for id, peer := range t.peers {
 		if !slices.Contains(ids, id) {
-			gone = append(gone, r)
-			delete(t.remotes, id)
+			removed = append(removed, peer)
+			delete(t.peers, id)
 		}
 	}
 	t.mu.Unlock()
 
-	for _, r := range gone {
-		r.close()
+	for _, peer := range removed {
+		peer.close()
 	}
 }
 
-// consume checks the RPCs of a peer and forwards the valid ones to Raft.
-func (t *transport) consume(peer *remote) {
+// forwardRPCs checks the RPCs of a peer and forwards the valid ones to Raft.
+func (t *transport) forwardRPCs(peer *peerTransport) {
 	for {
 		select {
 		case rpc := <-peer.trans.Consumer():
-			nameless := restoreNames(peer.id, rpc.Command)
-			if err := t.check(peer.id, rpc.Command); err != nil {
-				t.refused(peer.id, err)
+			isCompactHeartbeat := restoreSender(peer.id, rpc.Command)
+			if err := t.checkRPC(peer.id, rpc.Command); err != nil {
+				t.reportRejectedPeer(peer.id, err)
 				if rpc.Reader != nil {
 					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is
 					// reset before Raft gets the response: Raft would only close it, and the sender would wait for room
 					// forever.
-					peer.layer.dropInbound()
+					peer.layer.resetInbound()
 				}
-				rpc.Respond(struct{}{}, errRefused) // the codec needs a response beside the error
+				rpc.Respond(struct{}{}, errRejected) // the codec needs a response beside the error
 				continue
 			}
 
 			if rpc.Reader != nil {
-				t.workers.Go(func() { t.receive(peer, rpc) })
+				t.workers.Go(func() { t.receiveSnapshot(peer, rpc) })
 				continue
 			}
-			if nameless {
-				t.intercept(peer, rpc, func(response any) {
+			if isCompactHeartbeat {
+				t.forwardAndEdit(peer, rpc, func(response any) {
 					if heartbeat, ok := response.(*raft.AppendEntriesResponse); ok {
-						heartbeat.RPCHeader = withoutNames(heartbeat.RPCHeader)
+						heartbeat.RPCHeader = withoutSender(heartbeat.RPCHeader)
 					}
 				})
 				continue
@@ -212,11 +212,11 @@ func (t *transport) consume(peer *remote) {
 	}
 }
 
-// receive receives the snapshot that belongs to a request, and then forwards the request to Raft. The limits on
+// receiveSnapshot receives the snapshot that belongs to a request, and then forwards the request to Raft. The limits on
 // unanswered requests do not apply during that time.
-func (t *transport) receive(peer *remote, rpc raft.RPC) {
-	peer.layer.receiving.Add(1)
-	defer peer.layer.receiving.Add(-1)
+func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
+	peer.layer.snapshotsReceiving.Add(1)
+	defer peer.layer.snapshotsReceiving.Add(-1)
 
 	request, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if ok && t.cfg.Receive != nil {
@@ -230,21 +230,21 @@ func (t *transport) receive(peer *remote, rpc raft.RPC) {
 		}
 		defer release()
 
-		short := *request
-		short.Size = int64(len(name))
-		rpc.Command = &short
+		forwarded := *request
+		forwarded.Size = int64(len(name))
+		rpc.Command = &forwarded
 		rpc.Reader = strings.NewReader(name)
 	}
 
 	// The snapshot must not be released before Raft's response.
-	t.intercept(peer, rpc, func(any) {})
+	t.forwardAndEdit(peer, rpc, func(any) {})
 }
 
-// intercept forwards an RPC to Raft, and waits for the response. It calls edit before the peer gets it.
-func (t *transport) intercept(peer *remote, rpc raft.RPC, edit func(response any)) {
+// forwardAndEdit forwards an RPC to Raft, and waits for the response. It calls edit before the peer gets it.
+func (t *transport) forwardAndEdit(peer *peerTransport, rpc raft.RPC, edit func(response any)) {
 	original := rpc.RespChan // has a buffer of one
-	answered := make(chan raft.RPCResponse, 1)
-	rpc.RespChan = answered
+	intercepted := make(chan raft.RPCResponse, 1)
+	rpc.RespChan = intercepted
 	select {
 	case t.rpcs <- rpc:
 	case <-peer.done:
@@ -252,7 +252,7 @@ func (t *transport) intercept(peer *remote, rpc raft.RPC, edit func(response any
 	}
 
 	select {
-	case response := <-answered:
+	case response := <-intercepted:
 		edit(response.Response)
 		original <- response
 	case <-peer.done:
@@ -265,22 +265,22 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 func (t *transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t.local) }
 
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	r, err := t.remote(id)
+	peer, err := t.peerTransport(id)
 	if err != nil {
 		return nil, err
 	}
 
-	p, err := r.trans.AppendEntriesPipeline(id, target)
+	inner, err := peer.trans.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
 
-	acknowledged := func(request *raft.AppendEntriesRequest) { t.cfg.Progress.acknowledged(id, request) }
-	wrapped := newPipeline(p, &r.layer.underWay, t.cfg.Stored, acknowledged)
+	onAcknowledged := func(request *raft.AppendEntriesRequest) { t.cfg.Progress.recordAcknowledgment(id, request) }
+	wrapped := newPipeline(inner, &peer.layer.inFlightBytes, t.cfg.Stored, onAcknowledged)
 	if t.cfg.LogGrown != nil {
-		wrapped.rest = func(last uint64) bool { return t.rest(r, last) }
+		wrapped.awaitAppend = func(last uint64) bool { return t.pauseUntilAppend(peer, last) }
 	}
-	r.pipeline.Store(wrapped)
+	peer.pipeline.Store(wrapped)
 	return wrapped, nil
 }
 
@@ -289,10 +289,10 @@ func (t *transport) announceCommit(committed *LogPosition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	for _, to := range t.remotes {
+	for _, to := range t.peers {
 		if p := to.pipeline.Load(); p != nil {
-			p.committed.Store(committed)
-			periodic.Wake(p.announce)
+			p.toAnnounce.Store(committed)
+			periodic.Wake(p.announceCh)
 		}
 	}
 }
@@ -300,51 +300,51 @@ func (t *transport) announceCommit(committed *LogPosition) {
 func (t *transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	if err := checkOutgoing(args); err != nil {
+	if err := checkNoBoundaryEntries(args); err != nil {
 		return err
 	}
 
-	to, err := t.remote(id)
+	to, err := t.peerTransport(id)
 	if err != nil {
 		return err
 	}
 
 	if isHeartbeat(args) {
-		return t.heartbeat(to, target, *args, resp)
+		return t.sendHeartbeat(to, target, *args, resp)
 	}
 
 	// Raft limits only the number of entries. It continues after the last one that the request has on return.
-	for len(args.Entries) > 1 && bytesOf(args) > catchUpBytesMax {
+	for len(args.Entries) > 1 && entryBytes(args) > catchUpBytesMax {
 		args.Entries = args.Entries[:len(args.Entries)-1]
 	}
 	if len(args.Entries) > 0 {
-		to.layer.underWay.Store(bytesOf(args))
-		defer to.layer.underWay.Store(0)
+		to.layer.inFlightBytes.Store(entryBytes(args))
+		defer to.layer.inFlightBytes.Store(0)
 	}
 
 	request := *args
-	setAcknowledged(&request, t.cfg.Progress.sending(id, args))
+	setAcknowledged(&request, t.cfg.Progress.acknowledgedIndexFor(id, args))
 	if err := to.trans.AppendEntries(id, target, &request, resp); err != nil {
 		return err
 	}
 	if resp.Success {
-		t.cfg.Progress.acknowledged(id, args)
+		t.cfg.Progress.recordAcknowledgment(id, args)
 	}
-	return awaitOwn(t.cfg.Stored, args, t.ctx.Done())
+	return awaitLocalWrite(t.cfg.Stored, args, t.ctx.Done())
 }
 
-// heartbeat sends a heartbeat when it is due.
-func (t *transport) heartbeat(
-	to *remote, target raft.ServerAddress, request raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+// sendHeartbeat sends a heartbeat when it is due.
+func (t *transport) sendHeartbeat(
+	to *peerTransport, target raft.ServerAddress, request raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	if err := t.awaitHeartbeat(to); err != nil {
+	if err := t.awaitHeartbeatDue(to); err != nil {
 		return err
 	}
 
 	if string(request.ID) == string(t.local) && string(request.Addr) == string(t.local) {
-		request.RPCHeader = withoutNames(request.RPCHeader)
+		request.RPCHeader = withoutSender(request.RPCHeader)
 	}
-	setAcknowledged(&request, t.cfg.Progress.sending(to.id, &request))
+	setAcknowledged(&request, t.cfg.Progress.acknowledgedIndexFor(to.id, &request))
 
 	err := to.trans.AppendEntries(to.id, target, &request, resp)
 	if err != nil || !resp.Success {
@@ -352,12 +352,12 @@ func (t *transport) heartbeat(
 		return err
 	}
 
-	t.cfg.Progress.acknowledged(to.id, &request)
+	t.cfg.Progress.recordAcknowledgment(to.id, &request)
 	return nil
 }
 
-// bytesOf returns the size of a request's entries.
-func bytesOf(request *raft.AppendEntriesRequest) (size int64) {
+// entryBytes returns the size of a request's entries.
+func entryBytes(request *raft.AppendEntriesRequest) (size int64) {
 	for _, entry := range request.Entries {
 		if entry != nil { // the receiver refuses a request that lacks one
 			size += int64(len(entry.Data) + len(entry.Extensions))
@@ -366,12 +366,14 @@ func bytesOf(request *raft.AppendEntriesRequest) (size int64) {
 	return size
 }
 
-// awaitOwn waits until this node's own disk has the Raft entries of a request.
-func awaitOwn(stored func(uint64, <-chan struct{}) error, args *raft.AppendEntriesRequest, stop <-chan struct{}) error {
+// awaitLocalWrite waits until this node's own disk has the Raft entries of a request.
+func awaitLocalWrite(
+	awaitDurable func(uint64, <-chan struct{}) error, args *raft.AppendEntriesRequest, stop <-chan struct{},
+) error {
 	if len(args.Entries) == 0 {
 		return nil
 	}
-	if err := stored(args.Entries[len(args.Entries)-1].Index, stop); err != nil {
+	if err := awaitDurable(args.Entries[len(args.Entries)-1].Index, stop); err != nil {
 		return fmt.Errorf("wait for acknowledged Raft entries to reach the disk: %w", err)
 	}
 	return nil
@@ -381,16 +383,16 @@ func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	request := *args // Raft sends args to every voter
-	t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
-	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, &request, resp) })
+	t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
+	return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, &request, resp) })
 }
 
 func (t *transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
 	request := *args // Raft sends args to every voter
-	t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
-	return t.call(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, &request, resp) })
+	t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
+	return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, &request, resp) })
 }
 
 func (t *transport) InstallSnapshot(
@@ -400,17 +402,17 @@ func (t *transport) InstallSnapshot(
 	resp *raft.InstallSnapshotResponse,
 	body io.Reader,
 ) error {
-	to, err := t.remote(id)
+	to, err := t.peerTransport(id)
 	if err != nil {
 		return err
 	}
 
-	to.layer.sending.Add(1)
-	defer to.layer.sending.Add(-1)
+	to.layer.snapshotsSending.Add(1)
+	defer to.layer.snapshotsSending.Add(-1)
 
 	err = to.trans.InstallSnapshot(id, target, args, resp, body)
 	if err == nil && resp.Success {
-		t.cfg.Progress.installed(id, args.LastLogIndex)
+		t.cfg.Progress.recordSnapshotInstalled(id, args.LastLogIndex)
 	}
 	return err
 }
@@ -425,22 +427,22 @@ func (t *transport) TimeoutNow(
 	defer cancel()
 
 	// The RPC may outlive this call, so it must not write to resp.
-	var late raft.TimeoutNowResponse
-	err := await(ctx, func() error {
-		return t.call(id, func(n *raft.NetworkTransport) error { return n.TimeoutNow(id, target, args, &late) })
+	var response raft.TimeoutNowResponse
+	err := callWithContext(ctx, func() error {
+		return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.TimeoutNow(id, target, args, &response) })
 	})
 	if err == nil {
-		*resp = late
+		*resp = response
 	}
 	return err
 }
 
-func (t *transport) call(id raft.ServerID, rpc func(*raft.NetworkTransport) error) error {
-	r, err := t.remote(id)
+func (t *transport) callPeer(id raft.ServerID, rpc func(*raft.NetworkTransport) error) error {
+	peer, err := t.peerTransport(id)
 	if err != nil {
 		return err
 	}
-	return rpc(r.trans)
+	return rpc(peer.trans)
 }
 
 func (t *transport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte { return []byte(addr) }
@@ -453,17 +455,17 @@ func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 // Close waits for the handlers of all streams.
 func (t *transport) Close() error {
 	t.mu.Lock()
-	remotes := t.remotes
+	peers := t.peers
 	t.closed = true
-	t.remotes = nil
+	t.peers = nil
 	t.mu.Unlock()
 
 	t.cancel(raft.ErrTransportShutdown)
-	for _, r := range remotes {
-		r.close()
+	for _, peer := range peers {
+		peer.close()
 	}
 
-	t.stop()
+	t.stopServing()
 	t.workers.Wait()
 	return nil
 }

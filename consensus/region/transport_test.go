@@ -446,9 +446,9 @@ func TestKeepForgetsPeersThatLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b.trans.keepOnly([]raft.ServerID{"somebody else"})
+	b.trans.closePeersExcept([]raft.ServerID{"somebody else"})
 	b.trans.mu.Lock()
-	left := len(b.trans.remotes)
+	left := len(b.trans.peers)
 	b.trans.mu.Unlock()
 	if left != 0 {
 		t.Errorf("%d peers are kept", left)
@@ -458,8 +458,8 @@ func TestKeepForgetsPeersThatLeft(t *testing.T) {
 func TestUnansweredRequestsAreBounded(t *testing.T) {
 	n := newMemNet(0)
 	there, back := n.pipe("a", "b"), n.pipe("b", "a")
-	layer := &streamLayer{conns: make(map[*conn]struct{})}
-	c, err := layer.track(&memConn{read: there, write: back}, true)
+	layer := &streamLayer{conns: make(map[*peerConn]struct{})}
+	c, err := layer.trackConn(&memConn{read: there, write: back}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -480,7 +480,7 @@ func TestUnansweredRequestsAreBounded(t *testing.T) {
 		read += n
 	}
 
-	if !errors.Is(err, errUnanswered) || read > rpcBytesMax+len(buffer) {
+	if !errors.Is(err, errTooManyRequestBytes) || read > rpcBytesMax+len(buffer) {
 		t.Errorf("after %d bytes: %v", read, err)
 	}
 
@@ -498,7 +498,7 @@ func TestCommitIndexStaysBehindWhatWasCompared(t *testing.T) {
 		for i := range c.entries {
 			req.Entries = append(req.Entries, &raft.Log{Index: c.prev + 1 + uint64(i)})
 		}
-		if err := checkAppend(req); err != nil {
+		if err := sanitizeAppendEntries(req); err != nil {
 			t.Fatal(err)
 		}
 		if req.LeaderCommitIndex != c.after {
@@ -527,10 +527,10 @@ func TestClosingNodeReportsNoRefusal(t *testing.T) {
 	tr := &transport{}
 	tr.cfg.Logger = slog.New(slog.DiscardHandler)
 	tr.cfg.OnRefused = func(_ raft.ServerID, err error) { reported = append(reported, err) }
-	for _, err := range []error{fmt.Errorf("an RPC: %w", ErrClosed), raft.ErrTransportShutdown, errRefused} {
-		tr.refused("a", err)
+	for _, err := range []error{fmt.Errorf("an RPC: %w", ErrClosed), raft.ErrTransportShutdown, errRejected} {
+		tr.reportRejectedPeer("a", err)
 	}
-	if !slices.Equal(reported, []error{errRefused}) {
-		t.Errorf("reported %v, want only %v", reported, errRefused)
+	if !slices.Equal(reported, []error{errRejected}) {
+		t.Errorf("reported %v, want only %v", reported, errRejected)
 	}
 }

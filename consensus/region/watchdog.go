@@ -8,10 +8,10 @@ const watchdogSteps = 8
 //
 // It counts the limit in steps, so that a pause of the whole process counts as at most one step. A single timer would
 // expire while a container is paused or a virtual machine is moved, and the replica would blame its disk.
-func startWatchdog(limit time.Duration, expired func()) (stop func()) {
+func startWatchdog(timeout time.Duration, onExpired func()) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {
-		step := time.NewTicker(limit / watchdogSteps)
+		step := time.NewTicker(timeout / watchdogSteps)
 		defer step.Stop()
 		for range watchdogSteps {
 			select {
@@ -20,7 +20,7 @@ func startWatchdog(limit time.Duration, expired func()) (stop func()) {
 				return
 			}
 		}
-		expired()
+		onExpired()
 	}()
 
 	return func() { close(stopped) }

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/progress"
 )
 
-type remote struct {
+type peerTransport struct {
 	id    raft.ServerID
 	layer *streamLayer
 	trans *raft.NetworkTransport
@@ -27,10 +27,10 @@ type remote struct {
 	pipeline atomic.Pointer[pipeline] // the latest, which may be closed; nil before the first
 }
 
-func newRemote(t *transport, id raft.ServerID) *remote {
+func newPeerTransport(t *transport, id raft.ServerID) *peerTransport {
 	layer := &streamLayer{
 		ctx: t.ctx, network: t.cfg.Network, peer: id, timeout: t.cfg.RPCTimeout,
-		offered: make(chan *conn), closed: make(chan struct{}), conns: make(map[*conn]struct{}),
+		incoming: make(chan *peerConn), closed: make(chan struct{}), conns: make(map[*peerConn]struct{}),
 	}
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  layer,
@@ -40,49 +40,49 @@ func newRemote(t *transport, id raft.ServerID) *remote {
 	})
 
 	trans.TimeoutScale = snapshotBytesPerTimeout
-	return &remote{
+	return &peerTransport{
 		id: id, layer: layer, trans: trans, done: make(chan struct{}), heartbeatFailed: make(chan struct{}, 1),
 	}
 }
 
 // close closes the peer's streams and waits for the handlers of incoming ones.
-func (r *remote) close() {
-	r.once.Do(func() {
-		close(r.done)
-		r.trans.CloseStreams()
-		_ = r.trans.Close() // closes the layer; never fails
+func (p *peerTransport) close() {
+	p.once.Do(func() {
+		close(p.done)
+		p.trans.CloseStreams()
+		_ = p.trans.Close() // closes the layer; never fails
 	})
-	r.layer.handlers.Wait()
+	p.layer.handlers.Wait()
 }
 
 // streamLayer accepts and opens Raft's streams for one peer.
 type streamLayer struct {
-	ctx       context.Context
-	network   Network
-	peer      raft.ServerID
-	timeout   time.Duration
-	offered   chan *conn
-	closed    chan struct{}
-	receiving atomic.Int32 // number of snapshots that are being received
-	sending   atomic.Int32 // number of snapshots that are being sent
-	underWay  atomic.Int64 // bytes of Raft entries that were sent to the peer, and have no response yet
+	ctx                context.Context
+	network            Network
+	peer               raft.ServerID
+	timeout            time.Duration
+	incoming           chan *peerConn
+	closed             chan struct{}
+	snapshotsReceiving atomic.Int32 // number of snapshots that are being received
+	snapshotsSending   atomic.Int32 // number of snapshots that are being sent
+	inFlightBytes      atomic.Int64 // bytes of Raft entries that were sent to the peer, and have no response yet
 
 	handlers sync.WaitGroup // of incoming streams, until they are closed
 
-	mu      sync.Mutex // guards what follows
-	conns   map[*conn]struct{}
-	inbound int
-	ended   bool
+	mu           sync.Mutex // guards what follows
+	conns        map[*peerConn]struct{}
+	inboundCount int
+	isClosed     bool
 }
 
-func (l *streamLayer) offer(c net.Conn) error {
-	wrapped, err := l.track(c, true)
+func (l *streamLayer) enqueueInbound(c net.Conn) error {
+	wrapped, err := l.trackConn(c, true)
 	if err != nil {
 		return err
 	}
 
 	select {
-	case l.offered <- wrapped:
+	case l.incoming <- wrapped:
 		return nil
 	case <-l.closed:
 		_ = wrapped.Close()
@@ -90,21 +90,21 @@ func (l *streamLayer) offer(c net.Conn) error {
 	}
 }
 
-func (l *streamLayer) track(c net.Conn, inbound bool) (*conn, error) {
+func (l *streamLayer) trackConn(c net.Conn, inbound bool) (*peerConn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.ended {
+	if l.isClosed {
 		return nil, net.ErrClosed
 	}
-	if inbound && l.inbound >= inboundStreamsMax {
+	if inbound && l.inboundCount >= inboundStreamsMax {
 		return nil, fmt.Errorf("more than %d concurrent streams", inboundStreamsMax)
 	}
 
-	wrapped := &conn{Conn: c, layer: l, inbound: inbound}
+	wrapped := &peerConn{Conn: c, layer: l, isInbound: inbound}
 	l.conns[wrapped] = struct{}{}
 	if inbound {
-		l.inbound++
+		l.inboundCount++
 		l.handlers.Add(1)
 	}
 	return wrapped, nil
@@ -112,7 +112,7 @@ func (l *streamLayer) track(c net.Conn, inbound bool) (*conn, error) {
 
 func (l *streamLayer) Accept() (net.Conn, error) {
 	select {
-	case c := <-l.offered:
+	case c := <-l.incoming:
 		return c, nil
 	case <-l.closed:
 		return nil, net.ErrClosed
@@ -129,9 +129,9 @@ func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Con
 		return nil, err
 	}
 
-	wrapped, err := l.track(c, false)
+	wrapped, err := l.trackConn(c, false)
 	if err != nil {
-		abort(c)
+		resetStream(c)
 		return nil, err
 	}
 	return wrapped, nil
@@ -141,105 +141,109 @@ func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Con
 func (l *streamLayer) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.ended {
-		l.ended = true
+	if !l.isClosed {
+		l.isClosed = true
 		close(l.closed)
 	}
 	for c := range l.conns {
-		abort(c.Conn)
+		resetStream(c.Conn)
 	}
 	return nil
 }
 
-func (l *streamLayer) dropInbound() {
+func (l *streamLayer) resetInbound() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for c := range l.conns {
-		if c.inbound {
-			abort(c.Conn)
+		if c.isInbound {
+			resetStream(c.Conn)
 		}
 	}
 }
 
 func (l *streamLayer) Addr() net.Addr { return peerAddr(l.network.Local()) }
 
-var errUnanswered = errors.New("too many bytes in outstanding Raft requests")
+var errTooManyRequestBytes = errors.New("too many bytes in outstanding Raft requests")
 
-// conn limits how much a peer may send before it gets a response, and how long a snapshot may stall. Raft sets no
+// peerConn limits how much a peer may send before it gets a response, and how long a snapshot may stall. Raft sets no
 // deadline itself.
-type conn struct {
+type peerConn struct {
 	net.Conn
-	layer      *streamLayer
-	inbound    bool
-	unanswered atomic.Int64
-	bounded    atomic.Bool // a read deadline is set
-	once       sync.Once
+	layer              *streamLayer
+	isInbound          bool
+	bytesSinceResponse atomic.Int64
+	hasReadDeadline    atomic.Bool // a read deadline is set
+	once               sync.Once
 }
 
-func (c *conn) Read(b []byte) (int, error) {
-	if !c.inbound {
+func (c *peerConn) Read(b []byte) (int, error) {
+	if !c.isInbound {
 		return c.Conn.Read(b)
 	}
 
-	if c.layer.receiving.Load() > 0 {
+	if c.layer.snapshotsReceiving.Load() > 0 {
 		// A snapshot may have any size, but it must not stall.
-		c.bounded.Store(true)
+		c.hasReadDeadline.Store(true)
 		if err := c.Conn.SetReadDeadline(time.Now().Add(c.layer.timeout)); err != nil {
 			return 0, err
 		}
 	} else {
-		if hadDeadline := c.bounded.Swap(false); hadDeadline {
+		if hadDeadline := c.hasReadDeadline.Swap(false); hadDeadline {
 			if err := c.Conn.SetReadDeadline(time.Time{}); err != nil {
 				return 0, err
 			}
 		}
-		if c.unanswered.Load() > rpcBytesMax {
-			return 0, errUnanswered
+		if c.bytesSinceResponse.Load() > rpcBytesMax {
+			return 0, errTooManyRequestBytes
 		}
 	}
 
 	n, err := c.Conn.Read(b)
-	c.unanswered.Add(int64(n))
+	c.bytesSinceResponse.Add(int64(n))
 	return n, err
 }
 
 // Raft gives each RPC the same time. These methods add the time that the entries under way need on a slow link. A
 // heartbeat gets it too, because it may wait behind them.
 
-func (c *conn) SetDeadline(at time.Time) error { return c.Conn.SetDeadline(c.extended(at)) }
+func (c *peerConn) SetDeadline(at time.Time) error { return c.Conn.SetDeadline(c.extendDeadline(at)) }
 
-func (c *conn) SetReadDeadline(at time.Time) error { return c.Conn.SetReadDeadline(c.extended(at)) }
+func (c *peerConn) SetReadDeadline(at time.Time) error {
+	return c.Conn.SetReadDeadline(c.extendDeadline(at))
+}
 
-func (c *conn) SetWriteDeadline(at time.Time) error { return c.Conn.SetWriteDeadline(c.extended(at)) }
+func (c *peerConn) SetWriteDeadline(at time.Time) error {
+	return c.Conn.SetWriteDeadline(c.extendDeadline(at))
+}
 
-func (c *conn) extended(deadline time.Time) time.Time {
+func (c *peerConn) extendDeadline(deadline time.Time) time.Time {
 	if deadline.IsZero() {
 		return deadline
 	}
-	return deadline.Add(progress.Allowance(int(c.layer.underWay.Load())))
+	return deadline.Add(progress.Allowance(int(c.layer.inFlightBytes.Load())))
 }
 
-func (c *conn) Write(b []byte) (int, error) {
-	if c.layer.sending.Load() > 0 {
-		stalled := time.AfterFunc(snapshotStallMax, func() { abort(c.Conn) })
-		defer stalled.Stop()
+func (c *peerConn) Write(b []byte) (int, error) {
+	if c.layer.snapshotsSending.Load() > 0 {
+		stallTimer := time.AfterFunc(snapshotStallMax, func() { resetStream(c.Conn) })
+		defer stallTimer.Stop()
 	}
 
-	c.unanswered.Store(0)
+	c.bytesSinceResponse.Store(0)
 	return c.Conn.Write(b)
 }
 
-func (c *conn) Close() error {
+func (c *peerConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
 		c.layer.mu.Lock()
 		delete(c.layer.conns, c)
-		if c.inbound {
-			c.layer.inbound--
+		if c.isInbound {
+			c.layer.inboundCount--
 		}
 		c.layer.mu.Unlock()
 
-		if c.inbound {
+		if c.isInbound {
 			c.layer.handlers.Done()
 		}
 	})

@@ -11,9 +11,9 @@ import (
 // boundaryType is the type of a Raft entry that a snapshot covers and that is only known by its term (see logstore.go).
 const boundaryType raft.LogType = 0xff
 
-// check verifies that a peer may send an RPC. It also rejects malformed entries and configurations, which would make
+// checkRPC verifies that a peer may send an RPC. It also rejects malformed entries and configurations, which would make
 // Raft panic.
-func (t *transport) check(from raft.ServerID, command any) error {
+func (t *transport) checkRPC(from raft.ServerID, command any) error {
 	withHeader, ok := command.(raft.WithRPCHeader)
 	if !ok {
 		return fmt.Errorf("%T has no header", command)
@@ -24,7 +24,7 @@ func (t *transport) check(from raft.ServerID, command any) error {
 	// Raft takes the names of leaders and candidates from the header, and does not check them.
 	if string(header.ID) != string(from) || string(header.Addr) != string(from) {
 		return fmt.Errorf("%T under the name %q and the address %q",
-			command, printable(header.ID), printable(header.Addr))
+			command, truncateForLog(header.ID), truncateForLog(header.Addr))
 	}
 	if err := t.cfg.Admit(from, command); err != nil {
 		return fmt.Errorf("%T: %w", command, err)
@@ -32,29 +32,29 @@ func (t *transport) check(from raft.ServerID, command any) error {
 
 	switch request := command.(type) {
 	case *raft.AppendEntriesRequest:
-		if err := errors.Join(t.checkAcknowledged(from, request), checkAppend(request)); err != nil {
+		if err := errors.Join(t.checkAcknowledged(from, request), sanitizeAppendEntries(request)); err != nil {
 			return err
 		}
 		return t.checkLeaderLog(from, request.Term, positionsOf(request)...)
 	case *raft.InstallSnapshotRequest:
-		if err := checkInstall(request); err != nil {
+		if err := checkInstallSnapshot(request); err != nil {
 			return err
 		}
 		return t.checkLeaderLog(from, request.Term, LogPosition{Term: request.LastLogTerm, Index: request.LastLogIndex})
 	case *raft.RequestVoteRequest:
-		t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
+		t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	case *raft.RequestPreVoteRequest:
-		t.weighCandidate(&request.LastLogTerm, &request.LastLogIndex)
+		t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	}
 
 	return nil
 }
 
-func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, has ...LogPosition) error {
+func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries ...LogPosition) error {
 	if t.cfg.CheckLeaderLog == nil {
 		return nil
 	}
-	return t.cfg.CheckLeaderLog(leader, term, has...)
+	return t.cfg.CheckLeaderLog(leader, term, leaderEntries...)
 }
 
 // A leader tells a follower what it has acknowledged, before the follower can catch up and so hide that it has lost
@@ -74,10 +74,10 @@ func (t *transport) checkAcknowledged(from raft.ServerID, request *raft.AppendEn
 	return t.cfg.CheckAcknowledged(from, binary.BigEndian.Uint64(encoded))
 }
 
-// printable shortens untrusted bytes for log messages.
-func printable(b []byte) string { return string(b[:min(len(b), 80)]) }
+// truncateForLog shortens untrusted bytes for log messages.
+func truncateForLog(b []byte) string { return string(b[:min(len(b), 80)]) }
 
-func checkAppend(request *raft.AppendEntriesRequest) error {
+func sanitizeAppendEntries(request *raft.AppendEntriesRequest) error {
 	for i, entry := range request.Entries {
 		if entry == nil {
 			return fmt.Errorf("entry %d of %d is missing", i, len(request.Entries))
@@ -103,7 +103,7 @@ func checkAppend(request *raft.AppendEntriesRequest) error {
 	return nil
 }
 
-func checkInstall(request *raft.InstallSnapshotRequest) error {
+func checkInstallSnapshot(request *raft.InstallSnapshotRequest) error {
 	if request.SnapshotVersion != 1 {
 		return fmt.Errorf("unsupported snapshot version %d", request.SnapshotVersion)
 	}
@@ -137,7 +137,7 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	return c, nil
 }
 
-func checkOutgoing(request *raft.AppendEntriesRequest) error {
+func checkNoBoundaryEntries(request *raft.AppendEntriesRequest) error {
 	for _, entry := range request.Entries {
 		if entry != nil && entry.Type == boundaryType {
 			return fmt.Errorf("only the term of the entry at index %d is known: %w", entry.Index, raft.ErrLogNotFound)

@@ -24,7 +24,7 @@ import (
 // step 4.
 
 // openSnapshots completes or undoes an interrupted swap, and reads the pointer.
-func openSnapshots(s *snapshots) error {
+func openSnapshots(s *snapshotStore) error {
 	s.incoming = make(map[string]*snapshotReceiver)
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
 		return fmt.Errorf("create the snapshot directory: %w", err)
@@ -41,7 +41,7 @@ func openSnapshots(s *snapshots) error {
 		return fmt.Errorf("read the marker file of an interrupted swap: %w", err)
 	}
 
-	if err := s.clean(); err != nil {
+	if err := s.removeLeftovers(); err != nil {
 		return err
 	}
 
@@ -55,18 +55,18 @@ func openSnapshots(s *snapshots) error {
 
 // SwapUnfinished reports whether the installation of a snapshot in a data directory was interrupted. Its state may then
 // be old, new or missing. The voter's next start completes the installation.
-func SwapUnfinished(home string) (bool, error) {
-	return exists(filepath.Join(home, snapshotsName, swapName))
+func SwapUnfinished(dataDir string) (bool, error) {
+	return exists(filepath.Join(dataDir, snapshotsName, swapName))
 }
 
-func (s *snapshots) clean() error {
+func (s *snapshotStore) removeLeftovers() error {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return fmt.Errorf("list the snapshot directory: %w", err)
 	}
 
 	for _, e := range entries {
-		if leftover(e.Name()) {
+		if isLeftover(e.Name()) {
 			if err := s.removeCopy(s.path(e.Name())); err != nil {
 				return err
 			}
@@ -76,8 +76,8 @@ func (s *snapshots) clean() error {
 	return nil
 }
 
-// swap replaces the state with a received snapshot. The state machine must be closed.
-func (s *snapshots) swap(id string) error {
+// swapState replaces the state with a received snapshot. The state machine must be closed.
+func (s *snapshotStore) swapState(id string) error {
 	s.mu.Lock()
 	_, ok := s.incoming[id]
 	s.mu.Unlock()
@@ -88,7 +88,7 @@ func (s *snapshots) swap(id string) error {
 	if err := s.removeCopy(s.path(replacedName)); err != nil {
 		return err
 	}
-	if err := s.disk.write(s.path(swapName), []byte(id)); err != nil {
+	if err := s.disk.writeFile(s.path(swapName), []byte(id)); err != nil {
 		return err
 	}
 	if err := s.finishSwap(id); err != nil {
@@ -104,7 +104,7 @@ func (s *snapshots) swap(id string) error {
 }
 
 // finishSwap performs the steps 3 to 6, or those that are left.
-func (s *snapshots) finishSwap(id string) error {
+func (s *snapshotStore) finishSwap(id string) error {
 	if id == "" || strings.ContainsAny(id, "/\\") {
 		return fmt.Errorf("the marker file of an interrupted swap contains the invalid name %q", id)
 	}
@@ -118,28 +118,28 @@ func (s *snapshots) finishSwap(id string) error {
 		return fmt.Errorf("the snapshot pointer of an interrupted swap is missing: %w", errDamaged)
 	}
 
-	waiting, err := exists(incoming)
+	hasIncoming, err := exists(incoming)
 	if err != nil {
 		return err
 	}
-	if waiting {
+	if hasIncoming {
 		if err := s.replaceState(incoming); err != nil {
 			return err
 		}
 	}
 
-	if err := s.point(p); err != nil {
+	if err := s.setPointer(p); err != nil {
 		return err
 	}
 	return s.disk.remove(s.path(swapName))
 }
 
-func (s *snapshots) replaceState(incoming string) error {
-	old, err := exists(s.stateDir)
+func (s *snapshotStore) replaceState(incoming string) error {
+	hasOldState, err := exists(s.stateDir)
 	if err != nil {
 		return err
 	}
-	if old {
+	if hasOldState {
 		if err := s.removeCopy(s.path(replacedName)); err != nil {
 			return err
 		}
@@ -151,8 +151,8 @@ func (s *snapshots) replaceState(incoming string) error {
 	return s.disk.rename(incoming, s.stateDir)
 }
 
-// setAside keeps a copy of a state before step 1, if [Config.LosesEntries] says so.
-func (r *Region) setAside(old StateMachine) error {
+// setAsideOldState keeps a copy of a state before step 1, if [Config.LosesEntries] says so.
+func (r *Region) setAsideOldState(old StateMachine) error {
 	if r.cfg.LosesEntries == nil {
 		return nil
 	}

@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	pointerVersion      = 1
-	pointerBytesMax     = 64 << 10
-	pointerServerIDsMax = 256 // bytes of an ID or an address
+	pointerVersion   = 1
+	pointerBytesMax  = 64 << 10
+	serverIDBytesMax = 256 // bytes of an ID or an address
 )
 
-// pointer is a snapshot. It has no copy of the state; it says that the state store on disk has at least this index.
-type pointer struct {
+// snapshotPointer is a snapshot. It has no copy of the state; it says that the state store on disk has at least this
+// index.
+type snapshotPointer struct {
 	Index              uint64 // the last Raft index that the snapshot covers
 	Term               uint64
 	Configuration      raft.Configuration
@@ -46,7 +47,7 @@ type serverCBOR struct {
 }
 
 // encode returns a version byte, CBOR, and the SHA-256 of both.
-func (p *pointer) encode() ([]byte, error) {
+func (p *snapshotPointer) encode() ([]byte, error) {
 	c := pointerCBOR{
 		Index:              p.Index,
 		Term:               p.Term,
@@ -73,7 +74,7 @@ func (p *pointer) encode() ([]byte, error) {
 	return append(b, sum[:]...), nil
 }
 
-func decodePointer(b []byte) (*pointer, error) {
+func decodePointer(b []byte) (*snapshotPointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
 		return nil, fmt.Errorf("invalid snapshot pointer of %d bytes: %w", len(b), errDamaged)
 	}
@@ -93,7 +94,7 @@ func decodePointer(b []byte) (*pointer, error) {
 		return nil, fmt.Errorf("decode a snapshot pointer: %w", err)
 	}
 
-	p := &pointer{
+	p := &snapshotPointer{
 		Index:              c.Index,
 		Term:               c.Term,
 		ConfigurationIndex: c.ConfigurationIndex,
@@ -116,7 +117,7 @@ func decodePointer(b []byte) (*pointer, error) {
 	return p, nil
 }
 
-func (p *pointer) validate() error {
+func (p *snapshotPointer) validate() error {
 	switch {
 	case p.Index == 0 || p.Term == 0:
 		return fmt.Errorf("invalid snapshot pointer at index %d, term %d", p.Index, p.Term)
@@ -132,16 +133,16 @@ func (p *pointer) validate() error {
 	}
 
 	for _, s := range p.Configuration.Servers {
-		tooLong := len(s.ID) > pointerServerIDsMax || len(s.Address) > pointerServerIDsMax
+		tooLong := len(s.ID) > serverIDBytesMax || len(s.Address) > serverIDBytesMax
 		if len(s.ID) == 0 || tooLong || s.Suffrage > raft.Staging {
-			return fmt.Errorf("invalid snapshot pointer with the server %q", printable([]byte(s.ID)))
+			return fmt.Errorf("invalid snapshot pointer with the server %q", truncateForLog([]byte(s.ID)))
 		}
 	}
 
 	return nil
 }
 
-func (p *pointer) meta(id string, size int64) *raft.SnapshotMeta {
+func (p *snapshotPointer) meta(id string, size int64) *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{
 		Version: 1, ID: id, Index: p.Index, Term: p.Term, Configuration: p.Configuration.Clone(),
 		ConfigurationIndex: p.ConfigurationIndex, Size: size,
@@ -149,7 +150,7 @@ func (p *pointer) meta(id string, size int64) *raft.SnapshotMeta {
 }
 
 // writePointer durably writes a pointer file.
-func (d *disk) writePointer(path string, p *pointer) error {
+func (d *disk) writePointer(path string, p *snapshotPointer) error {
 	if err := p.validate(); err != nil {
 		return err
 	}
@@ -157,11 +158,11 @@ func (d *disk) writePointer(path string, p *pointer) error {
 	if err != nil {
 		return err
 	}
-	return d.write(path, b)
+	return d.writeFile(path, b)
 }
 
 // readPointer reads a pointer file. It returns nil if there is none.
-func readPointer(path string) (*pointer, error) {
+func readPointer(path string) (*snapshotPointer, error) {
 	b, err := os.ReadFile(path) //nolint:gosec // the path is the home's own
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -25,10 +25,10 @@ const (
 	streamHeaderBytes  = len(streamMagic) + streamNumberBytes
 	streamNumberBytes  = 8 // of the applied index and of a size
 	streamTrailerBytes = 1 + sha256.Size
-	freeBytesKept      = 64 << 20 // disk space that stays free after a snapshot was received
+	diskReserveBytes   = 64 << 20 // disk space that stays free after a snapshot was received
 )
 
-var streamName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
+var streamFileName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
 
 type readerFunc func([]byte) (int, error)
 
@@ -37,7 +37,7 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 type packer struct {
 	io.Reader
 	size int64    // exact size of the stream
-	open *os.File // the current file
+	file *os.File // the current file
 }
 
 // newPacker returns the stream for the files of a directory. It opens each file only when the stream reaches it.
@@ -57,7 +57,7 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list snapshot files: %w", err)
 		}
-		if !info.Mode().IsRegular() || !streamName.MatchString(e.Name()) {
+		if !info.Mode().IsRegular() || !streamFileName.MatchString(e.Name()) {
 			return nil, fmt.Errorf("snapshot cannot include %q: only files with plain names are allowed", e.Name())
 		}
 
@@ -85,29 +85,29 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 
 // packedFile is a file of a snapshot. It is open only while it is read, because there may be thousands.
 type packedFile struct {
-	packer *packer
-	path   string
-	left   int64 // bytes
+	packer    *packer
+	path      string
+	remaining int64 // bytes
 }
 
 func (f *packedFile) Read(b []byte) (n int, err error) {
-	if f.left == 0 {
+	if f.remaining == 0 {
 		return 0, io.EOF
 	}
-	if f.packer.open == nil {
-		if f.packer.open, err = os.Open(f.path); err != nil {
+	if f.packer.file == nil {
+		if f.packer.file, err = os.Open(f.path); err != nil {
 			return 0, fmt.Errorf("open snapshot file: %w", err)
 		}
 	}
 
-	n, err = f.packer.open.Read(b[:min(int64(len(b)), f.left)])
-	f.left -= int64(n)
+	n, err = f.packer.file.Read(b[:min(int64(len(b)), f.remaining)])
+	f.remaining -= int64(n)
 	switch {
 	case errors.Is(err, io.EOF):
-		return n, fmt.Errorf("snapshot file %s shrank by %d bytes", f.path, f.left)
+		return n, fmt.Errorf("snapshot file %s shrank by %d bytes", f.path, f.remaining)
 	case err != nil:
 		return n, fmt.Errorf("read snapshot file: %w", err)
-	case f.left == 0:
+	case f.remaining == 0:
 		return n, f.packer.Close()
 	default:
 		return n, nil
@@ -115,11 +115,11 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 }
 
 func (p *packer) Close() error {
-	if p.open == nil {
+	if p.file == nil {
 		return nil
 	}
-	err := p.open.Close()
-	p.open = nil
+	err := p.file.Close()
+	p.file = nil
 	return err
 }
 
@@ -131,7 +131,7 @@ type unpacker struct {
 	disk      *disk
 	bytesLeft int64 // limit for the remaining files together
 	files     int
-	last      string // name of the last file
+	lastName  string // name of the last file
 }
 
 // unpack writes a stream into a directory and returns the applied index in its header. The snapshot is complete and
@@ -139,7 +139,7 @@ type unpacker struct {
 func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied uint64, err error) {
 	hash := sha256.New()
 	u := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: target, bytesLeft: bytesMax}
-	header, err := u.read(streamHeaderBytes)
+	header, err := u.readFull(streamHeaderBytes)
 	if err != nil {
 		return 0, err
 	}
@@ -148,7 +148,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	}
 
 	for {
-		more, err := u.next()
+		more, err := u.unpackFile()
 		if err != nil {
 			return 0, err
 		}
@@ -158,7 +158,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	}
 
 	want := hash.Sum(nil)
-	switch sum, err := u.read(sha256.Size); {
+	switch sum, err := u.readFull(sha256.Size); {
 	case err != nil:
 		return 0, err
 	case !bytes.Equal(sum, want):
@@ -170,10 +170,10 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 	if _, err := io.ReadFull(stream, make([]byte, 1)); !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("%w: trailing data", errSnapshotStream)
 	}
-	return binary.BigEndian.Uint64(header[len(streamMagic):]), target.sync(dir)
+	return binary.BigEndian.Uint64(header[len(streamMagic):]), target.syncDir(dir)
 }
 
-func (u *unpacker) read(n int) ([]byte, error) {
+func (u *unpacker) readFull(n int) ([]byte, error) {
 	b := make([]byte, n)
 	if _, err := io.ReadFull(u.stream, b); err != nil {
 		return nil, fmt.Errorf("%w: %w", errSnapshotStream, err)
@@ -181,14 +181,14 @@ func (u *unpacker) read(n int) ([]byte, error) {
 	return b, nil
 }
 
-// next writes the stream's next file durably. It returns false at the end mark.
-func (u *unpacker) next() (more bool, err error) {
-	length, err := u.read(1)
+// unpackFile writes the stream's next file durably. It returns false at the end mark.
+func (u *unpacker) unpackFile() (more bool, err error) {
+	length, err := u.readFull(1)
 	if err != nil || length[0] == 0 {
 		return false, err
 	}
 
-	header, err := u.read(int(length[0]) + streamNumberBytes)
+	header, err := u.readFull(int(length[0]) + streamNumberBytes)
 	if err != nil {
 		return false, err
 	}
@@ -196,10 +196,10 @@ func (u *unpacker) next() (more bool, err error) {
 	name := string(header[:length[0]])
 	size := binary.BigEndian.Uint64(header[length[0]:])
 	switch {
-	case !streamName.MatchString(name):
+	case !streamFileName.MatchString(name):
 		return false, fmt.Errorf("%w: invalid file name %q", errSnapshotStream, name)
-	case name <= u.last:
-		return false, fmt.Errorf("%w: the file %q follows %q", errSnapshotStream, name, u.last)
+	case name <= u.lastName:
+		return false, fmt.Errorf("%w: the file %q follows %q", errSnapshotStream, name, u.lastName)
 	case u.files >= streamFilesMax:
 		return false, fmt.Errorf("%w: more than %d files", errSnapshotStream, streamFilesMax)
 	case u.bytesLeft < 0 || size > uint64(u.bytesLeft):
@@ -208,9 +208,9 @@ func (u *unpacker) next() (more bool, err error) {
 	}
 
 	u.files++
-	u.last = name
+	u.lastName = name
 	u.bytesLeft -= int64(size) //nolint:gosec // compared above
-	if err := u.disk.step("receive %s", name); err != nil {
+	if err := u.disk.crashPoint("receive %s", name); err != nil {
 		return false, err
 	}
 
@@ -221,7 +221,7 @@ func (u *unpacker) next() (more bool, err error) {
 
 	_, err = io.CopyN(f, u.stream, int64(size)) //nolint:gosec // compared above
 	if err == nil {
-		err = u.disk.step("sync received %s", name)
+		err = u.disk.crashPoint("sync received %s", name)
 	}
 	if err == nil {
 		err = f.Sync()
