@@ -35,7 +35,7 @@ func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	c.machine = m
 	c.reads = reads
 	return func() error {
-		if !c.remove(reads) {
+		if !c.removeIfCurrent(reads) {
 			return nil
 		}
 
@@ -53,8 +53,8 @@ func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	}
 }
 
-// remove removes the current machine and returns true, unless reads belongs to an earlier machine.
-func (c *Current[M]) remove(reads *sync.WaitGroup) bool {
+// removeIfCurrent removes the current machine and returns true, unless reads belongs to an earlier machine.
+func (c *Current[M]) removeIfCurrent(reads *sync.WaitGroup) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reads != reads {

@@ -66,7 +66,7 @@ type Reader struct {
 	Expect     func(size int64) // is called with the leader's size before the reader waits for it
 	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
 
-	answered atomic.Value // peer.ID of the voter that gave the last read index
+	lastResponder atomic.Value // peer.ID of the voter that gave the last read index
 }
 
 // Prefix identifies the first Size entries of a ledger.
@@ -78,13 +78,13 @@ type Prefix struct {
 
 // PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is
 // the whole ledger.
-func PrefixOf(v *fsm.View, at int64) (p Prefix, err error) {
+func PrefixOf(v *fsm.View, size int64) (p Prefix, err error) {
 	if p.Total, err = v.Ledger().Size(); err != nil {
 		return p, err
 	}
 	p.Size = p.Total
-	if at > 0 {
-		p.Size = min(at, p.Total)
+	if size > 0 {
+		p.Size = min(size, p.Total)
 	}
 	p.Root, err = v.Ledger().Root(p.Size)
 	return p, err
@@ -110,15 +110,15 @@ func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 
 // checkPrefix checks that a view has the region's prefix.
 func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) error {
-	here, err := PrefixOf(v, want.Size)
+	local, err := PrefixOf(v, want.Size)
 	switch {
 	case err != nil:
 		return err
-	case here.Total < want.Size:
+	case local.Total < want.Size:
 		return fsm.ErrNoState // the state was replaced in the meantime
-	case here.Root != want.Root:
-		return r.ledgerDiffers(here, want)
-	case here.Total == want.Total || r.Raft() != nil:
+	case local.Root != want.Root:
+		return r.reportDivergence(local, want)
+	case local.Total == want.Total || r.Raft() != nil:
 		return nil
 	}
 
@@ -128,25 +128,25 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 // Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
 // [merkle.ErrPruned] if it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
-	here, err := PrefixOf(v, 0)
+	local, err := PrefixOf(v, 0)
 	if err != nil {
 		return err
 	}
 
-	want, err := r.RegionPrefix(ctx, here.Total)
+	want, err := r.RegionPrefix(ctx, local.Total)
 	if err != nil {
 		return err
 	}
-	if want.Size < here.Total || want.Root != here.Root {
-		return r.ledgerDiffers(here, want)
+	if want.Size < local.Total || want.Root != local.Root {
+		return r.reportDivergence(local, want)
 	}
 	return nil
 }
 
-// ledgerDiffers reports the difference to OnDiffers, and returns it as an error.
-func (r *Reader) ledgerDiffers(here, want Prefix) error {
+// reportDivergence reports the difference to OnDiffers, and returns it as an error.
+func (r *Reader) reportDivergence(local, want Prefix) error {
 	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x",
-		ErrLedgerDiffers, here.Size, want.Size, want.Root, here.Root)
+		ErrLedgerDiffers, local.Size, want.Size, want.Root, local.Root)
 	r.OnDiffers(err)
 	return err
 }
@@ -155,8 +155,8 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 // the nearest voter first, and the leader if that voter is behind or does not respond. It returns [merkle.ErrPruned] if
 // the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
-	if near := r.firstChoice(); near != "" {
-		want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true})
+	if voter := r.preferredVoter(); voter != "" {
+		want, _, err = r.requestPrefix(ctx, voter, &request{Version: version, Size: size, Applied: true})
 		if err == nil && want.Size == size {
 			return want, nil
 		}
@@ -180,15 +180,15 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 }
 
 // readIndex asks the leader for its prefix of size at, or for its whole ledger if at is 0. It tries for leaderTimeout.
-func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err error) {
+func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 
-	req := &request{Version: version, Size: at, Relay: r.Raft() == nil}
-	hint := ""
-	asked := map[peer.ID]int{}
+	req := &request{Version: version, Size: size, Relay: r.Raft() == nil}
+	leaderHint := ""
+	attempts := map[peer.ID]int{}
 	for {
-		want, hint, err = r.tryReadIndex(ctx, hint, asked, req)
+		want, leaderHint, err = r.tryReadIndex(ctx, leaderHint, attempts, req)
 		if err == nil || errors.Is(err, merkle.ErrPruned) {
 			return want, err
 		}
@@ -201,56 +201,56 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 // tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader.
 // Without a hint, it asks the voters in turn, which it counts in asked. next is the hint for the next attempt.
 func (r *Reader) tryReadIndex(
-	ctx context.Context, hint string, asked map[peer.ID]int, req *request,
-) (want Prefix, next string, err error) {
-	if own := r.Raft(); own != nil {
-		want, err = ownPrefix(ctx, own, req)
+	ctx context.Context, leaderHint string, attempts map[peer.ID]int, req *request,
+) (want Prefix, nextHint string, err error) {
+	if localRaft := r.Raft(); localRaft != nil {
+		want, err = readLocalPrefix(ctx, localRaft, req)
 		if err == nil {
 			return want, "", nil
 		}
-		if hint == "" {
-			hint = string(own.LeaderID())
+		if leaderHint == "" {
+			leaderHint = string(localRaft.LeaderID())
 		}
 	}
 
-	to, err := r.readTarget(hint, asked)
+	to, err := r.pickReadTarget(leaderHint, attempts)
 	if err != nil {
 		return want, "", err
 	}
 
-	asked[to]++
-	want, next, err = r.askPrefix(ctx, to, req)
+	attempts[to]++
+	want, nextHint, err = r.requestPrefix(ctx, to, req)
 	if err == nil {
-		r.answered.Store(to)
+		r.lastResponder.Store(to)
 	}
-	return want, next, err
+	return want, nextHint, err
 }
 
-// firstChoice returns the voter that answered last, else the nearest one, else "". A silent voter then delays only
+// preferredVoter returns the voter that answered last, else the nearest one, else "". A silent voter then delays only
 // the reads that are under way when it falls silent.
-func (r *Reader) firstChoice() peer.ID {
-	last, _ := r.answered.Load().(peer.ID)
+func (r *Reader) preferredVoter() peer.ID {
+	last, _ := r.lastResponder.Load().(peer.ID)
 	if slices.Contains(r.Voters(), last) && p2p.Connected(r.Host, last) {
 		return last
 	}
 	return r.NearestVoter()
 }
 
-func (r *Reader) readTarget(hint string, asked map[peer.ID]int) (peer.ID, error) {
-	if hint != "" && hint != r.Host.ID().String() {
-		if id, err := peer.Decode(hint); err == nil {
+func (r *Reader) pickReadTarget(leaderHint string, attempts map[peer.ID]int) (peer.ID, error) {
+	if leaderHint != "" && leaderHint != r.Host.ID().String() {
+		if id, err := peer.Decode(leaderHint); err == nil {
 			return id, nil
 		}
 	}
 
 	voters := r.Voters()
-	if first := r.firstChoice(); slices.Contains(voters, first) {
-		voters = append([]peer.ID{first}, voters...)
+	if preferred := r.preferredVoter(); slices.Contains(voters, preferred) {
+		voters = append([]peer.ID{preferred}, voters...)
 	}
 	if len(voters) == 0 {
 		return "", ErrNoLeader
 	}
-	return slices.MinFunc(voters, func(a, b peer.ID) int { return asked[a] - asked[b] }), nil
+	return slices.MinFunc(voters, func(a, b peer.ID) int { return attempts[a] - attempts[b] }), nil
 }
 
 // awaitSize waits until this node has applied size entries.

@@ -133,7 +133,7 @@ func FuzzRequest(f *testing.F) {
 		if p2p.Unmarshal(b, &req) != nil {
 			return
 		}
-		res, err := answer(t.Context(), voter, &req)
+		res, err := handleRequest(t.Context(), voter, &req)
 		if (err == nil) != (req.Version == version) || err == nil && (res.Size < 0 || res.Size > res.Total) {
 			t.Fatalf("%+v got the answer %+v, %v", req, res, err)
 		}

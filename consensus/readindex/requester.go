@@ -15,32 +15,32 @@ import (
 // wait, it has at most one request to the leader under way. Its methods are safe for concurrent use, and only Close
 // blocks.
 type CertificateRequester struct {
-	reader  *Reader
-	forward periodic.Task
-	ctx     context.Context
-	cancel  context.CancelFunc
+	reader *Reader
+	sender periodic.Task
+	ctx    context.Context
+	cancel context.CancelFunc
 
-	mu       sync.Mutex    // guards the fields below
-	changed  chan struct{} // closed at the next certificate; nil if nobody waits
-	unsent   int64         // the size that the leader must be asked for, or 0
-	wanted   int64         // the size of the last request
-	wantedAt time.Time
+	mu            sync.Mutex    // guards the fields below
+	changed       chan struct{} // closed at the next certificate; nil if nobody waits
+	unsentSize    int64         // the size that the leader must be asked for, or 0
+	requestedSize int64         // the size of the last request
+	requestedAt   time.Time
 }
 
-const forwardIdle = time.Hour // or until the next request
+const senderIdleInterval = time.Hour // or until the next request
 
 // NewCertificateRequester returns a CertificateRequester that uses the state and the peers of a reader.
 func NewCertificateRequester(reader *Reader) *CertificateRequester {
 	c := &CertificateRequester{reader: reader}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.forward.Start(forwardIdle, c.askLeader)
+	c.sender.Start(senderIdleInterval, c.sendToLeader)
 	return c
 }
 
 // Close ends the request that is under way.
 func (c *CertificateRequester) Close() error {
 	c.cancel()
-	c.forward.Stop()
+	c.sender.Stop()
 	return nil
 }
 
@@ -56,29 +56,29 @@ func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err er
 		return nil, err
 	}
 
-	if own := c.reader.Raft(); own != nil && c.reader.Leader() == c.reader.Host.ID() {
-		own.RequestCertificate(size)
+	if localRaft := c.reader.Raft(); localRaft != nil && c.reader.Leader() == c.reader.Host.ID() {
+		localRaft.RequestCertificate(size)
 		return next, nil
 	}
 
-	if isNew := c.want(size); isNew {
-		c.forward.RunWithin(0)
+	if isNew := c.enqueueRequest(size); isNew {
+		c.sender.RunWithin(0)
 	}
 	return next, nil
 }
 
-// want records a wanted size, unless a recent request covers it.
-func (c *CertificateRequester) want(size int64) (isNew bool) {
+// enqueueRequest records a wanted size, unless a recent request covers it.
+func (c *CertificateRequester) enqueueRequest(size int64) (isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if size <= c.wanted && time.Since(c.wantedAt) < certifyTimeout {
+	if size <= c.requestedSize && time.Since(c.requestedAt) < certifyTimeout {
 		return false
 	}
 
-	c.unsent = max(c.unsent, size)
-	c.wanted = size
-	c.wantedAt = time.Now()
+	c.unsentSize = max(c.unsentSize, size)
+	c.requestedSize = size
+	c.requestedAt = time.Now()
 	return true
 }
 
@@ -103,16 +103,16 @@ func (c *CertificateRequester) Notify() {
 	}
 }
 
-// askLeader sends the largest wanted size to the leader. A read replica sends it through a voter.
-func (c *CertificateRequester) askLeader() time.Duration {
+// sendToLeader sends the largest wanted size to the leader. A read replica sends it through a voter.
+func (c *CertificateRequester) sendToLeader() time.Duration {
 	c.mu.Lock()
-	size := c.unsent
-	c.unsent = 0
+	size := c.unsentSize
+	c.unsentSize = 0
 	c.mu.Unlock()
 
-	to := cmp.Or(c.reader.Leader(), c.reader.firstChoice())
+	to := cmp.Or(c.reader.Leader(), c.reader.preferredVoter())
 	if size == 0 || to == "" {
-		return forwardIdle
+		return senderIdleInterval
 	}
 
 	ctx, cancel := context.WithTimeout(c.ctx, certifyTimeout)
@@ -120,7 +120,7 @@ func (c *CertificateRequester) askLeader() time.Duration {
 
 	req := &request{Version: version, Certify: size, Relay: c.reader.Raft() == nil}
 	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{}) // see Request
-	return forwardIdle
+	return senderIdleInterval
 }
 
 // certifyTimeout is short, because a request to a crashed leader delays those to its successor.

@@ -55,21 +55,21 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 		PerPeerBurst:     64,
 	}
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
-		res, err := answer(ctx, raft(), req)
+		res, err := handleRequest(ctx, raft(), req)
 		if err == nil && !res.Answered && req.Relay {
-			res = relay(ctx, h, req, res)
+			res = relayToLeader(ctx, h, req, res)
 		}
 		return res, err
 	}
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, handle)
 }
 
-// relay returns the leader's response to a request, or this voter's own if there is none. The leader is asked after the
-// read replica's read has begun, so the read stays linearizable.
-func relay(ctx context.Context, h host.Host, req *request, own *response) *response {
-	leader, err := peer.Decode(own.Leader)
+// relayToLeader returns the leader's response to a request, or this voter's own if there is none. The leader is asked
+// after the read replica's read has begun, so the read stays linearizable.
+func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse *response) *response {
+	leader, err := peer.Decode(localResponse.Leader)
 	if err != nil || leader == h.ID() {
-		return own
+		return localResponse
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
@@ -78,12 +78,12 @@ func relay(ctx context.Context, h host.Host, req *request, own *response) *respo
 	var res response
 	relayed := &request{Version: version, Size: req.Size, Certify: req.Certify}
 	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, relayed, &res) != nil {
-		return own
+		return localResponse
 	}
 	return &res
 }
 
-func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
+func handleRequest(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if req.Version != version {
 		detail := fmt.Sprintf("version %d of the read request is not supported: this node supports version %d",
 			req.Version, version)
@@ -98,7 +98,7 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 		return &response{Leader: string(raft.LeaderID())}, nil
 	}
 
-	p, err := ownPrefix(ctx, raft, req)
+	p, err := readLocalPrefix(ctx, raft, req)
 	if errors.Is(err, merkle.ErrPruned) {
 		return &response{Answered: true, Pruned: true}, nil
 	}
@@ -108,8 +108,8 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	return &response{Total: p.Total, Answered: true, Size: p.Size, Root: p.Root[:]}, nil
 }
 
-// ownPrefix reads the prefix on this voter. It must lead, unless req.Applied is set.
-func ownPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err error) {
+// readLocalPrefix reads the prefix on this voter. It must lead, unless req.Applied is set.
+func readLocalPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err error) {
 	read := func(s region.StateMachine) (err error) {
 		p, err = fsm.Query(s, func(v *fsm.View) (Prefix, error) { return PrefixOf(v, req.Size) })
 		return err
@@ -122,8 +122,9 @@ func ownPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err erro
 	return p, err
 }
 
-// askPrefix asks a voter for a prefix. If the voter does not lead, leader is the node that it believes to lead, or "".
-func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
+// requestPrefix asks a voter for a prefix. If the voter does not lead, leader is the node that it believes to lead, or
+// "".
+func (r *Reader) requestPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
@@ -131,9 +132,9 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 	defer stop()
 
 	if req.Relay && !p2p.Connected(r.Host, to) {
-		dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+		dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
-		if err := p2p.Connect(dialing, r.Host, peer.AddrInfo{ID: to}); err != nil {
+		if err := p2p.Connect(dialCtx, r.Host, peer.AddrInfo{ID: to}); err != nil {
 			return p, "", err
 		}
 	}
