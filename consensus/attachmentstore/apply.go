@@ -13,31 +13,31 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// A proposed proof has no ledger entry yet. Its records name firstProposed plus the proof's position in the command.
-// That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
-const firstProposed = 1 << 62
+// A proposed proof has no ledger entry yet. Its records name proposedEntryBase plus the proof's position in the
+// command. That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
+const proposedEntryBase = 1 << 62
 
 // EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th
 // proof.
-func EncodeExtensions(texts [][]attachment.Attachment) []byte {
+func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	size := 0
-	for _, attachments := range texts {
-		size += ExtensionBytes(attachments)
+	for _, ofProof := range attachments {
+		size += ExtensionBytes(ofProof)
 	}
 
 	block := make([]byte, 0, size)
-	for position, attachments := range texts {
-		for _, text := range attachments {
-			block = AppendRecord(block, &Record{Entry: firstProposed + int64(position), Text: text})
+	for position, ofProof := range attachments {
+		for _, item := range ofProof {
+			block = AppendRecord(block, &Record{Entry: proposedEntryBase + int64(position), Text: item})
 		}
 	}
 	return block
 }
 
 // ExtensionBytes returns how many bytes the attachments of one proof add to a Raft entry.
-func ExtensionBytes(texts []attachment.Attachment) (size int) {
-	for i := range texts {
-		size += attachment.RecordBytes + len(texts[i].Text)
+func ExtensionBytes(attachments []attachment.Attachment) (size int) {
+	for i := range attachments {
+		size += attachment.RecordBytes + len(attachments[i].Text)
 	}
 	return size
 }
@@ -45,22 +45,22 @@ func ExtensionBytes(texts []attachment.Attachment) (size int) {
 // Apply stores the attachments of a Raft entry that the state machine has applied, given its receipts. They are durable
 // in [Log.Attachments] only after [Store.Sync].
 func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
-	block, _ := recorded(log.Extensions, receipts)
-	l.noteApplied(log.Index, block)
+	block, _ := assignLedgerEntries(log.Extensions, receipts)
+	l.recordEntryRange(log.Index, block)
 	return l.Attachments.addUnsynced(block)
 }
 
 // Restore repeats [Log.Apply] for the Raft entries between the snapshot and last, because a crash may have kept their
 // ledger entries but lost their attachments. state must have applied them. Call [Store.Forbid] first.
 func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
-	return l.visitRecorded(state, last, l.Attachments.addUnsynced)
+	return l.forEachRecordedBlock(state, last, l.Attachments.addUnsynced)
 }
 
 // RestoreTo is [Log.Restore] for a copy of the state that may never be installed. It adds the attachments to that
 // copy's directory, for [Store.MoveFrom].
 func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	var all []byte
-	err := l.visitRecorded(state, last, func(block []byte) error {
+	err := l.forEachRecordedBlock(state, last, func(block []byte) error {
 		all = append(all, block...)
 		return nil
 	})
@@ -70,13 +70,13 @@ func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	return durable.Create(filepath.Join(dir, copyPrefix+stagedName), all, fileMode)
 }
 
-// visitRecorded visits the staged attachments whose proofs have ledger entries, a Raft entry at a time.
-func (l *Log) visitRecorded(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
-	l.staging.RLock()
-	defer l.staging.RUnlock()
+// forEachRecordedBlock visits the staged attachments whose proofs have ledger entries, a Raft entry at a time.
+func (l *Log) forEachRecordedBlock(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
+	l.stagingMu.RLock()
+	defer l.stagingMu.RUnlock()
 
-	return l.visitStaged(l.released+1, last, func(log *raft.Log, place Location) error {
-		staged, err := l.staged.Read(place)
+	return l.forEachStagedEntry(l.releasedIndex+1, last, func(log *raft.Log, location Location) error {
+		staged, err := l.staged.Read(location)
 		if err != nil {
 			return err
 		}
@@ -88,27 +88,28 @@ func (l *Log) visitRecorded(state fsm.ViewOpener, last uint64, visit func(block 
 
 		// A proof without a receipt may have been pruned, and a memory outlives its entry. So only a complete block
 		// shows where all attachments are.
-		block, dropped := recorded(staged, receipts)
-		if dropped == 0 && len(staged) == int(place.Length) {
-			l.noteApplied(log.Index, block)
+		block, dropped := assignLedgerEntries(staged, receipts)
+		if dropped == 0 && len(staged) == int(location.Length) {
+			l.recordEntryRange(log.Index, block)
 		}
 		return visit(block)
 	})
 }
 
-func (l *Log) noteApplied(index uint64, block []byte) {
-	first, last := rangeOf(block)
+func (l *Log) recordEntryRange(index uint64, block []byte) {
+	first, last := entryRangeOf(block)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.applied[index] = entryRange{first, last}
+	l.entryRanges[index] = entryRange{first, last}
 }
 
-// recorded returns the records of a Raft entry that the region keeps, with their ledger entries, and counts the others.
-func recorded(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
+// assignLedgerEntries returns the records of a Raft entry that the region keeps, with their ledger entries, and counts
+// the others.
+func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
 	block = make([]byte, 0, 2*len(extensions)) // with room for the names of sessions and agents
-	frames(extensions, func(_ int, f *frame) {
-		position := f.entry - firstProposed
+	forEachFrame(extensions, func(_ int, f *frame) {
+		position := f.entry - proposedEntryBase
 		switch {
 		case position < 0: // the leader had already released it
 			block = appendHeader(block, f.entry, string(f.session), string(f.agent), f.sum, len(f.body))
@@ -148,7 +149,7 @@ func keepsAttachments(receipt *fsm.Receipt) bool {
 // addUnsynced appends the records that the store lacks.
 func (s *Store) addUnsynced(block []byte) (err error) {
 	// Nearly all blocks are for new entries, and need no lookup. The others are applied again after a crash.
-	if first, _ := rangeOf(block); s.reaches(first) {
+	if first, _ := entryRangeOf(block); s.hasEntryAtOrAfter(first) {
 		block, err = s.Missing(block)
 		if err != nil {
 			return err
@@ -159,9 +160,9 @@ func (s *Store) addUnsynced(block []byte) (err error) {
 	return err
 }
 
-// reaches reports whether the store may have a record of this ledger entry or a later one.
-func (s *Store) reaches(entry int64) bool {
+// hasEntryAtOrAfter reports whether the store may have a record of this ledger entry or a later one.
+func (s *Store) hasEntryAtOrAfter(entry int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.segments, func(one *segment) bool { return one.last >= entry })
+	return slices.ContainsFunc(s.segments, func(seg *segment) bool { return seg.last >= entry })
 }

@@ -19,17 +19,17 @@ const copyPrefix = "attachments-"
 // LinkTo adds the attachments to a copy of the state. It uses hard links, so erasing an attachment also erases it in
 // the copy.
 func (s *Store) LinkTo(dir string) error {
-	s.moving.RLock()
-	defer s.moving.RUnlock()
+	s.moveMu.RLock()
+	defer s.moveMu.RUnlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if err := s.end(); err != nil {
+	if err := s.sealActiveSegment(); err != nil {
 		return fmt.Errorf("copy attachments: %w", err)
 	}
 
-	for _, one := range s.segments {
-		if err := os.Link(s.path(one), filepath.Join(dir, copyPrefix+one.name())); err != nil {
+	for _, seg := range s.segments {
+		if err := os.Link(s.path(seg), filepath.Join(dir, copyPrefix+seg.name())); err != nil {
 			return fmt.Errorf("copy attachments: %w", err)
 		}
 	}
@@ -37,7 +37,7 @@ func (s *Store) LinkTo(dir string) error {
 	return nil
 }
 
-func copies(dir string) (paths []string, err error) {
+func listCopiedFiles(dir string) (paths []string, err error) {
 	files, err := readDir(dir)
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), copyPrefix) {
@@ -50,7 +50,7 @@ func copies(dir string) (paths []string, err error) {
 // MoveFrom moves the attachments of a received copy into this store, except those that the store already has and those
 // that were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining attachments.
 func (s *Store) MoveFrom(dir string) error {
-	paths, err := copies(dir)
+	paths, err := listCopiedFiles(dir)
 	if err != nil {
 		return fmt.Errorf("import attachments: %w", err)
 	}
@@ -58,7 +58,7 @@ func (s *Store) MoveFrom(dir string) error {
 	for _, path := range paths {
 		err := s.addFile(path)
 		if err == nil {
-			err = discard(s.dir, path)
+			err = discardFile(s.dir, path)
 		}
 		if err != nil {
 			return fmt.Errorf("import attachments: %w", err)
@@ -81,18 +81,18 @@ func (s *Store) addFile(path string) error {
 func (s *Store) CopyBefore(dir string, index int64) error {
 	names, err := Files(dir)
 	for _, name := range names {
-		var b, before []byte
+		var b, block []byte
 		if b, err = os.ReadFile(filepath.Join(dir, name)); err != nil { //nolint:gosec // the caller names the directory
 			break
 		}
 
-		frames(b, func(at int, f *frame) {
+		forEachFrame(b, func(offset int, f *frame) {
 			if f.entry < index {
-				before = append(before, b[at:at+f.size]...)
+				block = append(block, b[offset:offset+f.size]...)
 			}
 		})
 
-		if err = s.Add(before); err != nil {
+		if err = s.Add(block); err != nil {
 			break
 		}
 	}
@@ -107,7 +107,7 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 func Files(dir string) (names []string, err error) {
 	files, err := readDir(dir)
 	for _, f := range files {
-		if _, is := parseName(f.Name()); is {
+		if _, isSegment := parseSegmentName(f.Name()); isSegment {
 			names = append(names, f.Name())
 		}
 	}
@@ -125,19 +125,21 @@ type InspectedRecord struct {
 // Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
 // changes nothing.
 func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, error) {
-	erased := erasedBy(erasures)
+	erased := newErasureSet(erasures)
 	return func(path string) (found []InspectedRecord, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
-		frames(b, func(_ int, f *frame) {
-			found = append(found, InspectedRecord{Entry: f.entry, Sum: f.sum, Intact: f.there(), Erased: erased.has(f)})
+		forEachFrame(b, func(_ int, f *frame) {
+			found = append(found, InspectedRecord{
+				Entry: f.entry, Sum: f.sum, Intact: f.isIntact(), Erased: erased.covers(f),
+			})
 		})
 		return found, err
 	}
 }
 
 // Add appends the records of a block, except those that the store already has and those that were erased.
-func (s *Store) Add(b []byte) error {
-	missing, err := s.Missing(b)
+func (s *Store) Add(block []byte) error {
+	missing, err := s.Missing(block)
 	if err != nil {
 		return err
 	}
@@ -148,29 +150,29 @@ func (s *Store) Add(b []byte) error {
 
 // Discard removes the attachments from a copy of the state that is no longer needed. The copy may have been made here
 // or received. own is the directory of this node's attachments.
-func Discard(own, dir string) error {
-	paths, err := copies(dir)
+func Discard(storeDir, copyDir string) error {
+	paths, err := listCopiedFiles(copyDir)
 	for _, path := range paths {
-		err = errors.Join(err, discard(own, path))
+		err = errors.Join(err, discardFile(storeDir, path))
 	}
 	return err
 }
 
-// discard removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed file
-// until it reuses the space. It does not overwrite a file that was made here, because that is a link to a file of the
-// store.
-func discard(own, path string) error {
+// discardFile removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed
+// file until it reuses the space. It does not overwrite a file that was made here, because that is a link to a file of
+// the store.
+func discardFile(storeDir, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // a file of the home
 	if err != nil {
 		return err
 	}
 
 	info, err := f.Stat()
-	linked := true
+	isLinked := true
 	if err == nil {
-		linked, err = owns(own, info)
+		isLinked, err = isLinkedFrom(storeDir, info)
 	}
-	if !linked {
+	if !isLinked {
 		_, err = f.WriteAt(make([]byte, info.Size()), 0)
 	}
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
@@ -179,17 +181,17 @@ func discard(own, path string) error {
 	return os.Remove(path)
 }
 
-// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no
+// isLinkedFrom reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no
 // attachment of the store is overwritten.
-func owns(dir string, file fs.FileInfo) (bool, error) {
+func isLinkedFrom(dir string, file fs.FileInfo) (bool, error) {
 	files, err := readDir(dir)
 	if err != nil {
 		return true, err
 	}
 
 	for _, f := range files {
-		own, err := f.Info()
-		if err != nil || os.SameFile(own, file) {
+		info, err := f.Info()
+		if err != nil || os.SameFile(info, file) {
 			return true, nil //nolint:nilerr // the file was renamed meanwhile
 		}
 	}

@@ -26,13 +26,13 @@ type Count struct {
 // It does not hold up pruning, so it may miss an attachment that is being moved.
 func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
 	erasure.Index = math.MaxInt64
-	match := erasedBy([]entry.Erasure{erasure})
+	erased := newErasureSet([]entry.Erasure{erasure})
 
 	var count Count
 	found := map[[sha256.Size]byte]bool{}
-	seen := map[textKey]bool{} // a snapshot can bring a second copy of a record
+	seen := map[attachmentKey]bool{} // a snapshot can bring a second copy of a record
 	visit := func(_ int, f *frame) {
-		if !match.has(f) || seen[f.key()] {
+		if !erased.covers(f) || seen[f.key()] {
 			return
 		}
 
@@ -43,14 +43,14 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 		count.add(f)
 	}
 
-	for _, one := range s.list() {
+	for _, seg := range s.listSegments() {
 		if err := ctx.Err(); err != nil {
 			return Count{}, err
 		}
 
-		err := s.with(one.number, func(file *os.File, size int64) error {
+		err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 			records, err := readAt(file, 0, size)
-			frames(records, visit)
+			forEachFrame(records, visit)
 			return err
 		})
 		if err != nil {
@@ -64,7 +64,7 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 }
 
 func (c *Count) add(f *frame) {
-	if !f.there() {
+	if !f.isIntact() {
 		c.Erased++
 		return
 	}

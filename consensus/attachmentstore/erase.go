@@ -15,16 +15,16 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-const doneName = "erased" // a file with the index of the last erasure that was carried out
+const erasureCursorName = "erased" // a file with the index of the last erasure that was carried out
 
 // Forbid prevents erased attachments from being stored again. all must have every erasure in the ledger.
-func (s *Store) Forbid(all []entry.Erasure) {
-	s.erased.Store(erasedBy(all))
+func (s *Store) Forbid(erasures []entry.Erasure) {
+	s.erased.Store(newErasureSet(erasures))
 }
 
 // IsForbidden reports whether an erasure that [Store.Forbid] knows names this SHA-256.
 func (s *Store) IsForbidden(sum [32]byte) bool {
-	_, named := s.erased.Load().texts[sum]
+	_, named := s.erased.Load().digests[sum]
 	return named
 }
 
@@ -32,9 +32,9 @@ func (s *Store) IsForbidden(sum [32]byte) bool {
 func (s *Store) withoutErased(block []byte) []byte {
 	erased := s.erased.Load()
 	kept := make([]byte, 0, len(block))
-	frames(block, func(at int, f *frame) {
-		if !erased.has(f) {
-			kept = append(kept, block[at:at+f.size]...)
+	forEachFrame(block, func(offset int, f *frame) {
+		if !erased.covers(f) {
+			kept = append(kept, block[offset:offset+f.size]...)
 		}
 	})
 	return kept
@@ -43,89 +43,90 @@ func (s *Store) withoutErased(block []byte) []byte {
 // Erase overwrites the erased attachments that are still in the store, and returns their number. all must have every
 // erasure in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an
 // error, no file of this store contains an erased attachment.
-func (s *Store) Erase(all []entry.Erasure, from int64) (count int, err error) {
-	s.overwriting.Lock()
-	defer s.overwriting.Unlock()
+func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err error) {
+	s.eraseMu.Lock()
+	defer s.eraseMu.Unlock()
 
-	s.Forbid(all)
-	if len(all) == 0 {
+	s.Forbid(erasures)
+	if len(erasures) == 0 {
 		return 0, nil
 	}
 
-	newest := all[len(all)-1].Index
-	done, err := s.done()
-	done = min(done, from-1)
-	if err != nil || done >= newest {
+	latest := erasures[len(erasures)-1].Index
+	cursor, err := s.readErasureCursor()
+	cursor = min(cursor, from-1)
+	if err != nil || cursor >= latest {
 		return 0, err
 	}
 
 	var due []entry.Erasure
-	for i := range all {
-		if all[i].Index > done {
-			due = append(due, all[i])
+	for i := range erasures {
+		if erasures[i].Index > cursor {
+			due = append(due, erasures[i])
 		}
 	}
 
-	match := erasedBy(due)
-	for i, one := range s.list() {
-		if one.sums != nil && match.spares(one.sums) {
+	erased := newErasureSet(due)
+	for i, seg := range s.listSegments() {
+		if seg.digestPrefixes != nil && erased.canSkipSegment(seg.digestPrefixes) {
 			continue
 		}
 
-		n, sums, err := s.eraseIn(one.number, match)
+		n, prefixes, err := s.eraseInSegment(seg.number, erased)
 		if err != nil {
 			return count, fmt.Errorf("erase attachments: %w", err)
 		}
 
 		count += n
-		if one.sealed {
+		if seg.sealed {
 			s.mu.Lock()
-			s.segments[i].sums = sums // no segment is pruned during an erasure
+			s.segments[i].digestPrefixes = prefixes // no segment is pruned during an erasure
 			s.mu.Unlock()
 		}
 	}
 
-	return count, s.setDone(newest)
+	return count, s.writeErasureCursor(latest)
 }
 
-// eraseIn overwrites the matching attachments of a segment. It returns their number, and the segment's [segment.sums].
-func (s *Store) eraseIn(number uint32, match *erased) (count int, sums map[[4]byte]bool, err error) {
-	sums = map[[4]byte]bool{}
-	noteAndMatch := func(f *frame) bool {
+// eraseInSegment overwrites the matching attachments of a segment. It returns their number, and the segment's
+// [segment.digestPrefixes].
+func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, prefixes map[[4]byte]bool, err error) {
+	prefixes = map[[4]byte]bool{}
+	collectAndMatch := func(f *frame) bool {
 		if len(f.session) == 0 {
-			sums[[4]byte(f.sum[:])] = true
+			prefixes[[4]byte(f.sum[:])] = true
 		}
-		return match.has(f)
+		return erased.covers(f)
 	}
 
-	err = s.with(number, func(file *os.File, size int64) (err error) {
-		count, err = overwrite(file, size, noteAndMatch)
+	err = s.withSegmentFile(number, func(file *os.File, size int64) (err error) {
+		count, err = zeroMatchingBodies(file, size, collectAndMatch)
 		return err
 	})
-	return count, sums, err
+	return count, prefixes, err
 }
 
-// overwrite durably zeroes the bodies of the records that match. It calls match for every record.
-func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
+// zeroMatchingBodies durably zeroes the bodies of the records that match. It calls match for every record.
+func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
 	b := make([]byte, size)
 	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {
 		return 0, err
 	}
 
 	matched := false
-	frames(b, func(at int, one *frame) {
-		if !match(one) {
+	forEachFrame(b, func(offset int, record *frame) {
+		if !match(record) {
 			return
 		}
 		matched = true
 
 		// A damaged body, or one that a crash left half erased, no longer has its hash, but can still be read.
-		if len(bytes.TrimLeft(one.body, "\x00")) == 0 {
+		if len(bytes.TrimLeft(record.body, "\x00")) == 0 {
 			return
 		}
 
 		count++
-		_, werr := f.WriteAt(make([]byte, len(one.body)), int64(at+one.header))
+		_, werr := f.WriteAt(make([]byte, len(record.body)), int64(offset+record.headerBytes))
 		err = errors.Join(err, werr)
 	})
 
@@ -136,9 +137,9 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 	return count, err
 }
 
-// done returns the index of the last erasure that was carried out, or -1.
-func (s *Store) done() (int64, error) {
-	b, err := os.ReadFile(filepath.Join(s.dir, doneName))
+// readErasureCursor returns the index of the last erasure that was carried out, or -1.
+func (s *Store) readErasureCursor() (int64, error) {
+	b, err := os.ReadFile(filepath.Join(s.dir, erasureCursorName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return -1, nil
 	}
@@ -153,11 +154,11 @@ func (s *Store) done() (int64, error) {
 	return n, nil
 }
 
-func (s *Store) setDone(entry int64) error {
-	if len(s.list()) == 0 {
+func (s *Store) writeErasureCursor(entry int64) error {
+	if len(s.listSegments()) == 0 {
 		return nil // there is no directory, and nothing to look through at the next start
 	}
-	if err := durable.Replace(filepath.Join(s.dir, doneName), fmt.Appendf(nil, "%d\n", entry)); err != nil {
+	if err := durable.Replace(filepath.Join(s.dir, erasureCursorName), fmt.Appendf(nil, "%d\n", entry)); err != nil {
 		return fmt.Errorf("write erasure records: %w", err)
 	}
 	return nil

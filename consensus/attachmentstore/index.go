@@ -21,9 +21,9 @@ const (
 //
 // The index is in memory. It reads each part of a segment once, when a lookup first needs it.
 type index struct {
-	mu     sync.Mutex       // taken before Store.mu
-	spans  map[int64][]span // by group
-	readTo map[uint32]int64 // by segment: the bytes that are indexed, or wholeSegment
+	mu           sync.Mutex       // taken before Store.mu
+	spans        map[int64][]span // by group
+	indexedBytes map[uint32]int64 // by segment: the bytes that are indexed, or wholeSegment
 }
 
 const wholeSegment = math.MaxInt64
@@ -38,34 +38,34 @@ type span struct {
 func entryBit(entry int64) uint64 { return 1 << (entry % groupEntries) }
 
 // add adds a record. The caller must hold mu.
-func (x *index) add(entry int64, at Location) {
+func (x *index) add(entry int64, location Location) {
 	group := entry / groupEntries
 	spans := x.spans[group]
 
 	if len(spans) > 0 {
 		last := &spans[len(spans)-1]
-		adjoins := last.Segment == at.Segment && last.Offset+last.Length == at.Offset
-		if adjoins && last.Length+at.Length <= spanBytesMax {
-			last.Length += at.Length
+		adjoins := last.Segment == location.Segment && last.Offset+last.Length == location.Offset
+		if adjoins && last.Length+location.Length <= spanBytesMax {
+			last.Length += location.Length
 			last.entries |= entryBit(entry)
 			return
 		}
 	}
 
-	x.spans[group] = append(spans, span{Location: at, entries: entryBit(entry)})
+	x.spans[group] = append(spans, span{Location: location, entries: entryBit(entry)})
 }
 
-// placesOf returns the places of the spans that have a record of an entry. Call [Store.indexEntries] first.
-func (x *index) placesOf(entry int64) (places []Location) {
+// locationsOf returns the places of the spans that have a record of an entry. Call [Store.indexEntries] first.
+func (x *index) locationsOf(entry int64) (locations []Location) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	for _, one := range x.spans[entry/groupEntries] {
-		if one.entries&entryBit(entry) != 0 {
-			places = append(places, one.Location)
+	for _, sp := range x.spans[entry/groupEntries] {
+		if sp.entries&entryBit(entry) != 0 {
+			locations = append(locations, sp.Location)
 		}
 	}
-	return places
+	return locations
 }
 
 // indexEntries completes the index for the entries from first to last.
@@ -73,11 +73,11 @@ func (s *Store) indexEntries(first, last int64) error {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 
-	for number, end := range s.unindexed(first, last) {
-		start := s.index.readTo[number]
-		err := s.with(number, func(file *os.File, size int64) error {
+	for number, end := range s.unindexedSegments(first, last) {
+		start := s.index.indexedBytes[number]
+		err := s.withSegmentFile(number, func(file *os.File, size int64) error {
 			rest, err := readAt(file, start, max(0, min(end, size)-start))
-			frames(rest, func(at int, f *frame) {
+			forEachFrame(rest, func(at int, f *frame) {
 				//nolint:gosec // a segment is far below 4 GiB
 				offset, length := uint32(start)+uint32(at), uint32(f.size)
 				s.index.add(f.entry, Location{Segment: number, Offset: offset, Length: length})
@@ -88,54 +88,54 @@ func (s *Store) indexEntries(first, last int64) error {
 			return fmt.Errorf("index attachments: %w", err)
 		}
 
-		s.index.readTo[number] = end
+		s.index.indexedBytes[number] = end
 	}
 	return nil
 }
 
-// unindexed returns the ends of the segments that may have entries from first to last, and that the index has not read
-// that far. The caller must hold index.mu.
-func (s *Store) unindexed(first, last int64) map[uint32]int64 {
+// unindexedSegments returns the ends of the segments that may have entries from first to last, and that the index has
+// not read that far. The caller must hold index.mu.
+func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	ends := map[uint32]int64{}
-	for _, one := range s.segments {
+	for _, seg := range s.segments {
 		end := int64(wholeSegment)
-		if !one.sealed {
-			end = s.size // the file may soon have a part of the next block
+		if !seg.sealed {
+			end = s.activeSize // the file may soon have a part of the next block
 		}
 
-		overlaps := one.first <= last && one.last >= first
-		if overlaps && s.index.readTo[one.number] < end {
-			ends[one.number] = end
+		overlaps := seg.first <= last && seg.last >= first
+		if overlaps && s.index.indexedBytes[seg.number] < end {
+			ends[seg.number] = end
 		}
 	}
 	return ends
 }
 
-// visitPlaces visits the records at some places, each once, in the order in which they were written.
-func (s *Store) visitPlaces(places []Location, visit func(f *frame)) error {
+// forEachFrameAt visits the records at some places, each once, in the order in which they were written.
+func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error {
 	// A span may have grown between two lookups, so the longest place at an offset counts.
-	slices.SortFunc(places, func(a, b Location) int {
+	slices.SortFunc(locations, func(a, b Location) int {
 		longestFirst := cmp.Compare(b.Length, a.Length)
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
 	})
-	places = slices.CompactFunc(places, func(a, b Location) bool {
+	locations = slices.CompactFunc(locations, func(a, b Location) bool {
 		return a.Segment == b.Segment && a.Offset == b.Offset
 	})
 
-	for len(places) > 0 {
-		number := places[0].Segment
-		err := s.with(number, func(file *os.File, _ int64) error {
-			for len(places) > 0 && places[0].Segment == number {
-				records, err := readAt(file, int64(places[0].Offset), int64(places[0].Length))
+	for len(locations) > 0 {
+		number := locations[0].Segment
+		err := s.withSegmentFile(number, func(file *os.File, _ int64) error {
+			for len(locations) > 0 && locations[0].Segment == number {
+				records, err := readAt(file, int64(locations[0].Offset), int64(locations[0].Length))
 				if err != nil {
 					return err
 				}
 
-				frames(records, func(_ int, f *frame) { visit(f) })
-				places = places[1:]
+				forEachFrame(records, func(_ int, f *frame) { visit(f) })
+				locations = locations[1:]
 			}
 			return nil
 		})

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	stagedName = "staged" // the subdirectory of the staged attachments
-	placeBytes = 12       // of a [Location] in a Raft entry
+	stagedName    = "staged" // the subdirectory of the staged attachments
+	locationBytes = 12       // of a [Location] in a Raft entry
 )
 
 // ErrReleased means that a Raft entry's attachments were released, and this process does not know their ledger entries.
@@ -36,14 +36,14 @@ type Log struct {
 	raft.LogStore
 	Attachments *Store // the attachments of ledger entries
 
-	staging  sync.RWMutex // read-locked while a place is in use; guards released
-	staged   *Store
-	released uint64 // the Raft entries up to this index have no staged attachments
-	// uncertain is set once an append has failed. Its entries are not in the log now, but may be after a restart.
-	uncertain atomic.Bool
+	stagingMu     sync.RWMutex // read-locked while a place is in use; guards released
+	staged        *Store
+	releasedIndex uint64 // the Raft entries up to this index have no staged attachments
+	// appendFailed is set once an append has failed. Its entries are not in the log now, but may be after a restart.
+	appendFailed atomic.Bool
 
-	mu      sync.Mutex
-	applied map[uint64]entryRange // by Raft index: where its records are in Attachments
+	mu          sync.Mutex
+	entryRanges map[uint64]entryRange // by Raft index: where its records are in Attachments
 }
 
 // entryRange is an inclusive range of ledger entries. It is empty if first > last.
@@ -51,7 +51,7 @@ type entryRange struct{ first, last int64 }
 
 // OpenLog opens the attachments in dir for a log. snapshot is the index of the latest Raft snapshot, or 0.
 func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
-	texts, err := Open(dir)
+	attachments, err := Open(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -62,11 +62,11 @@ func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
 	}
 
 	return &Log{
-		LogStore:    log,
-		Attachments: texts,
-		staged:      staged,
-		released:    snapshot,
-		applied:     map[uint64]entryRange{},
+		LogStore:      log,
+		Attachments:   attachments,
+		staged:        staged,
+		releasedIndex: snapshot,
+		entryRanges:   map[uint64]entryRange{},
 	}, nil
 }
 
@@ -84,8 +84,8 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 		return l.LogStore.StoreLogs(logs)
 	}
 
-	l.staging.RLock()
-	defer l.staging.RUnlock()
+	l.stagingMu.RLock()
+	defer l.stagingMu.RUnlock()
 
 	// Raft still uses the original entries, so change copies.
 	stored := slices.Clone(logs)
@@ -94,13 +94,13 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 			continue
 		}
 
-		place, err := l.staged.appendUnsynced(l.Attachments.withoutErased(log.Extensions))
+		location, err := l.staged.appendUnsynced(l.Attachments.withoutErased(log.Extensions))
 		if err != nil {
 			return err
 		}
 
 		stored[i] = new(*log)
-		stored[i].Extensions = place.encode()
+		stored[i].Extensions = location.encode()
 	}
 
 	if err := l.staged.Sync(); err != nil {
@@ -109,7 +109,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 
 	err := l.LogStore.StoreLogs(stored)
 	if err != nil {
-		l.uncertain.Store(true)
+		l.appendFailed.Store(true)
 	}
 	return err
 }
@@ -120,16 +120,16 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 		return err
 	}
 
-	place, err := placeOf(log)
+	location, err := decodeLocation(log)
 	if err != nil {
 		return err
 	}
 
-	l.staging.RLock()
-	defer l.staging.RUnlock()
+	l.stagingMu.RLock()
+	defer l.stagingMu.RUnlock()
 
-	if index > l.released {
-		log.Extensions, err = l.readStaged(place)
+	if index > l.releasedIndex {
+		log.Extensions, err = l.readStaged(location)
 	} else {
 		log.Extensions, err = l.readReleased(index)
 	}
@@ -137,10 +137,10 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 }
 
 // readStaged fails if a record is damaged, because an entry must not be applied or replicated without its attachments.
-func (l *Log) readStaged(place Location) ([]byte, error) {
-	block, err := l.staged.Read(place)
-	if err == nil && len(block) != int(place.Length) {
-		return nil, fmt.Errorf("file %08d in %s %w", place.Segment, l.staged.dir, ErrDamaged)
+func (l *Log) readStaged(location Location) ([]byte, error) {
+	block, err := l.staged.Read(location)
+	if err == nil && len(block) != int(location.Length) {
+		return nil, fmt.Errorf("file %08d in %s %w", location.Segment, l.staged.dir, ErrDamaged)
 	}
 	return block, err
 }
@@ -149,7 +149,7 @@ func (l *Log) readStaged(place Location) ([]byte, error) {
 // the records can name their ledger entries.
 func (l *Log) readReleased(index uint64) (block []byte, err error) {
 	l.mu.Lock()
-	entries, known := l.applied[index]
+	entries, known := l.entryRanges[index]
 	l.mu.Unlock()
 
 	if !known {
@@ -164,17 +164,17 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 }
 
 func (p Location) encode() []byte {
-	b := binary.BigEndian.AppendUint32(make([]byte, 0, placeBytes), p.Segment)
+	b := binary.BigEndian.AppendUint32(make([]byte, 0, locationBytes), p.Segment)
 	b = binary.BigEndian.AppendUint32(b, p.Offset)
 	return binary.BigEndian.AppendUint32(b, p.Length)
 }
 
-// placeOf returns the place that a stored entry names.
-func placeOf(stored *raft.Log) (Location, error) {
+// decodeLocation returns the place that a stored entry names.
+func decodeLocation(stored *raft.Log) (Location, error) {
 	b := stored.Extensions
-	if len(b) != placeBytes {
+	if len(b) != locationBytes {
 		return Location{}, fmt.Errorf("log entry %d has an attachment reference of %d bytes, expected %d",
-			stored.Index, len(b), placeBytes)
+			stored.Index, len(b), locationBytes)
 	}
 
 	return Location{

@@ -16,108 +16,108 @@ import (
 //
 // A segment stays while Raft's log or a Raft snapshot has it, because another voter may still need its attachments. A
 // later call deletes it. Call PruneBefore from one goroutine at a time.
-func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[int64]bool, error)) error {
-	due, err := l.Attachments.segmentsBefore(first)
+func (l *Log) PruneBefore(ctx context.Context, first int64, keptEntries func() (map[int64]bool, error)) error {
+	due, err := l.Attachments.prunableSegments(first)
 	if err != nil {
 		return err
 	}
 
-	needed := l.oldestApplied()
-	due = slices.DeleteFunc(due, func(one *segment) bool { return one.last >= needed })
+	needed := l.oldestNeededEntry()
+	due = slices.DeleteFunc(due, func(seg *segment) bool { return seg.last >= needed })
 	if len(due) == 0 {
 		return nil
 	}
 
-	keep, err := lasting()
+	keep, err := keptEntries()
 	if err != nil {
 		return err
 	}
 
 	// On a full disk no attachment can move, but other segments can go and make room.
 	var failure error
-	for _, one := range due {
+	for _, seg := range due {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := l.Attachments.prune(one, first, keep); err != nil {
+		if err := l.Attachments.pruneSegment(seg, first, keep); err != nil {
 			failure = fmt.Errorf("prune attachments: %w", err)
 		}
 	}
 	return errors.Join(failure, ctx.Err())
 }
 
-// oldestApplied returns the lowest ledger entry whose attachments [Log.GetLog] may need, or [math.MaxInt64].
-func (l *Log) oldestApplied() int64 {
+// oldestNeededEntry returns the lowest ledger entry whose attachments [Log.GetLog] may need, or [math.MaxInt64].
+func (l *Log) oldestNeededEntry() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	oldest := int64(math.MaxInt64)
-	for _, entries := range l.applied {
+	for _, entries := range l.entryRanges {
 		oldest = min(oldest, entries.first)
 	}
 	return oldest
 }
 
-// segmentsBefore returns the sealed segments that have only entries before first, oldest first.
-func (s *Store) segmentsBefore(first int64) (due []*segment, err error) {
+// prunableSegments returns the sealed segments that have only entries before first, oldest first.
+func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	// Each cut begins a new segment. A quiet region would otherwise need years to fill one.
-	if first > s.cut {
-		s.cut = first
-		if err := s.end(); err != nil {
+	if first > s.pruneBoundary {
+		s.pruneBoundary = first
+		if err := s.sealActiveSegment(); err != nil {
 			return nil, fmt.Errorf("prune attachments: %w", err)
 		}
 	}
 
-	for _, one := range s.segments {
-		if one.sealed && one.last < first && one.keptAt < first {
-			due = append(due, one)
+	for _, seg := range s.segments {
+		if seg.sealed && seg.last < first && seg.skippedAt < first {
+			due = append(due, seg)
 		}
 	}
 	return due, nil
 }
 
-// prune moves the lasting attachments out of a sealed segment, and removes it.
-func (s *Store) prune(one *segment, first int64, keep map[int64]bool) error {
-	s.overwriting.Lock()
-	defer s.overwriting.Unlock()
-	s.moving.Lock()
-	defer s.moving.Unlock()
+// pruneSegment moves the lasting attachments out of a sealed segment, and removes it.
+func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) error {
+	s.eraseMu.Lock()
+	defer s.eraseMu.Unlock()
+	s.moveMu.Lock()
+	defer s.moveMu.Unlock()
 
-	info, err := os.Stat(s.path(one))
+	info, err := os.Stat(s.path(seg))
 	if err != nil || hasOtherLinks(info) {
 		return err
 	}
-	records, err := os.ReadFile(s.path(one))
+	records, err := os.ReadFile(s.path(seg))
 	if err != nil {
 		return err
 	}
 
-	var lasting []byte
-	frames(records, func(at int, f *frame) {
-		if keep[f.entry] && f.there() {
-			lasting = append(lasting, records[at:at+f.size]...)
+	var kept []byte
+	forEachFrame(records, func(offset int, f *frame) {
+		if keep[f.entry] && f.isIntact() {
+			kept = append(kept, records[offset:offset+f.size]...)
 		}
 	})
 
-	if nothingToGain := len(lasting) > 0 && len(lasting) == len(records); nothingToGain {
+	if nothingToGain := len(kept) > 0 && len(kept) == len(records); nothingToGain {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		one.keptAt = first
+		seg.skippedAt = first
 		return nil
 	}
 
 	// After a crash, the attachments may have moved already.
-	lasting, err = s.missingBeside(one.number, lasting)
+	kept, err = s.missingExcept(seg.number, kept)
 	if err != nil {
 		return err
 	}
-	if _, err := s.Append(lasting); err != nil {
+	if _, err := s.Append(kept); err != nil {
 		return err
 	}
-	return s.remove(one)
+	return s.removeSegment(seg)
 }
 
 func hasOtherLinks(file fs.FileInfo) bool {
@@ -125,43 +125,43 @@ func hasOtherLinks(file fs.FileInfo) bool {
 	return ok && stat.Nlink > 1
 }
 
-// remove deletes a sealed segment. It overwrites the file first, because no later erasure can reach its bytes.
-func (s *Store) remove(one *segment) error {
-	err := s.with(one.number, func(file *os.File, size int64) error {
-		return errors.Join(zero(file, 0, size), file.Sync())
+// removeSegment deletes a sealed segment. It overwrites the file first, because no later erasure can reach its bytes.
+func (s *Store) removeSegment(seg *segment) error {
+	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
+		return errors.Join(zeroRange(file, 0, size), file.Sync())
 	})
 	// A file system that needs room for that does not write in place, so overwriting is of no use there.
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
 
-	s.index.drop(one)
+	s.index.dropSegment(seg)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := os.Remove(s.path(one)); err != nil {
+	if err := os.Remove(s.path(seg)); err != nil {
 		return err
 	}
-	s.segments = slices.DeleteFunc(s.segments, func(other *segment) bool { return other == one })
+	s.segments = slices.DeleteFunc(s.segments, func(other *segment) bool { return other == seg })
 	return nil
 }
 
-// drop forgets the spans of a segment.
-func (x *index) drop(gone *segment) {
+// dropSegment forgets the spans of a segment.
+func (x *index) dropSegment(seg *segment) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if x.readTo[gone.number] == 0 {
+	if x.indexedBytes[seg.number] == 0 {
 		return
 	}
-	delete(x.readTo, gone.number)
+	delete(x.indexedBytes, seg.number)
 
 	for group, spans := range x.spans {
-		if group > gone.last/groupEntries {
+		if group > seg.last/groupEntries {
 			continue
 		}
 
-		x.spans[group] = slices.DeleteFunc(spans, func(one span) bool { return one.Segment == gone.number })
+		x.spans[group] = slices.DeleteFunc(spans, func(sp span) bool { return sp.Segment == seg.number })
 		if len(x.spans[group]) == 0 {
 			delete(x.spans, group)
 		}

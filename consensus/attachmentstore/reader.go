@@ -16,7 +16,7 @@ import (
 type Reader struct {
 	dir      string
 	segments []*segment // by first entry
-	erased   *erased
+	erased   *erasureSet
 }
 
 // NewReader lists the files in a directory. The reader leaves out the attachments that the erasures name, because the
@@ -27,10 +27,10 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 
-	reader := &Reader{dir: dir, erased: erasedBy(erasures)}
+	reader := &Reader{dir: dir, erased: newErasureSet(erasures)}
 	for _, file := range files {
-		if one, ok := parseName(file.Name()); ok && one.sealed {
-			reader.segments = append(reader.segments, one)
+		if seg, ok := parseSegmentName(file.Name()); ok && seg.sealed {
+			reader.segments = append(reader.segments, seg)
 		}
 	}
 	slices.SortStableFunc(reader.segments, func(a, b *segment) int { return cmp.Compare(a.first, b.first) })
@@ -50,9 +50,9 @@ func NewStoppedReader(dir string) (*Reader, error) {
 		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 	for _, file := range files {
-		if one, ok := parseName(file.Name()); ok && !one.sealed {
-			one.last = math.MaxInt64
-			reader.segments = append(reader.segments, one)
+		if seg, ok := parseSegmentName(file.Name()); ok && !seg.sealed {
+			seg.last = math.MaxInt64
+			reader.segments = append(reader.segments, seg)
 		}
 	}
 	return reader, nil
@@ -61,29 +61,29 @@ func NewStoppedReader(dir string) (*Reader, error) {
 // From is like [Store.From]. It holds one file in memory at a time.
 func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	next = last + 1
-	for _, one := range r.segments {
-		if one.first >= next || one.last < first {
+	for _, seg := range r.segments {
+		if seg.first >= next || seg.last < first {
 			continue
 		}
 
-		content, err := os.ReadFile(filepath.Join(r.dir, one.name()))
+		content, err := os.ReadFile(filepath.Join(r.dir, seg.name()))
 		if err != nil {
 			return nil, 0, fmt.Errorf("read attachments: %w", err)
 		}
 
-		frames(content, func(_ int, f *frame) {
-			if f.entry >= first && f.entry < next && !r.erased.has(f) && f.there() {
-				records = append(records, f.record())
+		forEachFrame(content, func(_ int, f *frame) {
+			if f.entry >= first && f.entry < next && !r.erased.covers(f) && f.isIntact() {
+				records = append(records, f.toRecord())
 			}
 		})
-		records, next = firstBytes(records, next, bytesMax)
+		records, next = sortAndLimit(records, next, bytesMax)
 	}
 	return records, next, nil
 }
 
-// firstBytes sorts records of entries before end, and cuts them after the entry that reaches bytesMax. next is the
+// sortAndLimit sorts records of entries before end, and cuts them after the entry that reaches bytesMax. next is the
 // first entry that it leaves out, or end.
-func firstBytes(records []Record, end, bytesMax int64) (_ []Record, next int64) {
+func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64) {
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
 	for i := range records {
 		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
@@ -96,6 +96,6 @@ func firstBytes(records []Record, end, bytesMax int64) (_ []Record, next int64) 
 
 // FirstEntry returns the lowest entry with an attachment in a sealed file of a store, by the file's name.
 func FirstEntry(name string) int64 {
-	one, _ := parseName(name)
-	return one.first
+	seg, _ := parseSegmentName(name)
+	return seg.first
 }

@@ -13,16 +13,16 @@ import (
 //
 //	4 bytes   CRC-32C of the header after it
 //	2, 2, 4   lengths of session, agent and body
-//	8         index of the ledger's entry; see also firstProposed
+//	8         index of the ledger's entry; see also proposedEntryBase
 //	32        SHA-256 of the body
 //	          session, agent
 //	          body: salt and text, all zeros once erased
 const (
-	checksumBytes = 4
-	fixedBytes    = checksumBytes + 2 + 2 + 4 + 8 + sha256.Size
-	sessionBytes  = session.IDBytesMax
-	agentBytesMax = 256
-	bodyBytesMax  = attachment.SaltBytes + attachment.TextBytesMax
+	checksumBytes    = 4
+	fixedHeaderBytes = checksumBytes + 2 + 2 + 4 + 8 + sha256.Size
+	sessionBytesMax  = session.IDBytesMax
+	agentBytesMax    = 256
+	bodyBytesMax     = attachment.SaltBytes + attachment.TextBytesMax
 )
 
 // Record is an attachment that belongs to an entry of the ledger.
@@ -58,68 +58,71 @@ func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size
 }
 
 type frame struct {
-	entry          int64
-	sum            [sha256.Size]byte
-	session, agent []byte
-	header, size   int // bytes
-	body           []byte
+	entry             int64
+	sum               [sha256.Size]byte
+	session, agent    []byte
+	headerBytes, size int // bytes
+	body              []byte
 }
 
 // parseFrame decodes the record at the start of b. ok is false if it is incomplete or damaged.
 func parseFrame(b []byte) (f frame, ok bool) {
-	if len(b) < fixedBytes {
+	if len(b) < fixedHeaderBytes {
 		return f, false
 	}
 
 	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
-	f.header = fixedBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
+	f.headerBytes = fixedHeaderBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
 	bodyLen := binary.BigEndian.Uint32(b[8:])
 	bodyFits := bodyLen > attachment.SaltBytes && bodyLen <= bodyBytesMax
-	headerFits := sessionLen <= sessionBytes && f.header <= fixedBytes+sessionBytes+agentBytesMax
+	headerFits := sessionLen <= sessionBytesMax && f.headerBytes <= fixedHeaderBytes+sessionBytesMax+agentBytesMax
 	if !bodyFits || !headerFits {
 		return f, false
 	}
 
-	f.size = f.header + int(bodyLen)
-	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.header]) {
+	f.size = f.headerBytes + int(bodyLen)
+	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.headerBytes]) {
 		return f, false
 	}
 
 	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
 	f.sum = [sha256.Size]byte(b[20:])
-	f.session = b[fixedBytes : fixedBytes+sessionLen]
-	f.agent = b[fixedBytes+sessionLen : f.header]
-	f.body = b[f.header:f.size]
+	f.session = b[fixedHeaderBytes : fixedHeaderBytes+sessionLen]
+	f.agent = b[fixedHeaderBytes+sessionLen : f.headerBytes]
+	f.body = b[f.headerBytes:f.size]
 	return f, f.entry >= 0
 }
 
-// frames calls visit for each record in b with its position. It stops at the first damaged record.
+// forEachFrame calls visit for each record in b with its position. It stops at the first damaged record.
 // The frame is valid only during the call.
-func frames(b []byte, visit func(at int, f *frame)) {
+func forEachFrame(b []byte, visit func(offset int, f *frame)) {
 	var f frame // one for all records, because it escapes to the heap
-	for at := 0; at < len(b); {
+	for offset := 0; offset < len(b); {
 		var ok bool
-		f, ok = parseFrame(b[at:])
+		f, ok = parseFrame(b[offset:])
 		if !ok {
 			return
 		}
-		visit(at, &f)
-		at += f.size
+		visit(offset, &f)
+		offset += f.size
 	}
 }
 
-// textKey identifies an attachment of an entry.
-type textKey struct {
+// attachmentKey identifies an attachment of an entry.
+type attachmentKey struct {
 	entry int64
 	sum   [sha256.Size]byte
 }
 
-func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
+func (f *frame) key() attachmentKey { return attachmentKey{f.entry, f.sum} }
 
-// there reports whether the attachment is neither erased nor damaged.
-func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
+// isIntact reports whether the attachment is neither erased nor damaged.
+func (f *frame) isIntact() bool { return sha256.Sum256(f.body) == f.sum }
 
-func (f *frame) record() Record {
-	text := attachment.Attachment{Salt: [attachment.SaltBytes]byte(f.body), Text: string(f.body[attachment.SaltBytes:])}
-	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: text}
+func (f *frame) toRecord() Record {
+	content := attachment.Attachment{
+		Salt: [attachment.SaltBytes]byte(f.body),
+		Text: string(f.body[attachment.SaltBytes:]),
+	}
+	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: content}
 }

@@ -12,14 +12,14 @@ import (
 )
 
 // HasStaged reports whether any file of staged attachments exists.
-func (l *Log) HasStaged() bool { return len(l.staged.list()) > 0 }
+func (l *Log) HasStaged() bool { return len(l.staged.listSegments()) > 0 }
 
 // Release durably overwrites every staged byte that no Raft entry after a snapshot names. That includes the attachments
 // of rejected proofs, of entries that another leader has replaced, and of writes that a crash interrupted.
 //
 // Texts must have been synced for that snapshot. Call Release from one goroutine at a time.
 func (l *Log) Release(snapshot uint64) error {
-	segments, err := l.sealStaged(snapshot)
+	segments, err := l.sealStagedSegments(snapshot)
 	if err != nil {
 		return err
 	}
@@ -29,35 +29,35 @@ func (l *Log) Release(snapshot uint64) error {
 
 	// Entries are staged in the order of the log, so the places of a segment ascend.
 	needed := map[uint32][]Location{}
-	err = l.visitStaged(snapshot+1, math.MaxUint64, func(_ *raft.Log, place Location) error {
-		needed[place.Segment] = append(needed[place.Segment], place)
+	err = l.forEachStagedEntry(snapshot+1, math.MaxUint64, func(_ *raft.Log, location Location) error {
+		needed[location.Segment] = append(needed[location.Segment], location)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	for _, one := range segments {
-		if err := l.staged.keepOnly(one, needed[one.number]); err != nil {
+	for _, seg := range segments {
+		if err := l.staged.zeroExcept(seg, needed[seg.number]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sealStaged returns all staged segments. Every Raft entry that names one of them is already in the log.
-func (l *Log) sealStaged(snapshot uint64) ([]*segment, error) {
-	l.staging.Lock()
-	defer l.staging.Unlock()
+// sealStagedSegments returns all staged segments. Every Raft entry that names one of them is already in the log.
+func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
+	l.stagingMu.Lock()
+	defer l.stagingMu.Unlock()
 
-	if l.uncertain.Load() {
+	if l.appendFailed.Load() {
 		return nil, errors.New("attachments cannot be released until the next restart because a Raft log append failed")
 	}
-	l.released = snapshot
+	l.releasedIndex = snapshot
 
 	l.staged.mu.Lock()
 	defer l.staged.mu.Unlock()
-	return slices.Clone(l.staged.segments), l.staged.end()
+	return slices.Clone(l.staged.segments), l.staged.sealActiveSegment()
 }
 
 // forgetTruncated forgets the applied Raft entries that the log no longer has.
@@ -69,12 +69,12 @@ func (l *Log) forgetTruncated() error {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.applied, func(index uint64, _ entryRange) bool { return index < first })
+	maps.DeleteFunc(l.entryRanges, func(index uint64, _ entryRange) bool { return index < first })
 	return nil
 }
 
-// visitStaged visits the stored Raft entries from first to last that name a place.
-func (l *Log) visitStaged(first, last uint64, visit func(*raft.Log, Location) error) error {
+// forEachStagedEntry visits the stored Raft entries from first to last that name a place.
+func (l *Log) forEachStagedEntry(first, last uint64, visit func(*raft.Log, Location) error) error {
 	end, err := l.LastIndex()
 	if err != nil {
 		return err
@@ -93,41 +93,41 @@ func (l *Log) visitStaged(first, last uint64, visit func(*raft.Log, Location) er
 			continue
 		}
 
-		place, err := placeOf(&log)
+		location, err := decodeLocation(&log)
 		if err != nil {
 			return err
 		}
-		if err := visit(&log, place); err != nil {
+		if err := visit(&log, location); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// keepOnly durably overwrites a sealed segment outside of some ascending places. Without any, it removes the segment.
-func (s *Store) keepOnly(one *segment, places []Location) error {
-	if len(places) == 0 {
-		return s.remove(one)
+// zeroExcept durably overwrites a sealed segment outside of some ascending places. Without any, it removes the segment.
+func (s *Store) zeroExcept(seg *segment, locations []Location) error {
+	if len(locations) == 0 {
+		return s.removeSegment(seg)
 	}
 
-	return s.with(one.number, func(file *os.File, size int64) error {
+	return s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 		var from int64
-		for _, place := range places {
-			if err := zero(file, from, int64(place.Offset)); err != nil {
+		for _, location := range locations {
+			if err := zeroRange(file, from, int64(location.Offset)); err != nil {
 				return err
 			}
-			from = int64(place.Offset) + int64(place.Length)
+			from = int64(location.Offset) + int64(location.Length)
 		}
 
-		if err := zero(file, from, size); err != nil {
+		if err := zeroRange(file, from, size); err != nil {
 			return err
 		}
 		return file.Sync()
 	})
 }
 
-// zero overwrites the bytes from ≤ offset < to.
-func zero(file *os.File, from, to int64) error {
+// zeroRange overwrites the bytes from ≤ offset < to.
+func zeroRange(file *os.File, from, to int64) error {
 	_, err := file.WriteAt(make([]byte, max(0, to-from)), from)
 	return err
 }

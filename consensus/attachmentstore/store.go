@@ -35,19 +35,19 @@ const (
 type Store struct {
 	dir    string
 	index  index
-	erased atomic.Pointer[erased]
+	erased atomic.Pointer[erasureSet]
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
-	overwriting sync.Mutex   // held during an erasure
-	moving      sync.RWMutex // read-locked by a caller that must not miss an attachment that changes segments
+	eraseMu sync.Mutex   // held during an erasure
+	moveMu  sync.RWMutex // read-locked by a caller that must not miss an attachment that changes segments
 
-	mu       sync.Mutex // guards the fields below
-	segments []*segment // by number; the last one may be open for appending
-	open     *os.File   // the last segment; nil if the next append begins a new one
-	size     int64      // size of the open segment
-	failure  error      // of a sync, after which the content of the disk is unknown
-	arrived  int64      // see Arrived
-	cut      int64      // the highest first entry of [Log.PruneBefore]
+	mu            sync.Mutex // guards the fields below
+	segments      []*segment // by number; the last one may be open for appending
+	active        *os.File   // the last segment; nil if the next append begins a new one
+	activeSize    int64      // size of the open segment
+	failure       error      // of a sync, after which the content of the disk is unknown
+	lowestArrived int64      // see Arrived
+	pruneBoundary int64      // the highest first entry of [Log.PruneBefore]
 }
 
 // segment is a file of records. When it is sealed, its name gets the range of its entries.
@@ -55,10 +55,10 @@ type segment struct {
 	number      uint32
 	first, last int64 // entries
 	sealed      bool
-	keptAt      int64 // the last cut at which it had only lasting attachments
-	// sums has the first bytes of the digests of its attachments outside of sessions. It is nil until an erasure has
-	// read the sealed segment.
-	sums map[[4]byte]bool
+	skippedAt   int64 // the last cut at which it had only lasting attachments
+	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions. It is nil until an
+	// erasure has read the sealed segment.
+	digestPrefixes map[[4]byte]bool
 }
 
 func (s *segment) name() string {
@@ -68,7 +68,7 @@ func (s *segment) name() string {
 	return fmt.Sprintf("%08d-%d-%d", s.number, s.first, s.last)
 }
 
-func parseName(name string) (s *segment, ok bool) {
+func parseSegmentName(name string) (s *segment, ok bool) {
 	s = &segment{}
 	if n, _ := fmt.Sscanf(name, "%d-%d-%d", &s.number, &s.first, &s.last); n == 3 {
 		s.sealed = true
@@ -81,25 +81,25 @@ func Open(dir string) (*Store, error) {
 	store := &Store{dir: dir}
 	store.Forbid(nil)
 	store.index.spans = map[int64][]span{}
-	store.index.readTo = map[uint32]int64{}
+	store.index.indexedBytes = map[uint32]int64{}
 
 	files, err := readDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open attachments: %w", err)
 	}
 	for _, f := range files {
-		if one, ok := parseName(f.Name()); ok {
-			store.segments = append(store.segments, one)
+		if seg, ok := parseSegmentName(f.Name()); ok {
+			store.segments = append(store.segments, seg)
 		}
 	}
 	slices.SortFunc(store.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
 
-	for _, one := range store.segments {
-		if one.sealed {
+	for _, seg := range store.segments {
+		if seg.sealed {
 			continue
 		}
 
-		if err := store.sealAfterCrash(one); err != nil {
+		if err := store.sealAfterCrash(seg); err != nil {
 			return nil, fmt.Errorf("open attachments: %w", err)
 		}
 	}
@@ -108,18 +108,18 @@ func Open(dir string) (*Store, error) {
 
 // sealAfterCrash seals a segment that the previous process left open. A power failure can leave a gap in its unsynced
 // end. No erasure would find the records behind that gap, so they are overwritten.
-func (s *Store) sealAfterCrash(one *segment) error {
-	err := s.with(one.number, func(file *os.File, size int64) error {
+func (s *Store) sealAfterCrash(seg *segment) error {
+	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 		content, err := readAt(file, 0, size)
 		if err != nil {
 			return err
 		}
 
 		readable := 0
-		frames(content, func(at int, f *frame) { readable = at + f.size })
-		one.first, one.last = rangeOf(content)
+		forEachFrame(content, func(offset int, f *frame) { readable = offset + f.size })
+		seg.first, seg.last = entryRangeOf(content)
 
-		if err := zero(file, int64(readable), size); err != nil {
+		if err := zeroRange(file, int64(readable), size); err != nil {
 			return err
 		}
 		return file.Sync()
@@ -127,7 +127,7 @@ func (s *Store) sealAfterCrash(one *segment) error {
 	if err != nil {
 		return err
 	}
-	return s.seal(one)
+	return s.sealSegment(seg)
 }
 
 // readDir lists a directory. One that does not exist is empty.
@@ -139,21 +139,21 @@ func readDir(dir string) ([]fs.DirEntry, error) {
 	return files, err
 }
 
-func (s *Store) path(one *segment) string { return filepath.Join(s.dir, one.name()) }
+func (s *Store) path(seg *segment) string { return filepath.Join(s.dir, seg.name()) }
 
-func rangeOf(b []byte) (first, last int64) {
+func entryRangeOf(block []byte) (first, last int64) {
 	first = math.MaxInt64
-	frames(b, func(_ int, f *frame) {
+	forEachFrame(block, func(_ int, f *frame) {
 		first = min(first, f.entry)
 		last = max(last, f.entry)
 	})
 	return first, last
 }
 
-func (s *Store) seal(one *segment) error {
-	was := s.path(one)
-	one.sealed = true
-	if err := os.Rename(was, s.path(one)); err != nil {
+func (s *Store) sealSegment(seg *segment) error {
+	oldPath := s.path(seg)
+	seg.sealed = true
+	if err := os.Rename(oldPath, s.path(seg)); err != nil {
 		return err
 	}
 	return durable.SyncDirs(s.dir)
@@ -166,13 +166,13 @@ type Location struct {
 
 // Append stores a block of records durably and returns its place. It omits erased attachments.
 func (s *Store) Append(block []byte) (Location, error) {
-	place, err := s.appendUnsynced(block)
+	location, err := s.appendUnsynced(block)
 	if err != nil {
 		return Location{}, err
 	}
 
 	// Even an empty block is synced, because the caller may have left out records that are not durable yet.
-	return place, s.Sync()
+	return location, s.Sync()
 }
 
 // Sync makes all records durable. After a failure, every later write and sync fails too, because the kernel may have
@@ -181,8 +181,8 @@ func (s *Store) Sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.failure == nil && s.open != nil {
-		s.failure = s.open.Sync()
+	if s.failure == nil && s.active != nil {
+		s.failure = s.active.Sync()
 	}
 	return s.failure
 }
@@ -197,43 +197,43 @@ func (s *Store) appendUnsynced(block []byte) (Location, error) {
 		return Location{}, nil
 	}
 
-	p, err := s.write(kept)
+	location, err := s.writeBlock(kept)
 	if err != nil {
 		err = fmt.Errorf("store attachments: %w", err)
 	}
-	return p, err
+	return location, err
 }
 
-// write appends a block, in a new segment if the open one has no room. The caller must hold mu.
-func (s *Store) write(block []byte) (Location, error) {
+// writeBlock appends a block, in a new segment if the open one has no room. The caller must hold mu.
+func (s *Store) writeBlock(block []byte) (Location, error) {
 	if s.failure != nil {
 		return Location{}, s.failure
 	}
 
-	if s.open != nil && s.size+int64(len(block)) > segmentBytesMax {
-		if err := s.end(); err != nil {
+	if s.active != nil && s.activeSize+int64(len(block)) > segmentBytesMax {
+		if err := s.sealActiveSegment(); err != nil {
 			return Location{}, err
 		}
 	}
 
-	if s.open == nil {
-		if err := s.begin(); err != nil {
+	if s.active == nil {
+		if err := s.createSegment(); err != nil {
 			return Location{}, err
 		}
 	}
 
-	if _, err := s.open.WriteAt(block, s.size); err != nil {
+	if _, err := s.active.WriteAt(block, s.activeSize); err != nil {
 		return Location{}, err
 	}
 
-	one := s.segments[len(s.segments)-1]
-	first, last := rangeOf(block)
-	one.first = min(one.first, first)
-	one.last = max(one.last, last)
-	s.arrived = min(s.arrived, first)
-	p := Location{Segment: one.number, Offset: uint32(s.size), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
-	s.size += int64(len(block))
-	return p, nil
+	seg := s.segments[len(s.segments)-1]
+	first, last := entryRangeOf(block)
+	seg.first = min(seg.first, first)
+	seg.last = max(seg.last, last)
+	s.lowestArrived = min(s.lowestArrived, first)
+	location := Location{Segment: seg.number, Offset: uint32(s.activeSize), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
+	s.activeSize += int64(len(block))
+	return location, nil
 }
 
 // Arrived returns the first entry that has got an attachment since the last call, or [math.MaxInt64]. The first call
@@ -241,23 +241,23 @@ func (s *Store) write(block []byte) (Location, error) {
 func (s *Store) Arrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	entry = s.arrived
-	s.arrived = math.MaxInt64
+	entry = s.lowestArrived
+	s.lowestArrived = math.MaxInt64
 	return entry
 }
 
-// begin makes the next segment. The caller must hold mu.
-func (s *Store) begin() error {
+// createSegment makes the next segment. The caller must hold mu.
+func (s *Store) createSegment() error {
 	if err := durable.MkdirAll(s.dir, dirMode); err != nil {
 		return err
 	}
 
-	one := &segment{number: 1, first: math.MaxInt64}
+	seg := &segment{number: 1, first: math.MaxInt64}
 	if n := len(s.segments); n > 0 {
-		one.number = s.segments[n-1].number + 1
+		seg.number = s.segments[n-1].number + 1
 	}
 
-	f, err := os.OpenFile(s.path(one), os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
+	f, err := os.OpenFile(s.path(seg), os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return err
 	}
@@ -265,24 +265,24 @@ func (s *Store) begin() error {
 		return errors.Join(err, f.Close())
 	}
 
-	s.segments = append(s.segments, one)
-	s.open = f
-	s.size = 0
+	s.segments = append(s.segments, seg)
+	s.active = f
+	s.activeSize = 0
 	return nil
 }
 
-// end syncs and seals the open segment, if there is one. The caller must hold mu.
-func (s *Store) end() error {
-	if s.open == nil {
+// sealActiveSegment syncs and seals the open segment, if there is one. The caller must hold mu.
+func (s *Store) sealActiveSegment() error {
+	if s.active == nil {
 		return s.failure
 	}
 
-	s.failure = errors.Join(s.failure, s.open.Sync(), s.open.Close())
-	s.open = nil
+	s.failure = errors.Join(s.failure, s.active.Sync(), s.active.Close())
+	s.active = nil
 
 	// After a failure, the segment stays unsealed, so that the next start checks its end.
 	if s.failure == nil {
-		s.failure = s.seal(s.segments[len(s.segments)-1])
+		s.failure = s.sealSegment(s.segments[len(s.segments)-1])
 	}
 	return s.failure
 }
@@ -291,39 +291,39 @@ func (s *Store) end() error {
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.end()
+	return s.sealActiveSegment()
 }
 
 // Read returns the records of a block that were not erased.
-func (s *Store) Read(p Location) ([]byte, error) {
-	if p.Length == 0 {
+func (s *Store) Read(location Location) ([]byte, error) {
+	if location.Length == 0 {
 		return nil, nil
 	}
 
-	b := make([]byte, p.Length)
-	err := s.with(p.Segment, func(f *os.File, _ int64) error {
-		_, err := f.ReadAt(b, int64(p.Offset))
+	b := make([]byte, location.Length)
+	err := s.withSegmentFile(location.Segment, func(f *os.File, _ int64) error {
+		_, err := f.ReadAt(b, int64(location.Offset))
 		return err
 	})
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read attachments: %w", err)
 	}
 
-	var there []byte
-	frames(b, func(at int, f *frame) {
-		if f.there() {
-			there = append(there, b[at:at+f.size]...)
+	var intact []byte
+	forEachFrame(b, func(offset int, f *frame) {
+		if f.isIntact() {
+			intact = append(intact, b[offset:offset+f.size]...)
 		}
 	})
 
-	return there, nil
+	return intact, nil
 }
 
 // From returns the attachments of the entries from first to last, sorted by entry. After at least bytesMax bytes, it
 // stops at the end of an entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
-	s.moving.RLock()
-	defer s.moving.RUnlock()
+	s.moveMu.RLock()
+	defer s.moveMu.RUnlock()
 
 	if err := s.indexEntries(first, last); err != nil {
 		return nil, 0, err
@@ -333,14 +333,14 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 	var bytes int64
 	for from := first; from <= last && bytes <= bytesMax; from = next {
 		next = min(from+groupEntries, last+1)
-		var places []Location
+		var locations []Location
 		for entry := from; entry < next; entry++ {
-			places = append(places, s.index.placesOf(entry)...)
+			locations = append(locations, s.index.locationsOf(entry)...)
 		}
 
-		err := s.visitPlaces(places, func(f *frame) {
-			if f.entry >= from && f.entry < next && f.there() {
-				records = append(records, f.record())
+		err := s.forEachFrameAt(locations, func(f *frame) {
+			if f.entry >= from && f.entry < next && f.isIntact() {
+				records = append(records, f.toRecord())
 				bytes += int64(len(f.body) - attachment.SaltBytes)
 			}
 		})
@@ -350,44 +350,44 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 	}
 
 	// The last group may have brought too much.
-	records, next = firstBytes(records, max(next, first), bytesMax)
+	records, next = sortAndLimit(records, max(next, first), bytesMax)
 	return records, next, nil
 }
 
 // Missing returns the records of a block that the store lacks, each once. It leaves out erased and damaged ones.
 func (s *Store) Missing(block []byte) ([]byte, error) {
-	s.moving.RLock()
-	defer s.moving.RUnlock()
+	s.moveMu.RLock()
+	defer s.moveMu.RUnlock()
 
-	return s.missingBeside(0, block)
+	return s.missingExcept(0, block)
 }
 
-// missingBeside is [Store.Missing] for the store without one segment. No segment has the number 0.
-func (s *Store) missingBeside(ignored uint32, block []byte) ([]byte, error) {
-	if err := s.indexEntries(rangeOf(block)); err != nil {
+// missingExcept is [Store.Missing] for the store without one segment. No segment has the number 0.
+func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
+	if err := s.indexEntries(entryRangeOf(block)); err != nil {
 		return nil, err
 	}
 
 	erased := s.erased.Load()
-	wanted := map[textKey]bool{}
-	var places []Location
-	frames(block, func(_ int, f *frame) {
-		if wanted[f.key()] || erased.has(f) {
+	wanted := map[attachmentKey]bool{}
+	var locations []Location
+	forEachFrame(block, func(_ int, f *frame) {
+		if wanted[f.key()] || erased.covers(f) {
 			return
 		}
 		wanted[f.key()] = true
 
 		// A long span is one record. A short text must not make the store read the long ones of its entry.
-		for _, place := range s.index.placesOf(f.entry) {
-			mayHaveIt := place.Length <= spanBytesMax || int(place.Length) == f.size
-			if mayHaveIt && place.Segment != ignored {
-				places = append(places, place)
+		for _, location := range s.index.locationsOf(f.entry) {
+			mayHaveIt := location.Length <= spanBytesMax || int(location.Length) == f.size
+			if mayHaveIt && location.Segment != ignoredSegment {
+				locations = append(locations, location)
 			}
 		}
 	})
 
-	err := s.visitPlaces(places, func(f *frame) {
-		if wanted[f.key()] && f.there() {
+	err := s.forEachFrameAt(locations, func(f *frame) {
+		if wanted[f.key()] && f.isIntact() {
 			delete(wanted, f.key())
 		}
 	})
@@ -396,29 +396,30 @@ func (s *Store) missingBeside(ignored uint32, block []byte) ([]byte, error) {
 	}
 
 	var missing []byte
-	frames(block, func(at int, f *frame) {
-		if wanted[f.key()] && f.there() {
-			missing = append(missing, block[at:at+f.size]...)
+	forEachFrame(block, func(offset int, f *frame) {
+		if wanted[f.key()] && f.isIntact() {
+			missing = append(missing, block[offset:offset+f.size]...)
 			delete(wanted, f.key())
 		}
 	})
 	return missing, nil
 }
 
-func (s *Store) list() []segment {
+func (s *Store) listSegments() []segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := make([]segment, len(s.segments))
-	for i, one := range s.segments {
-		list[i] = *one
+	for i, seg := range s.segments {
+		list[i] = *seg
 	}
 	return list
 }
 
-// with opens a segment's file. Records appended later are beyond size. It does nothing if the segment is gone.
-func (s *Store) with(number uint32, use func(f *os.File, size int64) error) (err error) {
+// withSegmentFile opens a segment's file. Records appended later are beyond size. It does nothing if the segment is
+// gone.
+func (s *Store) withSegmentFile(number uint32, fn func(f *os.File, size int64) error) (err error) {
 	s.mu.Lock()
-	i := slices.IndexFunc(s.segments, func(one *segment) bool { return one.number == number })
+	i := slices.IndexFunc(s.segments, func(seg *segment) bool { return seg.number == number })
 	if i < 0 {
 		s.mu.Unlock()
 		return nil
@@ -437,5 +438,5 @@ func (s *Store) with(number uint32, use func(f *os.File, size int64) error) (err
 	if err != nil {
 		return err
 	}
-	return use(f, info.Size())
+	return fn(f, info.Size())
 }

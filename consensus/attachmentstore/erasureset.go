@@ -1,0 +1,64 @@
+package attachmentstore
+
+import (
+	"crypto/sha256"
+
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+type erasureSet struct {
+	digests  map[[sha256.Size]byte]struct{}
+	sessions map[string]int64 // attachments of the session before this entry
+	agents   map[string]int64
+	memories map[entry.MemoryAttachment]int64
+}
+
+func newErasureSet(erasures []entry.Erasure) *erasureSet {
+	e := &erasureSet{
+		digests:  map[[sha256.Size]byte]struct{}{},
+		sessions: map[string]int64{},
+		agents:   map[string]int64{},
+		memories: map[entry.MemoryAttachment]int64{},
+	}
+
+	for i := range erasures {
+		erasure := &erasures[i]
+		for _, sum := range erasure.Attachments {
+			e.digests[sum] = struct{}{}
+		}
+
+		for _, memory := range erasure.Memories {
+			e.memories[memory] = max(e.memories[memory], erasure.Index)
+		}
+
+		if erasure.Session != "" {
+			e.sessions[erasure.Session] = max(e.sessions[erasure.Session], erasure.Index)
+		}
+		if erasure.Agent != "" {
+			e.agents[erasure.Agent] = max(e.agents[erasure.Agent], erasure.Index)
+		}
+	}
+
+	return e
+}
+
+func (e *erasureSet) covers(f *frame) bool {
+	_, named := e.digests[f.sum]
+	if named || f.entry < e.sessions[string(f.session)] || f.entry < e.agents[string(f.agent)] {
+		return true
+	}
+
+	// Only an attachment outside of a session can be a memory.
+	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryAttachment{Author: string(f.agent), Text: f.sum}]
+}
+
+// canSkipSegment reports whether the erasure can skip a segment, given its [segment.digestPrefixes]. The sums describe
+// only memories, so it returns false if anything else is erased too.
+func (e *erasureSet) canSkipSegment(digestPrefixes map[[4]byte]bool) bool {
+	for m := range e.memories {
+		if digestPrefixes[[4]byte(m.Text[:])] {
+			return false
+		}
+	}
+	return len(e.digests)+len(e.sessions)+len(e.agents) == 0
+}
