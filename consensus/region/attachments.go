@@ -19,14 +19,15 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// attachmentLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine
-// never gets them. See [attachmentstore.Log] and docs/design/decisions/0024.
+// attachmentLog adapts an [attachmentstore.Log] to [LogBacking]. Attachments travel in the Raft entry of their proofs,
+// but the state machine never sees them (docs/design/decisions/0024).
 type attachmentLog struct {
 	*attachmentstore.Log
 	raft.StableStore
 	backing LogBacking
 }
 
+// WritesFirst forwards the optional interface [writesFirst] to the underlying store.
 func (l *attachmentLog) WritesFirst() bool {
 	w, ok := l.backing.(writesFirst)
 	return ok && w.WritesFirst()
@@ -34,8 +35,8 @@ func (l *attachmentLog) WritesFirst() bool {
 
 func (l *attachmentLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
 
-// GetLog returns only the term of an entry whose attachments are unknown. Raft still compares that term, but such an
-// entry is never sent.
+// GetLog implements raft.LogStore. If an entry's attachments were released and cannot be found, it returns a boundary
+// entry. Raft can still compare its term, but it is never replicated.
 func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.Log.GetLog(index, log)
 	if errors.Is(err, attachmentstore.ErrReleased) {
@@ -45,9 +46,8 @@ func (l *attachmentLog) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
-// the ledger, because a retry must not bring erased content back to the voters' disks. It also leaves out the reason of
-// a decision that arrives after the erasure of its call.
+// encodeAttachments encodes the attachments of a command's proofs as the extensions of its Raft entry. attachments[i]
+// belongs to proofs[i]. It returns nil if there are none.
 func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attachment.Attachment) ([]byte, error) {
 	if !slices.ContainsFunc(attachments, func(ofProof []attachment.Attachment) bool { return len(ofProof) > 0 }) {
 		return nil, nil
@@ -62,6 +62,8 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attac
 		return nil, fmt.Errorf("check for duplicate proofs: %w", err)
 	}
 
+	// Erased content must not return to the voters' disks. So omit the attachments of a retried proof that is already
+	// in the ledger, and the reason of a decision that arrives after its call was erased.
 	ofNewProofs := slices.Clone(attachments)
 	for i := range proofs {
 		if repeated[i] || r.isDecisionOnErasedCall(proofs[i]) {
@@ -71,8 +73,8 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, attachments [][]attac
 	return attachmentstore.EncodeExtensions(ofNewProofs), nil
 }
 
-// isDecisionOnErasedCall reports whether a proof is a decision about a request whose text is erased. A call's ID is the
-// SHA-256 of that text.
+// isDecisionOnErasedCall reports whether a proof approves or ends an approval request whose attachment was erased. A
+// call's ID is the SHA-256 of that attachment.
 func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 	if name := proof.Payload.Action; name != action.ApprovalGrant && name != action.ApprovalEnd {
 		return false
@@ -83,12 +85,13 @@ func (r *Region) isDecisionOnErasedCall(proof *pci.Envelope) bool {
 	return isValid && r.attachmentLog.Attachments.IsForbidden(call)
 }
 
+// storeAttachments stores the attachments of an applied Raft entry; see [attachmentstore.Log.Apply].
 func (r *Region) storeAttachments(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.attachmentLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns attachments of many ledger entries, as [attachmentstore.Store.From] does. It returns
-// ErrClosed before Raft runs.
+// AttachmentsFrom returns the attachments of the ledger entries from first to last, as [attachmentstore.Store.From]
+// does. It returns ErrClosed before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
@@ -96,7 +99,7 @@ func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore
 	return r.attachmentLog.Attachments.From(first, last, bytesMax)
 }
 
-// CountAttachments is [attachmentstore.Store.Count].
+// CountAttachments returns what an erasure would cover on this voter; see [attachmentstore.Store.Count].
 func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
 	if err := r.awaitAttachments(); err != nil {
 		return attachmentstore.Count{}, err
@@ -104,7 +107,8 @@ func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (a
 	return r.attachmentLog.Attachments.Count(ctx, erasure)
 }
 
-// awaitAttachments waits until the store has the attachments of all entries that a reader can have seen.
+// awaitAttachments waits until the store has the attachments of every ledger entry that the caller may have seen. It
+// returns ErrClosed before Raft runs.
 func (r *Region) awaitAttachments() error {
 	select {
 	case <-r.raftStarted:
@@ -116,7 +120,8 @@ func (r *Region) awaitAttachments() error {
 	return err
 }
 
-// AttachmentsArrived is [attachmentstore.Store.Arrived].
+// AttachmentsArrived returns the lowest ledger entry that has received an attachment since the last call; see
+// [attachmentstore.Store.Arrived]. It returns 0 before Raft runs.
 func (r *Region) AttachmentsArrived() int64 {
 	select {
 	case <-r.raftStarted:
@@ -126,8 +131,8 @@ func (r *Region) AttachmentsArrived() int64 {
 	}
 }
 
-// onStateOpened takes the attachments that came with a received state, and repeats erasures that may have been
-// interrupted.
+// onStateOpened imports the attachments that came with a received state, except the erased ones, and schedules the
+// erasures that may have been interrupted.
 func (r *Region) onStateOpened(state StateMachine) error {
 	erasures, err := state.Erasures(0)
 	if err != nil {
@@ -137,11 +142,15 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	if err := r.attachmentLog.Attachments.MoveFrom(r.path(stateName)); err != nil {
 		return err
 	}
-	r.scheduleErasureFrom(math.MaxInt64) // maintain runs after the first configuration
+
+	// MaxInt64 selects only the erasures that the store has not completed. runMaintenance needs no wakeup here, because
+	// the first configuration wakes it.
+	r.scheduleErasureFrom(math.MaxInt64)
 	return nil
 }
 
-// removeCopy removes a copy of the state. It first overwrites the attachments in it.
+// removeCopy removes a copy of the state, or a plain file. It first discards the attachments in a copy, because no
+// later erasure could reach their bytes.
 func (s *snapshotStore) removeCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
 		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), attachmentsName), path)
@@ -160,7 +169,7 @@ func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	}
 }
 
-// keptEntries returns the indexes of [fsm.View.KeptEntries].
+// keptEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.KeptEntries].
 func (r *Region) keptEntries() (map[int64]bool, error) {
 	kept := map[int64]bool{}
 	err := r.replica.withState(func(state StateMachine) error {

@@ -13,18 +13,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a
-// leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first
-// start:
-//   - bootstrap is created with the data directory. When all initial voters are running, and none has commands in its
-//     log, each writes the first entry of its log and deletes the file. Only after that may it vote.
-//   - added is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
+// A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a leader
+// that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first start:
+//   - "bootstrap" is created with the data directory. When all bootstrap voters are running, and none has commands in
+//     its log, each writes the first entry of its log and deletes the file. Only after that may it vote.
+//   - "added" is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
 //     as the log or the state has content, which is before the node can vote.
-//   - senders says who may send the log to an added node, until a configuration lists it.
+//   - "senders" lists the voters that may replicate to an added node, until a configuration lists that node.
 //
-// A data directory with neither a store nor one of the first two does not start. The first command is proposed only
-// after every initial voter has deleted its file, so a data directory with an old bootstrap file, such as a restored
-// one, does not start.
+// A data directory with neither a Raft store nor one of the first two files does not start. The first command is
+// proposed only after every bootstrap voter has deleted its file, so a data directory with an old bootstrap file, such
+// as a restored one, does not start either.
 
 // Names of the marker files in a data directory.
 const (
@@ -44,18 +43,20 @@ const (
 	PhasePast                   // the log or the state has commands
 )
 
+// addedMarker is the content of the marker files "added" and "senders".
 type addedMarker struct {
 	Senders []raft.ServerID `json:"senders"`
 }
 
+// logState summarizes a Raft store: its current term, and the first and last index of its log.
 type logState struct {
 	term, first, last uint64
 	hasVoted          bool
 	hasCommands       bool // there is a command or a snapshot
 }
 
-// readLogState summarizes a Raft store. newest is the data directory's snapshot, or nil. It returns an error if the
-// store does not continue that snapshot.
+// readLogState summarizes a Raft store. snapshot is the data directory's latest snapshot, or nil. It returns an error
+// if the store does not continue that snapshot.
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
@@ -86,6 +87,7 @@ func readLogState(log interface {
 		return state, err
 	}
 
+	// A snapshot or a long log implies commands. Only a short log has to be searched for one.
 	state.hasCommands = snapshot != nil || state.last > bootstrapScanMax
 	for i := state.first; i <= state.last && state.last > 0 && !state.hasCommands; i++ {
 		var entry raft.Log
@@ -98,6 +100,8 @@ func readLogState(log interface {
 	return state, nil
 }
 
+// checkFollowsSnapshot returns an error if the Raft store is older than the snapshot, or if entries are missing between
+// the snapshot and the log. snapshot may be nil.
 func (s logState) checkFollowsSnapshot(snapshot *snapshotPointer) error {
 	var covered LogPosition
 	if snapshot != nil {
@@ -116,8 +120,8 @@ func (s logState) checkFollowsSnapshot(snapshot *snapshotPointer) error {
 	}
 }
 
-// prepareDataDir decides from the Raft store and the marker files how this node starts: by bootstrapping, with its log,
-// or as an added node. It returns errNoStore if the voter has lost its store.
+// prepareDataDir decides from the Raft store and the marker files how this node starts: by bootstrapping the region,
+// from its existing log, or as an added node. It returns errNoStore if the voter has lost its store.
 func (r *Region) prepareDataDir(ctx context.Context) error {
 	stored, err := readLogState(r.logs.watchedStore, r.snapshots.latest())
 	if err != nil {
@@ -138,13 +142,14 @@ func (r *Region) prepareDataDir(ctx context.Context) error {
 	storeInUse := stored.hasVoted || pastFirstEntry || snapshot != nil
 	switch {
 	case hasBootstrapFile && storeInUse:
-		// The store has voted, so it belongs to this voter, and the file is a leftover.
+		// Raft has already run with this store, so the bootstrap is over and the file is a leftover.
 		r.cfg.Logger.Warn("removing a stale bootstrap file because the Raft store is already in use")
 		return r.disk.remove(r.path(BootstrapName))
 	case hasBootstrapFile:
 		return r.joinBootstrap(ctx, stored)
 	case hasStore:
-		// Without this file, a node that stopped while it was catching up waits for a voter that it knows.
+		// An added node may have stopped while it was catching up. If it cannot read the file, it still starts, and
+		// waits for a leader that it knows as a voter.
 		if err := r.loadSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
 			r.cfg.Logger.Warn("cannot read which voters may send the log to this node",
 				"file", r.path(sendersName), "error", err)
@@ -155,6 +160,8 @@ func (r *Region) prepareDataDir(ctx context.Context) error {
 	}
 }
 
+// prepareAddedNode loads the senders of an added node that has no Raft store yet. Without a readable "added" file, the
+// node may be a voter that has lost its store, so the error matches errNoStore.
 func (r *Region) prepareAddedNode() error {
 	err := r.loadSenders(addedName)
 	if errors.Is(err, os.ErrNotExist) {
@@ -167,6 +174,7 @@ func (r *Region) prepareAddedNode() error {
 	return nil
 }
 
+// loadSenders sets r.senders from the marker file with this name.
 func (r *Region) loadSenders(name string) error {
 	b, err := os.ReadFile(r.path(name))
 	if err != nil {
@@ -179,6 +187,7 @@ func (r *Region) loadSenders(name string) error {
 	return err
 }
 
+// parseAddedMarker decodes the marker file "added" or "senders". It must list at least one voter.
 func parseAddedMarker(data []byte) (marker addedMarker, err error) {
 	if err := json.Unmarshal(data, &marker); err != nil {
 		return addedMarker{}, fmt.Errorf("decode file: %w", err)
@@ -189,13 +198,14 @@ func parseAddedMarker(data []byte) (marker addedMarker, err error) {
 	return marker, nil
 }
 
+// noStoreError returns the error for a voter that appears to have lost its Raft store. It matches errNoStore.
 func (r *Region) noStoreError(reason string) error {
 	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID",
 		errNoStore, r.cfg.DataDir, reason)
 }
 
 // StartAsAdded starts a node that joins a running region with an ID that has never voted. Its data directory must not
-// have a Raft store. senders are the current voters. Only they may send entries until the node knows the configuration.
+// have a Raft store. senders are the current voters, which may replicate to the node until a configuration lists it.
 func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) error {
 	if len(senders) == 0 {
 		return errors.New("start as added: the region's voters are required")
@@ -227,11 +237,13 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	return r.Start(ctx)
 }
 
-// onStored is called when the log or the state has content, commands among it.
+// onStored is called after entries or a received snapshot were stored. hasCommands says whether they include a command.
 func (r *Region) onStored(hasCommands bool) {
 	if hasCommands {
 		r.setPhase(PhasePast)
 	}
+
+	// The node may vote from now on. If it lost its store later, the marker file would let it start as if it were new.
 	r.removeAddedOnce.Do(func() {
 		if err := r.disk.remove(r.path(addedName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", addedName, err))
@@ -239,8 +251,9 @@ func (r *Region) onStored(hasCommands bool) {
 	})
 }
 
-// joinBootstrap waits for the other initial voters, writes the first entry of the log and deletes the bootstrap file.
+// joinBootstrap waits for the other bootstrap voters, writes the first entry of the log and deletes the bootstrap file.
 func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
+	// A state with applied commands shows that this voter has run before, and has lost its Raft store.
 	if index := r.replica.appliedIndex.Load(); index > 0 {
 		return r.noStoreError(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
 			index, BootstrapName))
@@ -250,13 +263,15 @@ func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
 	if err := r.awaitBootstrapVoters(ctx, PhaseBootstrap); err != nil {
 		return err
 	}
+
+	// The entry already exists if an earlier attempt crashed before it deleted the file.
 	if stored.last == 0 {
 		if err := r.writeBootstrapEntry(); err != nil {
 			return err
 		}
 	}
 
-	// The log must be durable before the bootstrap file is deleted.
+	// The log must be durable before the bootstrap file is deleted. With neither, the voter could not start again.
 	if err := r.disk.syncDir(r.path(raftName)); err != nil {
 		return err
 	}
@@ -272,8 +287,8 @@ func (r *Region) joinBootstrap(ctx context.Context, stored logState) error {
 	return nil
 }
 
-// writeBootstrapEntry writes the configuration of the initial voters as the log's first entry. It may be repeated after
-// a crash.
+// writeBootstrapEntry writes the first term, and the configuration of the bootstrap voters as the log's first entry. It
+// may be repeated after a crash.
 func (r *Region) writeBootstrapEntry() error {
 	if err := r.disk.crashPoint("write the first term"); err != nil {
 		return err
@@ -295,6 +310,7 @@ func (r *Region) writeBootstrapEntry() error {
 	return nil
 }
 
+// bootstrapConfiguration returns the region's first Raft configuration, which lists the bootstrap voters.
 func (r *Region) bootstrapConfiguration() raft.Configuration {
 	var c raft.Configuration
 	for _, id := range r.cfg.InitialVoters {
@@ -303,8 +319,8 @@ func (r *Region) bootstrapConfiguration() raft.Configuration {
 	return c
 }
 
-// awaitBootstrapVoters waits until every other initial voter has reached a phase. During the bootstrap, it returns an
-// error if one of them already has commands.
+// awaitBootstrapVoters polls the other bootstrap voters until each has reached minPhase, or ctx ends. If minPhase is
+// PhaseBootstrap and one of them already has commands, it returns a [*ClaimError].
 func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error {
 	waiting := slices.DeleteFunc(slices.Clone(r.cfg.InitialVoters), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
@@ -317,6 +333,8 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 			case err != nil:
 				r.cfg.Logger.Debug("an initial voter is not responding yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && minPhase == PhaseBootstrap:
+				// No command is proposed until every bootstrap voter has deleted its bootstrap file. So this data
+				// directory was restored or recreated, and has forgotten its votes (docs/design/decisions/0007).
 				return &ClaimError{By: id, Err: fmt.Errorf(
 					"%w: voter %s has proofs in its log, but this data directory has none. If its disk was lost, "+
 						"replace the voter with `bizra invite voter --replace NAME`",
@@ -341,10 +359,12 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 	}
 }
 
+// queryPeer requests another voter's status, with a timeout.
 func (r *Region) queryPeer(ctx context.Context, id raft.ServerID, timeout time.Duration) (Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return r.cfg.AskPeer(ctx, id)
 }
 
+// path returns the path of a file in the data directory.
 func (r *Region) path(name string) string { return filepath.Join(r.cfg.DataDir, name) }

@@ -16,48 +16,54 @@ import (
 const ClockOffMax = 2 * time.Second
 
 const (
-	clockInterval         = 5 * time.Second // between comparisons
-	clockTimeout          = time.Second     // for one request; a slower response is too imprecise
-	clockSoftTimeout      = 200 * time.Millisecond
-	clockJumpMax          = ClockOffMax // between the wall clock and the monotonic clock since the last comparison
-	clockTransferInterval = 10 * time.Second
+	clockInterval         = 5 * time.Second        // between comparisons
+	clockTimeout          = time.Second            // for one request; a slower response is too imprecise
+	clockSoftTimeout      = 200 * time.Millisecond // after this, the clocks of a majority are enough
+	clockJumpMax          = ClockOffMax            // wall against monotonic clock, since the last comparison
+	clockTransferInterval = 10 * time.Second       // between a skewed leader's attempts to transfer leadership
 )
 
-// clockOffset returns how far the median of all voters' clocks is ahead of this voter's clock.
+// clockOffset returns how far the median of all voters' clocks is ahead of this voter's, given the offsets of the
+// others.
 func clockOffset(others []time.Duration) time.Duration {
 	return MedianClock(append(slices.Clone(others), 0))
 }
 
-// MedianClock sorts the offsets of one or more clocks from this node's, and returns their median. If their number is
-// even, it uses the one of the two in the middle that is closer to this node's, because one other clock alone may be
-// wrong.
+// MedianClock returns the median of one or more clock offsets, which are relative to this node's clock. It sorts
+// offsets in place.
 func MedianClock(offsets []time.Duration) time.Duration {
 	slices.Sort(offsets)
 	low := offsets[(len(offsets)-1)/2]
 	high := offsets[len(offsets)/2]
+
+	// With an even number, take the middle offset that is closer to this node's clock, because a single other clock may
+	// itself be wrong.
 	if low.Abs() < high.Abs() {
 		return low
 	}
 	return high
 }
 
-// clockSample is a reading of both clocks of this machine at the same moment.
+// clockSample is a simultaneous reading of this machine's monotonic clock and wall clock.
 type clockSample struct{ monotonic, wall time.Time }
 
+// sampleClock reads both clocks. Round(0) strips the monotonic reading, which would hide a jump of the wall clock.
 func (r *Region) sampleClock() clockSample { return clockSample{time.Now(), r.cfg.Wall().Round(0)} }
 
-// jumpUntil returns how far the wall clock was changed.
+// jumpUntil returns how far the wall clock has jumped forward, relative to the monotonic clock, between this sample and
+// a later one.
 func (s clockSample) jumpUntil(now clockSample) time.Duration {
 	return now.wall.Sub(s.wall) - now.monotonic.Sub(s.monotonic)
 }
 
+// peerClock is how far another voter's clock is ahead of this node's.
 type peerClock struct {
 	id     raft.ServerID
 	offset time.Duration
 }
 
-// queryClocks requests the time of the other voters. It returns when all have responded, or after clockSoftTimeout when
-// it has the clocks of a majority, this node included. It ignores answers after clockTimeout.
+// queryClocks queries the clocks of the other voters concurrently, and returns those that responded within
+// clockTimeout. It waits for all voters until clockSoftTimeout, and after that only for a majority, this node included.
 func (r *Region) queryClocks(ctx context.Context) []peerClock {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
@@ -92,6 +98,8 @@ func (r *Region) queryClocks(ctx context.Context) []peerClock {
 	return clocks
 }
 
+// queryClock measures the offset of another voter's clock. It returns nil if the voter does not respond, or responds
+// too slowly for a precise measurement.
 func (r *Region) queryClock(ctx context.Context, id raft.ServerID) *peerClock {
 	start := time.Now()
 	wall := r.cfg.Wall()
@@ -107,10 +115,11 @@ func (r *Region) queryClock(ctx context.Context, id raft.ServerID) *peerClock {
 	return &peerClock{id: id, offset: time.UnixMilli(peer.ClockMillis).Sub(ownTime)}
 }
 
-// checkClock compares this leader's clock with those of its voters, and stores which voter's clock is closest to the
-// median.
+// checkClock compares this leader's clock with the median of all voters' clocks, and returns ErrClockOff if they differ
+// by more than ClockOffMax. Otherwise, the current time becomes the base for timestamps. It also records which other
+// voter's clock is closest to the median.
 func (r *Region) checkClock(ctx context.Context) error {
-	// The sample comes first, so that a change of the clock during the requests is detected later.
+	// Sample before querying, so that a jump during the queries is detected later.
 	sample := r.sampleClock()
 	clocks := r.queryClocks(ctx)
 	offsets := make([]time.Duration, 0, len(clocks)+1)
@@ -118,8 +127,8 @@ func (r *Region) checkClock(ctx context.Context) error {
 		offsets = append(offsets, c.offset)
 	}
 
-	// If this clock was changed, its old time counts as another clock. With only one other voter, the two then
-	// decide.
+	// If the wall clock has jumped, count the time from before the jump as another clock. It breaks the tie if only one
+	// other voter responds.
 	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumpUntil(sample).Abs() > clockJumpMax {
 		offsets = append(offsets, -base.jumpUntil(sample))
 	}
@@ -143,6 +152,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.describeClocks(clocks))
 }
 
+// describeClocks formats the current time of this node and of the other voters for an error message.
 func (r *Region) describeClocks(clocks []peerClock) string {
 	now := r.cfg.Wall()
 	text := "local time is " + now.UTC().Format(time.RFC3339)
@@ -152,8 +162,8 @@ func (r *Region) describeClocks(clocks []peerClock) string {
 	return text
 }
 
-// isClockSteady reports whether the wall clock was not changed since the last good comparison. If it was changed, the
-// leader compares it again at once.
+// isClockSteady reports whether the wall clock has passed a comparison and has not jumped since. If not, it wakes the
+// leader to compare it immediately.
 func (r *Region) isClockSteady() bool {
 	sample, ok := r.lastGoodClock.Load().(clockSample)
 	if ok && sample.jumpUntil(r.sampleClock()).Abs() <= clockJumpMax {
@@ -163,8 +173,8 @@ func (r *Region) isClockSteady() bool {
 	return false
 }
 
-// stampMillis returns the time for a Raft entry: the wall clock at the last good comparison plus the time since then.
-// A change of the wall clock therefore has no effect before the next comparison.
+// stampMillis returns the timestamp for a Raft entry: the wall clock at the last successful comparison, plus the
+// monotonic time since then. A jump of the wall clock therefore has no effect before the next comparison.
 func (r *Region) stampMillis() int64 {
 	sample, _ := r.lastGoodClock.Load().(clockSample) // set before the gate opens
 	return sample.wall.Add(time.Since(sample.monotonic)).UnixMilli()

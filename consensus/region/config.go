@@ -11,66 +11,70 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// Config configures a Region. Fields with a value after a semicolon have that default.
+// Config configures a Region. In the field comments, a value after a semicolon is the default.
 type Config struct {
-	DataDir       string          // the node's directory
+	DataDir       string          // the node's data directory
 	Network       Network         // connects the Raft nodes
-	InitialVoters []raft.ServerID // the region's initial voters, from its federation document
+	InitialVoters []raft.ServerID // the region's bootstrap voters, from its federation document
 	Document      []byte          // the federation document in canonical form, for the ledger's first entry
 
 	// OpenState opens the state machine in a directory, or creates it.
 	OpenState func(dir string) (StateMachine, error)
-	// VerifyState checks a state from another voter and returns its applied index. The node continues to vote during
-	// the check.
+	// VerifyState verifies a state that was received from another voter, and returns its applied index. The node keeps
+	// voting during the verification.
 	VerifyState func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
-	// LosesEntries is asked before a verified state replaces this voter's. If it returns true, SetAside gets a copy of
-	// the old state, and must move it elsewhere. Both may be nil.
+	// LosesEntries is called before a verified state replaces this voter's, and reports whether the replacement would
+	// lose ledger entries. If so, SetAside receives a copy of the old state, and must move it elsewhere. Both may be
+	// nil.
 	LosesEntries func(old fsm.ViewOpener) (bool, error)
 	SetAside     func(dir string) error
-	// OpenLog opens Raft's log in a directory; bolt and a write-ahead log.
+	// OpenLog opens the Raft store in a directory; bolt and a write-ahead log.
 	OpenLog func(dir string) (LogBacking, error)
 
+	// AskPeer queries the status of another voter.
 	AskPeer func(ctx context.Context, id raft.ServerID) (Peer, error)
-	Wall    func() time.Time // reads the wall clock, which gives Raft entries their times
+	Wall    func() time.Time // reads the wall clock, which timestamps Raft entries
 
-	// KnownVoter reports whether a peer is a voter by evidence other than Raft's configuration. A voter whose log is
-	// behind may not know the current leader yet, and could never learn of it if it refused its entries. Such a peer
-	// may send entries and snapshots, and request votes. KnownVoter must not block.
+	// KnownVoter reports whether a source other than Raft's configuration shows that a peer is a voter. Such a peer may
+	// send entries and snapshots, and request votes. A lagging voter's configuration may not list the current leader
+	// yet, and would never be updated if it rejected that leader's entries. KnownVoter must not block.
 	KnownVoter func(id raft.ServerID) bool
-	// MayStart is called when the state is open, before anything else is done with it. An error prevents the start. It
+	// MayStart is called right after the state is opened, before anything else uses it. An error prevents the start. It
 	// may be nil.
 	MayStart func(ctx context.Context) error
-	// MayVote is called before Raft starts if the data directory already has a log. last is the index of its last
-	// entry. An error prevents the start; it says why this voter must not vote again.
-	// Otherwise it returns the end of the longest log among the other voters that respond.
+	// MayVote is called before Raft starts if the data directory already has a log, whose last index is last. It
+	// returns the last position of the longest log among the other voters that respond. An error prevents the start,
+	// and says why this voter must not vote again.
 	MayVote func(ctx context.Context, last uint64) (longest LogPosition, err error)
 
 	// MayExtend is called before this leader adds entries or seals to the ledger, except for the first entry. An error
-	// prevents that. It may wait for a few seconds, and may be nil.
+	// prevents the proposal. It may block for a few seconds, and may be nil.
 	MayExtend func(ctx context.Context) error
 
-	// Alone says that the region never gets another voter. Timers that watch other voters then rest.
+	// Alone declares that the region will never have another voter. The timers that monitor other voters are then
+	// slowed down or disabled.
 	Alone bool
 
-	HeartbeatTimeout time.Duration // without contact to the leader, until a follower requests votes; 1 s
-	ElectionTimeout  time.Duration // for one round of votes; 1 s
+	HeartbeatTimeout time.Duration // without contact with the leader, until a follower starts an election; 1 s
+	ElectionTimeout  time.Duration // for one election round; 1 s
 	LeaseTimeout     time.Duration // without a majority, until a leader steps down; 0.9 HeartbeatTimeout
 	CommitTimeout    time.Duration // until a leader sends a commit index without entries; 50 ms
 	RPCTimeout       time.Duration // for one Raft RPC; 5 s
 	TransferTimeout  time.Duration // for a leadership transfer; 5 s
 	StoreTimeout     time.Duration // for one call of the log store, after which the replica stops; 10 s
 
-	// DiskFreeMin is the free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables the check.
+	// DiskFreeMin is the number of free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables
+	// the check.
 	DiskFreeMin int64
 	FreeSpace   func(dir string) (DiskSpace, error) // free space of a directory's file system; [FreeSpace]
 
 	SnapshotEntries uint64 // Raft entries between snapshots; 8192
 	SnapshotBytes   uint64 // bytes of Raft entries between snapshots, if they are reached first; 64 MiB
 	TrailingEntries uint64 // Raft entries kept after a snapshot, for followers that are slightly behind; 16384
-	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 32 MiB
+	TrailingBytes   uint64 // limit on their total size, rounded to a mebibyte; 32 MiB
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
-	PhaseInterval time.Duration // between requests to initial voters that have not responded; 500 ms
+	PhaseInterval time.Duration // between queries to bootstrap voters that have not responded; 500 ms
 	// SealGap returns the minimum time between two seals; none. It must not block.
 	SealGap func() time.Duration
 
@@ -81,15 +85,15 @@ type Config struct {
 	// OnFailure is called once in its own goroutine when the replica stops. It must not call Close, which waits for
 	// it.
 	OnFailure func(error)
-	// AwaitErased, if set, waits until the node's indexes have carried out the erasures up to a ledger entry. It fails
-	// only when ctx ends.
+	// AwaitErased, if set, waits until the node's indexes have applied the erasures up to a ledger entry. It fails only
+	// when ctx ends.
 	AwaitErased func(ctx context.Context, entry int64) error
-	// OnApplied is called with every result, on the goroutine that applies. It must not block.
+	// OnApplied is called with every result, on Raft's apply goroutine. It must not block.
 	OnApplied func(index uint64, result *fsm.Result)
 	Hooks     Hooks
 }
 
-// Peer is what another voter says about itself.
+// Peer is the status that another voter reports about itself.
 type Peer struct {
 	Phase       Phase
 	ClockMillis int64         // Unix time
@@ -101,20 +105,21 @@ type Peer struct {
 type Hooks struct {
 	RPCRefused func(from raft.ServerID, err error)
 	Leading    func(leading bool)
-	// ClockOff is called after each comparison with how far this leader's clock is off, or 0 if it is good enough.
+	// ClockOff is called after each clock comparison with this leader's skew, or with 0 if that is within the limit.
 	ClockOff func(offset time.Duration)
 	Snapshot func(took time.Duration, err error)
 }
 
-// singleVoterInterval replaces the timeouts and intervals of a voter that is [Config.Alone]. It leads at once all the
-// same; see [Region.maybeStartElection].
+// singleVoterInterval replaces the timeouts and intervals if [Config.Alone] is set. The voter still becomes the leader
+// immediately; see [Region.maybeStartElection].
 const singleVoterInterval = time.Minute
 
+// withDefaults returns the configuration with a default in each unset field that has one.
 func (c Config) withDefaults() Config {
 	if c.Alone {
 		c.HeartbeatTimeout = singleVoterInterval
 		c.ElectionTimeout = singleVoterInterval
-		// Raft refuses a heartbeat timeout below it; see maybeStartElection
+		// Raft rejects a heartbeat timeout below the lease timeout, and maybeStartElection briefly lowers the former.
 		c.LeaseTimeout = singleVoterInterval - time.Second
 	}
 
@@ -148,6 +153,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// raftConfig returns the hashicorp/raft configuration for the node with this ID.
 func (c Config) raftConfig(id raft.ServerID) *raft.Config {
 	config := raft.DefaultConfig()
 	config.LocalID = id
@@ -158,10 +164,12 @@ func (c Config) raftConfig(id raft.ServerID) *raft.Config {
 	config.MaxAppendEntries = maxAppendEntries
 	config.BatchApplyCh = true      // several Raft entries share a disk write
 	config.ShutdownOnRemove = false // a removed voter may continue as a read replica
-	config.TrailingLogs = 1         // logStore.cut decides how many entries to keep
+	config.TrailingLogs = 1         // logStore.compactionLimit decides how many entries to keep
 
-	// Region.maintain takes the snapshots. Raft only takes one if that fails for long.
+	// Region.runMaintenance takes the snapshots. Raft's own threshold is a fallback in case those keep failing.
 	config.SnapshotThreshold = fallbackSnapshotFactor * c.SnapshotEntries
+
+	// A snapshot is only a pointer to the state that is already on disk, so there is nothing to restore.
 	config.NoSnapshotRestoreOnStart = true
 	config.NoLegacyTelemetry = true
 	config.Logger = newRaftLogger(c.Logger)
@@ -169,6 +177,6 @@ func (c Config) raftConfig(id raft.ServerID) *raft.Config {
 }
 
 const (
-	maxAppendEntries       = 64
-	fallbackSnapshotFactor = 4
+	maxAppendEntries       = 64 // entries per AppendEntries request
+	fallbackSnapshotFactor = 4  // Raft's own snapshot threshold, as a multiple of Config.SnapshotEntries
 )

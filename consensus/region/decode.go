@@ -15,29 +15,30 @@ const (
 	decodeAheadBytesMin = 16 << 10 // a smaller command is not worth waking another goroutine
 )
 
-// proofDecoder decodes the proofs of received commands while Raft commits them, so that the apply goroutine need not.
-// It cannot change a result, because the state machine compares each proof with the bytes of its command.
+// proofDecoder decodes the proofs of received commands while Raft commits them, to take that work off the apply
+// goroutine. It cannot change a result, because the state machine compares each proof with the bytes of its command.
 type proofDecoder struct {
-	slots [decodeAheadMax]atomic.Pointer[decodeJob] // by Raft index
+	slots [decodeAheadMax]atomic.Pointer[decodeJob] // by Raft index, modulo decodeAheadMax
 	queue chan *decodeJob
 }
 
 type decodeJob struct {
 	index  uint64
-	proofs func() []*pci.Envelope // the first caller does the work
+	proofs func() []*pci.Envelope // decodes at the first call, and caches the result
 }
 
 func newProofDecoder() *proofDecoder {
 	return &proofDecoder{queue: make(chan *decodeJob, decodeAheadMax)}
 }
 
-// enqueue queues a stored Raft entry. It never blocks. applied is the index of the last applied command.
+// enqueue schedules the decoding of a Raft entry, if it is a large command. It never blocks. applied is the index of
+// the last applied command.
 func (d *proofDecoder) enqueue(log *raft.Log, applied uint64) {
 	if log.Type != raft.LogCommand || len(log.Data) < decodeAheadBytesMin {
 		return
 	}
 
-	// When the state machine is far behind, replacing an earlier command would decode that one twice.
+	// If the state machine is far behind, the slot holds an unapplied command. Evicting it would decode that one twice.
 	slot := &d.slots[log.Index%decodeAheadMax]
 	if earlier := slot.Load(); earlier != nil && applied < earlier.index && earlier.index < log.Index {
 		return
@@ -63,7 +64,8 @@ func (d *proofDecoder) run(stop <-chan struct{}) {
 	}
 }
 
-// take returns and forgets the proofs of a command. It returns nil if the command has no slot.
+// take returns the decoded proofs of the command at index, and frees its slot. It decodes them now if run has not
+// reached them. It returns nil if the command has no slot.
 func (d *proofDecoder) take(index uint64) []*pci.Envelope {
 	slot := &d.slots[index%decodeAheadMax]
 	job := slot.Load()

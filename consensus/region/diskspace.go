@@ -10,17 +10,17 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A leader whose disk is nearly full accepts no more proofs, because pending Raft entries, seals, compaction and a
-// snapshot need the rest of the space. It transfers leadership to a voter with enough space, if there is one. Followers
-// with a full disk continue as long as they can.
+// A leader whose disk is nearly full stops accepting proofs, because pending Raft entries, seals, compaction and a
+// snapshot need the remaining space. It transfers leadership to a voter with enough space, if there is one. A follower
+// with a full disk continues as long as it can.
 const (
 	diskFreeMinDefault = 512 << 20   // bytes
 	diskFilesMin       = 1024        // free inodes; the state and Raft's log create a file every few seconds
 	diskInterval       = time.Second // between checks
-	// Proofs are accepted again with a quarter more than the minimum, to avoid switching back and forth.
+	// Proofs are accepted again at a quarter above the minimum, to avoid flapping.
 	diskHysteresisDivisor = 4
 	diskRetryAfter        = 30 * time.Second // sent to clients if no voter has enough space
-	diskTransferInterval  = 10 * time.Second // between searches for a voter with enough space
+	diskTransferInterval  = 10 * time.Second // between searches for a voter with a better disk
 	diskQueryTimeout      = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
@@ -38,30 +38,34 @@ func (s DiskSpace) isAtLeast(minimum DiskSpace) bool {
 	return s.Bytes >= minimum.Bytes && s.Files >= minimum.Files
 }
 
+// diskMonitor tracks whether the data directory's file system has enough free bytes and inodes to accept proofs.
 type diskMonitor struct {
 	dir          string
-	freeBytesMin int64 // bytes; negative disables the check of files too
+	freeBytesMin int64 // a negative value disables the checks of both bytes and inodes
 	freeSpace    func(dir string) (DiskSpace, error)
 	logger       *slog.Logger
 
 	free         atomic.Pointer[DiskSpace] // at the last check; nil before the first
 	isLow        atomic.Bool
 	allVotersLow atomic.Bool // as far as known, no other voter has enough space either
-	queriedAt    time.Time   // when the other voters were last asked; owned by the goroutine that leads
+	queriedAt    time.Time   // when the other voters were last queried; owned by the leader loop
 }
 
 func newDiskMonitor(cfg Config) *diskMonitor {
 	return &diskMonitor{dir: cfg.DataDir, freeBytesMin: cfg.DiskFreeMin, freeSpace: cfg.FreeSpace, logger: cfg.Logger}
 }
 
+// lowThreshold returns the free space below which the disk counts as low.
 func (m *diskMonitor) lowThreshold() DiskSpace { return DiskSpace{m.freeBytesMin, diskFilesMin} }
 
+// resumeThreshold returns the free space at which a low disk counts as recovered.
 func (m *diskMonitor) resumeThreshold() DiskSpace {
 	low := m.lowThreshold()
 	return DiskSpace{low.Bytes + low.Bytes/diskHysteresisDivisor, low.Files + low.Files/diskHysteresisDivisor}
 }
 
-// spareBytes returns how many bytes of Raft entries may be kept for voters that are catching up.
+// spareBytes returns the free bytes above resumeThreshold. The log may use them to retain entries for voters that are
+// catching up.
 func (m *diskMonitor) spareBytes() uint64 {
 	free := m.free.Load()
 	if free == nil {
@@ -70,6 +74,8 @@ func (m *diskMonitor) spareBytes() uint64 {
 	return uint64(max(0, free.Bytes-max(0, m.resumeThreshold().Bytes)))
 }
 
+// refresh measures the free space, and updates isLow with hysteresis. It logs each change. If the measurement fails,
+// the previous result stays.
 func (m *diskMonitor) refresh() {
 	free, err := m.freeSpace(m.dir)
 	if err != nil {
@@ -89,7 +95,7 @@ func (m *diskMonitor) refresh() {
 	}
 }
 
-// lowSpaceError returns the reason why no proofs are accepted, or nil if they are.
+// lowSpaceError returns the [*OverloadedError] with which a leader rejects proofs while its disk is low, or nil.
 func (m *diskMonitor) lowSpaceError() error {
 	if !m.isLow.Load() {
 		return nil
@@ -113,21 +119,23 @@ func (m *diskMonitor) lowSpaceError() error {
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
 }
 
-// checkDiskOnDemand takes the place of watchDisk on a voter that is alone, which has nobody to hand over to. It costs
-// one system call.
+// checkDiskOnDemand measures the free space now if [Config.Alone] is set, which costs one system call. Such a voter
+// does not poll with watchDisk, because it has nobody to transfer leadership to.
 func (r *Region) checkDiskOnDemand() {
 	if r.cfg.Alone {
 		r.diskSpace.refresh()
 	}
 }
 
+// watchDisk measures the free space every diskInterval, until the region closes.
 func (r *Region) watchDisk() {
 	for periodic.Sleep(r.ctx, diskInterval) == nil {
 		r.diskSpace.refresh()
 	}
 }
 
-// transferIfDiskLow transfers leadership to a voter with enough space if this leader's disk is nearly full.
+// transferIfDiskLow transfers leadership to a voter with enough space if this leader's disk is nearly full. It tries at
+// most once per diskTransferInterval.
 func (r *Region) transferIfDiskLow(ctx context.Context) {
 	if !r.diskSpace.isLow.Load() || time.Since(r.diskSpace.queriedAt) < diskTransferInterval {
 		return
@@ -146,5 +154,6 @@ func (r *Region) transferIfDiskLow(ctx context.Context) {
 		r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 	}
 
+	// No voter could take over, so clients are told to wait longer. A canceled search proves nothing.
 	r.diskSpace.allVotersLow.Store(ctx.Err() == nil)
 }

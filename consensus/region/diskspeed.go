@@ -11,19 +11,19 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Each proof waits for the leader's disk, but only for the faster half of the others. So a leader with a slow disk
-// transfers leadership. All voters write the same entries, so their times can be compared.
+// Every commit waits for the leader's disk, but only for the faster half of the followers' disks. So a leader with a
+// slow disk transfers leadership. All voters write the same entries, so their write times are comparable.
 const (
 	slowWriteThreshold = 250 * time.Millisecond
-	// The next leader must be this many times faster. Leadership then stays put while all disks are slow.
+	// The next leader must be this many times faster, so that leadership does not move while all disks are slow.
 	speedupMin = 4
 
 	writesToStepDown = 4                // a pending entry, the new term, and two for its vote
-	writeSamples     = 5                // so that one or two slow writes mean nothing
+	writeSamples     = 5                // so that one or two slow writes do not move the median
 	writeTimesTTL    = 10 * time.Minute // after that, an idle disk may have recovered
 )
 
-// writeTimes remembers how long the last appends to Raft's log took. It is safe for concurrent use.
+// writeTimes records how long the latest appends to Raft's log took. It is safe for concurrent use.
 type writeTimes struct {
 	mu          sync.Mutex
 	samples     [writeSamples]time.Duration
@@ -31,7 +31,7 @@ type writeTimes struct {
 	lastWriteAt time.Time
 }
 
-// add records a write that has just ended.
+// add records a write that began at start and has just ended.
 func (w *writeTimes) add(start time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -41,7 +41,7 @@ func (w *writeTimes) add(start time.Time) {
 	w.count++
 }
 
-// median returns the median of the recent writes, or 0 if there were none.
+// median returns the median duration of the latest writes, or 0 if there was none within writeTimesTTL.
 func (w *writeTimes) median() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,7 +54,8 @@ func (w *writeTimes) median() time.Duration {
 	return sorted[writeSamples/2]
 }
 
-// transferIfDiskSlow transfers leadership if this leader's disk is slow, and that of another voter is much faster.
+// transferIfDiskSlow transfers leadership if this leader's disk is slow and another voter's is much faster. It tries at
+// most once per diskTransferInterval.
 func (r *Region) transferIfDiskSlow(ctx context.Context) {
 	ownWriteTime := r.writeTimes.median()
 	if ownWriteTime < slowWriteThreshold || time.Since(r.diskSpace.queriedAt) < diskTransferInterval {
@@ -67,7 +68,7 @@ func (r *Region) transferIfDiskSlow(ctx context.Context) {
 		return
 	}
 
-	// Hold new proofs back, so that the other voter has all entries when it asks for votes.
+	// Hold new proofs back, so that the target has all entries when it requests votes.
 	r.gate.hold()
 	r.cfg.Logger.Warn("the disk is slow: transferring leadership", "write", ownWriteTime, "peer", string(to))
 	err := r.awaitBarrier()
@@ -75,7 +76,7 @@ func (r *Region) transferIfDiskSlow(ctx context.Context) {
 		err = r.sendTimeoutNow(to)
 	}
 
-	// This voter needs a few writes to step down, which ends ctx.
+	// Stepping down takes a few slow writes. It ends ctx, so an interrupted sleep means that this node no longer leads.
 	if err == nil && periodic.Sleep(ctx, r.cfg.ElectionTimeout+writesToStepDown*ownWriteTime) != nil {
 		return
 	}
@@ -85,15 +86,17 @@ func (r *Region) transferIfDiskSlow(ctx context.Context) {
 	}
 }
 
-// sendTimeoutNow tells a voter to start an election, which is the last step of Raft's own transfer. That transfer would
-// first wait for this disk, and gives up after one election timeout. An election is safe at any time.
+// sendTimeoutNow tells a voter to start an election, which is the last step of Raft's own leadership transfer. That
+// transfer would first wait for this slow disk, and gives up after one election timeout. An election is safe at any
+// time.
 func (r *Region) sendTimeoutNow(to raft.ServerID) error {
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(r.id), Addr: []byte(r.id)}
 	request := &raft.TimeoutNowRequest{RPCHeader: header}
 	return r.transport.TimeoutNow(to, raft.ServerAddress(to), request, new(raft.TimeoutNowResponse))
 }
 
-// findFasterVoter returns a voter with a much faster disk that is fit to lead.
+// findFasterVoter returns a voter whose disk is at least speedupMin times faster than this one, and that is fit to
+// lead: it has enough space and a correct clock, and is nearly up to date.
 func (r *Region) findFasterVoter(ctx context.Context, ownWriteTime time.Duration) (_ raft.ServerID, found bool) {
 	for _, id := range r.otherVoters() {
 		peer, err := r.queryPeer(ctx, id, diskQueryTimeout)
@@ -101,7 +104,7 @@ func (r *Region) findFasterVoter(ctx context.Context, ownWriteTime time.Duration
 			continue
 		}
 
-		// A voter with a wrong clock would give leadership back.
+		// A voter with a skewed clock would transfer leadership back.
 		clockIsRight := time.UnixMilli(peer.ClockMillis).Sub(r.cfg.Wall()).Abs() <= ClockOffMax
 		isUpToDate := r.Acknowledged(id)+maxAppendEntries >= r.replica.appliedIndex.Load()
 		if clockIsRight && isUpToDate {

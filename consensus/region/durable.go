@@ -16,9 +16,10 @@ const (
 	fileMode = 0o600
 )
 
-// disk performs the steps that must survive a crash. Tests interrupt it at any step with the hook.
+// disk performs the file operations that must survive a crash. Tests set hook to interrupt them at any step.
 type disk struct{ hook func(step string) error }
 
+// crashPoint marks a step at which a test can simulate a crash. Without a hook, it returns nil.
 func (d *disk) crashPoint(format string, args ...any) error {
 	if d.hook == nil {
 		return nil
@@ -39,8 +40,9 @@ func (d *disk) writeFile(path string, content []byte) error {
 
 const tempSuffix = ".tmp"
 
+// writeSynced writes a file and syncs it, but not its directory.
 func writeSynced(path string, content []byte) (err error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode) //nolint:gosec // the path is the home's own
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode) //nolint:gosec // in the node's data directory
 	if err != nil {
 		return err
 	}
@@ -51,7 +53,7 @@ func writeSynced(path string, content []byte) (err error) {
 	return f.Sync()
 }
 
-// syncDir makes the file names in a directory durable.
+// syncDir makes the entries of a directory durable.
 func (d *disk) syncDir(dir string) error {
 	if err := d.crashPoint("sync %s", filepath.Base(dir)); err != nil {
 		return err
@@ -59,7 +61,7 @@ func (d *disk) syncDir(dir string) error {
 	return durable.SyncDirs(dir)
 }
 
-// mkdir does not sync the parent.
+// mkdir creates a directory. It does not sync the parent.
 func (d *disk) mkdir(dir string) error {
 	if err := d.crashPoint("make %s", filepath.Base(dir)); err != nil {
 		return err
@@ -70,6 +72,7 @@ func (d *disk) mkdir(dir string) error {
 	return nil
 }
 
+// rename renames a file or a directory, and syncs the directories of both names.
 func (d *disk) rename(from, to string) error {
 	if err := d.crashPoint("rename %s to %s", filepath.Base(from), filepath.Base(to)); err != nil {
 		return err

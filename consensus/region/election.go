@@ -6,18 +6,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft notices the loss of a leader only after one to two heartbeat timeouts, and a region of three took up to 3 s to
-// elect a new one. Here, each follower makes Raft check after 1¼ timeouts, one after the other, so that they do not
-// split the votes.
+// hashicorp/raft detects the loss of a leader only after one to two heartbeat timeouts, so a region of three took up to
+// 3 s to elect a new one. Each follower therefore makes Raft check after 1¼ timeouts. The followers are staggered, so
+// that they do not split the vote.
 const (
-	leaderTimeoutQuarters  = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
-	earlyCandidateQuarters = 3 // the same for the first election, see [Region.firstElectionCheckDelay]
-	electionStaggerDivisor = 7 // the next one follows after this part of a heartbeat timeout
+	leaderTimeoutQuarters  = 5 // quarters of a heartbeat timeout until the first follower reacts
+	earlyCandidateQuarters = 3 // the same for the first election; see [Region.firstElectionCheckDelay]
+	electionStaggerDivisor = 7 // each further follower waits for this fraction of a heartbeat timeout
 )
 
-// firstElectionCheckDelay returns the delay of the first call of maybeStartElection. While a region is being
-// bootstrapped, the voter with the lowest ID requests votes before Raft's own timeout, and usually becomes the first
-// leader. That avoids split votes, and voters of other regions know whom to contact first ([p2p.PeerManager]).
+// firstElectionCheckDelay returns the delay before the first call of maybeStartElection. When a region bootstraps, the
+// voter with the lowest ID starts an election before Raft's own timeout, and usually becomes the first leader. That
+// avoids split votes, and tells the voters of other regions whom to contact first ([p2p.PeerManager]).
 func (r *Region) firstElectionCheckDelay() time.Duration {
 	if r.isEarlyCandidate.Load() {
 		return r.cfg.HeartbeatTimeout * earlyCandidateQuarters / 4
@@ -35,6 +35,8 @@ func (r *Region) maybeStartElection() time.Duration {
 
 	isOnlyVoter := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
 	isEarlyCandidate := r.isEarlyCandidate.Swap(false)
+
+	// A follower without a leader is left to Raft's own timer, unless it has no reason to wait for another voter.
 	lossNoticed := leader == "" && !isOnlyVoter && !isEarlyCandidate
 	if rf.State() != raft.Follower || lossNoticed {
 		return timeout
@@ -43,7 +45,8 @@ func (r *Region) maybeStartElection() time.Duration {
 		return timeout - sinceContact
 	}
 
-	// A shorter timeout makes Raft check at once. ReloadConfig only fails if the timeout is at its minimum.
+	// Raft has no method to start an election, but it checks its heartbeat timeout immediately when that is lowered.
+	// ReloadConfig fails only if the timeout is already at its minimum.
 	config := rf.ReloadableConfig()
 	config.HeartbeatTimeout -= time.Millisecond
 	if err := rf.ReloadConfig(config); err == nil {
@@ -53,7 +56,7 @@ func (r *Region) maybeStartElection() time.Duration {
 	return timeout
 }
 
-// electionRank returns how many other voters react to the loss of the leader before this one.
+// electionRank returns how many other voters react to the loss of the leader before this one: those with a lower ID.
 func (r *Region) electionRank(leader raft.ServerID) (rank int) {
 	for _, id := range r.otherVoters() {
 		if id != leader && id < r.id {

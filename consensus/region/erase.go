@@ -15,39 +15,41 @@ import (
 // rejected proofs stay on disk.
 const releaseInterval = time.Minute
 
-// pendingErasure is what this voter still has to erase. [Region.runScheduledErasures] overwrites the stored
-// attachments, and [Region.releaseStagedAttachments] then overwrites their staged copies.
+// pendingErasure tracks the erasures that this voter has not completed. [Region.runScheduledErasures] overwrites the
+// stored attachments. After the next snapshot, [Region.releaseStagedAttachments] overwrites their staged copies.
 type pendingErasure struct {
 	fromEntry    atomic.Int64  // the first ledger entry whose erasure may not have reached the store; 0: none
-	releaseIndex atomic.Uint64 // the Raft index that must be released; 0: none
+	releaseIndex atomic.Uint64 // the Raft index up to which staged attachments must be released; 0: none
 
 	// Only [Region.runMaintenance] uses these.
 	latestEntry int64 // the ledger entry of the latest erasure that has reached the store
-	overwritten int   // overwritten since the last report
+	overwritten int   // attachments since the last report
 
-	reports chan erasureReport // has room for one; from [Region.runMaintenance] to [Region.logCompletedErasures]
+	reports chan erasureReport // buffer of one; from [Region.runMaintenance] to [Region.logCompletedErasures]
 }
 
-// erasureReport describes erasures whose content has left the region's own files.
+// erasureReport says that the erasures up to a ledger entry are complete in the region's own files.
 type erasureReport struct {
 	entry       int64
 	overwritten int
 }
 
-// isCompletedBySnapshotAt reports whether a snapshot at an applied Raft index would complete the erasure. After a
-// start, Raft cannot take that snapshot until it has heard from a leader.
+// isCompletedBySnapshotAt reports whether an erasure is waiting for a snapshot, and a snapshot at this Raft index would
+// complete it. After a restart, Raft cannot take that snapshot until it has heard from a leader.
 func (e *pendingErasure) isCompletedBySnapshotAt(index uint64) bool {
 	needed := e.releaseIndex.Load()
 	return needed != 0 && index >= needed
 }
 
+// scheduleErasures wakes runMaintenance if the receipts of an applied command include a new erasure or a forgotten
+// memory.
 func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
 		forgets := rec.Action == action.MemoryForget && rec.Record != ""
 		erases := rec.Action == action.AttachmentErase || forgets
 
-		// Anybody can repeat a proof, and an erasure may read every file.
+		// Ignore repeated proofs. Anybody can resubmit one, and an erasure may read every file.
 		if erases && rec.Accepted() && !rec.Repeated {
 			r.scheduleErasureFrom(rec.Index)
 			periodic.Wake(r.maintenanceCh)
@@ -55,7 +57,8 @@ func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	}
 }
 
-// scheduleErasureFrom lowers r.erasure.from to entry, so that the next runScheduledErasures covers it.
+// scheduleErasureFrom makes the next [Region.runScheduledErasures] cover the erasures from this ledger entry on. It
+// keeps a lower index that is already scheduled.
 func (r *Region) scheduleErasureFrom(entry int64) {
 	for current := r.erasure.fromEntry.Load(); current == 0 || entry < current; current = r.erasure.fromEntry.Load() {
 		if r.erasure.fromEntry.CompareAndSwap(current, entry) {
@@ -64,7 +67,7 @@ func (r *Region) scheduleErasureFrom(entry int64) {
 	}
 }
 
-// runScheduledErasures carries out the scheduled erasures in the store, and schedules the snapshot that completes them.
+// runScheduledErasures applies the scheduled erasures to the attachment store. After a failure, they stay scheduled.
 func (r *Region) runScheduledErasures() {
 	from := r.erasure.fromEntry.Swap(0)
 	if from == 0 {
@@ -77,12 +80,15 @@ func (r *Region) runScheduledErasures() {
 	}
 }
 
+// eraseStoredAttachments overwrites the erased attachments in the store, and schedules the snapshot that releases their
+// staged copies. For from, see [attachmentstore.Store.Erase].
 func (r *Region) eraseStoredAttachments(from int64) error {
 	erasures, err := r.readDurableErasures()
 	if err != nil || len(erasures) == 0 {
 		return err
 	}
 
+	// The state may already show an erasure while the attachments that it covers are still being stored.
 	applied, err := r.replica.awaitApply()
 	if err != nil {
 		return err
@@ -102,22 +108,26 @@ func (r *Region) eraseStoredAttachments(from int64) error {
 	return nil
 }
 
-// readDurableErasures returns all erasures of the ledger. It syncs the state, because a start without them would
-// restore erased attachments from their staged copies.
+// readDurableErasures returns all erasures in the ledger, after making them durable.
 func (r *Region) readDurableErasures() (erasures []entry.Erasure, err error) {
 	err = r.replica.withState(func(state StateMachine) error {
 		erasures, err = state.Erasures(0)
 		if err != nil || len(erasures) == 0 {
 			return err
 		}
+
+		// If a crash lost an erasure from the state, the next start would restore its attachments from their staged
+		// copies.
 		return state.Sync()
 	})
 	return erasures, err
 }
 
-// releaseStagedAttachments overwrites the staged attachments that the latest snapshot covers.
+// releaseStagedAttachments overwrites the staged attachments that the latest snapshot covers, and reports an erasure
+// that this completes.
 func (r *Region) releaseStagedAttachments() {
-	// use blocks while a received snapshot is installed, whose pointer comes before its attachments.
+	// withState blocks during the installation of a received snapshot, which writes its pointer before it imports its
+	// attachments.
 	var snapshot uint64
 	err := r.replica.withState(func(StateMachine) error {
 		snapshot = r.snapshots.latestIndex()
@@ -132,8 +142,10 @@ func (r *Region) releaseStagedAttachments() {
 	}
 }
 
-// queueErasureReport queues the report that no file of the region has the content any more. It never blocks.
+// queueErasureReport reports to logCompletedErasures that no file of the region has the erased content anymore, and
+// resets the pending erasure. It never blocks.
 func (r *Region) queueErasureReport() {
+	// Merge a report that has not been read yet, so that the send below cannot block.
 	select {
 	case earlier := <-r.erasure.reports:
 		r.erasure.overwritten += earlier.overwritten
@@ -145,8 +157,8 @@ func (r *Region) queueErasureReport() {
 	r.erasure.overwritten = 0
 }
 
-// logCompletedErasures logs each report once the node's indexes have erased their copies too. It has its own goroutine,
-// because a slow index must not delay snapshots.
+// logCompletedErasures logs each erasure report once the node's indexes have erased their copies too. It has its own
+// goroutine, because a slow index must not delay snapshots.
 func (r *Region) logCompletedErasures() {
 	for {
 		select {
@@ -162,8 +174,9 @@ func (r *Region) logCompletedErasures() {
 	}
 }
 
+// logErasureFailure logs that attachments could not be overwritten.
 func (r *Region) logErasureFailure(err error) {
-	// The next start continues the work.
+	// A shutdown is not a failure, because the next start continues the work.
 	if errors.Is(err, ErrClosed) {
 		return
 	}

@@ -12,25 +12,25 @@ import (
 )
 
 var (
-	// ErrNotLeader is returned if only the leader can do something. [Region.LeaderID] returns the leader.
+	// ErrNotLeader is returned by operations that require leadership. [Region.LeaderID] returns the leader.
 	ErrNotLeader = errors.New("this node is not the region's leader")
-	// ErrNotCommitted is in the chain of each error after which the command is certainly not in the log. It may be
+	// ErrNotCommitted is wrapped by every error after which the command is certainly not in the log. The command may be
 	// proposed again.
 	ErrNotCommitted = errors.New("nothing was committed")
-	// ErrUnknownOutcome is returned if this node lost leadership, ran out of time or stopped while a proof was being
-	// committed. The proof may still be committed. It is safe to send the same envelope again to find out.
+	// ErrUnknownOutcome is returned if this node lost leadership, timed out or stopped while a proof was being
+	// committed. The proof may still be committed. It is safe to resubmit the same envelope to find out.
 	ErrUnknownOutcome = errors.New("the proof may have been committed: resubmit the same envelope to find out")
-	// ErrOverloaded is in the chain of an [OverloadedError].
+	// ErrOverloaded matches every [OverloadedError].
 	ErrOverloaded = errors.New("the region has too many proofs in flight")
 	// ErrDiskLow is the cause of an OverloadedError if the leader's disk is nearly full; see Config.DiskFreeMin.
 	ErrDiskLow = errors.New("the leader's disk is nearly full")
-	// ErrClockOff is returned if the leader's clock is so wrong that it may not add times to Raft entries.
+	// ErrClockOff is returned if the leader's clock is too skewed to timestamp Raft entries.
 	ErrClockOff = errors.New("the leader's clock differs too much from its voters' clocks")
 	// ErrNotBootstrapped is returned before the ledger's first entry is committed.
 	ErrNotBootstrapped = errors.New("the region is not bootstrapped yet: not all initial voters have started")
 	// ErrClosed is returned after Close has begun.
 	ErrClosed = errors.New("the region is closed")
-	// ErrFailed is in the chain of each error of a replica that has stopped; [Region.Failed] returns the reason.
+	// ErrFailed is wrapped by every error of a replica that has stopped; [Region.Failed] returns the reason.
 	ErrFailed = errors.New("this replica has stopped")
 
 	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [OlderCopy].
@@ -47,8 +47,8 @@ var (
 	errSnapshotStream      = errors.New("bad snapshot stream")
 )
 
-// OlderCopy returns the [*ClaimError] of a voter whose log ends at last, although a peer says that it has acknowledged
-// a later entry. name describes that peer.
+// OlderCopy returns the [*ClaimError] for a voter that runs from an older copy of its disk: its log ends at index last,
+// but a peer claims that it acknowledged a later entry. peerName describes that peer in the message.
 func OlderCopy(last, acknowledged uint64, peer raft.ServerID, peerName string) error {
 	return &ClaimError{By: peer, Err: fmt.Errorf(
 		"%w: its Raft log ends at entry %d, but this voter acknowledged entry %d to %s. It has lost its record of "+
@@ -56,15 +56,15 @@ func OlderCopy(last, acknowledged uint64, peer raft.ServerID, peerName string) e
 		ErrOlderCopy, last, acknowledged, peerName)}
 }
 
-// IsDamaged reports whether an error shows that files of a voter are damaged or missing. The error gives no advice,
+// IsDamaged reports whether err means that a voter's files are damaged or missing. Such an error suggests no remedy,
 // because that depends on the other voters.
 func IsDamaged(err error) bool {
 	damageErrors := []error{errDamaged, errNoStore, errBehindSnapshot, attachmentstore.ErrDamaged}
 	return slices.ContainsFunc(damageErrors, func(target error) bool { return errors.Is(err, target) })
 }
 
-// ClaimError is a failure that rests on the word of one other voter. That voter may have been removed while this one
-// was down. The error says what to do.
+// ClaimError is a failure that is based only on the claim of one other voter, By. That voter may have been removed from
+// the region while this one was down. The message includes the remedy.
 type ClaimError struct {
 	By  raft.ServerID
 	Err error
@@ -74,7 +74,7 @@ func (e *ClaimError) Error() string { return e.Err.Error() }
 
 func (e *ClaimError) Unwrap() error { return e.Err }
 
-// OverloadedError says when to try again. It matches ErrOverloaded, ErrNotCommitted and its cause.
+// OverloadedError tells a client when to retry. It matches ErrOverloaded, ErrNotCommitted and its cause.
 type OverloadedError struct {
 	RetryAfter time.Duration
 	Cause      error // nil: too many proofs are queued
@@ -94,13 +94,13 @@ func (e *OverloadedError) Reason() string {
 
 func (e *OverloadedError) Unwrap() error { return e.Cause }
 
-// Is reports whether the target is one of the two errors that every OverloadedError is.
+// Is makes every OverloadedError match ErrOverloaded and ErrNotCommitted.
 func (e *OverloadedError) Is(target error) bool {
 	return target == ErrOverloaded || target == ErrNotCommitted
 }
 
-// NotCommitted adds [ErrNotCommitted] to an error.
+// NotCommitted wraps an error so that it also matches [ErrNotCommitted].
 func NotCommitted(cause error) error { return fmt.Errorf("%w: %w", ErrNotCommitted, cause) }
 
-// UnknownOutcome adds [ErrUnknownOutcome] to an error.
+// UnknownOutcome wraps an error so that it also matches [ErrUnknownOutcome].
 func UnknownOutcome(cause error) error { return fmt.Errorf("%w (%w)", ErrUnknownOutcome, cause) }

@@ -10,38 +10,40 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Raft sends each follower ten heartbeats in every heartbeat timeout, and polls for a new commit index every
-// CommitTimeout. Neither rate can be configured by itself. So the transport holds back the goroutines that do this:
-//   - A heartbeat waits for its turn, and carries no names ([transport.awaitHeartbeatDue], [withoutSender]).
+// hashicorp/raft sends each follower ten heartbeats per heartbeat timeout, and resends the commit index every
+// CommitTimeout. Neither rate can be configured on its own. To keep an idle region quiet, the transport therefore
+// blocks the goroutines that send them:
+//   - A heartbeat waits until it is due, and omits its sender ([transport.awaitHeartbeatDue], [withoutSender]).
 //   - Once a follower knows that every entry is committed, its pipeline waits for the next entry
 //     ([transport.pauseUntilAppend]).
 //
-// Neither delays an entry or a commit index. Followers count their timeout from the last contact, so they notice the
-// loss of a leader no later.
+// Neither delays an entry or a commit index. Followers count their timeout from the last contact, so they detect the
+// loss of a leader no later than they otherwise would.
 
 const (
 	heartbeatIntervalMax = 500 * time.Millisecond
-	// pipelinePauseMax is the longest pause of a pipeline. Nothing depends on it, because a failed heartbeat ends the
-	// pause.
+	// pipelinePauseMax is the longest pause of an idle pipeline. Nothing depends on it, because a failed heartbeat also
+	// ends the pause.
 	pipelinePauseMax = 30 * time.Second
 )
 
-// heartbeatInterval leaves half of the lease for a late response.
+// heartbeatInterval returns the interval between heartbeats. It leaves half of the leader's lease for a late response.
 func (c Config) heartbeatInterval() time.Duration { return min(c.LeaseTimeout/2, heartbeatIntervalMax) }
 
-// isHeartbeat reports whether a request says nothing about the log.
+// isHeartbeat reports whether a request is a heartbeat: it has no entries, no previous entry and no commit index.
 func isHeartbeat(request *raft.AppendEntriesRequest) bool {
 	return len(request.Entries) == 0 && request.PrevLogEntry == 0 && request.LeaderCommitIndex == 0
 }
 
-// awaitHeartbeatDue waits until a peer is due for a heartbeat: one in each interval. All peers have the same intervals,
-// so the process wakes once for all of them.
+// awaitHeartbeatDue blocks until the next heartbeat to a peer is due, which limits them to one per interval. It returns
+// an error if the transport is closed meanwhile.
 func (t *transport) awaitHeartbeatDue(to *peerTransport) error {
 	interval := t.cfg.HeartbeatInterval
 	if interval == 0 {
 		return nil
 	}
 
+	// The intervals of all peers are aligned to the transport's start, so that the process wakes once for all of them.
 	elapsed := time.Since(t.started)
 	due := max(elapsed, time.Duration(to.nextHeartbeat.Load()))
 	to.nextHeartbeat.Store(int64(due.Truncate(interval) + interval))
@@ -51,12 +53,13 @@ func (t *transport) awaitHeartbeatDue(to *peerTransport) error {
 	return periodic.Sleep(t.ctx, due-elapsed)
 }
 
-// withoutSender leaves out the sender's names, which are half of a heartbeat. The receiver knows who has sent it.
+// withoutSender returns a header without the sender's ID and address, which make up half of a heartbeat. The receiver
+// knows the sender from the authenticated stream.
 func withoutSender(header raft.RPCHeader) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: header.ProtocolVersion}
 }
 
-// restoreSender undoes [withoutSender] for a request, and reports whether that was needed.
+// restoreSender undoes [withoutSender]: if command is a heartbeat without a sender, it fills in from, and returns true.
 func restoreSender(from raft.ServerID, command any) bool {
 	request, ok := command.(*raft.AppendEntriesRequest)
 	if !ok || !isHeartbeat(request) || len(request.ID)+len(request.Addr) > 0 {
@@ -68,8 +71,9 @@ func restoreSender(from raft.ServerID, command any) bool {
 	return true
 }
 
-// pauseUntilAppend waits until the log has an entry after last, and then returns true. It returns false if the leader
-// should repeat its commit index, because a heartbeat has failed: the peer may have restarted, or have a newer term.
+// pauseUntilAppend blocks an idle pipeline until the log has an entry after last, and then returns true. It returns
+// false after a failed heartbeat, after pipelinePauseMax, and on close. The leader then resends its commit index,
+// because the peer may have restarted or have a newer term.
 func (t *transport) pauseUntilAppend(to *peerTransport, last uint64) (appended bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, pipelinePauseMax)
 	defer cancel()
@@ -84,13 +88,14 @@ func (t *transport) pauseUntilAppend(to *peerTransport, last uint64) (appended b
 	return false
 }
 
-// appendNotifier tells waiting goroutines that Raft appends entries. The zero value is ready for use.
+// appendNotifier wakes goroutines when Raft appends entries to its log. The zero value is ready for use.
 type appendNotifier struct {
 	mu        sync.Mutex
 	lastIndex uint64
 	appended  chan struct{} // closed at the next append; nil if nobody waits
 }
 
+// notify records the log's new last index, and wakes all waiters.
 func (n *appendNotifier) notify(last uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,7 +107,8 @@ func (n *appendNotifier) notify(last uint64) {
 	}
 }
 
-// appendedAfter returns a channel that is closed if the log has an entry after last, or else at the next append.
+// appendedAfter returns a channel that is already closed if the log has an entry after last. Otherwise, it is closed at
+// the next append.
 func (n *appendNotifier) appendedAfter(last uint64) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()

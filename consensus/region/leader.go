@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// watchLeadership starts the leader's duties when this node becomes the leader, and stops them when it no longer is.
+// watchLeadership runs the leader loop while this node is the leader. It also starts elections early, and logs
+// unresponsive voters. It returns when the region closes.
 func (r *Region) watchLeadership() {
 	stopLeaderLoop := func() {}
 	defer func() { stopLeaderLoop() }()
@@ -34,6 +35,7 @@ func (r *Region) watchLeadership() {
 		case o := <-observations:
 			unresponsive.handleEvent(o.Data)
 		case isLeader := <-changes:
+			// LeaderCh drops a signal that is not read in time, so true may follow true. Always stop the previous loop.
 			clear(unresponsive.outages)
 			stopLeaderLoop()
 			stopLeaderLoop = func() {}
@@ -47,6 +49,8 @@ func (r *Region) watchLeadership() {
 	}
 }
 
+// startLeaderLoop runs [Region.runLeaderLoop] in a goroutine. stop rejects further proposals, ends the loop and waits
+// for it.
 func (r *Region) startLeaderLoop() (stop func()) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	done := make(chan struct{})
@@ -61,20 +65,23 @@ func (r *Region) startLeaderLoop() (stop func()) {
 	}
 }
 
-// runLeaderLoop does the leader's duties until ctx ends. While its clock is good, it accepts proofs and seals the
-// ledger. Otherwise it tries to transfer leadership.
+// runLeaderLoop does the leader's work until ctx ends. While its clock agrees with the other voters', it accepts proofs
+// and seals the ledger, unless a full or slow disk makes it hand over. Otherwise it keeps trying to transfer
+// leadership.
 func (r *Region) runLeaderLoop(ctx context.Context) {
 	defer r.gate.reject(ErrNotLeader)
 
+	// Proposals wait until this leader has applied the entries of earlier terms and compared its clock.
 	r.gate.hold()
 	// Stop withholding seals, because the missing certificate may have come with a snapshot.
 	r.sealRetryAt.Store(nil)
 	r.seals.setUncertified(0)
+
 	if !r.awaitLeaderBarrier(ctx) {
 		return
 	}
 
-	// The previous leader may have left entries without a seal, and the requests of their clients are lost.
+	// The previous leader may have left unsealed entries, and its clients' requests for a certificate are lost.
 	if r.replica.ledgerSize.Load() > 0 {
 		r.schedulePeriodicSeal()
 	}
@@ -83,7 +90,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 	clockTicker := time.NewTicker(clockInterval)
 	defer clockTicker.Stop()
 	if r.cfg.Alone {
-		clockTicker.Reset(singleVoterInterval) // a proof notices a change of the clock; see isClockSteady
+		clockTicker.Reset(singleVoterInterval) // each proposal checks for a jump; see isClockSteady
 	}
 
 	sealTicker := time.NewTicker(r.cfg.SealInterval)
@@ -95,6 +102,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 			lastTransfer = time.Now()
 			r.transferToBestClock(ctx)
 		}
+
 		var sealGapEnd <-chan time.Time
 		if isClockValid {
 			sealGapEnd = r.sealIfDue(ctx)
@@ -102,7 +110,8 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 			r.transferIfDiskSlow(ctx)
 		}
 
-		// A ticker wakes the process only while somebody waits for it.
+		// A single voter with nothing to seal waits for the next command instead of the ticker. A ticker that nobody
+		// receives from does not wake the process.
 		sealDue := sealTicker.C
 		var applied <-chan struct{}
 		if r.cfg.Alone && r.replica.ledgerSize.Load() == r.sealedSize.Load() {
@@ -112,7 +121,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 
 		select {
 		case <-applied:
-			sealTicker.Reset(r.cfg.SealInterval) // so that the seal does not delay the proofs that follow at once
+			sealTicker.Reset(r.cfg.SealInterval) // an immediate seal would delay the proofs that follow
 		case <-clockTicker.C:
 			isClockValid = r.updateProposalGate(ctx)
 		case <-r.clockJumpCh:
@@ -126,22 +135,25 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 	}
 }
 
-// awaitLeaderBarrier waits until everything that was committed before is applied here. It returns false if leadership
-// ends first. It retries a failed barrier, because Raft also refuses barriers during a leadership transfer or under
-// load.
+// awaitLeaderBarrier waits until this leader has applied everything that was committed before the call. It returns
+// false if ctx ends first, as it does when leadership is lost.
 func (r *Region) awaitLeaderBarrier(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		err := r.awaitBarrier()
 		if err == nil {
 			return true
 		}
+
+		// Retry, because Raft also rejects a leader's barriers during a leadership transfer or under load.
 		r.cfg.Logger.Info("cannot lead yet", "error", err)
 		_ = periodic.Sleep(ctx, 100*time.Millisecond)
 	}
 	return false
 }
 
-// updateProposalGate opens the gate for proofs if this leader's clock is good enough.
+// updateProposalGate compares this leader's clock with the other voters', and reports whether it is within the limit.
+// If so, it opens the proposal gate, after committing the ledger's first entry if that is still missing. Otherwise it
+// makes the gate reject proposals.
 func (r *Region) updateProposalGate(ctx context.Context) bool {
 	if err := r.checkClock(ctx); err != nil {
 		r.cfg.Logger.Error("this leader is not accepting proofs", "error", err)
@@ -153,16 +165,19 @@ func (r *Region) updateProposalGate(ctx context.Context) bool {
 		r.gate.reject(ErrNotBootstrapped)
 		r.bootstrapLedger(ctx)
 	}
+
+	// Leadership may have ended in the meantime.
 	if ctx.Err() == nil {
 		r.gate.open()
 	}
 	return true
 }
 
-// bootstrapLedger commits the ledger's first entry when every initial voter has started. It tries until that succeeds
-// or ctx ends.
+// bootstrapLedger commits the ledger's first entry, the genesis. It retries until that succeeds or ctx ends.
 func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.ledgerSize.Load() == 0 && ctx.Err() == nil {
+		// Every bootstrap voter must have deleted its bootstrap file first. A data directory that still has one while
+		// the region has commands is then known to be an old copy (docs/design/decisions/0007).
 		err := r.awaitBootstrapVoters(ctx, PhaseStarted)
 		if err == nil {
 			err = r.checkClock(ctx)
@@ -179,8 +194,8 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 	}
 }
 
-// transferToBestClock transfers leadership to the voter with the best clock. With any other voter, two leaders with
-// wrong clocks could transfer leadership to each other many times a second.
+// transferToBestClock transfers leadership to the voter whose clock is closest to the median, and logs a failure. With
+// an arbitrary target, two voters with skewed clocks could pass leadership back and forth many times a second.
 func (r *Region) transferToBestClock(ctx context.Context) {
 	if len(r.otherVoters()) == 0 {
 		return
@@ -189,7 +204,8 @@ func (r *Region) transferToBestClock(ctx context.Context) {
 	target, _ := r.bestClockVoter.Load().(raft.ServerID)
 	err := r.LeadershipTransfer(ctx, target)
 	if err != nil && target != "" {
-		// The target may be far behind, so let Raft choose. It must end the first transfer before it starts another.
+		// The target may be far behind, so let Raft choose another. The barrier waits for the first transfer to end,
+		// because Raft runs only one at a time.
 		if stillLeading := r.awaitLeaderBarrier(ctx); stillLeading {
 			retryErr := r.LeadershipTransfer(ctx, "")
 			err = errors.Join(err, retryErr)

@@ -8,16 +8,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logSizes knows the size of the latest Raft entries. The log is limited by its bytes as well as by its entries,
-// because an entry may have one proof or half a megabyte of them. Entries from before the start of this node count as
-// 0 bytes.
+// logSizes tracks the approximate size of the latest Raft entries. The log is limited in bytes as well as in entries,
+// because an entry may hold one proof or half a megabyte of them. Entries from before this process started count as 0
+// bytes.
 type logSizes struct {
 	mu    sync.Mutex
 	total uint64     // bytes stored since the start
 	marks []sizeMark // oldest first
 }
 
-// sizeMark is the total after a Raft entry was stored.
+// sizeMark is the running total of bytes after the entry at index was stored.
 type sizeMark struct{ index, total uint64 }
 
 // logBytes estimates the size of a Raft entry on disk.
@@ -25,9 +25,10 @@ func logBytes(log *raft.Log) int { return len(log.Data) + len(log.Extensions) + 
 
 const logOverheadBytes = 128
 
-// sizeMarkBytes is the distance between marks, and so the precision of firstWithin.
+// sizeMarkBytes is the distance between marks, and so the precision of firstIndexWithin.
 const sizeMarkBytes = 1 << 20
 
+// add counts newly stored entries, and adds a mark about every sizeMarkBytes.
 func (s *logSizes) add(logs []*raft.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,8 +45,8 @@ func (s *logSizes) add(logs []*raft.Log) {
 	}
 }
 
-// dropMarksThrough drops the marks of removed Raft entries, except the last one, because the next mark's bytes start
-// there.
+// dropMarksThrough drops the marks of the compacted entries up to last. It keeps the latest of them, because the next
+// mark's bytes start there.
 func (s *logSizes) dropMarksThrough(last uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,14 +57,15 @@ func (s *logSizes) dropMarksThrough(last uint64) {
 	s.marks = slices.Delete(s.marks, 0, count)
 }
 
+// totalBytes returns the bytes stored since this process started, including those of compacted entries.
 func (s *logSizes) totalBytes() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.total
 }
 
-// firstIndexWithin returns the index of the first of the latest Raft entries that together have at most bytesMax bytes,
-// rounded to marks. It returns 0 if all known entries fit.
+// firstIndexWithin returns the first index of the longest log suffix that has at most bytesMax bytes, rounded to a
+// mark. It returns 0 if all known entries fit.
 func (s *logSizes) firstIndexWithin(bytesMax uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	bootstrapScanMax   = 64 // a log with more entries has commands, whatever they are
+	bootstrapScanMax   = 64 // a longer log is assumed to contain commands
 	bootstrapIndexTerm = 1  // index and term of the first Raft entry
-	// The latest logCacheEntries stay in memory for followers and this node's state machine. Few are longer than 512
-	// KiB.
+	// The latest logCacheEntries entries stay in memory for the followers and this node's state machine. Few are larger
+	// than 512 KiB.
 	logCacheEntries = 64
 )
 
-// watchedStore reports the first call of a log store that fails or takes too long. Without that, a leader whose disk
-// hangs would continue to send heartbeats (hashicorp/raft #503).
+// watchedStore wraps a Raft store, and calls onFailure if an operation fails or exceeds the timeout. Without that, a
+// leader whose disk hangs would keep sending heartbeats, and prevent a failover (hashicorp/raft#503).
 type watchedStore struct {
 	backing    LogBacking
 	timeout    time.Duration
@@ -28,8 +28,8 @@ type watchedStore struct {
 	writeTimes *writeTimes // may be nil
 }
 
-// watchCall makes a call of the store. It reports a call that stalls, and an error after which the content of the disk
-// is unknown.
+// watchCall runs one operation of the store, which op names in errors. It calls onFailure if the operation stalls or
+// fails, because the content of the disk is then unknown. A missing entry or key is not a failure.
 func watchCall[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
 	stop := startWatchdog(w.timeout, func() {
 		w.onFailure(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.timeout))
@@ -44,13 +44,14 @@ func watchCall[T any](w *watchedStore, op string, call func() (T, error)) (T, er
 	return value, err
 }
 
-// watch is [watchCall] for a call without a value.
+// watch is [watchCall] for an operation that returns only an error.
 func (w *watchedStore) watch(op string, call func() error) error {
 	_, err := watchCall(w, op, func() (struct{}, error) { return struct{}{}, call() })
 	return err
 }
 
-// isKeyNotFound compares the text, as Raft does, because the stores have no common error value.
+// isKeyNotFound reports whether err means that a stable store lacks a key. It compares the message, as Raft does,
+// because the stores share no error value.
 func isKeyNotFound(err error) bool { return err.Error() == "not found" }
 
 func (w *watchedStore) FirstIndex() (uint64, error) {
@@ -94,47 +95,49 @@ func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
 	return watchCall(w, "read the term", func() (uint64, error) { return w.backing.GetUint64(key) })
 }
 
-// logStore is the log that Raft uses. It adds three things to the watched store: a cache, writes that overlap with
-// sending, and the last entry of the latest snapshot as a boundary entry, which has only a term. If a follower's log
-// differed from a received snapshot, Raft asks for that term. With a wrong response, the leader would send the snapshot
-// again and again (hashicorp/raft #697).
-//
-// Raft removes all entries after it has installed a snapshot, because raft-wal allows no gaps, but still believes that
-// they exist and acknowledges them. So logStore keeps those after the snapshot. align has made sure that there is no
-// gap.
+// logStore is the raft.LogStore and raft.StableStore that Raft uses. It adds a cache and the compaction policy to
+// [overlappedLog], and works around two problems that follow the installation of a snapshot:
+//   - If the follower's log conflicted with the snapshot, Raft looks up the term of the snapshot's last entry in the
+//     log. Without it, the leader would resend the snapshot forever (hashicorp/raft#697). GetLog therefore returns a
+//     boundary entry, which has only that index and term.
+//   - Raft deletes the whole log, because raft-wal allows no gaps, but still acknowledges the entries after the
+//     snapshot. DeleteRange therefore keeps those. alignWithSnapshot has ensured that there is no gap.
 type logStore struct {
 	*overlappedLog
 	cache    *raft.LogCache
 	sizes    logSizes
 	appends  appendNotifier
 	isLeader func() bool
-	// oldestRetained returns the first entry that a voter still needs after a snapshot, or 0 if no voter is catching
-	// up. The log keeps at most spare bytes for that voter. If it has to remove more, it calls onEarlyCompaction.
+	// oldestRetained returns the first index that a voter still needs after a snapshot, or 0 if no voter is catching
+	// up. The log retains at most spareBytes for that voter. If it must remove more, it calls onEarlyCompaction.
 	oldestRetained    func() uint64
 	spareBytes        func() uint64
 	onEarlyCompaction func(needed uint64)
-	// limits of the Raft entries that are kept after a snapshot
+	// trailingEntries and trailingBytes limit the entries that are kept after a snapshot.
 	trailingEntries, trailingBytes uint64
-	// slowestFollower returns the first entry that a follower in reach needs, or 0.
+	// slowestFollower returns the first index that a responsive follower needs, or 0.
 	slowestFollower func() uint64
-	// noTrailing is set while the log is cut after pruning. It then keeps only what other voters need.
+	// noTrailing is set during [Region.CutLog]. The log then keeps only what other voters need.
 	noTrailing atomic.Bool
-	// onStored is called after Raft entries were stored. commands reports whether one of them is a command.
+	// onStored is called after entries were stored. Its argument says whether one of them is a command.
 	onStored func(commands bool)
-	// onStoring is called before Raft entries are written. It must not block.
+	// onStoring is called before entries are written. It must not block.
 	onStoring func(logs []*raft.Log)
 
 	voteTerm uint64 // term of the vote that Raft is writing
 
 	boundary  atomic.Pointer[boundaryEntry]
-	keepAfter atomic.Uint64 // when Raft removes all entries, keep those after this index; 0: keep none
+	keepAfter atomic.Uint64 // when Raft deletes the whole log, keep the entries after this index; 0: keep none
 }
 
+// boundaryEntry is the position of the last entry that a snapshot covers; see [logStore].
 type boundaryEntry struct{ index, term uint64 }
 
+// newLogStore returns a logStore that neither overlaps writes nor retains entries until the caller sets its callbacks
+// and limits.
 func newLogStore(w *watchedStore, isLeader func() bool, onStored func(commands bool)) *logStore {
 	o := &overlappedLog{watchedStore: w, canOverlap: func() bool { return false }}
-	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for a Raft entry
+	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only if the capacity is not positive
 	return &logStore{
 		overlappedLog:     o,
 		cache:             cache,
@@ -150,15 +153,15 @@ func newLogStore(w *watchedStore, isLeader func() bool, onStored func(commands b
 
 var _ raft.MonotonicLogStore = (*logStore)(nil)
 
-// IsMonotonic implements raft.MonotonicLogStore: there must be no gaps.
+// IsMonotonic implements raft.MonotonicLogStore. It tells Raft that the log must have no gaps.
 func (*logStore) IsMonotonic() bool { return true }
 
-// GetLog implements raft.LogStore. Raft panics if it cannot read its log. Instead, GetLog ends the goroutine, as a
-// shutdown would. The region has already been told to stop.
+// GetLog implements raft.LogStore. On a follower, it may return a boundary entry, which has only an index and a term.
+// If the store fails, GetLog does not return: it ends the calling goroutine.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	err := l.cache.GetLog(index, log)
 	if err == nil && !l.isLeader() {
-		// The cache may have an entry that this former leader is still writing; see [overlappedLog].
+		// The cache may have an entry that this deposed leader is still writing; see [overlappedLog].
 		err = l.awaitDurable(index, nil)
 	}
 
@@ -169,10 +172,13 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	case err == nil:
 		return nil
 	case !errors.Is(err, raft.ErrLogNotFound):
+		// Raft would panic on this error. End its goroutine instead, as a shutdown would. watchedStore has already told
+		// the region to stop.
 		runtime.Goexit()
 	case l.isLeader():
-		// Without the Raft entry, a leader sends a snapshot.
+		// A leader cannot replicate a boundary entry. ErrLogNotFound makes it send a snapshot.
 	default:
+		// A follower needs the term of the snapshot's last entry to accept the next one (hashicorp/raft#697).
 		if b := l.boundary.Load(); b != nil && b.index == index {
 			*log = raft.Log{Index: b.index, Term: b.term, Type: boundaryType}
 			return nil
@@ -184,6 +190,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 
 func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
+// StoreLogs implements raft.LogStore. It also wakes paused pipelines, and records the size of the entries.
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	l.keepAfter.Store(0)
 	l.onStoring(logs)
@@ -192,25 +199,28 @@ func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	}
 
 	if err := l.cache.StoreLogs(logs); err != nil {
-		return errors.Join(err, l.awaitAllDurable()) // the cache keeps only the text of the error
+		return errors.Join(err, l.awaitAllDurable()) // the cache keeps only the error's message
 	}
 	l.sizes.add(logs)
 	l.onStored(slices.ContainsFunc(logs, func(log *raft.Log) bool { return log.Type == raft.LogCommand }))
 	return nil
 }
 
-// DeleteRange implements raft.LogStore. It may remove fewer entries than Raft asks for; see [logStore].
+// DeleteRange implements raft.LogStore. Raft calls it to compact the log after a local snapshot, to clear the log after
+// a received snapshot, and to remove a conflicting suffix. In the first two cases, it may remove fewer entries than
+// requested.
 func (l *logStore) DeleteRange(first, last uint64) error {
 	lastIndex, err := l.LastIndex()
 	if err != nil {
 		return err
 	}
 
-	// After a snapshot of its own, Raft never removes the last entry. A range that includes it has another reason.
 	switch keepAfter := l.keepAfter.Load(); {
 	case last < lastIndex:
+		// Only a compaction leaves the last entry in place; see TrailingLogs in raftConfig.
 		return l.deletePrefix(first, l.compactionLimit(last, lastIndex))
 	case keepAfter > 0:
+		// Raft is clearing the log after a received snapshot, but will still acknowledge the entries after it.
 		l.keepAfter.Store(0)
 		last = keepAfter
 	}
@@ -221,14 +231,15 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 	return l.cache.DeleteRange(first, last)
 }
 
-// compactionLimit returns the last entry to remove. last is the one that Raft would remove.
+// compactionLimit returns the last index that a compaction may remove. last is the one that Raft has requested, and
+// lastIndex is the end of the log. It keeps the trailing entries, and more for voters that lag.
 func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
 	firstKept := l.firstTrailingIndex(l.trailingBytes, lastIndex)
 	if l.noTrailing.Load() {
 		firstKept = lastIndex
 	}
 
-	// A snapshot costs far more than some entries, so a follower that is only slow or restarts gets more room.
+	// A snapshot costs far more than some entries, so a follower that is merely slow or restarting gets a larger limit.
 	if slowest := l.slowestFollower(); slowest > 0 &&
 		slowest >= l.firstTrailingIndex(laggingFactor*l.trailingBytes, lastIndex) {
 		firstKept = min(firstKept, slowest)
@@ -237,8 +248,9 @@ func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
 		last = max(firstKept, 1) - 1
 	}
 
-	// Without these Raft entries, a voter that receives a snapshot would need another one (hashicorp/raft #617).
+	// Without these entries, a voter that is receiving a snapshot would need another one (hashicorp/raft#617).
 	if needed := l.oldestRetained(); needed > 0 && needed <= last {
+		// Retaining them must not fill this disk.
 		if needed < l.sizes.firstIndexWithin(l.spareBytes()) {
 			l.onEarlyCompaction(needed)
 			return last
@@ -249,10 +261,11 @@ func (l *logStore) compactionLimit(last, lastIndex uint64) uint64 {
 	return last
 }
 
-// laggingFactor multiplies the limit on the trailing bytes while a follower in reach needs them.
+// laggingFactor multiplies the limit on the trailing bytes while a responsive follower needs those entries.
 const laggingFactor = 8
 
-// firstTrailingIndex returns the first of the trailing entries, limited both by their bytes and by their number.
+// firstTrailingIndex returns the first index of the longest log suffix that has at most bytesMax bytes and at most
+// trailingEntries entries. It returns 0 if neither limit applies.
 func (l *logStore) firstTrailingIndex(bytesMax, lastIndex uint64) uint64 {
 	first := l.sizes.firstIndexWithin(bytesMax)
 	if lastIndex >= l.trailingEntries {
@@ -261,10 +274,11 @@ func (l *logStore) firstTrailingIndex(bytesMax, lastIndex uint64) uint64 {
 	return first
 }
 
-// compactionBatchEntries is the number of Raft entries removed in one step. Nothing can be appended during a step, and
-// there may be millions of entries after a voter has caught up.
+// compactionBatchEntries is the number of entries that are deleted in one step. Appends are blocked during a step, and
+// there may be millions of entries to delete after a voter has caught up.
 const compactionBatchEntries = 8192
 
+// deletePrefix deletes the entries from first to last at the start of the log, in batches.
 func (l *logStore) deletePrefix(first, last uint64) error {
 	for ; first <= last; first += compactionBatchEntries {
 		if err := l.cache.DeleteRange(first, min(last, first+compactionBatchEntries-1)); err != nil {
@@ -275,8 +289,8 @@ func (l *logStore) deletePrefix(first, last uint64) error {
 	return nil
 }
 
-// onSnapshotInstalled adapts the log to a received snapshot, and protects the entries after it from Raft's next
-// DeleteRange.
+// onSnapshotInstalled aligns the log with a received snapshot, and protects the entries after the snapshot from the
+// DeleteRange that Raft calls next; see [logStore].
 func (l *logStore) onSnapshotInstalled(p *snapshotPointer) error {
 	if err := l.alignWithSnapshot(p); err != nil {
 		return err
@@ -294,16 +308,18 @@ func (l *logStore) onSnapshotInstalled(p *snapshotPointer) error {
 	return nil
 }
 
-// Raft's names for the parts of its last vote.
+// Raft's keys for the two parts of its last vote.
 const (
 	voteTermKey      = "LastVoteTerm"
 	voteCandidateKey = "LastVoteCand"
 )
 
-// Set implements raft.StableStore. Raft writes a vote as two records, the term first. After a crash in between, the
-// new term would be next to an old candidate. Raft would then vote for that candidate again without comparing logs.
-// So Set writes the candidate first. Next to an old term it has no effect, because Raft's own term is higher.
+// Set implements raft.StableStore. When Raft writes the candidate of a vote, Set also writes the vote's term, which
+// [logStore.SetUint64] has held back.
 func (l *logStore) Set(key, value []byte) error {
+	// Raft writes a vote as two records, the term first. A crash in between would pair the new term with an old
+	// candidate, who would then get the vote without a comparison of logs. So write the candidate first. Paired with an
+	// old term it has no effect, because Raft's current term is higher.
 	err := l.watchedStore.Set(key, value)
 	if err == nil && string(key) == voteCandidateKey {
 		err = l.watchedStore.SetUint64([]byte(voteTermKey), l.voteTerm)
@@ -311,7 +327,7 @@ func (l *logStore) Set(key, value []byte) error {
 	return err
 }
 
-// SetUint64 implements raft.StableStore. Raft panics if its term cannot be written; see GetLog.
+// SetUint64 implements raft.StableStore. It defers writing the term of a vote to [logStore.Set].
 func (l *logStore) SetUint64(key []byte, value uint64) error {
 	if string(key) == voteTermKey {
 		l.voteTerm = value // Set writes it after the candidate
@@ -319,14 +335,13 @@ func (l *logStore) SetUint64(key []byte, value uint64) error {
 	}
 	err := l.watchedStore.SetUint64(key, value)
 	if err != nil && string(key) == currentTermKey {
+		// Raft would panic if it could not write its term. End its goroutine instead, as GetLog does.
 		runtime.Goexit()
 	}
 	return err
 }
 
-// alignWithSnapshot makes the log match a snapshot. If the log has another term at the snapshot's last index, or no
-// entry, then the entries up to there may never have been committed, and align removes them. Later entries stay: Raft
-// overwrites them, and a running Raft has their last index in memory. align may be repeated.
+// alignWithSnapshot makes the log consistent with a snapshot, and sets the boundary entry. It is idempotent.
 func (l *logStore) alignWithSnapshot(p *snapshotPointer) error {
 	l.boundary.Store(&boundaryEntry{p.Index, p.Term})
 	first, err := l.FirstIndex()
@@ -345,6 +360,9 @@ func (l *logStore) alignWithSnapshot(p *snapshotPointer) error {
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return err
 	}
+
+	// The log lacks the snapshot's last entry, or has another term there, so the entries up to it may never have been
+	// committed. Later entries stay: Raft overwrites them, and a running Raft has their last index in memory.
 	if err := l.cache.DeleteRange(first, p.Index); err != nil {
 		return fmt.Errorf("remove Raft entries %d to %d, which differ from the snapshot: %w", first, p.Index, err)
 	}

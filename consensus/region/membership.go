@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AddNonvoter adds a server that receives the log without a vote, unless it is in the configuration. It returns when
-// the change is committed.
+// AddNonvoter adds a server that receives the log but does not vote, unless it is already in the configuration. It
+// returns when the change is committed.
 func (r *Region) AddNonvoter(ctx context.Context, id raft.ServerID) error {
 	return r.changeConfiguration(ctx, "add a non-voter", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return rf.AddNonvoter(id, raft.ServerAddress(id), 0, timeout)
 	})
 }
 
-// AddVoter gives a vote to a non-voter that has caught up.
+// AddVoter promotes a non-voter that has caught up. It returns when the change is committed.
 func (r *Region) AddVoter(ctx context.Context, id raft.ServerID) error {
 	return r.changeConfiguration(ctx, "add a voter", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return rf.AddVoter(id, raft.ServerAddress(id), 0, timeout)
@@ -31,8 +31,8 @@ func (r *Region) RemoveServer(ctx context.Context, id raft.ServerID) error {
 	})
 }
 
-// changeConfiguration changes the configuration. It returns when the change is committed or ctx ends; the change may
-// then still be committed.
+// changeConfiguration calls submit to request a membership change, and waits until the change is committed. If ctx ends
+// first, the change may still be committed. operation names the change in errors.
 func (r *Region) changeConfiguration(
 	ctx context.Context, operation string, submit func(*raft.Raft, time.Duration) raft.IndexFuture,
 ) error {
@@ -53,7 +53,7 @@ func (r *Region) changeConfiguration(
 	return nil
 }
 
-// LeadershipTransfer transfers leadership to a voter, or to the most current one if the ID is "". It takes at most
+// LeadershipTransfer transfers leadership to a voter, or to the most up-to-date one if to is "". It takes at most
 // Config.TransferTimeout. Only one transfer runs at a time.
 func (r *Region) LeadershipTransfer(ctx context.Context, to raft.ServerID) error {
 	if to != "" && !isVoter(r.Configuration(), to) {
@@ -65,7 +65,8 @@ func (r *Region) LeadershipTransfer(ctx context.Context, to raft.ServerID) error
 	return r.transferLeadership(ctx, to)
 }
 
-// transferLeadership requires that the caller has called begin. It calls inFlight.Done.
+// transferLeadership implements [Region.LeadershipTransfer]. The caller must have added the request to inFlight, as
+// beginRequest does. transferLeadership calls inFlight.Done.
 func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error {
 	rf := r.raft.Load()
 	if rf.State() != raft.Leader {
@@ -80,6 +81,7 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.TransferTimeout)
 	defer cancel()
 
+	// Raft's transfer may outlast the timeout (hashicorp/raft#696), so the lock is released only when it really ends.
 	err := callWithContext(ctx, func() error {
 		defer r.inFlight.Done()
 		defer r.transferMu.Unlock()
@@ -92,8 +94,10 @@ func (r *Region) transferLeadership(ctx context.Context, to raft.ServerID) error
 		}
 
 		err := future.Error()
+
+		// This transfer is over. The writes that it blocked must not make the next one look stuck.
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-			r.blockedWrites.Store(nil) // earlier refusals say nothing about the next transfer
+			r.blockedWrites.Store(nil)
 		}
 		return err
 	})

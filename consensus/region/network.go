@@ -24,8 +24,8 @@ type Network interface {
 	Serve(handle func(from raft.ServerID, conn net.Conn)) (stop func())
 }
 
-// HostNetwork returns the Network of a libp2p host. It uses [p2p.ProtocolRaft], and only with peers that access
-// allows. IDs are peer IDs in text form.
+// HostNetwork returns a Network on a libp2p host. It speaks [p2p.ProtocolRaft], and only with the peers that access
+// allows. Server IDs are libp2p peer IDs in string form.
 func HostNetwork(h host.Host, access *p2p.Access) Network { return &hostNetwork{h, access} }
 
 type hostNetwork struct {
@@ -53,6 +53,8 @@ func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func()) 
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			c := p2p.NewConn(s)
 			handle(raft.ServerID(from.String()), c)
+
+			// handle only passes the stream to Raft, so keep it open until Raft has closed it.
 			select {
 			case <-ctx.Done(): // the peer may have lost its access
 				c.Abort()
@@ -64,11 +66,13 @@ func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func()) 
 	return func() { _ = server.Close() } // never fails
 }
 
+// peerAddr is a peer ID as a net.Addr.
 type peerAddr string
 
 func (peerAddr) Network() string  { return "libp2p" }
 func (a peerAddr) String() string { return string(a) }
 
+// resetStream aborts a stream in both directions, or closes it if it does not support that.
 func resetStream(c net.Conn) {
 	if a, ok := c.(interface{ Abort() }); ok {
 		a.Abort()

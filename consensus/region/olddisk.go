@@ -8,40 +8,44 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft assumes that no voter forgets. One that runs from an older copy of its disk can form a majority with a voter
-// that lags, and that majority lacks committed entries. [Region.checkAcknowledged] finds such a voter only while its
-// last leader runs. The two rules in this file protect the entries on the third voter's disk in the other cases.
+// Raft assumes that no voter loses what it has stored. A voter that runs from an older copy of its disk can form a
+// majority with a lagging voter, and that majority lacks committed entries. [Region.checkAcknowledged] detects such a
+// voter only while its last leader is running. In the other cases, two rules protect the entries on the third voter's
+// disk: [Region.supportsCandidate] and [Region.checkLeaderLog]. See "Old disks" in docs/design/safety.md.
 
-// LogPosition is an entry of a Raft log. The zero value is the end of an empty log.
+// LogPosition identifies a Raft entry by its term and index. The zero value is the end of an empty log.
 type LogPosition struct {
 	_           struct{} `cbor:",toarray"`
 	Term, Index uint64
 }
 
-// Compare orders the ends of two logs as an election does (Raft paper, section 5.4.1).
+// Compare compares the last entries of two logs as an election does: the more up-to-date log is greater (Raft paper,
+// section 5.4.1).
 func (p LogPosition) Compare(other LogPosition) int {
 	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
 }
 
-// headStartTimeouts is the head start of the longest log, in election timeouts. It ends, because the voter with that
-// log may fail before it is elected.
+// headStartTimeouts is how long the voter with the longest log has a head start, in election timeouts. It is limited,
+// because that voter may fail before it is elected.
 const headStartTimeouts = 10
 
-// headStart is the longest log among the voters that were running when this one started.
+// headStart is the end of the longest log among the voters that were running when this one started, and the time until
+// which this voter supports no shorter log.
 type headStart struct {
 	longest LogPosition
 	until   time.Time
 }
 
-// supportsCandidate reports whether this voter supports a candidate, which may be itself, whose log has this end.
-// Between its start and its first leader, it supports none that is behind the longest log.
+// supportsCandidate reports whether this voter supports a candidate, possibly itself, whose log ends at last. From its
+// start until it has a leader or the head start expires, it supports no candidate that is behind the longest log.
+// Otherwise, a voter with a rolled-back disk and a lagging voter could elect a leader that lacks committed entries.
 func (r *Region) supportsCandidate(last LogPosition) bool {
 	start := r.headStart.Load()
 	return start == nil || last.Compare(start.longest) >= 0 || time.Now().After(start.until)
 }
 
-// maskUnsupportedCandidate makes a request for votes show an empty log unless its candidate may lead. Raft then refuses
-// the vote.
+// maskUnsupportedCandidate rewrites a vote request to show an empty log if this voter does not support its candidate;
+// see [Region.supportsCandidate]. Raft then denies the vote, which is always safe.
 func (t *transport) maskUnsupportedCandidate(lastTerm, lastIndex *uint64) {
 	if t.cfg.MayLead != nil && !t.cfg.MayLead(LogPosition{Term: *lastTerm, Index: *lastIndex}) {
 		*lastTerm = 0
@@ -49,17 +53,19 @@ func (t *transport) maskUnsupportedCandidate(lastTerm, lastIndex *uint64) {
 	}
 }
 
-// checkLeaderLog stops this voter if a leader would overwrite entries that it has applied. has is an entry of that
-// leader's log, and term is the leader's term.
+// checkLeaderLog stops this voter, and returns an error, if a leader would overwrite entries that this voter has
+// applied. That happens if the leader was elected by voters with rolled-back disks. term is the leader's term, and
+// leaderEntries are positions in its log.
 func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries ...LogPosition) error {
 	applied := r.replica.appliedPosition.Load()
 
-	// A deposed leader may have entries that were never committed. Raft ignores it.
+	// A deposed leader may have entries that were never committed. Raft ignores its requests anyway.
 	if applied == nil || term < r.raft.Load().CurrentTerm() {
 		return nil
 	}
 
-	// Terms only grow along a log. So a log with a later term at or before the applied entry does not have that entry.
+	// Terms never decrease along a log. So a log with a later term at or before the applied index lacks the applied
+	// entry.
 	for _, entry := range leaderEntries {
 		if entry.Index <= applied.Index && entry.Term > applied.Term {
 			reason := fmt.Errorf("%w: %s is missing entry %d of the Raft log. The voters that elected it are running "+
@@ -72,11 +78,12 @@ func (r *Region) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries
 		}
 	}
 
+	// This voter has a leader now, so the head start is over.
 	r.headStart.Store(nil)
 	return nil
 }
 
-// positionsOf returns the entries of the leader's log that a request shows.
+// positionsOf returns the positions in the leader's log that a request reveals: the previous entry and the new ones.
 func positionsOf(request *raft.AppendEntriesRequest) []LogPosition {
 	positions := make([]LogPosition, 0, 1+len(request.Entries))
 	positions = append(positions, LogPosition{Term: request.PrevLogTerm, Index: request.PrevLogEntry})
@@ -86,7 +93,8 @@ func positionsOf(request *raft.AppendEntriesRequest) []LogPosition {
 	return positions
 }
 
-// lastLogPosition returns the end of the log, which may be that of the latest snapshot.
+// lastLogPosition returns the position of the log's last entry, or that of the latest snapshot if the log ends before
+// it.
 func (r *Region) lastLogPosition() (LogPosition, error) {
 	var last LogPosition
 	if p := r.snapshots.latest(); p != nil {
@@ -103,7 +111,8 @@ func (r *Region) lastLogPosition() (LogPosition, error) {
 	return LogPosition{Term: entry.Term, Index: index}, err
 }
 
-// onStoring is called before Raft entries are written.
+// onStoring is called before Raft entries are written. It starts decoding their proofs, and records the new end of the
+// log.
 func (r *Region) onStoring(logs []*raft.Log) {
 	r.replica.decodeAhead(logs)
 	if len(logs) > 0 {

@@ -8,38 +8,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// commitResendInterval is the time after which a leader repeats a commit index that the follower already has. The
-// response tells the leader if there is a newer term. Raft would repeat it 13 times a second, also in an idle region.
+// commitResendInterval is how often a leader resends a commit index that the follower already has, unless the pipeline
+// is paused.
 const commitResendInterval = 250 * time.Millisecond
 
-// pipeline wraps Raft's pipeline. It sends fewer requests without news, and closes the pipeline as soon as a request
-// fails. Raft then stops reading responses, but may still send one more request. Its own pipeline would wait for Raft
-// to read the response, while Raft waits for the request to be sent.
+// pipeline wraps Raft's replication pipeline to one follower. It drops redundant requests, announces commits early,
+// holds back acknowledgments until the leader's own write is complete, and closes as soon as a request fails.
 type pipeline struct {
 	raft.AppendPipeline
 	awaitDurable   func(index uint64, stop <-chan struct{}) error
-	onAcknowledged func(*raft.AppendEntriesRequest) // called for each successful request
-	awaitAppend    func(last uint64) (grown bool)   // see [transport.pauseUntilAppend]; may be nil
+	onAcknowledged func(*raft.AppendEntriesRequest)  // called for each successful request
+	awaitAppend    func(last uint64) (appended bool) // see [transport.pauseUntilAppend]; may be nil
 	responses      chan raft.AppendFuture
 	closed         chan struct{}
 	once           sync.Once
-	inFlight       atomic.Int64  // requests
-	inFlightBytes  *atomic.Int64 // their bytes; see [streamLayer]
+	inFlight       atomic.Int64  // requests whose response Raft has not read yet
+	inFlightBytes  *atomic.Int64 // size of the entries without a response; see [streamLayer]
 
-	toAnnounce atomic.Pointer[LogPosition] // the entry to announce
+	toAnnounce atomic.Pointer[LogPosition] // the latest committed entry
 	announceCh chan struct{}               // wakes runAnnouncer
 
-	// sendLock is a mutex that guards end, and is held while a request is sent. That can wait for the network, and
-	// waiting for a sync.Mutex would stop virtual time.
+	// sendLock is a mutex that guards nextEmptyRequest, and is held while a request is sent. It is a channel, because
+	// sending can block on the network, and waiting for a sync.Mutex would stop synctest's virtual time.
 	sendLock         chan struct{}
 	nextEmptyRequest raft.AppendEntriesRequest // a request without entries that can follow the last one
 	sentCommitIndex  atomic.Uint64             // the highest commit index that was sent
 
-	// Only Raft's goroutine uses these:
-	lastSentAt       time.Time // its last request
-	lastWasRedundant bool      // its last request had no news
+	// Only Raft's replication goroutine uses these. They describe its last request.
+	lastSentAt       time.Time
+	lastWasRedundant bool
 }
 
+// newPipeline wraps inner, and starts two goroutines that run until Close.
 func newPipeline(
 	inner raft.AppendPipeline,
 	inFlightBytes *atomic.Int64,
@@ -62,7 +62,7 @@ func newPipeline(
 	return p
 }
 
-// forwardResponses forwards responses to Raft. Each waits until this node's own disk has the entries.
+// forwardResponses passes the follower's responses on to Raft, until a request fails or the pipeline is closed.
 func (p *pipeline) forwardResponses() {
 	for {
 		select {
@@ -71,10 +71,13 @@ func (p *pipeline) forwardResponses() {
 			failed := future.Error() != nil || !future.Response().Success ||
 				future.Response().Term > future.Request().Term
 			if failed {
-				// Close unblocks a request that is being sent. It never fails.
+				// After a failure, Raft stops reading responses but may send one more request. The inner pipeline would
+				// then wait for Raft to read, while Raft waits for the send. Close, which never fails, ends that wait.
 				_ = p.AppendPipeline.Close()
 			} else {
 				p.onAcknowledged(future.Request())
+
+				// Raft counts the response toward a commit, so the entries must be on this leader's disk first.
 				if err := awaitLocalWrite(p.awaitDurable, future.Request(), p.closed); err != nil {
 					_ = p.AppendPipeline.Close() // this node is stopping
 					return
@@ -97,8 +100,8 @@ func (p *pipeline) forwardResponses() {
 	}
 }
 
-// AppendEntries implements raft.AppendPipeline. It does not send boundary entries (logstore.go), and returns no future
-// if there is nothing to send. Raft does not use the future.
+// AppendEntries implements raft.AppendPipeline. It drops most requests that have neither entries nor a new commit
+// index, and then returns a nil future, which Raft ignores. In an idle region, it blocks until the next append.
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
@@ -106,9 +109,11 @@ func (p *pipeline) AppendEntries(
 		return nil, err
 	}
 
+	// hashicorp/raft resends the commit index about 13 times a second, even in an idle region. Drop those requests, but
+	// send one occasionally: its response tells the leader about a newer term.
 	isRedundant := len(args.Entries) == 0 && args.LeaderCommitIndex <= p.sentCommitIndex.Load()
 	if isRedundant && p.inFlight.Load() == 0 && !p.waitUntilResendDue(args) {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // Raft ignores the future
 	}
 
 	p.lastWasRedundant = isRedundant && p.inFlight.Load() == 0
@@ -117,6 +122,7 @@ func (p *pipeline) AppendEntries(
 	p.sendLock <- struct{}{}
 	defer func() { <-p.sendLock }()
 
+	// Remember where this request ends, so that sendCommitIndex can follow it.
 	p.nextEmptyRequest = *args
 	p.nextEmptyRequest.Entries = nil
 	if n := len(args.Entries); n > 0 {
@@ -126,6 +132,7 @@ func (p *pipeline) AppendEntries(
 	return p.sendLocked(args, resp)
 }
 
+// sendLocked sends a request, and counts it as in flight. The caller must hold sendLock.
 func (p *pipeline) sendLocked(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
@@ -147,32 +154,35 @@ func (p *pipeline) runAnnouncer() {
 	}
 }
 
-// sendCommitIndex sends a request without entries, as Raft does after CommitTimeout.
+// sendCommitIndex tells the follower that an entry is committed, with a request without entries. Raft sends the same
+// request, but only after CommitTimeout.
 func (p *pipeline) sendCommitIndex(committed *LogPosition) {
 	p.sendLock <- struct{}{}
 	defer func() { <-p.sendLock }()
 
-	// A later leader may have replaced the entries that this pipeline has sent.
+	// In another term, a later leader may have replaced the entries that this pipeline has sent.
 	if committed.Term != p.nextEmptyRequest.Term {
 		return
 	}
 
-	// The follower limits the index only by the end of its own log, which may have entries of an earlier leader.
+	// Announce only entries that this pipeline has sent. hashicorp/raft limits the commit index only by the end of the
+	// follower's log, which may have uncommitted entries of an earlier leader.
 	request := p.nextEmptyRequest
 	request.LeaderCommitIndex = min(committed.Index, request.PrevLogEntry)
 	if request.LeaderCommitIndex <= p.sentCommitIndex.Load() {
 		return
 	}
 
-	// After a failure, Raft's next request fails too.
+	// The error can be ignored, because Raft's next request fails too.
 	_, _ = p.sendLocked(&request, &raft.AppendEntriesResponse{})
 }
 
-// waitUntilResendDue reports whether a request without news should be sent. In an idle region, it blocks until that is
-// so or there is news.
+// waitUntilResendDue reports whether a redundant request should be sent anyway. In an idle region, it first blocks
+// until the log grows, which makes the request obsolete, or until a resend is due.
 func (p *pipeline) waitUntilResendDue(args *raft.AppendEntriesRequest) bool {
-	// Only a new entry can be news then. It does not rest right after the last entry, because a leadership transfer may
-	// still be waiting for this goroutine.
+	// Once everything is committed, only a new entry gives the pipeline something to send. Pause only after one
+	// redundant request, because a leadership transfer may still be waiting for this goroutine right after the last
+	// entry.
 	allCommitted := args.LeaderCommitIndex >= args.PrevLogEntry
 	if p.awaitAppend != nil && p.lastWasRedundant && allCommitted {
 		appended := p.awaitAppend(args.PrevLogEntry)

@@ -7,29 +7,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// voterProgress has the last entry that each other voter acknowledged. After a snapshot, the log keeps the entries
-// that its receiver needs until it has caught up (hashicorp/raft #617). A voter that restarts with fewer entries than
-// it acknowledged has lost its disk.
+// voterProgress tracks what the other voters have acknowledged to this node as their leader. It serves two purposes:
+// the log retains the entries that the receiver of a snapshot needs to catch up (hashicorp/raft#617), and a voter that
+// restarts with fewer entries than it acknowledged learns that its disk was rolled back.
 type voterProgress struct {
 	mu            sync.Mutex
-	catchingUp    map[raft.ServerID]catchUp       // voters that have received a snapshot
-	committed     map[raft.ServerID]uint64        // last committed Raft entry that each voter acknowledged
-	lastResponses map[raft.ServerID]voterResponse // to the last request that each voter accepted
+	catchingUp    map[raft.ServerID]catchUp       // voters that have installed a snapshot and still lag
+	committed     map[raft.ServerID]uint64        // last committed index that each voter has acknowledged
+	lastResponses map[raft.ServerID]voterResponse // latest successful response of each voter
 }
 
 type voterResponse struct {
 	at         time.Time
 	term       uint64
-	matchIndex uint64 // last Raft entry that the voter has acknowledged in that term
+	matchIndex uint64 // last index that the voter has acknowledged in that term
 }
 
+// catchUp is the progress of a voter after it has installed a snapshot.
 type catchUp struct {
-	index   uint64 // last Raft entry that the voter has
+	index   uint64 // last index that the voter has
 	updated time.Time
 }
 
-const catchUpIdleMax = time.Minute // without progress, until the log is no longer kept for a voter
+const catchUpIdleMax = time.Minute // without progress, until the log is no longer retained for a voter
 
+// recordSnapshotInstalled records that a voter has installed a snapshot up to index, and needs the log from there on.
 func (p *voterProgress) recordSnapshotInstalled(id raft.ServerID, index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,12 +41,15 @@ func (p *voterProgress) recordSnapshotInstalled(id raft.ServerID, index uint64) 
 	p.catchingUp[id] = catchUp{index, time.Now()}
 }
 
+// recordAcknowledgment updates a voter's progress after it has accepted an AppendEntries request.
 func (p *voterProgress) recordAcknowledgment(id raft.ServerID, request *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	last := request.PrevLogEntry + uint64(len(request.Entries))
 	latest := voterResponse{at: time.Now(), term: request.Term, matchIndex: last}
+
+	// A heartbeat has no position in the log, and must not lower the match index.
 	if earlier := p.lastResponses[id]; earlier.term == request.Term {
 		latest.matchIndex = max(last, earlier.matchIndex)
 	}
@@ -63,20 +68,21 @@ func (p *voterProgress) recordAcknowledgment(id raft.ServerID, request *raft.App
 	p.advanceCommitted(id, request)
 }
 
-// acknowledgedIndexFor is called before a request to a voter. It returns the last committed Raft entry that the voter
-// has acknowledged. A voter may stop right after the acknowledgment that commits an entry, and then never accepts a
-// request with that commit index.
+// acknowledgedIndexFor returns the last committed index that a voter has acknowledged, to be sent with a request to it.
 func (p *voterProgress) acknowledgedIndexFor(id raft.ServerID, request *raft.AppendEntriesRequest) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// Use the request's commit index without waiting for a response. A voter may stop right after the acknowledgment
+	// that commits an entry, and then never accepts a request with that commit index.
 	p.advanceCommitted(id, request)
 	return p.committed[id]
 }
 
-// advanceCommitted advances a voter's committed entry to the commit index of a request. The caller holds mu.
+// advanceCommitted raises a voter's committed index to the commit index of a request, as far as the voter has
+// acknowledged entries. The caller must hold mu.
 func (p *voterProgress) advanceCommitted(id raft.ServerID, request *raft.AppendEntriesRequest) {
-	// Another leader may have replaced entries that were not committed, so only the request's own term counts.
+	// Another leader may have replaced uncommitted entries, so only acknowledgments from the request's own term count.
 	latest := p.lastResponses[id]
 	if latest.term != request.Term {
 		return
@@ -90,15 +96,15 @@ func (p *voterProgress) advanceCommitted(id raft.ServerID, request *raft.AppendE
 	}
 }
 
-// acknowledgedIndex returns the last committed Raft entry that a voter has acknowledged.
+// acknowledgedIndex returns the last committed index that a voter has acknowledged, or 0.
 func (p *voterProgress) acknowledgedIndex(id raft.ServerID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.committed[id]
 }
 
-// slowestLiveIndex returns the lowest committed Raft entry that a voter has acknowledged, among those that have
-// responded recently. It is 0 if there is none.
+// slowestLiveIndex returns the lowest [voterProgress.acknowledgedIndex] among the voters that have responded within
+// catchUpIdleMax, or 0 if there are none.
 func (p *voterProgress) slowestLiveIndex() (lowest uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +117,8 @@ func (p *voterProgress) slowestLiveIndex() (lowest uint64) {
 	return lowest
 }
 
-// oldestCatchUpIndex returns the first Raft entry that a voter needs to catch up, or 0.
+// oldestCatchUpIndex returns the lowest index among the voters that are catching up after a snapshot, or 0 if there are
+// none. It forgets those that have made no progress for catchUpIdleMax.
 func (p *voterProgress) oldestCatchUpIndex() (oldest uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,8 +136,8 @@ func (p *voterProgress) oldestCatchUpIndex() (oldest uint64) {
 	return oldest
 }
 
-// oldestRetainedIndex returns the first Raft entry that must be kept for a voter that is receiving a snapshot or
-// catching up after one, or 0.
+// oldestRetainedIndex returns the first Raft index that the log must retain for voters that are receiving a snapshot or
+// catching up after one, or 0 if there are none.
 func (r *Region) oldestRetainedIndex() uint64 {
 	sending := r.snapshots.oldestOutgoingIndex()
 	catchingUp := r.progress.oldestCatchUpIndex()
@@ -144,19 +151,21 @@ func (r *Region) oldestRetainedIndex() uint64 {
 	}
 }
 
+// logEarlyCompaction warns that the log was compacted beyond the index that a lagging voter needs, for lack of space.
 func (r *Region) logEarlyCompaction(needed uint64) {
 	r.cfg.Logger.Warn("a lagging voter needs another snapshot because this disk has no space to retain the Raft "+
 		"entries since the last one; delete files or expand the disk",
 		"log_from", needed, "free", r.diskSpace.free.Load())
 }
 
-// Acknowledged returns the last committed Raft entry that another voter acknowledged since this node started.
+// Acknowledged returns the last committed Raft index that another voter has acknowledged to this node since it started.
 func (r *Region) Acknowledged(id raft.ServerID) uint64 { return r.progress.acknowledgedIndex(id) }
 
-// checkAcknowledged stops this voter if its log lacks a Raft entry that it has acknowledged to a leader. Config.MayVote
-// misses that if the leader was out of reach at the start, or if a running virtual machine was reverted.
+// checkAcknowledged stops this voter, and returns an error, if its log ends before an index that it has acknowledged to
+// a leader. Its disk was then rolled back. Config.MayVote misses that if the leader was unreachable at startup, or if a
+// running virtual machine was reverted. See "Old disks" in docs/design/safety.md.
 func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) error {
-	// A node that has not been promoted yet has no votes to forget, and may start again with an empty log.
+	// A node that has not been promoted yet has no votes to forget, and may restart with an empty log.
 	last := r.raft.Load().LastIndex()
 	if acknowledged <= last || !isVoter(r.Configuration(), r.id) {
 		return nil

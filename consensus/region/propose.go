@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// Stamp returns the leader's time for the next command, in Unix milliseconds. It waits while this node becomes the
-// leader or compares its clock. It returns ErrNotCommitted if this node may not propose proofs.
+// Stamp returns the leader's timestamp for the next command, in Unix milliseconds. It waits while a new leader catches
+// up or compares its clock. The error matches ErrNotCommitted if this node may not propose proofs.
 func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	if err := r.gate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
@@ -34,12 +34,12 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	return r.stampMillis(), nil
 }
 
-// Propose appends a command with proofs to the log, in the order of the calls. It calls done once: with the result
-// after the command is applied here, or with an error. After ErrNotCommitted, the command is certainly not in the
+// Propose appends a command with proofs to the Raft log, in the order of the calls. It calls done once: with the result
+// after this node has applied the command, or with an error. After ErrNotCommitted, the command is certainly not in the
 // log. After ErrUnknownOutcome, it may be.
 //
-// decoded may have the command's decoded proofs, so that this node's state machine does not decode them again.
-// texts is nil, or has the attachments of each of them. They commit in the same Raft entry.
+// decoded may hold the command's decoded proofs, so that this node's state machine need not decode them again.
+// attachments is nil, or holds the attachments of each proof. They commit in the same Raft entry.
 func (r *Region) Propose(
 	command []byte, decoded []*pci.Envelope, attachments [][]attachment.Attachment, done func(*fsm.Result, error),
 ) {
@@ -51,14 +51,15 @@ func (r *Region) Propose(
 
 	r.replica.proposals.Store(&command[0], &proposal{decoded: decoded})
 	wait := r.submitToRaft(raft.Log{Data: command, Extensions: extensions})
-	go func() { // counts as inFlight
+	go func() { // tracked by r.inFlight
 		result, err := wait()
 		done(result, err)
 		r.replica.proposals.Delete(&command[0])
 	}()
 }
 
-// submitToRaft gives a command to Raft. The returned function waits for the result, with the errors of Propose.
+// submitToRaft hands a command to Raft without waiting for its commit. The caller must call wait exactly once. It
+// returns the result, or one of the errors of [Region.Propose].
 func (r *Region) submitToRaft(log raft.Log) (wait func() (*fsm.Result, error)) {
 	if err := r.beginRequest(); err != nil {
 		return func() (*fsm.Result, error) { return nil, NotCommitted(err) }
@@ -70,8 +71,9 @@ func (r *Region) submitToRaft(log raft.Log) (wait func() (*fsm.Result, error)) {
 	}
 }
 
-// beginRequest must be called before each request to Raft. Unless it fails, the caller must call inFlight.Done after
-// the response. Raft never answers requests that are pending when it shuts down, so the shutdown waits for them.
+// beginRequest registers a request to Raft in inFlight. It returns an error if Raft is not running or the region has
+// stopped. Otherwise, the caller must call inFlight.Done after Raft's response. Raft never responds to requests that
+// are pending when it shuts down, so the shutdown waits for them first.
 func (r *Region) beginRequest() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,8 +91,8 @@ func (r *Region) beginRequest() error {
 	return nil
 }
 
-// Attest commits a command of attestation (fsm.EncodeVote, fsm.EncodeCertify, fsm.EncodeEvidence) and returns its
-// result. Errors are those of Propose. If ctx ends, the outcome is unknown.
+// Attest commits an attestation command (fsm.EncodeVote, fsm.EncodeCertify, fsm.EncodeEvidence) and returns its result.
+// The errors are those of [Region.Propose]. If ctx ends, the outcome is unknown.
 func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Result, error) {
 	res, err := r.commitContext(ctx, raft.Log{Data: command})
 	if err != nil {
@@ -102,13 +104,14 @@ func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Resul
 	return res.Attested, nil
 }
 
-// commitContext is commit, but it returns early if ctx ends. The outcome is then unknown.
+// commitContext commits a command and returns its result. If ctx ends first, it returns ErrUnknownOutcome, because the
+// command may still be committed.
 func (r *Region) commitContext(ctx context.Context, log raft.Log) (*fsm.Result, error) {
 	wait := r.submitToRaft(log)
 	var res *fsm.Result
 	var err error
 	ctxErr := callWithContext(ctx, func() error {
-		res, err = wait() // counts as inFlight
+		res, err = wait() // tracked by r.inFlight
 		return nil
 	})
 	if ctxErr != nil {
@@ -117,12 +120,14 @@ func (r *Region) commitContext(ctx context.Context, log raft.Log) (*fsm.Result, 
 	return res, err
 }
 
+// commitCommand commits a command and returns its result, or one of the errors of [Region.Propose].
 func (r *Region) commitCommand(data []byte) (*fsm.Result, error) {
 	wait := r.submitToRaft(raft.Log{Data: data})
 	return wait()
 }
 
-// awaitResult waits for a command's result. Only errors that Raft returns before it appends become ErrNotCommitted.
+// awaitResult waits for a command's result. Only the errors that Raft returns before it appends the command become
+// ErrNotCommitted. All others become ErrUnknownOutcome.
 func (r *Region) awaitResult(future raft.ApplyFuture) (*fsm.Result, error) {
 	switch err := future.Error(); {
 	case err == nil:
@@ -138,6 +143,7 @@ func (r *Region) awaitResult(future raft.ApplyFuture) (*fsm.Result, error) {
 		return nil, UnknownOutcome(err)
 	}
 
+	// The command is committed, but the state machine may have produced no result for it.
 	switch response := future.Response().(type) {
 	case *fsm.Result:
 		if response.Skipped {
@@ -151,17 +157,19 @@ func (r *Region) awaitResult(future raft.ApplyFuture) (*fsm.Result, error) {
 	}
 }
 
-// blockedWrites is when Raft first refused a write because of a leadership transfer.
+// blockedWrites records when Raft first rejected a write in a term because of a leadership transfer.
 type blockedWrites struct {
 	term  uint64
 	since time.Time
 }
 
-// onWriteBlocked stops the replica if a leadership transfer does not end, because Raft would refuse writes forever
-// (hashicorp/raft #696).
+// onWriteBlocked is called when Raft rejects a write because of a leadership transfer. It stops the replica if writes
+// have been blocked for too long, because a stuck transfer would block them forever (hashicorp/raft#696).
 func (r *Region) onWriteBlocked() {
 	term := r.raft.Load().CurrentTerm()
 	first := r.blockedWrites.Load()
+
+	// A rejection in an earlier term belongs to another transfer, so start timing anew.
 	if first == nil || first.term != term {
 		r.blockedWrites.CompareAndSwap(first, &blockedWrites{term, time.Now()})
 		return
@@ -173,8 +181,8 @@ func (r *Region) onWriteBlocked() {
 
 const transferStuckFactor = 4 // TransferTimeouts during which a transfer may block writes
 
-// AppliedFrom returns when this node began to apply a command that it proposed, or the zero time. It forgets that after
-// the call of done.
+// AppliedFrom returns when this node began to apply a command that it proposed, or the zero time. The time is available
+// only until the done callback of [Region.Propose] returns.
 func (r *Region) AppliedFrom(command []byte) time.Time {
 	if p := r.replica.findProposal(command); p != nil && p.applyStart.Load() != 0 {
 		return time.Unix(0, p.applyStart.Load())
@@ -182,21 +190,25 @@ func (r *Region) AppliedFrom(command []byte) time.Time {
 	return time.Time{}
 }
 
-// proposalGate decides whether this node may propose proofs.
+// proposalGate decides whether this node may propose proofs. It is open, held (callers wait for a decision), or
+// rejecting (callers get an error).
 type proposalGate struct {
-	// reports whether the clock is good; if not, it is compared, and then open or reject is called
+	// isClockSteady reports whether the wall clock has not jumped. If it has, the leader compares its clock again, and
+	// then calls open or reject.
 	isClockSteady func() bool
 
-	mu   sync.Mutex    // guards what follows
-	err  error         // why the gate is closed; nil while it is open or held
-	held chan struct{} // closed when the gate is decided; nil unless it is held
+	mu   sync.Mutex    // guards the fields below
+	err  error         // why the gate rejects; nil while it is open or held
+	held chan struct{} // closed when the hold ends; nil unless the gate is held
 }
 
-// wait blocks while the gate is held, and returns nil if it is then open. If the clock was changed, wait itself holds
-// an open gate until the leader has compared the clock again.
+// wait blocks while the gate is held. It then returns nil if the gate is open, and otherwise the reason for the
+// rejection.
 func (g *proposalGate) wait(ctx context.Context) error {
 	for {
 		g.mu.Lock()
+
+		// After a jump of the wall clock, hold proposals until the leader has compared its clock again.
 		if g.err == nil && g.held == nil && !g.isClockSteady() {
 			g.held = make(chan struct{})
 		}
@@ -218,15 +230,18 @@ func (g *proposalGate) wait(ctx context.Context) error {
 
 func (g *proposalGate) open() { g.set(nil, nil) }
 
-// hold makes callers wait until the gate is opened or refuses.
+// hold makes callers of wait block until open or reject is called.
 func (g *proposalGate) hold() { g.set(nil, make(chan struct{})) }
 
-// reject makes callers fail. ErrClosed and ErrFailed are final.
+// reject makes callers of wait fail with reason. ErrClosed and ErrFailed are final.
 func (g *proposalGate) reject(reason error) { g.set(reason, nil) }
 
+// set changes the gate's state, and wakes the callers that are waiting.
 func (g *proposalGate) set(err error, held chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
+	// The leader loop may still be running during a shutdown, and must not reopen the gate.
 	if errors.Is(g.err, ErrClosed) || errors.Is(g.err, ErrFailed) {
 		return
 	}
@@ -237,8 +252,8 @@ func (g *proposalGate) set(err error, held chan struct{}) {
 	g.held = held
 }
 
-// RaiseVersion commits the command that activates the next state version. Voters whose program does not know it then
-// stop, so the caller must ask them first. program is this node's release.
+// RaiseVersion commits the command that activates the next state version. A voter whose binary does not support that
+// version then stops, so the caller must check all voters first. program is this node's release.
 func (r *Region) RaiseVersion(version int64, program string) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaise(stamp, version, program) })
 }
@@ -248,6 +263,8 @@ func (r *Region) StepDocument(s *entry.DocumentStep, document []byte, proof ...m
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document, proof...) })
 }
 
+// commitStamped commits the command that encode builds for the leader's current timestamp. Unlike [Region.Stamp], it
+// fails instead of waiting if the clock has not been compared with the other voters'.
 func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
 	if !r.IsLeader() {
 		return NotCommitted(ErrNotLeader)

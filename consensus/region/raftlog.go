@@ -21,23 +21,23 @@ import (
 
 const (
 	raftName    = "raft"
-	newRaftName = "raft.new" // while a read replica is made the only voter
+	newRaftName = "raft.new" // while a recovery turns a read replica into the only voter
 	votesName   = "raft.db"  // in raft/, like the following files
 	marksName   = "marks"
 	walName     = "wal"
 	newWALName  = "wal.new" // a log that is being created
-	damagedName = "damaged" // begins the name of a directory with files that a recovery has replaced
+	damagedName = "damaged" // prefix of a directory with the files that a recovery has replaced
 )
 
-// LogBacking stores Raft's log and votes.
+// LogBacking is a Raft store: it holds the log, the term and the vote.
 type LogBacking interface {
 	raft.LogStore
 	raft.StableStore
 	Close() error
 }
 
-// raftLog has Raft's entries in a write-ahead log, which syncs once per append, and its votes and term in bolt, which
-// syncs twice per write.
+// raftLog is the Raft store on disk. The entries are in a write-ahead log, which syncs once per append. The term and
+// the vote are in bolt, which syncs twice per write (docs/design/decisions/0017).
 type raftLog struct {
 	*walLog
 	*voteStore
@@ -55,9 +55,9 @@ func (l *raftLog) Close() (err error) {
 	return errors.Join(err, l.marks.close())
 }
 
-// openLog opens the Raft log in dir, a data directory's raft/, or creates it in a new data directory. It reads every
-// entry. The error matches errDamaged or errNoStore if the log has lost or changed an entry, the term or the vote.
-// Such a voter could vote twice in one term, or help to elect a leader that lacks acknowledged proofs.
+// openLog opens the Raft store in dir, a data directory's raft/, or creates it. It verifies every entry. The error
+// matches errDamaged or errNoStore if an entry, the term or the vote was lost or changed. Such a voter could vote twice
+// in one term, or help to elect a leader that lacks acknowledged proofs.
 func openLog(files *disk, dir string, logger *slog.Logger) (LogBacking, error) {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create the Raft directory: %w", err)
@@ -74,14 +74,16 @@ func openLog(files *disk, dir string, logger *slog.Logger) (LogBacking, error) {
 	return log, nil
 }
 
+// open opens the votes and the write-ahead log, and checks them against each other and against the high-water marks.
+// See [openLog] for the errors.
 func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error) {
 	votesPath := filepath.Join(dir, votesName)
 	if l.voteStore, err = openVotes(votesPath, l.marks); err != nil {
 		return err
 	}
 
-	// Raft writes its term before its first entry. So a data directory with a term must have a log, and one without a
-	// term has no entries.
+	// Raft writes its term before its first entry, and the log is created before either. So a store with a term must
+	// have a log, and one without a term must have no entries.
 	hasTerm := l.record.Writes > 0
 	walPath := filepath.Join(dir, walName)
 	switch hasWAL, err := exists(filepath.Join(walPath, metadb.FileName)); {
@@ -115,11 +117,12 @@ func (l *raftLog) open(files *disk, dir string, logger *slog.Logger) (err error)
 		return err
 	}
 
-	// After a power failure, the marks may lag behind what the voter acknowledges from now on.
+	// After a power failure, the marks may be behind the store, all of which the voter acknowledges from now on.
 	return errors.Join(l.marks.raise(markLastIndex, last), l.marks.raise(markVoteWrites, l.record.Writes))
 }
 
-// verifyEntries reads all entries. An old one may be needed only when a voter lags, which is the worst time to stop.
+// verifyEntries reads every entry, and returns an error if one is missing or damaged. Otherwise, damage to an old entry
+// would surface only when a lagging voter needs it, which is the worst time to stop.
 func (l *raftLog) verifyEntries(first, last uint64) error {
 	for index := first; index <= last && last > 0; index++ {
 		err := l.GetLog(index, &raft.Log{})
@@ -133,7 +136,8 @@ func (l *raftLog) verifyEntries(first, last uint64) error {
 	return nil
 }
 
-// createWAL creates an empty write-ahead log. It gets its final name when it is complete and durable.
+// createWAL creates an empty write-ahead log in dir. It builds it under a temporary name and then renames it, so that a
+// crash leaves no incomplete log.
 func createWAL(d *disk, dir string, logger *slog.Logger) error {
 	path := filepath.Join(dir, newWALName)
 	if err := d.remove(path); err != nil {
@@ -153,8 +157,9 @@ func createWAL(d *disk, dir string, logger *slog.Logger) error {
 	return d.rename(path, filepath.Join(dir, walName))
 }
 
-// classifyDamage calls a function that reads the files at a path. bolt and raft-wal report damage with many different
-// errors, and with panics. So the result matches errDamaged unless the cause is known to be another one.
+// classifyDamage calls read, which reads the bolt or raft-wal files at path, and classifies its failure. Those
+// libraries report damage with many different errors, and with panics. So the result matches errDamaged unless the
+// cause is known to be something else.
 func classifyDamage(path string, read func() error) (err error) {
 	// bolt reads a memory map, which faults beyond the end of a truncated file.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -166,10 +171,12 @@ func classifyDamage(path string, read func() error) (err error) {
 
 	err = read()
 
-	// The files that exist must be those that raft-wal has recorded.
+	// A missing or unexpected file is damage, although a system call reports it: raft-wal has recorded which files
+	// exist.
 	wrongFiles := errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist)
 	isClosed := errors.Is(err, wal.ErrClosed) || errors.Is(err, fs.ErrClosed) // a read may overlap with a compaction
 
+	// Other system errors, such as a full disk, must not reject the data directory (docs/design/decisions/0040).
 	switch {
 	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, isSystemError(err) && !wrongFiles:
 		return err
@@ -187,7 +194,7 @@ func isSystemError(err error) bool {
 		return true
 	}
 
-	// When bolt grows, syncs or maps its file, it keeps only the text of the cause.
+	// When bolt grows, syncs or maps its file, it keeps only the message of the cause.
 	causes := []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EIO, syscall.ENOMEM, syscall.EROFS}
 	return slices.ContainsFunc(causes, func(cause syscall.Errno) bool {
 		return strings.HasSuffix(err.Error(), cause.Error())
@@ -203,7 +210,7 @@ func checksum(parts ...[]byte) (sum uint32) {
 	return sum
 }
 
-// CheckLog returns an error if the Raft log of a stopped voter is damaged. Opening a log can change it, so CheckLog
+// CheckLog returns an error if the Raft store of a stopped voter is damaged. Opening a store can change it, so CheckLog
 // works on a copy, which it leaves in the directory scratch.
 func CheckLog(dataDir, scratch string) error {
 	original := filepath.Join(dataDir, raftName)

@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// raft-wal takes a damaged last batch for a torn write, and drops it. bolt takes a damaged meta page for one, and goes
-// back to the previous transaction. Neither can tell whether the lost write was acknowledged. A high-water mark can.
+// raft-wal treats a damaged last batch as a torn write, and drops it. bolt treats a damaged meta page the same way, and
+// falls back to the previous transaction. Neither can tell whether the lost write was acknowledged. A high-water mark
+// in a separate file can.
 
-// A slot of the file with the marks.
+// The slots of the marks file.
 const (
 	markLastIndex  = iota // index of the log's last entry
 	markVoteWrites        // [voteRecord.Writes]
@@ -24,19 +25,21 @@ const (
 	markSyncDelay = time.Second
 )
 
-// highWaterMarks records how far the log and the votes have durably come. A mark is raised after the sync of what it
-// counts, and is lowered before that is removed, so it is never ahead of an intact store.
+// highWaterMarks records how far the log and the votes have been written durably. A mark is raised after the data that
+// it counts is synced, and is lowered before that data is removed, so it is never ahead of an intact store.
 //
-// A write does not wait for the sync of its mark. So a mark is exact after a crash of the process, and up to
-// markSyncDelay old after a power failure. It is safe for concurrent use.
+// An append does not wait for the sync of its mark. So a mark is exact after a process crash, and up to markSyncDelay
+// old after a power failure. It is safe for concurrent use.
 type highWaterMarks struct {
 	file   *os.File
-	atOpen [markSlots]uint64 // when the file was opened; 0 for a slot that is missing or damaged
+	atOpen [markSlots]uint64 // the values when the file was opened; 0 for a missing or damaged slot
 
 	mu        sync.Mutex
 	syncTimer *time.Timer // nil unless a sync is scheduled
 }
 
+// openMarks opens or creates the marks file. A missing or damaged slot reads as 0, which never makes a store look
+// damaged.
 func openMarks(path string) (*highWaterMarks, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode) //nolint:gosec // in the node's data directory
 	if err != nil {
@@ -59,7 +62,7 @@ func openMarks(path string) (*highWaterMarks, error) {
 	return marks, nil
 }
 
-// raise writes a mark, and schedules its sync.
+// raise writes a mark without waiting for its sync, which follows within markSyncDelay.
 func (m *highWaterMarks) raise(slot int, value uint64) error {
 	if err := m.writeSlot(slot, value); err != nil {
 		return err
@@ -73,15 +76,16 @@ func (m *highWaterMarks) raise(slot int, value uint64) error {
 	return nil
 }
 
+// syncRaised runs the sync that raise has scheduled.
 func (m *highWaterMarks) syncRaised() {
 	m.mu.Lock()
 	m.syncTimer = nil
 	m.mu.Unlock()
 
-	_ = m.file.Sync() // an older mark is still correct
+	_ = m.file.Sync() // if it fails, the older mark is still correct
 }
 
-// setDurably durably writes a mark.
+// setDurably writes a mark and syncs it. Unlike raise, it may also lower the mark.
 func (m *highWaterMarks) setDurably(slot int, value uint64) error {
 	if err := m.writeSlot(slot, value); err != nil {
 		return err
@@ -89,6 +93,7 @@ func (m *highWaterMarks) setDurably(slot int, value uint64) error {
 	return m.file.Sync()
 }
 
+// writeSlot writes a value and its complement, by which openMarks detects a damaged slot. It does not sync.
 func (m *highWaterMarks) writeSlot(slot int, value uint64) error {
 	var content [markBytes]byte
 	binary.BigEndian.PutUint64(content[:], value)
@@ -100,6 +105,7 @@ func (m *highWaterMarks) writeSlot(slot int, value uint64) error {
 	return nil
 }
 
+// close syncs the marks immediately instead of after the delay, and closes the file.
 func (m *highWaterMarks) close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

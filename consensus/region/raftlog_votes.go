@@ -21,10 +21,10 @@ const (
 	currentTermKey = "CurrentTerm" // Raft's name for its term
 )
 
-// voteRecord has Raft's term and its last vote. They share one key in bolt, which has no checksums for its data. With a
-// key for each, a damaged key would look like a vote that was never cast.
+// voteRecord holds Raft's term and its last vote. They share one key in bolt, which has no checksums for its data. With
+// a key for each, a damaged key would look like a vote that was never cast.
 type voteRecord struct {
-	Writes uint64            `json:"writes"` // how often the record was written
+	Writes uint64            `json:"writes"` // how many times the record was written
 	Values map[string][]byte `json:"values"` // by Raft's keys
 }
 
@@ -34,6 +34,7 @@ func (r voteRecord) encode() ([]byte, error) {
 	return binary.BigEndian.AppendUint32(encoded, checksum(encoded)), err
 }
 
+// parseVoteRecord verifies the checksum of a record from [voteRecord.encode], and decodes it.
 func parseVoteRecord(stored []byte) (record voteRecord, err error) {
 	end := len(stored) - crc32.Size
 	if end < 0 || checksum(stored[:end]) != binary.BigEndian.Uint32(stored[end:]) {
@@ -44,7 +45,8 @@ func parseVoteRecord(stored []byte) (record voteRecord, err error) {
 	return record, err
 }
 
-// voteStore implements raft.StableStore. It is safe for concurrent use.
+// voteStore implements raft.StableStore as a single [voteRecord] in bolt, and serves reads from memory. It is safe for
+// concurrent use.
 type voteStore struct {
 	db    *raftboltdb.BoltStore
 	marks *highWaterMarks
@@ -53,6 +55,8 @@ type voteStore struct {
 	record voteRecord
 }
 
+// openVotes opens or creates the bolt file at path, and loads its vote record. The error matches errDamaged if the file
+// or the record is corrupt.
 func openVotes(path string, marks *highWaterMarks) (*voteStore, error) {
 	store := &voteStore{marks: marks}
 	err := classifyDamage(path, func() (err error) {
@@ -95,7 +99,7 @@ func (s *voteStore) Get(key []byte) ([]byte, error) {
 	return value, nil
 }
 
-// Set implements raft.StableStore.
+// Set implements raft.StableStore. It durably rewrites the whole record, and then raises the record's high-water mark.
 func (s *voteStore) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// walSegmentBytes is the size of a new segment, and so the least that the log takes on the disk.
+// walSegmentBytes is the size of a new segment, and so the minimum disk space of the log.
 const walSegmentBytes = 8 << 20
 
 // walLog is a log in raft-wal with its metadata store. raft-wal v0.4.0 opens that store but never closes it, and its
@@ -33,6 +33,8 @@ type walLog struct {
 	logger *slog.Logger
 }
 
+// openWAL opens the write-ahead log in the directory path. marks may be nil only if the log is closed again without
+// being used. The error is an [unopenedWALError].
 func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, error) {
 	log := &walLog{meta: &metadb.BoltMetaDB{}, marks: marks, path: path, logger: logger}
 	var meta types.MetaStore = log.meta
@@ -51,20 +53,20 @@ func openWAL(path string, marks *highWaterMarks, logger *slog.Logger) (*walLog, 
 	return log, nil
 }
 
-// unopenedWALError is a failure of [openWAL]. The process must not try again, because bolt keeps its file lock after a
-// panic, and raft-wal would wait for that forever.
+// unopenedWALError is a failure of [openWAL]. The process must not retry, because bolt keeps its file lock after a
+// panic, and raft-wal would wait for that lock forever.
 type unopenedWALError struct{ error }
 
 func (e unopenedWALError) Unwrap() error { return e.error }
 
-// markedMetaStore refuses metadata that has lost its latest segment. raft-wal would delete that segment, and would
-// restore the entries that it has replaced, which have valid checksums.
+// markedMetaStore rejects raft-wal metadata that has lost its latest segment. raft-wal would delete that segment, and
+// would bring back the entries that it had replaced, which still have valid checksums.
 type markedMetaStore struct {
 	types.MetaStore
 	marks *highWaterMarks
 }
 
-// Load implements types.MetaStore.
+// Load implements types.MetaStore. It fails if the metadata has fewer segments than the high-water mark.
 func (m markedMetaStore) Load(dir string) (types.PersistentState, error) {
 	state, err := m.MetaStore.Load(dir)
 	if err == nil && state.NextSegmentID < m.marks.atOpen[markSegments] {
@@ -73,7 +75,7 @@ func (m markedMetaStore) Load(dir string) (types.PersistentState, error) {
 	return state, err
 }
 
-// CommitState implements types.MetaStore.
+// CommitState implements types.MetaStore. It then updates the high-water mark of the segments.
 func (m markedMetaStore) CommitState(state types.PersistentState) error {
 	if err := m.MetaStore.CommitState(state); err != nil {
 		return err
@@ -81,7 +83,7 @@ func (m markedMetaStore) CommitState(state types.PersistentState) error {
 	return m.marks.setDurably(markSegments, state.NextSegmentID)
 }
 
-// GetLog implements raft.LogStore. The error matches errDamaged unless the disk has the entry that was stored.
+// GetLog implements raft.LogStore. The error matches errDamaged if the entry on disk is not the one that was stored.
 func (w *walLog) GetLog(index uint64, log *raft.Log) error {
 	first, last, err := w.indexRange()
 	if err != nil {
@@ -130,13 +132,14 @@ func (w *walLog) readEntry(index uint64, log *raft.Log) error {
 // StoreLog implements raft.LogStore.
 func (w *walLog) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. It appends a checksum to each entry, and raises the high-water mark once the
+// entries are durable.
 func (w *walLog) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
 
-	// Raft still uses the original entries, so change copies.
+	// Raft still uses the original entries, so modify copies.
 	stored := make([]*raft.Log, len(logs))
 	for i, log := range logs {
 		stored[i] = new(*log)
@@ -149,6 +152,7 @@ func (w *walLog) StoreLogs(logs []*raft.Log) error {
 	return w.marks.raise(markLastIndex, logs[len(logs)-1].Index)
 }
 
+// entryChecksum returns the CRC-32C of an entry's type, index, term, data and extensions.
 func entryChecksum(log *raft.Log) uint32 {
 	header := []byte{byte(log.Type)}
 	header = binary.BigEndian.AppendUint64(header, log.Index)
@@ -157,14 +161,14 @@ func entryChecksum(log *raft.Log) uint32 {
 	return checksum(header, log.Data, log.Extensions)
 }
 
-// DeleteRange implements raft.LogStore.
+// DeleteRange implements raft.LogStore. If the range includes the last entry, it also lowers the high-water mark.
 func (w *walLog) DeleteRange(from, to uint64) error {
 	first, last, err := w.indexRange()
 	if err != nil {
 		return err
 	}
 
-	// The mark goes first. After a crash in between, it would otherwise report the removed entries as lost.
+	// Lower the mark first. Otherwise, a crash in between would make the removed entries look lost.
 	if removesTail := from <= last && to >= last; removesTail {
 		newLastIndex := uint64(0)
 		if from > first {
@@ -179,15 +183,15 @@ func (w *walLog) DeleteRange(from, to uint64) error {
 		return err
 	}
 
-	// Cutting the end of the log, as a deposed leader does, seals a segment that may be nearly empty. raft-wal would
-	// keep its reserved space until all its entries are removed.
+	// Truncating the tail, as a deposed leader does, seals a segment that may be nearly empty. raft-wal would keep its
+	// preallocated space until all its entries are removed.
 	if err := w.shrinkSealedSegments(); err != nil {
 		w.logger.Warn("failed to reclaim unused space in a Raft log file", "error", err)
 	}
 	return nil
 }
 
-// shrinkSealedSegments gives the unused end of each sealed segment back to the file system.
+// shrinkSealedSegments truncates the unused end of each sealed segment that is less than half full.
 func (w *walLog) shrinkSealedSegments() error {
 	state, err := w.meta.Load(w.path)
 	if err != nil {

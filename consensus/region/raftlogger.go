@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLogger writes the messages of Raft and its log store, which use hclog, to an slog logger. It implements the
-// methods that they call.
+// raftLogger adapts an slog logger to the hclog interface of Raft and raft-wal. It implements only the methods that
+// they call.
 type raftLogger struct {
-	hclog.Logger // ignores everything
+	hclog.Logger // a null logger, for all other methods
 	slog         *slog.Logger
 	lastLogged   *sync.Map // time.Time by message, for shouldThrottle
 }
@@ -24,8 +24,8 @@ func newRaftLogger(l *slog.Logger) hclog.Logger {
 	return &raftLogger{Logger: hclog.NewNullLogger(), slog: l, lastLogged: new(sync.Map)}
 }
 
-// isNoise reports whether a message of Raft is only logged as debug. While a voter is down, Raft writes most of them
-// several times a second. [unresponsiveVoters] logs once that a voter does not respond.
+// isNoise reports whether a message of Raft should be demoted to the debug level. While a voter is down, Raft logs most
+// of these several times a second. [unresponsiveVoters] reports that outage instead.
 func isNoise(msg string) bool {
 	switch msg {
 	case // On a leader:
@@ -50,11 +50,12 @@ func isNoise(msg string) bool {
 	return false
 }
 
-// snapshotLogInterval is the interval between messages about sending snapshots. A leader tries that every few seconds
-// while a voter is down.
+// snapshotLogInterval is the minimum interval between messages about sending snapshots. A leader retries every few
+// seconds while a voter is down.
 const snapshotLogInterval = time.Minute
 
-// shouldThrottle reports whether such a message about a snapshot was logged within snapshotLogInterval.
+// shouldThrottle reports whether msg is about sending a snapshot, and was already logged within snapshotLogInterval. If
+// it lets such a message through, it records the time.
 func (l *raftLogger) shouldThrottle(msg string) bool {
 	if msg != "installing snapshot on" && msg != "failed to install snapshot" {
 		return false
@@ -67,6 +68,7 @@ func (l *raftLogger) shouldThrottle(msg string) bool {
 	return false
 }
 
+// log writes a message of Raft to slog. It demotes routine and repeated messages to the debug level.
 func (l *raftLogger) log(level slog.Level, msg string, args []any) {
 	// If the last leader's ID is empty, no leader was lost.
 	firstElection := msg == "heartbeat timeout reached, starting election" &&
@@ -78,6 +80,7 @@ func (l *raftLogger) log(level slog.Level, msg string, args []any) {
 		return
 	}
 
+	// hclog.Format is a format string with its arguments, which slog does not expand.
 	for i, arg := range args {
 		if f, ok := arg.(hclog.Format); ok && len(f) > 0 {
 			format, _ := f[0].(string)

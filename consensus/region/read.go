@@ -9,11 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Read calls fn with the current state. It has every proof that any leader acknowledged before the call. Read only
-// works on the leader. Discard what fn has read if Read returns an error. fn must not keep the state.
-//
-// After a barrier of this term, everything that was committed before is applied. If the term is still the same at the
-// end, this leader was not deposed during the call.
+// Read is a linearizable read: it calls fn with a state that has every proof that any leader acknowledged before the
+// call. It works only on the leader. If it returns an error, discard what fn has read. fn must not retain the state.
 func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 	if err := r.Failed(); err != nil {
 		return err
@@ -24,6 +21,7 @@ func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 		return ErrNotLeader
 	}
 
+	// After a barrier in this term, everything that was committed before the call is applied.
 	term := rf.CurrentTerm()
 	if err := r.readBarrier.wait(ctx, r.closing); err != nil {
 		return errors.Join(err, r.Failed())
@@ -34,16 +32,20 @@ func (r *Region) Read(ctx context.Context, fn func(StateMachine) error) error {
 	if err := r.Failed(); err != nil {
 		return err
 	}
+
+	// If the term is unchanged, this leader was not deposed during the call. Its role alone would not show that,
+	// because it may have been reelected.
 	if rf.State() != raft.Leader || rf.CurrentTerm() != term {
 		return fmt.Errorf("%w any longer", ErrNotLeader)
 	}
 	return nil
 }
 
-// ReadStale calls fn with this node's state, which may be behind. It works on every node, even without a leader.
+// ReadStale calls fn with this node's state, which may be stale. It works on every node, even without a leader.
 func (r *Region) ReadStale(fn func(StateMachine) error) error { return r.replica.withState(fn) }
 
-// awaitBarrier waits until everything that was committed before the call is applied here.
+// awaitBarrier commits a Raft barrier, and so waits until this node has applied everything that was committed before
+// the call. The error matches ErrNotLeader if this node is not the leader, or is transferring leadership.
 func (r *Region) awaitBarrier() error {
 	if err := r.beginRequest(); err != nil {
 		return err
@@ -64,14 +66,14 @@ func (r *Region) awaitBarrier() error {
 	}
 }
 
-// sharedBarrier lets concurrent reads share barriers. A read does not use a barrier that was sent before the read
+// sharedBarrier lets concurrent reads share one Raft barrier. A read never uses a barrier that was sent before the read
 // began, because another leader may have acknowledged proofs in between.
 type sharedBarrier struct {
-	send     func() error
-	sendLock chan struct{} // a mutex: one barrier at a time
+	send     func() error  // commits a barrier and waits for it
+	sendLock chan struct{} // a mutex: one barrier is in flight at a time
 
 	mu   sync.Mutex
-	next *pendingBarrier // nil if no read waits for one
+	next *pendingBarrier // not sent yet; nil if no read is waiting for one
 }
 
 type pendingBarrier struct {
@@ -79,6 +81,7 @@ type pendingBarrier struct {
 	err  error // valid when done is closed
 }
 
+// wait joins the next barrier that has not been sent yet, creating it if necessary, and returns its result.
 func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error {
 	b.mu.Lock()
 	if b.next == nil {
@@ -98,11 +101,14 @@ func (b *sharedBarrier) wait(ctx context.Context, closing <-chan struct{}) error
 	}
 }
 
+// run sends a barrier once the previous one has completed, and then wakes the reads that joined it.
 func (b *sharedBarrier) run(p *pendingBarrier) {
 	b.sendLock <- struct{}{}
 	defer func() { <-b.sendLock }()
+
+	// Reads that begin from now on need a later barrier.
 	b.mu.Lock()
-	b.next = nil // later reads need another barrier
+	b.next = nil
 	b.mu.Unlock()
 
 	p.err = b.send()

@@ -15,18 +15,19 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// A region that has lost most of its disks can continue with one of them. The surviving voter creates a snapshot of
-// its own state, with a Raft configuration that lists only itself. It installs that like a snapshot from another
-// voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
+// A region that has lost most of its disks can continue from one of them (docs/design/decisions/0022). The surviving
+// voter creates a snapshot of its own state, with a Raft configuration that lists only itself. It installs that like a
+// snapshot from another voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
 
-// Recovery turns the data directory of a stopped voter into that of its region's only voter.
+// Recovery turns the data directory of a stopped voter or read replica into that of its region's only voter. The caller
+// builds the new state in Dir, and then calls Install and Close.
 type Recovery struct {
 	id         raft.ServerID
 	snapshots  *snapshotStore
 	raftDir    string
 	log        LogBacking
 	stored     logState
-	newRaftDir string // new Raft store of a read replica, which gets its name at the end; "" on a voter
+	newRaftDir string // a read replica's new Raft store, which Install renames; "" on a voter
 
 	Dir         string // of the new state
 	Index, Term uint64 // of the next command
@@ -39,14 +40,15 @@ type Recovery struct {
 	Unread uint64
 }
 
-// OpenRecovery opens the Raft store of a data directory. copyState must copy the data directory's state durably into a
-// directory.
+// OpenRecovery opens the Raft store of a stopped voter, and copies its state to Recovery.Dir. copyState must durably
+// copy a state directory. If the store is damaged, the recovery uses what is still readable, and sets Recovery.Damage.
 func OpenRecovery(
 	dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
 	return openRecovery(&disk{}, dataDir, id, copyState, logger)
 }
 
+// openRecovery is [OpenRecovery] with a disk that tests can interrupt.
 func openRecovery(
 	d *disk, dataDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -80,6 +82,7 @@ func openRecovery(
 		return r, err
 	}
 
+	// The next command must follow both the log and the snapshot.
 	r.Term = r.stored.term
 	r.Index = r.stored.last + 1
 	if p := store.latest(); p != nil {
@@ -91,6 +94,8 @@ func openRecovery(
 	return r, copyState(store.stateDir, r.Dir)
 }
 
+// openIntactLog opens and verifies the Raft store, and sets r.Alone. If the store is damaged, the error satisfies
+// [IsDamaged].
 func (r *Recovery) openIntactLog() (err error) {
 	if r.log, err = openLog(r.snapshots.disk, r.raftDir, r.snapshots.logger); err != nil {
 		return err
@@ -107,14 +112,15 @@ func (r *Recovery) openIntactLog() (err error) {
 }
 
 // OpenReadReplicaRecovery is [OpenRecovery] for the data directory of a read replica, which has never voted and has its
-// state in stateDir. It makes a Raft store. The data directory remains a read replica's until that gets its name, as
-// the last step of [Recovery.Install].
+// state in stateDir. It creates a Raft store under a temporary name. The data directory remains a read replica's until
+// [Recovery.Install] renames that store, as its last step.
 func OpenReadReplicaRecovery(
 	dataDir, stateDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
 	return openReadReplicaRecovery(&disk{}, dataDir, stateDir, id, copyState, logger)
 }
 
+// openReadReplicaRecovery is [OpenReadReplicaRecovery] with a disk that tests can interrupt.
 func openReadReplicaRecovery(
 	files *disk, dataDir, stateDir string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -136,6 +142,7 @@ func openReadReplicaRecovery(
 		},
 	}
 
+	// Start from scratch, in case an earlier attempt was interrupted.
 	for _, leftover := range []string{r.newRaftDir, r.snapshots.dir, r.snapshots.stateDir} {
 		if err := files.remove(leftover); err != nil {
 			return nil, err
@@ -160,7 +167,7 @@ func openReadReplicaRecovery(
 	return r, nil
 }
 
-// isOnlyVoter reports whether Raft's latest configuration has no other voter.
+// isOnlyVoter reports whether the latest Raft configuration, from the snapshot or the log, lists no other voter.
 func (r *Recovery) isOnlyVoter() (bool, error) {
 	var c raft.Configuration
 	from := uint64(0)
@@ -184,15 +191,16 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 	return !slices.ContainsFunc(c.Servers, isOther), nil
 }
 
-// Replay applies the Raft entries that the new state does not have. They include everything that was acknowledged,
-// and perhaps entries that were never committed. In a damaged log, it stops at the first entry that cannot be read.
+// Replay applies the Raft entries that the new state lacks, and restores their attachments. They include everything
+// that this voter acknowledged, and perhaps entries that were never committed. In a damaged log, it stops at the first
+// unreadable entry.
 func (r *Recovery) Replay(state StateMachine) error {
-	// The state ignores a command whose index it has applied, and its log may be shorter.
+	// The state may be ahead of the log, and would skip a next command whose index it has already applied.
 	applied, term := state.AppliedIndex()
 	r.Index = max(r.Index, applied+1)
 	r.Term = max(r.Term, term)
 
-	// The snapshot also covers entries that are no commands, which the state does not count.
+	// The snapshot also covers entries other than commands, which the state's applied index does not count.
 	if p := r.snapshots.latest(); p != nil && applied >= p.Applied {
 		applied = max(applied, p.Index)
 	}
@@ -207,7 +215,7 @@ func (r *Recovery) Replay(state StateMachine) error {
 	}
 	r.Unread = max(r.stored.last, replayed) - replayed
 
-	// The new snapshot will release all staged attachments.
+	// The new snapshot will release all staged attachments, so copy them into the new state.
 	log, err := attachmentstore.OpenLog(r.log, r.attachmentsDir(), r.snapshots.latestIndex())
 	if err != nil {
 		return err
@@ -215,13 +223,14 @@ func (r *Recovery) Replay(state StateMachine) error {
 	return errors.Join(log.RestoreTo(r.Dir, state, replayed), log.Close())
 }
 
-// applyEntries applies the entries after an index, and returns the index that it has reached.
+// applyEntries applies the commands in the log after an index, and returns the last index that it has reached. It
+// raises r.Term to the highest term that it sees.
 func (r *Recovery) applyEntries(state StateMachine, after uint64) (reached uint64, err error) {
 	for reached = after; reached < r.stored.last; reached++ {
 		var entry raft.Log
 		err := r.log.GetLog(reached+1, &entry)
 
-		// The later entries depend on this one, so the region continues without them too.
+		// Later entries depend on the unreadable one, so the region continues without them too.
 		if r.Damage != nil && errors.Is(err, raft.ErrLogNotFound) {
 			break
 		}
@@ -244,9 +253,9 @@ func (r *Recovery) attachmentsDir() string {
 	return filepath.Join(filepath.Dir(r.snapshots.dir), attachmentsName)
 }
 
-// CopyAttachments copies the attachments of a backup into the data directory, without those that were erased. erasures
-// has every erasure of the ledger. It takes only attachments of the first kept entries, because later indexes will
-// belong to other entries.
+// CopyAttachments copies the attachments of a backup into the data directory, except the erased ones. erasures must
+// list every erasure in the ledger. It copies only the attachments of the first kept entries, because later indexes
+// will be reused for other entries.
 func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
 	store, err := attachmentstore.Open(r.attachmentsDir())
 	if err != nil {
@@ -256,9 +265,9 @@ func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.E
 	return errors.Join(store.CopyBefore(backup, kept), store.Close())
 }
 
-// Install replaces the data directory's state with the new one, whose store must be closed. applied is the index of its
-// last command. As soon as the file snapshots/swap exists, the region is recovered; after a crash, the node's next
-// start completes the rest.
+// Install replaces the data directory's state with the new one, whose store must be closed, and makes this node the
+// only voter. applied is the index of the new state's last command. On a voter, the region is recovered as soon as the
+// file snapshots/swap exists; after a crash, the next start completes the rest.
 func (r *Recovery) Install(applied uint64) error {
 	size, err := dirSize(r.Dir)
 	if err != nil {
@@ -278,13 +287,13 @@ func (r *Recovery) Install(applied uint64) error {
 	}
 
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]
-	// Close must not remove the new state from now on. The next start does, unless the swap file names it.
+	// From now on, Close must not remove the new state. The next start does, unless the swap marker names it.
 	r.Dir = ""
 	if err := snaps.disk.writeFile(snaps.path(swapName), []byte(id)); err != nil {
 		return err
 	}
 
-	// After a failed swap, the directories that clean removes may be the only copies of the state.
+	// Remove no leftovers after a failed swap, because they may be the only copies of the state.
 	if err := snaps.finishSwap(id); err != nil {
 		return err
 	}
@@ -298,20 +307,22 @@ func (r *Recovery) Install(applied uint64) error {
 		return nil
 	}
 
-	// A read replica becomes a voter when its new Raft store gets its name.
+	// A read replica becomes a voter when its new Raft store is renamed into place.
 	if err := r.closeLog(); err != nil {
 		return err
 	}
 	return snaps.disk.rename(r.newRaftDir, filepath.Join(filepath.Dir(r.newRaftDir), raftName))
 }
 
+// closeLog closes the Raft store, and unsets it so that Close does not close it again.
 func (r *Recovery) closeLog() error {
 	log := r.log
 	r.log = nil
 	return closeNamed("the Raft log", log)
 }
 
-// Close closes the log. It removes the new state unless it was installed.
+// Close closes the Raft store, and removes the new state unless it was installed. For a read replica whose recovery is
+// incomplete, it also removes the new Raft store and the snapshots.
 func (r *Recovery) Close() error {
 	var err error
 	if r.Dir != "" {

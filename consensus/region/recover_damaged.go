@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// salvagedLog has the readable entries of a damaged Raft store. It has no term and no vote, which the only voter of a
-// new generation does not need.
+// salvagedLog exposes the readable entries of a damaged Raft store. It has no term and no vote, which the only voter of
+// a new generation does not need.
 type salvagedLog struct {
 	raft.LogStore
 	raft.StableStore
@@ -27,18 +27,22 @@ func (l salvagedLog) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// openDamagedLog opens what is left of the Raft store. The lost entries may have added voters, so Alone stays false.
+// openDamagedLog sets r.log to what is still readable of the Raft store, which may be nothing. r.Alone stays false,
+// because the lost entries may have added voters.
 func (r *Recovery) openDamagedLog() error {
 	marks, err := openMarks(filepath.Join(r.raftDir, marksName))
 	if err != nil {
 		return err
 	}
+
+	// The high-water mark shows how far the log went, even if its entries are unreadable.
 	r.stored = logState{last: marks.atOpen[markLastIndex]}
 
 	empty := raft.NewInmemStore()
 	opened := &raftLog{marks: marks}
 	r.log = salvagedLog{LogStore: empty, StableStore: empty, Closer: opened}
 
+	// A second attempt to open the log could block forever on bolt's file lock.
 	if _, isUnopened := errors.AsType[unopenedWALError](r.Damage); isUnopened {
 		return nil // the state is all that is left
 	}
@@ -57,8 +61,9 @@ func (r *Recovery) openDamagedLog() error {
 	return err
 }
 
-// replaceDamagedLog gives the voter an empty Raft store. It keeps the old files, which may have acknowledged proofs
-// after the damage. After a crash in between, the store still counts as damaged, so the recovery can be repeated.
+// replaceDamagedLog gives the voter an empty Raft store. It moves the old files to a subdirectory, because they may
+// hold acknowledged proofs beyond the damage. After a crash in between, the store still counts as damaged, so the
+// recovery can be repeated.
 func (r *Recovery) replaceDamagedLog() (err error) {
 	if err := r.closeLog(); err != nil {
 		return err

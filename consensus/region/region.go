@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Region is this node's part in its region's Raft. The node is a voter, or a non-voter that will become one.
+// Region is this node's Raft server. The node is a voter, or a non-voter that will be promoted to one.
 type Region struct {
 	cfg           Config
 	id            raft.ServerID
@@ -40,34 +40,34 @@ type Region struct {
 	cancel          context.CancelFunc
 	closing         <-chan struct{} // ctx.Done()
 	workers         sync.WaitGroup
-	inFlight        sync.WaitGroup  // requests that Raft has not responded; see begin
-	maintenanceCh   chan struct{}   // wakes maintain
-	compactCh       chan chan error // asks maintain to cut the log, and gets the result
-	appliedCh       chan struct{}   // wakes a leader that had nothing to seal
-	raftStarted     chan struct{}   // closed when Raft runs
+	inFlight        sync.WaitGroup  // requests to Raft without a response yet; see beginRequest
+	maintenanceCh   chan struct{}   // wakes runMaintenance
+	compactCh       chan chan error // requests a log compaction from runMaintenance, and carries its result
+	appliedCh       chan struct{}   // wakes an idle leader when a command is applied
+	raftStarted     chan struct{}   // closed when Raft has started
 	removeAddedOnce sync.Once
 
-	sealedSize atomic.Int64 // size of the ledger at the last seal, -1 before one is seen
-	// sealRetryAt is set while too many seals wait for certificates. Before that time, no seal is proposed unless the
-	// ledger grows.
+	sealedSize atomic.Int64 // ledger size at the last seal; -1 until one is applied
+	// sealRetryAt is set while the state machine withholds seals because too many are waiting for certificates. Until
+	// that time, no seal is proposed unless the ledger grows.
 	sealRetryAt        atomic.Pointer[time.Time]
-	sealAttemptSize    atomic.Int64                  // size of the ledger when a seal was last committed or withheld
-	snapshotDue        atomic.Bool                   // a snapshot is due
-	logBytesAtSnapshot atomic.Uint64                 // bytes stored in the log when the last snapshot was taken
+	sealAttemptSize    atomic.Int64                  // ledger size when a seal was last committed or withheld
+	snapshotDue        atomic.Bool                   // tells runMaintenance to take a snapshot
+	logBytesAtSnapshot atomic.Uint64                 // logSizes.totalBytes at the last snapshot
 	transferMu         sync.Mutex                    // held during a leadership transfer
-	blockedWrites      atomic.Pointer[blockedWrites] // since when Raft refuses writes because of a transfer, or nil
-	lastEntry          atomic.Pointer[LogPosition]   // of the log; nil until it is known
+	blockedWrites      atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
+	lastEntry          atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
 	headStart          atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
-	startCalled        atomic.Bool                   // Start was called
-	isEarlyCandidate   atomic.Bool                   // this voter requests votes before the others
-	lastGoodClock      atomic.Value                  // clockSample of the last good comparison
-	clockJumpCh        chan struct{}                 // wakes the leader if its clock was changed
-	bestClockVoter     atomic.Value                  // raft.ServerID of the other voter closest to the median clock
+	startCalled        atomic.Bool
+	isEarlyCandidate   atomic.Bool   // this voter starts the region's first election
+	lastGoodClock      atomic.Value  // clockSample of the last successful clock comparison
+	clockJumpCh        chan struct{} // wakes the leader when its wall clock has jumped
+	bestClockVoter     atomic.Value  // raft.ServerID of the other voter closest to the median clock
 
-	mu              sync.Mutex // guards what follows
+	mu              sync.Mutex // guards the fields below
 	transport       *transport // nil before Raft runs
 	phase           Phase
-	senders         []raft.ServerID    // may send Raft entries to this added node, until a configuration lists it
+	senders         []raft.ServerID    // may replicate to this added node until a configuration lists it
 	committedConfig raft.Configuration // last applied configuration
 	failure         error
 	closed          bool
@@ -130,8 +130,8 @@ func New(cfg Config) (*Region, error) {
 	return region, nil
 }
 
-// Start opens the data directory and starts Raft. An initial voter first waits for the other initial voters, until ctx
-// ends. If Start fails, nothing is left running, and the Region cannot be used again.
+// Start opens the data directory and starts Raft. At its first start, a bootstrap voter waits for the other bootstrap
+// voters, until ctx ends. If Start fails, nothing is left running, and the Region cannot be used again.
 func (r *Region) Start(ctx context.Context) (err error) {
 	if r.startCalled.Swap(true) {
 		return errors.New("start the region: already started")
@@ -154,7 +154,11 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	if err := r.prepareDataDir(ctx); err != nil {
 		return err
 	}
+
+	// Raft does not restore the snapshot at startup (see raftConfig), so take over its configuration here, and repeat
+	// the log alignment that a crash may have interrupted.
 	if p := r.snapshots.latest(); p != nil {
+		// The log may have been compacted up to the snapshot, so an older state could not catch up by replaying it.
 		if index := r.replica.appliedIndex.Load(); index < p.Applied {
 			return fmt.Errorf("%w: state at index %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 		}
@@ -176,7 +180,8 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	return r.startRaft()
 }
 
-// checkMayVote calls Config.MayVote if this voter may have voted before.
+// checkMayVote returns an error if Config.MayVote forbids this voter to rejoin. It also records the longest log among
+// the other voters, for [Region.supportsCandidate]. It does nothing if neither the log nor the state has commands.
 func (r *Region) checkMayVote(ctx context.Context) error {
 	if r.Phase() != PhasePast {
 		return nil
@@ -193,10 +198,14 @@ func (r *Region) checkMayVote(ctx context.Context) error {
 	return err
 }
 
+// openDataDir opens the snapshots, the Raft store, the attachments and the state, and restores the attachments that a
+// crash may have lost.
 func (r *Region) openDataDir() error {
 	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("create the data directory: %w", err)
 	}
+
+	// This completes an interrupted snapshot installation, so it must precede opening the state.
 	if err := openSnapshots(r.snapshots); err != nil {
 		return err
 	}
@@ -211,6 +220,7 @@ func (r *Region) openDataDir() error {
 		return errors.Join(err, backing.Close())
 	}
 
+	// From the disk up, the layers are attachmentLog, watchedStore, overlappedLog and logStore.
 	backing = &attachmentLog{Log: r.attachmentLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, timeout: r.cfg.StoreTimeout, onFailure: r.fail, writeTimes: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
@@ -232,7 +242,7 @@ func (r *Region) openDataDir() error {
 	return r.attachmentLog.Restore(r.replica.state, r.replica.appliedIndex.Load())
 }
 
-// startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
+// startRaft starts the transport, Raft and the background workers.
 func (r *Region) startRaft() error {
 	transport := newTransport(transportConfig{
 		Network:           r.cfg.Network,
@@ -255,9 +265,10 @@ func (r *Region) startRaft() error {
 	r.transport = transport
 	r.mu.Unlock()
 
+	// NewRaft needs its own goroutine, because logStore.GetLog calls runtime.Goexit if it cannot read the log.
 	result := make(chan error, 1)
 	go func() {
-		// This error remains if the goroutine is ended before NewRaft returns.
+		// This error remains if the goroutine exits before NewRaft returns.
 		err := errors.New("start Raft: its log cannot be read")
 		defer func() {
 			if p := recover(); p != nil {
@@ -289,12 +300,14 @@ func (r *Region) startRaft() error {
 	return nil
 }
 
-// canOverlapWrites reports whether this node may send Raft entries before it has written them; see [overlappedLog].
+// canOverlapWrites reports whether this node may send Raft entries while it is still writing them to its own disk. That
+// requires a leader that cannot commit without another voter's acknowledgment; see [overlappedLog].
 func (r *Region) canOverlapWrites() bool {
 	s, ok := r.logs.watchedStore.backing.(writesFirst)
 	return r.IsLeader() && !(ok && s.WritesFirst()) && len(r.otherVoters()) > 0
 }
 
+// otherVoters returns the voters in Raft's latest configuration, except this node.
 func (r *Region) otherVoters() (ids []raft.ServerID) {
 	for _, s := range r.Configuration().Servers {
 		if s.ID != r.id && s.Suffrage == raft.Voter {
@@ -304,7 +317,8 @@ func (r *Region) otherVoters() (ids []raft.ServerID) {
 	return ids
 }
 
-// admitRPC reports whether a peer may send a Raft RPC. Voters of the latest or the last committed configuration may.
+// admitRPC returns an error unless a peer may send this Raft RPC. command is nil if the peer is only opening a stream.
+// Voters of the latest or the last committed configuration may send every RPC.
 func (r *Region) admitRPC(from raft.ServerID, command any) error {
 	// The transport already receives streams before NewRaft returns.
 	select {
@@ -323,6 +337,7 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 		return nil
 	}
 
+	// This node's configuration may be out of date, so it also accepts some RPCs from voters that it does not list.
 	switch request := command.(type) {
 	case *raft.RequestVoteRequest:
 		if r.admitCandidate(from, &request.RPCHeader, latest) {
@@ -333,6 +348,7 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 			return nil
 		}
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
+		// An added node replays the log from its beginning, and early configurations may not list the current leader.
 		sendsToAddedNode := !isInConfiguration(latest, r.id) && slices.Contains(senders, from)
 		if sendsToAddedNode || r.cfg.KnownVoter(from) {
 			return nil
@@ -345,16 +361,17 @@ func (r *Region) admitRPC(from raft.ServerID, command any) error {
 	return errors.New("not one of the region's voters")
 }
 
-// admitCandidate reports whether a peer that Raft does not know as a voter may request this node's vote. It may have
-// become a voter while this node was down, and the region may have no majority without this node.
-//
-// Raft's dissertation (section 4.1) requires such votes, but the library refuses them. It looks up the header's ID in
-// its configuration, and gives the vote to the header's address. So admitCandidate replaces the ID with a voter's.
+// admitCandidate reports whether a peer that is not a voter in Raft's latest configuration may request this node's
+// vote. The peer may have become a voter while this node was down, and the region may have no majority without this
+// node. If it returns true, it has rewritten the header so that Raft considers the request.
 func (r *Region) admitCandidate(from raft.ServerID, header *raft.RPCHeader, latest raft.Configuration) bool {
 	if !isInConfiguration(latest, r.id) || !r.cfg.KnownVoter(from) {
 		return false
 	}
 
+	// The Raft dissertation (section 4.1) requires such votes, but hashicorp/raft rejects a candidate whose ID is not
+	// in its configuration. It records the vote under the header's address, so substituting any voter's ID passes that
+	// check and still gives the vote to the real candidate.
 	for _, s := range latest.Servers {
 		if s.Suffrage == raft.Voter {
 			header.ID = []byte(s.ID)
@@ -372,7 +389,7 @@ func isInConfiguration(c raft.Configuration, id raft.ServerID) bool {
 	return slices.ContainsFunc(c.Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-// onConfiguration is called with each committed configuration.
+// onConfiguration records a committed Raft configuration, and wakes runMaintenance to disconnect removed peers.
 func (r *Region) onConfiguration(c raft.Configuration) {
 	r.mu.Lock()
 	r.committedConfig = c.Clone()
@@ -382,6 +399,7 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 	}
 	r.mu.Unlock()
 
+	// From now on, the configuration says who may replicate to this added node.
 	if isNewlyListed {
 		if err := r.disk.remove(r.path(sendersName)); err != nil {
 			r.fail(fmt.Errorf("remove the file %s: %w", sendersName, err))
@@ -391,19 +409,22 @@ func (r *Region) onConfiguration(c raft.Configuration) {
 	periodic.Wake(r.maintenanceCh)
 }
 
-// onApplied schedules the seals, snapshots and erasures that a result calls for, and passes the result on.
+// onApplied schedules the seals, snapshots and erasures that an applied command makes necessary, and then passes its
+// result to Config.OnApplied. It runs on Raft's apply goroutine.
 func (r *Region) onApplied(index uint64, result *fsm.Result) {
+	// Only the result of a seal command has Sealed set.
 	if result.Sealed > 0 {
 		r.sealedSize.Store(result.Sealed)
 		r.sealAttemptSize.Store(result.Size)
 		r.sealRetryAt.Store(nil)
 		if result.Sealed < result.Size {
-			// The state machine withheld the seal, because too many wait for certificates.
+			// The state machine withheld the seal, because too many seals are waiting for certificates.
 			r.sealRetryAt.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
 
-	// Other regions wait until the followers have applied a seal, and the followers' clients wait for its certificate.
+	// Announce seals and certificates immediately: other regions wait until the followers have applied a seal, and the
+	// followers' clients wait for its certificate.
 	if result.Seal != nil {
 		r.seals.setUncertified(result.Seal.Size)
 		r.announceCommit()
@@ -427,8 +448,9 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	r.cfg.OnApplied(index, result)
 }
 
-// announceCommit tells the followers what this leader has applied. Raft would tell them only with the next entry, or
-// after CommitTimeout. It does not block, and does nothing on a follower, which has no open pipelines.
+// announceCommit immediately sends this leader's applied index to the followers as the commit index. Raft would send it
+// only with the next entry, or after CommitTimeout. It does not block, and does nothing on a follower, which has no
+// open pipelines.
 func (r *Region) announceCommit() {
 	r.mu.Lock()
 	t := r.transport
@@ -439,7 +461,8 @@ func (r *Region) announceCommit() {
 	}
 }
 
-// runMaintenance takes snapshots, erases attachments and closes connections to former peers. It runs on all nodes.
+// runMaintenance takes snapshots, erases attachments and disconnects removed peers, until the region closes. It runs on
+// leaders and followers alike.
 func (r *Region) runMaintenance() {
 	releaseTicker := time.NewTicker(releaseInterval)
 	defer releaseTicker.Stop()
@@ -454,6 +477,7 @@ func (r *Region) runMaintenance() {
 			r.releaseStagedAttachments()
 			result <- err
 		case <-releaseTicker.C:
+			// Only a snapshot releases staged attachments, and those of rejected proofs must not stay on disk.
 			r.snapshotDue.CompareAndSwap(false, r.attachmentLog.HasStaged())
 		case <-r.closing:
 			return
@@ -470,6 +494,8 @@ func (r *Region) runMaintenance() {
 	}
 }
 
+// takeSnapshot makes Raft take a snapshot and compact its log, and waits for that. Having nothing new to snapshot is
+// not an error.
 func (r *Region) takeSnapshot() error {
 	start := time.Now()
 	totalBytes := r.logs.sizes.totalBytes()
@@ -485,9 +511,9 @@ func (r *Region) takeSnapshot() error {
 	return err
 }
 
-// CutLog takes a snapshot, and removes all Raft entries before it that no voter in reach needs. It is for a voter that
-// has pruned its ledger: a quiet region's log would keep the pruned proofs for months, hold back their attachments, and
-// send both to new voters. It does nothing before Raft runs.
+// CutLog takes a snapshot, and removes all Raft entries before it that no responsive voter needs. A voter calls it
+// after pruning its ledger. Otherwise, the log of a quiet region would keep the pruned proofs for months, prevent the
+// deletion of their attachments, and send both to new voters. It does nothing before Raft runs.
 func (r *Region) CutLog(ctx context.Context) error {
 	select {
 	case <-r.raftStarted:
@@ -500,7 +526,7 @@ func (r *Region) CutLog(ctx context.Context) error {
 	for {
 		select {
 		case requestCh <- result:
-			requestCh = nil
+			requestCh = nil // send the request only once
 		case err := <-result:
 			return err
 		case <-r.closing:
@@ -511,6 +537,8 @@ func (r *Region) CutLog(ctx context.Context) error {
 	}
 }
 
+// closeFormerPeers closes the connections to peers that are in neither the latest nor the committed configuration, and
+// are not among the senders of an added node.
 func (r *Region) closeFormerPeers() {
 	r.mu.Lock()
 	t := r.transport
@@ -524,13 +552,14 @@ func (r *Region) closeFormerPeers() {
 	t.closePeersExcept(currentPeers)
 }
 
-// Phase returns the progress of the bootstrap.
+// Phase returns this node's bootstrap phase.
 func (r *Region) Phase() Phase {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.phase
 }
 
+// setPhase advances the bootstrap phase. It never moves it backward.
 func (r *Region) setPhase(p Phase) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -550,7 +579,8 @@ func (r *Region) LeaderID() raft.ServerID {
 	return id
 }
 
-// IsLeader reports whether this node believes that it leads. It may be wrong; see [Region.Read].
+// IsLeader reports whether this node believes that it is the leader. It may have been deposed without knowing it; see
+// [Region.Read].
 func (r *Region) IsLeader() bool {
 	rf := r.raft.Load()
 	return rf != nil && rf.State() == raft.Leader
@@ -565,7 +595,8 @@ func (r *Region) Configuration() raft.Configuration {
 	return rf.GetConfiguration().Configuration()
 }
 
-// Senders returns the voters that send the log to this node, if it was added and no configuration lists it yet.
+// Senders returns the voters that may replicate to this node, if it was added and no configuration lists it yet.
+// Otherwise it returns nil.
 func (r *Region) Senders() []raft.ServerID {
 	if isInConfiguration(r.Configuration(), r.id) {
 		return nil

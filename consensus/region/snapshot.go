@@ -28,33 +28,33 @@ const (
 	outgoingMax     = 8 // snapshots that are sent at the same time
 )
 
-// snapshotStore is a raft.SnapshotStore whose snapshots are pointers to the state store on disk. Only a snapshot that
-// is being sent or received is a copy.
+// snapshotStore is a raft.SnapshotStore whose snapshots are pointers to the state store on disk
+// (docs/design/decisions/0003). Only a snapshot that is being sent or received is a copy.
 //
 // The state may be newer than the pointer. The state machine skips Raft entries that it has already applied.
 type snapshotStore struct {
 	dir, stateDir string
 	disk          *disk
 	logger        *slog.Logger
-	// copyState copies the current state into a new directory. The copy has at least the returned index.
+	// copyState copies the current state into a new directory. The copy has applied at least the returned index.
 	copyState func(dir string) (applied uint64, err error)
 	verify    func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
 	freeSpace func(dir string) (DiskSpace, error)
 
-	mu        sync.Mutex                   // guards what follows
+	mu        sync.Mutex                   // guards the fields below
 	current   *snapshotPointer             // nil before the first snapshot
-	receiving *snapshotReceiver            // nil if none is
-	incoming  map[string]*snapshotReceiver // being received, or being installed by Raft
-	serial    int
-	outgoing  map[*outgoingSnapshot]bool // being sent
+	receiving *snapshotReceiver            // nil unless a snapshot is being received
+	incoming  map[string]*snapshotReceiver // by ID: being received, or being installed by Raft
+	serial    int                          // makes IDs and directory names unique
+	outgoing  map[*outgoingSnapshot]bool   // being sent
 }
 
 func snapshotID(p *snapshotPointer) string { return fmt.Sprintf("%d-%d", p.Term, p.Index) }
 
 func (s *snapshotStore) path(name string) string { return filepath.Join(s.dir, name) }
 
-// Create implements raft.SnapshotStore, for a snapshot of this node's state (sink.persist) and for a received one
-// (sink.Write).
+// Create implements raft.SnapshotStore. Raft calls it both for a local snapshot ([snapshotSink.persist]) and for a
+// received one ([snapshotSink.Write]). It writes nothing yet.
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
@@ -70,6 +70,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{store: s, pointer: p, id: fmt.Sprintf("%s-%d", snapshotID(&p), s.serial)}, nil
 }
 
+// List implements raft.SnapshotStore. It returns at most one snapshot, the latest.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,8 +80,9 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{s.current.meta(snapshotID(s.current), s.current.StateBytes)}, nil
 }
 
-// Open implements raft.SnapshotStore. For a received snapshot it returns an *incomingSnapshot, which Restore
-// installs. Otherwise it returns a copy of the current state with the latest pointer, whichever one was requested.
+// Open implements raft.SnapshotStore. For the ID of a received snapshot, it returns an *incomingSnapshot, which
+// [replica.Restore] installs. For any other ID, it returns the latest pointer and a stream of the current state, to be
+// sent to another voter.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	p, out, err := s.reserveOutgoing(id)
 	if err != nil {
@@ -101,7 +103,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return p.meta(snapshotID(p), out.size), out, nil
 }
 
-// reserveOutgoing finds the pointer. Unless the snapshot was received, it also reserves a copy to send.
+// reserveOutgoing returns the latest pointer, and registers an outgoing snapshot for it, which makes the log retain the
+// entries after it. For the ID of a received snapshot, it returns that snapshot's pointer and registers nothing.
 func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingSnapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,6 +130,8 @@ func (s *snapshotStore) reserveOutgoing(id string) (*snapshotPointer, *outgoingS
 	return &p, out, nil
 }
 
+// packState copies the state into dir, and returns that copy as a snapshot stream. It fails if the state is older than
+// the pointer.
 func (s *snapshotStore) packState(dir string, p *snapshotPointer) (*packer, error) {
 	applied, err := s.copyState(dir)
 	if err != nil {
@@ -147,7 +152,8 @@ type outgoingSnapshot struct {
 	once  sync.Once
 }
 
-// Read removes the copy at its end. The receiver may verify it for hours, and it keeps pruned files on the disk.
+// Read reads the snapshot stream. At its end, Read removes the copy without waiting for Close, because the receiver may
+// verify for hours, and the copy keeps pruned files on the disk.
 func (o *outgoingSnapshot) Read(b []byte) (int, error) {
 	n, err := o.packer.Read(b)
 	if errors.Is(err, io.EOF) {
@@ -156,6 +162,7 @@ func (o *outgoingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Close removes the copy, and ends the retention of the log for it.
 func (o *outgoingSnapshot) Close() error {
 	err := o.packer.Close()
 	o.once.Do(func() {
@@ -168,13 +175,15 @@ func (o *outgoingSnapshot) Close() error {
 	return err
 }
 
-// incomingSnapshot is the reader that Raft passes to Restore for a received snapshot. It has only the name.
+// incomingSnapshot is the reader that Raft passes to Restore for a received snapshot. It carries only the ID, because
+// the data is already on disk.
 type incomingSnapshot struct{ id string }
 
 func (*incomingSnapshot) Read([]byte) (int, error) { return 0, io.EOF }
 func (*incomingSnapshot) Close() error             { return nil }
 
-// oldestOutgoingIndex returns the first Raft entry that the receivers of outgoing snapshots will need, or 0.
+// oldestOutgoingIndex returns the lowest index among the snapshots that are being sent, or 0 if there are none. Their
+// receivers will need the log from there on.
 func (s *snapshotStore) oldestOutgoingIndex() (oldest uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -186,20 +195,20 @@ func (s *snapshotStore) oldestOutgoingIndex() (oldest uint64) {
 	return oldest
 }
 
-// snapshotSink creates one snapshot. Raft uses it from one goroutine.
+// snapshotSink is the raft.SnapshotSink for one snapshot. Raft uses it from one goroutine.
 type snapshotSink struct {
 	store   *snapshotStore
 	pointer snapshotPointer
 	id      string
 
-	receivedID []byte // name of a received snapshot
-	done       bool
+	receivedID []byte // what Raft has written: the ID of a received snapshot
+	done       bool   // persist or Close has succeeded
 }
 
 func (s *snapshotSink) ID() string { return s.id }
 
-// persist creates a snapshot of this node's state. It makes the state durable and then writes the pointer. After
-// that, Raft may truncate its log.
+// persist takes a snapshot of this node's state, which has applied at least the given index. It syncs the state before
+// it writes the pointer, because Raft may then compact its log (docs/design/decisions/0003).
 func (s *snapshotSink) persist(applied uint64, sync func() error) error {
 	if err := s.store.disk.crashPoint("sync the state"); err != nil {
 		return err
@@ -223,7 +232,7 @@ func (s *snapshotSink) persist(applied uint64, sync func() error) error {
 	return nil
 }
 
-// setPointer durably makes p the current pointer.
+// setPointer durably makes p the latest snapshot.
 func (s *snapshotStore) setPointer(p *snapshotPointer) error {
 	if err := s.disk.writePointer(s.path(pointerName), p); err != nil {
 		return fmt.Errorf("write the snapshot pointer: %w", err)
@@ -234,8 +243,8 @@ func (s *snapshotStore) setPointer(p *snapshotPointer) error {
 	return nil
 }
 
-// Write implements raft.SnapshotSink. Raft writes the name of a snapshot that [snapshotReceiver] has stored and
-// verified.
+// Write implements raft.SnapshotSink. What Raft writes is not the snapshot's data, but the ID under which a
+// [snapshotReceiver] has stored and verified it.
 func (s *snapshotSink) Write(b []byte) (int, error) {
 	if len(s.receivedID)+len(b) > snapshotNameBytesMax {
 		return 0, errors.New("the name of a received snapshot is too long")
@@ -246,7 +255,8 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 
 const snapshotNameBytesMax = 128
 
-// Close implements raft.SnapshotSink. It takes the ID of the received snapshot.
+// Close implements raft.SnapshotSink. For a received snapshot, the sink adopts that snapshot's ID, which Raft then
+// passes to [snapshotStore.Open].
 func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
@@ -261,6 +271,7 @@ func (s *snapshotSink) Close() error {
 
 func (*snapshotSink) Cancel() error { return nil }
 
+// dirSize returns the total size of the files in a directory, without the content of subdirectories.
 func dirSize(dir string) (int64, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -280,19 +291,20 @@ func dirSize(dir string) (int64, error) {
 	return total, nil
 }
 
-// isLeftover reports whether a file in snapshots/ is useless after a restart.
+// isLeftover reports whether a file in snapshots/ is temporary, and so useless after a restart.
 func isLeftover(name string) bool {
 	return strings.HasPrefix(name, incomingPrefix) || strings.HasPrefix(name, outgoingPrefix) ||
 		strings.HasSuffix(name, tempSuffix) || name == replacedName
 }
 
+// latest returns the pointer of the latest snapshot, or nil if there is none.
 func (s *snapshotStore) latest() *snapshotPointer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current
 }
 
-// latestIndex returns the last Raft entry that a snapshot covers, or 0.
+// latestIndex returns the last Raft index that a snapshot covers, or 0.
 func (s *snapshotStore) latestIndex() uint64 {
 	if p := s.latest(); p != nil {
 		return p.Index

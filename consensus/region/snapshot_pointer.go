@@ -19,8 +19,8 @@ const (
 	serverIDBytesMax = 256 // bytes of an ID or an address
 )
 
-// snapshotPointer is a snapshot. It has no copy of the state; it says that the state store on disk has at least this
-// index.
+// snapshotPointer is a Raft snapshot. It holds no copy of the state, and only asserts that the state store on disk has
+// applied at least the index Applied.
 type snapshotPointer struct {
 	Index              uint64 // the last Raft index that the snapshot covers
 	Term               uint64
@@ -30,6 +30,7 @@ type snapshotPointer struct {
 	StateBytes         int64  // approximate size of the state store
 }
 
+// pointerCBOR is the encoding of a [snapshotPointer].
 type pointerCBOR struct {
 	_                  struct{} `cbor:",toarray"`
 	Index, Term        uint64
@@ -74,6 +75,8 @@ func (p *snapshotPointer) encode() ([]byte, error) {
 	return append(b, sum[:]...), nil
 }
 
+// decodePointer decodes and validates the output of [snapshotPointer.encode]. The error matches errDamaged if the size
+// or the checksum is wrong.
 func decodePointer(b []byte) (*snapshotPointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
 		return nil, fmt.Errorf("invalid snapshot pointer of %d bytes: %w", len(b), errDamaged)
@@ -117,6 +120,7 @@ func decodePointer(b []byte) (*snapshotPointer, error) {
 	return p, nil
 }
 
+// validate returns an error if the pointer's indexes are inconsistent, or its configuration is empty or malformed.
 func (p *snapshotPointer) validate() error {
 	switch {
 	case p.Index == 0 || p.Term == 0:
@@ -142,6 +146,7 @@ func (p *snapshotPointer) validate() error {
 	return nil
 }
 
+// meta returns the pointer as Raft's snapshot metadata.
 func (p *snapshotPointer) meta(id string, size int64) *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{
 		Version: 1, ID: id, Index: p.Index, Term: p.Term, Configuration: p.Configuration.Clone(),
@@ -163,7 +168,7 @@ func (d *disk) writePointer(path string, p *snapshotPointer) error {
 
 // readPointer reads a pointer file. It returns nil if there is none.
 func readPointer(path string) (*snapshotPointer, error) {
-	b, err := os.ReadFile(path) //nolint:gosec // the path is the home's own
+	b, err := os.ReadFile(path) //nolint:gosec // in the node's data directory
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -12,32 +12,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotReceiver receives a snapshot from another voter. It stores and verifies the snapshot outside of Raft. Raft
-// would do that on its main goroutine, and this node could neither vote nor answer heartbeats until the end. Then
-// Raft gets the request with the name of the stored snapshot as its body ([snapshotSink.Write]).
+// snapshotReceiver stores and verifies a snapshot from another voter, outside of Raft. Raft would do that on its main
+// goroutine, and this node could neither vote nor respond to heartbeats until the end. Afterward, Raft gets the request
+// with the ID of the stored snapshot as its body ([snapshotSink.Write]).
 type snapshotReceiver struct {
 	store      *snapshotStore
 	id         string
 	pointer    snapshotPointer
 	from       raft.ServerID
 	term       uint64 // term of the sender
-	totalBytes int64  // bytes
+	totalBytes int64
 	startedAt  time.Time
 	logger     *slog.Logger
 	loggedAt   time.Time
 
 	cancel         context.CancelFunc
-	done           chan struct{}
-	isHandedToRaft bool // Raft has taken the snapshot; under the store's mutex
+	done           chan struct{} // closed by finish
+	isHandedToRaft bool          // Raft will install the snapshot; guarded by store.mu
 
-	receivedBytes  atomic.Int64           // bytes
-	verifyProgress atomic.Pointer[string] // progress of the verification; nil before it starts
+	receivedBytes  atomic.Int64
+	verifyProgress atomic.Pointer[string] // nil before the verification starts
 }
 
 const receiveLogInterval = 10 * time.Second
 
-// receive stores and verifies a snapshot. It returns the name that Raft gets as the body. release must be called when
-// Raft has responded.
+// receive stores and verifies the snapshot in the body of an InstallSnapshot request. It returns the name that Raft
+// gets as the body instead. The caller must call release when Raft has responded.
 func (s *snapshotStore) receive(
 	ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 ) (name string, release func(), err error) {
@@ -82,8 +82,8 @@ func (s *snapshotStore) receive(
 	}, nil
 }
 
-// beginReceive makes r the only snapshot that is being received. It first cancels an earlier one of the same or a lower
-// term, whose sender has given up or no longer leads.
+// beginReceive assigns r its ID, and makes it the only snapshot that is being received. It fails if a leader of a later
+// term is already sending one.
 func (s *snapshotStore) beginReceive(ctx context.Context, r *snapshotReceiver) error {
 	for {
 		s.mu.Lock()
@@ -104,6 +104,7 @@ func (s *snapshotStore) beginReceive(ctx context.Context, r *snapshotReceiver) e
 				previous.term, r.term)
 		}
 
+		// The sender of the previous snapshot has given up, or is no longer the leader.
 		previous.cancel()
 		select {
 		case <-previous.done:
@@ -113,7 +114,8 @@ func (s *snapshotStore) beginReceive(ctx context.Context, r *snapshotReceiver) e
 	}
 }
 
-// finish allows another snapshot to be received. It removes this one unless Raft has taken it.
+// finish ends the transfer, so that another snapshot can be received. It removes the snapshot's files, unless Raft has
+// taken them over.
 func (r *snapshotReceiver) finish() error {
 	r.cancel()
 	defer close(r.done)
@@ -140,8 +142,8 @@ func (r *snapshotReceiver) finish() error {
 
 func (r *snapshotReceiver) dir() string { return r.store.path(incomingPrefix + r.id) }
 
-// storeAndVerify stores the snapshot. When it returns nil, the snapshot is complete, durable and verified, and has a
-// pointer file.
+// storeAndVerify unpacks the snapshot stream into the receiver's directory, and verifies the state in it. When it
+// returns nil, the snapshot is complete, durable and verified, and has a pointer file.
 func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) error {
 	s := r.store
 	dir := r.dir()
@@ -175,13 +177,15 @@ func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) e
 	if err != nil {
 		return fmt.Errorf("verify snapshot: %w", err)
 	}
+
+	// A state that is older than its pointer would stop this voter once it is installed.
 	if applied < claimed {
 		return fmt.Errorf("%w: snapshot claims index %d but has index %d", errSnapshotStream, claimed, applied)
 	}
 	return r.writePointer(claimed)
 }
 
-// writePointer makes the verified snapshot durable and writes its pointer file.
+// writePointer makes the verified snapshot durable, and writes its pointer file next to its directory.
 func (r *snapshotReceiver) writePointer(applied uint64) error {
 	dir := r.dir()
 
@@ -200,6 +204,7 @@ func (r *snapshotReceiver) writePointer(applied uint64) error {
 	return r.store.disk.writePointer(dir+"."+pointerName, &r.pointer)
 }
 
+// logProgressIfDue logs the progress, at most once per receiveLogInterval.
 func (r *snapshotReceiver) logProgressIfDue() {
 	if time.Since(r.loggedAt) > receiveLogInterval {
 		r.loggedAt = time.Now()
@@ -207,6 +212,7 @@ func (r *snapshotReceiver) logProgressIfDue() {
 	}
 }
 
+// String describes the progress for operators.
 func (r *snapshotReceiver) String() string {
 	elapsed := time.Since(r.startedAt).Round(time.Second)
 	if progress := r.verifyProgress.Load(); progress != nil {
@@ -226,6 +232,8 @@ func (s *snapshotStore) receiveProgress() string {
 	return s.receiving.String()
 }
 
+// markHandedToRaft records that Raft will install the received snapshot with this ID, so that [snapshotReceiver.finish]
+// does not remove it.
 func (s *snapshotStore) markHandedToRaft(name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

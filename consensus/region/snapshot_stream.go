@@ -25,22 +25,26 @@ const (
 	streamHeaderBytes  = len(streamMagic) + streamNumberBytes
 	streamNumberBytes  = 8 // of the applied index and of a size
 	streamTrailerBytes = 1 + sha256.Size
-	diskReserveBytes   = 64 << 20 // disk space that stays free after a snapshot was received
+	diskReserveBytes   = 64 << 20 // disk space that a received snapshot must leave free
 )
 
+// streamFileName matches the allowed file names. It excludes paths and "..", so a stream cannot write outside of its
+// directory.
 var streamFileName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
 
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
+// packer reads the files of a directory as a snapshot stream.
 type packer struct {
 	io.Reader
 	size int64    // exact size of the stream
-	file *os.File // the current file
+	file *os.File // the file that is being read, or nil
 }
 
-// newPacker returns the stream for the files of a directory. It opens each file only when the stream reaches it.
+// newPacker returns the snapshot stream for the files of a directory, with applied in its header. It opens each file
+// only when the stream reaches it.
 func newPacker(dir string, applied uint64) (*packer, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -70,11 +74,12 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 	endMark := bytes.NewReader([]byte{0})
 	parts = append(parts, endMark)
 
+	// The checksum follows the content, and can be computed only after all of that has been read.
 	hash := sha256.New()
 	content := io.TeeReader(io.MultiReader(parts...), hash)
 	var sum *bytes.Reader
 	stream.Reader = io.MultiReader(content, readerFunc(func(b []byte) (int, error) {
-		if sum == nil { // the content is complete now
+		if sum == nil {
 			sum = bytes.NewReader(hash.Sum(nil))
 		}
 		return sum.Read(b)
@@ -83,13 +88,15 @@ func newPacker(dir string, applied uint64) (*packer, error) {
 	return stream, nil
 }
 
-// packedFile is a file of a snapshot. It is open only while it is read, because there may be thousands.
+// packedFile reads one file of a snapshot. The file is open only while it is read, because there may be thousands.
 type packedFile struct {
 	packer    *packer
 	path      string
 	remaining int64 // bytes
 }
 
+// Read returns exactly as many bytes as the stream has announced for the file. It fails if the file has shrunk since.
+// It opens the file at the first call, and closes it after the last byte.
 func (f *packedFile) Read(b []byte) (n int, err error) {
 	if f.remaining == 0 {
 		return 0, io.EOF
@@ -114,6 +121,7 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 	}
 }
 
+// Close closes the file that is being read, if there is one.
 func (p *packer) Close() error {
 	if p.file == nil {
 		return nil
@@ -134,8 +142,8 @@ type unpacker struct {
 	lastName  string // name of the last file
 }
 
-// unpack writes a stream into a directory and returns the applied index in its header. The snapshot is complete and
-// durable only if there is no error.
+// unpack writes the files of a snapshot stream into a directory, and returns the applied index in the stream's header.
+// The files may have bytesMax bytes in total. The snapshot is complete and durable only if there is no error.
 func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied uint64, err error) {
 	hash := sha256.New()
 	u := &unpacker{stream: io.TeeReader(stream, hash), dir: dir, disk: target, bytesLeft: bytesMax}
@@ -157,6 +165,7 @@ func unpack(stream io.Reader, dir string, target *disk, bytesMax int64) (applied
 		}
 	}
 
+	// Take the sum first, because reading the trailer adds it to the hash.
 	want := hash.Sum(nil)
 	switch sum, err := u.readFull(sha256.Size); {
 	case err != nil:
@@ -181,7 +190,8 @@ func (u *unpacker) readFull(n int) ([]byte, error) {
 	return b, nil
 }
 
-// unpackFile writes the stream's next file durably. It returns false at the end mark.
+// unpackFile validates the header of the stream's next file, and writes that file durably. It returns false at the end
+// mark.
 func (u *unpacker) unpackFile() (more bool, err error) {
 	length, err := u.readFull(1)
 	if err != nil || length[0] == 0 {

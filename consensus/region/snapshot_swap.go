@@ -23,7 +23,8 @@ import (
 // crash, it completes the swap before Raft starts. The pointer is never newer than the state, because step 5 follows
 // step 4.
 
-// openSnapshots completes or undoes an interrupted swap, and reads the pointer.
+// openSnapshots prepares a snapshot store at startup. It completes an interrupted swap, removes temporary files, and
+// reads the pointer.
 func openSnapshots(s *snapshotStore) error {
 	s.incoming = make(map[string]*snapshotReceiver)
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
@@ -59,6 +60,8 @@ func SwapUnfinished(dataDir string) (bool, error) {
 	return exists(filepath.Join(dataDir, snapshotsName, swapName))
 }
 
+// removeLeftovers removes all temporary files and state copies from the snapshot directory. No snapshot may be in
+// transit.
 func (s *snapshotStore) removeLeftovers() error {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -76,7 +79,8 @@ func (s *snapshotStore) removeLeftovers() error {
 	return nil
 }
 
-// swapState replaces the state with a received snapshot. The state machine must be closed.
+// swapState replaces the state with a received snapshot, in steps 2 to 7 at the top of this file. The state machine
+// must be closed.
 func (s *snapshotStore) swapState(id string) error {
 	s.mu.Lock()
 	_, ok := s.incoming[id]
@@ -88,6 +92,8 @@ func (s *snapshotStore) swapState(id string) error {
 	if err := s.removeCopy(s.path(replacedName)); err != nil {
 		return err
 	}
+
+	// Once this marker exists, the next start completes an interrupted swap.
 	if err := s.disk.writeFile(s.path(swapName), []byte(id)); err != nil {
 		return err
 	}
@@ -99,12 +105,14 @@ func (s *snapshotStore) swapState(id string) error {
 	delete(s.incoming, id)
 	s.mu.Unlock()
 
-	// Copies that are being sent are still in use, so clean cannot be called here.
+	// Outgoing snapshots may still be in use, so removeLeftovers cannot be called here.
 	return errors.Join(s.removeCopy(s.path(replacedName)), s.disk.remove(s.path(incomingPrefix+id+"."+pointerName)))
 }
 
-// finishSwap performs the steps 3 to 6, or those that are left.
+// finishSwap moves a received snapshot into the place of the state, makes its pointer the latest, and removes the swap
+// marker (steps 3 to 6 at the top of this file). It may be repeated after a crash.
 func (s *snapshotStore) finishSwap(id string) error {
+	// The ID may come from the marker file, and becomes part of a path.
 	if id == "" || strings.ContainsAny(id, "/\\") {
 		return fmt.Errorf("the marker file of an interrupted swap contains the invalid name %q", id)
 	}
@@ -118,6 +126,7 @@ func (s *snapshotStore) finishSwap(id string) error {
 		return fmt.Errorf("the snapshot pointer of an interrupted swap is missing: %w", errDamaged)
 	}
 
+	// If the directory is gone, an interrupted attempt has already renamed it.
 	hasIncoming, err := exists(incoming)
 	if err != nil {
 		return err
@@ -134,7 +143,9 @@ func (s *snapshotStore) finishSwap(id string) error {
 	return s.disk.remove(s.path(swapName))
 }
 
+// replaceState moves the old state to snapshots/replaced, and renames the directory incoming to the state directory.
 func (s *snapshotStore) replaceState(incoming string) error {
+	// The old state is already gone after a crash between the two renames.
 	hasOldState, err := exists(s.stateDir)
 	if err != nil {
 		return err
@@ -151,7 +162,8 @@ func (s *snapshotStore) replaceState(incoming string) error {
 	return s.disk.rename(incoming, s.stateDir)
 }
 
-// setAsideOldState keeps a copy of a state before step 1, if [Config.LosesEntries] says so.
+// setAsideOldState is called before a received snapshot replaces the state. If that would lose ledger entries
+// ([Config.LosesEntries]), it passes a copy of the old state to Config.SetAside.
 func (r *Region) setAsideOldState(old StateMachine) error {
 	if r.cfg.LosesEntries == nil {
 		return nil
@@ -160,7 +172,8 @@ func (r *Region) setAsideOldState(old StateMachine) error {
 		return err
 	}
 
-	// The next start removes a copy with this name, so an unfinished one never counts as done.
+	// Build the copy under a name that the next start removes, so that an unfinished copy is never mistaken for a
+	// complete one.
 	s := r.snapshots
 	unfinished := s.path(replacedName)
 	if err := s.removeCopy(unfinished); err != nil {

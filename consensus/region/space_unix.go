@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FreeSpace returns how much an ordinary user may still write to the file system of a directory.
+// FreeSpace returns the bytes and inodes that are available to an unprivileged user on a directory's file system.
 func FreeSpace(dir string) (DiskSpace, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
@@ -22,6 +22,8 @@ func FreeSpace(dir string) (DiskSpace, error) {
 	if size == 0 || free <= math.MaxInt64/size {
 		s.Bytes = int64(free * size) //nolint:gosec // bounded above
 	}
+
+	// A file system without a fixed number of inodes reports 0.
 	if st.Files > 0 {
 		s.Files = uint64(st.Ffree) //nolint:unconvert // the type differs between systems
 	}

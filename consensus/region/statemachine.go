@@ -29,7 +29,7 @@ type StateMachine interface {
 	Sync() error
 	// Checkpoint writes a durable copy of the state into a new directory, without subdirectories.
 	Checkpoint(dir string) error
-	// Erasures lists what operators erased with the ledger entries from an index on.
+	// Erasures returns the erasures in the ledger, starting at the entry with index from.
 	Erasures(from int64) ([]entry.Erasure, error)
 	// View opens a consistent view of the state.
 	View() (*fsm.View, error)
@@ -39,17 +39,17 @@ type StateMachine interface {
 // errStopped is the result for Raft entries that this stopped replica did not apply.
 var errStopped = fmt.Errorf("not applied: %w", ErrFailed)
 
-// replica connects Raft to the state machine.
+// replica adapts the state machine to raft.BatchingFSM.
 //
-// Raft calls ApplyBatch, Snapshot and Restore from one goroutine. Only Restore replaces the machine, and locks mu for
-// writing. All others lock it for reading.
+// Raft calls ApplyBatch, Snapshot and Restore from one goroutine. Restore replaces the state machine, and locks mu for
+// writing. Everything that only uses the state machine locks it for reading.
 type replica struct {
 	openState       func() (StateMachine, error)
 	snapshots       *snapshotStore
 	alignLog        func(p *snapshotPointer) error
-	applyTimeout    time.Duration // for one call of Apply
-	fail            func(error)
-	failure         func() error
+	applyTimeout    time.Duration                     // for one call of Apply
+	fail            func(error)                       // stops the region
+	failure         func() error                      // returns the error that stopped the region, or nil
 	onConfiguration func(raft.Configuration)          // called with each committed configuration
 	onApplied       func(index uint64, r *fsm.Result) // called with each result, in order
 	// onOpened is called with a newly opened state, and onCopied with the directory of a new copy.
@@ -61,25 +61,28 @@ type replica struct {
 	storeAttachments func(log *raft.Log, receipts []fsm.Receipt) error
 	syncAttachments  func() error
 
-	applyMu sync.Mutex // held while the state may have entries whose attachments are not stored
+	applyMu sync.Mutex // held while the state may have entries whose attachments are not stored yet
 
 	mu    sync.RWMutex
 	state StateMachine // nil while it is being replaced and after it is closed
 
-	// proposals has the decoded proofs of commands that this node has proposed and not applied yet. The key is the
-	// address of the command's first byte. Commands from the log or from another leader have other addresses.
+	// proposals holds the decoded proofs of the commands that this node has proposed and that are still in flight. The
+	// key is the address of the command's first byte. Commands that were read from the log or received from another
+	// leader have other addresses.
 	proposals sync.Map      // *byte to *proposal
 	decoder   *proofDecoder // for the commands of other leaders
 
-	appliedIndex    atomic.Uint64               // last command applied
+	appliedIndex    atomic.Uint64               // Raft index of the last applied command
 	appliedPosition atomic.Pointer[LogPosition] // the same with its term; nil before the state is open
-	ledgerSize      atomic.Int64                // entries of the ledger
+	ledgerSize      atomic.Int64                // number of ledger entries
 }
 
 var _ raft.BatchingFSM = (*replica)(nil)
 
+// loadState opens the state machine, at startup or after a snapshot has replaced it. The caller must hold mu for
+// writing.
 func (r *replica) loadState() error {
-	r.applyMu.Lock() // onOpened takes the attachments of a received snapshot
+	r.applyMu.Lock() // onOpened imports the attachments of a received snapshot
 	defer r.applyMu.Unlock()
 
 	state, err := r.openState()
@@ -91,6 +94,8 @@ func (r *replica) loadState() error {
 	return r.onOpened(state)
 }
 
+// publishProgress copies the state machine's applied index and ledger size to the fields that other goroutines read
+// without a lock. The caller must hold mu.
 func (r *replica) publishProgress() {
 	index, term := r.state.AppliedIndex()
 	r.appliedIndex.Store(index)
@@ -98,7 +103,8 @@ func (r *replica) publishProgress() {
 	r.ledgerSize.Store(r.state.Size())
 }
 
-// ApplyBatch implements raft.BatchingFSM. Each response is a *fsm.Result, or an error where nothing was applied.
+// ApplyBatch implements raft.BatchingFSM. The response to a command is its *fsm.Result. If the batch could not be
+// applied, every response is the error.
 func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	commands := slices.DeleteFunc(slices.Clone(logs), func(log *raft.Log) bool { return log.Type != raft.LogCommand })
@@ -114,7 +120,8 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	next := 0
 	for i, log := range logs {
 		if log.Type != raft.LogCommand {
-			// The configuration comes from this node or was checked in transport_check.go.
+			// Raft passes only commands and configurations. A configuration always decodes, because it comes from this
+			// node or has passed sanitizeAppendEntries.
 			if c, err := decodeConfiguration(log.Data); err == nil {
 				r.onConfiguration(c)
 			}
@@ -128,7 +135,8 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
-// decodeAhead begins to decode the stored commands that another node has proposed.
+// decodeAhead starts decoding the commands that another node has proposed, so that they are ready when they commit. It
+// does not block.
 func (r *replica) decodeAhead(logs []*raft.Log) {
 	for _, log := range logs {
 		if r.findProposal(log.Data) == nil {
@@ -137,7 +145,8 @@ func (r *replica) decodeAhead(logs []*raft.Log) {
 	}
 }
 
-// takeDecodedProofs returns the decoded proofs of a command, or nil.
+// takeDecodedProofs returns the already decoded proofs of a command that is about to be applied, or nil if there are
+// none. If this node proposed the command, it also records the time for [Region.AppliedFrom].
 func (r *replica) takeDecodedProofs(log *raft.Log) []*pci.Envelope {
 	p := r.findProposal(log.Data)
 	if p == nil {
@@ -147,11 +156,14 @@ func (r *replica) takeDecodedProofs(log *raft.Log) []*pci.Envelope {
 	return p.decoded
 }
 
+// proposal is an in-flight command that this node has proposed.
 type proposal struct {
 	decoded    []*pci.Envelope
 	applyStart atomic.Int64 // when this node began to apply it, in Unix nanoseconds; 0 before
 }
 
+// findProposal returns the in-flight proposal of a command, or nil if this node did not propose it. It identifies the
+// command by the address of its bytes, not by its content.
 func (r *replica) findProposal(command []byte) *proposal {
 	if len(command) == 0 {
 		return nil
@@ -161,6 +173,8 @@ func (r *replica) findProposal(command []byte) *proposal {
 	return p
 }
 
+// applyCommands applies commands in chunks of applyCommandsMax, and returns one result for each. It returns errStopped
+// if the replica has stopped, or stops now.
 func (r *replica) applyCommands(commands []*raft.Log) ([]fsm.Result, error) {
 	if r.failure() != nil {
 		return nil, errStopped
@@ -188,7 +202,7 @@ func (r *replica) applyCommands(commands []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// applyOrStop stops the replica if the commands fail or take too long. The caller must hold mu.
+// applyOrStop applies commands, and stops the replica if they fail or exceed the timeout. The caller must hold mu.
 func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
@@ -205,6 +219,8 @@ func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
+// applyWithAttachments applies commands to the state machine, and then stores their attachments. The caller must hold
+// mu and applyMu.
 func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	commands := make([]fsm.Command, len(logs))
 	for i, log := range logs {
@@ -220,7 +236,7 @@ func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	}
 
 	for i, log := range logs {
-		// The attachments of a skipped command were restored at the start, or came with a snapshot.
+		// The state already had a skipped command. Its attachments were restored at startup, or came with a snapshot.
 		if len(log.Extensions) == 0 || results[i].Skipped {
 			continue
 		}
@@ -233,25 +249,26 @@ func (r *replica) applyWithAttachments(logs []*raft.Log) ([]fsm.Result, error) {
 	return results, nil
 }
 
-// awaitApply waits until every ledger entry that the caller has seen has its attachments. It returns a Raft index that
-// covers these entries.
+// awaitApply waits for the apply that is in progress, so that the attachments of every ledger entry that the caller has
+// seen are stored. It returns a Raft index that covers those entries, and the replica's failure, if any.
 func (r *replica) awaitApply() (applied uint64, err error) {
 	r.applyMu.Lock()
 	defer r.applyMu.Unlock()
 	return r.appliedIndex.Load(), r.failure()
 }
 
-// applyCommandsMax is the number of commands in one call of Apply. They share a write of the store. Even with the
-// most expensive proofs, the call must take much less than applyTimeout.
+// applyCommandsMax limits the commands in one call of StateMachine.Apply, which share one write to the store. Even with
+// the most expensive proofs, the call must take much less than applyTimeout.
 const applyCommandsMax = 8
 
-// applyTimeout is the longest time for one call of Apply, after which the replica stops. The largest market epoch must
-// take much less on a slow and busy machine, because every voter would repeat it after each start.
+// applyTimeout is how long one call of StateMachine.Apply may take before the replica stops. The largest market epoch
+// must take much less, even on a slow and busy machine, because every voter would replay it after each restart.
 const applyTimeout = 3 * time.Minute
 
 func (r *replica) Apply(log *raft.Log) any { return r.ApplyBatch([]*raft.Log{log})[0] }
 
-// Snapshot implements raft.FSM. It only stores the applied index.
+// Snapshot implements raft.FSM. It captures only the applied index, because a snapshot is a pointer to the state on
+// disk (docs/design/decisions/0003).
 func (r *replica) Snapshot() (raft.FSMSnapshot, error) {
 	if r.failure() != nil {
 		return nil, errStopped
@@ -263,23 +280,29 @@ func (r *replica) Snapshot() (raft.FSMSnapshot, error) {
 	return &replicaSnapshot{r, index}, nil
 }
 
+// replicaSnapshot is a raft.FSMSnapshot of the state at an applied index.
 type replicaSnapshot struct {
 	replica *replica
 	applied uint64
 }
 
+// Persist implements raft.FSMSnapshot. It syncs the attachments and the state, and then writes the snapshot pointer.
 func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 	sink, ok := to.(*snapshotSink)
 	if !ok {
 		return fmt.Errorf("persist into a %T", to)
 	}
 
-	// use blocks Restore, which changes the pointer too.
+	// withState excludes Restore, which also writes the pointer.
 	return s.replica.withState(func(state StateMachine) error {
+		// A received snapshot may have been installed since Raft called Snapshot. The pointer must not move back to an
+		// index before the gap that this left in the log.
 		if p := sink.store.latest(); p != nil && p.Index > sink.pointer.Index {
 			return fmt.Errorf("a newer snapshot was received: new index %d, current index %d",
 				p.Index, sink.pointer.Index)
 		}
+
+		// The snapshot releases the staged attachments, so the stored copies must be durable first.
 		if err := s.replica.syncAttachments(); err != nil {
 			return fmt.Errorf("sync attachments to disk: %w", err)
 		}
@@ -289,6 +312,8 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 
 func (*replicaSnapshot) Release() {}
 
+// withState calls fn with the state machine, which cannot be replaced or closed during the call. It returns ErrClosed
+// if there is none.
 func (r *replica) withState(fn func(StateMachine) error) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -298,6 +323,8 @@ func (r *replica) withState(fn func(StateMachine) error) error {
 	return fn(r.state)
 }
 
+// copyState writes a copy of the state and its attachments into a new directory, to be sent as a snapshot. The copy has
+// applied at least the returned index.
 func (r *replica) copyState(dir string) (applied uint64, err error) {
 	err = r.withState(func(state StateMachine) error {
 		applied = r.appliedIndex.Load()
@@ -332,6 +359,8 @@ func (r *replica) Restore(source io.ReadCloser) error {
 	return nil
 }
 
+// installSnapshot replaces the state machine with the received snapshot that has this ID, and aligns the log with it.
+// See snapshot_swap.go for the steps.
 func (r *replica) installSnapshot(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -355,6 +384,8 @@ func (r *replica) installSnapshot(id string) error {
 	}
 
 	p := r.snapshots.latest()
+
+	// Raft continues after the snapshot's index, so an older state would miss commands.
 	if index := r.appliedIndex.Load(); index < p.Applied {
 		return fmt.Errorf("%w: state at %d, snapshot at %d", errBehindSnapshot, index, p.Applied)
 	}
@@ -363,6 +394,7 @@ func (r *replica) installSnapshot(id string) error {
 	return r.alignLog(p)
 }
 
+// close closes the state machine, once its users have finished. It may be called more than once.
 func (r *replica) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,11 +17,11 @@ type ReplicaStatus struct {
 	CommitIndex   uint64
 	AppliedIndex  uint64 // of the state machine; lower than CommitIndex after barriers and configurations
 	SnapshotIndex uint64
-	Entries       int64         // of the ledger
+	Entries       int64         // number of ledger entries
 	Free          *DiskSpace    // free disk space at the last check; nil before the first
 	DiskFreeMin   int64         // free bytes that a leader needs to accept proofs; negative: no limit
-	DiskLow       bool          // the node accepts no proofs when it leads
-	WriteTime     time.Duration // median of the last appends to the log; 0 if there were none lately
+	DiskLow       bool          // the node accepts no proofs as the leader
+	WriteTime     time.Duration // median duration of the latest log appends; 0 if none is recent
 	Receiving     string        // progress of a snapshot from another voter, or ""
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader

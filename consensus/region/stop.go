@@ -21,11 +21,12 @@ func (r *Region) Failed() error {
 	return r.failure
 }
 
-// Abort stops the replica at once, for a reason that was found elsewhere. Unlike Close, it finishes nothing and
-// transfers no leadership. It does not block, and Close must still be called.
+// Abort stops the replica immediately, because of a failure that the caller has detected. Unlike Close, it neither
+// finishes pending requests nor transfers leadership. It does not block, and Close must still be called.
 func (r *Region) Abort(cause error) { r.fail(cause) }
 
-// fail stops the replica. It may be called from any goroutine and does not block.
+// fail records why the replica must stop, and shuts it down in the background. Only the first cause counts. It may be
+// called from any goroutine and does not block.
 func (r *Region) fail(cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -38,19 +39,23 @@ func (r *Region) fail(cause error) {
 	r.workers.Go(func() { r.shutDownAfterFailure(failure) })
 }
 
-// shutDownAfterFailure disconnects from the other voters first, so that they elect another leader, and then stops Raft.
-// It waits a limited time for pending requests, because Raft cannot answer them if its disk hangs.
+// shutDownAfterFailure stops a failed replica, and calls Config.OnFailure.
 func (r *Region) shutDownAfterFailure(failure error) {
 	r.gate.reject(failure)
+
+	// Disconnect first, so that the other voters elect a new leader.
 	r.closeTransport()
 	r.cancel()
 	r.cfg.OnFailure(failure)
+
+	// Limit the wait for pending requests, because Raft cannot respond to them if its disk hangs.
 	finishesWithin(drainTimeout, r.inFlight.Wait)
 	if rf := r.raft.Load(); rf != nil {
 		rf.Shutdown()
 	}
 }
 
+// closeTransport disconnects from all peers, if the transport was started. It may be called more than once.
 func (r *Region) closeTransport() {
 	r.mu.Lock()
 	t := r.transport
@@ -61,8 +66,8 @@ func (r *Region) closeTransport() {
 	}
 }
 
-// Close stops the replica. It refuses new proofs, finishes pending ones, transfers leadership, and then closes Raft,
-// the state machine and the stores. Each step has a time limit. An error says which step did not finish.
+// Close stops the replica. It rejects new proofs, transfers leadership, waits for pending requests, and then closes
+// Raft, the state machine and the stores. Each step has a timeout. An error says which step did not finish.
 func (r *Region) Close() error {
 	r.mu.Lock()
 	if r.closed {
@@ -74,8 +79,10 @@ func (r *Region) Close() error {
 	r.mu.Unlock()
 
 	r.gate.reject(ErrClosed)
+
+	// Hand over, so that the other voters need not wait for an election timeout.
 	if r.IsLeader() && !failed && len(r.Configuration().Servers) > 1 {
-		r.inFlight.Add(1)
+		r.inFlight.Add(1) // beginRequest would fail now that closed is set
 		if err := r.transferLeadership(context.Background(), ""); err != nil {
 			r.cfg.Logger.Warn("failed to transfer leadership", "error", err)
 		}
@@ -100,6 +107,7 @@ func (r *Region) Close() error {
 	return r.closeStores()
 }
 
+// undoStart stops and closes whatever a failed Start has opened.
 func (r *Region) undoStart() {
 	r.mu.Lock()
 	r.closed = true
@@ -113,6 +121,7 @@ func (r *Region) undoStart() {
 	}
 }
 
+// closeStores closes the state machine, and the Raft store if it was opened.
 func (r *Region) closeStores() error {
 	err := r.replica.close()
 	if r.logs != nil {
@@ -121,6 +130,7 @@ func (r *Region) closeStores() error {
 	return err
 }
 
+// closeNamed closes c, and adds its name to an error.
 func closeNamed(name string, c io.Closer) error {
 	if err := c.Close(); err != nil {
 		return fmt.Errorf("close %s: %w", name, err)
@@ -128,14 +138,15 @@ func closeNamed(name string, c io.Closer) error {
 	return nil
 }
 
-// finishesWithin reports whether fn returned in time. Otherwise fn continues in the background.
+// finishesWithin runs fn, and reports whether it returned within the timeout. If not, fn continues in the background.
 func finishesWithin(timeout time.Duration, fn func()) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return callWithContext(ctx, func() error { fn(); return nil }) == nil
 }
 
-// callWithContext returns fn's error. If ctx ends first, it returns the cause, and fn continues in the background.
+// callWithContext runs fn, which cannot be canceled, and returns its error. If ctx ends first, it returns the cause,
+// and fn continues in the background.
 func callWithContext(ctx context.Context, fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()

@@ -19,49 +19,49 @@ import (
 
 const (
 	inboundStreamsMax = 16        // from one peer; Raft uses about four
-	rpcBytesMax       = 128 << 20 // unanswered requests on one stream, without the data of snapshots
-	peersMax          = 64        // peers at the same time; much more than a region has
-	// catchUpBytesMax limits the entries of one request to a voter that is behind. It keeps each request that has
-	// arrived, so a broken connection or a new leader costs little.
+	rpcBytesMax       = 128 << 20 // of requests without a response on one stream, excluding snapshot data
+	peersMax          = 64        // concurrent peers; far more than a region has
+	// catchUpBytesMax limits the entries in one request to a lagging voter. The voter keeps every request that arrives
+	// completely, so a broken connection or a leader change wastes little.
 	catchUpBytesMax = 1 << 20
 	connPoolMax     = 3 // idle outgoing streams per peer
-	// The timeout of a snapshot is RPCTimeout for each of these bytes, which is practically unlimited. The receiver
-	// has to write, sync and verify the snapshot, and a timeout would make it start again. If the receiver is gone,
-	// the connection breaks.
+	// A snapshot gets one RPCTimeout per snapshotBytesPerTimeout, which is practically unlimited. The receiver has to
+	// write, sync and verify the snapshot, and a timeout would make it start over. If the receiver is gone, the
+	// connection breaks.
 	snapshotBytesPerTimeout = 4 << 10
-	// snapshotStallMax is how long a receiver may take no data of a snapshot. Meanwhile the sender's copy keeps pruned
-	// files on the disk.
+	// snapshotStallMax is how long the receiver of a snapshot may stop reading. Meanwhile, the sender's copy keeps
+	// pruned files on the disk.
 	snapshotStallMax = 5 * time.Minute
 )
 
-// errRejected is sent to a refused peer. The reason is only in this node's log.
+// errRejected is the response to a rejected RPC. The reason appears only in this node's log.
 var errRejected = errors.New("rejected: the sender is not authorized for this Raft RPC")
 
 type transportConfig struct {
 	Network Network
-	// Admit reports whether a peer may send this RPC now, or open a stream if command is nil.
+	// Admit returns an error unless a peer may send this RPC now, or may open a stream if command is nil.
 	Admit func(from raft.ServerID, command any) error
-	// CheckAcknowledged gets the last committed entry that this node has acknowledged to a leader, by that leader's
-	// word. An error refuses the request.
+	// CheckAcknowledged is called with the last committed index that a leader claims this node has acknowledged. An
+	// error rejects the request.
 	CheckAcknowledged func(leader raft.ServerID, index uint64) error
-	// CheckLeaderLog gets a leader's term, and the entries of its log that a request shows. An error refuses the
-	// request. It may be nil.
+	// CheckLeaderLog is called with a leader's term, and the positions in its log that a request reveals. An error
+	// rejects the request. It may be nil.
 	CheckLeaderLog func(leader raft.ServerID, term uint64, has ...LogPosition) error
-	// MayLead reports whether a candidate whose log has this end may get votes. If it is nil, Raft alone decides.
+	// MayLead reports whether a candidate whose log ends at last may get votes. If it is nil, Raft alone decides.
 	MayLead func(last LogPosition) bool
-	// RPCTimeout limits one RPC, without the time that its entries need on a slow link.
-	// For snapshots, see snapshotBytesPerTimeout.
+	// RPCTimeout limits one RPC, excluding the time that its entries need on a slow link. For snapshots, see
+	// snapshotBytesPerTimeout.
 	RPCTimeout time.Duration
-	// TransferTimeout limits the RPC that transfers leadership. Raft refuses all writes until it returns.
+	// TransferTimeout limits the TimeoutNow RPC, which transfers leadership. Raft rejects all writes until it returns.
 	TransferTimeout time.Duration
-	// HeartbeatInterval is the interval between heartbeats to one peer; 0: as often as Raft wants.
+	// HeartbeatInterval is the interval between heartbeats to one peer. If it is 0, Raft's own rate applies.
 	HeartbeatInterval time.Duration
-	// LogGrown is [appendNotifier.appendedAfter]. If it is nil, pipelines do not rest.
+	// LogGrown is [appendNotifier.appendedAfter]. If it is nil, idle pipelines do not pause.
 	LogGrown func(last uint64) <-chan struct{}
-	// Stored waits until this node's own disk has the entry at index, or returns an error; see [overlappedLog].
+	// Stored waits until the entry at index is on this node's own disk, or returns an error; see [overlappedLog].
 	Stored func(index uint64, stop <-chan struct{}) error
 	// Receive stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release is
-	// called when Raft has responded. By default, Raft reads the data itself.
+	// called when Raft has responded. If it is nil, Raft reads the data itself.
 	Receive func(
 		ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 	) (name string, release func(), err error)
@@ -72,10 +72,9 @@ type transportConfig struct {
 
 // transport is a raft.Transport over authenticated streams.
 //
-// Raft's NetworkTransport does not say who sent an RPC. So transport has one of them for each peer, which only gets
-// streams of that peer. It checks each incoming RPC against the peer (transport_check.go) and merges them for Raft.
-// Heartbeats are handled like other RPCs: SetHeartbeatHandler does nothing, because handling them outside of Raft's
-// main goroutine can make committed state diverge (hashicorp/raft #695).
+// Raft's NetworkTransport does not reveal who sent an RPC. So transport has one NetworkTransport for each peer, which
+// gets only that peer's streams. It checks each incoming RPC against its peer (transport_check.go), and merges the RPCs
+// of all peers into one channel for Raft.
 type transport struct {
 	cfg         transportConfig
 	local       raft.ServerID
@@ -86,13 +85,14 @@ type transport struct {
 	workers     sync.WaitGroup // goroutines that handle RPCs
 	stopServing func()         // stops the network's server
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	peers  map[raft.ServerID]*peerTransport
 	closed bool
 }
 
-var _ raft.WithPreVote = (*transport)(nil) // Raft finds it only at run time
+var _ raft.WithPreVote = (*transport)(nil) // Raft would silently disable pre-vote otherwise
 
+// newTransport returns a transport that immediately starts accepting streams from cfg.Network.
 func newTransport(cfg transportConfig) *transport {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	t := &transport{
@@ -103,6 +103,7 @@ func newTransport(cfg transportConfig) *transport {
 	return t
 }
 
+// handleStream is called with each stream that a peer opens. It passes the stream on to Raft, or resets it.
 func (t *transport) handleStream(from raft.ServerID, conn net.Conn) {
 	if err := t.acceptStream(from, conn); err != nil {
 		t.reportRejectedPeer(from, fmt.Errorf("open a stream: %w", err))
@@ -110,7 +111,7 @@ func (t *transport) handleStream(from raft.ServerID, conn net.Conn) {
 	}
 }
 
-// acceptStream gives an incoming stream to the transport of its peer, if the peer may open one.
+// acceptStream hands an inbound stream to its peer's transport. It returns an error if the peer is not admitted.
 func (t *transport) acceptStream(from raft.ServerID, conn net.Conn) error {
 	if err := t.cfg.Admit(from, nil); err != nil {
 		return err
@@ -123,9 +124,9 @@ func (t *transport) acceptStream(from raft.ServerID, conn net.Conn) error {
 	return peer.layer.enqueueInbound(conn)
 }
 
-// reportRejectedPeer reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which
-// says nothing about the peer.
+// reportRejectedPeer logs that a peer's stream or RPC was rejected, and calls the configured hook.
 func (t *transport) reportRejectedPeer(from raft.ServerID, err error) {
+	// A node that is shutting down rejects everything, which says nothing about the peer.
 	if errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrTransportShutdown) {
 		return
 	}
@@ -133,6 +134,7 @@ func (t *transport) reportRejectedPeer(from raft.ServerID, err error) {
 	t.cfg.OnRefused(from, err)
 }
 
+// peerTransport returns the transport for a peer. On first use, it creates it and starts forwarding its RPCs.
 func (t *transport) peerTransport(id raft.ServerID) (*peerTransport, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -153,7 +155,7 @@ func (t *transport) peerTransport(id raft.ServerID) (*peerTransport, error) {
 	return peer, nil
 }
 
-// closePeersExcept closes the transports of all other peers. They have left the configuration.
+// closePeersExcept closes the transports of all peers that are not in ids.
 func (t *transport) closePeersExcept(ids []raft.ServerID) {
 	t.mu.Lock()
 	var removed []*peerTransport
@@ -170,7 +172,7 @@ func (t *transport) closePeersExcept(ids []raft.ServerID) {
 	}
 }
 
-// forwardRPCs checks the RPCs of a peer and forwards the valid ones to Raft.
+// forwardRPCs checks a peer's incoming RPCs and forwards the valid ones to Raft, until the peer's transport is closed.
 func (t *transport) forwardRPCs(peer *peerTransport) {
 	for {
 		select {
@@ -179,19 +181,22 @@ func (t *transport) forwardRPCs(peer *peerTransport) {
 			if err := t.checkRPC(peer.id, rpc.Command); err != nil {
 				t.reportRejectedPeer(peer.id, err)
 				if rpc.Reader != nil {
-					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is
-					// reset before Raft gets the response: Raft would only close it, and the sender would wait for room
-					// forever.
+					// The data of the rejected snapshot follows on this stream, and must not be parsed as RPCs. Reset
+					// the stream before responding. Raft would only close it, and the sender would then block on flow
+					// control forever.
 					peer.layer.resetInbound()
 				}
 				rpc.Respond(struct{}{}, errRejected) // the codec needs a response beside the error
 				continue
 			}
 
+			// Only InstallSnapshot has a body. Receiving it takes long, and must not block the peer's heartbeats.
 			if rpc.Reader != nil {
 				t.workers.Go(func() { t.receiveSnapshot(peer, rpc) })
 				continue
 			}
+
+			// The response to a heartbeat without a sender omits its sender too; see withoutSender.
 			if isCompactHeartbeat {
 				t.forwardAndEdit(peer, rpc, func(response any) {
 					if heartbeat, ok := response.(*raft.AppendEntriesResponse); ok {
@@ -212,8 +217,8 @@ func (t *transport) forwardRPCs(peer *peerTransport) {
 	}
 }
 
-// receiveSnapshot receives the snapshot that belongs to a request, and then forwards the request to Raft. The limits on
-// unanswered requests do not apply during that time.
+// receiveSnapshot stores and verifies the body of an InstallSnapshot request. It then forwards the request to Raft,
+// with the name of the stored snapshot as its body. rpcBytesMax does not apply to the peer's streams meanwhile.
 func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
 	peer.layer.snapshotsReceiving.Add(1)
 	defer peer.layer.snapshotsReceiving.Add(-1)
@@ -221,7 +226,7 @@ func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
 	request, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if ok && t.cfg.Receive != nil {
 		name, release, err := t.cfg.Receive(t.ctx, peer.id, request, rpc.Reader)
-		_, _ = io.Copy(io.Discard, rpc.Reader) // the rest of the data must not be read as RPCs
+		_, _ = io.Copy(io.Discard, rpc.Reader) // unread data must not be parsed as RPCs
 		if err != nil {
 			t.cfg.Logger.Warn("failed to receive a snapshot; the sender will retry",
 				"peer", string(peer.id), "error", err)
@@ -236,11 +241,12 @@ func (t *transport) receiveSnapshot(peer *peerTransport, rpc raft.RPC) {
 		rpc.Reader = strings.NewReader(name)
 	}
 
-	// The snapshot must not be released before Raft's response.
+	// Wait for Raft's response, because the deferred release removes a snapshot that Raft has not taken yet.
 	t.forwardAndEdit(peer, rpc, func(any) {})
 }
 
-// forwardAndEdit forwards an RPC to Raft, and waits for the response. It calls edit before the peer gets it.
+// forwardAndEdit forwards an RPC to Raft and waits for the response, which edit may change before the peer gets it. It
+// gives up if the peer's transport is closed.
 func (t *transport) forwardAndEdit(peer *peerTransport, rpc raft.RPC, edit func(response any)) {
 	original := rpc.RespChan // has a buffer of one
 	intercepted := make(chan raft.RPCResponse, 1)
@@ -261,9 +267,10 @@ func (t *transport) forwardAndEdit(peer *peerTransport, rpc raft.RPC, edit func(
 
 func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
-// LocalAddr implements raft.Transport: an address is an ID here.
+// LocalAddr implements raft.Transport. A server's address is its ID.
 func (t *transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t.local) }
 
+// AppendEntriesPipeline implements raft.Transport. It opens Raft's pipeline to a peer, and wraps it in a [pipeline].
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	peer, err := t.peerTransport(id)
 	if err != nil {
@@ -284,7 +291,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return wrapped, nil
 }
 
-// announceCommit tells all peers with an open pipeline that an entry is committed. It does not block.
+// announceCommit makes every open pipeline send a new commit index to its peer. It does not block.
 func (t *transport) announceCommit(committed *LogPosition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -297,6 +304,8 @@ func (t *transport) announceCommit(committed *LogPosition) {
 	}
 }
 
+// AppendEntries implements raft.Transport. Raft calls it for heartbeats, and for entries until a follower has caught up
+// and gets a pipeline. It may shorten args.Entries.
 func (t *transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -313,7 +322,8 @@ func (t *transport) AppendEntries(
 		return t.sendHeartbeat(to, target, *args, resp)
 	}
 
-	// Raft limits only the number of entries. It continues after the last one that the request has on return.
+	// Raft limits only the number of entries, not their size. Shortening args in place is safe, because Raft continues
+	// after the last entry that args has on return.
 	for len(args.Entries) > 1 && entryBytes(args) > catchUpBytesMax {
 		args.Entries = args.Entries[:len(args.Entries)-1]
 	}
@@ -322,6 +332,7 @@ func (t *transport) AppendEntries(
 		defer to.layer.inFlightBytes.Store(0)
 	}
 
+	// Tell the follower what it has acknowledged, so that it notices if its disk was rolled back.
 	request := *args
 	setAcknowledged(&request, t.cfg.Progress.acknowledgedIndexFor(id, args))
 	if err := to.trans.AppendEntries(id, target, &request, resp); err != nil {
@@ -330,10 +341,12 @@ func (t *transport) AppendEntries(
 	if resp.Success {
 		t.cfg.Progress.recordAcknowledgment(id, args)
 	}
+
+	// Raft counts the response toward a commit, and assumes that the leader's own write is complete; see overlappedLog.
 	return awaitLocalWrite(t.cfg.Stored, args, t.ctx.Done())
 }
 
-// sendHeartbeat sends a heartbeat when it is due.
+// sendHeartbeat waits until a heartbeat to the peer is due, and sends it in compact form; see [withoutSender].
 func (t *transport) sendHeartbeat(
 	to *peerTransport, target raft.ServerAddress, request raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -348,6 +361,7 @@ func (t *transport) sendHeartbeat(
 
 	err := to.trans.AppendEntries(to.id, target, &request, resp)
 	if err != nil || !resp.Success {
+		// The peer may have restarted or have a newer term, so an idle pipeline must resend the commit index.
 		periodic.Wake(to.heartbeatFailed)
 		return err
 	}
@@ -356,17 +370,18 @@ func (t *transport) sendHeartbeat(
 	return nil
 }
 
-// entryBytes returns the size of a request's entries.
+// entryBytes returns the total size of a request's entries.
 func entryBytes(request *raft.AppendEntriesRequest) (size int64) {
 	for _, entry := range request.Entries {
-		if entry != nil { // the receiver refuses a request that lacks one
+		if entry != nil { // the receiver rejects a request with a nil entry
 			size += int64(len(entry.Data) + len(entry.Extensions))
 		}
 	}
 	return size
 }
 
-// awaitLocalWrite waits until this node's own disk has the Raft entries of a request.
+// awaitLocalWrite waits until the entries of a request are on this leader's own disk, or stop is closed. Only then may
+// Raft see a follower's acknowledgment of them; see [overlappedLog].
 func awaitLocalWrite(
 	awaitDurable func(uint64, <-chan struct{}) error, args *raft.AppendEntriesRequest, stop <-chan struct{},
 ) error {
@@ -379,22 +394,27 @@ func awaitLocalWrite(
 	return nil
 }
 
+// RequestVote implements raft.Transport. While this node does not support its own candidacy, the request shows an empty
+// log; see [Region.supportsCandidate].
 func (t *transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	request := *args // Raft sends args to every voter
+	request := *args // Raft shares args among the requests to all voters
 	t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.RequestVote(id, target, &request, resp) })
 }
 
+// RequestPreVote implements raft.WithPreVote, in the same way as [transport.RequestVote].
 func (t *transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	request := *args // Raft sends args to every voter
+	request := *args // Raft shares args among the requests to all voters
 	t.maskUnsupportedCandidate(&request.LastLogTerm, &request.LastLogIndex)
 	return t.callPeer(id, func(n *raft.NetworkTransport) error { return n.RequestPreVote(id, target, &request, resp) })
 }
 
+// InstallSnapshot implements raft.Transport. After a success, the log is retained for the receiver until it has caught
+// up; see [voterProgress].
 func (t *transport) InstallSnapshot(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -417,8 +437,8 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// TimeoutNow implements raft.Transport. It returns after TransferTimeout even if the RPC continues, because Raft
-// accepts no writes until it returns (hashicorp/raft #696).
+// TimeoutNow implements raft.Transport. It returns after TransferTimeout even if the RPC is still running, because Raft
+// accepts no writes until it returns (hashicorp/raft#696).
 func (t *transport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) error {
@@ -437,6 +457,7 @@ func (t *transport) TimeoutNow(
 	return err
 }
 
+// callPeer calls rpc with the NetworkTransport of a peer.
 func (t *transport) callPeer(id raft.ServerID, rpc func(*raft.NetworkTransport) error) error {
 	peer, err := t.peerTransport(id)
 	if err != nil {
@@ -449,10 +470,11 @@ func (t *transport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte 
 
 func (t *transport) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
 
-// SetHeartbeatHandler does nothing; see [transport].
+// SetHeartbeatHandler implements raft.Transport. It ignores the handler, so heartbeats take the same path as other
+// RPCs. Handling them outside of Raft's main goroutine can make committed state diverge (hashicorp/raft#695).
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// Close waits for the handlers of all streams.
+// Close closes all streams, and waits for their handlers. It never fails, and may be called more than once.
 func (t *transport) Close() error {
 	t.mu.Lock()
 	peers := t.peers

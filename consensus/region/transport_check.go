@@ -8,11 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// boundaryType is the type of a Raft entry that a snapshot covers and that is only known by its term (see logstore.go).
+// boundaryType marks a Raft entry that a snapshot covers, and of which only the index and the term are known; see
+// [logStore].
 const boundaryType raft.LogType = 0xff
 
-// checkRPC verifies that a peer may send an RPC. It also rejects malformed entries and configurations, which would make
-// Raft panic.
+// checkRPC returns an error if a peer may not send an RPC, or if the RPC has malformed entries or configurations, which
+// would make Raft panic. It may modify the request; see [sanitizeAppendEntries] and
+// [transport.maskUnsupportedCandidate].
 func (t *transport) checkRPC(from raft.ServerID, command any) error {
 	withHeader, ok := command.(raft.WithRPCHeader)
 	if !ok {
@@ -21,7 +23,7 @@ func (t *transport) checkRPC(from raft.ServerID, command any) error {
 
 	header := withHeader.GetRPCHeader()
 
-	// Raft takes the names of leaders and candidates from the header, and does not check them.
+	// Raft trusts the header to identify leaders and candidates, so one peer could impersonate another.
 	if string(header.ID) != string(from) || string(header.Addr) != string(from) {
 		return fmt.Errorf("%T under the name %q and the address %q",
 			command, truncateForLog(header.ID), truncateForLog(header.Addr))
@@ -50,6 +52,7 @@ func (t *transport) checkRPC(from raft.ServerID, command any) error {
 	return nil
 }
 
+// checkLeaderLog calls the configured check of a leader's log, if there is one; see [Region.checkLeaderLog].
 func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntries ...LogPosition) error {
 	if t.cfg.CheckLeaderLog == nil {
 		return nil
@@ -57,26 +60,35 @@ func (t *transport) checkLeaderLog(leader raft.ServerID, term uint64, leaderEntr
 	return t.cfg.CheckLeaderLog(leader, term, leaderEntries...)
 }
 
-// A leader tells a follower what it has acknowledged, before the follower can catch up and so hide that it has lost
-// entries. The index travels in the field Leader, which Raft has replaced with the header's address. A pipeline leaves
-// that field as it is, but only starts after a request with the index has succeeded.
+// acknowledgedBytes is the size of the index that [setAcknowledged] puts into a request.
 const acknowledgedBytes = 8
 
+// setAcknowledged adds to a request the last committed index that the follower has acknowledged. A follower whose disk
+// was rolled back must learn that before it catches up, which would hide the loss.
+//
+// The index travels in the deprecated field Leader, which Raft has replaced with the header's address. A pipeline
+// leaves that field as it is, but starts only after a request with the index has succeeded.
 func setAcknowledged(request *raft.AppendEntriesRequest, index uint64) {
 	request.Leader = binary.BigEndian.AppendUint64(nil, index) //nolint:staticcheck // no other field is free
 }
 
+// checkAcknowledged reads the index that [setAcknowledged] has put into a request, and returns an error if this node's
+// log ends before it.
 func (t *transport) checkAcknowledged(from raft.ServerID, request *raft.AppendEntriesRequest) error {
-	encoded := request.Leader //nolint:staticcheck // see acknowledgedBytes
+	encoded := request.Leader //nolint:staticcheck // see setAcknowledged
+
+	// A pipelined request has the leader's address in that field instead.
 	if len(encoded) != acknowledgedBytes || string(encoded) == string(from) {
 		return nil
 	}
 	return t.cfg.CheckAcknowledged(from, binary.BigEndian.Uint64(encoded))
 }
 
-// truncateForLog shortens untrusted bytes for log messages.
+// truncateForLog shortens untrusted bytes for a log or error message.
 func truncateForLog(b []byte) string { return string(b[:min(len(b), 80)]) }
 
+// sanitizeAppendEntries returns an error unless a request's entries are consecutive, of known types, and have valid
+// configurations. It also lowers the request's commit index to its last entry.
 func sanitizeAppendEntries(request *raft.AppendEntriesRequest) error {
 	for i, entry := range request.Entries {
 		if entry == nil {
@@ -97,12 +109,14 @@ func sanitizeAppendEntries(request *raft.AppendEntriesRequest) error {
 		}
 	}
 
-	// Raft's paper commits up to min(leaderCommit, index of the last new entry). The library uses the last entry of
-	// its log instead, so it could commit leftovers of a former leader that this request did not check.
+	// The Raft paper commits up to min(leaderCommit, index of the last new entry). hashicorp/raft uses the last entry
+	// of the follower's log instead, so it could commit stale entries of a former leader that this request did not
+	// check.
 	request.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+uint64(len(request.Entries)))
 	return nil
 }
 
+// checkInstallSnapshot returns an error if the metadata of an InstallSnapshot request is invalid.
 func checkInstallSnapshot(request *raft.InstallSnapshotRequest) error {
 	if request.SnapshotVersion != 1 {
 		return fmt.Errorf("unsupported snapshot version %d", request.SnapshotVersion)
@@ -137,6 +151,8 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	return c, nil
 }
 
+// checkNoBoundaryEntries returns an error if an outgoing request has a boundary entry, which lacks its data and must
+// never be replicated. The error matches raft.ErrLogNotFound.
 func checkNoBoundaryEntries(request *raft.AppendEntriesRequest) error {
 	for _, entry := range request.Entries {
 		if entry != nil && entry.Type == boundaryType {

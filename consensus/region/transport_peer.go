@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/progress"
 )
 
+// peerTransport is the raft.NetworkTransport that carries all RPCs to and from one peer; see [transport].
 type peerTransport struct {
 	id    raft.ServerID
 	layer *streamLayer
@@ -21,12 +22,13 @@ type peerTransport struct {
 	done  chan struct{} // closed by close
 	once  sync.Once
 
-	nextHeartbeat   atomic.Int64  // earliest time, in nanoseconds since the transport started
-	heartbeatFailed chan struct{} // has room for one; wakes the pipeline
+	nextHeartbeat   atomic.Int64  // when the next one is due, in nanoseconds since the transport started
+	heartbeatFailed chan struct{} // buffer of one; wakes a paused pipeline
 
 	pipeline atomic.Pointer[pipeline] // the latest, which may be closed; nil before the first
 }
 
+// newPeerTransport creates the NetworkTransport for one peer. It dials only when the first RPC is sent.
 func newPeerTransport(t *transport, id raft.ServerID) *peerTransport {
 	layer := &streamLayer{
 		ctx: t.ctx, network: t.cfg.Network, peer: id, timeout: t.cfg.RPCTimeout,
@@ -55,26 +57,29 @@ func (p *peerTransport) close() {
 	p.layer.handlers.Wait()
 }
 
-// streamLayer accepts and opens Raft's streams for one peer.
+// streamLayer is the raft.StreamLayer for one peer. It accepts and opens that peer's streams, and tracks them so that
+// Close can reset them.
 type streamLayer struct {
 	ctx                context.Context
 	network            Network
 	peer               raft.ServerID
 	timeout            time.Duration
-	incoming           chan *peerConn
+	incoming           chan *peerConn // from enqueueInbound to Accept
 	closed             chan struct{}
 	snapshotsReceiving atomic.Int32 // number of snapshots that are being received
 	snapshotsSending   atomic.Int32 // number of snapshots that are being sent
-	inFlightBytes      atomic.Int64 // bytes of Raft entries that were sent to the peer, and have no response yet
+	inFlightBytes      atomic.Int64 // of the Raft entries that were sent to the peer and have no response yet
 
-	handlers sync.WaitGroup // of incoming streams, until they are closed
+	handlers sync.WaitGroup // counts the inbound streams until Raft closes them
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	conns        map[*peerConn]struct{}
 	inboundCount int
 	isClosed     bool
 }
 
+// enqueueInbound hands a stream that the peer has opened to Raft's Accept loop. It blocks until Raft takes it, or the
+// layer is closed.
 func (l *streamLayer) enqueueInbound(c net.Conn) error {
 	wrapped, err := l.trackConn(c, true)
 	if err != nil {
@@ -90,6 +95,8 @@ func (l *streamLayer) enqueueInbound(c net.Conn) error {
 	}
 }
 
+// trackConn wraps a stream and registers it with the layer. It fails if the layer is closed, or if the peer has too
+// many inbound streams.
 func (l *streamLayer) trackConn(c net.Conn, inbound bool) (*peerConn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,6 +117,7 @@ func (l *streamLayer) trackConn(c net.Conn, inbound bool) (*peerConn, error) {
 	return wrapped, nil
 }
 
+// Accept implements net.Listener. It returns the streams that are passed to enqueueInbound.
 func (l *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.incoming:
@@ -119,7 +127,7 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial implements raft.StreamLayer. It ignores the address.
+// Dial implements raft.StreamLayer. It ignores the address, because the layer has only one peer.
 func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
@@ -137,7 +145,7 @@ func (l *streamLayer) Dial(_ raft.ServerAddress, timeout time.Duration) (net.Con
 	return wrapped, nil
 }
 
-// Close implements net.Listener. It closes all streams of the peer.
+// Close implements net.Listener. It resets all streams of the peer.
 func (l *streamLayer) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,6 +159,7 @@ func (l *streamLayer) Close() error {
 	return nil
 }
 
+// resetInbound resets all streams that the peer has opened.
 func (l *streamLayer) resetInbound() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -165,17 +174,19 @@ func (l *streamLayer) Addr() net.Addr { return peerAddr(l.network.Local()) }
 
 var errTooManyRequestBytes = errors.New("too many bytes in outstanding Raft requests")
 
-// peerConn limits how much a peer may send before it gets a response, and how long a snapshot may stall. Raft sets no
-// deadline itself.
+// peerConn is a stream to or from a peer. It limits how much the peer may send before it gets a response, and how long
+// a snapshot may stall. Raft itself sets no deadline on inbound streams.
 type peerConn struct {
 	net.Conn
 	layer              *streamLayer
 	isInbound          bool
-	bytesSinceResponse atomic.Int64
-	hasReadDeadline    atomic.Bool // a read deadline is set
+	bytesSinceResponse atomic.Int64 // read since the last Write
+	hasReadDeadline    atomic.Bool  // Read has set one for a snapshot
 	once               sync.Once
 }
 
+// Read implements net.Conn. On an inbound stream, it fails if a snapshot stalls, or if other requests exceed
+// rpcBytesMax without a response.
 func (c *peerConn) Read(b []byte) (int, error) {
 	if !c.isInbound {
 		return c.Conn.Read(b)
@@ -188,11 +199,14 @@ func (c *peerConn) Read(b []byte) (int, error) {
 			return 0, err
 		}
 	} else {
+		// The snapshot has ended, and a stream may be idle between RPCs for any time.
 		if hadDeadline := c.hasReadDeadline.Swap(false); hadDeadline {
 			if err := c.Conn.SetReadDeadline(time.Time{}); err != nil {
 				return 0, err
 			}
 		}
+
+		// Raft decodes a whole request into memory, and has no size limit of its own.
 		if c.bytesSinceResponse.Load() > rpcBytesMax {
 			return 0, errTooManyRequestBytes
 		}
@@ -203,19 +217,22 @@ func (c *peerConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Raft gives each RPC the same time. These methods add the time that the entries under way need on a slow link. A
-// heartbeat gets it too, because it may wait behind them.
-
+// SetDeadline implements net.Conn. It extends the deadline; see [peerConn.extendDeadline].
 func (c *peerConn) SetDeadline(at time.Time) error { return c.Conn.SetDeadline(c.extendDeadline(at)) }
 
+// SetReadDeadline implements net.Conn. It extends the deadline; see [peerConn.extendDeadline].
 func (c *peerConn) SetReadDeadline(at time.Time) error {
 	return c.Conn.SetReadDeadline(c.extendDeadline(at))
 }
 
+// SetWriteDeadline implements net.Conn. It extends the deadline; see [peerConn.extendDeadline].
 func (c *peerConn) SetWriteDeadline(at time.Time) error {
 	return c.Conn.SetWriteDeadline(c.extendDeadline(at))
 }
 
+// extendDeadline adds the time that the in-flight entries need on a slow link, because Raft gives every RPC the same
+// timeout regardless of its size. Heartbeats get the extension too, because they may be queued behind those entries.
+// The zero time, which means no deadline, is unchanged.
 func (c *peerConn) extendDeadline(deadline time.Time) time.Time {
 	if deadline.IsZero() {
 		return deadline
@@ -223,16 +240,20 @@ func (c *peerConn) extendDeadline(deadline time.Time) time.Time {
 	return deadline.Add(progress.Allowance(int(c.layer.inFlightBytes.Load())))
 }
 
+// Write implements net.Conn. While a snapshot is being sent, it resets the stream if the write blocks for
+// snapshotStallMax.
 func (c *peerConn) Write(b []byte) (int, error) {
 	if c.layer.snapshotsSending.Load() > 0 {
 		stallTimer := time.AfterFunc(snapshotStallMax, func() { resetStream(c.Conn) })
 		defer stallTimer.Stop()
 	}
 
+	// On an inbound stream, every write is a response.
 	c.bytesSinceResponse.Store(0)
 	return c.Conn.Write(b)
 }
 
+// Close closes the stream and unregisters it from its layer. It may be called more than once.
 func (c *peerConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {

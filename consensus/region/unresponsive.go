@@ -8,22 +8,24 @@ import (
 )
 
 const (
-	unresponsiveAfter       = 2 * time.Second  // until a voter that does not respond is logged
+	unresponsiveAfter       = 2 * time.Second  // until an unresponsive voter is logged
 	unresponsiveLogInterval = 10 * time.Minute // between messages about the same voter
 	heartbeatEventsMax      = 64               // queued events; further ones are dropped
 )
 
-// unresponsiveVoters logs when a voter stops answering this leader and when it answers again. Raft itself logs an error
-// for each failed message; see [isNoise].
+// unresponsiveVoters logs when a voter stops responding to this leader, and when it responds again. It replaces the
+// error that Raft logs for every failed RPC; see [isNoise].
 type unresponsiveVoters struct {
 	logger   *slog.Logger
 	describe func(raft.ServerID) string
 	outages  map[raft.ServerID]outage // cleared when leadership changes
 }
 
+// outage is a period in which a voter's heartbeats fail. loggedAt is zero until it has been logged.
 type outage struct{ since, loggedAt time.Time }
 
-// observeHeartbeats returns an event for each failed heartbeat and for the first successful one after that.
+// observeHeartbeats subscribes to Raft's events for each failed heartbeat, and for the first successful one after a
+// failure.
 func observeHeartbeats(r *raft.Raft) (events <-chan raft.Observation, stop func()) {
 	c := make(chan raft.Observation, heartbeatEventsMax)
 	o := raft.NewObserver(c, false, func(o *raft.Observation) bool {
@@ -37,6 +39,8 @@ func observeHeartbeats(r *raft.Raft) (events <-chan raft.Observation, stop func(
 	return c, func() { r.DeregisterObserver(o) }
 }
 
+// handleEvent handles an event of [observeHeartbeats]. It logs an outage once it has lasted for unresponsiveAfter,
+// again every unresponsiveLogInterval, and at its end. Shorter outages are not logged.
 func (u *unresponsiveVoters) handleEvent(event any) {
 	now := time.Now()
 	switch e := event.(type) {

@@ -4,10 +4,10 @@ import "time"
 
 const watchdogSteps = 8
 
-// startWatchdog calls expired if stop is not called within a time limit.
+// startWatchdog calls onExpired unless stop is called within the timeout.
 //
-// It counts the limit in steps, so that a pause of the whole process counts as at most one step. A single timer would
-// expire while a container is paused or a virtual machine is moved, and the replica would blame its disk.
+// It counts the timeout in steps, so that a pause of the whole process counts as at most one step. A single timer would
+// expire while a container is paused or a virtual machine is migrated, and the replica would blame its disk.
 func startWatchdog(timeout time.Duration, onExpired func()) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {
