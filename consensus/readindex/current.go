@@ -17,16 +17,17 @@ type Machine interface {
 	Close() error
 }
 
-// Current holds a node's state machine. A snapshot or a rebuild replaces the machine; the old one stays open until its
-// reads have ended. The zero value has no machine. Its methods are safe for concurrent use.
+// Current holds a node's state machine. When a snapshot or a rebuild replaces the machine, the old one stays open until
+// its reads have ended. The zero value has no machine. Its methods are safe for concurrent use.
 type Current[M Machine] struct {
 	mu      sync.Mutex
 	machine M
 	reads   *sync.WaitGroup // active reads of machine; nil if there is no machine. Add is called only under mu
 }
 
-// Set makes m the current machine. closeMachine refuses new reads, waits for the active ones and closes m. If m is no
-// longer the current machine, closeMachine does nothing.
+// Set makes m the current machine. closeMachine rejects new reads, waits for the active ones and closes m. If they
+// outlast closeTimeout, it leaves m open and returns an error. If m is no longer the current machine, closeMachine does
+// nothing.
 func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	reads := new(sync.WaitGroup)
 	c.mu.Lock()
@@ -53,7 +54,7 @@ func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	}
 }
 
-// removeIfCurrent removes the current machine and returns true, unless reads belongs to an earlier machine.
+// removeIfCurrent unsets the current machine if reads belongs to it, and reports whether it did.
 func (c *Current[M]) removeIfCurrent(reads *sync.WaitGroup) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -6,8 +6,8 @@
 // voter, since they may come from an untrusted peer.
 //
 // [Reader] is the client and [Serve] the server. The same protocol carries the requests of a [CertificateRequester].
-// The package detects divergence but does not repair it. [Current] keeps
-// a state machine open for in-flight reads while a snapshot replaces it.
+// The package detects divergence but does not repair it. [Current] keeps a state machine open for in-flight reads while
+// a snapshot replaces it.
 package readindex
 
 import (
@@ -36,9 +36,9 @@ const (
 )
 
 var (
-	// ErrNoLeader is returned if no leader answers in time, or if its entries do not arrive in time.
+	// ErrNoLeader is returned if no leader responds in time, or if its entries do not arrive in time.
 	ErrNoLeader = errors.New("the region has no leader that this node can reach")
-	// ErrLedgerDiffers is returned on a node whose ledger differs from the region's.
+	// ErrLedgerDiffers is returned on a node whose ledger has diverged from the region's.
 	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it is not serving reads: try " +
 		"another node. A read replica resyncs automatically; a voter must be replaced")
 )
@@ -51,13 +51,14 @@ type Raft interface {
 	RequestCertificate(size int64)
 }
 
-// Reader opens current views of a node's state. All fields are required. Its methods are safe for concurrent use.
+// Reader opens linearizable views of a node's state. All exported fields are required. Its methods are safe for
+// concurrent use.
 type Reader struct {
 	Host  host.Host
 	State fsm.ViewOpener
 	Feed  *follow.Feed // announces the size of State's ledger
 
-	Raft         func() Raft      // nil while the node is a read replica
+	Raft         func() Raft      // returns nil while the node is a read replica
 	Leader       func() peer.ID   // the leader according to this node's Raft, or ""
 	Voters       func() []peer.ID // the other voters
 	NearestVoter func() peer.ID   // "" if none is known
@@ -66,18 +67,18 @@ type Reader struct {
 	Expect     func(size int64) // is called with the leader's size before the reader waits for it
 	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
 
-	lastResponder atomic.Value // peer.ID of the voter that gave the last read index
+	lastResponder atomic.Value // peer.ID of the voter that returned the last read index
 }
 
 // Prefix identifies the first Size entries of a ledger.
 type Prefix struct {
-	Total int64 // entries of the whole ledger
+	Total int64 // size of the whole ledger
 	Size  int64
 	Root  merkle.Hash // of the first Size entries
 }
 
-// PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is
-// the whole ledger.
+// PrefixOf returns the prefix of a view's ledger that has the given size. If size is 0 or exceeds the ledger, the
+// prefix is the whole ledger.
 func PrefixOf(v *fsm.View, size int64) (p Prefix, err error) {
 	if p.Total, err = v.Ledger().Size(); err != nil {
 		return p, err
@@ -90,8 +91,8 @@ func PrefixOf(v *fsm.View, size int64) (p Prefix, err error) {
 	return p, err
 }
 
-// View opens a view that has everything that the region acknowledged before the call.
-// It returns [ErrNoLeader], [ErrLedgerDiffers], or [fsm.ErrNoState] while the state is being replaced.
+// View opens a view that contains everything that the region acknowledged before the call. It returns [ErrNoLeader],
+// [ErrLedgerDiffers], or [fsm.ErrNoState] while the state is being replaced.
 func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 	want, err := r.CatchUp(ctx)
 	if err != nil {
@@ -108,7 +109,8 @@ func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 	return v, nil
 }
 
-// checkPrefix checks that a view has the region's prefix.
+// checkPrefix returns [ErrLedgerDiffers] unless a view's ledger begins with want, the prefix that the leader has
+// reported. On a read replica, it also verifies the entries beyond that prefix.
 func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) error {
 	local, err := PrefixOf(v, want.Size)
 	switch {
@@ -122,11 +124,12 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 		return nil
 	}
 
-	return r.Confirm(ctx, v) // a read replica may have newer entries from an untrusted peer
+	// A voter gets its later entries through Raft, but a read replica may have received them from an untrusted peer.
+	return r.Confirm(ctx, v)
 }
 
-// Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
-// [merkle.ErrPruned] if it cannot find out.
+// Confirm verifies that a view's whole ledger is a prefix of the region's. It returns [ErrLedgerDiffers] if it is not,
+// and [ErrNoLeader] or [merkle.ErrPruned] if it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	local, err := PrefixOf(v, 0)
 	if err != nil {
@@ -143,7 +146,7 @@ func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	return nil
 }
 
-// reportDivergence reports the difference to OnDiffers, and returns it as an error.
+// reportDivergence builds the [ErrLedgerDiffers] for two conflicting prefixes, passes it to OnDiffers, and returns it.
 func (r *Reader) reportDivergence(local, want Prefix) error {
 	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x",
 		ErrLedgerDiffers, local.Size, want.Size, want.Root, local.Root)
@@ -151,10 +154,10 @@ func (r *Reader) reportDivergence(local, want Prefix) error {
 	return err
 }
 
-// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
-// the nearest voter first, and the leader if that voter is behind or does not respond. It returns [merkle.ErrPruned] if
-// the leader no longer has the root of that size.
+// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It
+// returns [merkle.ErrPruned] if the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
+	// Any voter that has applied these entries knows their root. Only the leader can tell that the region has fewer.
 	if voter := r.preferredVoter(); voter != "" {
 		want, _, err = r.requestPrefix(ctx, voter, &request{Version: version, Size: size, Applied: true})
 		if err == nil && want.Size == size {
@@ -179,7 +182,8 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 	return want, r.awaitSize(ctx, want.Total)
 }
 
-// readIndex asks the leader for its prefix of size at, or for its whole ledger if at is 0. It tries for leaderTimeout.
+// readIndex returns the leader's prefix of the given size, or its whole ledger if size is 0. It retries for
+// leaderTimeout, and then returns [ErrNoLeader].
 func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
@@ -189,6 +193,8 @@ func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err er
 	attempts := map[peer.ID]int{}
 	for {
 		want, leaderHint, err = r.tryReadIndex(ctx, leaderHint, attempts, req)
+
+		// A pruned root is the leader's final response, so a retry would not help.
 		if err == nil || errors.Is(err, merkle.ErrPruned) {
 			return want, err
 		}
@@ -198,8 +204,9 @@ func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err er
 	}
 }
 
-// tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader.
-// Without a hint, it asks the voters in turn, which it counts in asked. next is the hint for the next attempt.
+// tryReadIndex makes one attempt to get the leader's prefix. If this node is not the leader, it sends req to the peer
+// that [Reader.pickReadTarget] chooses, and counts that in attempts. If that peer is not the leader either, nextHint is
+// the one that it names.
 func (r *Reader) tryReadIndex(
 	ctx context.Context, leaderHint string, attempts map[peer.ID]int, req *request,
 ) (want Prefix, nextHint string, err error) {
@@ -226,8 +233,8 @@ func (r *Reader) tryReadIndex(
 	return want, nextHint, err
 }
 
-// preferredVoter returns the voter that answered last, else the nearest one, else "". A silent voter then delays only
-// the reads that are under way when it falls silent.
+// preferredVoter returns the voter that responded last if it is still connected, or else the nearest one, or "". An
+// unresponsive voter then delays only the reads that are in flight when it fails.
 func (r *Reader) preferredVoter() peer.ID {
 	last, _ := r.lastResponder.Load().(peer.ID)
 	if slices.Contains(r.Voters(), last) && p2p.Connected(r.Host, last) {
@@ -236,6 +243,8 @@ func (r *Reader) preferredVoter() peer.ID {
 	return r.NearestVoter()
 }
 
+// pickReadTarget returns the peer that gets the next request: the one in leaderHint, or else the voter with the fewest
+// attempts. It returns [ErrNoLeader] if it knows no voter.
 func (r *Reader) pickReadTarget(leaderHint string, attempts map[peer.ID]int) (peer.ID, error) {
 	if leaderHint != "" && leaderHint != r.Host.ID().String() {
 		if id, err := peer.Decode(leaderHint); err == nil {
@@ -243,6 +252,7 @@ func (r *Reader) pickReadTarget(leaderHint string, attempts map[peer.ID]int) (pe
 		}
 	}
 
+	// MinFunc returns the first minimum, so the preferred voter wins a tie.
 	voters := r.Voters()
 	if preferred := r.preferredVoter(); slices.Contains(voters, preferred) {
 		voters = append([]peer.ID{preferred}, voters...)
@@ -253,9 +263,10 @@ func (r *Reader) pickReadTarget(leaderHint string, attempts map[peer.ID]int) (pe
 	return slices.MinFunc(voters, func(a, b peer.ID) int { return attempts[a] - attempts[b] }), nil
 }
 
-// awaitSize waits until this node has applied size entries.
+// awaitSize waits until this node has applied size ledger entries. If ctx ends first, the error matches [ErrNoLeader].
 func (r *Reader) awaitSize(ctx context.Context, size int64) error {
 	for {
+		// Take the channel before reading the size, so that no change in between is missed.
 		changed := r.Feed.Changed()
 		if r.Feed.Size() >= size {
 			return nil

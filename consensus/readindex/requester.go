@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// CertificateRequester requests certificates for the clients that wait on this node, and wakes them. However many
-// wait, it has at most one request to the leader under way. Its methods are safe for concurrent use, and only Close
-// blocks.
+// CertificateRequester requests certificates from the leader for the clients that wait on this node, and wakes those
+// clients. It coalesces their requests, so that at most one is in flight. Its methods are safe for concurrent use, and
+// only Close blocks.
 type CertificateRequester struct {
 	reader *Reader
 	sender periodic.Task
@@ -22,12 +22,12 @@ type CertificateRequester struct {
 
 	mu            sync.Mutex    // guards the fields below
 	changed       chan struct{} // closed at the next certificate; nil if nobody waits
-	unsentSize    int64         // the size that the leader must be asked for, or 0
-	requestedSize int64         // the size of the last request
+	unsentSize    int64         // the ledger size that is yet to be sent to the leader, or 0
+	requestedSize int64         // the ledger size of the last request
 	requestedAt   time.Time
 }
 
-const senderIdleInterval = time.Hour // or until the next request
+const senderIdleInterval = time.Hour // a new request wakes the sender earlier
 
 // NewCertificateRequester returns a CertificateRequester that uses the state and the peers of a reader.
 func NewCertificateRequester(reader *Reader) *CertificateRequester {
@@ -37,19 +37,20 @@ func NewCertificateRequester(reader *Reader) *CertificateRequester {
 	return c
 }
 
-// Close ends the request that is under way.
+// Close cancels the request that is in flight, and stops the sender.
 func (c *CertificateRequester) Close() error {
 	c.cancel()
 	c.sender.Stop()
 	return nil
 }
 
-// Request asks the leader for a certificate that covers size entries. It returns a channel that is closed when this
-// node's state has another certificate, which may cover fewer. It returns nil if the state has a sufficient one.
+// Request requests a certificate that covers size ledger entries. It returns a channel that is closed when this node's
+// state gets another certificate, which may still cover fewer. It returns nil if the state already has a sufficient
+// one.
 //
 // A request can be lost. The periodic checkpoint then covers the entries.
 func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err error) {
-	// The channel is taken before the read, so that no certificate after the read is missed.
+	// Take the channel before reading the state, so that no certificate in between is missed.
 	next = c.nextChange()
 	certified, err := fsm.Query(c.reader.State, (*fsm.View).CertifiedSize)
 	if err != nil || certified >= size {
@@ -67,7 +68,8 @@ func (c *CertificateRequester) Request(size int64) (next <-chan struct{}, err er
 	return next, nil
 }
 
-// enqueueRequest records a wanted size, unless a recent request covers it.
+// enqueueRequest queues a request for a ledger size, and returns true. It returns false instead if a request within the
+// last certifyTimeout already covers that size.
 func (c *CertificateRequester) enqueueRequest(size int64) (isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,6 +84,7 @@ func (c *CertificateRequester) enqueueRequest(size int64) (isNew bool) {
 	return true
 }
 
+// nextChange returns a channel that the next call of [CertificateRequester.Notify] closes.
 func (c *CertificateRequester) nextChange() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,7 +95,7 @@ func (c *CertificateRequester) nextChange() <-chan struct{} {
 	return c.changed
 }
 
-// Notify must be called when this node's state may have another certificate.
+// Notify wakes the waiting clients. It must be called whenever this node's state may have a new certificate.
 func (c *CertificateRequester) Notify() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,7 +106,8 @@ func (c *CertificateRequester) Notify() {
 	}
 }
 
-// sendToLeader sends the largest wanted size to the leader. A read replica sends it through a voter.
+// sendToLeader sends the largest queued size to the leader. A read replica sends it through a voter. It is the function
+// of c.sender, and returns the delay until its next run.
 func (c *CertificateRequester) sendToLeader() time.Duration {
 	c.mu.Lock()
 	size := c.unsentSize
@@ -119,9 +123,10 @@ func (c *CertificateRequester) sendToLeader() time.Duration {
 	defer cancel()
 
 	req := &request{Version: version, Certify: size, Relay: c.reader.Raft() == nil}
-	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{}) // see Request
+	_ = p2p.Call(ctx, c.reader.Host, to, p2p.ProtocolRead, req, &response{}) // best effort; see Request
 	return senderIdleInterval
 }
 
-// certifyTimeout is short, because a request to a crashed leader delays those to its successor.
+// certifyTimeout limits one certificate request. It is short, because a request to a crashed leader delays the requests
+// to its successor.
 const certifyTimeout = time.Second

@@ -19,33 +19,34 @@ import (
 const (
 	version      = 1
 	callTimeout  = 3 * time.Second
-	relayTimeout = 2 * time.Second // so that the read replica still learns who leads
+	relayTimeout = 2 * time.Second // below callTimeout, so that the read replica still learns who leads
 	dialTimeout  = time.Second     // for a voter that a read replica is not connected to, and may never reach
 )
 
 type request struct {
 	Version uint8 `cbor:"1,keyasint"`
-	// Size is the size of the prefix whose root is wanted; 0 means all entries.
+	// Size is the size of the prefix whose root is requested; 0 means the whole ledger.
 	Size int64 `cbor:"2,keyasint,omitempty"`
-	// Applied lets a voter answer even if it does not lead. It answers from the entries that it has applied, so the
-	// latest committed ones may be missing.
+	// Applied allows a stale read: any voter responds from the entries that it has applied, so the latest committed
+	// ones may be missing.
 	Applied bool `cbor:"3,keyasint,omitempty"`
-	// Relay lets a voter that does not lead ask the leader. A read replica may reach only that voter.
+	// Relay lets a follower forward the request to the leader. A read replica may be able to reach only that follower.
 	Relay bool `cbor:"4,keyasint,omitempty"`
-	// Certify says that a client waits for a certificate of this ledger size. The response then has no prefix.
+	// Certify says that a client is waiting for a certificate of this ledger size. The response then has no prefix.
 	Certify int64 `cbor:"5,keyasint,omitempty"`
 }
 
 type response struct {
-	Total    int64  `cbor:"1,keyasint"`           // entries of the ledger
-	Answered bool   `cbor:"2,keyasint"`           // by the leader, or by any voter if Applied was set
+	Total    int64  `cbor:"1,keyasint"`           // size of the whole ledger
+	Answered bool   `cbor:"2,keyasint"`           // by the leader, or by any voter for a stale read
 	Leader   string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
 	Size     int64  `cbor:"4,keyasint,omitempty"`
 	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
-	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the response is that the root of the requested size is gone
+	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the root of the requested size was pruned
 }
 
-// Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a read replica.
+// Serve handles the read requests of other nodes. raft returns this node's Raft, or nil while the node is a read
+// replica.
 func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  1 << 10,
@@ -64,8 +65,9 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, handle)
 }
 
-// relayToLeader returns the leader's response to a request, or this voter's own if there is none. The leader is asked
-// after the read replica's read has begun, so the read stays linearizable.
+// relayToLeader forwards a read replica's request to the leader that localResponse names, and returns the leader's
+// response. If that fails, it returns localResponse. The leader is queried after the read replica's read has begun, so
+// the read stays linearizable.
 func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse *response) *response {
 	leader, err := peer.Decode(localResponse.Leader)
 	if err != nil || leader == h.ID() {
@@ -75,6 +77,7 @@ func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 
+	// The relayed request does not set Relay, so it is forwarded at most once.
 	var res response
 	relayed := &request{Version: version, Size: req.Size, Certify: req.Certify}
 	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, relayed, &res) != nil {
@@ -83,6 +86,9 @@ func relayToLeader(ctx context.Context, h host.Host, req *request, localResponse
 	return &res
 }
 
+// handleRequest responds to a request from this node's own state. raft is nil on a read replica. If this node cannot
+// serve the read, the response has no result, and names the leader if that is known. Only an unsupported version is an
+// error.
 func handleRequest(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if req.Version != version {
 		detail := fmt.Sprintf("version %d of the read request is not supported: this node supports version %d",
@@ -103,12 +109,13 @@ func handleRequest(ctx context.Context, raft Raft, req *request) (*response, err
 		return &response{Answered: true, Pruned: true}, nil
 	}
 	if err != nil {
-		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // Answered is false, so the caller asks the leader instead
+		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // without a result, the caller tries the leader
 	}
 	return &response{Total: p.Total, Answered: true, Size: p.Size, Root: p.Root[:]}, nil
 }
 
-// readLocalPrefix reads the prefix on this voter. It must lead, unless req.Applied is set.
+// readLocalPrefix reads the requested prefix from this voter's state. The read is linearizable and works only on the
+// leader, unless req.Applied allows a stale read.
 func readLocalPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err error) {
 	read := func(s region.StateMachine) (err error) {
 		p, err = fsm.Query(s, func(v *fsm.View) (Prefix, error) { return PrefixOf(v, req.Size) })
@@ -122,15 +129,17 @@ func readLocalPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, er
 	return p, err
 }
 
-// requestPrefix asks a voter for a prefix. If the voter does not lead, leader is the node that it believes to lead, or
-// "".
+// requestPrefix sends req to a voter, and validates the prefix in its response. If the voter cannot serve the read, it
+// returns an error, and leader is the voter's hint, or "".
 func (r *Reader) requestPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
+	// A crashed leader never responds, so give up as soon as this node's Raft no longer considers it the leader.
 	ctx, stop := submit.WhileLeader(ctx, to, r.Leader)
 	defer stop()
 
+	// A read replica may be unable to reach this voter at all, so dial with a shorter timeout.
 	if req.Relay && !p2p.Connected(r.Host, to) {
 		dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
