@@ -13,11 +13,12 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// A proposed proof has no ledger entry yet. Its records name proposedEntryBase plus the proof's position in the
-// command. That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
+// proposedEntryBase is the base of the placeholder indexes for proposed proofs, which have no ledger entry yet. Their
+// records carry proposedEntryBase plus the proof's position in the command. That is beyond every ledger, so no earlier
+// erasure of a session or an agent covers them.
 const proposedEntryBase = 1 << 62
 
-// EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th
+// EncodeExtensions encodes attachments as the extensions of a Raft entry. attachments[i] belongs to the command's i-th
 // proof.
 func EncodeExtensions(attachments [][]attachment.Attachment) []byte {
 	size := 0
@@ -50,7 +51,7 @@ func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 	return l.Attachments.addUnsynced(block)
 }
 
-// Restore repeats [Log.Apply] for the Raft entries between the snapshot and last, because a crash may have kept their
+// Restore repeats [Log.Apply] for the Raft entries after the snapshot, up to last, because a crash may have kept their
 // ledger entries but lost their attachments. state must have applied them. Call [Store.Forbid] first.
 func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
 	return l.forEachRecordedBlock(state, last, l.Attachments.addUnsynced)
@@ -70,7 +71,8 @@ func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	return durable.Create(filepath.Join(dir, copyPrefix+stagedName), all, fileMode)
 }
 
-// forEachRecordedBlock visits the staged attachments whose proofs have ledger entries, a Raft entry at a time.
+// forEachRecordedBlock calls visit for each staged Raft entry up to last, with the records that [Log.Apply] would store
+// for it. It looks up the receipts in state.
 func (l *Log) forEachRecordedBlock(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
 	l.stagingMu.RLock()
 	defer l.stagingMu.RUnlock()
@@ -86,8 +88,8 @@ func (l *Log) forEachRecordedBlock(state fsm.ViewOpener, last uint64, visit func
 			return fmt.Errorf("restore the attachments of Raft entry %d: %w", log.Index, err)
 		}
 
-		// A proof without a receipt may have been pruned, and a memory outlives its entry. So only a complete block
-		// shows where all attachments are.
+		// A proof without a receipt may have been pruned, and a memory outlives its entry. So the range of ledger
+		// entries is certain only if no record is missing.
 		block, dropped := assignLedgerEntries(staged, receipts)
 		if dropped == 0 && len(staged) == int(location.Length) {
 			l.recordEntryRange(log.Index, block)
@@ -96,6 +98,8 @@ func (l *Log) forEachRecordedBlock(state fsm.ViewOpener, last uint64, visit func
 	})
 }
 
+// recordEntryRange remembers which ledger entries the records of a Raft entry belong to, so that [Log.readReleased] can
+// find them after the staged copy is gone.
 func (l *Log) recordEntryRange(index uint64, block []byte) {
 	first, last := entryRangeOf(block)
 
@@ -104,14 +108,16 @@ func (l *Log) recordEntryRange(index uint64, block []byte) {
 	l.entryRanges[index] = entryRange{first, last}
 }
 
-// assignLedgerEntries returns the records of a Raft entry that the region keeps, with their ledger entries, and counts
-// the others.
+// assignLedgerEntries rewrites the records in a Raft entry's extensions with the ledger index, session and agent from
+// their proofs' receipts. It drops and counts the records that the region does not keep.
 func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
 	block = make([]byte, 0, 2*len(extensions)) // with room for the names of sessions and agents
 	forEachFrame(extensions, func(_ int, f *frame) {
 		position := f.entry - proposedEntryBase
 		switch {
-		case position < 0: // the leader had already released it
+		case position < 0:
+			// The leader had already released the Raft entry, and sent the record from its store, with its ledger
+			// index.
 			block = appendHeader(block, f.entry, string(f.session), string(f.agent), f.sum, len(f.body))
 		case position < int64(len(receipts)) && keepsAttachments(&receipts[position]):
 			receipt := &receipts[position]
@@ -125,8 +131,9 @@ func assignLedgerEntries(extensions []byte, receipts []fsm.Receipt) (block []byt
 	return block, dropped
 }
 
-// keepsAttachments reports whether a proof's attachments are stored. Only a new ledger entry counts against a quota.
+// keepsAttachments reports whether the attachments of the proof with this receipt are stored.
 func keepsAttachments(receipt *fsm.Receipt) bool {
+	// Only a new ledger entry counts against a quota, so other proofs could fill the disk.
 	if !receipt.HasEntry || receipt.Repeated {
 		return false
 	}
@@ -146,9 +153,9 @@ func keepsAttachments(receipt *fsm.Receipt) bool {
 	}
 }
 
-// addUnsynced appends the records that the store lacks.
+// addUnsynced appends the records of a block that the store lacks, without syncing them.
 func (s *Store) addUnsynced(block []byte) (err error) {
-	// Nearly all blocks are for new entries, and need no lookup. The others are applied again after a crash.
+	// Nearly all blocks belong to new entries, and need no lookup. The others are being reapplied after a crash.
 	if first, _ := entryRangeOf(block); s.hasEntryAtOrAfter(first) {
 		block, err = s.Missing(block)
 		if err != nil {

@@ -12,18 +12,19 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the
-// attachments.
+// copyPrefix is the prefix of the attachment files in a copy of the state. A voter that receives a Raft snapshot
+// therefore also receives the attachments.
 const copyPrefix = "attachments-"
 
-// LinkTo adds the attachments to a copy of the state. It uses hard links, so erasing an attachment also erases it in
-// the copy.
+// LinkTo adds the attachments to the copy of the state in dir. It uses hard links, so erasing an attachment also erases
+// it in the copy.
 func (s *Store) LinkTo(dir string) error {
 	s.moveMu.RLock()
 	defer s.moveMu.RUnlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	// A hard link would also show later appends, so link only sealed segments.
 	if err := s.sealActiveSegment(); err != nil {
 		return fmt.Errorf("copy attachments: %w", err)
 	}
@@ -37,6 +38,7 @@ func (s *Store) LinkTo(dir string) error {
 	return nil
 }
 
+// listCopiedFiles returns the paths of the attachment files in a copy of the state.
 func listCopiedFiles(dir string) (paths []string, err error) {
 	files, err := readDir(dir)
 	for _, f := range files {
@@ -68,6 +70,7 @@ func (s *Store) MoveFrom(dir string) error {
 	return nil
 }
 
+// addFile imports the records in a file, as [Store.Add] does.
 func (s *Store) addFile(path string) error {
 	b, err := os.ReadFile(path) //nolint:gosec // the caller names the directory
 	if err != nil {
@@ -76,8 +79,8 @@ func (s *Store) addFile(path string) error {
 	return s.Add(b)
 }
 
-// CopyBefore adds the attachments of the entries before an index from the store in another directory, like [Store.Add].
-// It does not change that store.
+// CopyBefore imports the attachments of the ledger entries before index from the store in another directory, as
+// [Store.Add] does. It does not change that store.
 func (s *Store) CopyBefore(dir string, index int64) error {
 	names, err := Files(dir)
 	for _, name := range names {
@@ -103,7 +106,7 @@ func (s *Store) CopyBefore(dir string, index int64) error {
 	return nil
 }
 
-// Files lists the files of the store in a directory.
+// Files returns the names of the segment files of the store in dir.
 func Files(dir string) (names []string, err error) {
 	files, err := readDir(dir)
 	for _, f := range files {
@@ -119,7 +122,7 @@ type InspectedRecord struct {
 	Entry  int64
 	Sum    [sha256.Size]byte
 	Intact bool // the attachment is neither overwritten nor damaged
-	Erased bool // one of the erasures names it
+	Erased bool // one of the erasures covers it
 }
 
 // Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
@@ -137,7 +140,7 @@ func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, err
 	}
 }
 
-// Add appends the records of a block, except those that the store already has and those that were erased.
+// Add durably appends the records of a block, except those that the store already has and those that were erased.
 func (s *Store) Add(block []byte) error {
 	missing, err := s.Missing(block)
 	if err != nil {
@@ -148,8 +151,8 @@ func (s *Store) Add(block []byte) error {
 	return err
 }
 
-// Discard removes the attachments from a copy of the state that is no longer needed. The copy may have been made here
-// or received. own is the directory of this node's attachments.
+// Discard removes the attachment files from a copy of the state that is no longer needed. The copy may have been made
+// here or received. storeDir is the directory of this node's own store.
 func Discard(storeDir, copyDir string) error {
 	paths, err := listCopiedFiles(copyDir)
 	for _, path := range paths {
@@ -158,11 +161,9 @@ func Discard(storeDir, copyDir string) error {
 	return err
 }
 
-// discardFile removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed
-// file until it reuses the space. It does not overwrite a file that was made here, because that is a link to a file of
-// the store.
+// discardFile removes an attachment file from a copy of the state, after overwriting it if it was received.
 func discardFile(storeDir, path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // a file of the home
+	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // in the node's data directory
 	if err != nil {
 		return err
 	}
@@ -172,6 +173,9 @@ func discardFile(storeDir, path string) error {
 	if err == nil {
 		isLinked, err = isLinkedFrom(storeDir, info)
 	}
+
+	// A file system keeps the bytes of a removed file until it reuses the space, so zero them. But a copy that was made
+	// here is a hard link, and zeroing it would destroy the store's own attachments.
 	if !isLinked {
 		_, err = f.WriteAt(make([]byte, info.Size()), 0)
 	}
@@ -181,7 +185,7 @@ func discardFile(storeDir, path string) error {
 	return os.Remove(path)
 }
 
-// isLinkedFrom reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no
+// isLinkedFrom reports whether the store in dir has a hard link to file. If it cannot tell, it returns true, so that no
 // attachment of the store is overwritten.
 func isLinkedFrom(dir string, file fs.FileInfo) (bool, error) {
 	files, err := readDir(dir)

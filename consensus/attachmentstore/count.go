@@ -12,18 +12,18 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Count says what an erasure would cover.
+// Count describes the attachments that an erasure would cover.
 type Count struct {
-	Attachments int64 // that it would overwrite
-	Bytes       int64 // of their texts
+	Attachments int64 // how many it would overwrite
+	Bytes       int64 // total size of their texts
 	First, Last int64 // their oldest and latest entry; 0 if there are none
 	Erased      int64 // attachments that it covers, but that are already erased
 
-	Unknown [][sha256.Size]byte // those of [entry.Erasure.Attachments] of which the store has no record
+	Unknown [][sha256.Size]byte // digests in [entry.Erasure.Attachments] that the store has no record of
 }
 
-// Count returns what an erasure would cover if it were the next entry. It reads the whole store, as the erasure would.
-// It does not hold up pruning, so it may miss an attachment that is being moved.
+// Count returns what an erasure would cover if it were the next ledger entry. It reads the whole store, as the erasure
+// would. It does not block pruning, so it may miss an attachment that is being moved.
 func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
 	erasure.Index = math.MaxInt64
 	erased := newErasureSet([]entry.Erasure{erasure})
@@ -63,6 +63,7 @@ func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error)
 	return count, nil
 }
 
+// add counts a record that the erasure covers.
 func (c *Count) add(f *frame) {
 	if !f.isIntact() {
 		c.Erased++

@@ -15,14 +15,14 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-const erasureCursorName = "erased" // a file with the index of the last erasure that was carried out
+const erasureCursorName = "erased" // a file with the ledger index of the last completed erasure
 
-// Forbid prevents erased attachments from being stored again. all must have every erasure in the ledger.
+// Forbid prevents erased attachments from being stored again. erasures must list every erasure in the ledger.
 func (s *Store) Forbid(erasures []entry.Erasure) {
 	s.erased.Store(newErasureSet(erasures))
 }
 
-// IsForbidden reports whether an erasure that [Store.Forbid] knows names this SHA-256.
+// IsForbidden reports whether an erasure that was passed to [Store.Forbid] lists the attachment with this SHA-256.
 func (s *Store) IsForbidden(sum [32]byte) bool {
 	_, named := s.erased.Load().digests[sum]
 	return named
@@ -40,13 +40,14 @@ func (s *Store) withoutErased(block []byte) []byte {
 	return kept
 }
 
-// Erase overwrites the erased attachments that are still in the store, and returns their number. all must have every
-// erasure in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an
-// error, no file of this store contains an erased attachment.
+// Erase overwrites the erased attachments that are still in the store, and returns their number. erasures must list
+// every erasure in the ledger, in order. Erase skips those that an earlier call has completed, unless their ledger
+// index is at least from. When it returns without an error, no file of this store contains an erased attachment.
 func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err error) {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()
 
+	// Forbid first, so that a concurrent append cannot add a record behind the scan below.
 	s.Forbid(erasures)
 	if len(erasures) == 0 {
 		return 0, nil
@@ -68,6 +69,7 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 
 	erased := newErasureSet(due)
 	for i, seg := range s.listSegments() {
+		// Forgetting a memory need not read the segments that cannot contain it.
 		if seg.digestPrefixes != nil && erased.canSkipSegment(seg.digestPrefixes) {
 			continue
 		}
@@ -78,6 +80,8 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 		}
 
 		count += n
+
+		// The active segment may still grow, so its prefixes would become incomplete.
 		if seg.sealed {
 			s.mu.Lock()
 			s.segments[i].digestPrefixes = prefixes // no segment is pruned during an erasure
@@ -88,8 +92,8 @@ func (s *Store) Erase(erasures []entry.Erasure, from int64) (count int, err erro
 	return count, s.writeErasureCursor(latest)
 }
 
-// eraseInSegment overwrites the matching attachments of a segment. It returns their number, and the segment's
-// [segment.digestPrefixes].
+// eraseInSegment overwrites the attachments in a segment that the erasures cover. It returns their number, and the
+// segment's [segment.digestPrefixes].
 func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, prefixes map[[4]byte]bool, err error) {
 	prefixes = map[[4]byte]bool{}
 	collectAndMatch := func(f *frame) bool {
@@ -106,7 +110,8 @@ func (s *Store) eraseInSegment(number uint32, erased *erasureSet) (count int, pr
 	return count, prefixes, err
 }
 
-// zeroMatchingBodies durably zeroes the bodies of the records that match. It calls match for every record.
+// zeroMatchingBodies durably zeroes the bodies of the matching records in a segment file, and returns how many were not
+// zero yet. It calls match for every record. Headers stay, so that the file can still be parsed.
 func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (count int, err error) {
 	b := make([]byte, size)
 	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), b); err != nil {
@@ -120,7 +125,7 @@ func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (coun
 		}
 		matched = true
 
-		// A damaged body, or one that a crash left half erased, no longer has its hash, but can still be read.
+		// Test for zeros, not for the hash. A damaged or half-erased body fails its hash, but is still partly readable.
 		if len(bytes.TrimLeft(record.body, "\x00")) == 0 {
 			return
 		}
@@ -130,14 +135,14 @@ func zeroMatchingBodies(f *os.File, size int64, match func(f *frame) bool) (coun
 		err = errors.Join(err, werr)
 	})
 
-	// The zeros of a process that was killed may be only in the page cache.
+	// Sync even if nothing was written now. The zeros of a killed process may be only in the page cache.
 	if matched {
 		err = errors.Join(err, f.Sync())
 	}
 	return count, err
 }
 
-// readErasureCursor returns the index of the last erasure that was carried out, or -1.
+// readErasureCursor returns the ledger index of the last completed erasure, or -1 if none is known.
 func (s *Store) readErasureCursor() (int64, error) {
 	b, err := os.ReadFile(filepath.Join(s.dir, erasureCursorName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -154,9 +159,10 @@ func (s *Store) readErasureCursor() (int64, error) {
 	return n, nil
 }
 
+// writeErasureCursor durably records that all erasures up to this ledger entry are complete.
 func (s *Store) writeErasureCursor(entry int64) error {
 	if len(s.listSegments()) == 0 {
-		return nil // there is no directory, and nothing to look through at the next start
+		return nil // the directory may not exist, and the next start has nothing to scan
 	}
 	if err := durable.Replace(filepath.Join(s.dir, erasureCursorName), fmt.Appendf(nil, "%d\n", entry)); err != nil {
 		return fmt.Errorf("write erasure records: %w", err)

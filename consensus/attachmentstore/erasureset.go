@@ -6,9 +6,12 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
+// erasureSet indexes a list of erasures by what they cover. An erasure by digest covers that attachment in any entry.
+// For a session, an agent or a memory, the map has the ledger index of the latest erasure, which covers only earlier
+// entries.
 type erasureSet struct {
 	digests  map[[sha256.Size]byte]struct{}
-	sessions map[string]int64 // attachments of the session before this entry
+	sessions map[string]int64
 	agents   map[string]int64
 	memories map[entry.MemoryAttachment]int64
 }
@@ -42,6 +45,7 @@ func newErasureSet(erasures []entry.Erasure) *erasureSet {
 	return e
 }
 
+// covers reports whether one of the erasures applies to a record.
 func (e *erasureSet) covers(f *frame) bool {
 	_, named := e.digests[f.sum]
 	if named || f.entry < e.sessions[string(f.session)] || f.entry < e.agents[string(f.agent)] {
@@ -52,8 +56,8 @@ func (e *erasureSet) covers(f *frame) bool {
 	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryAttachment{Author: string(f.agent), Text: f.sum}]
 }
 
-// canSkipSegment reports whether the erasure can skip a segment, given its [segment.digestPrefixes]. The sums describe
-// only memories, so it returns false if anything else is erased too.
+// canSkipSegment reports whether a segment with these [segment.digestPrefixes] certainly has no record that the
+// erasures cover. The prefixes describe only memories, so it returns false if anything else is erased too.
 func (e *erasureSet) canSkipSegment(digestPrefixes map[[4]byte]bool) bool {
 	for m := range e.memories {
 		if digestPrefixes[[4]byte(m.Text[:])] {

@@ -16,10 +16,11 @@ const (
 	spanBytesMax = 8 << 10 // of a span with several records
 )
 
-// index finds the records of an entry. The names of the segments are not enough for that, because pruning moves the
-// attachments of memories, and a snapshot can bring old ones. Any number of segments can then cover one entry.
+// index maps ledger entries to the locations of their records. The entry ranges in the segment names are not enough for
+// that, because pruning moves the attachments of memories, and a snapshot can bring old ones. Any number of segments
+// can then cover one entry.
 //
-// The index is in memory. It reads each part of a segment once, when a lookup first needs it.
+// The index is in memory, and is built lazily. Each part of a segment is read once, when a lookup first needs it.
 type index struct {
 	mu           sync.Mutex       // taken before Store.mu
 	spans        map[int64][]span // by group
@@ -32,12 +33,14 @@ const wholeSegment = math.MaxInt64
 // memory, because most attachments are short.
 type span struct {
 	Location
-	entries uint64 // see entryBit
+	entries uint64 // bitmap of the group's entries that have a record here; see entryBit
 }
 
+// entryBit returns the bit that stands for a ledger entry within its group.
 func entryBit(entry int64) uint64 { return 1 << (entry % groupEntries) }
 
-// add adds a record. The caller must hold mu.
+// add indexes one record of a ledger entry. It extends the group's last span if the record directly follows it, and
+// otherwise starts a new span. The caller must hold mu.
 func (x *index) add(entry int64, location Location) {
 	group := entry / groupEntries
 	spans := x.spans[group]
@@ -55,7 +58,8 @@ func (x *index) add(entry int64, location Location) {
 	x.spans[group] = append(spans, span{Location: location, entries: entryBit(entry)})
 }
 
-// locationsOf returns the places of the spans that have a record of an entry. Call [Store.indexEntries] first.
+// locationsOf returns the locations of the spans that have a record of a ledger entry. They may also contain records of
+// other entries. Call [Store.indexEntries] first.
 func (x *index) locationsOf(entry int64) (locations []Location) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -68,7 +72,8 @@ func (x *index) locationsOf(entry int64) (locations []Location) {
 	return locations
 }
 
-// indexEntries completes the index for the entries from first to last.
+// indexEntries reads the parts of segments that are not indexed yet and may have records of the ledger entries from
+// first to last, and adds them to the index.
 func (s *Store) indexEntries(first, last int64) error {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
@@ -93,8 +98,8 @@ func (s *Store) indexEntries(first, last int64) error {
 	return nil
 }
 
-// unindexedSegments returns the ends of the segments that may have entries from first to last, and that the index has
-// not read that far. The caller must hold index.mu.
+// unindexedSegments returns the segments that may have entries from first to last, and are not fully indexed. It maps
+// each segment's number to the offset up to which it may be read. The caller must hold index.mu.
 func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +108,7 @@ func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 	for _, seg := range s.segments {
 		end := int64(wholeSegment)
 		if !seg.sealed {
-			end = s.activeSize // the file may soon have a part of the next block
+			end = s.activeSize // beyond that, the file may soon have a partly written block
 		}
 
 		overlaps := seg.first <= last && seg.last >= first
@@ -114,9 +119,10 @@ func (s *Store) unindexedSegments(first, last int64) map[uint32]int64 {
 	return ends
 }
 
-// forEachFrameAt visits the records at some places, each once, in the order in which they were written.
+// forEachFrameAt calls visit once for each record at the given locations, in the order in which they were written. It
+// reorders locations.
 func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error {
-	// A span may have grown between two lookups, so the longest place at an offset counts.
+	// A span may have grown between two lookups, so keep only the longest location at each offset.
 	slices.SortFunc(locations, func(a, b Location) int {
 		longestFirst := cmp.Compare(b.Length, a.Length)
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
@@ -125,6 +131,7 @@ func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error
 		return a.Segment == b.Segment && a.Offset == b.Offset
 	})
 
+	// Open each segment once, for all of its locations.
 	for len(locations) > 0 {
 		number := locations[0].Segment
 		err := s.withSegmentFile(number, func(file *os.File, _ int64) error {
@@ -146,7 +153,7 @@ func (s *Store) forEachFrameAt(locations []Location, visit func(f *frame)) error
 	return nil
 }
 
-// readAt reads a part of a file. It returns fewer bytes if the file was cut short.
+// readAt reads length bytes of a file at offset. It returns fewer if the file ends earlier.
 func readAt(file *os.File, offset, length int64) ([]byte, error) {
 	part := make([]byte, length)
 	n, err := file.ReadAt(part, offset)

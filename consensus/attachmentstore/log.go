@@ -18,16 +18,17 @@ const (
 	locationBytes = 12       // of a [Location] in a Raft entry
 )
 
-// ErrReleased means that a Raft entry's attachments were released, and this process does not know their ledger entries.
-// A voter that lacks the entry needs a snapshot.
+// ErrReleased means that a Raft entry's staged attachments were released, and this process does not know which ledger
+// entries they belong to. A voter that lacks the entry needs a snapshot.
 var ErrReleased = errors.New("the attachments of the Raft entry were released")
 
 // ErrDamaged means that the staged attachments of a Raft entry are lost.
 var ErrDamaged = errors.New("is missing or damaged")
 
-// Log is a Raft log store whose entries carry attachments in their extensions. An attachment takes three steps:
+// Log is a Raft log store whose entries carry attachments in their extensions. It keeps them out of the underlying log,
+// where they could not be erased (docs/design/decisions/0024). An attachment goes through three steps:
 //
-//  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its place.
+//  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its location.
 //  2. [Log.Apply] copies it to Attachments if its proof got a ledger entry. That copy is not synced; see [Log.Restore].
 //  3. [Log.Release] overwrites the staged copy, once a Raft snapshot covers the entry.
 //
@@ -36,10 +37,10 @@ type Log struct {
 	raft.LogStore
 	Attachments *Store // the attachments of ledger entries
 
-	stagingMu     sync.RWMutex // read-locked while a place is in use; guards released
+	stagingMu     sync.RWMutex // read-locked while a staged location is in use; guards releasedIndex
 	staged        *Store
 	releasedIndex uint64 // the Raft entries up to this index have no staged attachments
-	// appendFailed is set once an append has failed. Its entries are not in the log now, but may be after a restart.
+	// appendFailed is set once an append to the underlying log has failed.
 	appendFailed atomic.Bool
 
 	mu          sync.Mutex
@@ -49,7 +50,8 @@ type Log struct {
 // entryRange is an inclusive range of ledger entries. It is empty if first > last.
 type entryRange struct{ first, last int64 }
 
-// OpenLog opens the attachments in dir for a log. snapshot is the index of the latest Raft snapshot, or 0.
+// OpenLog opens the attachments in dir, and wraps a log store with them. snapshot is the index of the latest Raft
+// snapshot, or 0.
 func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
 	attachments, err := Open(dir)
 	if err != nil {
@@ -76,8 +78,8 @@ func (l *Log) Close() error { return errors.Join(l.staged.Close(), l.Attachments
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. It syncs the attachments before it writes the entries, so that no crash leaves an
-// entry without them.
+// StoreLogs implements raft.LogStore. It stages the attachments of the entries, and stores the entries with the staged
+// locations as their extensions.
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	hasAttachments := func(log *raft.Log) bool { return len(log.Extensions) > 0 }
 	if !slices.ContainsFunc(logs, hasAttachments) {
@@ -87,7 +89,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	l.stagingMu.RLock()
 	defer l.stagingMu.RUnlock()
 
-	// Raft still uses the original entries, so change copies.
+	// Raft still uses the original entries, so modify copies.
 	stored := slices.Clone(logs)
 	for i, log := range logs {
 		if !hasAttachments(log) {
@@ -103,6 +105,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 		stored[i].Extensions = location.encode()
 	}
 
+	// Sync the attachments before the entries are written, so that no crash leaves an entry without them.
 	if err := l.staged.Sync(); err != nil {
 		return err
 	}
@@ -114,7 +117,8 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// GetLog implements raft.LogStore. With [ErrReleased], it fills in the entry without its attachments.
+// GetLog implements raft.LogStore. It replaces the stored location in an entry's extensions with the attachments. If it
+// returns [ErrReleased], it has still filled in the entry, without its attachments.
 func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	if err := l.LogStore.GetLog(index, log); err != nil || len(log.Extensions) == 0 {
 		return err
@@ -136,7 +140,8 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	return err
 }
 
-// readStaged fails if a record is damaged, because an entry must not be applied or replicated without its attachments.
+// readStaged returns the staged records at a location. It returns [ErrDamaged] if any is missing, because an entry must
+// not be applied or replicated without its attachments.
 func (l *Log) readStaged(location Location) ([]byte, error) {
 	block, err := l.staged.Read(location)
 	if err == nil && len(block) != int(location.Length) {
@@ -145,8 +150,8 @@ func (l *Log) readStaged(location Location) ([]byte, error) {
 	return block, err
 }
 
-// readReleased returns the attachments of a released Raft entry, for a voter that lags. The entry is committed, so
-// the records can name their ledger entries.
+// readReleased rebuilds the extensions of a released Raft entry from the store, for a lagging voter. The entry is
+// committed, so the records carry their ledger indexes. Erased attachments are omitted.
 func (l *Log) readReleased(index uint64) (block []byte, err error) {
 	l.mu.Lock()
 	entries, known := l.entryRanges[index]
@@ -163,13 +168,14 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 	return block, err
 }
 
+// encode returns the location as the extensions of a stored Raft entry.
 func (p Location) encode() []byte {
 	b := binary.BigEndian.AppendUint32(make([]byte, 0, locationBytes), p.Segment)
 	b = binary.BigEndian.AppendUint32(b, p.Offset)
 	return binary.BigEndian.AppendUint32(b, p.Length)
 }
 
-// decodeLocation returns the place that a stored entry names.
+// decodeLocation returns the location of a stored Raft entry's staged attachments.
 func decodeLocation(stored *raft.Log) (Location, error) {
 	b := stored.Extensions
 	if len(b) != locationBytes {

@@ -11,11 +11,12 @@ import (
 	"syscall"
 )
 
-// PruneBefore deletes the attachments of the entries before first, in whole segments. The attachments of the lasting
-// entries, such as memories, move to the latest segment. lasting is called only if a segment is due.
+// PruneBefore deletes the attachments of the ledger entries before first, in whole segments. The attachments of kept
+// entries, such as memories, move to the active segment. keptEntries returns their indexes, and is called only if a
+// segment can be pruned.
 //
-// A segment stays while Raft's log or a Raft snapshot has it, because another voter may still need its attachments. A
-// later call deletes it. Call PruneBefore from one goroutine at a time.
+// A segment stays while Raft's log or a Raft snapshot refers to it, because another voter may still need its
+// attachments. A later call deletes it. Call PruneBefore from one goroutine at a time.
 func (l *Log) PruneBefore(ctx context.Context, first int64, keptEntries func() (map[int64]bool, error)) error {
 	due, err := l.Attachments.prunableSegments(first)
 	if err != nil {
@@ -33,7 +34,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, keptEntries func() (
 		return err
 	}
 
-	// On a full disk no attachment can move, but other segments can go and make room.
+	// Continue after a failure. On a full disk no attachment can move, but deleting other segments frees space.
 	var failure error
 	for _, seg := range due {
 		if ctx.Err() != nil {
@@ -58,12 +59,14 @@ func (l *Log) oldestNeededEntry() int64 {
 	return oldest
 }
 
-// prunableSegments returns the sealed segments that have only entries before first, oldest first.
+// prunableSegments returns the sealed segments that have only entries before first, oldest first. It omits those that
+// pruneSegment has already skipped at this boundary.
 func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// Each cut begins a new segment. A quiet region would otherwise need years to fill one.
+	// Start a new segment whenever the boundary advances. A quiet region would otherwise need years to fill one, and
+	// could prune nothing until then.
 	if first > s.pruneBoundary {
 		s.pruneBoundary = first
 		if err := s.sealActiveSegment(); err != nil {
@@ -79,13 +82,16 @@ func (s *Store) prunableSegments(first int64) (due []*segment, err error) {
 	return due, nil
 }
 
-// pruneSegment moves the lasting attachments out of a sealed segment, and removes it.
+// pruneSegment moves the attachments of the entries in keep out of a sealed segment, and removes the segment. It leaves
+// a segment that is in use, or that has nothing to delete. first is the pruning boundary.
 func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) error {
 	s.eraseMu.Lock()
 	defer s.eraseMu.Unlock()
 	s.moveMu.Lock()
 	defer s.moveMu.Unlock()
 
+	// Another hard link means that a copy of the state uses the file, such as a Raft snapshot that is being sent.
+	// Removal would zero that copy too.
 	info, err := os.Stat(s.path(seg))
 	if err != nil || hasOtherLinks(info) {
 		return err
@@ -102,6 +108,7 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 		}
 	})
 
+	// If every record is kept, moving them frees nothing. Skip the segment until the boundary advances.
 	if nothingToGain := len(kept) > 0 && len(kept) == len(records); nothingToGain {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -109,7 +116,7 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 		return nil
 	}
 
-	// After a crash, the attachments may have moved already.
+	// A crash may have interrupted an earlier attempt after the attachments were copied.
 	kept, err = s.missingExcept(seg.number, kept)
 	if err != nil {
 		return err
@@ -120,17 +127,18 @@ func (s *Store) pruneSegment(seg *segment, first int64, keep map[int64]bool) err
 	return s.removeSegment(seg)
 }
 
+// hasOtherLinks reports whether a file has more than one hard link.
 func hasOtherLinks(file fs.FileInfo) bool {
 	stat, ok := file.Sys().(*syscall.Stat_t)
 	return ok && stat.Nlink > 1
 }
 
-// removeSegment deletes a sealed segment. It overwrites the file first, because no later erasure can reach its bytes.
+// removeSegment deletes a sealed segment. It zeroes the file first, because no later erasure can reach its bytes.
 func (s *Store) removeSegment(seg *segment) error {
 	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 		return errors.Join(zeroRange(file, 0, size), file.Sync())
 	})
-	// A file system that needs room for that does not write in place, so overwriting is of no use there.
+	// A file system that needs free space to overwrite does not write in place, so zeroing is pointless there.
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
@@ -146,7 +154,7 @@ func (s *Store) removeSegment(seg *segment) error {
 	return nil
 }
 
-// dropSegment forgets the spans of a segment.
+// dropSegment removes the spans of a segment from the index.
 func (x *index) dropSegment(seg *segment) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

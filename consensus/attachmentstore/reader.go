@@ -11,16 +11,16 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// Reader reads the sealed files of a store that another process writes, such as that of an archive. Unlike [Open], it
-// changes nothing.
+// Reader reads the sealed segments of a store that another process writes, such as that of an archive. Unlike [Open],
+// it changes nothing.
 type Reader struct {
 	dir      string
 	segments []*segment // by first entry
 	erased   *erasureSet
 }
 
-// NewReader lists the files in a directory. The reader leaves out the attachments that the erasures name, because the
-// writer may not have overwritten them yet.
+// NewReader returns a Reader for the segments that are sealed in dir now. It omits the attachments that the erasures
+// cover, because the writer may not have overwritten them yet.
 func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
@@ -37,7 +37,7 @@ func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	return reader, nil
 }
 
-// NewStoppedReader is [NewReader] for a store that no process has open. It also reads the file that a killed process
+// NewStoppedReader is [NewReader] for a store that no process has open. It also reads the segment that a killed process
 // has left unsealed.
 func NewStoppedReader(dir string) (*Reader, error) {
 	reader, err := NewReader(dir, nil)
@@ -51,6 +51,7 @@ func NewStoppedReader(dir string) (*Reader, error) {
 	}
 	for _, file := range files {
 		if seg, ok := parseSegmentName(file.Name()); ok && !seg.sealed {
+			// The name of an unsealed segment has no entry range, so it may contain any entry.
 			seg.last = math.MaxInt64
 			reader.segments = append(reader.segments, seg)
 		}
@@ -58,7 +59,8 @@ func NewStoppedReader(dir string) (*Reader, error) {
 	return reader, nil
 }
 
-// From is like [Store.From]. It holds one file in memory at a time.
+// From returns the attachments of the ledger entries from first to last, as [Store.From] does. It holds one segment in
+// memory at a time.
 func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	next = last + 1
 	for _, seg := range r.segments {
@@ -81,8 +83,9 @@ func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64
 	return records, next, nil
 }
 
-// sortAndLimit sorts records of entries before end, and cuts them after the entry that reaches bytesMax. next is the
-// first entry that it leaves out, or end.
+// sortAndLimit sorts records by ledger entry, and truncates them after the entry with which their texts reach bytesMax.
+// It always keeps the first entry, and never splits one. All records must be of entries before end. next is the first
+// entry that was dropped, or end.
 func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64) {
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
 	for i := range records {
@@ -94,7 +97,7 @@ func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64
 	return records, end
 }
 
-// FirstEntry returns the lowest entry with an attachment in a sealed file of a store, by the file's name.
+// FirstEntry returns the lowest ledger entry in a sealed segment, given its file name.
 func FirstEntry(name string) int64 {
 	seg, _ := parseSegmentName(name)
 	return seg.first

@@ -35,13 +35,14 @@ type Record struct {
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// AppendRecord appends the encoding of a record.
+// AppendRecord appends the encoding of a record to b. A sequence of encoded records is called a block.
 func AppendRecord(b []byte, r *Record) []byte {
 	b = appendHeader(b, r.Entry, r.Session, r.Agent, r.Text.Sum(), attachment.SaltBytes+len(r.Text.Text))
 	b = append(b, r.Text.Salt[:]...)
 	return append(b, r.Text.Text...)
 }
 
+// appendHeader appends a record's header, with its checksum, to b. The caller appends the body.
 func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size]byte, bodyBytes int) []byte {
 	from := len(b)
 	b = append(b, make([]byte, checksumBytes)...)
@@ -57,15 +58,17 @@ func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size
 	return b
 }
 
+// frame is a parsed record. Its slices refer to the encoded bytes.
 type frame struct {
 	entry             int64
 	sum               [sha256.Size]byte
 	session, agent    []byte
-	headerBytes, size int // bytes
+	headerBytes, size int // size includes the header
 	body              []byte
 }
 
-// parseFrame decodes the record at the start of b. ok is false if it is incomplete or damaged.
+// parseFrame parses the record at the start of b. ok is false if the record is incomplete or its header is damaged. It
+// does not verify the body; see [frame.isIntact].
 func parseFrame(b []byte) (f frame, ok bool) {
 	if len(b) < fixedHeaderBytes {
 		return f, false
@@ -93,7 +96,7 @@ func parseFrame(b []byte) (f frame, ok bool) {
 	return f, f.entry >= 0
 }
 
-// forEachFrame calls visit for each record in b with its position. It stops at the first damaged record.
+// forEachFrame calls visit for each record in b, with its offset. It stops at the first record that cannot be parsed.
 // The frame is valid only during the call.
 func forEachFrame(b []byte, visit func(offset int, f *frame)) {
 	var f frame // one for all records, because it escapes to the heap
@@ -116,9 +119,10 @@ type attachmentKey struct {
 
 func (f *frame) key() attachmentKey { return attachmentKey{f.entry, f.sum} }
 
-// isIntact reports whether the attachment is neither erased nor damaged.
+// isIntact reports whether the body matches its digest, which means that it is neither erased nor damaged.
 func (f *frame) isIntact() bool { return sha256.Sum256(f.body) == f.sum }
 
+// toRecord copies the frame into a Record.
 func (f *frame) toRecord() Record {
 	content := attachment.Attachment{
 		Salt: [attachment.SaltBytes]byte(f.body),

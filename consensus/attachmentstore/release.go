@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// HasStaged reports whether any file of staged attachments exists.
+// HasStaged reports whether any segment of staged attachments exists.
 func (l *Log) HasStaged() bool { return len(l.staged.listSegments()) > 0 }
 
-// Release durably overwrites every staged byte that no Raft entry after a snapshot names. That includes the attachments
-// of rejected proofs, of entries that another leader has replaced, and of writes that a crash interrupted.
+// Release durably overwrites every staged byte that no Raft entry after the snapshot index refers to. That includes the
+// attachments of rejected proofs, of entries that another leader has replaced, and of writes that a crash interrupted.
 //
-// Texts must have been synced for that snapshot. Call Release from one goroutine at a time.
+// [Log.Attachments] must have been synced for that snapshot. Call Release from one goroutine at a time.
 func (l *Log) Release(snapshot uint64) error {
 	segments, err := l.sealStagedSegments(snapshot)
 	if err != nil {
@@ -27,7 +27,7 @@ func (l *Log) Release(snapshot uint64) error {
 		return err
 	}
 
-	// Entries are staged in the order of the log, so the places of a segment ascend.
+	// Entries are staged in log order, so the locations in each segment ascend, as zeroExcept requires.
 	needed := map[uint32][]Location{}
 	err = l.forEachStagedEntry(snapshot+1, math.MaxUint64, func(_ *raft.Log, location Location) error {
 		needed[location.Segment] = append(needed[location.Segment], location)
@@ -45,11 +45,15 @@ func (l *Log) Release(snapshot uint64) error {
 	return nil
 }
 
-// sealStagedSegments returns all staged segments. Every Raft entry that names one of them is already in the log.
+// sealStagedSegments marks the Raft entries up to snapshot as released, seals the active staged segment, and returns
+// all staged segments. Every Raft entry that refers to one of them is already in the log, because stagingMu excludes
+// [Log.StoreLogs].
 func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
 	l.stagingMu.Lock()
 	defer l.stagingMu.Unlock()
 
+	// The entries of a failed append are not in the log now, but may be after a restart, and then need their
+	// attachments.
 	if l.appendFailed.Load() {
 		return nil, errors.New("attachments cannot be released until the next restart because a Raft log append failed")
 	}
@@ -60,7 +64,7 @@ func (l *Log) sealStagedSegments(snapshot uint64) ([]*segment, error) {
 	return slices.Clone(l.staged.segments), l.staged.sealActiveSegment()
 }
 
-// forgetTruncated forgets the applied Raft entries that the log no longer has.
+// forgetTruncated drops the entry ranges of the Raft entries that were compacted out of the log.
 func (l *Log) forgetTruncated() error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -73,7 +77,8 @@ func (l *Log) forgetTruncated() error {
 	return nil
 }
 
-// forEachStagedEntry visits the stored Raft entries from first to last that name a place.
+// forEachStagedEntry calls visit for each Raft entry from first to last that has staged attachments, with their
+// location.
 func (l *Log) forEachStagedEntry(first, last uint64, visit func(*raft.Log, Location) error) error {
 	end, err := l.LastIndex()
 	if err != nil {
@@ -104,7 +109,8 @@ func (l *Log) forEachStagedEntry(first, last uint64, visit func(*raft.Log, Locat
 	return nil
 }
 
-// zeroExcept durably overwrites a sealed segment outside of some ascending places. Without any, it removes the segment.
+// zeroExcept durably zeroes a sealed segment, except for the given locations, which must ascend. If there are none, it
+// removes the segment.
 func (s *Store) zeroExcept(seg *segment, locations []Location) error {
 	if len(locations) == 0 {
 		return s.removeSegment(seg)
@@ -126,7 +132,7 @@ func (s *Store) zeroExcept(seg *segment, locations []Location) error {
 	})
 }
 
-// zeroRange overwrites the bytes from ≤ offset < to.
+// zeroRange overwrites the bytes [from, to) of a file with zeros. It does not sync.
 func zeroRange(file *os.File, from, to int64) error {
 	_, err := file.WriteAt(make([]byte, max(0, to-from)), from)
 	return err

@@ -31,7 +31,7 @@ const (
 	fileMode        = 0o600
 )
 
-// Store stores attachments in a directory. It is safe for concurrent use.
+// Store stores attachments as records in a directory of append-only segment files. It is safe for concurrent use.
 type Store struct {
 	dir    string
 	index  index
@@ -39,28 +39,29 @@ type Store struct {
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	eraseMu sync.Mutex   // held during an erasure
-	moveMu  sync.RWMutex // read-locked by a caller that must not miss an attachment that changes segments
+	moveMu  sync.RWMutex // read-locked by a caller that must not miss an attachment that pruning moves
 
 	mu            sync.Mutex // guards the fields below
-	segments      []*segment // by number; the last one may be open for appending
-	active        *os.File   // the last segment; nil if the next append begins a new one
-	activeSize    int64      // size of the open segment
-	failure       error      // of a sync, after which the content of the disk is unknown
-	lowestArrived int64      // see Arrived
-	pruneBoundary int64      // the highest first entry of [Log.PruneBefore]
+	segments      []*segment // by number; the last one may be active
+	active        *os.File   // the last segment, open for appending; nil if the next append creates one
+	activeSize    int64
+	failure       error // of a sync, after which the content of the disk is unknown
+	lowestArrived int64 // see Arrived
+	pruneBoundary int64 // the highest first entry that was passed to [Log.PruneBefore]
 }
 
-// segment is a file of records. When it is sealed, its name gets the range of its entries.
+// segment is a file of records. When it is sealed, the range of its ledger entries is added to its name.
 type segment struct {
 	number      uint32
-	first, last int64 // entries
+	first, last int64 // ledger entries
 	sealed      bool
-	skippedAt   int64 // the last cut at which it had only lasting attachments
-	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions. It is nil until an
-	// erasure has read the sealed segment.
+	skippedAt   int64 // the last pruning boundary at which all its attachments had to be kept
+	// digestPrefixes has the first bytes of the digests of its attachments outside of sessions, which may be memories.
+	// It is nil until an erasure has read the sealed segment.
 	digestPrefixes map[[4]byte]bool
 }
 
+// name returns the segment's file name: NUMBER while it is active, and NUMBER-FIRST-LAST once it is sealed.
 func (s *segment) name() string {
 	if !s.sealed {
 		return fmt.Sprintf("%08d", s.number)
@@ -68,6 +69,7 @@ func (s *segment) name() string {
 	return fmt.Sprintf("%08d-%d-%d", s.number, s.first, s.last)
 }
 
+// parseSegmentName is the inverse of [segment.name]. ok is false for any other file name.
 func parseSegmentName(name string) (s *segment, ok bool) {
 	s = &segment{}
 	if n, _ := fmt.Sscanf(name, "%d-%d-%d", &s.number, &s.first, &s.last); n == 3 {
@@ -76,7 +78,8 @@ func parseSegmentName(name string) (s *segment, ok bool) {
 	return s, s.name() == name
 }
 
-// Open opens the attachments in a directory. The first append makes the directory if it does not exist.
+// Open opens the store in a directory, and seals a segment that a crash has left open. If the directory does not exist,
+// the first append creates it.
 func Open(dir string) (*Store, error) {
 	store := &Store{dir: dir}
 	store.Forbid(nil)
@@ -106,8 +109,7 @@ func Open(dir string) (*Store, error) {
 	return store, nil
 }
 
-// sealAfterCrash seals a segment that the previous process left open. A power failure can leave a gap in its unsynced
-// end. No erasure would find the records behind that gap, so they are overwritten.
+// sealAfterCrash seals a segment that the previous process left open.
 func (s *Store) sealAfterCrash(seg *segment) error {
 	err := s.withSegmentFile(seg.number, func(file *os.File, size int64) error {
 		content, err := readAt(file, 0, size)
@@ -119,6 +121,8 @@ func (s *Store) sealAfterCrash(seg *segment) error {
 		forEachFrame(content, func(offset int, f *frame) { readable = offset + f.size })
 		seg.first, seg.last = entryRangeOf(content)
 
+		// A power failure can leave a gap in the unsynced tail. No erasure would find the records behind that gap, so
+		// zero them.
 		if err := zeroRange(file, int64(readable), size); err != nil {
 			return err
 		}
@@ -141,6 +145,7 @@ func readDir(dir string) ([]fs.DirEntry, error) {
 
 func (s *Store) path(seg *segment) string { return filepath.Join(s.dir, seg.name()) }
 
+// entryRangeOf returns the lowest and the highest ledger entry in a block of records. If it is empty, first > last.
 func entryRangeOf(block []byte) (first, last int64) {
 	first = math.MaxInt64
 	forEachFrame(block, func(_ int, f *frame) {
@@ -150,6 +155,8 @@ func entryRangeOf(block []byte) (first, last int64) {
 	return first, last
 }
 
+// sealSegment durably renames a segment's file to its sealed name. The caller must hold mu, unless the store is still
+// being opened.
 func (s *Store) sealSegment(seg *segment) error {
 	oldPath := s.path(seg)
 	seg.sealed = true
@@ -159,24 +166,24 @@ func (s *Store) sealSegment(seg *segment) error {
 	return durable.SyncDirs(s.dir)
 }
 
-// Location is the position of a block of records.
+// Location is the position of a block of records in a store.
 type Location struct {
 	Segment, Offset, Length uint32
 }
 
-// Append stores a block of records durably and returns its place. It omits erased attachments.
+// Append stores a block of records durably and returns its location. It omits erased attachments.
 func (s *Store) Append(block []byte) (Location, error) {
 	location, err := s.appendUnsynced(block)
 	if err != nil {
 		return Location{}, err
 	}
 
-	// Even an empty block is synced, because the caller may have left out records that are not durable yet.
+	// Sync even after an empty block, because the caller may have omitted records that are stored but not durable yet.
 	return location, s.Sync()
 }
 
 // Sync makes all records durable. After a failure, every later write and sync fails too, because the kernel may have
-// dropped the pages and would report success.
+// dropped the dirty pages, and a second fsync would report success.
 func (s *Store) Sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,8 +194,10 @@ func (s *Store) Sync() error {
 	return s.failure
 }
 
+// appendUnsynced is [Store.Append] without the sync. It returns the zero Location if no record remains to be written.
 func (s *Store) appendUnsynced(block []byte) (Location, error) {
-	// An erasure lists the segments under mu. So it either forbids a record in time, or finds it in a file.
+	// Filter and write under mu. An erasure lists the segments under mu too, so it either forbids a record in time, or
+	// finds it in a file.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -204,7 +213,8 @@ func (s *Store) appendUnsynced(block []byte) (Location, error) {
 	return location, err
 }
 
-// writeBlock appends a block, in a new segment if the open one has no room. The caller must hold mu.
+// writeBlock appends a block to the active segment, or to a new one if that is full. It does not sync the block. The
+// caller must hold mu.
 func (s *Store) writeBlock(block []byte) (Location, error) {
 	if s.failure != nil {
 		return Location{}, s.failure
@@ -236,8 +246,8 @@ func (s *Store) writeBlock(block []byte) (Location, error) {
 	return location, nil
 }
 
-// Arrived returns the first entry that has got an attachment since the last call, or [math.MaxInt64]. The first call
-// returns 0.
+// Arrived returns the lowest ledger entry that has received an attachment since the last call, or [math.MaxInt64] if
+// none has. The first call returns 0.
 func (s *Store) Arrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -246,7 +256,7 @@ func (s *Store) Arrived() (entry int64) {
 	return entry
 }
 
-// createSegment makes the next segment. The caller must hold mu.
+// createSegment durably creates the next segment, and makes it the active one. The caller must hold mu.
 func (s *Store) createSegment() error {
 	if err := durable.MkdirAll(s.dir, dirMode); err != nil {
 		return err
@@ -271,7 +281,7 @@ func (s *Store) createSegment() error {
 	return nil
 }
 
-// sealActiveSegment syncs and seals the open segment, if there is one. The caller must hold mu.
+// sealActiveSegment syncs, closes and seals the active segment, if there is one. The caller must hold mu.
 func (s *Store) sealActiveSegment() error {
 	if s.active == nil {
 		return s.failure
@@ -280,21 +290,21 @@ func (s *Store) sealActiveSegment() error {
 	s.failure = errors.Join(s.failure, s.active.Sync(), s.active.Close())
 	s.active = nil
 
-	// After a failure, the segment stays unsealed, so that the next start checks its end.
+	// After a failure, leave the segment unsealed, so that the next start checks its tail.
 	if s.failure == nil {
 		s.failure = s.sealSegment(s.segments[len(s.segments)-1])
 	}
 	return s.failure
 }
 
-// Close closes the store. It can be called more than once.
+// Close seals the active segment. It may be called more than once.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.sealActiveSegment()
 }
 
-// Read returns the records of a block that were not erased.
+// Read returns the encoded records at a location, except those that are erased or damaged.
 func (s *Store) Read(location Location) ([]byte, error) {
 	if location.Length == 0 {
 		return nil, nil
@@ -319,8 +329,8 @@ func (s *Store) Read(location Location) ([]byte, error) {
 	return intact, nil
 }
 
-// From returns the attachments of the entries from first to last, sorted by entry. After at least bytesMax bytes, it
-// stops at the end of an entry. next is the first entry that it has not returned.
+// From returns the attachments of the ledger entries from first to last, sorted by entry. Once their texts reach
+// bytesMax, it stops at the end of an entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	s.moveMu.RLock()
 	defer s.moveMu.RUnlock()
@@ -349,12 +359,12 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 		}
 	}
 
-	// The last group may have brought too much.
+	// The last group may have exceeded bytesMax.
 	records, next = sortAndLimit(records, max(next, first), bytesMax)
 	return records, next, nil
 }
 
-// Missing returns the records of a block that the store lacks, each once. It leaves out erased and damaged ones.
+// Missing returns the records of a block that the store lacks, without duplicates. It omits erased and damaged ones.
 func (s *Store) Missing(block []byte) ([]byte, error) {
 	s.moveMu.RLock()
 	defer s.moveMu.RUnlock()
@@ -362,12 +372,14 @@ func (s *Store) Missing(block []byte) ([]byte, error) {
 	return s.missingExcept(0, block)
 }
 
-// missingExcept is [Store.Missing] for the store without one segment. No segment has the number 0.
+// missingExcept is [Store.Missing], but treats one segment as absent. 0 ignores no segment. The caller must hold
+// moveMu.
 func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, error) {
 	if err := s.indexEntries(entryRangeOf(block)); err != nil {
 		return nil, err
 	}
 
+	// Collect the block's records, and the locations at which the store may already have them.
 	erased := s.erased.Load()
 	wanted := map[attachmentKey]bool{}
 	var locations []Location
@@ -377,7 +389,8 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 		}
 		wanted[f.key()] = true
 
-		// A long span is one record. A short text must not make the store read the long ones of its entry.
+		// A span above spanBytesMax is a single record, so it can match only a record of the same size. Looking up a
+		// short attachment must not read the long ones of its entry.
 		for _, location := range s.index.locationsOf(f.entry) {
 			mayHaveIt := location.Length <= spanBytesMax || int(location.Length) == f.size
 			if mayHaveIt && location.Segment != ignoredSegment {
@@ -386,6 +399,7 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 		}
 	})
 
+	// A stored record counts only if it is intact.
 	err := s.forEachFrameAt(locations, func(f *frame) {
 		if wanted[f.key()] && f.isIntact() {
 			delete(wanted, f.key())
@@ -405,6 +419,7 @@ func (s *Store) missingExcept(ignoredSegment uint32, block []byte) ([]byte, erro
 	return missing, nil
 }
 
+// listSegments returns a copy of the segment list, which the caller can read without holding mu.
 func (s *Store) listSegments() []segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -415,8 +430,8 @@ func (s *Store) listSegments() []segment {
 	return list
 }
 
-// withSegmentFile opens a segment's file. Records appended later are beyond size. It does nothing if the segment is
-// gone.
+// withSegmentFile opens a segment's file, and calls fn with it and its current size. If the segment no longer exists,
+// it returns nil without calling fn. The caller must not hold mu.
 func (s *Store) withSegmentFile(number uint32, fn func(f *os.File, size int64) error) (err error) {
 	s.mu.Lock()
 	i := slices.IndexFunc(s.segments, func(seg *segment) bool { return seg.number == number })
@@ -425,6 +440,7 @@ func (s *Store) withSegmentFile(number uint32, fn func(f *os.File, size int64) e
 		return nil
 	}
 
+	// Open the file under mu, because sealing renames it.
 	path := s.path(s.segments[i])
 	f, err := os.OpenFile(path, os.O_RDWR, fileMode) //nolint:gosec // a file of this store
 	s.mu.Unlock()
