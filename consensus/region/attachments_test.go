@@ -1,160 +1,150 @@
 package region
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// filesWith lists the files of a home that contain a text, as somebody who reads the disk would find it.
-func filesWith(t *testing.T, home, text string) (files []string) {
+// loseUnsyncedAttachments cuts a stopped voter's stored attachments, as a power failure would, and leaves its state.
+func loseUnsyncedAttachments(t *testing.T, n *realNode) {
 	t.Helper()
-	err := filepath.WalkDir(home, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) || err == nil && d.IsDir() {
-			return nil
-		}
-
-		b, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // the file was removed in the meantime
-		}
-		if bytes.Contains(b, []byte(text)) {
-			files = append(files, path)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
+	files, err := filepath.Glob(filepath.Join(n.dataDir, attachmentsName, "0*"))
+	if err != nil || len(files) != 1 {
+		t.Fatalf("the attachments are in %v (%v), want one file", files, err)
 	}
-	return files
+	check.NoError(t, os.Truncate(files[0], 10))
 }
 
-// submitWith commits a proof with its own session and a detached reason.
-func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, reason string) fsm.Receipt {
-	c.t.Helper()
-	proof, text := c.signWith(agent, session, reason)
-	return c.commit(n, proof, text)
-}
-
-func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, attachment.Attachment) {
-	c.t.Helper()
-	text := attachment.Attachment{Salt: [32]byte{1}, Text: reason}
-	digest, err := text.Digest()
-	check.NoError(c.t, err)
-
-	agent.NowMillis = time.Now().UnixMilli()
-	data := map[string]any{"region": "a", "session": session, "reason": digest.Fields()}
-	return agent.Sign("session.open", data, ""), text
-}
-
-// commit commits a proof that must be accepted.
-func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...attachment.Attachment) fsm.Receipt {
-	c.t.Helper()
-	receipt := c.receiptOf(n, proof, texts...)
-	if !receipt.Accepted() {
-		c.t.Fatalf("refused: %s", receipt.Message())
-	}
-	return receipt
-}
-
-func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attachment.Attachment) fsm.Receipt {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
-	defer cancel()
-
-	stamp, err := n.current().Stamp(ctx)
-	check.NoError(c.t, err)
-
-	var result *fsm.Result
-	done := make(chan error, 1)
-	command := fsm.EncodeProofs(stamp, [][]byte{proof.Canonical()})
-	n.current().Propose(command, []*pci.Envelope{proof}, [][]attachment.Attachment{texts}, func(r *fsm.Result, err error) {
-		result = r
-		done <- err
-	})
-	check.NoError(c.t, <-done)
-	return result.Receipts[0]
-}
-
-// TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time,
-// and got the log or a snapshot later. All ledgers must stay valid.
-func TestErasedTextsLeaveEveryDisk(t *testing.T) {
+func TestAttachments_SurvivePowerFailure(t *testing.T) {
 	check.E2E(t)
 
-	c := newReal(t)
-	agent, operator := c.fed.Agent("agent-1", time.Now().UnixMilli()), c.fed.Operator("a", time.Now().UnixMilli())
-	l := c.leader()
-	const secret, kept, later = "the customer is called Ada Lovelace", "this may be known", "written while one was away"
-	secretProof, secretText := c.signWith(agent, "s-secret", secret)
-	first := c.commit(l, secretProof, secretText)
-	second := c.submitWith(l, agent, "s-kept", kept)
-	for _, n := range c.nodes {
-		check.Eventually(t, check.Patience, "every voter to have the text", func() bool {
-			return len(filesWith(t, n.home, secret)) > 0
-		})
-	}
+	c := newRealCluster(t, withLongLog)
+	leader := c.awaitLeader()
+	receipt := c.mustOpenSessionWithReason(leader, c.fed.Agent("agent-1", 0), "s", "a reason")
 
-	away, behind := c.takeDown(l)
-	third := c.submitWith(l, agent, "s-later", later)
-	c.commit(l, operator.Sign("attachment.erase", map[string]any{"region": "a", "session": "s-secret"}, ""))
-	for _, n := range c.nodes {
-		if n != away {
-			check.Eventually(t, check.Patience, "the text to leave the disks", func() bool {
-				return len(filesWith(t, n.home, secret)) == 0
-			})
+	for _, lose := range []bool{false, true} {
+		check.NoError(t, leader.current().Close())
+		if lose {
+			loseUnsyncedAttachments(t, leader)
 		}
-	}
-	if len(filesWith(t, away.home, secret)) == 0 {
-		t.Fatal("the voter that is away has no text to erase: the test does not test")
-	}
-	for i := 0; l.current().Status().SnapshotIndex <= behind+10; i++ { // so that the voter needs a snapshot
-		c.submit(l, agent, fmt.Sprintf("s-%d", i))
-	}
-	if err := c.prepare(away).Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	check.Eventually(t, check.Patience, "the text to leave the disk that was away", func() bool {
-		return len(filesWith(t, away.home, secret)) == 0
-	})
 
-	// Sending the proof with its text again must not restore the text.
-	c.commit(l, secretProof, secretText)
-	for _, n := range c.nodes {
-		check.Eventually(t, check.Patience, "all to hold the same", func() bool {
-			return n.current().Status().AppliedIndex == l.current().Status().AppliedIndex
-		})
-		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
-			texts, _, err := n.current().AttachmentsFrom(entry, entry, 1)
-			if got := fmt.Sprint(texts); err != nil || (want == "") != (len(texts) == 0) || want != "" && texts[0].Text.Text != want {
-				t.Errorf("%s has the texts %s of entry %d, want %q: %v", n.id, got, entry, want, err)
+		check.NoError(t, c.newRegion(leader).Start(t.Context()))
+		c.checkAttachment(leader, receipt.Index, "a reason")
+	}
+}
+
+func TestAttachments_SurviveRecoveryWhileStaged(t *testing.T) {
+	check.E2E(t)
+
+	c := newRealCluster(t, withLongLog)
+	survivor := c.awaitLeader()
+	receipt := c.mustOpenSessionWithReason(survivor, c.fed.Agent("agent-1", 0), "s", "a reason")
+	for _, n := range append([]*realNode{survivor}, c.nodes...) {
+		check.NoError(t, n.current().Close())
+	}
+	loseUnsyncedAttachments(t, survivor)
+
+	copyState := func(from, to string) error { return os.CopyFS(to, os.DirFS(from)) }
+	recovery, err := OpenRecovery(survivor.dataDir, survivor.id, copyState, slog.New(slog.DiscardHandler))
+	check.NoError(t, err)
+	state, err := openRealState(recovery.Dir)
+	check.NoError(t, err)
+	check.NoError(t, recovery.Replay(state))
+
+	_, err = state.Apply([]fsm.Command{{Index: recovery.Index, Term: recovery.Term, Data: fsm.EncodeSeal()}})
+	check.NoError(t, errors.Join(err, state.Sync(), state.Close()))
+	check.NoError(t, errors.Join(recovery.Install(recovery.Index), recovery.Close()))
+
+	check.NoError(t, c.newRegion(survivor).Start(t.Context()))
+	c.checkAttachment(survivor, receipt.Index, "a reason")
+}
+
+func TestAttachments_ReachLaggingVoterAfterRelease(t *testing.T) {
+	check.E2E(t)
+
+	for name, othersRestart := range map[string]bool{"from the log": false, "from a snapshot": true} {
+		t.Run(name, func(t *testing.T) {
+			c := newRealCluster(t, withLongLog)
+			leader := c.awaitLeader()
+			away, _ := c.stopFollower(leader)
+			receipt := c.mustOpenSessionWithReason(leader, c.fed.Agent("agent-1", 0), "s", "a reason")
+
+			for _, n := range c.nodes {
+				if n == away {
+					continue
+				}
+
+				c.releaseStaged(n)
+				if othersRestart {
+					check.NoError(t, n.current().Close())
+					check.NoError(t, c.newRegion(n).Start(t.Context()))
+				}
 			}
-		}
 
-		if n.failure != nil {
-			t.Errorf("%s stopped: %v", n.id, n.failure)
+			check.NoError(t, c.newRegion(away).Start(t.Context()))
+			c.checkAttachment(away, receipt.Index, "a reason")
+
+			check.NoError(t, away.current().Close())
+			if gotSnapshot := away.stateOpens > 2; gotSnapshot != othersRestart {
+				t.Errorf("the voter got a snapshot: %t, want %t", gotSnapshot, othersRestart)
+			}
+		})
+	}
+}
+
+func TestAttachments_OfRejectedProofsCannotFillDisk(t *testing.T) {
+	check.E2E(t)
+
+	const snapshotBytes = 1 << 20
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration, func(d *federation.Document) {
+		// The first two proofs use up the quota that self-registered agents share.
+		d.Constitution.Limits.ProofsPerMinute = 2
+		d.Constitution.Limits.ProofsPerDay = 2
+	})
+	c := newRealClusterIn(t, fed, withLongLog, func(_ *realNode, cfg *Config) { cfg.SnapshotBytes = snapshotBytes })
+	leader := c.awaitLeader()
+
+	agent := c.fed.Agent("agent-1", 0)
+	revoked := c.fed.Agent("agent-2", 0)
+	c.mustOpenSession(leader, agent, "first")
+	c.mustOpenSession(leader, revoked, "second")
+	operator := c.fed.Operator("a", time.Now().UnixMilli())
+	c.mustAccept(leader, operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": revoked.AgentID}, ""))
+
+	junk := strings.Repeat("x", attachment.TextBytesMax)
+	for _, sender := range []*fsmtest.Sender{impostorOf(agent), revoked, agent} {
+		for i := range 4 * snapshotBytes / len(junk) {
+			c.mustRejectSession(leader, sender, fmt.Sprint("junk-", i), junk)
 		}
 	}
+
+	// This must not wait for releaseInterval, so the snapshots have to be there when the last proof is applied.
+	if leader.current().Status().SnapshotIndex == 0 {
+		t.Error("the attachments did not count toward a snapshot")
+	}
+
 	for _, n := range c.nodes {
-		if err := n.current().Close(); err != nil {
-			t.Fatal(err)
-		}
-		if files := filesWith(t, n.home, secret); len(files) > 0 {
-			t.Errorf("the erased text is in %v", files)
-		}
-		if _, err := verifyReal(t.Context(), filepath.Join(n.home, stateName), nil); err != nil {
-			t.Errorf("%s: %v", n.id, err)
+		check.Eventually(t, check.Patience, "the staged attachments to shrink", func() bool {
+			staged, err := dirSize(filepath.Join(n.dataDir, attachmentsName, "staged"))
+			caughtUp := n.current().Status().AppliedIndex == leader.current().Status().AppliedIndex
+			return err == nil && caughtUp && staged < 3*snapshotBytes
+		})
+
+		c.releaseStaged(n)
+		if files := filesContaining(t, n.dataDir, junk[:1000]); len(files) > 0 {
+			t.Errorf("rejected attachments are in %v after a snapshot", files)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package region
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -17,12 +18,12 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestBootstrapWaitsForAll(t *testing.T) {
+func TestBootstrap_WaitsForAllVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		started := make(chan error, 3)
 		for _, id := range c.ids[:2] {
-			r := c.prepare(c.nodes[id])
+			r := c.newRegion(c.nodes[id])
 			go func() { started <- r.Start(context.Background()) }()
 		}
 
@@ -38,22 +39,22 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 			if p := n.current().Phase(); p != PhaseBootstrap {
 				t.Errorf("%s is %v", id, p)
 			}
-			if there, _ := exists(filepath.Join(n.home, BootstrapName)); !there {
+			if there, _ := exists(filepath.Join(n.dataDir, BootstrapName)); !there {
 				t.Errorf("%s has deleted its bootstrap file", id)
 			}
 		}
 
-		go func() { started <- c.prepare(c.nodes[c.ids[2]]).Start(context.Background()) }()
+		go func() { started <- c.newRegion(c.nodes[c.ids[2]]).Start(context.Background()) }()
 		for range 3 {
 			if err := <-started; err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		c.leader(10 * time.Second)
-		c.agree(5 * time.Second)
+		c.awaitLeader(10 * time.Second)
+		c.awaitConvergence(5 * time.Second)
 		for _, n := range c.nodes {
-			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
+			if there, _ := exists(filepath.Join(n.dataDir, BootstrapName)); there {
 				t.Errorf("%s still has its bootstrap file", n.id)
 			}
 			if p := n.current().Phase(); p != PhasePast {
@@ -65,19 +66,19 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 	})
 }
 
-// TestFirstFounderLeadsAtFirst checks that the first bootstrap voter becomes the first leader, whatever the other
+// TestBootstrap_LowestIDLeadsFirst checks that the first bootstrap voter becomes the first leader, whatever the other
 // timeouts are, and has no advantage later.
-func TestFirstFounderLeadsAtFirst(t *testing.T) {
+func TestBootstrap_LowestIDLeadsFirst(t *testing.T) {
 	for range 10 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 5, nil)
 			c.start()
-			first := c.leader(10 * time.Second)
+			first := c.awaitLeader(10 * time.Second)
 			if first.id != slices.Min(c.ids) {
 				t.Errorf("%s leads", first.id)
 			}
 
-			c.agree(5 * time.Second)
+			c.awaitConvergence(5 * time.Second)
 			for _, n := range c.nodes {
 				r := n.current()
 				if times := r.raft.Load().ReloadableConfig(); times.HeartbeatTimeout != r.cfg.HeartbeatTimeout || times.ElectionTimeout != r.cfg.ElectionTimeout {
@@ -90,29 +91,29 @@ func TestFirstFounderLeadsAtFirst(t *testing.T) {
 	}
 }
 
-func TestBootstrapEndsWithItsContext(t *testing.T) {
+func TestBootstrap_EndsWithContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		if err := c.prepare(c.nodes[c.ids[0]]).Start(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if err := c.newRegion(c.nodes[c.ids[0]]).Start(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Start without the other voters = %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
-// wipe replaces a node's home with a new one, like an operator who restores it as it was first installed.
-func (c *cluster) wipe(n *node, founding bool) {
+// wipe replaces a node's data directory with a new one, like an operator who restores it as it was first installed.
+func (c *cluster) wipe(n *node, withBootstrapFile bool) {
 	c.t.Helper()
-	n.home, n.log = c.t.TempDir(), newFakeLog()
-	if founding {
-		if err := os.WriteFile(filepath.Join(n.home, BootstrapName), nil, fileMode); err != nil {
+	n.dataDir, n.log = c.t.TempDir(), newFakeLog()
+	if withBootstrapFile {
+		if err := os.WriteFile(filepath.Join(n.dataDir, BootstrapName), nil, fileMode); err != nil {
 			c.t.Fatal(err)
 		}
 	}
 }
 
-func TestWipedVoterDoesNotStart(t *testing.T) {
+func TestStart_RejectsWipedVoter(t *testing.T) {
 	for name, c := range map[string]struct {
 		founding bool
 		want     error
@@ -121,12 +122,12 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil)
 				cl.start()
-				l := cl.leader(10 * time.Second)
+				l := cl.awaitLeader(10 * time.Second)
 				wiped := cl.others(l)[0]
 				cl.crash(wiped)
 				cl.wipe(wiped, c.founding)
 				cl.net.heal()
-				err := cl.prepare(wiped).Start(context.Background())
+				err := cl.newRegion(wiped).Start(context.Background())
 
 				// The node adds its advice to an error about damage.
 				hasAdvice := IsDamaged(err) || strings.Contains(fmt.Sprint(err), "bizra invite voter --replace")
@@ -145,17 +146,17 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 }
 
 // If only the Raft store is lost, the snapshot pointer and the state cannot replace it.
-func TestLostRaftStoreBesideASnapshot(t *testing.T) {
+func TestStart_RejectsSnapshotWithoutRaftStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, smallSnapshots)
+		c := newCluster(t, 3, withSmallSnapshots)
 		c.start()
-		l := c.leader(10 * time.Second)
-		c.fill(l, "proof", 25)
+		l := c.awaitLeader(10 * time.Second)
+		c.proposeUntilSnapshot(l, "proof", 25)
 		n := c.others(l)[0]
 		check.Eventually(t, 10*time.Second, "a snapshot", func() bool { return n.current().Status().SnapshotIndex > 0 })
 		c.crash(n)
 		n.log = newFakeLog()
-		if err := c.prepare(n).Start(context.Background()); !errors.Is(err, errNoStore) {
+		if err := c.newRegion(n).Start(context.Background()); !errors.Is(err, errNoStore) {
 			t.Errorf("start says %v", err)
 		}
 
@@ -164,21 +165,21 @@ func TestLostRaftStoreBesideASnapshot(t *testing.T) {
 	})
 }
 
-func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
-	for name, tune := range map[string]func(raft.ServerID, *Config){"by entries": nil, "by snapshot": smallSnapshots} {
+func TestAddedNode_CatchesUpAndIsPromoted(t *testing.T) {
+	for name, tune := range map[string]func(raft.ServerID, *Config){"by entries": nil, "by snapshot": withSmallSnapshots} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, tune)
 				c.start()
-				l := c.leader(10 * time.Second)
+				l := c.awaitLeader(10 * time.Second)
 				if tune != nil {
-					c.fill(l, "proof", 40)
+					c.proposeUntilSnapshot(l, "proof", 40)
 				}
 
 				added := c.newNode("node-4")
 				voters := c.ids
 				c.nodes[added.id] = added
-				r := c.prepare(added)
+				r := c.newRegion(added)
 				if err := r.StartAsAdded(context.Background(), voters); err != nil {
 					t.Fatal(err)
 				}
@@ -189,8 +190,8 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 				}
 
 				c.ids = append(c.ids, added.id)
-				c.agree(20 * time.Second)
-				if there, _ := exists(filepath.Join(added.home, addedName)); there {
+				c.awaitConvergence(20 * time.Second)
+				if there, _ := exists(filepath.Join(added.dataDir, addedName)); there {
 					t.Error("the file added is still there")
 				}
 
@@ -203,11 +204,11 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				c.agree(10 * time.Second)
+				c.awaitConvergence(10 * time.Second)
 				if err := l.current().LeadershipTransfer(context.Background(), added.id); err != nil {
 					t.Fatal(err)
 				}
-				if now := c.leader(10 * time.Second); now != added {
+				if now := c.awaitLeader(10 * time.Second); now != added {
 					t.Errorf("%s leads", now.id)
 				}
 				c.stop()
@@ -216,11 +217,11 @@ func TestAddedNodeCatchesUpAndMayBePromoted(t *testing.T) {
 	}
 }
 
-func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
+func TestAddedNode_RejectsVoteRequestsWithoutConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		added := c.newNode("node-4")
-		r := c.prepare(added)
+		r := c.newRegion(added)
 		if err := r.StartAsAdded(context.Background(), []raft.ServerID{"node-1"}); err != nil {
 			t.Fatal(err)
 		}
@@ -249,7 +250,7 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 		}
 
 		// An added node may start again.
-		if err := c.prepare(added).Start(context.Background()); err != nil {
+		if err := c.newRegion(added).Start(context.Background()); err != nil {
 			t.Errorf("an added node that has received nothing yet does not start again: %v", err)
 		}
 		_ = added.current().Close()
@@ -258,16 +259,16 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 
 // Raft's log begins with the bootstrap voters. If a later voter is the leader when a node is added, the node must still
 // accept its entries, even after a restart.
-func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
+func TestAddedNode_FollowsNonBootstrapLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		c.start()
-		founder := c.leader(10 * time.Second)
+		first := c.awaitLeader(10 * time.Second)
 		second := c.newNode("node-2")
 		add := func(l, n *node, senders ...raft.ServerID) {
 			t.Helper()
 			c.nodes[n.id], c.ids = n, append(c.ids, n.id)
-			if err := c.prepare(n).StartAsAdded(context.Background(), senders); err != nil {
+			if err := c.newRegion(n).StartAsAdded(context.Background(), senders); err != nil {
 				t.Fatal(err)
 			}
 			if err := l.current().AddNonvoter(context.Background(), n.id); err != nil {
@@ -275,21 +276,21 @@ func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 			}
 		}
 		for i := range 200 { // more than Raft sends at the same time
-			if err := founder.propose(time.Second, fmt.Sprint("before ", i)); err != nil {
+			if err := first.propose(time.Second, fmt.Sprint("before ", i)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		add(founder, second, founder.id)
+		add(first, second, first.id)
 		check.Eventually(t, 20*time.Second, "the second to catch up", func() bool {
-			return second.current().Status().Entries == founder.current().Status().Entries
+			return second.current().Status().Entries == first.current().Status().Entries
 		})
-		if err := errors.Join(founder.current().AddVoter(context.Background(), second.id), founder.current().LeadershipTransfer(context.Background(), second.id)); err != nil {
+		if err := errors.Join(first.current().AddVoter(context.Background(), second.id), first.current().LeadershipTransfer(context.Background(), second.id)); err != nil {
 			t.Fatal(err)
 		}
 		check.Eventually(t, 10*time.Second, "the second to lead", second.current().IsLeader)
 
 		third := c.newNode("node-3")
-		add(second, third, founder.id, second.id)
+		add(second, third, first.id, second.id)
 		check.Eventually(t, time.Minute, "the third to hold something", func() bool {
 			return third.current().Status().LastIndex > 0
 		})
@@ -301,81 +302,23 @@ func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 		check.Eventually(t, 10*time.Second, "the third to be named", func() bool {
 			return len(third.current().Senders()) == 0
 		})
-		if there, _ := exists(filepath.Join(third.home, sendersName)); there {
+		if there, _ := exists(filepath.Join(third.dataDir, sendersName)); there {
 			t.Error("it still keeps who sent it the log")
 		}
 		c.stop()
 	})
 }
 
-func TestWhatAKnownVoterMaySend(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
-			cfg.KnownVoter = func(id raft.ServerID) bool { return id == "node-9" }
-		})
-		c.start()
-		r := c.nodes[c.ids[0]].current()
-		for _, q := range []struct {
-			from    raft.ServerID
-			command any
-			want    bool
-		}{
-			{"node-9", nil, true},
-			{"node-9", &raft.AppendEntriesRequest{}, true},
-			{"node-9", &raft.InstallSnapshotRequest{}, true},
-			{"node-9", &raft.RequestVoteRequest{}, true},
-			{"node-8", &raft.RequestVoteRequest{}, false},
-			{"node-9", &raft.RequestPreVoteRequest{}, true},
-			{"node-8", &raft.RequestPreVoteRequest{}, false},
-			{"node-9", &raft.TimeoutNowRequest{}, false},
-			{"node-8", &raft.AppendEntriesRequest{}, false},
-			{"node-1", &raft.RequestVoteRequest{}, true},
-		} {
-			if got := r.admitRPC(q.from, q.command) == nil; got != q.want {
-				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
-			}
-		}
-
-		c.stop()
-	})
-}
-
-// Raft sees such candidates under the same ID, and must still tell them apart.
-func TestKnownVotersGetOneVoteInATerm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
-			cfg.KnownVoter = func(raft.ServerID) bool { return true }
-		})
-		c.start()
-		defer c.stop()
-		voter := c.leader(10 * time.Second).id
-
-		for i, id := range []raft.ServerID{"node-8", "node-9"} {
-			candidate := newTestTransport(transportConfig{Network: &memNode{c.net, id}})
-			request := &raft.RequestVoteRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: []byte(id)},
-				Term:      100, LastLogTerm: 99, LeadershipTransfer: true,
-			}
-
-			var answer raft.RequestVoteResponse
-			err := candidate.RequestVote(voter, raft.ServerAddress(voter), request, &answer)
-			if err := errors.Join(err, candidate.Close()); err != nil || answer.Granted != (i == 0) {
-				t.Errorf("%s got the vote: %v, %v; want that only the first candidate does", id, answer.Granted, err)
-			}
-		}
-	})
-}
-
 // Each step of bootstrap is interrupted once. The next start must continue, and the node must not be able to vote
 // before the bootstrap file is removed.
-func TestCrashWhileBootstrapping(t *testing.T) {
+func TestBootstrap_SurvivesCrashAtEachStep(t *testing.T) {
 	crashed := 0
 	for stop := 1; ; stop++ {
 		done := false
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, nil)
 			n := c.nodes[c.ids[0]]
-			r := c.prepare(n)
+			r := c.newRegion(n)
 			var steps []string
 			r.disk.hook = func(step string) error {
 				steps = append(steps, step)
@@ -397,13 +340,13 @@ func TestCrashWhileBootstrapping(t *testing.T) {
 				if r.raft.Load() != nil {
 					t.Errorf("crash at %v: Raft runs", steps)
 				}
-				if err := c.prepare(n).Start(context.Background()); err != nil {
+				if err := c.newRegion(n).Start(context.Background()); err != nil {
 					t.Fatalf("start after a crash at %v: %v", steps, err)
 				}
 			}
 
-			c.leader(10 * time.Second)
-			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
+			c.awaitLeader(10 * time.Second)
+			if there, _ := exists(filepath.Join(n.dataDir, BootstrapName)); there {
 				t.Errorf("crash at %v: the bootstrap file is still there", steps)
 			}
 			c.stop()
@@ -419,13 +362,19 @@ func TestCrashWhileBootstrapping(t *testing.T) {
 	}
 }
 
-func TestStartsOnlyOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, nil)
-		c.start()
-		if err := c.nodes[c.ids[0]].current().Start(context.Background()); err == nil {
-			t.Error("it started twice")
+// FuzzAddedMark decodes the file that lists who may send entries to a new node.
+func FuzzAddedMark(f *testing.F) {
+	good, err := json.Marshal(addedMarker{[]raft.ServerID{"a", "b"}})
+	if err != nil {
+		f.Fatal(err)
+	}
+
+	f.Add(good)
+	f.Add([]byte(`{}`))
+	f.Add([]byte(`null`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if mark, err := parseAddedMarker(b); err == nil && len(mark.Senders) == 0 {
+			t.Fatal("a mark that names nobody was taken")
 		}
-		c.stop()
 	})
 }

@@ -2,7 +2,9 @@ package region
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,21 +37,21 @@ func TestClockOffset(t *testing.T) {
 	}
 }
 
-func TestClockJumped(t *testing.T) {
+func TestClockSample_MeasuresJump(t *testing.T) {
 	now := time.Now()
 	at := func(t time.Time) clockSample { return clockSample{t, t.Round(0)} }
 	if got := at(now).jumpUntil(at(now.Add(time.Hour))); got != 0 {
 		t.Errorf("time that passes is a jump of %v", got)
 	}
-	look := at(now)
-	look.wall = look.wall.Add(-3 * time.Second) // as if the wall clock was set forward since then
-	if got := look.jumpUntil(at(now.Add(time.Minute))); got != 3*time.Second {
+	sample := at(now)
+	sample.wall = sample.wall.Add(-3 * time.Second) // as if the wall clock was set forward since then
+	if got := sample.jumpUntil(at(now.Add(time.Minute))); got != 3*time.Second {
 		t.Errorf("a clock set forward by 3 s: %v", got)
 	}
 }
 
-// ownClocks gives each node its own wall clock, which is wrong by node.skew.
-func ownClocks(c **cluster) func(id raft.ServerID, cfg *Config) {
+// withSkewedClocks gives each node its own wall clock, which is wrong by node.skew.
+func withSkewedClocks(c **cluster) func(id raft.ServerID, cfg *Config) {
 	wall := func(id raft.ServerID) time.Time { return time.Now().Add(time.Duration((*c).nodes[id].skew.Load())) }
 	return func(id raft.ServerID, cfg *Config) {
 		cfg.Wall = func() time.Time { return wall(id) }
@@ -62,8 +64,8 @@ func ownClocks(c **cluster) func(id raft.ServerID, cfg *Config) {
 	}
 }
 
-// stamp proposes a proof and returns how far the entry's time is ahead of the real time.
-func (n *node) stamp(proof string) (ahead time.Duration, err error) {
+// proposeAndMeasureSkew proposes a proof and returns how far the entry's time is ahead of the real time.
+func (n *node) proposeAndMeasureSkew(proof string) (ahead time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	receipts, err := propose(ctx, n.current(), []byte(proof))
@@ -73,17 +75,17 @@ func (n *node) stamp(proof string) (ahead time.Duration, err error) {
 	return time.Until(time.UnixMilli(receipts[0].TimeMillis)), nil
 }
 
-// TestOneWrongClockStampsNothing changes the leader's clock by an hour while proofs are committed, with three or two
-// voters running. No entry may get the wrong time, because log time cannot go back.
-func TestOneWrongClockStampsNothing(t *testing.T) {
+// TestClock_JumpNeverReachesTimestamps changes the leader's clock by an hour while proofs are committed, with three or
+// two voters running. No entry may get the wrong time, because log time cannot go back.
+func TestClock_JumpNeverReachesTimestamps(t *testing.T) {
 	check.E2E(t)
 
 	for i, jump := range []time.Duration{time.Hour, -time.Hour, time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			var c *cluster
-			c = newCluster(t, 3, func(id raft.ServerID, cfg *Config) { ownClocks(&c)(id, cfg) })
+			c = newCluster(t, 3, func(id raft.ServerID, cfg *Config) { withSkewedClocks(&c)(id, cfg) })
 			c.start()
-			l := c.leader(10 * time.Second)
+			l := c.awaitLeader(10 * time.Second)
 			if i >= 2 {
 				c.net.isolate(c.others(l)[0].id, c.ids, true)
 			}
@@ -96,7 +98,7 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 						continue
 					}
 
-					ahead, err := n.stamp(fmt.Sprint("proof ", p))
+					ahead, err := n.proposeAndMeasureSkew(fmt.Sprint("proof ", p))
 					if err != nil {
 						continue
 					}
@@ -117,21 +119,57 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 	}
 }
 
-// TestAWorkstationWakesUp lets the only voter's clock advance by a night while the process was suspended, and later corrects
-// it by an hour. Every proof must be accepted at once, with the time of the clock.
-func TestAWorkstationWakesUp(t *testing.T) {
+// TestClock_SingleVoterFollowsJump lets the only voter's clock advance by a night while the process was suspended, and
+// later corrects it by an hour. Every proof must be accepted at once, with the time of the clock.
+func TestClock_SingleVoterFollowsJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c *cluster
-		c = newCluster(t, 1, func(id raft.ServerID, cfg *Config) { ownClocks(&c)(id, cfg) })
+		c = newCluster(t, 1, func(id raft.ServerID, cfg *Config) { withSkewedClocks(&c)(id, cfg) })
 		c.start()
-		n := c.leader(10 * time.Second)
+		n := c.awaitLeader(10 * time.Second)
 		for _, skew := range []time.Duration{8 * time.Hour, 7 * time.Hour, 0} {
 			n.skew.Store(int64(skew))
-			if ahead, err := n.stamp("at " + skew.String()); err != nil || (ahead-skew).Abs() > time.Second {
+			if ahead, err := n.proposeAndMeasureSkew("at " + skew.String()); err != nil || (ahead-skew).Abs() > time.Second {
 				t.Errorf("with a clock that is off by %v a proof is stamped %v ahead: %v", skew, ahead, err)
 			}
 		}
 
+		c.stop()
+	})
+}
+
+func TestClock_SkewedLeaderRejectsProofsAndTransfers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var off time.Duration
+		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
+			cfg.Hooks.ClockOff = func(d time.Duration) {
+				mu.Lock()
+				defer mu.Unlock()
+				if d != 0 {
+					off = d
+				}
+			}
+		})
+
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		l.skew.Store(int64(3 * time.Second))
+		check.Eventually(t, 10*time.Second, "the leader to refuse", func() bool {
+			return errors.Is(l.propose(time.Second, "stamped wrongly"), ErrNotCommitted)
+		})
+		check.Eventually(t, 20*time.Second, "another leader", func() bool { return !l.current().IsLeader() })
+		now := c.awaitLeader(10 * time.Second)
+		if now == l {
+			t.Fatal("the node with the wrong clock leads and stamps")
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		if off < 2900*time.Millisecond || off > 3100*time.Millisecond {
+			t.Errorf("the clock was found off by %v, want about 3 s", off)
+		}
 		c.stop()
 	})
 }

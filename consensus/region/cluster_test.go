@@ -28,16 +28,17 @@ type cluster struct {
 	tune  func(id raft.ServerID, cfg *Config)
 }
 
+// node is one server of a cluster. Its data directory and its log survive a restart.
 type node struct {
-	id      raft.ServerID
-	home    string
-	log     *fakeLog
-	skew    atomic.Int64 // error of its clock, as seen by others, in nanoseconds
-	mu      sync.Mutex
-	region  *Region
-	state   *fakeState
-	snaps   int // number of received and opened snapshots
-	leading int // number of times that it became the leader
+	id           raft.ServerID
+	dataDir      string
+	log          *fakeLog
+	skew         atomic.Int64 // error of its clock, as seen by others, in nanoseconds
+	mu           sync.Mutex
+	region       *Region
+	state        *fakeState
+	stateOpens   int // number of received and opened snapshots
+	electionsWon int // number of times that it became the leader
 }
 
 func newCluster(t *testing.T, size int, tune func(id raft.ServerID, cfg *Config)) *cluster {
@@ -47,7 +48,7 @@ func newCluster(t *testing.T, size int, tune func(id raft.ServerID, cfg *Config)
 		id := raft.ServerID(fmt.Sprintf("node-%d", i+1))
 		c.ids = append(c.ids, id)
 		c.nodes[id] = c.newNode(id)
-		if err := os.WriteFile(filepath.Join(c.nodes[id].home, BootstrapName), nil, fileMode); err != nil {
+		if err := os.WriteFile(filepath.Join(c.nodes[id].dataDir, BootstrapName), nil, fileMode); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -56,11 +57,11 @@ func newCluster(t *testing.T, size int, tune func(id raft.ServerID, cfg *Config)
 }
 
 func (c *cluster) newNode(id raft.ServerID) *node {
-	return &node{id: id, home: c.t.TempDir(), log: newFakeLog()}
+	return &node{id: id, dataDir: c.t.TempDir(), log: newFakeLog()}
 }
 
-// ignoreEvents sets the callbacks that few tests need.
-func (c *Config) ignoreEvents() {
+// setNoopCallbacks sets the callbacks that few tests need.
+func (c *Config) setNoopCallbacks() {
 	c.Logger, c.Wall = slog.New(slog.DiscardHandler), time.Now
 	c.KnownVoter = func(raft.ServerID) bool { return false }
 	c.MayVote = func(context.Context, uint64) (LogPosition, error) { return LogPosition{}, nil }
@@ -74,9 +75,10 @@ func (c *Config) ignoreEvents() {
 	}
 }
 
+// config returns a node's configuration, with a fake state machine, a fake log and the in-memory network.
 func (c *cluster) config(n *node) Config {
 	cfg := Config{
-		DataDir: n.home, Network: &memNode{c.net, n.id}, InitialVoters: c.ids, Document: []byte("document"),
+		DataDir: n.dataDir, Network: &memNode{c.net, n.id}, InitialVoters: c.ids, Document: []byte("document"),
 		OpenState: func(dir string) (StateMachine, error) {
 			f, err := openFake(dir)
 			if err != nil {
@@ -85,7 +87,7 @@ func (c *cluster) config(n *node) Config {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			n.state = f
-			n.snaps++
+			n.stateOpens++
 			return f, nil
 		},
 		VerifyState: verifyFake,
@@ -93,7 +95,7 @@ func (c *cluster) config(n *node) Config {
 			return n.log, os.MkdirAll(dir, dirMode)
 		},
 		AskPeer: func(ctx context.Context, id raft.ServerID) (Peer, error) {
-			peer, err := c.ask(ctx, n.id, id)
+			peer, err := c.reachPeer(ctx, n.id, id)
 			if err != nil {
 				return Peer{}, err
 			}
@@ -105,11 +107,11 @@ func (c *cluster) config(n *node) Config {
 		},
 	}
 
-	cfg.ignoreEvents()
+	cfg.setNoopCallbacks()
 	cfg.Hooks.Leading = func(leading bool) {
 		if leading {
 			n.mu.Lock()
-			n.leading++
+			n.electionsWon++
 			n.mu.Unlock()
 		}
 	}
@@ -122,8 +124,8 @@ func (c *cluster) config(n *node) Config {
 	return cfg
 }
 
-// ask waits for the network's latency. It fails if the nodes are disconnected.
-func (c *cluster) ask(ctx context.Context, from, to raft.ServerID) (*node, error) {
+// reachPeer waits for the network's latency. It fails if the nodes are disconnected.
+func (c *cluster) reachPeer(ctx context.Context, from, to raft.ServerID) (*node, error) {
 	select {
 	case <-time.After(2 * c.net.latency):
 	case <-ctx.Done():
@@ -138,37 +140,38 @@ func (c *cluster) ask(ctx context.Context, from, to raft.ServerID) (*node, error
 	return peer, nil
 }
 
+// current returns the node's Region, or nil while it is down.
 func (n *node) current() *Region {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.region
 }
 
-// fake returns the node's current state machine.
-func (n *node) fake() *fakeState {
+// fakeState returns the node's current state machine.
+func (n *node) fakeState() *fakeState {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state
 }
 
-// opens returns how often a state was opened: at each start, and for each received snapshot.
-func (n *node) opens() int {
+// stateOpenCount returns how often a state was opened: at each start, and for each received snapshot.
+func (n *node) stateOpenCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.snaps
+	return n.stateOpens
 }
 
-// terms returns how often the node became the leader.
-func (n *node) terms() int {
+// termsLed returns how often the node became the leader.
+func (n *node) termsLed() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.leading
+	return n.electionsWon
 }
 
-// prepare creates the node's Region without starting it.
-func (c *cluster) prepare(n *node) *Region {
+// newRegion creates the node's Region without starting it.
+func (c *cluster) newRegion(n *node) *Region {
 	c.t.Helper()
-	n.log.power(true)
+	n.log.setPower(true)
 	r, err := New(c.config(n))
 	if err != nil {
 		c.t.Fatal(err)
@@ -184,7 +187,7 @@ func (c *cluster) start() {
 	c.t.Helper()
 	var wg sync.WaitGroup
 	for _, id := range c.ids {
-		r := c.prepare(c.nodes[id])
+		r := c.newRegion(c.nodes[id])
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
@@ -215,7 +218,7 @@ func (c *cluster) stop() {
 // crash ends a node like a power failure. Unsynced data is lost.
 func (c *cluster) crash(n *node) {
 	c.net.isolate(n.id, c.ids, true)
-	n.log.power(false)
+	n.log.setPower(false)
 	r := n.current()
 	r.fail(errors.New("crashed by the test"))
 	if err := r.Close(); err != nil {
@@ -226,16 +229,17 @@ func (c *cluster) crash(n *node) {
 	n.mu.Unlock()
 }
 
+// restart reconnects a stopped node, and starts it again.
 func (c *cluster) restart(n *node) {
 	c.t.Helper()
 	c.net.isolate(n.id, c.ids, false)
-	if err := c.prepare(n).Start(context.Background()); err != nil {
+	if err := c.newRegion(n).Start(context.Background()); err != nil {
 		c.t.Fatalf("restart %s: %v", n.id, err)
 	}
 }
 
-// leader waits for a leader that accepts proofs.
-func (c *cluster) leader(limit time.Duration) *node {
+// awaitLeader waits for a leader that accepts proofs.
+func (c *cluster) awaitLeader(limit time.Duration) *node {
 	c.t.Helper()
 	var found *node
 	check.Eventually(c.t, limit, "a leader that takes proofs", func() bool {
@@ -259,6 +263,7 @@ func (c *cluster) leader(limit time.Duration) *node {
 	return found
 }
 
+// others returns all nodes except n.
 func (c *cluster) others(n *node) []*node {
 	var others []*node
 	for _, id := range c.ids {
@@ -286,6 +291,7 @@ func propose(ctx context.Context, r *Region, proofs ...[]byte) ([]fsm.Receipt, e
 	return proposeCommand(ctx, r, func(stamp int64) []byte { return fsm.EncodeProofs(stamp, proofs) })
 }
 
+// proposeCommand commits the command that is built for the leader's timestamp, and returns its receipts.
 func proposeCommand(ctx context.Context, r *Region, command func(stamp int64) []byte) ([]fsm.Receipt, error) {
 	stamp, err := r.Stamp(ctx)
 	if err != nil {
@@ -309,14 +315,14 @@ func proposeCommand(ctx context.Context, r *Region, command func(stamp int64) []
 	}
 }
 
-// agree waits until all nodes have the same entries, and returns them.
-func (c *cluster) agree(limit time.Duration) []string {
+// awaitConvergence waits until all nodes have the same entries, and returns them.
+func (c *cluster) awaitConvergence(limit time.Duration) []string {
 	c.t.Helper()
 	var first []string
 	check.Eventually(c.t, limit, "all replicas to hold the same", func() bool {
-		first = c.nodes[c.ids[0]].fake().entries()
+		first = c.nodes[c.ids[0]].fakeState().entries()
 		for _, id := range c.ids[1:] {
-			if !slices.Equal(first, c.nodes[id].fake().entries()) {
+			if !slices.Equal(first, c.nodes[id].fakeState().entries()) {
 				return false
 			}
 		}
@@ -332,4 +338,46 @@ func (c *cluster) agree(limit time.Duration) []string {
 	}
 
 	return first
+}
+
+// withSmallSnapshots makes snapshots frequent, and the log after them short.
+func withSmallSnapshots(_ raft.ServerID, cfg *Config) {
+	cfg.SnapshotEntries = 20
+	cfg.TrailingEntries = 5
+	cfg.SealInterval = 100 * time.Millisecond
+}
+
+// proposeUntilSnapshot commits single proofs until a node has taken a snapshot beyond an index.
+func (c *cluster) proposeUntilSnapshot(n *node, name string, beyond uint64) {
+	c.t.Helper()
+	for i := 0; n.current().Status().SnapshotIndex <= beyond; i++ {
+		if i > 1000 {
+			c.t.Fatalf("no snapshot after %d proofs", i)
+		}
+		if err := n.propose(time.Second, fmt.Sprintf("%s %d", name, i)); err != nil {
+			c.t.Fatal(err)
+		}
+		<-time.After(10 * time.Millisecond)
+	}
+}
+
+// proposeInBackground proposes about 200 proofs a second until it is stopped.
+func (c *cluster) proposeInBackground(l *node) (stop func()) {
+	enough, done := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(done)
+		for i := 0; ; i++ {
+			select {
+			case <-enough:
+				return
+			case <-time.After(time.Millisecond):
+			}
+			if err := l.propose(5*time.Second, fmt.Sprintf("stream %d", i)); err != nil {
+				c.t.Error(err)
+				return
+			}
+		}
+	}()
+
+	return func() { close(enough); <-done }
 }

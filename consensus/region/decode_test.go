@@ -23,26 +23,26 @@ func largeBatch(agent string) (proofs [][]byte) {
 	return proofs
 }
 
-func TestFollowersDecodeBeforeTheyApply(t *testing.T) {
+func TestProofDecoder_DecodesOnFollowers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
 		defer c.stop()
 
-		leader := c.leader(10 * time.Second)
+		leader := c.awaitLeader(10 * time.Second)
 		_, err := propose(t.Context(), leader.current(), largeBatch("ada")...)
 		check.NoError(t, err)
-		c.agree(5 * time.Second)
+		c.awaitConvergence(5 * time.Second)
 
 		for _, n := range c.nodes {
-			if got := n.fake().ready; n != leader && got != 1 {
+			if got := n.fakeState().decodedCommands; n != leader && got != 1 {
 				t.Errorf("%s applied %d decoded commands, want 1", n.id, got)
 			}
 		}
 	})
 }
 
-func TestTheDecoderKeepsTheNextCommands(t *testing.T) {
+func TestProofDecoder_KeepsUnappliedCommands(t *testing.T) {
 	d := newProofDecoder()
 	command := fsm.EncodeProofs(1, largeBatch("ada"))
 	for index := range uint64(decodeAheadMax + 1) {

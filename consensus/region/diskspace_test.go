@@ -18,7 +18,7 @@ import (
 )
 
 // The disk becomes low and recovers exactly at its limits.
-func TestRoom(t *testing.T) {
+func TestDiskMonitor_Hysteresis(t *testing.T) {
 	var free DiskSpace
 	failing := false
 	r := newDiskMonitor(Config{
@@ -72,21 +72,21 @@ func TestRoom(t *testing.T) {
 		}
 	}
 
-	careless := newDiskMonitor(Config{
+	disabled := newDiskMonitor(Config{
 		DiskFreeMin: -1,
 		Logger:      slog.New(slog.DiscardHandler),
 		FreeSpace:   func(string) (DiskSpace, error) { return DiskSpace{}, nil },
 	})
 
-	careless.refresh()
-	if careless.lowSpaceError() != nil {
+	disabled.refresh()
+	if disabled.lowSpaceError() != nil {
 		t.Error("a disk that may be full to the last byte is called low")
 	}
 }
 
 // A leader with too little disk space must refuse proofs but continue to seal, and accept proofs again when it has
 // space. A follower with too little disk space must not affect the region.
-func TestLowDiskTakesNoProofs(t *testing.T) {
+func TestLowDisk_LeaderRejectsProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		free := map[raft.ServerID]*atomic.Int64{}
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
@@ -99,7 +99,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 		})
 
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		free[c.others(l)[0].id].Store(0)
 		<-time.After(2 * diskInterval)
 		if err := l.propose(time.Second, "a follower's disk is low"); err != nil {
@@ -130,7 +130,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 		if err := l.propose(time.Second, "there is room again"); err != nil {
 			t.Error(err)
 		}
-		if entries := c.agree(5 * time.Second); len(entries) < 3 {
+		if entries := c.awaitConvergence(5 * time.Second); len(entries) < 3 {
 			t.Errorf("the ledger is %q", entries)
 		}
 		c.stop()
@@ -139,7 +139,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 
 // A leader with too little disk space must transfer leadership to a voter that has enough. If there is none, it stays
 // the leader.
-func TestAVoterWithRoomComesToLead(t *testing.T) {
+func TestLowDisk_TransfersToVoterWithSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var low sync.Map // has the ids of the voters without room
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
@@ -158,30 +158,30 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 			}
 		})
 		c.start()
-		first := c.leader(10 * time.Second)
-		alsoLow, roomy := c.others(first)[0], c.others(first)[1]
+		first := c.awaitLeader(10 * time.Second)
+		alsoLow, withSpace := c.others(first)[0], c.others(first)[1]
 		low.Store(first.id, true)
 		low.Store(alsoLow.id, true)
 		check.Eventually(t, 5*time.Second, "the voter with room to take proofs", func() bool {
-			return roomy.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
+			return withSpace.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
 		})
 
-		low.Store(roomy.id, true)
+		low.Store(withSpace.id, true)
 		<-time.After(time.Minute)
-		if !roomy.current().IsLeader() || roomy.terms() != 1 {
+		if !withSpace.current().IsLeader() || withSpace.termsLed() != 1 {
 			t.Errorf("where no voter has room, %s has led %d times and leads: %v; want 1 and true",
-				roomy.id, roomy.terms(), roomy.current().IsLeader())
+				withSpace.id, withSpace.termsLed(), withSpace.current().IsLeader())
 		}
 		var over *OverloadedError
-		if err := roomy.propose(time.Second, "no room"); !errors.As(err, &over) || over.RetryAfter != diskRetryAfter {
+		if err := withSpace.propose(time.Second, "no room"); !errors.As(err, &over) || over.RetryAfter != diskRetryAfter {
 			t.Errorf("without room anywhere: %v, want to be told to try again in %v", err, diskRetryAfter)
 		}
 		c.stop()
 	})
 }
 
-// A leader with a full disk accepts no proofs, so it must not wait long for a voter that does not answer.
-func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
+// A leader with a full disk accepts no proofs, so it must not wait long for a voter that does not respond.
+func TestLowDisk_SkipsUnresponsiveVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var full, silent atomic.Value // ids of voters
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
@@ -206,7 +206,7 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 		})
 
 		c.start()
-		first := c.leader(10 * time.Second)
+		first := c.awaitLeader(10 * time.Second)
 		silent.Store(first.current().otherVoters()[0])
 		full.Store(first.id)
 		check.Eventually(t, 4*time.Second, "the leader to hand over", func() bool {
@@ -217,26 +217,26 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 }
 
 // A voter that is alone must not poll, and must not be late for that reason.
-func TestAVoterThatIsAloneWaitsForEvents(t *testing.T) {
+func TestSingleVoter_ReactsWithoutPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var free, looks atomic.Int64
+		var free, diskChecks atomic.Int64
 		free.Store(1 << 40)
 		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
 			cfg.Alone = true
 			cfg.DiskFreeMin = 1 << 30
 			cfg.FreeSpace = func(string) (DiskSpace, error) {
-				looks.Add(1)
+				diskChecks.Add(1)
 				return DiskSpace{free.Load(), 1 << 20}, nil
 			}
 		})
 		c.start()
 		defer c.stop()
-		leader := c.leader(time.Second)
+		leader := c.awaitLeader(time.Second)
 
-		looks.Store(0)
+		diskChecks.Store(0)
 		<-time.After(singleVoterInterval + singleVoterInterval/2)
-		if looks.Load() > 0 {
-			t.Errorf("the idle voter has looked at its disk %d times, want 0", looks.Load())
+		if diskChecks.Load() > 0 {
+			t.Errorf("the idle voter has looked at its disk %d times, want 0", diskChecks.Load())
 		}
 
 		if err := leader.propose(time.Millisecond, "after a rest"); err != nil {

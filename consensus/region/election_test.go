@@ -9,19 +9,20 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestANewLeaderComesSoon checks that a region usually has a new leader within two seconds after losing the last one.
-func TestANewLeaderComesSoon(t *testing.T) {
+// TestElection_FailsOverQuickly checks that a region usually has a new leader within two seconds after losing the last
+// one.
+func TestElection_FailsOverQuickly(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, size, nil)
 			c.start()
 			var without []time.Duration
 			for range 20 {
-				l := c.leader(10 * time.Second)
+				l := c.awaitLeader(10 * time.Second)
 				<-time.After(5 * time.Second)
 				lost := time.Now()
 				c.crash(l)
-				c.leader(10 * time.Second)
+				c.awaitLeader(10 * time.Second)
 				without = append(without, time.Since(lost))
 				c.restart(l)
 				check.Eventually(t, 20*time.Second, "the voter to follow", func() bool {
@@ -41,17 +42,17 @@ func TestANewLeaderComesSoon(t *testing.T) {
 }
 
 // The only voter of a region, as on a workstation, has no other leader to wait for.
-func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
+func TestElection_OnlyVoterLeadsImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		defer c.stop()
 
 		began := time.Now()
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		c.crash(l)
 		c.restart(l)
-		c.leader(10 * time.Second)
+		c.awaitLeader(10 * time.Second)
 		if took := time.Since(began); took > 400*time.Millisecond {
 			t.Errorf("it took %v to lead after bootstrap and after a crash, want much less than one heartbeat timeout",
 				took)

@@ -24,14 +24,14 @@ import (
 type fakeState struct {
 	dir string
 
-	mu     sync.Mutex
-	s      fakeStored
-	at     map[string]int           // index of each entry
-	onCmd  func(index uint64) error // called by Apply before each command
-	onSync func()                   // called by Sync first
-	copies int                      // made by Checkpoint
-	ready  int                      // commands that came with decoded proofs
-	full   bool                     // too many seals wait for certificates
+	mu              sync.Mutex
+	s               fakeStored
+	indexOf         map[string]int           // index of each entry
+	onCmd           func(index uint64) error // called by Apply before each command
+	onSync          func()                   // called by Sync first
+	copies          int                      // made by Checkpoint
+	decodedCommands int                      // commands that came with decoded proofs
+	withholdSeals   bool                     // too many seals wait for certificates
 }
 
 type fakeStored struct {
@@ -44,7 +44,7 @@ type fakeStored struct {
 const fakeFile = "state.cbor"
 
 func openFake(dir string) (*fakeState, error) {
-	f := &fakeState{dir: dir, at: make(map[string]int)}
+	f := &fakeState{dir: dir, indexOf: make(map[string]int)}
 	b, err := os.ReadFile(filepath.Join(dir, fakeFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return f, os.MkdirAll(dir, dirMode)
@@ -55,7 +55,7 @@ func openFake(dir string) (*fakeState, error) {
 
 	err = cbor.Unmarshal(b, &f.s)
 	for i, e := range f.s.Entries {
-		f.at[string(e)] = i
+		f.indexOf[string(e)] = i
 	}
 	return f, err
 }
@@ -92,7 +92,7 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 			continue
 		}
 		if c.Decoded != nil {
-			f.ready++
+			f.decodedCommands++
 		}
 		if f.onCmd != nil {
 			if err := f.onCmd(c.Index); err != nil {
@@ -108,10 +108,10 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 		switch cmd.Kind {
 		case 1:
 			for _, p := range cmd.Proofs {
-				at, repeated := f.at[string(p)]
+				at, repeated := f.indexOf[string(p)]
 				if !repeated {
 					at = len(f.s.Entries)
-					f.at[string(p)] = at
+					f.indexOf[string(p)] = at
 					f.s.Entries = append(f.s.Entries, p)
 				}
 
@@ -130,7 +130,7 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 				f.s.Entries = append(f.s.Entries, cmd.Document)
 			}
 		case 3:
-			if size := int64(len(f.s.Entries)); size != f.s.Sealed && !f.full {
+			if size := int64(len(f.s.Entries)); size != f.s.Sealed && !f.withholdSeals {
 				f.s.Sealed = size
 				results[i].Seal = &entry.Seal{Size: size}
 			}
@@ -158,12 +158,12 @@ func (f *fakeState) Size() int64 {
 	return int64(len(f.s.Entries))
 }
 
-// misses returns the proofs that the ledger lacks.
-func (f *fakeState) misses(proofs []string) (missed []string) {
+// missingProofs returns the proofs that the ledger lacks.
+func (f *fakeState) missingProofs(proofs []string) (missed []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range proofs {
-		if _, ok := f.at[p]; !ok {
+		if _, ok := f.indexOf[p]; !ok {
 			missed = append(missed, p)
 		}
 	}
@@ -220,26 +220,29 @@ func (f *fakeState) Erasures(int64) ([]entry.Erasure, error) { return nil, nil }
 type fakeLog struct {
 	*raft.InmemStore
 
-	mu    sync.Mutex
-	hang  chan struct{} // appends wait for it, if set
-	err   error
-	hung  int
-	slow  time.Duration // maximum duration of an append
-	cut   bool          // without power; current and new appends are lost
-	lost  int           // number of lost appends
-	wrote func()        // called after each record of the stable store
+	mu             sync.Mutex
+	hang           chan struct{} // appends wait for it, if set
+	err            error
+	hung           int
+	appendDelayMax time.Duration // maximum duration of an append
+	poweredOff     bool          // without power; current and new appends are lost
+	lostAppends    int           // number of lost appends
+	onStableWrite  func()        // called after each record of the stable store
 }
 
-// power turns the power on or off.
-func (l *fakeLog) power(on bool) {
+// setPower turns the power on or off.
+func (l *fakeLog) setPower(on bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.cut = !on
+	l.poweredOff = !on
 }
 
-func newFakeLog() *fakeLog { return &fakeLog{InmemStore: raft.NewInmemStore(), wrote: func() {}} }
+func newFakeLog() *fakeLog {
+	return &fakeLog{InmemStore: raft.NewInmemStore(), onStableWrite: func() {}}
+}
 
-func (l *fakeLog) before() error {
+// hangOrFail blocks while the disk hangs, and then returns the injected error, if there is one.
+func (l *fakeLog) hangOrFail() error {
 	l.mu.Lock()
 	hang, err := l.hang, l.err
 	if hang != nil {
@@ -255,18 +258,18 @@ func (l *fakeLog) before() error {
 func (l *fakeLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
 func (l *fakeLog) StoreLogs(logs []*raft.Log) error {
-	if err := l.before(); err != nil {
+	if err := l.hangOrFail(); err != nil {
 		return err
 	}
-	if l.slow > 0 {
-		<-time.After(rand.N(l.slow))
+	if l.appendDelayMax > 0 {
+		<-time.After(rand.N(l.appendDelayMax))
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.cut {
-		l.lost++
+	if l.poweredOff {
+		l.lostAppends++
 		return errors.New("the power is cut")
 	}
 
@@ -279,18 +282,18 @@ func (l *fakeLog) StoreLogs(logs []*raft.Log) error {
 }
 
 func (l *fakeLog) SetUint64(key []byte, v uint64) error {
-	if err := l.before(); err != nil {
+	if err := l.hangOrFail(); err != nil {
 		return err
 	}
-	defer l.wrote()
+	defer l.onStableWrite()
 	return l.InmemStore.SetUint64(key, v)
 }
 
 func (l *fakeLog) Set(key, v []byte) error {
-	if err := l.before(); err != nil {
+	if err := l.hangOrFail(); err != nil {
 		return err
 	}
-	defer l.wrote()
+	defer l.onStableWrite()
 	return l.InmemStore.Set(key, v)
 }
 
@@ -300,3 +303,26 @@ func (l *fakeLog) Close() error { return nil }
 func (l *fakeLog) DeleteRange(first, last uint64) error {
 	return l.InmemStore.DeleteRange(max(first, 1), last)
 }
+
+// isSealed reports whether the latest seal covers all entries.
+func (f *fakeState) isSealed() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.s.Sealed == int64(len(f.s.Entries))
+}
+
+// hangWrites makes all writes block until release is called.
+func (l *fakeLog) hangWrites() (release func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	hang := make(chan struct{})
+	l.hang = hang
+	return func() {
+		l.mu.Lock()
+		l.hang = nil
+		l.mu.Unlock()
+		close(hang)
+	}
+}
+
+var errCrash = errors.New("crashed by the test")

@@ -26,84 +26,85 @@ func TestRandomFaults(t *testing.T) {
 	first := check.Seed(t)
 	for _, seed := range []uint64{first, first + 1} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { randomFaults(t, seed) })
+			synctest.Test(t, func(t *testing.T) { runRandomFaults(t, seed) })
 		})
 	}
 }
 
-type tally struct {
-	mu                                         sync.Mutex
-	acked                                      map[string]bool
-	recent                                     []string // the newest of them
-	certain                                    []string // certainly not committed
-	doubtful, reads, readsRefused, transferred int
-	crashes, cuts                              int
-	stop                                       bool
+// faultStats collects what the clients of [runRandomFaults] have observed, and counts the injected faults.
+type faultStats struct {
+	mu                                                sync.Mutex
+	acked                                             map[string]bool
+	recent                                            []string // the latest of them
+	notCommitted                                      []string // certainly not committed
+	unknownOutcomes, reads, readsRefused, transferred int
+	crashes, cuts                                     int
+	stop                                              bool
 }
 
-func (y *tally) stopped() bool {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	return y.stop
+func (s *faultStats) isStopped() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stop
 }
 
-func randomFaults(t *testing.T, seed uint64) {
+func runRandomFaults(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	c := newCluster(t, 5, func(id raft.ServerID, cfg *Config) {
-		smallSnapshots(id, cfg)
+		withSmallSnapshots(id, cfg)
 		cfg.SnapshotEntries = 60
 		cfg.TrailingEntries = 20
 	})
 
 	for _, n := range c.nodes {
-		n.log.slow = 4 * time.Millisecond
+		n.log.appendDelayMax = 4 * time.Millisecond
 	}
 
 	c.start()
-	c.leader(10 * time.Second)
-	y := &tally{acked: make(map[string]bool)}
+	c.awaitLeader(10 * time.Second)
+	stats := &faultStats{acked: make(map[string]bool)}
 	var clients sync.WaitGroup
 	for i := range 8 {
 		clients.Add(1)
-		go func() { defer clients.Done(); c.client(i, y) }()
+		go func() { defer clients.Done(); c.runClient(i, stats) }()
 	}
 
 	for round := range 30 {
 		<-time.After(time.Duration(rng.IntN(1500)) * time.Millisecond)
 		switch round % 10 { // in addition to the random faults
 		case 4:
-			c.recover()
-			c.net.isolate(c.leader(15*time.Second).id, c.ids, true)
-			y.cuts++
+			c.healAndRestart()
+			c.net.isolate(c.awaitLeader(15*time.Second).id, c.ids, true)
+			stats.cuts++
 		case 9:
-			c.recover()
-			c.crash(c.leader(15 * time.Second))
-			y.crashes++
+			c.healAndRestart()
+			c.crash(c.awaitLeader(15 * time.Second))
+			stats.crashes++
 		default:
-			c.fault(rng, y)
+			c.injectFault(rng, stats)
 		}
 	}
 
-	c.recover()
-	c.leader(15 * time.Second)
-	y.mu.Lock()
-	y.stop = true
-	y.mu.Unlock()
+	c.healAndRestart()
+	c.awaitLeader(15 * time.Second)
+	stats.mu.Lock()
+	stats.stop = true
+	stats.mu.Unlock()
 	clients.Wait()
-	c.leader(15 * time.Second)
-	entries := c.agree(30 * time.Second)
+	c.awaitLeader(15 * time.Second)
+	entries := c.awaitConvergence(30 * time.Second)
 	has := make(map[string]bool, len(entries))
 	for _, e := range entries {
 		has[e] = true
 	}
 
-	for a := range y.acked {
+	for a := range stats.acked {
 		if !has[a] {
 			t.Errorf("acknowledged and lost: %q", a)
 		}
 	}
 
-	for _, r := range y.certain {
+	for _, r := range stats.notCommitted {
 		if has[r] {
 			t.Errorf("refused for certain and yet committed: %q", r)
 		}
@@ -111,23 +112,23 @@ func randomFaults(t *testing.T, seed uint64) {
 
 	terms, lost := 0, 0
 	for _, n := range c.nodes {
-		lost += n.log.lost
-		terms += n.terms()
+		lost += n.log.lostAppends
+		terms += n.termsLed()
 		if n.current().Failed() != nil {
 			t.Errorf("%s stopped: %v", n.id, n.current().Failed())
 		}
 	}
 
 	t.Logf("%d acknowledged, %d refused, %d unknown, %d reads, %d refused; %d crashes that lost %d writes, %d cuts, %d transfers, %d terms of leaders",
-		len(y.acked), len(y.certain), y.doubtful, y.reads, y.readsRefused, y.crashes, lost, y.cuts, y.transferred, terms)
-	if len(y.acked) < 500 || y.reads < 300 || terms < 4 || y.crashes < 3 || y.cuts < 3 {
+		len(stats.acked), len(stats.notCommitted), stats.unknownOutcomes, stats.reads, stats.readsRefused, stats.crashes, lost, stats.cuts, stats.transferred, terms)
+	if len(stats.acked) < 500 || stats.reads < 300 || terms < 4 || stats.crashes < 3 || stats.cuts < 3 {
 		t.Error("that was too little: the test does not test")
 	}
 	c.stop()
 }
 
-// recover ends all faults.
-func (c *cluster) recover() {
+// healAndRestart ends all faults.
+func (c *cluster) healAndRestart() {
 	c.net.heal()
 	for _, id := range c.ids {
 		if c.nodes[id].current() == nil {
@@ -136,8 +137,8 @@ func (c *cluster) recover() {
 	}
 }
 
-// fault causes one fault. At most two of the five nodes are down at the same time.
-func (c *cluster) fault(rng *rand.Rand, y *tally) {
+// injectFault causes one fault. At most two of the five nodes are down at the same time.
+func (c *cluster) injectFault(rng *rand.Rand, stats *faultStats) {
 	n := c.nodes[c.ids[rng.IntN(len(c.ids))]]
 	other := c.nodes[c.ids[rng.IntN(len(c.ids))]]
 	down := 0
@@ -156,26 +157,26 @@ func (c *cluster) fault(rng *rand.Rand, y *tally) {
 			c.restart(n)
 		} else if down < 2 {
 			c.crash(n)
-			y.crashes++
+			stats.crashes++
 		}
 	case 2:
 		if l := c.believedLeader(); l != nil && down < 2 {
 			c.crash(l)
-			y.crashes++
+			stats.crashes++
 		}
 	case 3:
 		if n.current() != nil {
 			c.net.isolate(n.id, c.ids, true)
-			y.cuts++
+			stats.cuts++
 		}
 	case 4, 5:
 		if n != other {
 			c.net.setCut(n.id, other.id, true)
-			y.cuts++
+			stats.cuts++
 		}
 	case 6:
 		if l := c.believedLeader(); l != nil && l.current().LeadershipTransfer(c.t.Context(), "") == nil {
-			y.transferred++
+			stats.transferred++
 		}
 	default:
 		c.net.heal()
@@ -187,6 +188,7 @@ func (c *cluster) fault(rng *rand.Rand, y *tally) {
 	}
 }
 
+// believedLeader returns a node that believes that it is the leader, or nil.
 func (c *cluster) believedLeader() *node {
 	for _, id := range c.ids {
 		if r := c.nodes[id].current(); r != nil && r.IsLeader() {
@@ -196,9 +198,9 @@ func (c *cluster) believedLeader() *node {
 	return nil
 }
 
-// client proposes and reads until it is stopped. It uses any node that claims to be the leader.
-func (c *cluster) client(number int, y *tally) {
-	for i := 0; !y.stopped(); i++ {
+// runClient proposes and reads until it is stopped. It uses any node that claims to be the leader.
+func (c *cluster) runClient(number int, stats *faultStats) {
+	for i := 0; !stats.isStopped(); i++ {
 		<-time.After(20 * time.Millisecond)
 		for _, id := range c.ids {
 			n := c.nodes[id]
@@ -209,43 +211,43 @@ func (c *cluster) client(number int, y *tally) {
 
 			proof := fmt.Sprintf("client %d proof %d at %s", number, i, id)
 			err := n.proposeTo(r, 2*time.Second, proof)
-			y.mu.Lock()
+			stats.mu.Lock()
 			switch {
 			case err == nil:
-				y.acked[proof] = true
-				y.recent = append(y.recent[max(0, len(y.recent)-200):], proof)
+				stats.acked[proof] = true
+				stats.recent = append(stats.recent[max(0, len(stats.recent)-200):], proof)
 			case errors.Is(err, ErrNotCommitted):
-				y.certain = append(y.certain, proof)
+				stats.notCommitted = append(stats.notCommitted, proof)
 			case errors.Is(err, ErrUnknownOutcome):
-				y.doubtful++
+				stats.unknownOutcomes++
 			default:
 				c.t.Errorf("an error of neither kind: %v", err)
 			}
-			y.mu.Unlock()
-			c.readBack(r, y)
+			stats.mu.Unlock()
+			c.checkRead(r, stats)
 		}
 	}
 }
 
-// readBack checks that a read returns everything that was acknowledged before it.
-func (c *cluster) readBack(r *Region, y *tally) {
-	y.mu.Lock()
-	before := slices.Clone(y.recent)
-	y.mu.Unlock()
+// checkRead checks that a read returns everything that was acknowledged before it.
+func (c *cluster) checkRead(r *Region, stats *faultStats) {
+	stats.mu.Lock()
+	before := slices.Clone(stats.recent)
+	stats.mu.Unlock()
 	var missed []string
 	err := r.Read(c.t.Context(), func(s StateMachine) error {
-		missed = s.(*fakeState).misses(before)
+		missed = s.(*fakeState).missingProofs(before)
 		return nil
 	})
-	y.mu.Lock()
-	defer y.mu.Unlock()
+	stats.mu.Lock()
+	defer stats.mu.Unlock()
 
 	if err != nil {
-		y.readsRefused++
+		stats.readsRefused++
 		return
 	}
 
-	y.reads++
+	stats.reads++
 	if len(missed) > 0 {
 		c.t.Errorf("a read at %s misses %q", r.ID(), missed)
 	}

@@ -40,26 +40,26 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestAnIdleRegionIsQuietAndWakesAtOnce(t *testing.T) {
+func TestIdleRegion_SendsLittleAndWakesImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var bytes atomic.Int64
 		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) { cfg.Network = countedNetwork{cfg.Network, &bytes} })
 		c.start()
 		defer c.stop()
 
-		leader := c.leader(10 * time.Second)
+		leader := c.awaitLeader(10 * time.Second)
 		<-time.After(5 * time.Second)
 		bytes.Store(0)
 		<-time.After(time.Minute)
-		if perSecond := bytes.Load() / 60; perSecond > 900 || leader.terms() != 1 || !leader.current().IsLeader() {
-			t.Errorf("Raft moves %d bytes a second in %d terms, want at most 900 in one", perSecond, leader.terms())
+		if perSecond := bytes.Load() / 60; perSecond > 900 || leader.termsLed() != 1 || !leader.current().IsLeader() {
+			t.Errorf("Raft moves %d bytes a second in %d terms, want at most 900 in one", perSecond, leader.termsLed())
 		}
 
 		// A proof takes one round trip, and the followers hear of its commit within two CommitTimeouts.
 		check.NoError(t, leader.propose(3*c.net.latency, "after the pause"))
 		<-time.After(100*time.Millisecond + c.net.latency)
 		for _, follower := range c.others(leader) {
-			if missed := follower.fake().misses([]string{"after the pause"}); len(missed) > 0 {
+			if missed := follower.fakeState().missingProofs([]string{"after the pause"}); len(missed) > 0 {
 				t.Errorf("%s has not applied the proof", follower.id)
 			}
 		}

@@ -18,12 +18,12 @@ type memNet struct {
 	latency time.Duration
 	resets  bool // a cut breaks streams and refuses new ones at once, instead of delaying data
 
-	mu      sync.Mutex
-	serving map[raft.ServerID]func(raft.ServerID, net.Conn)
-	cut     map[[2]raft.ServerID]bool
-	pipes   map[*memPipe]bool
-	changed chan struct{} // closed and replaced after every change of the cuts
-	held    int           // number of writes that a cut delayed
+	mu            sync.Mutex
+	serving       map[raft.ServerID]func(raft.ServerID, net.Conn)
+	cut           map[[2]raft.ServerID]bool
+	pipes         map[*memPipe]bool
+	changed       chan struct{} // closed and replaced after every change of the cuts
+	delayedWrites int           // number of writes that a cut delayed
 }
 
 func newMemNet(latency time.Duration) *memNet {
@@ -189,7 +189,7 @@ func (p *memPipe) write(b []byte) (int, error) {
 	}
 	if cut {
 		p.net.mu.Lock()
-		p.net.held++
+		p.net.delayedWrites++
 		p.net.mu.Unlock()
 	}
 

@@ -11,25 +11,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// overlapping returns the log store of a leader that may overlap writes, on a disk that can hang.
-func overlapping(t *testing.T) (l *logStore, disk *fakeLog, leads, may *atomic.Bool) {
+// newOverlappingStore returns the log store of a leader that may overlap writes, on a disk that can hang.
+func newOverlappingStore(t *testing.T) (l *logStore, disk *fakeLog, leads, canOverlap *atomic.Bool) {
 	t.Helper()
 	disk = newFakeLog()
 	leads = &atomic.Bool{}
-	may = &atomic.Bool{}
+	canOverlap = &atomic.Bool{}
 	l = newLogStore(&watchedStore{backing: disk, timeout: time.Hour, onFailure: func(error) {}}, leads.Load, func(bool) {})
-	l.canOverlap = may.Load
+	l.canOverlap = canOverlap.Load
 	leads.Store(true)
-	may.Store(true)
-	return l, disk, leads, may
+	canOverlap.Store(true)
+	return l, disk, leads, canOverlap
 }
 
-func command(index uint64) *raft.Log {
+func commandEntry(index uint64) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: fmt.Append(nil, index)}
 }
 
-// waits reports whether fn is still waiting when everything else in the bubble is idle. release then lets it return.
-func waits(release func(), fn func()) bool {
+// blocksUntilReleased reports whether fn is still waiting when everything else in the bubble is idle. release then lets
+// it return.
+func blocksUntilReleased(release func(), fn func()) bool {
 	var done atomic.Bool
 	ended := make(chan struct{})
 	go func() {
@@ -45,21 +46,8 @@ func waits(release func(), fn func()) bool {
 	return waited
 }
 
-func (l *fakeLog) hangs() (release func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	hang := make(chan struct{})
-	l.hang = hang
-	return func() {
-		l.mu.Lock()
-		l.hang = nil
-		l.mu.Unlock()
-		close(hang)
-	}
-}
-
 // The leader can read and send entries that are being written. Everything that needs them to be on the disk must wait.
-func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
+func TestOverlappedLog_ExposesPendingWriteOnlyToLeader(t *testing.T) {
 	var got raft.Log
 	for name, tc := range map[string]struct {
 		do   func(l *logStore, leads *atomic.Bool)
@@ -76,7 +64,7 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 		"an answer vouches for it":   {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(2, nil) }, true},
 		"an answer vouches for more": {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(3, nil) }, true},
 		"an answer vouches for less": {func(l *logStore, _ *atomic.Bool) { _ = l.awaitDurable(1, nil) }, false},
-		"the next write":             {func(l *logStore, _ *atomic.Bool) { _ = l.StoreLog(command(3)) }, true},
+		"the next write":             {func(l *logStore, _ *atomic.Bool) { _ = l.StoreLog(commandEntry(3)) }, true},
 		"a configuration": {func(l *logStore, _ *atomic.Bool) {
 			_ = l.StoreLog(&raft.Log{Index: 3, Term: 1, Type: raft.LogConfiguration})
 		}, true},
@@ -90,16 +78,16 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l, disk, leads, _ := overlapping(t)
-				if err := errors.Join(l.StoreLog(command(1)), l.awaitAllDurable()); err != nil {
+				l, disk, leads, _ := newOverlappingStore(t)
+				if err := errors.Join(l.StoreLog(commandEntry(1)), l.awaitAllDurable()); err != nil {
 					t.Fatal(err)
 				}
 
-				release := disk.hangs()
-				if err := l.StoreLog(command(2)); err != nil {
+				release := disk.hangWrites()
+				if err := l.StoreLog(commandEntry(2)); err != nil {
 					t.Fatal(err)
 				}
-				if got := waits(release, func() { tc.do(l, leads) }); got != tc.want {
+				if got := blocksUntilReleased(release, func() { tc.do(l, leads) }); got != tc.want {
 					t.Errorf("waits for the disk: %v", got)
 				}
 			})
@@ -108,7 +96,7 @@ func TestOverlapShowsWhatIsBeingWrittenToTheLeaderAlone(t *testing.T) {
 }
 
 // If a leader can commit alone, or an entry may make that possible, the entry must be written first.
-func TestOverlapOnlyWhereAnAnswerIsNeeded(t *testing.T) {
+func TestOverlappedLog_WritesFirstIfLeaderCanCommitAlone(t *testing.T) {
 	for name, tc := range map[string]struct {
 		may  bool
 		kind raft.LogType
@@ -121,11 +109,11 @@ func TestOverlapOnlyWhereAnAnswerIsNeeded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l, disk, _, may := overlapping(t)
+				l, disk, _, may := newOverlappingStore(t)
 				may.Store(tc.may)
-				entry := command(1)
+				entry := commandEntry(1)
 				entry.Type = tc.kind
-				if got := waits(disk.hangs(), func() { _ = l.StoreLog(entry) }); got != tc.want {
+				if got := blocksUntilReleased(disk.hangWrites(), func() { _ = l.StoreLog(entry) }); got != tc.want {
 					t.Errorf("waits for the disk: %v", got)
 				}
 				if err := l.awaitAllDurable(); err != nil {
@@ -137,12 +125,12 @@ func TestOverlapOnlyWhereAnAnswerIsNeeded(t *testing.T) {
 }
 
 // After a failed write, nothing more may be stored or reported as stored.
-func TestOverlapEndsWithAFailedWrite(t *testing.T) {
+func TestOverlappedLog_StopsAfterFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, disk, _, _ := overlapping(t)
+		l, disk, _, _ := newOverlappingStore(t)
 		broken := errors.New("no such luck")
 		disk.err = broken
-		if err := l.StoreLog(command(1)); err != nil {
+		if err := l.StoreLog(commandEntry(1)); err != nil {
 			t.Fatalf("the write that fails later: %v", err)
 		}
 
@@ -151,7 +139,7 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 		_, last := l.LastIndex()
 		for what, err := range map[string]error{
 			"awaited":        l.awaitDurable(1, nil),
-			"the next write": l.StoreLog(command(2)),
+			"the next write": l.StoreLog(commandEntry(2)),
 			"the end":        last,
 		} {
 			if !errors.Is(err, broken) {
@@ -171,20 +159,20 @@ func TestOverlapEndsWithAFailedWrite(t *testing.T) {
 	})
 }
 
-// unsealed prevents seals, so that the log has only proofs.
-func unsealed(_ raft.ServerID, cfg *Config) { cfg.SealInterval = time.Hour }
+// withoutSeals prevents seals, so that the log has only proofs.
+func withoutSeals(_ raft.ServerID, cfg *Config) { cfg.SealInterval = time.Hour }
 
 // While the leader's disk hangs, its followers store and acknowledge an entry. The region must not acknowledge it.
 // Otherwise, a power failure of the leader and one follower could lose it, although a region of three normally survives
 // that.
-func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
+func TestOverlappedLog_CommitWaitsForLeaderDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, unsealed)
+		c := newCluster(t, 3, withoutSeals)
 		c.start()
-		leader := c.leader(10 * time.Second)
+		leader := c.awaitLeader(10 * time.Second)
 		synctest.Wait()
 		before, _ := leader.log.LastIndex()
-		release := leader.log.hangs()
+		release := leader.log.hangWrites()
 		err := leader.propose(300*time.Millisecond, "on the way") // shorter than half of LeaseTimeout, so it stays the leader
 		if !errors.Is(err, ErrUnknownOutcome) {
 			t.Fatalf("acknowledged before the leader had it: %v", err)
@@ -209,7 +197,7 @@ func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		entries := c.agree(time.Second)
+		entries := c.awaitConvergence(time.Second)
 		if got := entries[len(entries)-2:]; got[0] != "on the way" || got[1] != "after it" {
 			t.Errorf("the ledger ends with %q", got)
 		}
@@ -218,13 +206,13 @@ func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
 }
 
 // A region with one voter commits alone, so it must write first.
-func TestALoneVoterWritesFirst(t *testing.T) {
+func TestOverlappedLog_SingleVoterWritesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, unsealed)
+		c := newCluster(t, 1, withoutSeals)
 		c.start()
-		alone := c.leader(10 * time.Second)
+		alone := c.awaitLeader(10 * time.Second)
 		synctest.Wait()
-		release := alone.log.hangs()
+		release := alone.log.hangWrites()
 		if err := alone.propose(300*time.Millisecond, "on the way"); !errors.Is(err, ErrUnknownOutcome) {
 			t.Errorf("acknowledged before it was on the only disk: %v", err)
 		}

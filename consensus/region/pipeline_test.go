@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// After a failed answer, Raft reads no more answers but may send another request. With Raft's own pipeline, that would
-// block forever.
-func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
+// After a failed response, Raft reads no more responses but may send another request. With Raft's own pipeline, that
+// would block forever.
+func TestPipeline_ClosesAfterFailedResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet(time.Millisecond)
 		admit := func(raft.ServerID, any) error { return nil }
@@ -67,8 +67,8 @@ func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
 	})
 }
 
-// A leader sends news at once, and repeats what a follower knows a few times a second.
-func TestPipelineRepeatsSeldom(t *testing.T) {
+// A leader sends new entries and commit indexes immediately, and resends a known commit index a few times a second.
+func TestPipeline_ThrottlesRedundantRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet(time.Millisecond)
 		admit := func(raft.ServerID, any) error { return nil }

@@ -1,6 +1,8 @@
 package region
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,7 +33,7 @@ func openRaftLog(t *testing.T, dir string) LogBacking {
 	return log
 }
 
-// usedRaftLog returns the raft/ directory of a home with a term, a vote and ten entries.
+// usedRaftLog returns the raft/ directory of a data directory with a term, a vote and ten entries.
 func usedRaftLog(t *testing.T) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), raftName)
@@ -47,7 +49,7 @@ func usedRaftLog(t *testing.T) (dir string) {
 	return dir
 }
 
-func TestRaftLogKeepsWhatItStored(t *testing.T) {
+func TestOpenLog_RestoresEntriesAndVote(t *testing.T) {
 	log := openRaftLog(t, usedRaftLog(t))
 	var entry raft.Log
 	if err := log.GetLog(10, &entry); err != nil || string(entry.Data) != "entry 10" || entry.Term != 7 {
@@ -64,7 +66,7 @@ func TestRaftLogKeepsWhatItStored(t *testing.T) {
 	}
 }
 
-func TestRaftLogIsOpenedOnce(t *testing.T) {
+func TestOpenLog_RejectsLogInUse(t *testing.T) {
 	dir := usedRaftLog(t)
 	openRaftLog(t, dir)
 	if _, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "another process") {
@@ -72,8 +74,8 @@ func TestRaftLogIsOpenedOnce(t *testing.T) {
 	}
 }
 
-// A home must start after any interruption of its first start.
-func TestCrashWhileMakingTheRaftLog(t *testing.T) {
+// A data directory must start after any interruption of its first start.
+func TestOpenLog_SurvivesCrashDuringCreation(t *testing.T) {
 	for stop := 1; ; stop++ {
 		dir := filepath.Join(t.TempDir(), raftName)
 		steps := 0
@@ -103,9 +105,9 @@ func TestCrashWhileMakingTheRaftLog(t *testing.T) {
 	}
 }
 
-// If a voter has lost a part of its Raft log, the rest must not be mistaken for a new home, because the voter could
-// vote twice in a term.
-func TestARaftLogThatLostAPartIsRefused(t *testing.T) {
+// If a voter has lost a part of its Raft log, the rest must not be mistaken for a new data directory, because the voter
+// could vote twice in a term.
+func TestOpenLog_RejectsMissingFiles(t *testing.T) {
 	for _, lost := range []string{walName, votesName} {
 		dir := usedRaftLog(t)
 		if err := os.RemoveAll(filepath.Join(dir, lost)); err != nil {
@@ -247,7 +249,7 @@ func TestOpenLog_DetectsDamage(t *testing.T) {
 			}
 		}
 
-		// The marks are only a second opinion.
+		// Damage to the marks alone must not reject an intact log.
 		if wantsSome := name != marksName; wantsSome != (refused > 0) {
 			t.Errorf("%s: %d damaged versions were refused", name, refused)
 		}
@@ -301,7 +303,7 @@ func TestOpenLog_AcceptsRemovedEntries(t *testing.T) {
 }
 
 // The entries that remain after a cut were acknowledged too.
-func TestOpenLog_DetectsLossAfterCut(t *testing.T) {
+func TestOpenLog_DetectsLossAfterTruncation(t *testing.T) {
 	dir := usedRaftLog(t)
 	log := openRaftLog(t, dir)
 	check.NoError(t, log.DeleteRange(8, 10))
@@ -312,7 +314,7 @@ func TestOpenLog_DetectsLossAfterCut(t *testing.T) {
 	}
 }
 
-func TestCatchDamage_BlamesOnlyTheFiles(t *testing.T) {
+func TestClassifyDamage_IgnoresSystemErrors(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EMFILE, syscall.ENOSPC} {
 		err := classifyDamage("wal", func() error { return &fs.PathError{Op: "read", Err: errno} })
 		if !errors.Is(err, errno) || IsDamaged(err) {
@@ -321,178 +323,43 @@ func TestCatchDamage_BlamesOnlyTheFiles(t *testing.T) {
 	}
 }
 
-// If a store allows no gaps, Raft removes all entries after it has installed a snapshot, but still acknowledges the
-// entries after it. So the log must keep them.
-func TestInstalledSnapshotLeavesWhatIsAfterIt(t *testing.T) {
-	for name, c := range map[string]struct {
-		term        uint64 // term of the log's entries
-		length      uint64
-		first, last uint64 // after Raft has removed everything
-	}{
-		"fits and is longer":    {3, 200, 101, 200},
-		"differs and is longer": {2, 200, 101, 200},
-		"fits and ends there":   {3, 100, 0, 0},
-		"is shorter":            {2, 80, 0, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			log := openRaftLog(t, filepath.Join(t.TempDir(), raftName))
-			for i := uint64(1); i <= c.length; i++ {
-				if err := log.StoreLog(&raft.Log{Index: i, Term: c.term}); err != nil {
-					t.Fatal(err)
-				}
-			}
-
-			l := newLogStore(&watchedStore{backing: log, timeout: time.Minute, onFailure: func(err error) { t.Error(err) }}, func() bool { return false }, func(bool) {})
-			if err := l.onSnapshotInstalled(&snapshotPointer{Index: 100, Term: 3}); err != nil {
-				t.Fatal(err)
-			}
-
-			// Do what Raft does next; see its removeOldLogs.
-			if first, last, err := span(l); err != nil || last > 0 && l.DeleteRange(first, last) != nil {
-				t.Fatal(err)
-			}
-			if first, last, err := span(l); err != nil || first != c.first || last != c.last {
-				t.Errorf("entries %d to %d are left, want %d to %d: %v", first, last, c.first, c.last, err)
-			}
-
-			// A conflicting entry replaces the rest, this time completely.
-			if c.last > 0 {
-				if err := l.DeleteRange(101, c.last); err != nil {
-					t.Fatal(err)
-				}
-			}
-
-			if err := l.StoreLogs([]*raft.Log{{Index: 101, Term: 4}, {Index: 102, Term: 4}}); err != nil {
-				t.Fatal(err)
-			}
-			if first, last, err := span(l); err != nil || first != 101 || last != 102 {
-				t.Errorf("then entries %d to %d: %v", first, last, err)
-			}
-		})
-	}
-}
-
-// An incomplete record at the end of the log, as after a power failure, may only cost entries that were not
-// acknowledged.
-func TestTornTailOfTheWriteAheadLog(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), raftName)
-	log := openRaftLog(t, dir)
-	if err := log.SetUint64([]byte(currentTermKey), 1); err != nil {
-		t.Fatal(err)
-	}
-
-	// The power fails during the last two appends, so these never raise the mark.
-	var marks []byte
-	for i := uint64(1); i <= 20; i++ {
-		if i == 19 {
-			marks = check.Must(os.ReadFile(filepath.Join(dir, marksName)))
-		}
-		if err := log.StoreLog(&raft.Log{Index: i, Term: 1, Data: []byte(strings.Repeat("x", 500))}); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	segments, err := filepath.Glob(filepath.Join(dir, walName, "*.wal"))
-	if err != nil || len(segments) != 1 {
-		t.Fatalf("segments of the log = %v, %v; want one", segments, err)
-	}
-
-	whole, err := os.ReadFile(segments[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	end := lastNonZero(whole) + 1
-	if err := log.Close(); err != nil {
-		t.Fatal(err)
-	}
-
-	torn := 0
-	for cut := 1; cut < 600; cut += 37 { // bytes of the last entry
-		damaged := slices.Clone(whole)
-		clear(damaged[end-cut:])
-		if err := os.WriteFile(segments[0], damaged, fs.FileMode(fileMode)); err != nil {
-			t.Fatal(err)
-		}
-		check.NoError(t, os.WriteFile(filepath.Join(dir, marksName), marks, fileMode))
-
-		log := openRaftLog(t, dir)
-		last, err := log.LastIndex()
-		if err != nil || last < 18 {
-			t.Errorf("%d bytes torn off: entries up to %d, %v", cut, last, err)
-		}
-		if last < 20 {
-			torn++
-		}
-
-		var entry raft.Log
-		if err := errors.Join(log.GetLog(last, &entry), log.StoreLog(&raft.Log{Index: last + 1, Term: 2}), log.Close()); err != nil {
-			t.Errorf("%d bytes torn off: %v", cut, err)
-		}
-	}
-
-	if torn < 10 {
-		t.Errorf("an entry was torn %d times: the test does not test", torn)
-	}
-}
-
-func lastNonZero(b []byte) int {
-	i := len(b) - 1
-	for i > 0 && b[i] == 0 {
-		i--
-	}
-	return i
-}
-
-// Each lost leadership cuts the end of the log.
-func TestACutLogGivesItsSpaceBack(t *testing.T) {
-	const cuts = 10
-	dir := t.TempDir()
-	marks := check.Must(openMarks(filepath.Join(dir, marksName)))
-	defer marks.close()
-	log, err := openWAL(dir, marks, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for index := uint64(1); index <= cuts; index++ {
-		stored := log.StoreLogs([]*raft.Log{{Index: index, Data: []byte("kept")}, {Index: index + 1}})
-		if err := errors.Join(stored, log.DeleteRange(index+1, index+1)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := log.Close(); err != nil {
-		t.Fatal(err)
-	}
-
-	size := int64(0)
-	segments, _ := filepath.Glob(filepath.Join(dir, "*.wal"))
-	for _, path := range segments {
-		if info, err := os.Stat(path); err == nil {
-			size += info.Size()
-		}
-	}
-	if len(segments) <= cuts || size > walSegmentBytes+1<<20 {
-		t.Errorf("after %d cuts, %d files have %d bytes; want only one of full size", cuts, len(segments), size)
-	}
-
-	if log, err = openWAL(dir, marks, slog.New(slog.DiscardHandler)); err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-
-	for index := uint64(1); index <= cuts; index++ {
-		var entry raft.Log
-		if err := log.GetLog(index, &entry); err != nil || string(entry.Data) != "kept" {
-			t.Errorf("entry %d is %q (%v), want it kept", index, entry.Data, err)
-		}
-	}
-}
-
-func TestCatchDamage_FullDiskIsNoDamage(t *testing.T) {
+func TestClassifyDamage_IgnoresFullDiskInBolt(t *testing.T) {
 	fromBolt := errors.New("file resize error: truncate wal-meta.db: " + syscall.ENOSPC.Error())
 
 	if err := classifyDamage("wal", func() error { return fromBolt }); errors.Is(err, errDamaged) {
 		t.Errorf("got %v, want an error that does not reject the data directory", err)
 	}
+}
+
+func FuzzVoteRecord(f *testing.F) {
+	f.Add([]byte(`{"writes":3,"values":{"CurrentTerm":"AAAAAAAAAAc="}}`))
+	f.Add([]byte(`null`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		stored := binary.BigEndian.AppendUint32(slices.Clone(text), checksum(text))
+		_, _ = parseVoteRecord(stored)
+
+		stored[len(stored)/2] ^= 1
+		if _, err := parseVoteRecord(stored); err == nil {
+			t.Fatal("a record with a flipped bit was accepted")
+		}
+	})
+}
+
+// FuzzMarks checks that the file of the marks opens whatever it holds, and can then be raised.
+func FuzzMarks(f *testing.F) {
+	f.Add([]byte{})
+	f.Add(append(make([]byte, 8), bytes.Repeat([]byte{0xff}, 9)...))
+	f.Fuzz(func(t *testing.T, content []byte) {
+		path := filepath.Join(t.TempDir(), "marks")
+		check.NoError(t, os.WriteFile(path, content, 0o600))
+
+		marks := check.Must(openMarks(path))
+		check.NoError(t, errors.Join(marks.raise(markVoteWrites, 7), marks.close()))
+
+		again := check.Must(openMarks(path))
+		defer again.close()
+		if got := again.atOpen[markVoteWrites]; got != 7 {
+			t.Errorf("the raised mark is %d, want 7", got)
+		}
+	})
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// flipBitIn flips a bit of a text in the only file that matches a pattern below raft/.
-func flipBitIn(t *testing.T, home, pattern, text string) {
+// flipBitIn flips a bit of a string in the only file that matches a pattern below raft/.
+func flipBitIn(t *testing.T, dataDir, pattern, text string) {
 	t.Helper()
-	path := check.Must(filepath.Glob(filepath.Join(home, raftName, pattern)))[0]
+	path := check.Must(filepath.Glob(filepath.Join(dataDir, raftName, pattern)))[0]
 	content := check.Must(os.ReadFile(path))
 	if !bytes.Contains(content, []byte(text)) {
 		t.Fatalf("%s does not contain %q", path, text)
@@ -26,8 +26,8 @@ func flipBitIn(t *testing.T, home, pattern, text string) {
 	check.NoError(t, os.WriteFile(path, bytes.ReplaceAll(content, []byte(text), flipped), fileMode))
 }
 
-// The log of [survivorHome] has the proofs 2 to 6, and its state has those up to 4.
-func TestRecovery_UsesWhatADamagedLogHas(t *testing.T) {
+// The log of [newSurvivorDataDir] has the proofs 2 to 6, and its state has those up to 4.
+func TestRecovery_SalvagesDamagedLog(t *testing.T) {
 	all := []string{"proof 2", "proof 3", "proof 4", "proof 5", "proof 6"}
 	for name, c := range map[string]struct {
 		pattern, text string
@@ -41,13 +41,13 @@ func TestRecovery_UsesWhatADamagedLogHas(t *testing.T) {
 		"the metadata":       {"wal/wal-meta.db", "{\"NextSegmentID", all[:3], 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			home := survivorHome(t)
-			flipBitIn(t, home, c.pattern, c.text)
-			if err := CheckLog(home, t.TempDir()); !IsDamaged(err) {
+			dataDir := newSurvivorDataDir(t)
+			flipBitIn(t, dataDir, c.pattern, c.text)
+			if err := CheckLog(dataDir, t.TempDir()); !IsDamaged(err) {
 				t.Errorf("CheckLog() = %v, want the damage", err)
 			}
 
-			r := check.Must(openRecovery(&disk{}, home, "node-1", copyFake, slog.New(slog.DiscardHandler)))
+			r := check.Must(openRecovery(&disk{}, dataDir, "node-1", copyFake, slog.New(slog.DiscardHandler)))
 			state := check.Must(openFake(r.Dir))
 			check.NoError(t, r.Replay(state))
 			if got := state.entries(); r.Damage == nil || r.Unread != c.unread || !slices.Equal(got, c.want) {
@@ -56,8 +56,8 @@ func TestRecovery_UsesWhatADamagedLogHas(t *testing.T) {
 			}
 			check.NoError(t, r.Close())
 
-			check.NoError(t, recoverHome(&disk{}, home), CheckLog(home, t.TempDir()))
-			if kept, _ := filepath.Glob(filepath.Join(home, raftName, "damaged-7", walName, "*.wal")); len(kept) == 0 {
+			check.NoError(t, recoverVoter(&disk{}, dataDir), CheckLog(dataDir, t.TempDir()))
+			if kept, _ := filepath.Glob(filepath.Join(dataDir, raftName, "damaged-7", walName, "*.wal")); len(kept) == 0 {
 				t.Error("the damaged log was not kept")
 			}
 		})
@@ -68,36 +68,36 @@ func TestRecovery_UsesWhatADamagedLogHas(t *testing.T) {
 func TestRecovery_SurvivesTruncatedDatabases(t *testing.T) {
 	for _, name := range []string{votesName, "wal/wal-meta.db"} {
 		for _, size := range []int64{0, 100, 9000, 17000} {
-			home := survivorHome(t)
-			check.NoError(t, os.Truncate(filepath.Join(home, raftName, name), size))
+			dataDir := newSurvivorDataDir(t)
+			check.NoError(t, os.Truncate(filepath.Join(dataDir, raftName, name), size))
 
-			if err := errors.Join(recoverHome(&disk{}, home), CheckLog(home, t.TempDir())); err != nil {
+			if err := errors.Join(recoverVoter(&disk{}, dataDir), CheckLog(dataDir, t.TempDir())); err != nil {
 				t.Errorf("with %d bytes of %s: %v", size, name, err)
 			}
 		}
 	}
 }
 
-func TestRecovery_OfDamagedLogCanBeRepeatedAfterCrash(t *testing.T) {
+func TestRecovery_DamagedLogSurvivesCrashAtEachStep(t *testing.T) {
 	for stop := 1; ; stop++ {
-		home := survivorHome(t)
-		flipBitIn(t, home, votesName, currentTermKey)
+		dataDir := newSurvivorDataDir(t)
+		flipBitIn(t, dataDir, votesName, currentTermKey)
 
 		steps := 0
-		crashed := recoverHome(&disk{hook: func(string) error {
+		crashed := recoverVoter(&disk{hook: func(string) error {
 			if steps++; steps >= stop {
 				return errCrash
 			}
 			return nil
-		}}, home)
+		}}, dataDir)
 
-		if err := recoverHome(&disk{}, home); err != nil && !errors.Is(err, errRecovered) {
+		if err := recoverVoter(&disk{}, dataDir); err != nil && !errors.Is(err, errRecovered) {
 			t.Fatalf("after a crash at step %d, the next recovery returned %v", stop, err)
 		}
-		if err := CheckLog(home, t.TempDir()); err != nil {
+		if err := CheckLog(dataDir, t.TempDir()); err != nil {
 			t.Errorf("after a crash at step %d and another recovery: %v", stop, err)
 		}
-		if state := check.Must(openFake(filepath.Join(home, stateName))); !slices.Contains(state.entries(), "proof 6") {
+		if state := check.Must(openFake(filepath.Join(dataDir, stateName))); !slices.Contains(state.entries(), "proof 6") {
 			t.Errorf("after a crash at step %d, the ledger is %q, want the last proof in it", stop, state.entries())
 		}
 

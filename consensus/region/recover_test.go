@@ -16,12 +16,12 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// survivorHome creates the home of one of three voters. Its log has five proofs, and its state has applied three of
-// them.
-func survivorHome(t *testing.T) string {
+// newSurvivorDataDir creates the data directory of one of three voters. Its log has five proofs, and its state has
+// applied three of them.
+func newSurvivorDataDir(t *testing.T) string {
 	t.Helper()
-	home := t.TempDir()
-	log, err := openLog(&disk{}, filepath.Join(home, raftName), slog.New(slog.DiscardHandler))
+	dataDir := t.TempDir()
+	log, err := openLog(&disk{}, filepath.Join(dataDir, raftName), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func survivorHome(t *testing.T) string {
 		commands = append(commands, fsm.Command{Index: i, Term: 2, Data: data})
 	}
 
-	state, err := openFake(filepath.Join(home, stateName))
+	state, err := openFake(filepath.Join(dataDir, stateName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func survivorHome(t *testing.T) string {
 		check.NoError(t, log.StoreLog(entry))
 	}
 	check.NoError(t, log.Close())
-	return home
+	return dataDir
 }
 
 func copyFake(from, to string) error {
@@ -67,9 +67,9 @@ func copyFake(from, to string) error {
 
 var errRecovered = errors.New("the region is recovered already")
 
-// recoverHome does the same as package node/recovery.
-func recoverHome(d *disk, home string) error {
-	r, err := openRecovery(d, home, "node-1", copyFake, slog.New(slog.DiscardHandler))
+// recoverVoter recovers the region from a voter's data directory, as package node/recovery does.
+func recoverVoter(d *disk, dataDir string) error {
+	r, err := openRecovery(d, dataDir, "node-1", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -94,21 +94,21 @@ func recoverHome(d *disk, home string) error {
 	return errors.Join(err, r.Close())
 }
 
-// Each step of a recovery is interrupted once. The home must then be unchanged, so that the command can be repeated, or
-// be recovered.
-func TestCrashWhileRecovering(t *testing.T) {
+// Each step of a recovery is interrupted once. The data directory must then be unchanged, so that the command can be
+// repeated, or be recovered.
+func TestRecovery_SurvivesCrashAtEachStep(t *testing.T) {
 	crashed := 0
 	before := 0
 	after := 0
 	for stop := 1; ; stop++ {
-		home := survivorHome(t)
+		dataDir := newSurvivorDataDir(t)
 		var steps []string
-		err := recoverHome(&disk{hook: func(step string) error {
+		err := recoverVoter(&disk{hook: func(step string) error {
 			if steps = append(steps, step); len(steps) >= stop {
 				return errCrash
 			}
 			return nil
-		}}, home)
+		}}, dataDir)
 
 		at := steps[len(steps)-1]
 		if err != nil && !errors.Is(err, errCrash) {
@@ -116,7 +116,7 @@ func TestCrashWhileRecovering(t *testing.T) {
 		}
 
 		done := err == nil
-		switch err := recoverHome(&disk{}, home); {
+		switch err := recoverVoter(&disk{}, dataDir); {
 		case err == nil && after == 0:
 			before++
 		case errors.Is(err, errRecovered):
@@ -125,7 +125,7 @@ func TestCrashWhileRecovering(t *testing.T) {
 			t.Errorf("crash at %s: again: %v", at, err)
 		}
 
-		checkRecovered(t, home, at)
+		checkRecovered(t, dataDir, at)
 		if done {
 			t.Logf("%d steps: %s", len(steps), strings.Join(steps, ", "))
 			break
@@ -140,32 +140,32 @@ func TestCrashWhileRecovering(t *testing.T) {
 }
 
 // After an error, unlike after a crash, later steps still reach the disk. They must not remove the state.
-func TestOneFailedStepOfARecoveryLosesNothing(t *testing.T) {
+func TestRecovery_SurvivesErrorAtEachStep(t *testing.T) {
 	for failing := 1; ; failing++ {
-		home := survivorHome(t)
+		dataDir := newSurvivorDataDir(t)
 		var steps []string
-		_ = recoverHome(&disk{hook: func(step string) error {
+		_ = recoverVoter(&disk{hook: func(step string) error {
 			steps = append(steps, step)
 			if len(steps) == failing {
 				return errCrash
 			}
 			return nil
-		}}, home)
+		}}, dataDir)
 		if len(steps) < failing {
 			return
 		}
 
 		at := steps[failing-1]
-		if err := recoverHome(&disk{}, home); err != nil && !errors.Is(err, errRecovered) {
+		if err := recoverVoter(&disk{}, dataDir); err != nil && !errors.Is(err, errRecovered) {
 			t.Fatalf("after an error at %s, the next recovery returned %v, want it to complete", at, err)
 		}
-		checkRecovered(t, home, at)
+		checkRecovered(t, dataDir, at)
 	}
 }
 
-func checkRecovered(t *testing.T, home, at string) {
+func checkRecovered(t *testing.T, dataDir, at string) {
 	t.Helper()
-	state, err := openFake(filepath.Join(home, stateName))
+	state, err := openFake(filepath.Join(dataDir, stateName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,24 +173,25 @@ func checkRecovered(t *testing.T, home, at string) {
 		t.Errorf("crash at %s: the ledger is %q, want %q", at, state.entries(), want)
 	}
 
-	p, err := readPointer(filepath.Join(home, snapshotsName, pointerName))
+	p, err := readPointer(filepath.Join(dataDir, snapshotsName, pointerName))
 	if err != nil || p == nil || p.Index != 7 || p.Applied != 7 || p.Term != 2 || len(p.Configuration.Servers) != 1 || p.Configuration.Servers[0].ID != "node-1" {
 		t.Errorf("crash at %s: the pointer is %+v (%v)", at, p, err)
 	}
-	checkNothingLeft(t, home, at)
+	checkNoLeftovers(t, dataDir, at)
 }
 
-func checkNothingLeft(t *testing.T, home, at string) {
+func checkNoLeftovers(t *testing.T, dataDir, at string) {
 	t.Helper()
-	left, err := os.ReadDir(filepath.Join(home, snapshotsName))
+	left, err := os.ReadDir(filepath.Join(dataDir, snapshotsName))
 	if err != nil || len(left) != 1 {
 		t.Errorf("crash at %s: %v is left (%v)", at, left, err)
 	}
 }
 
-// recoverMember does the same as package node/recovery, with the home of a member whose ledger has two proofs.
-func recoverMember(d *disk, home string) error {
-	r, err := openReadReplicaRecovery(d, home, filepath.Join(home, "follow"), "node-9", copyFake, slog.New(slog.DiscardHandler))
+// recoverReadReplica does the same as package node/recovery, with the data directory of a read replica whose ledger has
+// two proofs.
+func recoverReadReplica(d *disk, dataDir string) error {
+	r, err := openReadReplicaRecovery(d, dataDir, filepath.Join(dataDir, "follow"), "node-9", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -208,12 +209,12 @@ func recoverMember(d *disk, home string) error {
 	return errors.Join(err, r.Close())
 }
 
-// Each step is interrupted once. The home must then still be a member's, so that the command can be repeated, or that
-// of the only voter.
-func TestCrashWhileRecoveringAMember(t *testing.T) {
+// Each step is interrupted once. The data directory must then still be a read replica's, so that the command can be
+// repeated, or that of the only voter.
+func TestRecovery_ReadReplicaSurvivesCrashAtEachStep(t *testing.T) {
 	for stop := 1; ; stop++ {
-		home := t.TempDir()
-		state, err := openFake(filepath.Join(home, "follow"))
+		dataDir := t.TempDir()
+		state, err := openFake(filepath.Join(dataDir, "follow"))
 		if err == nil {
 			err = state.Sync()
 		}
@@ -222,39 +223,39 @@ func TestCrashWhileRecoveringAMember(t *testing.T) {
 		}
 
 		steps, at := 0, ""
-		err = recoverMember(&disk{hook: func(step string) error {
+		err = recoverReadReplica(&disk{hook: func(step string) error {
 			steps, at = steps+1, step
 			if steps >= stop {
 				return errCrash
 			}
 			return nil
-		}}, home)
+		}}, dataDir)
 		if err != nil && !errors.Is(err, errCrash) {
 			t.Fatalf("crash at %s: %v", at, err)
 		}
 
-		votes, existsErr := exists(filepath.Join(home, raftName))
+		votes, existsErr := exists(filepath.Join(dataDir, raftName))
 		if existsErr != nil || err == nil && !votes {
-			t.Fatalf("crash at %s: the home votes: %v, %v", at, votes, existsErr)
+			t.Fatalf("crash at %s: the node is a voter: %v, %v", at, votes, existsErr)
 		}
 		if !votes {
-			if err := recoverMember(&disk{}, home); err != nil {
+			if err := recoverReadReplica(&disk{}, dataDir); err != nil {
 				t.Errorf("crash at %s: again: %v", at, err)
 			}
 		}
 
-		log, logErr := openLog(&disk{}, filepath.Join(home, raftName), slog.New(slog.DiscardHandler))
+		log, logErr := openLog(&disk{}, filepath.Join(dataDir, raftName), slog.New(slog.DiscardHandler))
 		if logErr != nil {
 			t.Fatalf("crash at %s: %v", at, logErr)
 		}
 
 		term, termErr := log.GetUint64([]byte(currentTermKey))
-		p, pointerErr := readPointer(filepath.Join(home, snapshotsName, pointerName))
+		p, pointerErr := readPointer(filepath.Join(dataDir, snapshotsName, pointerName))
 		if e := errors.Join(termErr, pointerErr, log.Close()); e != nil || p == nil || p.Index != 1 || p.Term != 1 || term != 1 || p.Configuration.Servers[0].ID != "node-9" {
 			t.Errorf("crash at %s: term %d, pointer %+v, %v", at, term, p, e)
 		}
 
-		checkNothingLeft(t, home, at)
+		checkNoLeftovers(t, dataDir, at)
 		if err == nil {
 			if steps < 12 {
 				t.Errorf("only %d steps", steps)

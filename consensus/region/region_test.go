@@ -4,32 +4,31 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestRegionBootstrapsCommitsAndSurvivesRestart(t *testing.T) {
+func TestRegion_BootstrapsCommitsAndSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		for i := range 20 {
 			if err := l.propose(time.Second, fmt.Sprintf("proof %d", i)); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		entries := c.agree(time.Second)
+		entries := c.awaitConvergence(time.Second)
 		if !strings.HasSuffix(entries[0], "document") {
 			t.Errorf("the first entry is %q, not the genesis", entries[0])
 		}
@@ -46,21 +45,21 @@ func TestRegionBootstrapsCommitsAndSurvivesRestart(t *testing.T) {
 			c.restart(c.nodes[id])
 		}
 
-		c.leader(10 * time.Second)
-		if again := c.agree(5 * time.Second); !slices.Equal(again[:len(entries)], entries) {
+		c.awaitLeader(10 * time.Second)
+		if again := c.awaitConvergence(5 * time.Second); !slices.Equal(again[:len(entries)], entries) {
 			t.Errorf("after the restart the ledger begins %q, want %q", again, entries)
 		}
 		c.stop()
 	})
 }
 
-func TestFailoverLosesNothingAcknowledged(t *testing.T) {
+func TestRegion_FailoverKeepsAcknowledgedProofs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
 		var acked []string
 		for round := range 5 {
-			l := c.leader(10 * time.Second)
+			l := c.awaitLeader(10 * time.Second)
 			for i := range 10 {
 				proof := fmt.Sprintf("round %d proof %d", round, i)
 				if err := l.propose(time.Second, proof); err != nil {
@@ -71,7 +70,7 @@ func TestFailoverLosesNothingAcknowledged(t *testing.T) {
 
 			c.crash(l)
 			start := time.Now()
-			if next := c.leader(5 * time.Second); next == l {
+			if next := c.awaitLeader(5 * time.Second); next == l {
 				t.Fatal("the crashed leader leads")
 			}
 
@@ -79,7 +78,7 @@ func TestFailoverLosesNothingAcknowledged(t *testing.T) {
 			c.restart(l)
 		}
 
-		entries := c.agree(10 * time.Second)
+		entries := c.awaitConvergence(10 * time.Second)
 		for _, a := range acked {
 			if !slices.Contains(entries, a) {
 				t.Errorf("acknowledged and lost: %q", a)
@@ -90,11 +89,11 @@ func TestFailoverLosesNothingAcknowledged(t *testing.T) {
 	})
 }
 
-func TestMinorityRefusesAndNeverLies(t *testing.T) {
+func TestRegion_MinorityRejectsReadsAndWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
-		old := c.leader(10 * time.Second)
+		old := c.awaitLeader(10 * time.Second)
 		c.net.isolate(old.id, c.ids, true)
 
 		// Test it at once, while the old leader still believes that it leads.
@@ -113,7 +112,7 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 			t.Errorf("a proof on the minority side: %v", err)
 		}
 
-		now := c.leader(5 * time.Second)
+		now := c.awaitLeader(5 * time.Second)
 		if now == old {
 			t.Fatal("the isolated node leads")
 		}
@@ -123,12 +122,12 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 		if err := old.propose(time.Second, "refused"); !errors.Is(err, ErrNotCommitted) || !errors.Is(err, ErrNotLeader) {
 			t.Errorf("the deposed leader says %v, want not committed, not leader", err)
 		}
-		if c.net.held == 0 {
+		if c.net.delayedWrites == 0 {
 			t.Error("the cut held nothing back: the test did not test")
 		}
 
 		c.net.heal()
-		entries := c.agree(10 * time.Second)
+		entries := c.awaitConvergence(10 * time.Second)
 		if !slices.Contains(entries, "kept") || slices.Contains(entries, "refused") {
 			t.Errorf("entries %q", entries)
 		}
@@ -136,137 +135,7 @@ func TestMinorityRefusesAndNeverLies(t *testing.T) {
 	})
 }
 
-func TestReadSeesWhatWasAcknowledged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil)
-		c.start()
-		l := c.leader(10 * time.Second)
-		var wg sync.WaitGroup
-		var mu sync.Mutex
-		reads := 0
-		before := l.current().Status().LastIndex
-		for i := range 32 {
-			wg.Add(1)
-			go func() {
-				defer wg.Done()
-
-				proof := fmt.Sprintf("proof %d", i)
-				if err := l.propose(5*time.Second, proof); err != nil {
-					t.Error(err)
-					return
-				}
-
-				err := l.current().Read(context.Background(), func(s StateMachine) error {
-					if !slices.Contains(s.(*fakeState).entries(), proof) {
-						return fmt.Errorf("%q is acknowledged and not seen", proof)
-					}
-					return nil
-				})
-				if err != nil {
-					t.Error(err)
-				}
-
-				mu.Lock()
-				reads++
-				mu.Unlock()
-			}()
-		}
-
-		wg.Wait()
-		if reads != 32 {
-			t.Errorf("%d reads", reads)
-		}
-		if used := l.current().Status().LastIndex - before - 32; used > 16 {
-			t.Errorf("beside 32 proofs, 32 reads took %d log entries: nothing was shared", used)
-		}
-		c.stop()
-	})
-}
-
-// Only the leader's own state machine gets decoded proofs from the leader. Followers, and a state machine that replays
-// the log, must decode them.
-func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil)
-		c.start()
-		l := c.leader(10 * time.Second)
-		stamp, err := l.current().Stamp(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		done := make(chan error, 1)
-		l.current().Propose(fsm.EncodeProofs(stamp, [][]byte{[]byte("decoded")}), make([]*pci.Envelope, 1), nil, func(_ *fsm.Result, err error) {
-			done <- err
-		})
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
-
-		c.agree(5 * time.Second)
-		l.current().replica.proposals.Range(func(any, any) bool {
-			t.Error("proofs are kept beyond their command")
-			return false
-		})
-		check := func(when string, leaders int) {
-			t.Helper()
-			for _, n := range c.nodes {
-				want := 0
-				if n == l {
-					want = leaders
-				}
-				if got := n.fake().ready; got != want {
-					t.Errorf("%s %s got %d commands decoded, want %d", when, n.id, got, want)
-				}
-			}
-		}
-
-		check("at first", 1)
-		c.crash(l)
-		c.restart(l)
-		c.agree(20 * time.Second)
-		check("after a replay", 0)
-		c.stop()
-	})
-}
-
-func TestWrongClockStampsNothingAndHandsOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var mu sync.Mutex
-		var off time.Duration
-		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-			cfg.Hooks.ClockOff = func(d time.Duration) {
-				mu.Lock()
-				defer mu.Unlock()
-				if d != 0 {
-					off = d
-				}
-			}
-		})
-
-		c.start()
-		l := c.leader(10 * time.Second)
-		l.skew.Store(int64(3 * time.Second))
-		check.Eventually(t, 10*time.Second, "the leader to refuse", func() bool {
-			return errors.Is(l.propose(time.Second, "stamped wrongly"), ErrNotCommitted)
-		})
-		check.Eventually(t, 20*time.Second, "another leader", func() bool { return !l.current().IsLeader() })
-		now := c.leader(10 * time.Second)
-		if now == l {
-			t.Fatal("the node with the wrong clock leads and stamps")
-		}
-
-		mu.Lock()
-		defer mu.Unlock()
-
-		if off < 2900*time.Millisecond || off > 3100*time.Millisecond {
-			t.Errorf("the clock was found off by %v, want about 3 s", off)
-		}
-		c.stop()
-	})
-}
-
-func TestHungDiskDeposesTheLeader(t *testing.T) {
+func TestRegion_StopsOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failures := make(chan error, 1)
 		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
@@ -274,14 +143,14 @@ func TestHungDiskDeposesTheLeader(t *testing.T) {
 			cfg.OnFailure = func(err error) { failures <- err }
 		})
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		hang := make(chan struct{})
 		l.log.mu.Lock()
 		l.log.hang = hang
 		l.log.mu.Unlock()
 		result := make(chan error, 1)
 		go func() { result <- l.propose(time.Minute, "hung") }()
-		next := c.leader(10 * time.Second)
+		next := c.awaitLeader(10 * time.Second)
 		if next == l {
 			t.Fatal("the leader with the hung disk still leads")
 		}
@@ -307,11 +176,11 @@ func TestHungDiskDeposesTheLeader(t *testing.T) {
 	})
 }
 
-func TestFailingDiskStopsWithoutPanic(t *testing.T) {
+func TestRegion_StopsOnDiskErrorWithoutPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		broken := errors.New("input/output error")
 		for _, n := range c.others(l) {
 			n.log.mu.Lock()
@@ -330,64 +199,121 @@ func TestFailingDiskStopsWithoutPanic(t *testing.T) {
 			return errors.Is(n.current().Failed(), broken)
 		})
 		c.restart(l)
-		c.leader(10 * time.Second)
+		c.awaitLeader(10 * time.Second)
 		c.stop()
 	})
 }
 
-func TestApplyErrorStopsTheReplica(t *testing.T) {
+func TestRegion_StopsOnApplyError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		diverged := errors.New("diverged")
-		l.fake().mu.Lock()
-		l.fake().onCmd = func(uint64) error { return diverged }
-		l.fake().mu.Unlock()
+		l.fakeState().mu.Lock()
+		l.fakeState().onCmd = func(uint64) error { return diverged }
+		l.fakeState().mu.Unlock()
 		if err := l.propose(5*time.Second, "poison for one"); !errors.Is(err, ErrUnknownOutcome) {
 			t.Errorf("a proof that the replica could not apply: %v, want an unknown outcome", err)
 		}
 		if err := l.current().Failed(); !errors.Is(err, diverged) {
 			t.Errorf("it failed with %v", err)
 		}
-		if next := c.leader(10 * time.Second); next == l {
+		if next := c.awaitLeader(10 * time.Second); next == l {
 			t.Fatal("the stopped replica leads")
 		}
 		c.stop()
 	})
 }
 
-// hashicorp/raft #696: during a leadership transfer to a voter that does not answer, Raft refuses writes. That must end
-// soon.
-func TestTransferToADeadVoterBlocksWritesBriefly(t *testing.T) {
+func TestStart_RejectsSecondCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil)
+		c := newCluster(t, 1, nil)
 		c.start()
-		l := c.leader(10 * time.Second)
-		dead := c.others(l)[0]
-		c.net.isolate(dead.id, c.ids, true)
-		start := time.Now()
-		blocked := make(chan error, 1)
-		go func() {
-			<-time.After(100 * time.Millisecond)
-			blocked <- l.propose(time.Second, "while handing over")
-		}()
-		if err := l.current().LeadershipTransfer(t.Context(), dead.id); err == nil {
-			t.Error("leadership was handed to a dead voter")
-		}
-		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("it gave up after %v", took)
-		}
-		if err := <-blocked; !errors.Is(err, ErrNotCommitted) {
-			t.Errorf("a proof during the transfer: %v; the test does not test", err)
-		}
-
-		check.Eventually(t, 3*time.Second, "writes to go on", func() bool {
-			return l.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
-		})
-		if err := l.current().Failed(); err != nil {
-			t.Error(err)
+		if err := c.nodes[c.ids[0]].current().Start(context.Background()); err == nil {
+			t.Error("it started twice")
 		}
 		c.stop()
+	})
+}
+
+func TestStart_RejectsStateBehindSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, withSmallSnapshots)
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		c.proposeUntilSnapshot(l, "proof", 25)
+		n := c.others(l)[0]
+		check.Eventually(t, 10*time.Second, "a snapshot", func() bool { return n.current().Status().SnapshotIndex > 0 })
+		c.crash(n)
+
+		// Use the state of an older backup.
+		if err := os.Remove(filepath.Join(n.dataDir, stateName, fakeFile)); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.newRegion(n).Start(t.Context()); !errors.Is(err, errBehindSnapshot) {
+			t.Errorf("start says %v", err)
+		}
+
+		n.region = nil
+		c.stop()
+	})
+}
+
+func TestAdmitRPC_LimitsKnownVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
+			cfg.KnownVoter = func(id raft.ServerID) bool { return id == "node-9" }
+		})
+		c.start()
+		r := c.nodes[c.ids[0]].current()
+		for _, q := range []struct {
+			from    raft.ServerID
+			command any
+			want    bool
+		}{
+			{"node-9", nil, true},
+			{"node-9", &raft.AppendEntriesRequest{}, true},
+			{"node-9", &raft.InstallSnapshotRequest{}, true},
+			{"node-9", &raft.RequestVoteRequest{}, true},
+			{"node-8", &raft.RequestVoteRequest{}, false},
+			{"node-9", &raft.RequestPreVoteRequest{}, true},
+			{"node-8", &raft.RequestPreVoteRequest{}, false},
+			{"node-9", &raft.TimeoutNowRequest{}, false},
+			{"node-8", &raft.AppendEntriesRequest{}, false},
+			{"node-1", &raft.RequestVoteRequest{}, true},
+		} {
+			if got := r.admitRPC(q.from, q.command) == nil; got != q.want {
+				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
+			}
+		}
+
+		c.stop()
+	})
+}
+
+// Raft sees such candidates under the same ID, and must still tell them apart.
+func TestAdmitCandidate_GrantsOneVotePerTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
+			cfg.KnownVoter = func(raft.ServerID) bool { return true }
+		})
+		c.start()
+		defer c.stop()
+		voter := c.awaitLeader(10 * time.Second).id
+
+		for i, id := range []raft.ServerID{"node-8", "node-9"} {
+			candidate := newTestTransport(transportConfig{Network: &memNode{c.net, id}})
+			request := &raft.RequestVoteRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: []byte(id)},
+				Term:      100, LastLogTerm: 99, LeadershipTransfer: true,
+			}
+
+			var response raft.RequestVoteResponse
+			err := candidate.RequestVote(voter, raft.ServerAddress(voter), request, &response)
+			if err := errors.Join(err, candidate.Close()); err != nil || response.Granted != (i == 0) {
+				t.Errorf("%s got the vote: %v, %v; want that only the first candidate does", id, response.Granted, err)
+			}
+		}
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,46 +18,28 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// smallSnapshots makes snapshots frequent, and the log after them short.
-func smallSnapshots(_ raft.ServerID, cfg *Config) {
-	cfg.SnapshotEntries = 20
-	cfg.TrailingEntries = 5
-	cfg.SealInterval = 100 * time.Millisecond
-}
-
-// fill commits single proofs until a node has taken a snapshot beyond an index.
-func (c *cluster) fill(n *node, name string, beyond uint64) {
-	c.t.Helper()
-	for i := 0; n.current().Status().SnapshotIndex <= beyond; i++ {
-		if i > 1000 {
-			c.t.Fatalf("no snapshot after %d proofs", i)
-		}
-		if err := n.propose(time.Second, fmt.Sprintf("%s %d", name, i)); err != nil {
-			c.t.Fatal(err)
-		}
-		<-time.After(10 * time.Millisecond)
-	}
-}
-
-func TestSnapshotBringsAFollowerUp(t *testing.T) {
+func TestSnapshot_CatchesUpFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, smallSnapshots)
+		c := newCluster(t, 3, withSmallSnapshots)
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		behind := c.others(l)[0]
 		last := behind.current().Status().LastIndex
 		c.crash(behind)
-		c.fill(l, "while away", last+30)
-		opened := behind.opens()
+		c.proposeUntilSnapshot(l, "while away", last+30)
+		opened := behind.stateOpenCount()
 		c.restart(behind)
-		c.leader(10 * time.Second)
-		c.agree(20 * time.Second)
-		if behind.opens() < opened+2 {
-			t.Errorf("the state was opened %d times: no snapshot was received", behind.opens()-opened)
+		c.awaitLeader(10 * time.Second)
+		c.awaitConvergence(20 * time.Second)
+		if behind.stateOpenCount() < opened+2 {
+			t.Errorf("the state was opened %d times: no snapshot was received", behind.stateOpenCount()-opened)
 		}
 		if s := behind.current().Status(); s.SnapshotIndex == 0 {
 			t.Error("it has no snapshot pointer")
@@ -66,13 +47,13 @@ func TestSnapshotBringsAFollowerUp(t *testing.T) {
 
 		c.crash(behind)
 		c.restart(behind)
-		c.leader(10 * time.Second)
-		c.agree(20 * time.Second)
+		c.awaitLeader(10 * time.Second)
+		c.awaitConvergence(20 * time.Second)
 
-		// The leader may be sending the snapshot again, because the crash interrupted the answer.
+		// The leader may be sending the snapshot again, because the crash interrupted the response.
 		for _, n := range c.nodes {
 			check.Eventually(t, 10*time.Second, "the pointer alone in the snapshot directory of "+string(n.id), func() bool {
-				left, err := os.ReadDir(filepath.Join(n.home, snapshotsName))
+				left, err := os.ReadDir(filepath.Join(n.dataDir, snapshotsName))
 				return err == nil && len(left) == 1 && left[0].Name() == pointerName
 			})
 		}
@@ -81,22 +62,22 @@ func TestSnapshotBringsAFollowerUp(t *testing.T) {
 	})
 }
 
-// hashicorp/raft #697: a follower needs a snapshot, but its log differs from it. Without the boundary in logstore.go,
+// hashicorp/raft#697: a follower needs a snapshot, but its log differs from it. Without the boundary in logstore.go,
 // the leader would send the snapshot forever. With raft-wal, the log also needs other changes: see logStore.
-func TestDivergedFollowerIsBroughtUpOnce(t *testing.T) {
-	for name, onDisk := range logPlaces {
+func TestSnapshot_CatchesUpDivergedFollowerWithoutLivelock(t *testing.T) {
+	for name, onDisk := range logStoreKinds {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { divergedFollower(t, onDisk) })
+			synctest.Test(t, func(t *testing.T) { runDivergedFollower(t, onDisk) })
 		})
 	}
 }
 
-// logPlaces is for tests whose result depends on whether Raft's log store allows gaps. The one in memory does.
-var logPlaces = map[string]bool{"in memory": false, "on disk": true}
+// logStoreKinds is for tests whose result depends on whether Raft's log store allows gaps. The one in memory does.
+var logStoreKinds = map[string]bool{"in memory": false, "on disk": true}
 
-func divergedFollower(t *testing.T, onDisk bool) {
+func runDivergedFollower(t *testing.T, onDisk bool) {
 	c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
-		smallSnapshots(id, cfg)
+		withSmallSnapshots(id, cfg)
 		if onDisk {
 			cfg.OpenLog = nil
 		}
@@ -104,7 +85,7 @@ func divergedFollower(t *testing.T, onDisk bool) {
 
 	c.net.resets = true // otherwise, data sent before the end of the cut would correct the follower
 	c.start()
-	old := c.leader(10 * time.Second)
+	old := c.awaitLeader(10 * time.Second)
 	first := old.current().Status().LastIndex
 	c.net.isolate(old.id, c.ids, true)
 
@@ -115,20 +96,20 @@ func divergedFollower(t *testing.T, onDisk bool) {
 	}
 
 	own := old.current().Status().LastIndex
-	l := c.leader(10 * time.Second)
-	c.fill(l, "committed", first+25)
+	l := c.awaitLeader(10 * time.Second)
+	c.proposeUntilSnapshot(l, "committed", first+25)
 	at := l.current().Status().SnapshotIndex
 	if own <= at {
 		t.Fatalf("the isolated leader's log goes to %d, the snapshot to %d: the test does not test", own, at)
 	}
 
-	opened := old.opens()
+	opened := old.stateOpenCount()
 	c.net.heal()
-	entries := c.agree(30 * time.Second)
+	entries := c.awaitConvergence(30 * time.Second)
 	if slices.ContainsFunc(entries, func(e string) bool { return strings.HasPrefix(e, "never") }) {
 		t.Error("an entry that was never committed is in the ledger")
 	}
-	if old.opens() == opened {
+	if old.stateOpenCount() == opened {
 		t.Errorf("it received no snapshot (its own log went to %d, the snapshot to %d): the test does not test",
 			own, at)
 	}
@@ -139,280 +120,26 @@ func divergedFollower(t *testing.T, onDisk bool) {
 		}
 	}
 
-	c.agree(5 * time.Second)
+	c.awaitConvergence(5 * time.Second)
 	<-time.After(3 * time.Second)
-	if got := old.opens() - opened; got > 2 {
+	if got := old.stateOpenCount() - opened; got > 2 {
 		t.Errorf("it was sent the snapshot %d times", got)
 	}
 	c.stop()
 }
 
-// lab is a snapshot store with a fake state, without Raft.
-type lab struct {
-	t     *testing.T
-	home  string
-	snaps *snapshotStore
-	state *fakeState
-	steps []string
-	stop  int // number of the step that fails; 0 for none
-}
-
-var errCrash = errors.New("crashed by the test")
-
-func newLab(t *testing.T, home string, entries ...string) *lab {
-	t.Helper()
-	l := &lab{t: t, home: home}
-	state, err := openFake(filepath.Join(home, stateName))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	l.state = state
-	for _, e := range entries {
-		l.add(e)
-	}
-	return l
-}
-
-func (l *lab) add(e string) {
-	l.state.s.Index++
-	l.state.s.Term = 1
-	l.state.s.Entries = append(l.state.s.Entries, []byte(e))
-}
-
-// open does the same as a start.
-func (l *lab) open() error {
-	l.snaps = &snapshotStore{
-		dir:       filepath.Join(l.home, snapshotsName),
-		stateDir:  filepath.Join(l.home, stateName),
-		verify:    verifyFake,
-		logger:    slog.New(slog.DiscardHandler),
-		freeSpace: func(string) (DiskSpace, error) { return DiskSpace{1 << 40, 1 << 20}, nil },
-		disk: &disk{hook: func(step string) error {
-			l.steps = append(l.steps, step)
-			if l.stop > 0 && len(l.steps) >= l.stop {
-				return errCrash
-			}
-			return nil
-		}},
-	}
-
-	l.snaps.copyState = func(dir string) (uint64, error) { return l.state.s.Index, l.state.Checkpoint(dir) }
-	if err := openSnapshots(l.snaps); err != nil {
-		return err
-	}
-
-	state, err := openFake(filepath.Join(l.home, stateName))
-	if err != nil {
-		return err
-	}
-	if l.state == nil {
-		l.state = state
-	}
-	return nil
-}
-
-// restart drops everything that is only in memory, and opens the lab again.
-func (l *lab) restart() {
-	l.t.Helper()
-	l.state = nil
-	l.stop = 0
-	l.steps = nil
-	if err := l.open(); err != nil {
-		l.t.Fatalf("start after the crash: %v", err)
-	}
-	if p := l.snaps.latest(); p != nil && l.state.s.Index < p.Applied {
-		l.t.Fatalf("start after the crash: state at %d, pointer at %d", l.state.s.Index, p.Applied)
-	}
-
-	names, err := os.ReadDir(l.snaps.dir)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-
-	for _, n := range names {
-		if n.Name() != pointerName {
-			l.t.Errorf("start after the crash leaves %s", n.Name())
-		}
-	}
-}
-
-func (l *lab) create(index uint64) *snapshotSink {
-	s, err := l.snaps.Create(1, index, 1, raft.Configuration{Servers: []raft.Server{{ID: "node-1", Address: "node-1"}}}, 1, nil)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	return s.(*snapshotSink)
-}
-
-// persist takes a snapshot of the lab's state.
-func (l *lab) persist() error {
-	s := l.create(l.state.s.Index)
-	if err := s.persist(l.state.s.Index, l.state.Sync); err != nil {
-		return err
-	}
-	return s.Close()
-}
-
-// stream returns the lab's state as a snapshot stream.
-func (l *lab) stream() []byte {
-	l.t.Helper()
-	meta, r, err := l.snaps.Open("any")
-	if err != nil {
-		l.t.Fatal(err)
-	}
-
-	b, err := io.ReadAll(r)
-	if err = errors.Join(err, r.Close()); err != nil {
-		l.t.Fatal(err)
-	}
-	if int64(len(b)) != meta.Size {
-		l.t.Fatalf("a stream of %d bytes announced as %d", len(b), meta.Size)
-	}
-	return b
-}
-
-// receive receives a snapshot and installs it.
-func (l *lab) receive(index uint64, stream []byte) error {
-	return l.take(index, stream, l.snaps.swapState)
-}
-
-// take receives a snapshot like the transport and passes it to Raft's sink. It calls install with the snapshot's ID.
-func (l *lab) take(index uint64, stream []byte, install func(id string) error) error {
-	servers := raft.Configuration{Servers: []raft.Server{{ID: "node-1", Address: "node-1"}}}
-	name, release, err := l.snaps.receive(context.Background(), "node-1", &raft.InstallSnapshotRequest{
-		Term: 1, LastLogIndex: index, LastLogTerm: 1,
-		Configuration: raft.EncodeConfiguration(servers), ConfigurationIndex: 1, Size: int64(len(stream)),
-	}, bytes.NewReader(stream))
-	if err != nil {
-		return err
-	}
-	defer release()
-
-	s := l.create(index)
-	if _, err := s.Write([]byte(name)); err != nil {
-		return err
-	}
-	if err := s.Close(); err != nil {
-		return err
-	}
-	return install(s.ID())
-}
-
-func sender(t *testing.T) (stream []byte, index uint64, entries []string) {
-	t.Helper()
-	l := newLab(t, t.TempDir(), "a", "b", "c", "d", "e")
-	if err := errors.Join(l.open(), l.persist()); err != nil {
-		t.Fatal(err)
-	}
-	index = l.state.s.Index
-	l.add("f") // now the state is newer than the pointer
-	return l.stream(), index, l.state.entries()
-}
-
-// Each step of receiving and installing a snapshot is interrupted once. The next start must find the complete old or
-// new state, with the matching pointer.
-func TestCrashWhileReceiving(t *testing.T) {
-	check.E2E(t)
-
-	stream, index, sent := sender(t)
-	crashed := 0
-	before := 0
-	after := 0
-	for stop := 1; ; stop++ {
-		home := t.TempDir()
-		l := newLab(t, home, "a", "b")
-		if err := errors.Join(l.open(), l.persist()); err != nil {
-			t.Fatal(err)
-		}
-
-		first := *l.snaps.latest()
-		own := l.state.entries()
-		l.steps, l.stop = nil, stop
-		err := l.receive(index, stream)
-		at := strings.Join(l.steps, ", ")
-		if err == nil {
-			t.Logf("%d steps: %s", len(l.steps), at)
-			break
-		}
-		if !errors.Is(err, errCrash) {
-			t.Fatalf("step %d: %v", stop, err)
-		}
-
-		crashed++
-		l.restart()
-		switch got, p := l.state.entries(), l.snaps.latest(); {
-		case slices.Equal(got, own) && p.Index == first.Index:
-			before++
-			if after > 0 {
-				t.Errorf("crash at %s: the old state is back", at)
-			}
-		case slices.Equal(got, sent) && p.Index == index:
-			after++
-		default:
-			t.Errorf("crash at %s: entries %q, pointer %+v", at, got, p)
-		}
-
-		// Afterward, the snapshot can be received as usual.
-		if err := l.receive(index, stream); err != nil {
-			t.Errorf("crash at %s: receive again: %v", at, err)
-		}
-	}
-
-	if crashed < 15 || before == 0 || after == 0 {
-		t.Errorf("%d crashes led to %d old and %d new states: the test does not test", crashed, before, after)
-	}
-}
-
-// The same for a crash during a start that completes an interrupted installation.
-func TestCrashWhileFinishingASwap(t *testing.T) {
-	check.E2E(t)
-
-	stream, index, sent := sender(t)
-	crashed := 0
-	for first := 1; ; first++ {
-		for second := 1; ; second++ {
-			l := newLab(t, t.TempDir(), "a", "b")
-			if err := errors.Join(l.open(), l.persist()); err != nil {
-				t.Fatal(err)
-			}
-
-			l.steps, l.stop = nil, first
-			if l.receive(index, stream) == nil {
-				if crashed < 50 {
-					t.Errorf("%d crashes: the test does not test", crashed)
-				}
-				return
-			}
-
-			l.state = nil
-			l.steps = nil
-			l.stop = second
-			if l.open() == nil {
-				break
-			}
-
-			crashed++
-			l.restart()
-			if got := l.state.entries(); len(got) != 2 && !slices.Equal(got, sent) {
-				t.Fatalf("crashes at steps %d and %d: entries %q", first, second, got)
-			}
-		}
-	}
-}
-
-func TestCrashWhilePersisting(t *testing.T) {
+func TestSnapshot_PersistSurvivesCrashAtEachStep(t *testing.T) {
 	check.E2E(t)
 
 	crashed := 0
 	for stop := 1; ; stop++ {
-		l := newLab(t, t.TempDir(), "a", "b")
+		l := newSnapshotRig(t, t.TempDir(), "a", "b")
 		if err := errors.Join(l.open(), l.persist()); err != nil {
 			t.Fatal(err)
 		}
 
-		l.add("c")
-		l.steps, l.stop = nil, stop
+		l.applyEntry("c")
+		l.steps, l.crashAtStep = nil, stop
 		err := l.persist()
 		if err == nil {
 			if l.steps[0] != "sync the state" || !strings.HasPrefix(l.steps[1], "write pointer") {
@@ -433,122 +160,18 @@ func TestCrashWhilePersisting(t *testing.T) {
 	}
 }
 
-func TestStartRefusesAStateBehindItsSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, smallSnapshots)
-		c.start()
-		l := c.leader(10 * time.Second)
-		c.fill(l, "proof", 25)
-		n := c.others(l)[0]
-		check.Eventually(t, 10*time.Second, "a snapshot", func() bool { return n.current().Status().SnapshotIndex > 0 })
-		c.crash(n)
-
-		// Use the state of an older backup.
-		if err := os.Remove(filepath.Join(n.home, stateName, fakeFile)); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.prepare(n).Start(t.Context()); !errors.Is(err, errBehindSnapshot) {
-			t.Errorf("start says %v", err)
-		}
-
-		n.region = nil
-		c.stop()
-	})
-}
-
-func TestDamagedSnapshotIsRefused(t *testing.T) {
-	stream, index, _ := sender(t)
-	poisoned := newLab(t, t.TempDir(), "poison")
-	if err := errors.Join(poisoned.open(), poisoned.persist()); err != nil {
-		t.Fatal(err)
-	}
-
-	flipped := slices.Clone(stream)
-	flipped[len(flipped)-40] ^= 1
-	for name, bad := range map[string][]byte{
-		"short":           stream[:len(stream)-1],
-		"half":            stream[:len(stream)/2],
-		"long":            append(slices.Clone(stream), 0),
-		"bit flipped":     flipped,
-		"not a snapshot":  []byte("GET / HTTP/1.1\r\n\r\n                                  "),
-		"wrong state":     poisoned.stream(),
-		"nothing of it":   nil,
-		"no files":        stream[:streamHeaderBytes],
-		"claims too much": append([]byte(streamMagic), append([]byte{0, 0, 0, 0, 0, 0, 1, 0}, stream[streamHeaderBytes:]...)...),
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newLab(t, t.TempDir(), "a", "b")
-			if err := l.open(); err != nil {
-				t.Fatal(err)
-			}
-			if err := l.receive(index, bad); err == nil {
-				t.Error("it was taken")
-			}
-			if left, err := os.ReadDir(l.snaps.dir); err != nil || len(left) > 0 {
-				t.Errorf("it left %v (%v)", left, err)
-			}
-		})
-	}
-}
-
-// If the disk fails during the installation of a snapshot, the replica stops. The next start completes the
-// installation.
-func TestSwapThatFailsIsFinishedAtTheNextStart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, smallSnapshots)
-		c.start()
-		l := c.leader(10 * time.Second)
-		behind := c.others(l)[0]
-		last := behind.current().Status().LastIndex
-		c.crash(behind)
-		c.fill(l, "while away", last+30)
-		r := c.prepare(behind)
-		failed := 0
-		r.disk.hook = func(step string) error {
-			if strings.HasPrefix(step, "rename incoming") && strings.HasSuffix(step, "to "+stateName) {
-				failed++
-				return errCrash
-			}
-			return nil
-		}
-
-		c.net.heal()
-		if err := r.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-
-		check.Eventually(t, 20*time.Second, "the replica to stop", func() bool {
-			return errors.Is(r.Failed(), errCrash)
-		})
-		if failed != 1 {
-			t.Errorf("the swap failed %d times", failed)
-		}
-		if err := l.propose(time.Second, "goes on"); err != nil {
-			t.Error(err)
-		}
-		if err := r.Close(); err != nil {
-			t.Fatal(err)
-		}
-
-		c.restart(behind)
-		c.leader(10 * time.Second)
-		c.agree(20 * time.Second)
-		c.stop()
-	})
-}
-
 // A follower takes its own snapshot while it receives one from the leader. Raft reads the applied index at once, but
 // writes the pointer only after the received snapshot is installed. The pointer must not go back to an index before the
 // gap in the log.
-func TestAnOwnSnapshotDoesNotUndoAReceivedOne(t *testing.T) {
-	for name, onDisk := range logPlaces {
+func TestSnapshot_LocalDoesNotUndoReceived(t *testing.T) {
+	for name, onDisk := range logStoreKinds {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { ownSnapshotWhileReceiving(t, onDisk) })
+			synctest.Test(t, func(t *testing.T) { runLocalSnapshotWhileReceiving(t, onDisk) })
 		})
 	}
 }
 
-func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
+func runLocalSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	var behind *node
 	received := 0
 	c := newCluster(t, 3, nil)
@@ -569,7 +192,7 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	}
 
 	c.start()
-	l := c.leader(10 * time.Second)
+	l := c.awaitLeader(10 * time.Second)
 	write := func(name string, count int) {
 		for i := range count {
 			if err := l.propose(time.Second, fmt.Sprintf("%s %d %s", name, i, strings.Repeat("x", 40<<10))); err != nil {
@@ -579,14 +202,14 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	}
 
 	write("before", 10)
-	c.agree(time.Second)
+	c.awaitConvergence(time.Second)
 	behind = c.others(l)[0]
 	c.net.isolate(behind.id, c.ids, true)
 	write("while away", 200)
 	c.net.heal()
-	c.agree(time.Minute)
+	c.awaitConvergence(time.Minute)
 	write("after", 10)
-	c.agree(time.Second)
+	c.awaitConvergence(time.Second)
 	first, err := behind.current().logs.FirstIndex()
 	if s := behind.current().Status(); err != nil || received == 0 || first < 2 || s.SnapshotIndex+1 < first {
 		t.Errorf("%d snapshots were received; the pointer is at %d, and the log begins at %d (%v)",
@@ -595,7 +218,7 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 	if err := behind.current().Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.prepare(behind).Start(t.Context()); err != nil {
+	if err := c.newRegion(behind).Start(t.Context()); err != nil {
 		t.Errorf("start again: %v", err)
 	}
 	c.stop()
@@ -603,11 +226,11 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 
 // A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a
 // received one.
-func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
+func TestSnapshot_OpenDoesNotDeadlockWithRestore(t *testing.T) {
 	check.E2E(t)
 
-	stream, index, _ := sender(t)
-	l := newLab(t, t.TempDir(), "a", "b")
+	stream, index, _ := newSnapshotStream(t)
+	l := newSnapshotRig(t, t.TempDir(), "a", "b")
 	if err := errors.Join(l.open(), l.persist()); err != nil {
 		t.Fatal(err)
 	}
@@ -637,7 +260,7 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 			}
 
 			first = false
-			return openFake(filepath.Join(l.home, stateName))
+			return openFake(filepath.Join(l.dataDir, stateName))
 		},
 	}
 	if err := r.loadState(); err != nil {
@@ -647,7 +270,7 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	l.snaps.copyState = r.copyState
 	done := make(chan error, 1)
 	go func() {
-		done <- l.take(index, stream, func(id string) error { return r.Restore(&incomingSnapshot{id: id}) })
+		done <- l.receiveAndInstall(index, stream, func(id string) error { return r.Restore(&incomingSnapshot{id: id}) })
 	}()
 	select {
 	case err := <-done:
@@ -660,39 +283,8 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	}
 }
 
-func TestReplacedStateIsSetAside(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
-			smallSnapshots(id, cfg)
-			cfg.LosesEntries = func(fsm.ViewOpener) (bool, error) { return true, nil }
-			cfg.SetAside = func(dir string) error {
-				return os.Rename(dir, filepath.Join(cfg.DataDir, fmt.Sprint("aside-", time.Now().UnixNano())))
-			}
-		})
-		c.start()
-		defer c.stop()
-
-		l := c.leader(10 * time.Second)
-		behind := c.others(l)[0]
-		last := behind.current().Status().LastIndex
-		c.crash(behind)
-		c.fill(l, "while away", last+30)
-
-		// The second start removes leftovers, and must spare the old state.
-		c.restart(behind)
-		c.agree(20 * time.Second)
-		c.crash(behind)
-		c.restart(behind)
-		c.agree(20 * time.Second)
-
-		if files, err := filepath.Glob(filepath.Join(behind.home, "aside-*", "*")); len(files) == 0 {
-			t.Errorf("the home has no old state after a snapshot (%v)", err)
-		}
-	})
-}
-
 // Raft truncates its log in one goroutine, and sends snapshots in others. This test is for the race detector.
-func TestLogIsTruncatedWhileSnapshotsAreSent(t *testing.T) {
+func TestOutgoingSnapshot_RetainsLogConcurrently(t *testing.T) {
 	const index = 7
 	s := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{Index: index}}
 
@@ -714,4 +306,247 @@ func TestLogIsTruncatedWhileSnapshotsAreSent(t *testing.T) {
 	if first := s.oldestOutgoingIndex(); first != index {
 		t.Errorf("with all snapshots reserved, the receivers need Raft entry %d, want %d", first, index)
 	}
+}
+
+// TestOutgoingSnapshot_SurvivesPackingAndPruning sends a store with packed and cut files. While the snapshot is on its
+// way, the sender packs and then deletes every one of them.
+func TestOutgoingSnapshot_SurvivesPackingAndPruning(t *testing.T) {
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	files := func(dir, pattern string) []string {
+		list, err := filepath.Glob(filepath.Join(dir, pattern))
+		must(err)
+		return list
+	}
+
+	series := store.Series{Prefix: 'E'}
+	options := pebblestore.Options{Series: []store.Series{series}}
+	value := func(n uint64) []byte { return bytes.Repeat(fmt.Appendf(nil, "%10d", n), 200) }
+	from, to := t.TempDir(), t.TempDir()
+	sender, err := pebblestore.Open(from, options)
+	must(err)
+	grow := func(begin, first, end uint64) {
+		var writes []store.Write
+		for n := begin; n < end; n++ {
+			writes = append(writes, store.Write{Key: series.AppendKey(nil, n), Value: value(n)})
+		}
+		must(sender.Commit(writes), sender.Tidy(t.Context()))
+		must(sender.Commit([]store.Write{{Key: series.AppendKey(nil, first), Cut: true}}), sender.Tidy(t.Context()))
+	}
+
+	grow(0, 300, 1000)
+	sent := files(from, "*values*")
+	snaps := &snapshotStore{dir: t.TempDir(), current: &snapshotPointer{}}
+	snaps.copyState = func(dir string) (uint64, error) { return 0, sender.Checkpoint(dir) }
+	_, body, err := snaps.Open("newest")
+	must(err)
+
+	meanwhile := readerFunc(func([]byte) (int, error) {
+		grow(1000, 1700, 2000)
+		return 0, io.EOF
+	})
+	_, err = unpack(io.MultiReader(io.LimitReader(body, 100), meanwhile, body), to, &disk{}, 1<<30)
+	must(err)
+	if left := files(snaps.dir, "*"); len(left) > 0 {
+		t.Errorf("after the last byte, the sender still has %v", left)
+	}
+	if slices.Contains(sent, files(from, "*values*")[0]) || len(files(to, "*.packed")) == 0 {
+		t.Fatal("the sender has deleted nothing, or sent no packed file: the test tested nothing")
+	}
+
+	receiver, err := pebblestore.Open(to, options)
+	must(err)
+	for n := range uint64(1000) {
+		got, err := receiver.Get(series.AppendKey(nil, n))
+		if pruned := errors.Is(err, merkle.ErrPruned); pruned != (n < 300) || (!pruned && !bytes.Equal(got, value(n))) {
+			t.Fatalf("record %d arrived as %.20q, %v; want all from 300 on", n, got, err)
+		}
+	}
+	must(body.Close(), sender.Close(), receiver.Close())
+}
+
+// A snapshot of a hundred times as many entries must need the same steps and nearly the same bytes, and copy nothing.
+func TestSnapshot_CostIsIndependentOfStateSize(t *testing.T) {
+	const few, many = 10, 1000
+	l := newSnapshotRig(t, t.TempDir())
+	if err := l.open(); err != nil {
+		t.Fatal(err)
+	}
+
+	var steps []string
+	var bytes []int64
+	for _, entries := range []int{few, many} {
+		for len(l.state.s.Entries) < entries {
+			l.applyEntry(fmt.Sprintf("entry %d of some length, so that it would show", len(l.state.s.Entries)))
+		}
+
+		l.steps = nil
+		if err := l.persist(); err != nil {
+			t.Fatal(err)
+		}
+		if steps == nil {
+			steps = l.steps
+		}
+		if !slices.Equal(l.steps, steps) {
+			t.Errorf("steps %q with %d entries, %q with %d", steps, few, l.steps, entries)
+		}
+
+		files, err := os.ReadDir(l.snaps.dir)
+		if err != nil || len(files) != 1 {
+			t.Fatalf("%v in the snapshot directory, %v", files, err)
+		}
+
+		size, err := dirSize(l.snaps.dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		bytes = append(bytes, size)
+	}
+
+	if l.state.copies != 0 || len(steps) < 4 || bytes[1] > bytes[0]+16 {
+		t.Errorf("%d copies; %d bytes with %d entries, %d with %d; steps %q",
+			l.state.copies, bytes[0], few, bytes[1], many, steps)
+	}
+}
+
+// A follower that is far behind gets a snapshot while proofs are committed and the voters change: one is added,
+// promoted, and another is removed. The follower must then know the current voters.
+func TestSnapshot_DuringMembershipChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := 500 * time.Millisecond // duration of a snapshot's verification
+		c := newCluster(t, 5, func(id raft.ServerID, cfg *Config) {
+			withSmallSnapshots(id, cfg)
+			cfg.TrailingEntries = 40 // and eight times as many for the receiver of a snapshot
+			cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
+				<-time.After(slow)
+				return verifyFake(ctx, dir, progress)
+			}
+		})
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		behind, removed := c.others(l)[0], c.others(l)[1]
+		gone := l.current().Status().LastIndex
+		c.crash(behind)
+		c.proposeUntilSnapshot(l, "while away", gone+100)
+		stop := c.proposeInBackground(l)
+
+		opened, from := behind.stateOpenCount(), l.current().Status().LastIndex
+		c.restart(behind)
+		added := c.newNode("node-6")
+		voters := slices.Clone(c.ids)
+		c.nodes[added.id] = added
+		if err := c.newRegion(added).StartAsAdded(context.Background(), voters); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		r := l.current()
+		if err := errors.Join(r.AddNonvoter(ctx, added.id), r.AddVoter(ctx, added.id), r.RemoveServer(ctx, removed.id)); err != nil {
+			t.Fatal(err)
+		}
+		c.ids = append(c.ids, added.id)
+		check.Eventually(t, time.Minute, "both to catch up", func() bool {
+			last := l.current().Status().LastIndex
+			return behind.current().Status().LastIndex+20 > last && added.current().Status().LastIndex+20 > last
+		})
+		stop()
+		if went := l.current().Status().LastIndex - from; went < 100 {
+			t.Errorf("only %d entries went by: the test does not test", went)
+		}
+		if behind.stateOpenCount() < opened+2 || added.stateOpenCount() < 2 {
+			t.Errorf("%s opened %d states, %s %d: no snapshot was received",
+				behind.id, behind.stateOpenCount()-opened, added.id, added.stateOpenCount())
+		}
+		if err := removed.current().Close(); err != nil {
+			t.Error(err)
+		}
+		c.ids = slices.DeleteFunc(c.ids, func(id raft.ServerID) bool { return id == removed.id })
+		delete(c.nodes, removed.id)
+		c.awaitConvergence(20 * time.Second)
+		for _, n := range []*node{behind, added} {
+			var votes []raft.ServerID
+			for _, s := range n.current().Configuration().Servers {
+				if s.Suffrage == raft.Voter {
+					votes = append(votes, s.ID)
+				}
+			}
+
+			slices.Sort(votes)
+			if want := slices.Sorted(slices.Values(c.ids)); !slices.Equal(votes, want) {
+				t.Errorf("%s knows the voters %v, they are %v", n.id, votes, want)
+			}
+			if there, _ := exists(filepath.Join(n.dataDir, snapshotsName, pointerName)); !there {
+				t.Errorf("%s has no snapshot", n.id)
+			}
+		}
+		// The follower that caught up must count: without two of the others, there is only a majority with it.
+		var away []*node
+		for _, n := range c.others(l) {
+			if n != behind && n != added {
+				away = append(away, n)
+			}
+		}
+		for _, n := range away {
+			c.crash(n)
+		}
+		if err := l.propose(5*time.Second, "by those that were brought up"); err != nil {
+			t.Error(err)
+		}
+		for _, n := range away {
+			c.restart(n)
+		}
+		c.awaitConvergence(20 * time.Second)
+		c.stop()
+	})
+}
+
+// A few large entries must cause a snapshot like many small ones, and the log must stay within its limit of bytes.
+func TestSnapshot_IsTriggeredByLogBytes(t *testing.T) {
+	check.E2E(t)
+
+	synctest.Test(t, func(t *testing.T) {
+		const snapshotBytes, trailingBytes = 4 << 20, 2 << 20
+		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
+			cfg.SnapshotBytes, cfg.TrailingBytes = snapshotBytes, trailingBytes
+		})
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		text := strings.Repeat("x", 40<<10)
+		for i := range 500 { // 20 MB
+			if err := l.propose(5*time.Second, fmt.Sprint(i, text)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		c.awaitConvergence(10 * time.Second)
+		for _, n := range c.nodes {
+			check.Eventually(t, 10*time.Second, "snapshots at "+string(n.id), func() bool {
+				return n.current().Status().SnapshotIndex > 100
+			})
+			first, err1 := n.log.FirstIndex()
+			last, err2 := n.log.LastIndex()
+			if err := errors.Join(err1, err2); err != nil {
+				t.Fatal(err)
+			}
+
+			bytes := 0
+			for i := first; i <= last; i++ {
+				var log raft.Log
+				if err := n.log.GetLog(i, &log); err != nil {
+					t.Fatal(err)
+				}
+				bytes += len(log.Data)
+			}
+
+			if bytes > snapshotBytes+trailingBytes+2*sizeMarkBytes {
+				t.Errorf("the log of %s takes %d bytes, entries %d to %d", n.id, bytes, first, last)
+			}
+		}
+
+		c.stop()
+	})
 }

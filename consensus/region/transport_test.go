@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,18 +26,18 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// station is a libp2p host on loopback with a transport.
-type station struct {
+// testPeer is a libp2p host on loopback with a transport.
+type testPeer struct {
 	host  host.Host
 	id    raft.ServerID
 	trans *transport
 
-	mu      sync.Mutex
-	voters  map[raft.ServerID]bool // IDs that Admit accepts
-	refused []error
+	mu       sync.Mutex
+	voters   map[raft.ServerID]bool // IDs that Admit accepts
+	rejected []error
 }
 
-func (s *station) admit(from raft.ServerID, _ any) error {
+func (s *testPeer) admit(from raft.ServerID, _ any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.voters[from] {
@@ -45,10 +46,10 @@ func (s *station) admit(from raft.ServerID, _ any) error {
 	return nil
 }
 
-func (s *station) refusals() []error {
+func (s *testPeer) rejections() []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.refused)
+	return slices.Clone(s.rejected)
 }
 
 func newHost(t *testing.T) host.Host {
@@ -94,7 +95,8 @@ func accessFor(t *testing.T, ids ...peer.ID) *p2p.Access {
 	return a
 }
 
-func introduce(hosts ...host.Host) (ids []peer.ID) {
+// exchangeAddrs tells each host the addresses of the others, and returns their IDs.
+func exchangeAddrs(hosts ...host.Host) (ids []peer.ID) {
 	for _, a := range hosts {
 		ids = append(ids, a.ID())
 		for _, b := range hosts {
@@ -106,17 +108,17 @@ func introduce(hosts ...host.Host) (ids []peer.ID) {
 	return ids
 }
 
-func newStations(t *testing.T, count int) []*station {
+func newTestPeers(t *testing.T, count int) []*testPeer {
 	t.Helper()
 	var hosts []host.Host
 	for range count {
 		hosts = append(hosts, newHost(t))
 	}
 
-	ids := introduce(hosts...)
-	var stations []*station
+	ids := exchangeAddrs(hosts...)
+	var stations []*testPeer
 	for _, h := range hosts {
-		s := &station{host: h, id: raft.ServerID(h.ID().String()), voters: make(map[raft.ServerID]bool)}
+		s := &testPeer{host: h, id: raft.ServerID(h.ID().String()), voters: make(map[raft.ServerID]bool)}
 		for _, id := range ids {
 			s.voters[raft.ServerID(id.String())] = true
 		}
@@ -126,7 +128,7 @@ func newStations(t *testing.T, count int) []*station {
 			OnRefused: func(_ raft.ServerID, err error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				s.refused = append(s.refused, err)
+				s.rejected = append(s.rejected, err)
 			},
 		})
 
@@ -138,12 +140,12 @@ func newStations(t *testing.T, count int) []*station {
 	return stations
 }
 
-func header(s *station) raft.RPCHeader {
+func rpcHeader(s *testPeer) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(s.id), Addr: []byte(s.id)}
 }
 
-// answer answers the next RPC that the transport forwards, or fails if there is none.
-func (s *station) answer(t *testing.T, response any) any {
+// respond responds to the next RPC that the transport forwards, or fails if there is none.
+func (s *testPeer) respond(t *testing.T, response any) any {
 	t.Helper()
 	select {
 	case rpc := <-s.trans.Consumer():
@@ -160,10 +162,10 @@ func (s *station) answer(t *testing.T, response any) any {
 	}
 }
 
-func TestTransportKeepsPreVote(t *testing.T) {
+func TestTransport_ImplementsOptionalInterfaces(t *testing.T) {
 	check.E2E(t)
 
-	var trans raft.Transport = newStations(t, 1)[0].trans
+	var trans raft.Transport = newTestPeers(t, 1)[0].trans
 	if _, ok := trans.(raft.WithPreVote); !ok {
 		t.Error("raft would turn pre-vote off silently")
 	}
@@ -172,10 +174,10 @@ func TestTransportKeepsPreVote(t *testing.T) {
 	}
 }
 
-func TestTransportCarriesEveryRPC(t *testing.T) {
+func TestTransport_CarriesEveryRPC(t *testing.T) {
 	check.E2E(t)
 
-	s := newStations(t, 2)
+	s := newTestPeers(t, 2)
 	a, b := s[0], s[1]
 	to := raft.ServerAddress(b.id)
 	configuration := raft.EncodeConfiguration(raft.Configuration{
@@ -189,27 +191,27 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 	}{
 		"append": {&raft.AppendEntriesResponse{Success: true}, func() (bool, error) {
 			var resp raft.AppendEntriesResponse
-			err := a.trans.AppendEntries(b.id, to, &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &resp)
+			err := a.trans.AppendEntries(b.id, to, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &resp)
 			return resp.Success, err
 		}},
 		"vote": {&raft.RequestVoteResponse{Granted: true}, func() (bool, error) {
 			var resp raft.RequestVoteResponse
-			err := a.trans.RequestVote(b.id, to, &raft.RequestVoteRequest{RPCHeader: header(a), Term: 1}, &resp)
+			err := a.trans.RequestVote(b.id, to, &raft.RequestVoteRequest{RPCHeader: rpcHeader(a), Term: 1}, &resp)
 			return resp.Granted, err
 		}},
 		"pre-vote": {&raft.RequestPreVoteResponse{Granted: true}, func() (bool, error) {
 			var resp raft.RequestPreVoteResponse
-			err := a.trans.RequestPreVote(b.id, to, &raft.RequestPreVoteRequest{RPCHeader: header(a), Term: 1}, &resp)
+			err := a.trans.RequestPreVote(b.id, to, &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(a), Term: 1}, &resp)
 			return resp.Granted, err
 		}},
 		"timeout now": {&raft.TimeoutNowResponse{}, func() (bool, error) {
-			err := a.trans.TimeoutNow(b.id, to, &raft.TimeoutNowRequest{RPCHeader: header(a)}, &raft.TimeoutNowResponse{})
+			err := a.trans.TimeoutNow(b.id, to, &raft.TimeoutNowRequest{RPCHeader: rpcHeader(a)}, &raft.TimeoutNowResponse{})
 			return true, err
 		}},
 		"snapshot": {&raft.InstallSnapshotResponse{Success: true}, func() (bool, error) {
 			var resp raft.InstallSnapshotResponse
 			err := a.trans.InstallSnapshot(b.id, to, &raft.InstallSnapshotRequest{
-				RPCHeader: header(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1,
+				RPCHeader: rpcHeader(a), SnapshotVersion: 1, Term: 1, LastLogIndex: 1,
 				LastLogTerm: 1, Configuration: configuration, Size: int64(len(body)),
 			}, &resp, bytes.NewReader(body))
 			return resp.Success, err
@@ -220,7 +222,7 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 				return false, err
 			}
 			defer p.Close()
-			if _, err := p.AppendEntries(&raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{}); err != nil {
+			if _, err := p.AppendEntries(&raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &raft.AppendEntriesResponse{}); err != nil {
 				return false, err
 			}
 			answer := <-p.Consumer()
@@ -229,7 +231,7 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			done := make(chan struct{})
-			go func() { defer close(done); b.answer(t, call.response) }()
+			go func() { defer close(done); b.respond(t, call.response) }()
 			granted, err := call.do()
 			if err != nil || !granted {
 				t.Errorf("RPC = %v, %v; want it granted", granted, err)
@@ -238,134 +240,44 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 		})
 	}
 
-	if r := b.refusals(); len(r) > 0 {
+	if r := b.rejections(); len(r) > 0 {
 		t.Errorf("refused: %v", r)
 	}
 }
 
-func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
+func TestHeartbeat_BypassesFastPathHandler(t *testing.T) {
 	check.E2E(t)
 
-	s := newStations(t, 2)
+	s := newTestPeers(t, 2)
 	a, b := s[0], s[1]
 	b.trans.SetHeartbeatHandler(func(raft.RPC) { t.Error("a heartbeat went beside the main thread") })
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		// NetworkTransport considers this a heartbeat: it has no entries, no previous entry and no commit index.
-		if _, ok := b.answer(t, &raft.AppendEntriesResponse{Success: true}).(*raft.AppendEntriesRequest); !ok {
+		if _, ok := b.respond(t, &raft.AppendEntriesResponse{Success: true}).(*raft.AppendEntriesRequest); !ok {
 			t.Error("the heartbeat did not come through the consumer")
 		}
 	}()
 
 	var resp raft.AppendEntriesResponse
-	err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &resp)
+	err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &resp)
 	if err != nil || !resp.Success {
 		t.Errorf("heartbeat = %v, %v; want success", resp.Success, err)
 	}
 	<-done
 }
 
-func TestTransportRefuses(t *testing.T) {
+func TestTransport_RejectsNonVoters(t *testing.T) {
 	check.E2E(t)
 
-	s := newStations(t, 3)
-	a := s[0]
-	b := s[1]
-	other := s[2]
-	to := raft.ServerAddress(b.id)
-	send := func(h raft.RPCHeader, entries ...*raft.Log) error {
-		return a.trans.AppendEntries(b.id, to, &raft.AppendEntriesRequest{RPCHeader: h, Term: 1, Entries: entries}, &raft.AppendEntriesResponse{})
-	}
-	addressOnly := header(a)
-	addressOnly.Addr = []byte(other.id)
-	noName := header(a)
-	noName.ID = nil
-	for name, call := range map[string]func() error{
-		"another voter's name":    func() error { return send(header(other)) },
-		"another voter's address": func() error { return send(addressOnly) },
-		"no name":                 func() error { return send(noName) },
-		"a vote under another name": func() error {
-			return a.trans.RequestVote(b.id, to, &raft.RequestVoteRequest{RPCHeader: header(other), Term: 9}, &raft.RequestVoteResponse{})
-		},
-		"a pre-vote under another name": func() error {
-			return a.trans.RequestPreVote(b.id, to, &raft.RequestPreVoteRequest{RPCHeader: header(other), Term: 9}, &raft.RequestPreVoteResponse{})
-		},
-		"a takeover under another name": func() error {
-			return a.trans.TimeoutNow(b.id, to, &raft.TimeoutNowRequest{RPCHeader: header(other)}, &raft.TimeoutNowResponse{})
-		},
-		"a gap in the entries":     func() error { return send(header(a), &raft.Log{Index: 7}) },
-		"an entry of unknown type": func() error { return send(header(a), &raft.Log{Index: 1, Type: 77}) },
-		"a damaged configuration": func() error {
-			return send(header(a), &raft.Log{Index: 1, Type: raft.LogConfiguration, Data: []byte{0xc1}})
-		},
-		"a missing entry": func() error { return send(header(a), nil) },
-		"a snapshot of no version": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{
-				RPCHeader:    header(a),
-				Term:         1,
-				LastLogIndex: 1,
-				LastLogTerm:  1,
-			})
-		},
-		"a snapshot without voters": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{
-				RPCHeader:       header(a),
-				SnapshotVersion: 1,
-				Term:            1,
-				LastLogIndex:    1,
-				LastLogTerm:     1,
-			})
-		},
-		"a snapshot of a later term than the leader's": func() error {
-			return a.install(b, raft.InstallSnapshotRequest{
-				RPCHeader:       header(a),
-				SnapshotVersion: 1,
-				Term:            1,
-				LastLogIndex:    1,
-				LastLogTerm:     2,
-				Configuration: raft.EncodeConfiguration(
-					raft.Configuration{Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}}}),
-			})
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			before := len(b.refusals())
-			if err := call(); err == nil {
-				t.Error("it was answered")
-			} else if !strings.Contains(err.Error(), "rejected") && !strings.Contains(name, "snapshot") {
-				t.Errorf("it was answered with %v", err)
-			}
-
-			if len(b.refusals()) == before {
-				t.Error("it was not counted")
-			}
-
-			select {
-			case rpc := <-b.trans.Consumer():
-				t.Errorf("Raft was given %T", rpc.Command)
-			default:
-			}
-		})
-	}
-}
-
-func (s *station) install(to *station, req raft.InstallSnapshotRequest) error {
-	body := bytes.Repeat([]byte{1}, 1<<20)
-	req.Size = int64(len(body))
-	return s.trans.InstallSnapshot(to.id, raft.ServerAddress(to.id), &req, &raft.InstallSnapshotResponse{}, bytes.NewReader(body))
-}
-
-func TestOnlyVotersMaySend(t *testing.T) {
-	check.E2E(t)
-
-	s := newStations(t, 2)
+	s := newTestPeers(t, 2)
 	a, b := s[0], s[1]
 	send := func() error {
-		return a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{})
+		return a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &raft.AppendEntriesResponse{})
 	}
 	done := make(chan struct{})
-	go func() { defer close(done); b.answer(t, &raft.AppendEntriesResponse{Success: true}) }()
+	go func() { defer close(done); b.respond(t, &raft.AppendEntriesResponse{Success: true}) }()
 	if err := send(); err != nil {
 		t.Fatal(err)
 	}
@@ -377,7 +289,7 @@ func TestOnlyVotersMaySend(t *testing.T) {
 	if err := send(); err == nil {
 		t.Error("a former voter was answered on a stream that it had open")
 	}
-	if len(b.refusals()) == 0 {
+	if len(b.rejections()) == 0 {
 		t.Error("it was not counted")
 	}
 
@@ -395,14 +307,14 @@ func TestOnlyVotersMaySend(t *testing.T) {
 	}
 }
 
-func TestTransportClosesCleanly(t *testing.T) {
+func TestTransport_CloseEndsGoroutines(t *testing.T) {
 	check.E2E(t)
 
-	s := newStations(t, 2)
+	s := newTestPeers(t, 2)
 	a, b := s[0], s[1]
 	for range 4 {
 		go func() {
-			_ = a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{})
+			_ = a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &raft.AppendEntriesResponse{})
 		}()
 	}
 
@@ -411,21 +323,21 @@ func TestTransportClosesCleanly(t *testing.T) {
 	if rpc.Command == nil {
 		t.Fatal("nothing came")
 	}
-	if len(ours()) == 0 {
+	if len(transportGoroutines()) == 0 {
 		t.Fatal("no goroutines to end: the test does not test")
 	}
 	if err := errors.Join(a.trans.Close(), b.trans.Close()); err != nil {
 		t.Fatal(err)
 	}
 
-	check.Eventually(t, check.Patience, "the goroutines to end", func() bool { return len(ours()) == 0 })
+	check.Eventually(t, check.Patience, "the goroutines to end", func() bool { return len(transportGoroutines()) == 0 })
 	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrTransportShutdown) {
 		t.Errorf("after Close: %v", err)
 	}
 }
 
-// ours returns the stacks of the transport's goroutines.
-func ours() []string {
+// transportGoroutines returns the stacks of the transport's goroutines.
+func transportGoroutines() []string {
 	buffer := make([]byte, 4<<20)
 	var found []string
 	for _, stack := range strings.Split(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
@@ -436,13 +348,13 @@ func ours() []string {
 	return found
 }
 
-func TestKeepForgetsPeersThatLeft(t *testing.T) {
+func TestTransport_ClosesRemovedPeers(t *testing.T) {
 	check.E2E(t)
 
-	s := newStations(t, 2)
+	s := newTestPeers(t, 2)
 	a, b := s[0], s[1]
-	go b.answer(t, &raft.AppendEntriesResponse{Success: true})
-	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: header(a), Term: 1}, &raft.AppendEntriesResponse{}); err != nil {
+	go b.respond(t, &raft.AppendEntriesResponse{Success: true})
+	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{RPCHeader: rpcHeader(a), Term: 1}, &raft.AppendEntriesResponse{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -455,63 +367,11 @@ func TestKeepForgetsPeersThatLeft(t *testing.T) {
 	}
 }
 
-func TestUnansweredRequestsAreBounded(t *testing.T) {
-	n := newMemNet(0)
-	there, back := n.pipe("a", "b"), n.pipe("b", "a")
-	layer := &streamLayer{conns: make(map[*peerConn]struct{})}
-	c, err := layer.trackConn(&memConn{read: there, write: back}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	go func() {
-		chunk := make([]byte, 1<<20)
-		for range 2 * (rpcBytesMax >> 20) {
-			if _, err := there.write(chunk); err != nil {
-				return
-			}
-		}
-	}()
-
-	read, buffer := 0, make([]byte, 1<<20)
-	for err == nil {
-		var n int
-		n, err = c.Read(buffer)
-		read += n
-	}
-
-	if !errors.Is(err, errTooManyRequestBytes) || read > rpcBytesMax+len(buffer) {
-		t.Errorf("after %d bytes: %v", read, err)
-	}
-
-	_ = c.Close()
-	layer.handlers.Wait()
-}
-
-func TestCommitIndexStaysBehindWhatWasCompared(t *testing.T) {
-	for _, c := range []struct {
-		prev          uint64
-		entries       int
-		commit, after uint64
-	}{{80, 0, 85, 80}, {80, 3, 85, 83}, {80, 3, 82, 82}, {0, 0, 5, 0}} {
-		req := &raft.AppendEntriesRequest{PrevLogEntry: c.prev, LeaderCommitIndex: c.commit}
-		for i := range c.entries {
-			req.Entries = append(req.Entries, &raft.Log{Index: c.prev + 1 + uint64(i)})
-		}
-		if err := sanitizeAppendEntries(req); err != nil {
-			t.Fatal(err)
-		}
-		if req.LeaderCommitIndex != c.after {
-			t.Errorf("%+v: commit index %d", c, req.LeaderCommitIndex)
-		}
-	}
-}
-
-func TestBoundaryIsNeverSent(t *testing.T) {
+func TestTransport_NeverSendsBoundaryEntry(t *testing.T) {
 	check.E2E(t)
 
 	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 3, Type: boundaryType}}}
-	s := newStations(t, 1)[0]
+	s := newTestPeers(t, 1)[0]
 	if err := s.trans.AppendEntries("x", "x", req, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("sending a boundary entry = %v, want ErrLogNotFound", err)
 	}
@@ -522,7 +382,7 @@ func TestBoundaryIsNeverSent(t *testing.T) {
 
 func newPipelineForTest() *pipeline { return &pipeline{closed: make(chan struct{})} }
 
-func TestClosingNodeReportsNoRefusal(t *testing.T) {
+func TestTransport_ReportsNoRejectionDuringShutdown(t *testing.T) {
 	var reported []error
 	tr := &transport{}
 	tr.cfg.Logger = slog.New(slog.DiscardHandler)
@@ -534,3 +394,85 @@ func TestClosingNodeReportsNoRefusal(t *testing.T) {
 		t.Errorf("reported %v, want only %v", reported, errRejected)
 	}
 }
+
+// hashicorp/raft#695: NetworkTransport can handle heartbeats outside the main thread. That can change the term while a
+// leader appends an entry, which then has another leader's term. Two logs then differ at the same index and term. The
+// test provokes that with a changed transport, and shows that the real one is safe.
+func TestHeartbeat_CannotChangeTermDuringAppend(t *testing.T) {
+	for name, useFastPath := range map[string]bool{"main thread": false, "the way that raft takes if it can": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { runNextTermHeartbeat(t, useFastPath) })
+		})
+	}
+}
+
+// fastPathTransport enables the heartbeat fast path that the real transport ignores.
+type fastPathTransport struct{ *transport }
+
+func (b fastPathTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	if r, err := b.peerTransport("b"); err == nil {
+		r.trans.SetHeartbeatHandler(handle)
+	}
+}
+
+func runNextTermHeartbeat(t *testing.T, useFastPath bool) {
+	n := newMemNet(time.Millisecond)
+	admit := func(raft.ServerID, any) error { return nil }
+	ours := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
+	other := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
+	var transport raft.Transport = ours
+	if useFastPath {
+		transport = fastPathTransport{ours}
+	}
+	cfg := Config{Logger: slog.New(slog.DiscardHandler)}.withDefaults()
+	log := newLogStore(&watchedStore{backing: newFakeLog(), timeout: time.Minute, onFailure: func(err error) { t.Error(err) }}, func() bool { return true }, func(bool) {})
+	snapshots := raft.NewInmemSnapshotStore()
+	alone := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}
+	if err := raft.BootstrapCluster(cfg.raftConfig("a"), log, log, snapshots, transport, alone); err != nil {
+		t.Fatal(err)
+	}
+	leader, err := raft.NewRaft(cfg.raftConfig("a"), noopFSM{}, log, log, snapshots, transport)
+	if err != nil {
+		t.Fatal(err)
+	}
+	check.Eventually(t, 10*time.Second, "a to lead", func() bool {
+		return leader.Apply([]byte("first"), time.Second).Error() == nil
+	})
+	term := leader.CurrentTerm()
+
+	heartbeat := &raft.AppendEntriesRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("b"), Addr: []byte("b")},
+		Term:      term + 1,
+	}
+	var response raft.AppendEntriesResponse
+	if err := other.AppendEntries("a", "a", heartbeat, &response); err != nil || response.Term != term+1 {
+		t.Fatalf("the heartbeat of b: %+v, %v", response, err)
+	}
+	err = leader.Apply([]byte("second"), time.Second).Error()
+	last, lookErr := log.LastIndex()
+	var entry raft.Log
+	if err := errors.Join(lookErr, log.GetLog(last, &entry)); err != nil {
+		t.Fatal(err)
+	}
+	forged := entry.Term == term+1 && string(entry.Data) == "second"
+	switch {
+	case useFastPath && !forged:
+		t.Errorf("offered the way, raft appended %q in term %d (%v), which is right: the fault is gone, and so may its wrapper go",
+			entry.Data, entry.Term, err)
+	case !useFastPath && (err == nil || forged):
+		t.Errorf("a, which led in term %d, appended %q in term %d, which b leads: %v",
+			term, entry.Data, entry.Term, err)
+	}
+	if err := errors.Join(leader.Shutdown().Error(), ours.Close(), other.Close()); err != nil {
+		t.Error(err)
+	}
+}
+
+// noopFSM applies nothing.
+type noopFSM struct{}
+
+func (noopFSM) Apply(*raft.Log) any { return nil }
+
+func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none is asked for") }
+
+func (noopFSM) Restore(r io.ReadCloser) error { return r.Close() }

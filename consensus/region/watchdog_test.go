@@ -28,9 +28,9 @@ func TestWatchdog(t *testing.T) {
 	})
 }
 
-// TestWatchdogOfASuspendedProcess checks that the watchdog does not expire because the process was suspended for longer
-// than the limit.
-func TestWatchdogOfASuspendedProcess(t *testing.T) {
+// TestWatchdog_IgnoresProcessSuspension checks that the watchdog does not expire because the process was suspended for
+// longer than the limit.
+func TestWatchdog_IgnoresProcessSuspension(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	const limit, child = 2 * time.Second, "REGION_TEST_SUSPENDED"
@@ -48,7 +48,7 @@ func TestWatchdogOfASuspendedProcess(t *testing.T) {
 		}
 	}
 
-	c := exec.Command(os.Args[0], "-test.run=^TestWatchdogOfASuspendedProcess$")
+	c := exec.Command(os.Args[0], "-test.run=^TestWatchdog_IgnoresProcessSuspension$")
 	c.Env = append(os.Environ(), child+"=1")
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // otherwise it gets SIGHUP if the shell that started the tests ends during the pause
 	in, err := c.StdinPipe()

@@ -2,6 +2,8 @@ package region
 
 import (
 	"context"
+	"errors"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,8 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// slowVerification returns a cluster in which the verification of a snapshot takes slow milliseconds.
-func slowVerification(t *testing.T, slow *atomic.Int64) *cluster {
+// newSlowVerificationCluster returns a cluster in which the verification of a snapshot takes slow milliseconds.
+func newSlowVerificationCluster(t *testing.T, slow *atomic.Int64) *cluster {
 	t.Helper()
 	return newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
 		cfg.SnapshotEntries = 50
@@ -36,13 +38,13 @@ func slowVerification(t *testing.T, slow *atomic.Int64) *cluster {
 
 // While a voter receives and verifies a snapshot, many more entries are committed than the log normally keeps. The
 // voter must still catch up with this one snapshot, and not need another one each time.
-func TestAReceiverIsNotOutrun(t *testing.T) {
+func TestSnapshotReceiver_CatchesUpWithOneSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &atomic.Int64{}
-		c := slowVerification(t, slow)
+		c := newSlowVerificationCluster(t, slow)
 		c.start()
-		l := c.leader(10 * time.Second)
-		stop := c.stream(l)
+		l := c.awaitLeader(10 * time.Second)
+		stop := c.proposeInBackground(l)
 		away := c.others(l)[0]
 		c.crash(away)
 		gone := l.current().Status().LastIndex
@@ -51,7 +53,7 @@ func TestAReceiverIsNotOutrun(t *testing.T) {
 		})
 
 		slow.Store(8_000)
-		opened, from := away.opens(), l.current().Status().LastIndex
+		opened, from := away.stateOpenCount(), l.current().Status().LastIndex
 		c.restart(away)
 		check.Eventually(t, time.Minute, "the voter to catch up", func() bool {
 			return away.current().Status().LastIndex+20 > l.current().Status().LastIndex
@@ -59,7 +61,7 @@ func TestAReceiverIsNotOutrun(t *testing.T) {
 		if went := l.current().Status().LastIndex - from; went < 1000 {
 			t.Errorf("only %d entries went by: the test does not test", went)
 		}
-		if got := away.opens() - opened - 1; got != 1 {
+		if got := away.stateOpenCount() - opened - 1; got != 1 {
 			t.Errorf("it was sent %d snapshots, want 1", got)
 		}
 		// The entries that were kept for the voter must be removed after it has caught up.
@@ -68,22 +70,22 @@ func TestAReceiverIsNotOutrun(t *testing.T) {
 			return err == nil && first+1000 > l.current().Status().LastIndex
 		})
 		stop()
-		c.agree(time.Minute)
+		c.awaitConvergence(time.Minute)
 		c.stop()
 	})
 }
 
 // A voter must continue to vote while it verifies a snapshot. Together with another voter, it can elect a leader.
-func TestAReceiverVotes(t *testing.T) {
+func TestSnapshotReceiver_VotesDuringVerification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &atomic.Int64{}
-		c := slowVerification(t, slow)
+		c := newSlowVerificationCluster(t, slow)
 		c.start()
-		l := c.leader(10 * time.Second)
+		l := c.awaitLeader(10 * time.Second)
 		away, third := c.others(l)[0], c.others(l)[1]
 		c.crash(away)
 		gone := l.current().Status().LastIndex
-		c.fill(l, "while away", gone+200)
+		c.proposeUntilSnapshot(l, "while away", gone+200)
 		slow.Store(time.Hour.Milliseconds())
 		c.restart(away)
 		verifying := func() bool { return strings.Contains(away.current().Status().Receiving, "ledger, 1 of 2") }
@@ -98,13 +100,48 @@ func TestAReceiverVotes(t *testing.T) {
 		}
 		// The new leader sends its own snapshot, which cancels the old leader's.
 		check.Eventually(t, time.Minute, "the voter to catch up", func() bool {
-			return slices.Equal(away.fake().entries(), third.fake().entries())
+			return slices.Equal(away.fakeState().entries(), third.fakeState().entries())
 		})
 		if s := away.current().Status(); s.Receiving != "" {
 			t.Errorf("after it caught up, its status says: %s", s.Receiving)
 		}
 		c.restart(l)
-		c.agree(time.Minute)
+		c.awaitConvergence(time.Minute)
 		c.stop()
 	})
+}
+
+func TestSnapshotReceiver_RejectsDamagedStream(t *testing.T) {
+	stream, index, _ := newSnapshotStream(t)
+	poisoned := newSnapshotRig(t, t.TempDir(), "poison")
+	if err := errors.Join(poisoned.open(), poisoned.persist()); err != nil {
+		t.Fatal(err)
+	}
+
+	flipped := slices.Clone(stream)
+	flipped[len(flipped)-40] ^= 1
+	for name, bad := range map[string][]byte{
+		"short":           stream[:len(stream)-1],
+		"half":            stream[:len(stream)/2],
+		"long":            append(slices.Clone(stream), 0),
+		"bit flipped":     flipped,
+		"not a snapshot":  []byte("GET / HTTP/1.1\r\n\r\n                                  "),
+		"wrong state":     poisoned.readStream(),
+		"nothing of it":   nil,
+		"no files":        stream[:streamHeaderBytes],
+		"claims too much": append([]byte(streamMagic), append([]byte{0, 0, 0, 0, 0, 0, 1, 0}, stream[streamHeaderBytes:]...)...),
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newSnapshotRig(t, t.TempDir(), "a", "b")
+			if err := l.open(); err != nil {
+				t.Fatal(err)
+			}
+			if err := l.receiveAndSwap(index, bad); err == nil {
+				t.Error("it was taken")
+			}
+			if left, err := os.ReadDir(l.snaps.dir); err != nil || len(left) > 0 {
+				t.Errorf("it left %v (%v)", left, err)
+			}
+		})
+	}
 }

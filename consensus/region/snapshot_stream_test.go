@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 )
 
@@ -22,7 +21,7 @@ func writeFiles(t testing.TB, dir string, files map[string][]byte) {
 	}
 }
 
-func packed(t testing.TB, applied uint64, files map[string][]byte) []byte {
+func packFiles(t testing.TB, applied uint64, files map[string][]byte) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	writeFiles(t, dir, files)
@@ -41,12 +40,12 @@ func packed(t testing.TB, applied uint64, files map[string][]byte) []byte {
 	return b
 }
 
-func TestStreamCarriesADirectory(t *testing.T) {
+func TestSnapshotStream_RoundTrip(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		files := rapid.MapOfN(rapid.StringMatching(`[A-Za-z0-9_][A-Za-z0-9._-]{0,20}`), rapid.SliceOfN(rapid.Byte(), 0, 4000), 1, 8)
 		dirs := files.Draw(r, "files")
 		applied := rapid.Uint64().Draw(r, "applied")
-		stream := packed(t, applied, dirs)
+		stream := packFiles(t, applied, dirs)
 		to := t.TempDir()
 		whole := bytes.NewReader(stream)
 		got, err := unpack(readerFunc(func(b []byte) (int, error) {
@@ -67,7 +66,7 @@ func TestStreamCarriesADirectory(t *testing.T) {
 	})
 }
 
-func TestPackerRefusesWhatItCannotCarry(t *testing.T) {
+func TestPacker_RejectsUnsupportedFiles(t *testing.T) {
 	empty := t.TempDir()
 	nested := t.TempDir()
 	odd := t.TempDir()
@@ -98,7 +97,7 @@ func TestPackerRefusesWhatItCannotCarry(t *testing.T) {
 	_ = p.Close()
 }
 
-func TestUnpackerBounds(t *testing.T) {
+func TestUnpacker_RejectsUnsafeNamesAndSizes(t *testing.T) {
 	file := func(name string, size uint64) []byte {
 		b := append([]byte{byte(len(name))}, name...)
 		for i := 7; i >= 0; i-- {
@@ -134,7 +133,7 @@ func TestUnpackerBounds(t *testing.T) {
 }
 
 func FuzzUnpacker(f *testing.F) {
-	good := packed(f, 7, map[string][]byte{
+	good := packFiles(f, 7, map[string][]byte{
 		"MANIFEST-000001": []byte("abc"),
 		"000002.sst":      bytes.Repeat([]byte{7}, 300),
 	})
@@ -159,75 +158,4 @@ func FuzzUnpacker(f *testing.F) {
 			t.Errorf("%d bytes became %d (%v)", len(b), len(again), err)
 		}
 	})
-}
-
-func somePointer() *snapshotPointer {
-	return &snapshotPointer{
-		Index:              9,
-		Term:               2,
-		ConfigurationIndex: 3,
-		Applied:            8,
-		StateBytes:         77,
-		Configuration: raft.Configuration{
-			Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b", Suffrage: raft.Nonvoter}},
-		},
-	}
-}
-
-func FuzzPointer(f *testing.F) {
-	good, err := somePointer().encode()
-	if err != nil {
-		f.Fatal(err)
-	}
-
-	f.Add(good)
-	f.Add(good[:len(good)-1])
-	f.Fuzz(func(t *testing.T, b []byte) {
-		p, err := decodePointer(b)
-		if err != nil {
-			return
-		}
-		again, err := p.encode()
-		if err != nil || !bytes.Equal(again, b) {
-			t.Errorf("%x became %x (%v)", b, again, err)
-		}
-	})
-}
-
-func TestPointerIsChecked(t *testing.T) {
-	good, err := somePointer().encode()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	p, err := decodePointer(good)
-	if err != nil || p.Index != 9 || p.Applied != 8 || len(p.Configuration.Servers) != 2 || p.Configuration.Servers[1].Suffrage != raft.Nonvoter {
-		t.Errorf("decodePointer = %+v, %v; want index 9, applied 8, and a non-voter as the second of 2 servers", p, err)
-	}
-
-	for i := range good {
-		bad := bytes.Clone(good)
-		bad[i] ^= 1
-		if _, err := decodePointer(bad); err == nil {
-			t.Errorf("a pointer with byte %d changed was taken", i)
-		}
-	}
-
-	for name, change := range map[string]func(*snapshotPointer){
-		"no index":                func(p *snapshotPointer) { p.Index = 0 },
-		"state beyond it":         func(p *snapshotPointer) { p.Applied = 10 },
-		"no servers":              func(p *snapshotPointer) { p.Configuration.Servers = nil },
-		"a later configuration":   func(p *snapshotPointer) { p.ConfigurationIndex = 10 },
-		"a server without a name": func(p *snapshotPointer) { p.Configuration.Servers[0].ID = "" },
-	} {
-		p := somePointer()
-		change(p)
-		b, err := p.encode()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := decodePointer(b); err == nil {
-			t.Errorf("%s: it was taken", name)
-		}
-	}
 }

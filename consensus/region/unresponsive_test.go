@@ -14,39 +14,39 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// written collects log messages.
-type written struct {
+// logBuffer collects log messages.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (w *written) Write(p []byte) (int, error) {
+func (w *logBuffer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.text.Write(p)
 }
 
-func (w *written) take() string {
+func (w *logBuffer) take() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	defer w.text.Reset()
 	return w.text.String()
 }
 
-// TestAVoterThatIsDownFillsNoLog checks that the leader logs once that a voter is down, repeats it rarely, and logs
-// once that it is back. Raft itself would log about 40 KB a minute.
-func TestAVoterThatIsDownFillsNoLog(t *testing.T) {
+// TestUnresponsiveVoters_LogsOutageRarely checks that the leader logs once that a voter is down, repeats it rarely, and
+// logs once that it is back. Raft itself would log about 40 KB a minute.
+func TestUnresponsiveVoters_LogsOutageRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		logs := map[raft.ServerID]*written{}
+		logs := map[raft.ServerID]*logBuffer{}
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
 			if logs[id] == nil {
-				logs[id] = &written{}
+				logs[id] = &logBuffer{}
 			}
 			cfg.Logger = slog.New(slog.NewTextHandler(logs[id], nil))
 		})
 
 		c.start()
-		leader := c.leader(10 * time.Second)
+		leader := c.awaitLeader(10 * time.Second)
 		down := c.others(leader)[0]
 		logs[leader.id].take()
 		c.crash(down)

@@ -3,14 +3,9 @@ package region
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"io"
 	stdnet "net"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +14,115 @@ import (
 
 	"github.com/bizra/bizra/test/kit/check"
 )
+
+func TestCheckRPC_RejectsForgedAndMalformedRequests(t *testing.T) {
+	check.E2E(t)
+
+	s := newTestPeers(t, 3)
+	a := s[0]
+	b := s[1]
+	other := s[2]
+	to := raft.ServerAddress(b.id)
+	send := func(h raft.RPCHeader, entries ...*raft.Log) error {
+		return a.trans.AppendEntries(b.id, to, &raft.AppendEntriesRequest{RPCHeader: h, Term: 1, Entries: entries}, &raft.AppendEntriesResponse{})
+	}
+	addressOnly := rpcHeader(a)
+	addressOnly.Addr = []byte(other.id)
+	noName := rpcHeader(a)
+	noName.ID = nil
+	for name, call := range map[string]func() error{
+		"another voter's name":    func() error { return send(rpcHeader(other)) },
+		"another voter's address": func() error { return send(addressOnly) },
+		"no name":                 func() error { return send(noName) },
+		"a vote under another name": func() error {
+			return a.trans.RequestVote(b.id, to, &raft.RequestVoteRequest{RPCHeader: rpcHeader(other), Term: 9}, &raft.RequestVoteResponse{})
+		},
+		"a pre-vote under another name": func() error {
+			return a.trans.RequestPreVote(b.id, to, &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(other), Term: 9}, &raft.RequestPreVoteResponse{})
+		},
+		"a takeover under another name": func() error {
+			return a.trans.TimeoutNow(b.id, to, &raft.TimeoutNowRequest{RPCHeader: rpcHeader(other)}, &raft.TimeoutNowResponse{})
+		},
+		"a gap in the entries":     func() error { return send(rpcHeader(a), &raft.Log{Index: 7}) },
+		"an entry of unknown type": func() error { return send(rpcHeader(a), &raft.Log{Index: 1, Type: 77}) },
+		"a damaged configuration": func() error {
+			return send(rpcHeader(a), &raft.Log{Index: 1, Type: raft.LogConfiguration, Data: []byte{0xc1}})
+		},
+		"a missing entry": func() error { return send(rpcHeader(a), nil) },
+		"a snapshot of no version": func() error {
+			return a.sendSnapshot(b, raft.InstallSnapshotRequest{
+				RPCHeader:    rpcHeader(a),
+				Term:         1,
+				LastLogIndex: 1,
+				LastLogTerm:  1,
+			})
+		},
+		"a snapshot without voters": func() error {
+			return a.sendSnapshot(b, raft.InstallSnapshotRequest{
+				RPCHeader:       rpcHeader(a),
+				SnapshotVersion: 1,
+				Term:            1,
+				LastLogIndex:    1,
+				LastLogTerm:     1,
+			})
+		},
+		"a snapshot of a later term than the leader's": func() error {
+			return a.sendSnapshot(b, raft.InstallSnapshotRequest{
+				RPCHeader:       rpcHeader(a),
+				SnapshotVersion: 1,
+				Term:            1,
+				LastLogIndex:    1,
+				LastLogTerm:     2,
+				Configuration: raft.EncodeConfiguration(
+					raft.Configuration{Servers: []raft.Server{{ID: a.id, Address: raft.ServerAddress(a.id)}}}),
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before := len(b.rejections())
+			if err := call(); err == nil {
+				t.Error("it was answered")
+			} else if !strings.Contains(err.Error(), "rejected") && !strings.Contains(name, "snapshot") {
+				t.Errorf("it was answered with %v", err)
+			}
+
+			if len(b.rejections()) == before {
+				t.Error("it was not counted")
+			}
+
+			select {
+			case rpc := <-b.trans.Consumer():
+				t.Errorf("Raft was given %T", rpc.Command)
+			default:
+			}
+		})
+	}
+}
+
+func (s *testPeer) sendSnapshot(to *testPeer, req raft.InstallSnapshotRequest) error {
+	body := bytes.Repeat([]byte{1}, 1<<20)
+	req.Size = int64(len(body))
+	return s.trans.InstallSnapshot(to.id, raft.ServerAddress(to.id), &req, &raft.InstallSnapshotResponse{}, bytes.NewReader(body))
+}
+
+func TestSanitizeAppendEntries_LimitsCommitIndex(t *testing.T) {
+	for _, c := range []struct {
+		prev          uint64
+		entries       int
+		commit, after uint64
+	}{{80, 0, 85, 80}, {80, 3, 85, 83}, {80, 3, 82, 82}, {0, 0, 5, 0}} {
+		req := &raft.AppendEntriesRequest{PrevLogEntry: c.prev, LeaderCommitIndex: c.commit}
+		for i := range c.entries {
+			req.Entries = append(req.Entries, &raft.Log{Index: c.prev + 1 + uint64(i)})
+		}
+		if err := sanitizeAppendEntries(req); err != nil {
+			t.Fatal(err)
+		}
+		if req.LeaderCommitIndex != c.after {
+			t.Errorf("%+v: commit index %d", c, req.LeaderCommitIndex)
+		}
+	}
+}
 
 // FuzzConfiguration decodes configurations from log entries and snapshots.
 func FuzzConfiguration(f *testing.F) {
@@ -39,56 +143,6 @@ func FuzzConfiguration(f *testing.F) {
 	})
 }
 
-// FuzzAddedMark decodes the file that lists who may send entries to a new node.
-func FuzzAddedMark(f *testing.F) {
-	good, err := json.Marshal(addedMarker{[]raft.ServerID{"a", "b"}})
-	if err != nil {
-		f.Fatal(err)
-	}
-
-	f.Add(good)
-	f.Add([]byte(`{}`))
-	f.Add([]byte(`null`))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if mark, err := parseAddedMarker(b); err == nil && len(mark.Senders) == 0 {
-			t.Fatal("a mark that names nobody was taken")
-		}
-	})
-}
-
-func FuzzVoteRecord(f *testing.F) {
-	f.Add([]byte(`{"writes":3,"values":{"CurrentTerm":"AAAAAAAAAAc="}}`))
-	f.Add([]byte(`null`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		stored := binary.BigEndian.AppendUint32(slices.Clone(text), checksum(text))
-		_, _ = parseVoteRecord(stored)
-
-		stored[len(stored)/2] ^= 1
-		if _, err := parseVoteRecord(stored); err == nil {
-			t.Fatal("a record with a flipped bit was accepted")
-		}
-	})
-}
-
-// FuzzMarks checks that the file of the marks opens whatever it holds, and can then be raised.
-func FuzzMarks(f *testing.F) {
-	f.Add([]byte{})
-	f.Add(append(make([]byte, 8), bytes.Repeat([]byte{0xff}, 9)...))
-	f.Fuzz(func(t *testing.T, content []byte) {
-		path := filepath.Join(t.TempDir(), "marks")
-		check.NoError(t, os.WriteFile(path, content, 0o600))
-
-		marks := check.Must(openMarks(path))
-		check.NoError(t, errors.Join(marks.raise(markVoteWrites, 7), marks.close()))
-
-		again := check.Must(openMarks(path))
-		defer again.close()
-		if got := again.atOpen[markVoteWrites]; got != 7 {
-			t.Errorf("the raised mark is %d, want 7", got)
-		}
-	})
-}
-
 // rpcStreams returns what a transport writes for each RPC.
 func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) error) (streams [][]byte) {
 	f.Helper()
@@ -102,7 +156,7 @@ func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) e
 	for _, s := range send {
 		came := make(chan []byte, 1)
 		(&memNode{net, "sink"}).Serve(func(_ raft.ServerID, c stdnet.Conn) {
-			b, _ := io.ReadAll(c) // until the sender stops waiting for an answer
+			b, _ := io.ReadAll(c) // until the sender stops waiting for a response
 			came <- b
 		})
 		if err := s(sender); err == nil {
@@ -120,7 +174,7 @@ func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) e
 }
 
 // FuzzRaftStream checks that any input from a voter gives only valid RPCs with its own name, and that the stream ends
-// or gets an answer. The test does not cover other lies, because the voters of a region trust each other.
+// or gets a response. The test does not cover other lies, because the voters of a region trust each other.
 func FuzzRaftStream(f *testing.F) {
 	from := raft.ServerID("voter")
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)}

@@ -25,7 +25,7 @@ import (
 // The test fails if it did less than this.
 const (
 	linearOperations    = 2_500 // BIZRA_OPERATIONS changes it
-	linearLeast         = 2_000
+	linearOperationsMin = 2_000
 	linearPause         = 50 * time.Millisecond // of a client between operations, on average; none if BIZRA_OPERATIONS is set
 	linearClients       = 16
 	linearLeaderChanges = 5
@@ -39,11 +39,11 @@ const (
 
 // linearRun is a region under load and faults, and the history of its clients' operations.
 type linearRun struct {
-	c      *realRegion
-	cuts   *cuts
-	target int
-	pause  time.Duration // of a client between operations, on average
-	stale  bool          // read from any node, which the test must detect
+	c          *realCluster
+	partitions *partitions
+	target     int
+	pause      time.Duration // of a client between operations, on average
+	stale      bool          // read from any node, which the test must detect
 
 	began   time.Time
 	stop    atomic.Bool
@@ -79,19 +79,19 @@ type pendingStep struct {
 
 func newLinearRun(t *testing.T, target int) *linearRun {
 	l := &linearRun{
-		cuts:    newCuts(),
-		target:  target,
-		began:   time.Now(),
-		history: map[string][]porcupine.Operation{},
-		faults:  map[string]int{},
+		partitions: newPartitions(),
+		target:     target,
+		began:      time.Now(),
+		history:    map[string][]porcupine.Operation{},
+		faults:     map[string]int{},
 	}
 
 	for i := range l.sessions {
-		l.renew(i)
+		l.replaceSession(i)
 	}
 
-	l.c = newReal(t, func(n *realNode, cfg *Config) {
-		cfg.Network = &cutNetwork{cfg.Network, l.cuts}
+	l.c = newRealCluster(t, func(n *realNode, cfg *Config) {
+		cfg.Network = &partitionedNetwork{cfg.Network, l.partitions}
 		cfg.HeartbeatTimeout = 500 * time.Millisecond
 		cfg.ElectionTimeout = 500 * time.Millisecond
 		cfg.LeaseTimeout = 400 * time.Millisecond
@@ -107,13 +107,13 @@ func newLinearRun(t *testing.T, target int) *linearRun {
 	return l
 }
 
-func (l *linearRun) renew(slot int) {
+func (l *linearRun) replaceSession(slot int) {
 	l.opened++
 	l.sessions[slot] = linearSession{id: fmt.Sprintf("s-%d", l.opened)}
 }
 
-// session returns one of the current sessions at random.
-func (l *linearRun) session(rng *rand.Rand) (slot int, id string) {
+// randomSession returns one of the current sessions at random.
+func (l *linearRun) randomSession(rng *rand.Rand) (slot int, id string) {
 	slot = rng.IntN(linearSessions)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,7 +139,7 @@ func (l *linearRun) record(session string, op porcupine.Operation) {
 			if s := &l.sessions[slot]; s.id == session {
 				s.steps++
 				if s.steps == linearSessionSteps {
-					l.renew(slot)
+					l.replaceSession(slot)
 				}
 			}
 		}
@@ -148,8 +148,9 @@ func (l *linearRun) record(session string, op porcupine.Operation) {
 	}
 }
 
-// caller is a client. It extends the last state of each session that it has seen, even if another client was faster.
-type caller struct {
+// linearClient is a client. It extends the last state of each session that it has seen, even if another client was
+// faster.
+type linearClient struct {
 	l      *linearRun
 	number int
 	rng    *rand.Rand
@@ -158,8 +159,8 @@ type caller struct {
 	known  map[string]linear.Tip
 }
 
-func (l *linearRun) caller(number int, seed uint64) *caller {
-	c := &caller{
+func (l *linearRun) newClient(number int, seed uint64) *linearClient {
+	c := &linearClient{
 		l: l, number: number, rng: rand.New(rand.NewPCG(seed, uint64(number))), known: map[string]linear.Tip{},
 		agent: l.c.fed.Agent(fmt.Sprintf("client-%d", number), 0),
 	}
@@ -171,8 +172,8 @@ func (l *linearRun) caller(number int, seed uint64) *caller {
 	return c
 }
 
-// node usually returns the node that claims to be the leader, and sometimes another one, which must refuse.
-func (c *caller) node() *Region {
+// pickNode usually returns the node that claims to be the leader, and sometimes another one, which must refuse.
+func (c *linearClient) pickNode() *Region {
 	nodes := c.l.c.nodes
 	for range 50 {
 		r := nodes[c.rng.IntN(len(nodes))].current()
@@ -184,22 +185,22 @@ func (c *caller) node() *Region {
 	return nodes[c.rng.IntN(len(nodes))].current()
 }
 
-func (c *caller) run() {
+func (c *linearClient) run() {
 	for !c.l.stop.Load() {
 		<-time.After(time.Duration(2 * c.rng.Float64() * float64(c.l.pause)))
-		_, id := c.l.session(c.rng)
+		_, id := c.l.randomSession(c.rng)
 		if tip, ok := c.known[id]; ok && c.rng.IntN(10) < 7 {
-			c.step(id, tip)
+			c.proposeChain(id, tip)
 		} else {
 			c.read(id)
 		}
 	}
 }
 
-func (c *caller) read(id string) {
+func (c *linearClient) read(id string) {
 	op := porcupine.Operation{ClientId: c.number, Input: linear.Input{Read: true}, Call: c.l.now()}
 	var tip linear.Tip
-	look := func(s StateMachine) error {
+	readTip := func(s StateMachine) error {
 		v, err := s.View()
 		if err != nil {
 			return err
@@ -224,9 +225,9 @@ func (c *caller) read(id string) {
 	var err error
 	if c.l.stale {
 		nodes := c.l.c.nodes
-		err = nodes[c.rng.IntN(len(nodes))].current().ReadStale(look)
+		err = nodes[c.rng.IntN(len(nodes))].current().ReadStale(readTip)
 	} else {
-		err = c.node().Read(ctx, look)
+		err = c.pickNode().Read(ctx, readTip)
 	}
 
 	if err != nil {
@@ -238,9 +239,9 @@ func (c *caller) read(id string) {
 	c.known[id] = tip
 }
 
-// step signs a chain and proposes it in parts, whatever becomes of them. So a part can be lost, and another client can
-// get in between.
-func (c *caller) step(id string, tip linear.Tip) {
+// proposeChain signs a chain and proposes it in parts, whatever becomes of them. So a part can be lost, and another
+// client can get in between.
+func (c *linearClient) proposeChain(id string, tip linear.Tip) {
 	c.agent.NowMillis = time.Now().UnixMilli()
 	chain := linear.Chain(c.agent, map[string]any{"region": "a", "session": id, "agents": c.others}, tip, 1+c.rng.IntN(linearChainMax))
 	for part := range slices.Chunk(chain, 1+c.rng.IntN(linearChainMax)) {
@@ -249,7 +250,7 @@ func (c *caller) step(id string, tip linear.Tip) {
 }
 
 // propose proposes steps in one Raft entry, which makes them one operation.
-func (c *caller) propose(id string, steps []linear.Step) {
+func (c *linearClient) propose(id string, steps []linear.Step) {
 	var proofs [][]byte
 	for _, s := range steps {
 		proofs = append(proofs, s.Envelope.Canonical())
@@ -259,11 +260,11 @@ func (c *caller) propose(id string, steps []linear.Step) {
 	unknown := false
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		receipts, err := propose(ctx, c.node(), proofs...)
+		receipts, err := propose(ctx, c.pickNode(), proofs...)
 		cancel()
 		switch {
 		case err == nil:
-			c.decided(id, op, steps, receipts)
+			c.recordOutcome(id, op, steps, receipts)
 			return
 		case errors.Is(err, ErrNotCommitted) && !unknown:
 			return // it had no effect
@@ -286,7 +287,8 @@ func (c *caller) propose(id string, steps []linear.Step) {
 	}
 }
 
-func (c *caller) decided(id string, op porcupine.Operation, steps []linear.Step, receipts []fsm.Receipt) {
+// recordOutcome checks that the receipts of a chain are consistent, and adds the operation to the history.
+func (c *linearClient) recordOutcome(id string, op porcupine.Operation, steps []linear.Step, receipts []fsm.Receipt) {
 	first, last := &receipts[0], &receipts[len(receipts)-1]
 	won, ok := linear.OutcomeOf(first)
 	for i := range receipts {
@@ -311,18 +313,18 @@ func (c *caller) decided(id string, op porcupine.Operation, steps []linear.Step,
 	}
 }
 
-// enroll registers the agent of every client with a first proof.
-func (l *linearRun) enroll(callers []*caller) {
-	leader := l.c.leader()
+// registerAgents registers the agent of every client with a first proof.
+func (l *linearRun) registerAgents(callers []*linearClient) {
+	leader := l.c.awaitLeader()
 	for _, c := range callers {
-		l.c.submit(leader, c.agent, fmt.Sprintf("warm-%d", c.number))
+		l.c.mustOpenSession(leader, c.agent, fmt.Sprintf("warm-%d", c.number))
 	}
 }
 
-// settle looks up steps with an unknown outcome in the ledger. A step that is not there had no effect. Any other step
-// may have taken effect at any time after its call.
-func (l *linearRun) settle() (settled int) {
-	leader := l.c.leader()
+// resolvePending looks up steps with an unknown outcome in the ledger. A step that is not there had no effect. Any
+// other step may have taken effect at any time after its call.
+func (l *linearRun) resolvePending() (settled int) {
+	leader := l.c.awaitLeader()
 	err := leader.current().Read(l.c.t.Context(), func(s StateMachine) error {
 		v, err := s.View()
 		if err != nil {
@@ -355,8 +357,8 @@ func (l *linearRun) settle() (settled int) {
 	return settled
 }
 
-// check checks every session with porcupine and returns the first one that is not linearizable.
-func (l *linearRun) check() (session string, result porcupine.CheckResult) {
+// checkHistory checks every session with porcupine and returns the first one that is not linearizable.
+func (l *linearRun) checkHistory() (session string, result porcupine.CheckResult) {
 	for id, ops := range l.history {
 		if result := linear.Explained(ops, linearCheckLimit); result != porcupine.Ok {
 			return id, result
@@ -365,8 +367,8 @@ func (l *linearRun) check() (session string, result porcupine.CheckResult) {
 	return "", porcupine.Ok
 }
 
-// show writes a picture of a history that is not linearizable.
-func (l *linearRun) show(session string) {
+// visualizeHistory writes a picture of a history that is not linearizable.
+func (l *linearRun) visualizeHistory(session string) {
 	_, info := porcupine.CheckOperationsVerbose(linear.Model(), l.history[session], linearCheckLimit)
 	f, err := os.CreateTemp("", "bizra-history-*.html")
 	if err != nil {
@@ -391,8 +393,8 @@ func TestLinearizable(t *testing.T) {
 	target, pause := linearOperations, linearPause
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
 		n, err := strconv.Atoi(text)
-		if err != nil || n < linearLeast {
-			t.Fatalf("BIZRA_OPERATIONS=%q: a number of at least %d", text, linearLeast)
+		if err != nil || n < linearOperationsMin {
+			t.Fatalf("BIZRA_OPERATIONS=%q: a number of at least %d", text, linearOperationsMin)
 		}
 		target, pause = n, 0
 	}
@@ -400,42 +402,42 @@ func TestLinearizable(t *testing.T) {
 	seed := check.Seed(t)
 	l := newLinearRun(t, target)
 	l.pause = pause
-	callers := make([]*caller, linearClients)
+	callers := make([]*linearClient, linearClients)
 	for i := range callers {
-		callers[i] = l.caller(i, seed)
+		callers[i] = l.newClient(i, seed)
 	}
 
-	l.enroll(callers)
+	l.registerAgents(callers)
 	var clients sync.WaitGroup
 	for _, c := range callers {
 		clients.Go(c.run)
 	}
 
-	l.faulty(rand.New(rand.NewPCG(seed, math.MaxUint64)))
+	l.injectFaults(rand.New(rand.NewPCG(seed, math.MaxUint64)))
 	l.stop.Store(true)
 	clients.Wait()
 	unknown := len(l.pending)
-	settled := l.settle()
+	settled := l.resolvePending()
 	took := time.Since(l.began)
-	session, result := l.check()
+	session, result := l.checkHistory()
 	if result != porcupine.Ok {
 		t.Errorf("session %s: %v: no order explains what its clients saw", session, result)
-		l.show(session)
+		l.visualizeHistory(session)
 	}
 
 	conflicts := float64(l.losses) / float64(l.wins+l.losses)
 	t.Logf("%d operations of %d clients in %v, checked in %v: %d reads, %d steps, %.0f %% of them lost; %d of unknown outcome, %d of them took effect or were refused; %d changes of the leader, faults %v, %d reads held back by cuts; %d sessions",
-		l.decided.Load(), linearClients, took, time.Since(l.began)-took, l.reads, l.wins+l.losses, 100*conflicts, unknown, settled, l.leads.Load()-1, l.faults, l.cuts.held, len(l.history))
-	if l.decided.Load() < int64(target) || l.leads.Load()-1 < linearLeaderChanges || l.oneWay < linearOneWayCuts || conflicts < linearConflicts || l.cuts.held == 0 || l.chains.Load() == 0 {
+		l.decided.Load(), linearClients, took, time.Since(l.began)-took, l.reads, l.wins+l.losses, 100*conflicts, unknown, settled, l.leads.Load()-1, l.faults, l.partitions.delayedReads, len(l.history))
+	if l.decided.Load() < int64(target) || l.leads.Load()-1 < linearLeaderChanges || l.oneWay < linearOneWayCuts || conflicts < linearConflicts || l.partitions.delayedReads == 0 || l.chains.Load() == 0 {
 		t.Error("that was too little: the test does not test")
 	}
-	l.agree()
+	l.awaitConvergence()
 }
 
-// agree waits until all replicas have the same ledger. None may have stopped.
-func (l *linearRun) agree() {
+// awaitConvergence waits until all replicas have the same ledger. None may have stopped.
+func (l *linearRun) awaitConvergence() {
 	root := func(n *realNode) (size int64, root string) {
-		n.view(l.c.t, func(v *fsm.View) {
+		n.withView(l.c.t, func(v *fsm.View) {
 			var err error
 			if size, err = v.Ledger().Size(); err == nil {
 				var h [32]byte
@@ -466,8 +468,8 @@ func (l *linearRun) agree() {
 	}
 }
 
-// faulty causes one fault after another, of all kinds in turn, until the test has run long enough.
-func (l *linearRun) faulty(rng *rand.Rand) {
+// injectFaults causes one fault after another, of all kinds in turn, until the test has run long enough.
+func (l *linearRun) injectFaults(rng *rand.Rand) {
 	kinds := []string{
 		"transfer", "leader speaks, hears nothing", "leader hears, speaks to nobody", "leader is alone",
 		"one way to one follower", "leader crashes",
@@ -477,7 +479,7 @@ func (l *linearRun) faulty(rng *rand.Rand) {
 		rng.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 		for _, kind := range kinds {
 			<-time.After(time.Duration(200+rng.IntN(400)) * time.Millisecond)
-			l.fault(rng, kind)
+			l.injectFault(rng, kind)
 			l.faults[kind]++
 		}
 
@@ -492,8 +494,8 @@ func (l *linearRun) faulty(rng *rand.Rand) {
 	}
 }
 
-func (l *linearRun) fault(rng *rand.Rand, kind string) {
-	leader := l.c.leader()
+func (l *linearRun) injectFault(rng *rand.Rand, kind string) {
+	leader := l.c.awaitLeader()
 	var others []*realNode
 	for _, n := range l.c.nodes {
 		if n != leader {
@@ -501,7 +503,7 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 		}
 	}
 
-	between := func(from, to *realNode) { l.cuts.set(from.id, to.id, true) }
+	between := func(from, to *realNode) { l.partitions.set(from.id, to.id, true) }
 	lasts := time.Duration(600+rng.IntN(900)) * time.Millisecond
 	switch kind {
 	case "transfer":
@@ -512,7 +514,7 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 		if err := leader.current().Close(); err != nil {
 			l.c.t.Errorf("crash %s: %v", leader.id, err)
 		}
-		if err := l.c.prepare(leader).Start(l.c.t.Context()); err != nil {
+		if err := l.c.newRegion(leader).Start(l.c.t.Context()); err != nil {
 			l.c.t.Fatal(err)
 		}
 		return
@@ -537,22 +539,22 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 	}
 
 	<-time.After(lasts)
-	l.cuts.heal()
+	l.partitions.heal()
 }
 
-// The check must detect a region in which any node answers reads.
-func TestStaleReadsAreFoundOut(t *testing.T) {
+// The check must detect a region in which any node serves reads.
+func TestLinearizable_DetectsStaleReads(t *testing.T) {
 	check.E2E(t)
 
 	seed := check.Seed(t)
 	l := newLinearRun(t, 0)
 	l.stale = true
-	callers := make([]*caller, 4)
+	callers := make([]*linearClient, 4)
 	for i := range callers {
-		callers[i] = l.caller(i, seed)
+		callers[i] = l.newClient(i, seed)
 	}
 
-	l.enroll(callers)
+	l.registerAgents(callers)
 	for round := range 20 {
 		var clients sync.WaitGroup
 		l.stop.Store(false)
@@ -565,7 +567,7 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 		})
 		l.stop.Store(true)
 		clients.Wait()
-		if session, result := l.check(); result == porcupine.Illegal {
+		if session, result := l.checkHistory(); result == porcupine.Illegal {
 			t.Logf("found out at session %s after %d operations", session, l.decided.Load())
 			return
 		}

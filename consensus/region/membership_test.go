@@ -1,0 +1,120 @@
+package region
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// hashicorp/raft#696: during a leadership transfer to a voter that does not respond, Raft refuses writes. That must end
+// soon.
+func TestLeadershipTransfer_ToDeadVoterBlocksWritesBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		dead := c.others(l)[0]
+		c.net.isolate(dead.id, c.ids, true)
+		start := time.Now()
+		blocked := make(chan error, 1)
+		go func() {
+			<-time.After(100 * time.Millisecond)
+			blocked <- l.propose(time.Second, "while handing over")
+		}()
+		if err := l.current().LeadershipTransfer(t.Context(), dead.id); err == nil {
+			t.Error("leadership was handed to a dead voter")
+		}
+		if took := time.Since(start); took > 5*time.Second {
+			t.Errorf("it gave up after %v", took)
+		}
+		if err := <-blocked; !errors.Is(err, ErrNotCommitted) {
+			t.Errorf("a proof during the transfer: %v; the test does not test", err)
+		}
+
+		check.Eventually(t, 3*time.Second, "writes to go on", func() bool {
+			return l.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
+		})
+		if err := l.current().Failed(); err != nil {
+			t.Error(err)
+		}
+		c.stop()
+	})
+}
+
+// TestLeadershipTransfer_IgnoresBlockedWritesOfEarlierTerm checks that a write that Raft refused during a transfer
+// does not affect another transfer a minute later.
+func TestLeadershipTransfer_IgnoresBlockedWritesOfEarlierTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+
+		// A write during a successful transfer.
+		handOver := func(from *node, to raft.ServerID, write bool) {
+			t.Helper()
+			done := make(chan error, 1)
+			go func() { done <- from.current().LeadershipTransfer(t.Context(), to) }()
+			if write {
+				<-time.After(time.Millisecond)
+				if _, err := from.current().commitCommand([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
+					t.Errorf("a write during the hand-over: %v; the test does not test", err)
+				}
+			}
+
+			err := <-done
+			if stopped := from.current().Failed(); stopped != nil {
+				t.Errorf("%s stops: %v", from.id, stopped)
+				return
+			}
+			if err != nil {
+				t.Error(err)
+			}
+			check.Eventually(t, 10*time.Second, "the other to lead", func() bool {
+				return c.nodes[to].current().IsLeader()
+			})
+		}
+
+		other := c.others(l)[0]
+		handOver(l, other.id, true)
+		<-time.After(time.Minute)
+		handOver(other, l.id, false)
+		handOver(l, other.id, true) // immediately, as when its clock is wrong
+		c.stop()
+	})
+}
+
+// TestLeadershipTransfer_IgnoresBlockedWritesOfFailedTransfer lets a transfer fail and then has no writes until the
+// next transfer.
+func TestLeadershipTransfer_IgnoresBlockedWritesOfFailedTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		l := c.awaitLeader(10 * time.Second)
+		check.Eventually(t, 10*time.Second, "the genesis to be sealed", l.fakeState().isSealed)
+		dead := c.others(l)[0]
+		c.net.isolate(dead.id, c.ids, true)
+		for range 2 {
+			done := make(chan error, 1)
+			go func() { done <- l.current().LeadershipTransfer(t.Context(), dead.id) }()
+			<-time.After(100 * time.Millisecond)
+			if _, err := l.current().commitCommand([]byte("vote")); !errors.Is(err, ErrNotCommitted) {
+				t.Errorf("a write during the hand-over: %v; the test does not test", err)
+			}
+			if err := <-done; err == nil {
+				t.Error("leadership was handed to a dead voter")
+			}
+			<-time.After(time.Minute)
+		}
+
+		if err := l.current().Failed(); err != nil {
+			t.Errorf("the leader has stopped: %v", err)
+		}
+		c.stop()
+	})
+}
