@@ -22,7 +22,7 @@ func (m *countedMachine) Close() error {
 	return nil
 }
 
-func TestAMachineStaysOpenForItsViews(t *testing.T) {
+func TestCurrent_KeepsMachineOpenForViews(t *testing.T) {
 	state := testregion.New(t, fsmtest.New(1, 1), "a").Machine
 	synctest.Test(t, func(t *testing.T) {
 		var c Current[*countedMachine]

@@ -40,8 +40,8 @@ func (f *fakeRaft) LeaderID() raft.ServerID { return f.leader }
 
 func (*fakeRaft) RequestCertificate(int64) {}
 
-// ledgerOf returns a state in which each of these agents has opened a session.
-func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
+// newLedger returns a state in which each of these agents has opened a session.
+func newLedger(t *testing.T, agents ...string) *fsm.Machine {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	for _, agent := range agents {
@@ -50,12 +50,12 @@ func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
 	return r.Machine
 }
 
-// memberOf returns the reader of a member. The member knows only one voter, which does not lead.
-func memberOf(t *testing.T, own, regions *fsm.Machine) *Reader {
+// newReadReplicaReader returns the reader of a read replica. It knows only one voter, which is not the leader.
+func newReadReplicaReader(t *testing.T, own, regionState *fsm.Machine) *Reader {
 	t.Helper()
 	nodes := testhosts.InMemory(t, 3, 1).Nodes
 	for _, n := range nodes[:2] {
-		voter := &fakeRaft{state: regions, self: n.RaftID(), leader: nodes[0].RaftID()}
+		voter := &fakeRaft{state: regionState, self: n.RaftID(), leader: nodes[0].RaftID()}
 		srv := Serve(n.Host, n.Access, func() Raft { return voter })
 		t.Cleanup(func() { _ = srv.Close() })
 	}
@@ -68,7 +68,7 @@ func memberOf(t *testing.T, own, regions *fsm.Machine) *Reader {
 	}
 }
 
-func TestMemberComparesItsLedger(t *testing.T) {
+func TestReader_DetectsDivergedReadReplica(t *testing.T) {
 	for name, c := range map[string]struct {
 		agents []string
 		want   error
@@ -79,7 +79,7 @@ func TestMemberComparesItsLedger(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := memberOf(t, ledgerOf(t, c.agents...), ledgerOf(t, "alice"))
+				r := newReadReplicaReader(t, newLedger(t, c.agents...), newLedger(t, "alice"))
 				var reported error
 				r.OnDiffers = func(err error) { reported = err }
 				v, err := r.View(t.Context())
@@ -94,29 +94,29 @@ func TestMemberComparesItsLedger(t *testing.T) {
 	}
 }
 
-func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
+func TestReader_FailsWhileReadReplicaLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		regions := ledgerOf(t, "alice", "bob")
-		r := memberOf(t, ledgerOf(t, "alice"), regions)
+		regionState := newLedger(t, "alice", "bob")
+		r := newReadReplicaReader(t, newLedger(t, "alice"), regionState)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var expected int64
 		r.Expect = func(size int64) { expected = size; cancel() }
-		if _, err := r.View(ctx); !errors.Is(err, ErrNoLeader) || expected != regions.Size() {
+		if _, err := r.View(ctx); !errors.Is(err, ErrNoLeader) || expected != regionState.Size() {
 			t.Errorf("View waited for %d entries and returned %v, want %d entries and ErrNoLeader",
-				expected, err, regions.Size())
+				expected, err, regionState.Size())
 		}
 	})
 }
 
-func TestPrunedPrefixIsNeitherADifferenceNorALostLeader(t *testing.T) {
+func TestReader_ReportsPrunedPrefixOnlyAsPruned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		voters := testregion.NewShortHistory(t, "a")
 		voters.CertifiedDay(2)
 		old := voters.View()
 		voters.OutliveHashes()
 
-		r := memberOf(t, voters.Machine, voters.Machine)
+		r := newReadReplicaReader(t, voters.Machine, voters.Machine)
 		r.OnDiffers = func(err error) { t.Errorf("reported a difference: %v", err) }
 		if err := r.Confirm(t.Context(), old); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, ErrNoLeader) {
 			t.Errorf("confirming a ledger that is older than the voters' hashes: %v, want only ErrPruned", err)
@@ -124,7 +124,8 @@ func TestPrunedPrefixIsNeitherADifferenceNorALostLeader(t *testing.T) {
 	})
 }
 
-// FuzzRequest checks that a voter answers only requests of the known version, and never with more entries than it has.
+// FuzzRequest checks that a voter responds only to requests of the known version, and never with more entries than it
+// has.
 func FuzzRequest(f *testing.F) {
 	testhosts.Seed(f, &request{Version: version}, &request{Version: version, Size: 1 << 40, Applied: true}, &request{Version: version, Size: -1}, &request{})
 	voter := &fakeRaft{state: testregion.New(f, fsmtest.New(1, 1), "a").Machine}
