@@ -9,11 +9,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestCountPredictsAnErasure(t *testing.T) {
-	s := open(t, t.TempDir())
-	first, other := record(3, "letters", "ada", "one"), record(9, "", "bob", "other")
-	add(t, s, first, record(7, "letters", "ada", "three"), other)
-	add(t, s, first)
+func TestCount_PredictsErasure(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	first, other := newRecord(3, "letters", "ada", "one"), newRecord(9, "", "bob", "other")
+	mustAppend(t, s, first, newRecord(7, "letters", "ada", "three"), other)
+	mustAppend(t, s, first)
 
 	expect := func(erasure entry.Erasure, want attachmentstore.Count) {
 		t.Helper()
