@@ -70,10 +70,16 @@ func parseYAML(data []byte) (*node, Problems) {
 	if err := decoder.Decode(&document); err != nil {
 		return nil, Problems{yamlProblem(err)}
 	}
-	if err := decoder.Decode(&second); err == nil {
+
+	switch err := decoder.Decode(&second); {
+	case err == nil:
 		const message = "multiple YAML documents: a constitution must be a single document, without ---"
 		return nil, Problems{{Line: second.Line, Column: second.Column, Message: message}}
+	case !errors.Is(err, io.EOF):
+		// Accepting the first document alone would silently drop the rules in a malformed second one.
+		return nil, Problems{yamlProblem(err)}
 	}
+
 	if len(document.Content) != 1 {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
 	}
