@@ -1,9 +1,7 @@
 package attester
 
 import (
-	"bytes"
 	"cmp"
-	"strconv"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -36,7 +34,7 @@ func NewCertificateCache() *CertificateCache {
 
 // Add stores a verified certificate if it is newer than the cached one of its region, and reports whether it was.
 func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
-	document := documentVersionOf(cert)
+	document := checkpoint.DocumentVersion(cert.Note)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,16 +50,6 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 
 	c.latest[cert.Origin] = cachedCertificate{cert, document}
 	return true
-}
-
-// documentVersionOf returns the version of the federation document that a certificate names, or 0 for the zero value.
-func documentVersionOf(cert attest.NewCertificate) int64 {
-	// Every node runs this for every certificate, so parse only one line. That is safe because the certificate is
-	// verified.
-	_, line, _ := bytes.Cut(cert.Note, []byte("\nfederation "))
-	number, _, _ := bytes.Cut(line, []byte(" "))
-	version, _ := strconv.ParseInt(string(number), 10, 64) // or 0
-	return version
 }
 
 // Latest returns the latest known certificate of a region. Its size is 0 if there is none.

@@ -200,7 +200,7 @@ func (f *CertificateFetcher) newRequest() *certificatesRequest {
 	for _, r := range doc.Regions {
 		// Omit a certificate under an earlier document, because any certificate under the active one replaces it, even
 		// a smaller one.
-		if latest := f.Cache.Latest(r.Name); documentVersionOf(latest) >= doc.Version {
+		if latest := f.Cache.Latest(r.Name); checkpoint.DocumentVersion(latest.Note) >= doc.Version {
 			req.Have = append(req.Have, regionSize{Region: r.Name, Size: latest.Size})
 		}
 	}

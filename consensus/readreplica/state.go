@@ -1,7 +1,6 @@
 package readreplica
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -107,10 +106,7 @@ func (s *followedState) compareCertificateLocked(cert attest.NewCertificate) err
 		return nil
 	}
 
-	// The body ends at the first blank line. The certificate is verified, so its signatures need no parsing. Without a
-	// blank line, ParseBody fails.
-	bodyBytes := bytes.Index(cert.Note, []byte("\n\n")) + 1
-	certified, err := checkpoint.ParseBody(cert.Note[:bodyBytes])
+	certified, err := checkpoint.ParseVerified(cert.Note)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"golang.org/x/mod/sumdb/note"
 )
@@ -42,4 +43,21 @@ func ParseUnverified(signed []byte) (*Checkpoint, error) {
 		return nil, err
 	}
 	return ParseBody(body)
+}
+
+// ParseVerified returns the checkpoint in a certificate that the caller has verified. It is cheaper than
+// [ParseUnverified], because it does not check the form of the signature lines.
+func ParseVerified(certificate []byte) (*Checkpoint, error) {
+	// The body ends at the first blank line. Without one, it is empty here, and ParseBody fails.
+	bodyBytes := bytes.Index(certificate, []byte("\n\n")) + 1
+	return ParseBody(certificate[:bodyBytes])
+}
+
+// DocumentVersion returns [Checkpoint.Document] of a certificate that the caller has verified, or 0 for an empty one.
+// Every node calls it for every certificate, so it parses only that line.
+func DocumentVersion(certificate []byte) int64 {
+	_, line, _ := bytes.Cut(certificate, []byte("\nfederation "))
+	number, _, _ := bytes.Cut(line, []byte(" "))
+	version, _ := strconv.ParseInt(string(number), 10, 64) // or 0
+	return version
 }
