@@ -341,7 +341,7 @@ func transportGoroutines() []string {
 	buffer := make([]byte, 4<<20)
 	var found []string
 	for _, stack := range strings.Split(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
-		if strings.Contains(stack, "NetworkTransport") || strings.Contains(stack, "region.(*Transport)") || strings.Contains(stack, "region.(*hostNetwork)") {
+		if strings.Contains(stack, "NetworkTransport") || strings.Contains(stack, "region.(*transport)") || strings.Contains(stack, "region.(*hostNetwork)") {
 			found = append(found, stack)
 		}
 	}
