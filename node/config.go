@@ -156,7 +156,7 @@ func (c Config) validate() error {
 		return errors.New("node: Listen and Join must be empty when Alone is set")
 	}
 	if c.DataDir == "" {
-		return errors.New("node: Home is required")
+		return errors.New("node: DataDir is required")
 	}
 	if files := filelimit.Limit(); files < filelimit.Min {
 		return fmt.Errorf("the open file limit is %d, but a node requires %d: "+

@@ -103,7 +103,7 @@ func (c Config) validate() error {
 		return errors.New("api: Registry is required")
 	}
 	if c.Open && c.SSO != nil {
-		return errors.New("api: Open and Access are mutually exclusive")
+		return errors.New("api: Open and SSO are mutually exclusive")
 	}
 	return nil
 }
