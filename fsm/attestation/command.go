@@ -60,7 +60,7 @@ type Refusal string
 
 // The refusals.
 const (
-	RefusedNotBootstrapped Refusal = "unfounded"   // the region has no ledger yet
+	RefusedNotBootstrapped Refusal = "no-ledger"   // the region has no ledger yet
 	RefusedDocument        Refusal = "document"    // another version of the federation document is active
 	RefusedOrigin          Refusal = "origin"      // the origin is this region, or is not in the document
 	RefusedEvidence        Refusal = "evidence"    // the origin signed contradicting checkpoints

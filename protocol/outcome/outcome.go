@@ -198,8 +198,8 @@ type ListedPattern struct {
 
 // StateVersionStatus reports which state version the region uses, and why the next version is not yet active.
 type StateVersionStatus struct {
-	Active int64 `json:"in_force"` // 0 before the first entry
-	Known  int64 `json:"known"`    // latest version that this node's binary supports
+	Active int64 `json:"active"` // 0 before the first entry
+	Known  int64 `json:"known"`  // latest version that this node's binary supports
 	// Newer is a version that other nodes in the region support but this node does not. This node stops when that
 	// version becomes active.
 	Newer    int64    `json:"newer,omitempty"`
