@@ -73,7 +73,7 @@ func (o *Outbox) endTurns(tx *store.Tx) error {
 // forgetRegion deletes what holds only for the old region: envelopes, tips, pauses, admissions and its rules.
 func (o *Outbox) forgetRegion(tx *store.Tx) error {
 	for _, session := range tx.ChainSessions() {
-		var queue sessionQueue
+		queue := newSessionQueue(session)
 		queue.restore(tx.Chain(session))
 		tx.PutChain(session, homefile.Encode(chainState{Begun: queue.Begun}))
 	}

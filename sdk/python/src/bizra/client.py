@@ -113,7 +113,7 @@ class _Salted(NamedTuple):
 
 
 def _detach(data: Object, names: Sequence[str], attachments: list[Object]) -> Object:
-    """Replaces free attachments by their digests, so that an operator can erase them."""
+    """Replaces free texts by their digests, so that an operator can erase them."""
     data = dict(data)
     for name in names:
         value = data.get(name)

@@ -63,7 +63,7 @@ export function textDigest(salt: Uint8Array, text: string) {
   return { sha256, length: characters.length, entropy: Math.round(entropy * 100) / 100 };
 }
 
-/** Returns a copy of data in which digests replace the named fields, and adds their attachments to `attachments`. */
+/** Returns a copy of data in which digests replace the named fields, and adds their texts to `attachments`. */
 export function detach(data: Record<string, unknown>, names: string[], attachments: Attachment[]): Record<string, unknown> {
   const detached = { ...data };
   for (const name of names) {
