@@ -144,7 +144,7 @@ func (m *Manager) check(req *Request, id string) error {
 	return nil
 }
 
-// ruleFor returns a rule in force that can ask about a request, if possible the one that it names. It may be empty.
+// ruleFor returns an active rule that can ask about a request, if possible the one that it names. It may be empty.
 func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	policy, _ := m.settings.PolicyOrDefault()
 	rules := policy.Rules

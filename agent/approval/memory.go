@@ -111,7 +111,7 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 }
 
 // SetMemoryPending says whether [Manager.MemoryRequest] returns this request for the same note again. That must end
-// when the note is stored, because the region takes a text with one salt only once.
+// when the note is stored, because the region takes an attachment with one salt only once.
 func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, waits bool) error {
 	held, _, _ := m.memoryIn(req)
 

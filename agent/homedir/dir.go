@@ -22,8 +22,8 @@ type Dir string
 // Names in a [Dir].
 const (
 	Programs    = "bin"
-	Region      = "region"            // home of the only voter of this machine's region
-	Nodes       = "nodes"             // homes of nodes that were started without --data-dir
+	Region      = "region"            // data directory of the only voter of this machine's region
+	Nodes       = "nodes"             // data directories of nodes that were started without --data-dir
 	NodeSocket  = userhome.FileSocket // HTTP API of the region that gets the records
 	APISocket   = "api.sock"          // what only the service knows; see package localapi
 	IndexLock   = "index.lock"        // see package calllog

@@ -12,7 +12,7 @@ type Status struct {
 	Dir       string            `json:"dir"`
 	Mode      string            `json:"mode"`
 	Protected bool              `json:"protected"`          // settings need the approver's signature
-	Unsigned  []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unsigned  []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not active
 	Nodes     []string          `json:"nodes"`
 	Record    string            `json:"record"`
 	Region    string            `json:"region,omitempty"`   // of the constitution in use; "" for the built-in one

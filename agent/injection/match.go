@@ -27,7 +27,7 @@ type version struct {
 	size, changed int64
 }
 
-// Match is [pattern.Set.Match] with the passages that are in force now.
+// Match is [pattern.Set.Match] with the passages that are active now.
 func (m *matcher) Match(home *settings.Settings, text string) (passage pattern.Known, found bool) {
 	return m.current(home).Match(text)
 }

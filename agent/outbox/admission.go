@@ -132,7 +132,7 @@ func (o *Outbox) askAgain(ctx context.Context, agentID string) admission {
 func (o *Outbox) refreshBriefly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
-	_, _ = o.settings.Refresh(ctx) // the stored ones stay in force
+	_, _ = o.settings.Refresh(ctx) // the stored ones stay active
 }
 
 // askAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.

@@ -60,14 +60,14 @@ func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.why} }
 // submitter submits items. To submit those in the outbox, it must hold the drain lock.
 type submitter struct {
 	*Outbox
-	interval time.Duration // least time between the beginnings of two rounds
-	region   *client.Client
-	pace     Pace
-	policy   *settings.Policy // last known policy; nil: ask the region
-	force    bool             // ignore the pauses of earlier attempts
-	itemsMax int              // in a round
-	done     int              // number of items submitted
-	hadTexts bool             // one of them had an attachment
+	interval       time.Duration // least time between the beginnings of two rounds
+	region         *client.Client
+	pace           Pace
+	policy         *settings.Policy // last known policy; nil: ask the region
+	force          bool             // ignore the pauses of earlier attempts
+	itemsMax       int              // in a round
+	done           int              // number of items submitted
+	hadAttachments bool             // one of them had an attachment
 
 	origin string                   // of the store that the queues belong to; "" if their items are in none
 	queues map[string]*sessionQueue // sessions with waiting items

@@ -53,8 +53,8 @@ type process struct {
 }
 
 // New returns the outbox in a store.
-func New(inForce *settings.Settings, records *store.Store) *Outbox {
-	return &Outbox{settings: inForce, store: records, process: &process{
+func New(active *settings.Settings, records *store.Store) *Outbox {
+	return &Outbox{settings: active, store: records, process: &process{
 		SubmitTimeout:    hookDrainTimeout,
 		AdmissionTimeout: admissionTimeout,
 		wake:             make(chan struct{}, 1),
@@ -65,8 +65,8 @@ func New(inForce *settings.Settings, records *store.Store) *Outbox {
 }
 
 // With returns the same outbox under other settings.
-func (o *Outbox) With(inForce *settings.Settings) *Outbox {
-	return &Outbox{settings: inForce, store: o.store, process: o.process}
+func (o *Outbox) With(active *settings.Settings) *Outbox {
+	return &Outbox{settings: active, store: o.store, process: o.process}
 }
 
 // Connect returns a client that tries each node of the region. The caller must close it.

@@ -309,7 +309,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	}
 
 	fields := s.fieldsOf(stored)
-	texts := withholdRefusedTexts(fields, stored, step.Attachments)
+	attachments := withholdRefusedAttachments(fields, stored, step.Attachments)
 
 	data, err := pci.FromGo(fields)
 	if err != nil {
@@ -322,7 +322,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 		Denied:  s.denies(step),
 	}
 	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
-		proof, err := s.complete(payload, texts)
+		proof, err := s.complete(payload, attachments)
 		if err == nil && step.To == StateComputing {
 			s.queue.noteEnding(proof, endingIn(stored))
 		}
@@ -380,7 +380,7 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 }
 
 // complete signs a payload, and adds its attachments.
-func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Attachment) (*client.Proof, error) {
+func (s *itemSigner) complete(payload *client.Payload, attachments []attachment.Attachment) (*client.Proof, error) {
 	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Attachments: client.AttachmentsPlain}
 	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
 	proof, err := client.Complete(payload, sender, under)
@@ -388,7 +388,7 @@ func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Attach
 		return nil, err
 	}
 
-	proof.Attachments = texts
+	proof.Attachments = attachments
 	return proof, nil
 }
 

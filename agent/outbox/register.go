@@ -79,7 +79,7 @@ func (o *Outbox) OfferApprover(ctx context.Context, approver pci.Signer) error {
 }
 
 // workstationDraft returns a proof for a workstation's key to sign.
-type workstationDraft func(inForce *federation.Document, region string, workstation federation.Key) (pci.Draft, error)
+type workstationDraft func(active *federation.Document, region string, workstation federation.Key) (pci.Draft, error)
 
 // registerAsWorkstation signs and submits a proof of access.register. If the region refuses it, the error matches
 // errNotRegistered.

@@ -131,7 +131,7 @@ func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
 		return time.Now().Add(wait), nil
 	}
 
-	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays in force.
+	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays active.
 	if _, answered := errors.AsType[*wire.Problem](err); answered && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}
@@ -182,7 +182,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	err := o.drain(ctx, 0, false, func(sub *submitter) error {
 		sub.itemsMax = hookItemsMax
 		err := sub.submitAll(ctx)
-		if err == nil && (sub.hadTexts || o.settings.Config.Record == settings.RecordFull) {
+		if err == nil && (sub.hadAttachments || o.settings.Config.Record == settings.RecordFull) {
 			_ = o.store.Scrub(ctx) // the next one tries again
 		}
 		return err

@@ -170,7 +170,7 @@ func (sub *submitter) delivered(queue *sessionQueue, item *work) {
 	queue.Replaced = slices.DeleteFunc(queue.Replaced, func(seq uint64) bool { return seq == item.Seq })
 
 	sub.recorded[queue.agent] = true
-	sub.hadTexts = sub.hadTexts || len(item.Step.Attachments) > 0
+	sub.hadAttachments = sub.hadAttachments || len(item.Step.Attachments) > 0
 	item.finished = true
 }
 

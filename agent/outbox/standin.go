@@ -126,8 +126,8 @@ func (o *Outbox) digestCredentials(value any) any {
 		return value
 	case map[string]any:
 		object := make(map[string]any, len(value))
-		for name, member := range value {
-			object[o.digestMatches(name)] = o.digestCredentials(member)
+		for name, field := range value {
+			object[o.digestMatches(name)] = o.digestCredentials(field)
 		}
 		return object
 	default:
@@ -156,22 +156,24 @@ func (o *Outbox) digestMatches(text string) string {
 	return replaced.String()
 }
 
-// withholdRefusedTexts returns the texts that a node takes beside a proof. A node requires the input and the folders
-// that a step names, so this changes the fields of a step that cannot send them.
-func withholdRefusedTexts(fields map[string]any, data pci.Value, all []attachment.Attachment) []attachment.Attachment {
+// withholdRefusedAttachments returns the attachments that a node accepts with a proof. A node requires the input and
+// the folders that a step names, so this changes the fields of a step that cannot send them.
+func withholdRefusedAttachments(
+	fields map[string]any, data pci.Value, all []attachment.Attachment,
+) []attachment.Attachment {
 	isRefused := func(a attachment.Attachment) bool { return redact.NodeRefuses(a.Text) }
-	texts := slices.DeleteFunc(slices.Clone(all), isRefused)
+	attachments := slices.DeleteFunc(slices.Clone(all), isRefused)
 
 	input := attachment.Find(all, data.At("input"))
-	refusesInput := input != nil && !slices.Contains(texts, *input)
+	refusesInput := input != nil && !slices.Contains(attachments, *input)
 	if refusesInput {
 		fields["input"] = input.PrivateFields()
 	}
 
 	folders := attachment.Find(all, data.At("folders"))
-	if folders != nil && (refusesInput || !slices.Contains(texts, *folders)) {
+	if folders != nil && (refusesInput || !slices.Contains(attachments, *folders)) {
 		delete(fields, "folders")
-		texts = slices.DeleteFunc(texts, func(t attachment.Attachment) bool { return t == *folders })
+		attachments = slices.DeleteFunc(attachments, func(t attachment.Attachment) bool { return t == *folders })
 	}
-	return texts
+	return attachments
 }

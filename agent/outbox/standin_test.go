@@ -65,11 +65,11 @@ func TestInputDigest_RequiresItsAttachment(t *testing.T) {
 		succeed(t, err)
 
 		fields := redact.Fields(data)
-		texts := withholdRefusedTexts(fields, data, step.Attachments)
+		attachments := withholdRefusedAttachments(fields, data, step.Attachments)
 		signed, err := pci.FromGo(fields)
 		succeed(t, err)
-		if named := attachment.DigestsIn(signed); len(texts) != c.sent || len(named) != c.sent {
-			t.Errorf("%+v: %d texts are sent and %d are named", c, len(texts), len(named))
+		if named := attachment.DigestsIn(signed); len(attachments) != c.sent || len(named) != c.sent {
+			t.Errorf("%+v: %d texts are sent and %d are named", c, len(attachments), len(named))
 		}
 		if attachment.IsPrivate(signed.At("input")) != (c.input == refused) {
 			t.Errorf("%+v: the signed input is %s", c, signed.At("input").Canonical())

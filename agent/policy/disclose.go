@@ -146,7 +146,7 @@ func MaskInput(tool string, input pci.Value) []byte {
 // analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
 // reads.
 func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
-	var texts []attachment.Attachment
+	var attachments []attachment.Attachment
 	attach := func(text string) json.RawMessage {
 		salted := attachment.Attachment{Text: text}
 		_, _ = rand.Read(salted.Salt[:]) // it never fails
@@ -155,7 +155,7 @@ func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclo
 		if err != nil { // the text is empty or too long, so the step lacks the field too
 			return nil
 		}
-		texts = append(texts, salted)
+		attachments = append(attachments, salted)
 		return digest.AppendCanonical(nil)
 	}
 
@@ -168,7 +168,7 @@ func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclo
 	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Directories), Effects: signed}
 
 	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
-	return e.analyzer().Analyze(data, texts, about.Now.UnixMicro())
+	return e.analyzer().Analyze(data, attachments, about.Now.UnixMicro())
 }
 
 // masksCondition reports whether the leader would clear a condition only because of the masks. The region would then

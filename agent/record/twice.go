@@ -94,14 +94,14 @@ func gist(active *settings.Settings, tool string, input pci.Value) string {
 		return active.KeyedDigest("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
 	}
 
-	members := redact.Fields(input)
+	fields := redact.Fields(input)
 	if arguments["replace_all"] == false {
-		delete(members, "replace_all")
+		delete(fields, "replace_all")
 	}
 	if input.Kind() != pci.ObjectKind {
-		members[""] = input
+		fields[""] = input
 	}
-	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, members})))
+	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, fields})))
 }
 
 // takeOver ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
@@ -234,6 +234,6 @@ func (r *Recorder) wasWrittenAs(call *policy.Call, written []string) bool {
 	return all != nil && written != nil && containsAll(all, written) && containsAll(written, chosen)
 }
 
-func containsAll(set, members []string) bool {
-	return !slices.ContainsFunc(members, func(member string) bool { return !slices.Contains(set, member) })
+func containsAll(set, elements []string) bool {
+	return !slices.ContainsFunc(elements, func(element string) bool { return !slices.Contains(set, element) })
 }

@@ -17,8 +17,8 @@ import (
 )
 
 // A machine that has joined a team believes neither a voter nor its own files about the rules. It begins with the
-// document of its invitation, and takes a later document or a region's layer only with the signatures that put it in
-// force. So operators can also loosen a rule, and nobody else can.
+// document of its invitation, and takes a later document or a region's layer only with the signatures that activated
+// it. So operators can also loosen a rule, and nobody else can.
 
 // origin is what a machine has trusted when it joined a region.
 type origin struct {
@@ -26,7 +26,7 @@ type origin struct {
 	Document json.RawMessage `json:"document"`
 }
 
-// head is somebody's claim about the rules in force.
+// head is somebody's claim about the active rules.
 type head struct {
 	Version     int64  `json:"document_version"`
 	Digest      string `json:"document_digest"`

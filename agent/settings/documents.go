@@ -14,9 +14,9 @@ import (
 )
 
 // A document is a YAML file of the home that the person writes. The approver signs its content and not a digest, so
-// that it stays in force if the file is changed or deleted.
+// that it stays active if the file is changed or deleted.
 
-// documents has the documents that are in force.
+// documents has the active documents.
 type documents struct {
 	models    *models.Config
 	modelsErr error // only without an approver key; it stops the gateway, but no hook
@@ -56,7 +56,7 @@ func (s *Settings) applyDocuments(from values) {
 	s.modelsErr = documentIn(from[SettingModels], s.models)
 }
 
-// Models returns the content of [FileModels] that is in force now. The caller must not change it.
+// Models returns the active content of [FileModels]. The caller must not change it.
 func (s *Settings) Models() (*models.Config, error) {
 	now, err := s.Current()
 	if err != nil {

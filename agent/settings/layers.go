@@ -165,8 +165,8 @@ func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*const
 // quotedBytesMax limits what a denial repeats of a file.
 const quotedBytesMax = 200
 
-// inForce returns the rules that follow from a file.
-func (f layerFile) inForce(of effect.Layer, inherited map[string][]string) *constitution.Layer {
+// effectiveLayer returns the rules that follow from a file.
+func (f layerFile) effectiveLayer(of effect.Layer, inherited map[string][]string) *constitution.Layer {
 	layer, err := f.parse(of, inherited)
 	if err != nil {
 		return denyAll(of, err)
@@ -219,7 +219,7 @@ func (c *layerCache) layer(file layerFile, of effect.Layer, inherited map[string
 		return nil
 	}
 	if c == nil {
-		return file.inForce(of, inherited)
+		return file.effectiveLayer(of, inherited)
 	}
 
 	c.mu.Lock()
@@ -232,6 +232,6 @@ func (c *layerCache) layer(file layerFile, of effect.Layer, inherited map[string
 	if c.layers == nil || len(c.layers) == parsedLayersMax {
 		c.layers = map[layerKey]*constitution.Layer{}
 	}
-	c.layers[key] = file.inForce(of, inherited)
+	c.layers[key] = file.effectiveLayer(of, inherited)
 	return c.layers[key]
 }

@@ -31,7 +31,7 @@ type Policy struct {
 	Document string `json:"document_digest,omitempty"` // of the federation document
 	Closed   bool   `json:"closed,omitempty"`          // agents cannot register themselves in the region
 	Source   string `json:"source,omitempty"`          // digest of the built-in constitution's text
-	Unproven string `json:"unproven,omitempty"`        // why the rules that the region reports are not in force
+	Unproven string `json:"unproven,omitempty"`        // why the rules that the region reports are not active
 
 	// Rules and Labels are those of the federation and the region, which the region applies too.
 	Rules  []effect.Rule       `json:"rules"`
@@ -125,7 +125,7 @@ func DefaultPolicy() *Policy {
 	return PolicyOf(c)
 }
 
-// Policy returns the rules in force. It does not ask the region.
+// Policy returns the active rules. It does not ask the region.
 //
 // Any program of the user can write the home's copy of the region's rules. So a machine that has joined a team uses
 // those that it has verified. Any other also applies those that its approver signed last.
@@ -353,7 +353,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 		return policy, err
 	}
 
-	_ = s.refreshPassages(ctx, region, shared.Finders) // the stored ones stay in force until they expire
+	_ = s.refreshPassages(ctx, region, shared.Finders) // the stored ones stay active until they expire
 	return policy, nil
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Settings is what was in force in a home at one moment. It must not be changed, and is safe for concurrent use.
+// Settings is what was active in a home at one moment. It must not be changed, and is safe for concurrent use.
 // The agents' keys and the region's rules are not part of the value: their methods read the files.
 type Settings struct {
 	Dir    string
@@ -91,7 +91,7 @@ func load(dir string, common *shared) (*Settings, error) {
 	return loaded, nil
 }
 
-// Current returns the settings that are in force now. If it returns the same pointer as before, neither they nor the
+// Current returns the settings that are active now. If it returns the same pointer as before, neither they nor the
 // rules have changed.
 func (s *Settings) Current() (*Settings, error) {
 	settled := time.Now().Add(-s.shared.settle).UnixNano()

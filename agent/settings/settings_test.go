@@ -100,7 +100,7 @@ func FuzzSettings(f *testing.F) {
 		teamSetting(data)
 		new(policyCache).decode(data)
 
-		for _, rule := range newLayerFile(data, nil).inForce(effect.ProjectLayer, nil).Rules {
+		for _, rule := range newLayerFile(data, nil).effectiveLayer(effect.ProjectLayer, nil).Rules {
 			if rule.Decision != effect.Deny || !strings.HasPrefix(rule.Name, "project/") {
 				t.Fatalf("a project has the rule %+v, want only denials in its own name", rule)
 			}

@@ -23,7 +23,7 @@ import (
 )
 
 // An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a
-// setting is in force only if that key has signed it. The signed settings are kept in the home, in a folder outside of
+// setting is active only if that key has signed it. The signed settings are kept in the home, in a folder outside of
 // it, and in the memory of the service. The newest counts. To put back older ones or another key, a program must
 // replace both files and restart the service.
 
@@ -242,7 +242,7 @@ func teamSetting(data []byte) string {
 	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))
 }
 
-// applySignature replaces s.Config, which is that of the file, by the configuration in force. Only [load] calls it.
+// applySignature replaces s.Config, which is that of the file, by the active configuration. Only [load] calls it.
 func (s *Settings) applySignature() {
 	s.signed = s.shared.seen.load(s.Dir)
 	if s.signed == nil && homefile.Missing(s.ApproverPath()) {
@@ -342,7 +342,7 @@ func (s *Settings) isTightened(name string) bool {
 	return wentBack && name != SettingReceiver && slices.Contains(withdrawable(), name)
 }
 
-// Unsigned returns the changes that are not in force without the approver's signature. policy is the result of
+// Unsigned returns the changes that are not active without the approver's signature. policy is the result of
 // [Settings.Policy], or nil to ignore the rules.
 func (s *Settings) Unsigned(policy *Policy) []Change {
 	all := s.changed()
@@ -360,7 +360,7 @@ func (s *Settings) Unsigned(policy *Policy) []Change {
 	return all
 }
 
-// ToSign is [Settings.Unsigned] with the person's new rules. Those are in force, but any program could remove them.
+// ToSign is [Settings.Unsigned] with the person's new rules. Those are active, but any program could remove them.
 func (s *Settings) ToSign(policy *Policy) []Change {
 	all := s.Unsigned(policy)
 	if s.ownRulesChanged() && len(policy.ownRulesLost) == 0 {

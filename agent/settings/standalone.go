@@ -26,7 +26,7 @@ type Standalone struct {
 	Client  *http.Client // reaches that URL
 
 	Region   string
-	Document *federation.Document // in force when the agent joined
+	Document *federation.Document // active when the agent joined
 }
 
 // CheckStandalone returns an error if a directory belongs to a user.

@@ -171,7 +171,7 @@ INSERT INTO chains SELECT * FROM kept_chains ORDER BY rowid DESC;
 DROP TABLE kept_pending;
 DROP TABLE kept_chains;`
 
-// Scrub removes the traces of submitted items from the files, because they may have texts that the region erases later.
+// Scrub removes the traces of submitted items from the files, because the region may erase their attachments later.
 // While other items wait, a stray copy can remain until a later Scrub.
 func (s *Store) Scrub(ctx context.Context) error {
 	needed := false

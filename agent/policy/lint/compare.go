@@ -50,7 +50,7 @@ func newComparison(run *DryRun, changedAt int64) *comparison {
 type recorded struct {
 	*wire.Call
 	who     *effect.Who // nil if the registry no longer has its agent
-	current bool        // the region judged it by the rules in force
+	current bool        // the region evaluated it under the active rules
 }
 
 // next returns how the decision about the next call changes, or nil if it certainly stays.
@@ -183,8 +183,8 @@ const beyondLimits = 2 * effect.AmountMax
 
 // side is one policy of a comparison.
 type side struct {
-	tools, toolsInForce effect.Declarations
-	rules               []sideRule
+	tools, activeTools effect.Declarations
+	rules              []sideRule
 
 	// These have the selectors of the rules, as trials, so that [effect.Decide] lists all that select a call. The first
 	// lacks labels whose patterns have changed, and the second all effects.
@@ -196,17 +196,17 @@ type side struct {
 type sideRule struct {
 	effect.Rule
 	terms         [sha256.Size]byte
-	relabeled     bool // one of its labels has other patterns than in force
-	sameCondition bool // as the rule of this name in force
-	otherHistory  bool // its condition reads arguments of earlier calls, and other ones are kept than in force
+	relabeled     bool // one of its labels has other patterns than in the active policy
+	sameCondition bool // as the active rule of this name
+	otherHistory  bool // its condition reads arguments of earlier calls, and the active policy keeps other ones
 }
 
-func newSide(policy, inForce *settings.Policy) *side {
-	result := &side{tools: policy.Tools, toolsInForce: inForce.Tools, used: map[window]usage{}}
-	keepsSame := maps.EqualFunc(policy.Tools, inForce.Tools, func(a, b effect.Declaration) bool {
+func newSide(policy, active *settings.Policy) *side {
+	result := &side{tools: policy.Tools, activeTools: active.Tools, used: map[window]usage{}}
+	keepsSame := maps.EqualFunc(policy.Tools, active.Tools, func(a, b effect.Declaration) bool {
 		return slices.Equal(a.Keep, b.Keep)
 	})
-	isRelabeled := func(label string) bool { return !slices.Equal(policy.Labels[label], inForce.Labels[label]) }
+	isRelabeled := func(label string) bool { return !slices.Equal(policy.Labels[label], active.Labels[label]) }
 
 	for _, rule := range policy.Rules {
 		if rule.Trial {
@@ -218,7 +218,7 @@ func newSide(policy, inForce *settings.Policy) *side {
 		one := sideRule{
 			Rule:          rule,
 			relabeled:     slices.ContainsFunc(rule.Match.Label, isRelabeled),
-			sameCondition: slices.ContainsFunc(inForce.Rules, hasCondition),
+			sameCondition: slices.ContainsFunc(active.Rules, hasCondition),
 			otherHistory:  len(uses.Kept) > 0 && !keepsSame,
 		}
 		if !one.otherHistory {
@@ -243,8 +243,8 @@ func newSide(policy, inForce *settings.Policy) *side {
 // redeclares reports whether the guard may find other effects in a call of a tool than the ledger has.
 func (s *side) redeclares(tool string) bool {
 	own := cmp.Or(s.tools.Find(tool), &effect.Declaration{})
-	inForce := cmp.Or(s.toolsInForce.Find(tool), &effect.Declaration{})
-	return own.Does != inForce.Does || !maps.Equal(own.Arguments, inForce.Arguments)
+	active := cmp.Or(s.activeTools.Find(tool), &effect.Declaration{})
+	return own.Does != active.Does || !maps.Equal(own.Arguments, active.Arguments)
 }
 
 // judge returns the rules that apply to a call or may apply, and counts the call toward the limits.
