@@ -29,7 +29,7 @@ func FuzzBound(f *testing.F) {
 	})
 }
 
-func TestBind_MasksTheWordsOfAMemory(t *testing.T) {
+func TestBind_MasksMemoryText(t *testing.T) {
 	request := Request{
 		Tool:  "mcp__bizra__remember",
 		Input: parseOwn([]byte(`{"text":"Ada is ill"}`)),

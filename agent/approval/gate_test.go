@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestFalseAlarmsInMemoryAreLimited(t *testing.T) {
+func TestFalseAlarms_AreBounded(t *testing.T) {
 	var all falseAlarms
 	for i := range falseAlarmsMax + 1 {
 		all.add(falseAlarmKey{digest: fmt.Sprint(i)}, &falseAlarm{})
@@ -22,7 +22,7 @@ func TestFalseAlarmsInMemoryAreLimited(t *testing.T) {
 	}
 }
 
-func TestApprovedCallsAreBounded(t *testing.T) {
+func TestApprovedCalls_AreBounded(t *testing.T) {
 	var approved approvedCalls
 	for range approvedMax + 1 {
 		approved.add(&policy.Call{}, "", "")
@@ -33,7 +33,7 @@ func TestApprovedCallsAreBounded(t *testing.T) {
 	}
 }
 
-func TestAWaitingCallTriesEachNewPeriod(t *testing.T) {
+func TestIsKnownToExceed_ResetsInNewPeriod(t *testing.T) {
 	hourly := &effect.Rule{Name: "many", Decision: effect.Ask, Above: effect.Limit{Per: effect.Hour}}
 	inquiry := &Inquiry{att: &record.Attempt{Ruling: &policy.Ruling{Counted: []*effect.Rule{hourly}}}}
 	inquiry.known = wire.Request{State: outcome.RequestPending, Rules: []string{hourly.Name}}

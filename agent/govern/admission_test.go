@@ -29,12 +29,12 @@ import (
 )
 
 const (
-	bot          = "bot"
-	answerTokens = 1000
+	bot            = "bot"
+	responseTokens = 1000
 )
 
-// quietHome makes a home that knows its region, and submits only when the test says so.
-func quietHome(t *testing.T, node string) *testHome {
+// newManualHome makes a home that knows its region, and submits only when the test says so.
+func newManualHome(t *testing.T, node string) *Home {
 	t.Helper()
 	h := newHome(t, node)
 	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "workstation-" + store.NewID() }))
@@ -46,20 +46,20 @@ func quietHome(t *testing.T, node string) *testHome {
 	return h
 }
 
-func listing(t *testing.T) *policy.Call {
+func lsCall(t *testing.T) *policy.Call {
 	t.Helper()
 	input, err := policy.ParseInput([]byte(`{"command":"ls"}`))
 	succeed(t, err)
 	return &policy.Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
 }
 
-// tryCall asks about a harmless call, and returns the reason of its denial, or "".
-func tryCall(t *testing.T, h *testHome) string {
+// denialReason asks about a harmless call, and returns the reason of its denial, or "".
+func denialReason(t *testing.T, h *Home) string {
 	t.Helper()
-	return h.Before(t.Context(), listing(t)).Message()
+	return h.Before(t.Context(), lsCall(t)).Message()
 }
 
-func runCall(t *testing.T, h *testHome, c *policy.Call) {
+func runCall(t *testing.T, h *Home, c *policy.Call) {
 	t.Helper()
 	if d := h.Before(t.Context(), c); d.Verdict != effect.Allow {
 		t.Fatalf("the answer to %+v is %+v, want that it runs", c, d)
@@ -67,23 +67,23 @@ func runCall(t *testing.T, h *testHome, c *policy.Call) {
 	succeed(t, h.After(t.Context(), c, govern.Result{Output: c.Input.AppendCanonical(nil)}))
 }
 
-func requestTo(session string) *modelcall.Request {
+func modelRequest(session string) *modelcall.Request {
 	return &modelcall.Request{Agent: bot, Session: session, Model: session, Backend: "b", Tier: models.Edge, Body: []byte("{}")}
 }
 
-// askModel makes a request that spends answerTokens.
-func askModel(t *testing.T, h *testHome, session string, receipt ...byte) {
+// runModelCall makes a request that spends responseTokens.
+func runModelCall(t *testing.T, h *Home, session string, receipt ...byte) {
 	t.Helper()
-	ticket, d := h.meter.Before(t.Context(), requestTo(session))
+	ticket, d := h.Meter.Before(t.Context(), modelRequest(session))
 	if ticket == nil {
 		t.Fatalf("a request to a model is denied: %s", d.Message())
 	}
-	succeed(t, h.meter.After(t.Context(), ticket, modelcall.Response{InputTokens: answerTokens, Receipt: receipt}))
+	succeed(t, h.Meter.After(t.Context(), ticket, modelcall.Response{InputTokens: responseTokens, Receipt: receipt}))
 }
 
 func tokensIn(proofs []recordedProof) (tokens int) {
 	for _, p := range proofs {
-		if spent, has := p.data["spent"].(map[string]any); has && p.name == "SUCCESS" {
+		if spent, has := p.data["spent"].(map[string]any); has && p.code == "SUCCESS" {
 			tokens += int(spent["tokens"].(float64))
 		}
 	}
@@ -91,9 +91,9 @@ func tokensIn(proofs []recordedProof) (tokens int) {
 }
 
 // retryAfterPause does what the service does when all pauses have ended.
-func retryAfterPause(t *testing.T, h *testHome) {
+func retryAfterPause(t *testing.T, h *Home) {
 	t.Helper()
-	for _, pause := range pauses(t, h) {
+	for _, pause := range readPauses(t, h) {
 		pause.Until = time.Time{}
 		setPause(t, h, pause)
 	}
@@ -104,7 +104,7 @@ func retryAfterPause(t *testing.T, h *testHome) {
 	succeed(t, service.SubmitNow(t.Context()))
 }
 
-func asOperator(t *testing.T, h *testHome, n *nodetest.Node, action operate.Action) {
+func submitAsOperator(t *testing.T, h *Home, n *nodetest.Node, action operate.Action) {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -117,11 +117,11 @@ func asOperator(t *testing.T, h *testHome, n *nodetest.Node, action operate.Acti
 	succeed(t, receipt.Err())
 }
 
-func registerBot(t *testing.T, h *testHome, n *nodetest.Node) {
+func registerBot(t *testing.T, h *Home, n *nodetest.Node) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(bot))
 	succeed(t, err)
-	asOperator(t, h, n, operate.RegisterAgent(operate.Agent{
+	submitAsOperator(t, h, n, operate.RegisterAgent(operate.Agent{
 		ID:    h.AgentID(bot),
 		Key:   key.Public(),
 		Owner: "ada",
@@ -129,12 +129,12 @@ func registerBot(t *testing.T, h *testHome, n *nodetest.Node) {
 	}))
 }
 
-func wantDenial(t *testing.T, h *testHome, when, says string) {
+func wantDenial(t *testing.T, h *Home, when, says string) {
 	t.Helper()
-	if got := tryCall(t, h); !strings.Contains(got, says) {
+	if got := denialReason(t, h); !strings.Contains(got, says) {
 		t.Fatalf("%s, a call gets the answer %q, want a denial with %q", when, got, says)
 	}
-	if ticket, d := h.meter.Before(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Message(), says) {
+	if ticket, d := h.Meter.Before(t.Context(), modelRequest("s1")); ticket != nil || !strings.Contains(d.Message(), says) {
 		t.Fatalf("%s, a request to a model gets the answer %+v, want a denial with %q", when, d, says)
 	}
 
@@ -145,8 +145,8 @@ func wantDenial(t *testing.T, h *testHome, when, says string) {
 	}
 }
 
-// listed returns the verdicts and results of the calls that the region lists, newest first.
-func listed(t *testing.T, h *testHome) string {
+// listedCalls returns the verdicts and results of the calls that the region lists, newest first.
+func listedCalls(t *testing.T, h *Home) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -162,7 +162,7 @@ func listed(t *testing.T, h *testHome) string {
 	return strings.Join(decisions, " ")
 }
 
-func gapsOf(t *testing.T, h *testHome) string {
+func gapsOf(t *testing.T, h *Home) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -178,11 +178,11 @@ func gapsOf(t *testing.T, h *testHome) string {
 	return strings.Join(gaps, " ")
 }
 
-func TestARevokedAgentIsDenied(t *testing.T) {
+func TestAdmission_DeniesRevokedAgent(t *testing.T) {
 	check.E2E(t)
 
-	for name, learn := range map[string]func(*testing.T, *testHome){
-		"after a minute without a call": func(t *testing.T, h *testHome) {
+	for name, learn := range map[string]func(*testing.T, *Home){
+		"after a minute without a call": func(t *testing.T, h *Home) {
 			var known map[string]any
 			path := h.Glob("admissions", "*.json")[0]
 			_, err := homefile.ReadJSON(path, &known)
@@ -193,21 +193,21 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 		"after a refused record": retryAfterPause,
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
-			h := quietHome(t, n.URL)
+			n := startRegion(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
+			h := newManualHome(t, n.URL)
 			wantDenial(t, h, "before its registration", "bizra access register")
 
 			registerBot(t, h, n)
 			flush(t, h)
-			askModel(t, h, "s1")
+			runModelCall(t, h, "s1")
 
-			asOperator(t, h, n, operate.RevokeAgent(h.AgentID(bot), "lost"))
+			submitAsOperator(t, h, n, operate.RevokeAgent(h.AgentID(bot), "lost"))
 			learn(t, h)
 			wantDenial(t, h, name, "is revoked in region")
 
 			succeed(t, n.Down())
 			retryAfterPause(t, h)
-			restarted, err := open(h.Dir)
+			restarted, err := openHome(h.Dir)
 			succeed(t, err)
 			wantDenial(t, restarted, "offline and after a restart", "is revoked in region")
 			succeed(t, n.Up(t.Context()))
@@ -216,23 +216,23 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 			succeed(t, os.Remove(h.KeyPath(h.AgentID(bot))))
 			wantDenial(t, h, "with a new key", "bizra access register")
 			registerBot(t, h, n)
-			runCall(t, h, listing(t))
+			runCall(t, h, lsCall(t))
 
 			retryAfterPause(t, h)
-			if tokens := tokensIn(ledger(t, n)); tokens != answerTokens || waiting(t, h) != 0 || gapsOf(t, h) != "" {
+			if tokens := tokensIn(readLedger(t, n)); tokens != responseTokens || outboxLen(t, h) != 0 || gapsOf(t, h) != "" {
 				t.Errorf("the ledger has %d tokens and the gaps %q, and %d records wait; want all that the old key left",
-					tokens, gapsOf(t, h), waiting(t, h))
+					tokens, gapsOf(t, h), outboxLen(t, h))
 			}
 		})
 	}
 }
 
-func TestAnotherAgentCannotTakeASession(t *testing.T) {
+func TestFlush_AvoidsSessionOpenedByAnotherAgent(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	for name, invited := range map[string]bool{"for itself": false, "and invites the victim": true} {
-		h := quietHome(t, n.URL)
+		h := newManualHome(t, n.URL)
 		c := h.Connect(client.Config{})
 		t.Cleanup(c.Close)
 
@@ -248,22 +248,22 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 		succeed(t, err)
 		succeed(t, receipt.Err())
 
-		runCall(t, h, listing(t))
-		runCall(t, h, listing(t))
+		runCall(t, h, lsCall(t))
+		runCall(t, h, lsCall(t))
 		flush(t, h)
 		session, err := c.Session(t.Context(), taken)
 		succeed(t, err)
-		if got := listed(t, h); strings.Count(got, "allowed") != 2 || session.Last.State != "init" {
+		if got := listedCalls(t, h); strings.Count(got, "allowed") != 2 || session.Last.State != "init" {
 			t.Errorf("eve opens the session %s: the region lists %q, and hers is %s; want both calls in another one",
 				name, got, session.Last.State)
 		}
 	}
 }
 
-func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
+func TestStandIn_IsNotNeededForCredentialLikeNames(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	for _, credential := range []string{
 		"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0",
 	} {
@@ -281,57 +281,57 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 				c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":"ls","description":%q}`, credential))
 			},
 		} {
-			h := quietHome(t, n.URL)
+			h := newManualHome(t, n.URL)
 			succeed(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
-			c := listing(t)
+			c := lsCall(t)
 			set(c)
 			runCall(t, h, c)
 			flush(t, h)
 
-			if got, replaced := listed(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed:done" || len(replaced) > 0 {
+			if got, replaced := listedCalls(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed:done" || len(replaced) > 0 {
 				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call",
 					credential, field, got, len(replaced))
 			}
 		}
 
-		h := quietHome(t, n.URL)
-		_, seen := ledgerFrom(t, n, 1<<40)
-		askModel(t, h, credential, fmt.Appendf(nil, `{"provider":%q}`, credential)...)
+		h := newManualHome(t, n.URL)
+		_, seen := readLedgerFrom(t, n, 1<<40)
+		runModelCall(t, h, credential, fmt.Appendf(nil, `{"provider":%q}`, credential)...)
 		flush(t, h)
-		if proofs, _ := ledgerFrom(t, n, seen); tokensIn(proofs) != answerTokens || story(proofs) != "computing=done" {
+		if proofs, _ := readLedgerFrom(t, n, seen); tokensIn(proofs) != responseTokens || summarize(proofs) != "computing=done" {
 			t.Errorf("with %.4s… in a request and its receipt, the ledger has %q with %d tokens",
-				credential, story(proofs), tokensIn(proofs))
+				credential, summarize(proofs), tokensIn(proofs))
 		}
-		if strings.Contains(fmt.Sprint(ledger(t, n)), credential) {
+		if strings.Contains(fmt.Sprint(readLedger(t, n)), credential) {
 			t.Errorf("the ledger has %s", credential)
 		}
 	}
 }
 
-func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
+func TestStandIn_KeepsEffectsAndMatchesLog(t *testing.T) {
 	check.E2E(t)
 
 	for name, size := range map[string]int{"refused": 5 << 10, "too long": store.ItemBytesMax} {
-		n := region(t)
-		h := quietHome(t, n.URL)
-		request := requestTo("s1")
-		request.InputMax = answerTokens
-		ticketFor(t, h, request)
-		change(t, h, func(tx *store.Tx) {
+		n := startRegion(t)
+		h := newManualHome(t, n.URL)
+		request := modelRequest("s1")
+		request.InputMax = responseTokens
+		mustAllowModelCall(t, h, request)
+		updateStore(t, h, func(tx *store.Tx) {
 			pending := record.ModelCalls(tx)[0]
 			pending.Data.Meta.Description = strings.Repeat("x", size)
-			forge(tx, pending)
+			forgePendingCall(tx, pending)
 		})
 		succeed(t, modelcall.Recover(t.Context(), h.Home))
 		flush(t, h)
 
-		proofs := ledger(t, n)
-		if story(proofs) != "suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[0].data["effects"]), "send") {
+		proofs := readLedger(t, n)
+		if summarize(proofs) != "suspended" || tokensIn(proofs) != responseTokens || !strings.Contains(fmt.Sprint(proofs[0].data["effects"]), "send") {
 			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
 		}
 		data, err := policy.ParseInput(homefile.Marshal(proofs[0].data))
 		succeed(t, err)
-		if differs := cmp.Or(record.New(h.Home).Compare(logged(t, h)[0], record.LoggedIn(data)), gapsOf(t, h)); differs != "" {
+		if differs := cmp.Or(record.New(h.Home).Compare(logLines(t, h)[0], record.LoggedIn(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
 		}
 	}
@@ -340,13 +340,13 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 func TestVerdict_CallThatRanBeforeNewRuleIsDeniedButDone(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	h := quietHome(t, n.URL)
-	runCall(t, h, listing(t))
+	n := startRegion(t)
+	h := newManualHome(t, n.URL)
+	runCall(t, h, lsCall(t))
 	flush(t, h)
 
-	askModel(t, h, "s1")
-	adopt(t, n, func(d *federation.Document) {
+	runModelCall(t, h, "s1")
+	adoptDocument(t, n, func(d *federation.Document) {
 		rule := effect.Rule{
 			Name:     "silent",
 			Decision: effect.Deny,
@@ -358,27 +358,27 @@ func TestVerdict_CallThatRanBeforeNewRuleIsDeniedButDone(t *testing.T) {
 	flush(t, h)
 
 	want := strings.Repeat("denied:done ", 2) + "allowed:done"
-	if got, tokens := listed(t, h), tokensIn(ledger(t, n)); got != want || tokens != answerTokens {
+	if got, tokens := listedCalls(t, h), tokensIn(readLedger(t, n)); got != want || tokens != responseTokens {
 		t.Errorf("the region lists %q with %d tokens, want the request as done under each constitution, with %d",
-			got, tokens, answerTokens)
+			got, tokens, responseTokens)
 	}
 }
 
-func TestDeletedRecordsLeaveAGap(t *testing.T) {
+func TestFlush_DeletedRecordsLeaveGap(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	for deleted, want := range map[string]string{"": "", store.File: "2-3", store.File + " " + store.DirCounters: "2-0"} {
-		h := quietHome(t, n.URL)
-		runCall(t, h, listing(t))
+		h := newManualHome(t, n.URL)
+		runCall(t, h, lsCall(t))
 		flush(t, h)
 
-		runCall(t, h, listing(t))
-		runCall(t, h, listing(t))
+		runCall(t, h, lsCall(t))
+		runCall(t, h, lsCall(t))
 		for dir := range strings.FieldsSeq(deleted) {
 			succeed(t, os.RemoveAll(h.Path(dir)))
 		}
-		runCall(t, h, listing(t))
+		runCall(t, h, lsCall(t))
 		flush(t, h)
 
 		if got := gapsOf(t, h); got != want {
@@ -387,12 +387,12 @@ func TestDeletedRecordsLeaveAGap(t *testing.T) {
 	}
 }
 
-func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
+func TestStoreOverdue_RecordsCallWithoutResultOnce(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	h := quietHome(t, n.URL)
-	tryCall(t, h)
+	n := startRegion(t)
+	h := newManualHome(t, n.URL)
+	denialReason(t, h)
 
 	for _, step := range []struct {
 		after time.Duration
@@ -405,22 +405,22 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 	} {
 		record.New(h.Home).StoreOverdue(t.Context(), time.Now().Add(step.after))
 		flush(t, h)
-		if got := story(ledger(t, n)); got != step.want {
+		if got := summarize(readLedger(t, n)); got != step.want {
 			t.Errorf("%v after the call, the ledger has %q, want %q", step.after, got, step.want)
 		}
 	}
 	var left []store.Pending
-	change(t, h, func(tx *store.Tx) { left = tx.AllPending() })
+	updateStore(t, h, func(tx *store.Tx) { left = tx.AllPending() })
 	if len(left) > 0 {
 		t.Errorf("the calls %v are still pending, want none", left)
 	}
 }
 
-// TestEachAllowedCallHasARecord tries orders of events in which two calls look like one.
-func TestEachAllowedCallHasARecord(t *testing.T) {
+// TestRecord_KeepsLookalikeCallsApart tries orders of events in which two calls look like one.
+func TestRecord_KeepsLookalikeCallsApart(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	for _, test := range []struct {
 		name   string
 		id     string
@@ -435,7 +435,7 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 		{"equal calls run beside another", "", "+ls, +ls, +pwd, -ls, -ls"},
 		{"an equal call begins before the last is submitted", "", "+ls, -ls, +ls, flush"},
 	} {
-		h := quietHome(t, n.URL)
+		h := newManualHome(t, n.URL)
 		other := reopen(t, h)
 		owner, err := other.OwnCalls(t.Context())
 		succeed(t, err)
@@ -444,7 +444,7 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
 			event, asker, _ := strings.Cut(event, " ")
-			c, through := listing(t), h
+			c, through := lsCall(t), h
 			c.ID = test.id
 			c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":%q}`, event[1:]))
 			switch asker {
@@ -468,26 +468,26 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 			}
 		}
 
-		if got, want := listed(t, h), strings.Count(test.events, "+"); len(strings.Fields(got)) != want {
+		if got, want := listedCalls(t, h), strings.Count(test.events, "+"); len(strings.Fields(got)) != want {
 			t.Errorf("%s: the region lists %q, want %d calls", test.name, got, want)
 		}
 	}
 }
 
-func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
+func TestAdmission_UnregisteredAgentCannotFillOutbox(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
-	h := quietHome(t, n.URL)
-	tryCall(t, h)
+	n := startRegion(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
+	h := newManualHome(t, n.URL)
+	denialReason(t, h)
 	retryAfterPause(t, h)
-	fill(t, h, outbox.ItemsMax/2-waiting(t, h))
+	fillOutbox(t, h, outbox.ItemsMax/2-outboxLen(t, h))
 
 	for _, command := range []string{"ls", askedCommand, deniedCommand} {
-		c := listing(t)
+		c := lsCall(t)
 		c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != outbox.ItemsMax/2 {
-			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, waiting(t, h))
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || outboxLen(t, h) != outbox.ItemsMax/2 {
+			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, outboxLen(t, h))
 		}
 	}
 }

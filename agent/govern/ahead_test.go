@@ -35,7 +35,7 @@ func (n *lossyNetwork) RoundTrip(request *http.Request) (*http.Response, error) 
 	return response, err
 }
 
-func wantRetryable(t *testing.T, home *testHome, call *policy.Call, because string) {
+func wantRetryable(t *testing.T, home *Home, call *policy.Call, because string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
 	if got.Verdict != effect.Deny || !got.Retryable || got.Approval != "" || !strings.Contains(got.Message(), because) {
@@ -43,20 +43,20 @@ func wantRetryable(t *testing.T, home *testHome, call *policy.Call, because stri
 	}
 }
 
-func wantStory(t *testing.T, d *desk, want string) {
+func wantSteps(t *testing.T, region *testRegion, want string) {
 	t.Helper()
-	steps := slices.DeleteFunc(ledger(t, d.node), func(proof recordedProof) bool { return proof.to == "" })
-	if got := story(steps); got != want {
+	steps := slices.DeleteFunc(readLedger(t, region.node), func(proof recordedProof) bool { return proof.to == "" })
+	if got := summarize(steps); got != want {
 		t.Fatalf("the ledger has %q, want %q", got, want)
 	}
 }
 
-func TestAContainerWritesAhead(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestWriteAhead_AppliesToContainerCallsThatMayChange(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 
 	declared := func(input, does string, arguments map[string]string) *policy.Call {
-		call := callOf(t, "order", input)
+		call := newCall(t, "order", input)
 		call.Declared = &effect.Declaration{Does: does, Arguments: arguments}
 		return call
 	}
@@ -66,148 +66,148 @@ func TestAContainerWritesAhead(t *testing.T) {
 		entries int
 	}{
 		{"a payment", refundOf(t, 20), 1},
-		{"an undeclared tool", callOf(t, "frobnicate", `{}`), 1},
-		{"a name that sounds like a read", callOf(t, "get_order", `{"id":"7"}`), 1},
-		{"a harmless change", callOf(t, "Bash", `{"command":"touch notes"}`), 1},
+		{"an undeclared tool", newCall(t, "frobnicate", `{}`), 1},
+		{"a name that sounds like a read", newCall(t, "get_order", `{"id":"7"}`), 1},
+		{"a harmless change", newCall(t, "Bash", `{"command":"touch notes"}`), 1},
 		{"a dry run", declared(`{"dry":true}`, "changes", map[string]string{"dry": "dry_run"}), 1},
 		{"a reader that runs a command", declared(`{"c":"touch x"}`, "reads", map[string]string{"c": "command"}), 1},
 		{"a reader that writes SQL", declared(`{"q":"UPDATE t SET a=1 WHERE id=1"}`, "reads", map[string]string{"q": "sql"}), 1},
 		{"a declared read", declared(`{"id":"7"}`, "reads", nil), 0},
-		{"a listed command", callOf(t, "Bash", `{"command":"ls"}`), 0},
+		{"a listed command", newCall(t, "Bash", `{"command":"ls"}`), 0},
 	}
 	for _, test := range tests {
-		before := desk.steps()
+		before := region.countSteps()
 		wantVerdict(t, home, test.name, test.call, effect.Allow)
 		wantVerdict(t, home, test.name+", repeated", test.call, effect.Allow)
-		if added := desk.steps() - before; added != test.entries {
+		if added := region.countSteps() - before; added != test.entries {
 			t.Errorf("before %s runs, the ledger has %d entries of it, want %d", test.name, added, test.entries)
 		}
 	}
 }
 
-func TestAPaymentMakesTwoEntries(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestWriteAhead_MakesTwoEntries(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 
 	call := refundOf(t, 20)
 	runCall(t, home, call)
 	succeed(t, home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
 	flush(t, home)
-	wantStory(t, desk, "computing terminated=done")
+	wantSteps(t, region, "computing terminated=done")
 
-	if got := ledger(t, desk.node)[0].meta("cli_session"); got != call.Session {
+	if got := readLedger(t, region.node)[0].meta("cli_session"); got != call.Session {
 		t.Errorf("the call's entry names the session %v, want %s", got, call.Session)
 	}
 }
 
-func TestTheRegionHasTheArgumentsOfAPaymentBeforeItRuns(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
-	desk.approve(home, wantWait(t, home, refundOf(t, 900), ""))
+func TestWriteAhead_SendsArgumentsBeforeCallRuns(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
+	region.approve(home, wantHeld(t, home, refundOf(t, 900), ""))
 
 	for _, call := range []*policy.Call{refundOf(t, 20), refundOf(t, 900)} {
 		wantVerdict(t, home, "a payment", call, effect.Allow)
-		proofs, _ := ledgerFrom(t, desk.node, 0)
-		texts, err := desk.region.Attachments(t.Context(), proofs[len(proofs)-1].digest, "")
+		proofs, _ := readLedgerFrom(t, region.node, 0)
+		attachments, err := region.client.Attachments(t.Context(), proofs[len(proofs)-1].digest, "")
 
 		isInput := func(text attachment.Attachment) bool { return text.Text == call.Input.Canonical() }
-		if !slices.ContainsFunc(texts, isInput) {
-			t.Errorf("the region has the attachments %+v (%v), want %s", texts, err, call.Input.Canonical())
+		if !slices.ContainsFunc(attachments, isInput) {
+			t.Errorf("the region has the attachments %+v (%v), want %s", attachments, err, call.Input.Canonical())
 		}
 	}
 }
 
-func TestOnlyAWorkstationChangesThingsOffline(t *testing.T) {
-	desk := deskWith(t, asksLarge, `{name: many, ask: {tool: mail}, above: {limit: 9, per: day}}`)
-	container, workstation := desk.replica(), desk.workstation()
-	succeed(t, desk.node.Down())
+func TestWriteAhead_DeniesContainerChangesOffline(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge, `{name: many, ask: {tool: mail}, above: {limit: 9, per: day}}`)
+	container, workstation := region.newContainer(), region.newWorkstation()
+	succeed(t, region.node.Down())
 
 	const silent = "The region is not responding. Try again later."
 	wantRetryable(t, container, refundOf(t, 20), silent)
 	wantRetryable(t, container, refundOf(t, 900), silent)
-	wantRetryable(t, container, callOf(t, "mail", `{}`), silent)
-	runCall(t, container, callOf(t, "Read", `{"file_path":"README.md"}`))
+	wantRetryable(t, container, newCall(t, "mail", `{}`), silent)
+	runCall(t, container, newCall(t, "Read", `{"file_path":"README.md"}`))
 	runCall(t, workstation, refundOf(t, 20))
 
-	succeed(t, desk.node.Up(t.Context()))
+	succeed(t, region.node.Up(t.Context()))
 	runCall(t, container, refundOf(t, 20))
 	flush(t, container)
-	if inbox, err := desk.region.Inbox(t.Context(), client.InboxQuery{}); err != nil || len(inbox) > 0 {
+	if inbox, err := region.client.Inbox(t.Context(), client.InboxQuery{}); err != nil || len(inbox) > 0 {
 		t.Errorf("after the outage, the inbox has %+v (%v), want no request", inbox, err)
 	}
 }
 
-func TestACallWithoutAReceiptIsRecordedAsNotRun(t *testing.T) {
-	desk := deskWith(t, asksLarge)
+func TestWriteAhead_RecordsCallWithoutReceiptAsNotRun(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
 	network := &lossyNetwork{}
-	home := desk.replicaThrough(network)
+	home := region.newContainerThrough(network)
 
 	network.losesProofs.Store(true)
 	wantRetryable(t, home, refundOf(t, 20), "did not run")
 	network.losesProofs.Store(false)
 	flush(t, home)
-	wantStory(t, desk, "suspended")
+	wantSteps(t, region, "suspended")
 
 	network.losesReceipts.Store(true)
 	wantRetryable(t, home, refundOf(t, 20), "did not run")
 	network.losesReceipts.Store(false)
 	flush(t, home)
-	wantStory(t, desk, "suspended computing terminated=blocked")
-	desk.wantLogAgrees(home)
+	wantSteps(t, region, "suspended computing terminated=blocked")
+	region.wantLogAgrees(home)
 }
 
-func TestALostReceiptExplainsTheApproval(t *testing.T) {
-	desk := deskWith(t, asksLarge)
+func TestWriteAhead_WarnsThatLostReceiptMayConsumeApproval(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
 	network := &lossyNetwork{}
-	home := desk.replicaThrough(network)
-	id := wantWait(t, home, refundOf(t, 900), "")
-	desk.approve(home, id)
+	home := region.newContainerThrough(network)
+	id := wantHeld(t, home, refundOf(t, 900), "")
+	region.approve(home, id)
 
 	network.losesReceipts.Store(true)
 	wantRetryable(t, home, refundOf(t, 900), "If the region has already consumed it, the call requires a new approval.")
 	network.losesReceipts.Store(false)
 	flush(t, home)
 
-	wantStory(t, desk, "computing!FATE_VIOLATION computing terminated=blocked")
-	wantWait(t, home, refundOf(t, 900), callIDOf(id))
+	wantSteps(t, region, "computing!FATE_VIOLATION computing terminated=blocked")
+	wantHeld(t, home, refundOf(t, 900), callIDOf(id))
 }
 
-func TestARevokedContainerChangesNothing(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestWriteAhead_DeniesRevokedContainerAtOnce(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	runCall(t, home, refundOf(t, 20))
 	flush(t, home)
 
 	revoke := operate.RevokeAgent("bot", "it is retired")
-	desk.accepted(revoke.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
+	region.mustAccept(revoke.Submit(t.Context(), region.client, client.Operator(region.node.Operator)))
 	if got := home.Before(t.Context(), refundOf(t, 20)); got.Verdict != effect.Deny || got.Retryable {
 		t.Errorf("the first call after the revocation gets %+v, want a final denial", got)
 	}
 }
 
 // A container reads the rules about once a minute, so the region may have one that it lacks.
-func TestTheRegionsNewRuleStopsAContainer(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestWriteAhead_AppliesNewRegionRuleAtOnce(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	runCall(t, home, refundOf(t, 20))
 
-	current, err := desk.region.Policy(t.Context())
+	current, err := region.client.Policy(t.Context())
 	succeed(t, err)
 	asks := effect.Rule{Name: "region/all", Decision: effect.Ask, Match: effect.Match{Tool: []string{"refund"}}}
 	replace, err := operate.ReplaceRegionRules(current, &constitution.Layer{Rules: []effect.Rule{asks}})
 	succeed(t, err)
-	desk.accepted(replace.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
+	region.mustAccept(replace.Submit(t.Context(), region.client, client.Operator(region.node.Operator)))
 
-	desk.approve(home, wantWait(t, home, refundOf(t, 20), "region/all"))
+	region.approve(home, wantHeld(t, home, refundOf(t, 20), "region/all"))
 	runCall(t, home, refundOf(t, 20))
 }
 
-func TestAContainerKeepsItsSettingForRecords(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestGiveTo_KeepsRecordSetting(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	succeed(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))
 
-	agent := settings.Standalone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: desk.node.URL, Document: desk.document}
+	agent := settings.Standalone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: region.node.URL, Document: region.document}
 	succeed(t, home.GiveTo(agent))
 	if home.Config.Record != settings.RecordFull {
 		t.Errorf("after a restart, record is %q, want %q", home.Config.Record, settings.RecordFull)

@@ -26,7 +26,7 @@ import (
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
-func approve(t *testing.T, n *nodetest.Node, h *testHome, w *approval.Request, once bool) {
+func approve(t *testing.T, n *nodetest.Node, h *Home, w *approval.Request, once bool) {
 	t.Helper()
 	flush(t, h) // an agent is registered by its first record
 	until := time.Now().Add(time.Hour)
@@ -55,12 +55,12 @@ func callIDOf(name string) string {
 	return id
 }
 
-// waits makes a call that needs an approval, and returns the waiting call.
-func waits(t *testing.T, h *testHome, event string) *approval.Request {
+// mustHold makes a call that needs an approval, and returns the waiting call.
+func mustHold(t *testing.T, h *Home, event string) *approval.Request {
 	t.Helper()
-	s := tell(t, h, event)
-	id := regexp.MustCompile("(?:`bizra approve|will begin with) ([0-9a-f]{12})").FindStringSubmatch(s.reason())
-	if s.decision() != "deny" || id == nil {
+	s := runHook(t, h, event)
+	id := regexp.MustCompile("(?:`bizra approve|will begin with) ([0-9a-f]{12})").FindStringSubmatch(s.Reason())
+	if s.Decision() != "deny" || id == nil {
 		t.Fatalf("%+v, want a denial with an id", s)
 	}
 
@@ -71,71 +71,71 @@ func waits(t *testing.T, h *testHome, event string) *approval.Request {
 	return w
 }
 
-// TestApproval denies a call until a person has signed an approval, which is valid for one call.
-func TestApproval(t *testing.T) {
+// TestApproval_SingleUseRunsOneCall denies a call until a person has signed an approval, which is valid for one call.
+func TestApproval_SingleUseRunsOneCall(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	described := func(call, description string) string {
-		return eventOf("PreToolUse",
+		return toolEvent("PreToolUse",
 			"s1", "Bash", call, `"tool_input":{"command":"`+askedCommand+`","description":"`+description+`"}`)
 	}
-	w := waits(t, h, described("t1", "Reset"))
-	if again := waits(t, h, described("t2", "Reset the work tree")); again.ID != w.ID {
+	w := mustHold(t, h, described("t1", "Reset"))
+	if again := mustHold(t, h, described("t2", "Reset the work tree")); again.ID != w.ID {
 		t.Errorf("the same call waits as %s and %s", w.ID, again.ID)
 	}
 
 	approve(t, n, h, w, true)
-	if s := tell(t, h, described("t3", "Reset")); s.out != "{}\n" {
+	if s := runHook(t, h, described("t3", "Reset")); s.Stdout != "{}\n" {
 		t.Fatalf("after the approval: %+v, want no opinion", s)
 	}
 
-	tell(t, h, bashAfter("s1", "t3", askedCommand, wentWell))
-	waits(t, h, described("t4", "Reset"))
+	runHook(t, h, bashAfter("s1", "t3", askedCommand, successOutput))
+	mustHold(t, h, described("t4", "Reset"))
 
 	flush(t, h)
 	var approved []recordedProof
-	for _, p := range ledger(t, n) {
+	for _, p := range readLedger(t, n) {
 		if strings.Contains(p.session, "-ahead-") {
 			approved = append(approved, p)
 		}
 	}
 
-	if got := story(approved); got != "computing terminated=done" || approved[1].data["previous"] != "done" || approved[0].data["approval"] != w.Call {
+	if got := summarize(approved); got != "computing terminated=done" || approved[1].data["previous"] != "done" || approved[0].data["approval"] != w.Call {
 		t.Errorf("the approved call is recorded as %s", got)
 	}
 
-	records := logged(t, h)
+	records := logLines(t, h)
 	if r := records[1]; r.Approval != w.Call || r.Result != store.ResultDone || r.Decision != effect.Ask {
 		t.Errorf("the log has %+v, want an approved call that was done", r)
 	}
 }
 
-// TestApprovalForAWhile checks that an approval with a time limit is valid for repeated calls.
-func TestApprovalForAWhile(t *testing.T) {
+// TestApproval_TimeLimitedRunsRepeatedCalls checks that an approval with a time limit is valid for repeated calls.
+func TestApproval_TimeLimitedRunsRepeatedCalls(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), false)
+	approve(t, n, h, mustHold(t, h, bashBefore("s1", "t1", askedCommand)), false)
 	for _, call := range []string{"t2", "t3"} {
-		if s := tell(t, h, bashBefore("s1", call, askedCommand)); s.out != "{}\n" {
+		if s := runHook(t, h, bashBefore("s1", call, askedCommand)); s.Stdout != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", call, s)
 		}
 	}
 
-	waits(t, h, bashBefore("s1", "t4", askedCommand+" HEAD~1"))
+	mustHold(t, h, bashBefore("s1", "t4", askedCommand+" HEAD~1"))
 }
 
-// TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval
+// TestApproval_RunsOneOfConcurrentEqualCalls repeats an approved call many times at once, and again after the files of the approval
 // were put back.
-func TestOneApprovalForEqualCalls(t *testing.T) {
+func TestApproval_RunsOneOfConcurrentEqualCalls(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	w := waits(t, h, bashBefore("s1", "t0", askedCommand))
+	w := mustHold(t, h, bashBefore("s1", "t0", askedCommand))
 	approve(t, n, h, w, true)
 	kept, err := os.ReadFile(h.Approvals().PendingPath(w.ID))
 	if err != nil {
@@ -146,7 +146,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 12 {
 		all.Go(func() {
-			if s := tell(t, h, bashBefore("s1", fmt.Sprintf("t%d", i+1), askedCommand)); s.out == "{}\n" {
+			if s := runHook(t, h, bashBefore("s1", fmt.Sprintf("t%d", i+1), askedCommand)); s.Stdout == "{}\n" {
 				passed.Add(1)
 			}
 		})
@@ -156,32 +156,32 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	if err := os.WriteFile(h.Approvals().PendingPath(w.ID), kept, homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
-	if s := tell(t, h, bashBefore("s1", "t13", askedCommand)); s.decision() != "deny" || passed.Load() != 1 {
+	if s := runHook(t, h, bashBefore("s1", "t13", askedCommand)); s.Decision() != "deny" || passed.Load() != 1 {
 		t.Errorf("%d of 12 equal calls passed, and after the approval was put back: %+v; want 1 and a denial",
 			passed.Load(), s)
 	}
 }
 
-// TestLongCall makes a call that needs an approval but is too long to read.
-func TestLongCall(t *testing.T) {
+// TestInquiry_DeniesCallTooLongToApprove makes a call that needs an approval but is too long to read.
+func TestInquiry_DeniesCallTooLongToApprove(t *testing.T) {
 	h := newHome(t)
-	if s := tell(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.decision() != "deny" || !strings.Contains(s.reason(), "Split this call") {
-		t.Errorf("%.300v, want a denial that says how to go on", s.reason())
+	if s := runHook(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.Decision() != "deny" || !strings.Contains(s.Reason(), "Split this call") {
+		t.Errorf("%.300v, want a denial that says how to go on", s.Reason())
 	}
 	if err := homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(`{"id":7}`)); err != nil {
 		t.Fatal(err)
 	}
 
-	waits(t, h, bashBefore("s1", "t2", askedCommand))
+	mustHold(t, h, bashBefore("s1", "t2", askedCommand))
 	if all := h.Approvals().PendingCalls(); len(all) != 1 {
 		t.Errorf("%d calls wait, want 1", len(all))
 	}
 }
 
-// TestForgedRule writes another reason, and the id of another file, into a waiting call.
-func TestForgedRule(t *testing.T) {
+// TestPendingCall_IgnoresForgedRuleAndID writes another reason, and the id of another file, into a waiting call.
+func TestPendingCall_IgnoresForgedRuleAndID(t *testing.T) {
 	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
+	w := mustHold(t, h, bashBefore("s1", "t1", askedCommand))
 	forged := *w
 	forged.ID = "../hook"
 	forged.Rule = "harmless"
@@ -194,45 +194,45 @@ func TestForgedRule(t *testing.T) {
 	}
 }
 
-// TestIntroduce approves a call of an agent that the region does not know, for example because it began a new ledger.
-func TestIntroduce(t *testing.T) {
+// TestEnsureRegistered_RegistersAgentOnce approves a call of an agent that the region does not know, for example because it began a new ledger.
+func TestEnsureRegistered_RegistersAgentOnce(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
+	w := mustHold(t, h, bashBefore("s1", "t1", askedCommand))
 	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
 
-	_, before := ledgerFrom(t, n, 1<<40)
+	_, before := readLedgerFrom(t, n, 1<<40)
 	for range 2 {
 		if err := h.Outbox().EnsureRegistered(t.Context(), w.AgentID); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if _, after := ledgerFrom(t, n, 1<<40); after != before+1 {
+	if _, after := readLedgerFrom(t, n, 1<<40); after != before+1 {
 		t.Errorf("the ledger has %d new entries, want one", after-before)
 	}
 }
 
-// TestResultOfAnApprovedCallIsProven changes the result of a call whose proof was made before it ran.
-func TestResultOfAnApprovedCallIsProven(t *testing.T) {
+// TestCompareLog_DetectsChangedResultOfApprovedCall changes the result of a call whose proof was made before it ran.
+func TestCompareLog_DetectsChangedResultOfApprovedCall(t *testing.T) {
 	check.E2E(t)
 
 	for result, event := range map[string]string{
-		store.ResultDone:    bashAfter("s1", "t2", askedCommand, wentWell),
-		store.ResultUnknown: stop("s1"),
+		store.ResultDone:    bashAfter("s1", "t2", askedCommand, successOutput),
+		store.ResultUnknown: stopEvent("s1"),
 	} {
-		n := region(t)
+		n := startRegion(t)
 		h := newHome(t, n.URL)
-		approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), true)
-		tell(t, h, bashBefore("s1", "t2", askedCommand))
-		tell(t, h, event)
+		approve(t, n, h, mustHold(t, h, bashBefore("s1", "t1", askedCommand)), true)
+		runHook(t, h, bashBefore("s1", "t2", askedCommand))
+		runHook(t, h, event)
 		flush(t, h)
 		proofs := func(yield func(record.Entry, error) bool) {
-			for _, p := range slices.Backward(ledger(t, n)) {
+			for _, p := range slices.Backward(readLedger(t, n)) {
 				if data, err := pci.FromGo(p.data); !yield(record.Entry{At: time.Now(), Data: data}, err) {
 					return
 				}
@@ -242,41 +242,41 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 			t.Errorf("%s: %d calls are the same, %v differ (%v); want 2 and none", result, same, differ, err)
 		}
 
-		h.Store.Log(&store.LogLine{ID: logged(t, h)[1].ID, Result: store.ResultFailed})
+		h.Store.Log(&store.LogLine{ID: logLines(t, h)[1].ID, Result: store.ResultFailed})
 		if _, differ, err := record.New(h.Home).CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
 			t.Errorf("after %s was changed to failed, %v differ (%v); want the result", result, differ, err)
 		}
 	}
 }
 
-// TestCallsAcrossANewName renames the machine while one call waits and another runs.
-func TestCallsAcrossANewName(t *testing.T) {
+// TestRequest_SurvivesRenamingOfMachine renames the machine while one call waits and another runs.
+func TestRequest_SurvivesRenamingOfMachine(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	id := waits(t, h, bashBefore("s1", "t1", askedCommand)).ID
-	tell(t, h, bashBefore("s1", "t2", "ls"))
+	id := mustHold(t, h, bashBefore("s1", "t1", askedCommand)).ID
+	runHook(t, h, bashBefore("s1", "t2", "ls"))
 	if _, err := h.Move(t.Context(), "a", "a", func(c *settings.Config) { c.Name = "ada-vm2" }); err != nil {
 		t.Fatal(err)
 	}
 
-	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
+	runHook(t, h, bashAfter("s1", "t2", "ls", successOutput))
 	w, err := h.Approvals().PendingCall(callIDOf(id))
 	if err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
 
-	approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), true) // the new agent asks again
-	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.out != "{}\n" {
+	approve(t, n, h, mustHold(t, h, bashBefore("s1", "t1", askedCommand)), true) // the new agent asks again
+	if s := runHook(t, h, bashBefore("s1", "t3", askedCommand)); s.Stdout != "{}\n" {
 		t.Errorf("after the approval: %+v, want no opinion", s)
 	}
 }
 
 // An agent edits the copy of a waiting call, so that a person would read one command and approve another.
-func TestCheck(t *testing.T) {
+func TestPendingCall_RejectsEditedCopyAndUnknownID(t *testing.T) {
 	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
+	w := mustHold(t, h, bashBefore("s1", "t1", askedCommand))
 
 	for name, edit := range map[string]func(*approval.Request){
 		"input":   func(r *approval.Request) { r.Text = []byte(`{"command":"git status"}`) },
@@ -302,12 +302,12 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestWaitingCallsAreBounded(t *testing.T) {
-	h, err := open(t.TempDir() + "/[a pattern]")
+func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
+	h, err := openHome(t.TempDir() + "/[a pattern]")
 	succeed(t, err)
 
 	for i := range approval.PendingMax + 2 {
-		request := h.Approvals().NewRequest(h.NewAttempt(t, callOf(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
+		request := h.Approvals().NewRequest(h.NewAttempt(t, newCall(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
 		request.AgentID = h.AgentID("bot")
 		request.ExpiresAt = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)

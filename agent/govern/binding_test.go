@@ -10,59 +10,59 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestADisclosedCommandRunsAfterARestartWithAnotherDescription(t *testing.T) {
-	desk := deskWith(t, `{name: all, ask: {tool: Bash}}`)
-	home := desk.workstation()
+func TestApproval_IgnoresDescriptionOfDisclosedCommand(t *testing.T) {
+	region := startRegionWithRules(t, `{name: all, ask: {tool: Bash}}`)
+	home := region.newWorkstation()
 	succeed(t, home.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 	home = reopen(t, home)
 
-	id := wantWait(t, home, callOf(t, "Bash", `{"command":"make <a","description":"Build"}`), "")
-	if request := desk.request(home, id); !request.Disclosed {
+	id := wantHeld(t, home, newCall(t, "Bash", `{"command":"make <a","description":"Build"}`), "")
+	if request := region.findRequest(home, id); !request.Disclosed {
 		t.Fatalf("the request is %+v, want that the region has its input", request)
 	}
 
-	desk.approve(home, id)
-	repeated := callOf(t, "Bash", `{"command":"make <a","description":"Compile"}`)
+	region.approve(home, id)
+	repeated := newCall(t, "Bash", `{"command":"make <a","description":"Compile"}`)
 	wantVerdict(t, reopen(t, home), "the approved command", repeated, effect.Allow)
 }
 
-func TestAMaskHidesNoCallFromALimit(t *testing.T) {
-	desk := deskWith(t,
+func TestLimit_CannotBeEvadedByMaskedArgument(t *testing.T) {
+	region := startRegionWithRules(t,
 		`{name: few, deny: {tool: refund}, when: "args.token.endsWith('eve')", above: {limit: 1, per: day}}`)
-	home := desk.workstation()
+	home := region.newWorkstation()
 
-	wantFinalDenial(t, home, callOf(t, "refund", `{"token":"account-of-eve"}`), "an argument that a rule reads")
-	runCall(t, home, callOf(t, "refund", `{"token":"account-of-ada"}`))
+	wantFinalDenial(t, home, newCall(t, "refund", `{"token":"account-of-eve"}`), "an argument that a rule reads")
+	runCall(t, home, newCall(t, "refund", `{"token":"account-of-ada"}`))
 }
 
-func TestACallLeavesTheInboxWhenItsBreakerCloses(t *testing.T) {
+func TestRequest_EndsWhenBreakerCloses(t *testing.T) {
 	check.E2E(t)
 
-	node := region(t, func(d *federation.Document) { d.Constitution.Breaker = settings.DefaultPolicy().Breaker })
-	home := quietHome(t, node.URL)
+	node := startRegion(t, func(d *federation.Document) { d.Constitution.Breaker = settings.DefaultPolicy().Breaker })
+	home := newManualHome(t, node.URL)
 	for range 40 {
-		home.Before(t.Context(), command(t, deniedCommand))
+		home.Before(t.Context(), bashCall(t, deniedCommand))
 	}
 	flush(t, home)
 
-	id := wantWait(t, home, command(t, "make"), "breaker")
-	deskOf(t, node).request(home, id)
+	id := wantHeld(t, home, bashCall(t, "make"), "breaker")
+	connectToRegion(t, node).findRequest(home, id)
 	kept, err := home.Approvals().PendingCall(callIDOf(id))
 	succeed(t, err)
 
-	asOperator(t, home, node, operate.ResetAgent(home.AgentID(bot), ""))
-	runCall(t, home, command(t, "make"))
+	submitAsOperator(t, home, node, operate.ResetAgent(home.AgentID(bot), ""))
+	runCall(t, home, bashCall(t, "make"))
 	if request, err := home.Approvals().State(t.Context(), kept); err != nil || request.State != "" {
 		t.Errorf("the call has run, and its request is %q (%v), want none", request.State, err)
 	}
 }
 
-func TestAPaymentNeedsAnInputButNoArguments(t *testing.T) {
-	desk := deskWith(t, `{name: payments, ask: {what: money}}`)
-	home := desk.workstation()
-	wantFinalDenial(t, home, callOf(t, "refund_payment", "null"), "empty or unreadable")
+func TestApproval_PaymentNeedsInputButNoArguments(t *testing.T) {
+	region := startRegionWithRules(t, `{name: payments, ask: {what: money}}`)
+	home := region.newWorkstation()
+	wantFinalDenial(t, home, newCall(t, "refund_payment", "null"), "empty or unreadable")
 
-	id := wantWait(t, home, callOf(t, "refund_payment", "{}"), "")
-	desk.approve(home, id)
-	wantVerdict(t, home, "the approved payment", callOf(t, "refund_payment", "{}"), effect.Allow)
+	id := wantHeld(t, home, newCall(t, "refund_payment", "{}"), "")
+	region.approve(home, id)
+	wantVerdict(t, home, "the approved payment", newCall(t, "refund_payment", "{}"), effect.Allow)
 }

@@ -37,24 +37,24 @@ import (
 )
 
 // queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
-func queueCalls(t *testing.T, h *testHome, session string, commands ...string) {
+func queueCalls(t *testing.T, h *Home, session string, commands ...string) {
 	t.Helper()
 	h.Outbox().Served.Store(true)
 	defer h.Outbox().Served.Store(false)
 	for n, command := range commands {
-		c := eventFor(t, bashBefore(session, fmt.Sprint(n), command))
+		c := callFromEvent(t, bashBefore(session, fmt.Sprint(n), command))
 		if h.Before(t.Context(), c).Verdict == effect.Allow {
 			succeed(t, h.After(t.Context(), c, govern.Result{}))
 		}
 	}
-	succeed(t, h.End(t.Context(), record.Session{Agent: eventFor(t, stop(session)).Agent, ID: session}))
+	succeed(t, h.End(t.Context(), record.Session{Agent: callFromEvent(t, stopEvent(session)).Agent, ID: session}))
 }
 
-// turnLines is the number of envelopes for the items of queueTurns.
-const turnLines = 6
+// turnEnvelopes is the number of envelopes for the items of queueTurns.
+const turnEnvelopes = 6
 
 // queueTurns puts two turns into the outbox, and returns what the ledger must have of them.
-func queueTurns(t *testing.T, h *testHome, name string) []string {
+func queueTurns(t *testing.T, h *Home, name string) []string {
 	t.Helper()
 	queueCalls(t, h, name+"a", "ls", deniedCommand, "make")
 	queueCalls(t, h, name+"b", "ls")
@@ -64,17 +64,17 @@ func queueTurns(t *testing.T, h *testHome, name string) []string {
 	}
 }
 
-// stories returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope
+// summarizeSessions returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope
 // has cured.
-func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
+func summarizeSessions(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 	t.Helper()
-	proofs, _ := ledgerFrom(t, n, first)
+	proofs, _ := readLedgerFrom(t, n, first)
 	sessions := map[string][]recordedProof{}
 	for _, p := range proofs {
 		if meta, _ := p.data["meta"].(map[string]any); meta["call"] != nil {
 			p.to += fmt.Sprint("#", meta["call"])
 		}
-		if strings.HasPrefix(p.session, "hook-") && p.name != pci.RejectPolicyMismatch.String() && p.name != pci.RejectStateMismatch.String() {
+		if strings.HasPrefix(p.session, "hook-") && p.code != pci.RejectPolicyMismatch.String() && p.code != pci.RejectStateMismatch.String() {
 			sessions[p.session] = append(sessions[p.session], p)
 		}
 	}
@@ -88,7 +88,7 @@ func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 
 	for _, session := range slices.SortedFunc(maps.Keys(sessions), byName) {
 		checkPrevious(t, sessions[session])
-		all = append(all, story(sessions[session]))
+		all = append(all, summarize(sessions[session]))
 	}
 	return all
 }
@@ -98,11 +98,11 @@ func checkPrevious(t *testing.T, steps []recordedProof) {
 	t.Helper()
 	var want any
 	for _, step := range steps {
-		if step.name != "SUCCESS" {
+		if step.code != "SUCCESS" {
 			continue
 		}
 		if got := step.data["previous"]; got != want && !strings.Contains(step.session, "-ahead-") {
-			t.Errorf("in %q, %s reports the previous result %v, want %v", story(steps), step.to, got, want)
+			t.Errorf("in %q, %s reports the previous result %v, want %v", summarize(steps), step.to, got, want)
 		}
 
 		want = nil
@@ -112,9 +112,9 @@ func checkPrevious(t *testing.T, steps []recordedProof) {
 	}
 }
 
-func checkStories(t *testing.T, n *nodetest.Node, first int64, want []string, after string) {
+func wantSessions(t *testing.T, n *nodetest.Node, first int64, want []string, after string) {
 	t.Helper()
-	if got := stories(t, n, first); !slices.Equal(got, want) {
+	if got := summarizeSessions(t, n, first); !slices.Equal(got, want) {
 		t.Errorf("%s: the ledger has\n%q, want\n%q", after, got, want)
 	}
 }
@@ -129,8 +129,8 @@ func failedLine() []byte {
 	return []byte(problemLine(pci.RejectInternalError) + "\n")
 }
 
-// meddler is a proxy in front of a node that can interfere with batches.
-type meddler struct {
+// batchProxy is a proxy in front of a node that can interfere with batches.
+type batchProxy struct {
 	url      string
 	t        *testing.T
 	node     *nodetest.Node
@@ -139,11 +139,11 @@ type meddler struct {
 	requests int
 }
 
-func newMeddler(t *testing.T, n *nodetest.Node) *meddler {
+func newBatchProxy(t *testing.T, n *nodetest.Node) *batchProxy {
 	t.Helper()
 	at, err := url.Parse(n.URL)
 	succeed(t, err)
-	m, proxy := &meddler{t: t, node: n}, httputil.NewSingleHostReverseProxy(at)
+	m, proxy := &batchProxy{t: t, node: n}, httputil.NewSingleHostReverseProxy(at)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Content-Type") != wire.MediaNDJSON {
 			proxy.ServeHTTP(w, r)
@@ -168,20 +168,20 @@ func newMeddler(t *testing.T, n *nodetest.Node) *meddler {
 	return m
 }
 
-func (m *meddler) once(handle func(lines [][]byte) []byte) {
+func (m *batchProxy) interceptNext(handle func(lines [][]byte) []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.next = handle
 }
 
-func (m *meddler) count() int {
+func (m *batchProxy) requestCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.requests
 }
 
 // forward sends lines to the node, and returns its answer.
-func (m *meddler) forward(lines [][]byte) (answer []byte) {
+func (m *batchProxy) forward(lines [][]byte) (answer []byte) {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -202,17 +202,17 @@ func (m *meddler) forward(lines [][]byte) (answer []byte) {
 	return answer
 }
 
-// between makes the next batch call do after its first lines.
-func (m *meddler) between(first int, do func()) {
-	m.once(func(lines [][]byte) []byte {
+// pauseNextBatch makes the next batch call do after its first lines.
+func (m *batchProxy) pauseNextBatch(first int, do func()) {
+	m.interceptNext(func(lines [][]byte) []byte {
 		answer := m.forward(lines[:first])
 		do()
 		return append(answer, m.forward(lines[first:])...)
 	})
 }
 
-// adopt makes the region adopt a changed document. It may be called from any goroutine.
-func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
+// adoptDocument makes the region adopt a changed document. It may be called from any goroutine.
+func adoptDocument(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 	t.Helper()
 	now := fsmtest.New(1, 1)
 	now.Document = n.Document
@@ -240,40 +240,40 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 }
 
 // Many calls of many sessions take one request, and an allowed call one entry.
-func TestOneRequest(t *testing.T) {
+func TestFlush_BatchesSessionsInOneRequest(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
 	want := queueTurns(t, h, "s")
 	flush(t, h)
-	checkStories(t, n, 0, want, "one batch")
-	if proofs := ledger(t, n); m.count() != 1 || len(proofs) != turnLines || proofs[2].data["previous"] != "done" {
+	wantSessions(t, n, 0, want, "one batch")
+	if proofs := readLedger(t, n); m.requestCount() != 1 || len(proofs) != turnEnvelopes || proofs[2].data["previous"] != "done" {
 		t.Errorf("%d requests made %d entries, and the second call reports %v",
-			m.count(), len(proofs), proofs[2].data["previous"])
+			m.requestCount(), len(proofs), proofs[2].data["previous"])
 	}
 
 	const roundItemsMax = wire.BatchLinesMax
 	queueCalls(t, h, "long", slices.Repeat([]string{"ls"}, roundItemsMax+1)...)
 	flush(t, h)
-	if m.count() != 3 || len(ledger(t, n)) != turnLines+roundItemsMax+2 {
-		t.Errorf("more items than fit into a round: %d requests in all, %d entries", m.count(), len(ledger(t, n)))
+	if m.requestCount() != 3 || len(readLedger(t, n)) != turnEnvelopes+roundItemsMax+2 {
+		t.Errorf("more items than fit into a round: %d requests in all, %d entries", m.requestCount(), len(readLedger(t, n)))
 	}
 }
 
 // At every line of a batch: the node stops and the answer is lost, the rest arrives late, or only that line fails.
-func TestLostAnswers(t *testing.T) {
+func TestFlush_RecordsOnceAfterLostResponse(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
-	for at := range turnLines + 1 {
-		_, seen := ledgerFrom(t, n, 1<<40)
+	for at := range turnEnvelopes + 1 {
+		_, seen := readLedgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("lost", at))
 		var late [][]byte
-		m.once(func(lines [][]byte) []byte {
+		m.interceptNext(func(lines [][]byte) []byte {
 			late = lines[at:]
 			m.forward(lines[:at])
 			return nil
@@ -284,15 +284,15 @@ func TestLostAnswers(t *testing.T) {
 		}
 
 		flush(t, reopen(t, h))
-		m.count() // orders the write of late
+		m.requestCount() // orders the write of late
 		m.forward(late)
-		checkStories(t, n, seen, want, fmt.Sprint("no answer after line ", at))
+		wantSessions(t, n, seen, want, fmt.Sprint("no answer after line ", at))
 	}
 
-	for at := range turnLines {
-		_, seen := ledgerFrom(t, n, 1<<40)
+	for at := range turnEnvelopes {
+		_, seen := readLedgerFrom(t, n, 1<<40)
 		queueTurns(t, h, fmt.Sprint("hole", at))
-		m.once(func(lines [][]byte) []byte {
+		m.interceptNext(func(lines [][]byte) []byte {
 			return slices.Concat(m.forward(lines[:at]), failedLine(), m.forward(lines[at+1:]))
 		})
 		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
@@ -300,7 +300,7 @@ func TestLostAnswers(t *testing.T) {
 		}
 
 		flush(t, reopen(t, h))
-		got := strings.Join(stories(t, n, seen), " ") // the steps after a denial can overtake it
+		got := strings.Join(summarizeSessions(t, n, seen), " ") // the steps after a denial can overtake it
 		for step, times := range map[string]int{
 			"computing#0=done":           2,
 			"computing#1!FATE_VIOLATION": 1,
@@ -316,16 +316,16 @@ func TestLostAnswers(t *testing.T) {
 }
 
 // The region records a line, but the node reports a failure for it. The receipts of the later lines come first.
-func TestLineRecordedWithoutReceipt(t *testing.T) {
+func TestFlush_RecordsOnceAfterLostReceipt(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
-	for at := range turnLines {
-		_, seen := ledgerFrom(t, n, 1<<40)
+	for at := range turnEnvelopes {
+		_, seen := readLedgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("s", at))
-		m.once(func(lines [][]byte) []byte {
+		m.interceptNext(func(lines [][]byte) []byte {
 			answers := slices.Collect(bytes.Lines(m.forward(lines)))
 			answers[at] = failedLine()
 			return bytes.Join(answers, nil)
@@ -336,10 +336,10 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 		}
 
 		flush(t, reopen(t, h))
-		checkStories(t, n, seen, want, fmt.Sprint("no receipt for line ", at))
+		wantSessions(t, n, seen, want, fmt.Sprint("no receipt for line ", at))
 	}
 
-	for _, r := range logged(t, h) {
+	for _, r := range logLines(t, h) {
 		if want := 1; len(r.Proofs) != want || r.Proofs[0].To != outbox.StateComputing {
 			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
 		}
@@ -347,7 +347,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 }
 
 // The submitter predicts by a copy of the rules that differs from the region's.
-func TestWrongPredictions(t *testing.T) {
+func TestFlush_RecoversFromMispredictedVerdict(t *testing.T) {
 	check.E2E(t)
 
 	for name, c := range map[string]struct {
@@ -368,17 +368,17 @@ func TestWrongPredictions(t *testing.T) {
 			"computing#0=done computing#1=done computing#2=done terminated",
 		},
 	} {
-		n := region(t)
+		n := startRegion(t)
 		h := newHome(t, n.URL)
 		p, err := h.Refresh(t.Context())
 		succeed(t, err)
 		queueCalls(t, h, "s", "ls", c.second, "ls")
-		m := newMeddler(t, n)
+		m := newBatchProxy(t, n)
 		h.Config.Nodes, p.Rules = []string{m.url}, c.rules(p.Rules)
 		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
 		flush(t, h)
-		checkStories(t, n, 0, []string{c.want}, name)
-		if m.count() < 2 {
+		wantSessions(t, n, 0, []string{c.want}, name)
+		if m.requestCount() < 2 {
 			t.Errorf("%s: the prediction was right", name)
 		}
 	}
@@ -386,63 +386,63 @@ func TestWrongPredictions(t *testing.T) {
 
 // The hook has denied a call that the region's new rules allow. The call has no result, and the next one must still be
 // recorded.
-func TestDenialThatTheRegionAccepts(t *testing.T) {
+func TestFlush_ContinuesAfterRegionAcceptsDeniedCall(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) { d.Constitution.Rules = d.Constitution.Rules[:0] })
+	n := startRegion(t, func(d *federation.Document) { d.Constitution.Rules = d.Constitution.Rules[:0] })
 	h := newHome(t, n.URL)
 	queueCalls(t, h, "s", deniedCommand, "ls")
 	flush(t, h)
-	checkStories(t, n, 0, []string{"computing#0 computing#1=done terminated"}, "without rules")
+	wantSessions(t, n, 0, []string{"computing#0 computing#1=done terminated"}, "without rules")
 }
 
-func TestConstitutionInMidChain(t *testing.T) {
+func TestFlush_SurvivesNewConstitutionMidChain(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
-	for at := range turnLines {
-		_, seen := ledgerFrom(t, n, 1<<40)
+	for at := range turnEnvelopes {
+		_, seen := readLedgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("s", at))
-		m.between(at, func() { adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay-- }) })
+		m.pauseNextBatch(at, func() { adoptDocument(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay-- }) })
 		flush(t, h)
-		checkStories(t, n, seen, want, fmt.Sprint("a new constitution before line ", at))
+		wantSessions(t, n, seen, want, fmt.Sprint("a new constitution before line ", at))
 
 		// A first step that names the old document is refused without an entry.
-		if proofs, _ := ledgerFrom(t, n, seen); len(proofs) < turnLines+1 || len(proofs) > turnLines+4 { // the adoption, a denial, and one for each session
+		if proofs, _ := readLedgerFrom(t, n, seen); len(proofs) < turnEnvelopes+1 || len(proofs) > turnEnvelopes+4 { // the adoption, a denial, and one for each session
 			t.Errorf("a new constitution before line %d: the ledger has %s, want at most three refusals",
-				at, story(proofs))
+				at, summarize(proofs))
 		}
 	}
 }
 
 // The region stops accepting an agent's proofs in the middle of a chain, and accepts them again later.
-func TestLimitsInMidChain(t *testing.T) {
+func TestFlush_ResumesAfterQuotaMidChain(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
+	n := startRegion(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
 	h := newHome(t, n.URL)
 	queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
 
 	_, err := h.Flush(t.Context())
-	if !errors.Is(err, outbox.ErrUndecided) || !strings.Contains(err.Error(), "quota") || len(ledger(t, n)) < 2 {
-		t.Fatalf("%v after %s, want a pause in the middle", err, story(ledger(t, n)))
+	if !errors.Is(err, outbox.ErrUndecided) || !strings.Contains(err.Error(), "quota") || len(readLedger(t, n)) < 2 {
+		t.Fatalf("%v after %s, want a pause in the middle", err, summarize(readLedger(t, n)))
 	}
 
-	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
+	adoptDocument(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
 	flush(t, reopen(t, h)) // the node has forgotten its refusals
-	checkStories(t, n, 0, []string{"computing#0=done computing#1=done computing#2=done computing#3=done terminated"}, "a quota")
-	if left := pauses(t, h); len(left) != 0 {
+	wantSessions(t, n, 0, []string{"computing#0=done computing#1=done computing#2=done computing#3=done terminated"}, "a quota")
+	if left := readPauses(t, h); len(left) != 0 {
 		t.Errorf("the pauses %v are left", left)
 	}
 }
 
 // The service does not wait for the end of a pause if the constitution has changed.
-func TestNewConstitutionEndsAPause(t *testing.T) {
+func TestPause_EndsWithNewConstitution(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
@@ -453,30 +453,30 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 		Problem: "the quota is used up",
 	})
 
-	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
+	adoptDocument(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup
 	defer service.Wait()
 	defer cancel()
 
 	service.Go(func() { _ = h.Drain(ctx, func(error) {}) })
-	check.Eventually(t, check.Patience, "the records to be submitted", func() bool { return waiting(t, h) == 0 })
+	check.Eventually(t, check.Patience, "the records to be submitted", func() bool { return outboxLen(t, h) == 0 })
 }
 
 // The store is deleted during a round. The numbers of items begin again, and the round's results must not count for
 // the new ones.
-func TestStoreDeletedInARound(t *testing.T) {
+func TestFlush_DetectsStoreDeletedMidRound(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
 	queueCalls(t, h, "s", "ls")
-	m.once(func(lines [][]byte) []byte {
+	m.interceptNext(func(lines [][]byte) []byte {
 		if err := os.Remove(h.Path(store.File)); err != nil {
 			t.Error(err)
 		}
-		h.Before(t.Context(), eventFor(t, bashBefore("s", "new", deniedCommand)))
+		h.Before(t.Context(), callFromEvent(t, bashBefore("s", "new", deniedCommand)))
 		return m.forward(lines)
 	})
 
@@ -485,14 +485,14 @@ func TestStoreDeletedInARound(t *testing.T) {
 	}
 
 	flush(t, h)
-	checkStories(t, n, 0, []string{"computing#0=done terminated", "computing#new!FATE_VIOLATION"}, "a deleted store")
+	wantSessions(t, n, 0, []string{"computing#0=done terminated", "computing#new!FATE_VIOLATION"}, "a deleted store")
 }
 
 // Somebody deletes the folders of a home that is in use.
-func TestMissingFolders(t *testing.T) {
+func TestFlush_SurvivesDeletedDirectories(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	for _, dir := range []string{
 		settings.DirKeys, outbox.DirRejected, store.DirCounters, "memory",
@@ -501,45 +501,45 @@ func TestMissingFolders(t *testing.T) {
 	}
 
 	queueCalls(t, h, "s", "make", askedCommand)
-	fill(t, h, 1) // an item that is rejected
+	fillOutbox(t, h, 1) // an item that is rejected
 	flush(t, h)
-	checkStories(t, n, 0, []string{"computing#0=done computing#1!FATE_VIOLATION terminated"}, "deleted folders")
+	wantSessions(t, n, 0, []string{"computing#0=done computing#1!FATE_VIOLATION terminated"}, "deleted folders")
 }
 
 // A chain that spends an approval reaches the region twice. The call runs once.
-func TestRepeatedChainSpendsOneApproval(t *testing.T) {
+func TestApproval_IsUsedOnceByResubmittedChain(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
-	m := newMeddler(t, n)
+	n := startRegion(t)
+	m := newBatchProxy(t, n)
 	h := newHome(t, m.url)
-	w := waits(t, h, bashBefore("s", "t1", askedCommand))
+	w := mustHold(t, h, bashBefore("s", "t1", askedCommand))
 	approve(t, n, h, w, true)
-	_, seen := ledgerFrom(t, n, 1<<40)
-	m.once(func(lines [][]byte) []byte {
+	_, seen := readLedgerFrom(t, n, 1<<40)
+	m.interceptNext(func(lines [][]byte) []byte {
 		m.forward(lines)
 		return m.forward(lines)
 	})
-	if s := tell(t, h, bashBefore("s", "t2", askedCommand)); s.out != "{}\n" {
+	if s := runHook(t, h, bashBefore("s", "t2", askedCommand)); s.Stdout != "{}\n" {
 		t.Fatalf("after the approval: %+v, want no opinion", s)
 	}
 
-	checkStories(t, n, seen, []string{"computing#t2"}, "before the call runs")
-	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "bizra approve") {
+	wantSessions(t, n, seen, []string{"computing#t2"}, "before the call runs")
+	if s := runHookAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.Decision() != "deny" || !strings.Contains(s.Reason(), "bizra approve") {
 		t.Errorf("a second use: %+v, want that it waits again", s)
 	}
 }
 
 // A home has lost its store, so a turn gets the name of a session that has ended.
-func TestSessionThatHasEnded(t *testing.T) {
+func TestFlush_AvoidsTerminatedSession(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	for _, command := range []string{"ls", "pwd"} {
 		queueCalls(t, h, "s", command)
 		flush(t, h)
 		succeed(t, homefile.RemoveDurably(h.Path(store.File)))
 	}
-	checkStories(t, n, 0, slices.Repeat([]string{"computing#0=done terminated"}, 2), "two turns with one name")
+	wantSessions(t, n, 0, slices.Repeat([]string{"computing#0=done terminated"}, 2), "two turns with one name")
 }

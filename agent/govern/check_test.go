@@ -12,29 +12,29 @@ func checkOnly(call *policy.Call) *policy.Call {
 	return call
 }
 
-func TestACheckFilesARequestAndUsesNoApproval(t *testing.T) {
-	desk := deskWith(t, asksLarge)
+func TestCheckOnly_FilesRequestButUsesNoApproval(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
 
-	for _, home := range []*testHome{desk.workstation(), desk.replica()} {
-		desk.approve(home, wantWait(t, home, checkOnly(refundIn(t, "alice", "")), ""))
+	for _, home := range []*Home{region.newWorkstation(), region.newContainer()} {
+		region.approve(home, wantHeld(t, home, checkOnly(refundInConversation(t, "alice", "")), ""))
 
-		before := desk.steps(home)
+		before := region.countSteps(home)
 		for range 2 {
-			wantVerdict(t, home, "a check of an approved call", checkOnly(refundIn(t, "alice", "")), effect.Allow)
+			wantVerdict(t, home, "a check of an approved call", checkOnly(refundInConversation(t, "alice", "")), effect.Allow)
 			wantVerdict(t, home, "a check of a small refund", checkOnly(refundOf(t, 5)), effect.Allow)
 		}
-		if added := desk.steps(home) - before; added != 0 {
+		if added := region.countSteps(home) - before; added != 0 {
 			t.Errorf("the checks added %d steps to the ledger, want none", added)
 		}
 
-		if runs := runsAtOnce(t, refundIn(t, "alice", ""), home, home); runs != 1 {
+		if runs := countConcurrentRuns(t, refundInConversation(t, "alice", ""), home, home); runs != 1 {
 			t.Errorf("after the checks, the approval ran %d calls, want 1", runs)
 		}
 	}
 }
 
-func TestACheckUsesNoLimit(t *testing.T) {
-	home := deskWith(t, `{name: once, ask: {tool: refund}, above: {limit: 1, per: day}}`).workstation()
+func TestCheckOnly_DoesNotCountTowardLimit(t *testing.T) {
+	home := startRegionWithRules(t, `{name: once, ask: {tool: refund}, above: {limit: 1, per: day}}`).newWorkstation()
 
 	for range 2 {
 		if got := home.Before(t.Context(), checkOnly(refundOf(t, 5))); got.Verdict != effect.Deny || got.Approval != "" {
@@ -43,6 +43,6 @@ func TestACheckUsesNoLimit(t *testing.T) {
 	}
 	wantVerdict(t, home, "the first call after the checks", refundOf(t, 5), effect.Allow)
 
-	wantWait(t, home, refundOf(t, 6), "")
-	wantWait(t, home, checkOnly(refundOf(t, 6)), "")
+	wantHeld(t, home, refundOf(t, 6), "")
+	wantHeld(t, home, checkOnly(refundOf(t, 6)), "")
 }

@@ -33,13 +33,13 @@ const (
 
 func TestMain(m *testing.M) {
 	if os.Getenv(crashAt) != "" {
-		os.Exit(crashing()) //nolint:forbidigo // here the test binary is the hook
+		os.Exit(runCrashingHook()) //nolint:forbidigo // here the test binary is the hook
 	}
 	m.Run()
 }
 
-// crashing runs the hook in the test binary.
-func crashing() int {
+// runCrashingHook runs the hook in the test binary.
+func runCrashingHook() int {
 	at, err := strconv.Atoi(os.Getenv(crashAt))
 	if err != nil {
 		return agentcli.ExitFailed
@@ -52,7 +52,7 @@ func crashing() int {
 			select {}
 		}
 	}
-	h, err := open(os.Getenv(crashHome))
+	h, err := openHome(os.Getenv(crashHome))
 	if err != nil {
 		return agentcli.Block(os.Stderr, err.Error())
 	}
@@ -78,8 +78,8 @@ func crashing() int {
 	})
 }
 
-// process runs the hook in its own process. killed is true if it reached its n-th point.
-func process(t *testing.T, h *testHome, event string, at int) (out string, killed bool) {
+// runHookProcess runs the hook in its own process. killed is true if it reached its n-th point.
+func runHookProcess(t *testing.T, h *Home, event string, at int) (out string, killed bool) {
 	t.Helper()
 	c := exec.CommandContext(t.Context(), os.Args[0])
 	c.Env = append(os.Environ(), crashAt+"="+strconv.Itoa(at), crashHome+"="+h.Dir)
@@ -100,26 +100,26 @@ func process(t *testing.T, h *testHome, event string, at int) (out string, kille
 	return o.String(), false
 }
 
-// TestKilled kills the hook at every point while it records a denial, a call and the end of a turn. Afterward,
+// TestCrash_KilledHookRecordsOnce kills the hook at every point while it records a denial, a call and the end of a turn. Afterward,
 // nothing may be lost, doubled or reordered.
-func TestKilled(t *testing.T) {
+func TestCrash_KilledHookRecordsOnce(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	kills := 0
 	for _, event := range []struct{ name, before, text, want string }{
 		{"denial", "", bashBefore("%s", "t1", deniedCommand), "computing!FATE_VIOLATION"},
-		{"call", bashBefore("%s", "t2", "ls"), bashAfter("%s", "t2", "ls", wentWell), "computing=done"},
-		{"end", bashBefore("%s", "t3", "ls"), stop("%s"), "suspended terminated"},
+		{"call", bashBefore("%s", "t2", "ls"), bashAfter("%s", "t2", "ls", successOutput), "computing=done"},
+		{"end", bashBefore("%s", "t3", "ls"), stopEvent("%s"), "suspended terminated"},
 	} {
 		for at, killed := 1, true; killed; at++ {
 			session := fmt.Sprintf("%s-%d", event.name, at)
-			_, seen := ledgerFrom(t, n, 1<<40)
+			_, seen := readLedgerFrom(t, n, 1<<40)
 			if event.before != "" {
-				tell(t, h, fmt.Sprintf(event.before, session))
+				runHook(t, h, fmt.Sprintf(event.before, session))
 			}
-			if _, killed = process(t, h, fmt.Sprintf(event.text, session), at); killed {
+			if _, killed = runHookProcess(t, h, fmt.Sprintf(event.text, session), at); killed {
 				kills++
 			} else if at < 8 {
 				t.Errorf("%s: only %d points", event.name, at-1)
@@ -130,12 +130,12 @@ func TestKilled(t *testing.T) {
 			// Before the first point nothing is written, so the event is lost. The end of a turn is reported
 			// again when the CLI's session ends.
 			if at == 1 || event.name == "end" {
-				tell(t, h, fmt.Sprintf(event.text, session))
+				runHook(t, h, fmt.Sprintf(event.text, session))
 				flush(t, h)
 			}
-			if proofs, _ := ledgerFrom(t, n, seen); story(proofs) != event.want {
+			if proofs, _ := readLedgerFrom(t, n, seen); summarize(proofs) != event.want {
 				t.Errorf("%s, killed at point %d: the ledger has %s, want %s",
-					event.name, at, story(proofs), event.want)
+					event.name, at, summarize(proofs), event.want)
 			}
 		}
 	}
@@ -145,31 +145,31 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// TestServiceKilled kills the submitter at every point of a batch with several sessions, and of the scrubbing after
+// TestCrash_KilledServiceSubmitsOnce kills the submitter at every point of a batch with several sessions, and of the scrubbing after
 // it.
-func TestServiceKilled(t *testing.T) {
+func TestCrash_KilledServiceSubmitsOnce(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv(crashService, "1")
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	for at, killed := 1, true; killed; at++ {
-		_, seen := ledgerFrom(t, n, 1<<40)
+		_, seen := readLedgerFrom(t, n, 1<<40)
 		want := queueTurns(t, h, fmt.Sprint("k", at))
-		if _, killed = process(t, h, "", at); !killed && at < 8 {
+		if _, killed = runHookProcess(t, h, "", at); !killed && at < 8 {
 			t.Errorf("only %d points", at-1)
 		}
 		flush(t, h)
-		checkStories(t, n, seen, want, fmt.Sprint("killed at point ", at))
+		wantSessions(t, n, seen, want, fmt.Sprint("killed at point ", at))
 	}
 }
 
-// TestAtOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each
+// TestCrash_ConcurrentHooksRecordOnce runs many hook processes of several sessions at the same time, and kills some. The ledger must have each
 // call exactly once.
-func TestAtOnce(t *testing.T) {
+func TestCrash_ConcurrentHooksRecordOnce(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	const sessions, calls = 3, 4
 	var wg sync.WaitGroup
@@ -177,8 +177,8 @@ func TestAtOnce(t *testing.T) {
 		for c := range calls {
 			wg.Go(func() {
 				session, call := fmt.Sprintf("s%d", s), fmt.Sprintf("t%d-%d", s, c)
-				process(t, h, bashBefore(session, call, "ls"), 0)
-				if out, killed := process(t, h, bashAfter(session, call, "ls", wentWell), 3+c); !killed && out != "{}\n" {
+				runHookProcess(t, h, bashBefore(session, call, "ls"), 0)
+				if out, killed := runHookProcess(t, h, bashAfter(session, call, "ls", successOutput), 3+c); !killed && out != "{}\n" {
 					t.Errorf("the result of %s got the answer %q, want no opinion", call, out)
 				}
 			})
@@ -193,7 +193,7 @@ func TestAtOnce(t *testing.T) {
 func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 	t.Helper()
 	perSession := map[string][]recordedProof{}
-	for _, p := range ledger(t, n) {
+	for _, p := range readLedger(t, n) {
 		perSession[p.session] = append(perSession[p.session], p)
 	}
 
@@ -204,8 +204,8 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 	for session, proofs := range perSession {
 		seen := map[any]int{}
 		for _, p := range proofs {
-			if p.name != "SUCCESS" {
-				t.Errorf("%s: %s to %s", session, p.name, p.to)
+			if p.code != "SUCCESS" {
+				t.Errorf("%s: %s to %s", session, p.code, p.to)
 			}
 			if meta, ok := p.data["meta"].(map[string]any); ok && p.to == outbox.StateComputing {
 				seen[meta["call"]]++
@@ -219,23 +219,23 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 		}
 
 		if len(seen) != calls {
-			t.Errorf("%s: %d calls, want %d: %s", session, len(seen), calls, story(proofs))
+			t.Errorf("%s: %d calls, want %d: %s", session, len(seen), calls, summarize(proofs))
 		}
 	}
 }
 
-// TestKilledAndRepeatedAtOnce sends each message from two processes at once. One is killed before or after its commit,
+// TestCrash_DuplicateEventsRecordOnce sends each message from two processes at once. One is killed before or after its commit,
 // or while it submits. The log and the ledger must have each call exactly once.
-func TestKilledAndRepeatedAtOnce(t *testing.T) {
+func TestCrash_DuplicateEventsRecordOnce(t *testing.T) {
 	check.E2E(t)
 
-	node := region(t)
+	node := startRegion(t)
 	h := newHome(t, node.URL)
 	var kills atomic.Int64
 	sendTwice := func(event string, point int) {
 		var other sync.WaitGroup
-		other.Go(func() { process(t, h, event, 0) })
-		if _, killed := process(t, h, event, point); killed {
+		other.Go(func() { runHookProcess(t, h, event, 0) })
+		if _, killed := runHookProcess(t, h, event, point); killed {
 			kills.Add(1)
 		}
 		other.Wait()
@@ -246,12 +246,12 @@ func TestKilledAndRepeatedAtOnce(t *testing.T) {
 	for i := range calls {
 		all.Go(func() {
 			sendTwice(bashBefore("s", strconv.Itoa(i), "make"), 1+i%2)
-			sendTwice(bashAfter("s", strconv.Itoa(i), "make", wentWell), 1+i)
+			sendTwice(bashAfter("s", strconv.Itoa(i), "make", successOutput), 1+i)
 		})
 	}
 	all.Wait()
 
-	tell(t, h, stop("s"))
+	runHook(t, h, stopEvent("s"))
 	flush(t, h)
 	checkCalls(t, node, 1, calls)
 	wantRecords(t, h, 0, slices.Repeat([]string{"make:allow:done"}, calls)...)

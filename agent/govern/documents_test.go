@@ -10,10 +10,10 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestModelsNeedASignature(t *testing.T) {
-	h, key := signedHome(t, settings.Enforce)
+func TestModels_RequireSignature(t *testing.T) {
+	h, key := newSignedHome(t, settings.Enforce)
 	file := func(url string) error {
-		return plant(h, settings.FileModels, "backends: {gpu: {tier: local, url: '"+url+"'}}")
+		return writeFile(h, settings.FileModels, "backends: {gpu: {tier: local, url: '"+url+"'}}")
 	}
 	service := reopen(t, h)
 	want := func(when, url, unsigned string) {
@@ -41,11 +41,11 @@ func TestModelsNeedASignature(t *testing.T) {
 	want("after a deletion", "http://ours", `"gpu" in backends was removed`)
 }
 
-func TestInvalidModelsStopNoHook(t *testing.T) {
-	h := offline(t)
-	succeed(t, plant(h, settings.FileModels, "port: none"))
+func TestModels_InvalidFileDoesNotBlockToolCalls(t *testing.T) {
+	h := newOfflineHome(t)
+	succeed(t, writeFile(h, settings.FileModels, "port: none"))
 	if _, err := h.Models(); err == nil || !strings.Contains(err.Error(), "models.yaml: line 1") {
 		t.Errorf("the error is %v, want the file and its line", err)
 	}
-	wantVerdict(t, h, "with an invalid file", callOf(t, "note", `{}`), effect.Allow)
+	wantVerdict(t, h, "with an invalid file", newCall(t, "note", `{}`), effect.Allow)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/guard/origin"
 )
 
-func TestExaminedCallsAreLimitedAndExact(t *testing.T) {
+func TestExaminedCalls_AreBoundedAndMatchExactly(t *testing.T) {
 	command := func(id int, text string) *policy.Call {
 		input, err := policy.ParseInput([]byte(`{"command":"` + text + `"}`))
 		if err != nil {

@@ -15,16 +15,16 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each time, the log must have
+// TestBefore_LogsItsVerdictOnFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each time, the log must have
 // the answer that the agent got, and the next call must be whole. In the end, log and ledger must agree.
-func TestFullDisk(t *testing.T) {
+func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 	check.E2E(t)
 	if !check.InOwnProcess(t) {
 		return
 	}
 
-	node := region(t)
-	h := quietHome(t, node.URL)
+	node := startRegion(t)
+	h := newManualHome(t, node.URL)
 	runCall(t, h, shellCall(t, "first", "ls"))
 	want := []string{"ls:allow:done"}
 	succeed(t, node.Down()) // it writes to files too
@@ -34,7 +34,7 @@ func TestFullDisk(t *testing.T) {
 		succeed(t, err)
 		call := shellCall(t, store.NewID(), "go test")
 		other := reopen(t, h)
-		waiting(t, other) // while another process has the store open, no checkpoint makes room
+		outboxLen(t, other) // while another process has the store open, no checkpoint makes room
 
 		makeRoom := check.LimitFiles(t, wal.Size()+room)
 		verdict = h.Before(t.Context(), call).Verdict
@@ -56,20 +56,20 @@ func TestFullDisk(t *testing.T) {
 
 	succeed(t, node.Up(t.Context()))
 	flush(t, h)
-	wantSameAsLog(t, h, ledger(t, node), len(want), "")
+	wantSameAsLog(t, h, readLedger(t, node), len(want), "")
 }
 
-// TestStatusOnAFullDisk reads a home that no process has open, while nothing can be written.
-func TestStatusOnAFullDisk(t *testing.T) {
+// TestStatus_WorksOnFullDisk reads a home that no process has open, while nothing can be written.
+func TestStatus_WorksOnFullDisk(t *testing.T) {
 	check.E2E(t)
 	if !check.InOwnProcess(t) {
 		return
 	}
 
 	for calls := range 2 {
-		h := offline(t)
+		h := newOfflineHome(t)
 		for range calls {
-			runCall(t, h, listing(t))
+			runCall(t, h, lsCall(t))
 		}
 		h.Store.Close()
 
@@ -86,20 +86,20 @@ func TestStatusOnAFullDisk(t *testing.T) {
 	}
 }
 
-func TestTheLogHasTheAnswerOfAFullOutbox(t *testing.T) {
-	h := offline(t)
-	fill(t, h, outbox.ItemsMax)
+func TestFault_FullOutboxStillLogsVerdict(t *testing.T) {
+	h := newOfflineHome(t)
+	fillOutbox(t, h, outbox.ItemsMax)
 	wantVerdict(t, h, "a call that writes", shellCall(t, "t1", "make"), effect.Deny)
 	wantVerdict(t, h, "a call that reads", shellCall(t, "t2", "ls"), effect.Allow)
 
-	tamper(t, h, "DELETE FROM outbox")
+	tamperWithStore(t, h, "DELETE FROM outbox")
 	succeed(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
 	wantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
 }
 
-func TestTransactionsAndSyncsOfACall(t *testing.T) {
+func TestGovernor_CommitsOneTransactionPerEvent(t *testing.T) {
 	for point, want := range map[string][]int{"committed": {1, 2, 3}, "synced": {0, 1, 2}} {
-		h := offline(t)
+		h := newOfflineHome(t)
 		count := countPoints(h, point)
 		call := shellCall(t, "t1", "make")
 

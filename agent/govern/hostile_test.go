@@ -32,59 +32,59 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTornFiles damages files that are written without sync, as a crash of the machine may.
-func TestTornFiles(t *testing.T) {
+// TestFlush_SurvivesTornPolicyFile damages files that are written without sync, as a crash of the machine may.
+func TestFlush_SurvivesTornPolicyFile(t *testing.T) {
 	check.E2E(t)
 
 	for name, torn := range map[string]string{"empty": "", "zeros": "\x00\x00\x00\x00", "half": `{"version"`} {
-		n := region(t)
+		n := startRegion(t)
 		h := newHome(t, n.URL)
-		tell(t, h, bashBefore("s1", "t1", "ls"))
-		tear := func() { succeed(t, plant(h, settings.FilePolicy, torn)) }
+		runHook(t, h, bashBefore("s1", "t1", "ls"))
+		tear := func() { succeed(t, writeFile(h, settings.FilePolicy, torn)) }
 
 		tear()
-		if s := tell(t, h, bashAfter("s1", "t1", "ls", wentWell)); s.out != "{}\n" {
+		if s := runHook(t, h, bashAfter("s1", "t1", "ls", successOutput)); s.Stdout != "{}\n" {
 			t.Errorf("%s files, a result: %+v", name, s)
 		}
 
 		tear()
-		if s := tell(t, h, stop("s1")); s.out != "{}\n" {
+		if s := runHook(t, h, stopEvent("s1")); s.Stdout != "{}\n" {
 			t.Errorf("%s files, the end of a turn: %+v", name, s)
 		}
 
 		flush(t, h)
-		if got := story(ledger(t, n)); got != "computing=done terminated" {
+		if got := summarize(readLedger(t, n)); got != "computing=done terminated" {
 			t.Errorf("%s files: the ledger has %s", name, got)
 		}
 	}
 }
 
-// TestRejected submits an item that no region accepts. It must not block the next ones.
-func TestRejected(t *testing.T) {
+// TestStandIn_ReplacesRejectedItem submits an item that no region accepts. It must not block the next ones.
+func TestStandIn_ReplacesRejectedItem(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	step := store.Step{To: outbox.StateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}
 	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Step: step}
-	change(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
+	updateStore(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
 
-	tell(t, h, bashBefore("s2", "t1", deniedCommand))
+	runHook(t, h, bashBefore("s2", "t1", deniedCommand))
 	flush(t, h)
 	st, err := h.Status()
 	if err != nil || st.Rejected != 1 || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want one rejected record", st, err)
 	}
-	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION suspended" {
+	if got := summarize(readLedger(t, n)); got != "computing!FATE_VIOLATION suspended" {
 		t.Errorf("the ledger has %s", got)
 	}
 }
 
-// TestOldEnvelopes checks that an envelope is signed again if the constitution or the session's head has changed.
-func TestOldEnvelopes(t *testing.T) {
+// TestFlush_SignsStaleEnvelopeAgain checks that an envelope is signed again if the constitution or the session's head has changed.
+func TestFlush_SignsStaleEnvelopeAgain(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	p, err := h.Refresh(t.Context())
 	if err != nil {
@@ -96,30 +96,30 @@ func TestOldEnvelopes(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	tell(t, h, bashBefore("s1", "t1", "ls"))
-	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
+	runHook(t, h, bashBefore("s1", "t1", "ls"))
+	runHook(t, h, bashAfter("s1", "t1", "ls", successOutput))
 	flush(t, h)
-	got := story(ledger(t, n))
+	got := summarize(readLedger(t, n))
 	if rest := strings.ReplaceAll(got, "computing=done!POLICY_MISMATCH ", ""); rest == got || rest != "computing=done" { // on a busy machine it is refused twice
 		t.Errorf("the ledger has %s", got)
 	}
 
 	// Another program has changed the session.
-	items := ledger(t, n)
+	items := readLedger(t, n)
 	chain := map[string]wire.Tip{"tip": {State: "active", Head: strings.Repeat("cd", 32)}}
-	change(t, h, func(tx *store.Tx) { tx.PutChain(items[len(items)-1].session, homefile.Marshal(chain)) })
-	tell(t, h, bashBefore("s1", "t2", "ls"))
-	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
+	updateStore(t, h, func(tx *store.Tx) { tx.PutChain(items[len(items)-1].session, homefile.Marshal(chain)) })
+	runHook(t, h, bashBefore("s1", "t2", "ls"))
+	runHook(t, h, bashAfter("s1", "t2", "ls", successOutput))
 	flush(t, h)
-	got = story(ledger(t, n)[len(items):])
-	if got != "computing=done" || waiting(t, h) != 0 {
-		t.Errorf("the ledger has %s, %d items wait", got, waiting(t, h))
+	got = summarize(readLedger(t, n)[len(items):])
+	if got != "computing=done" || outboxLen(t, h) != 0 {
+		t.Errorf("the ledger has %s, %d items wait", got, outboxLen(t, h))
 	}
 }
 
-// TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be
+// TestRefusal_WithoutReceiptIsReportedAndRetried uses a node that refuses a record before the region decides about it. No record may be
 // lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
-func TestAnswersWithoutAReceipt(t *testing.T) {
+func TestRefusal_WithoutReceiptIsReportedAndRetried(t *testing.T) {
 	check.E2E(t)
 
 	for code, c := range map[pci.Code]struct {
@@ -134,7 +134,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 		pci.RejectSchema:          {1, "SCHEMA"},
 	} {
 		t.Run(code.String(), func(t *testing.T) {
-			n := region(t)
+			n := startRegion(t)
 			at, err := url.Parse(n.URL)
 			if err != nil {
 				t.Fatal(err)
@@ -155,7 +155,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			defer faulty.Close()
 
 			h := newHome(t, faulty.URL)
-			tell(t, h, bashBefore("s1", "t1", deniedCommand))
+			runHook(t, h, bashBefore("s1", "t1", deniedCommand))
 			if _, err := h.Flush(t.Context()); err == nil {
 				t.Errorf("the error is %v", err)
 			}
@@ -174,7 +174,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			}
 
 			flush(t, h)
-			if got := story(ledger(t, n)); got != want {
+			if got := summarize(readLedger(t, n)); got != want {
 				t.Errorf("the ledger has %q, want %q", got, want)
 			}
 		})
@@ -189,19 +189,19 @@ func FuzzHome(f *testing.F) {
 	f.Add("null")
 	h := newHome(f)
 	h.Outbox().SubmitTimeout = 0
-	call := eventFor(f, bashBefore("s", "c", "ls"))
+	call := callFromEvent(f, bashBefore("s", "c", "ls"))
 	key := h.NewAttempt(f, call).Pending.Key
 
 	f.Fuzz(func(t *testing.T, text string) {
-		succeed(t, plant(h, settings.FilePolicy, text))
+		succeed(t, writeFile(h, settings.FilePolicy, text))
 		succeed(t, homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(text)))
-		tamper(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
+		tamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
 		for _, row := range []string{
 			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
 			"outbox VALUES (1, 'a.b', 's', ?1, ?1)",
 			"pending VALUES ('kkkk', 's', '" + key + "', ?, 'Bash')",
 		} {
-			tamper(t, h, "REPLACE INTO "+row, text)
+			tamperWithStore(t, h, "REPLACE INTO "+row, text)
 		}
 
 		_, _ = h.Status()
@@ -248,36 +248,36 @@ func FuzzEvent(f *testing.F) {
 		att.Pending.Data.Step()
 		again := func() (*policy.Ruling, *store.LogLine) { return att.Ruling, att.Line }
 		_, _ = record.New(h.Home).Finish(t.Context(), c, record.Result{Failed: e.Failed, Output: e.Response}, again)
-		tamper(t, h, "DELETE FROM outbox; DELETE FROM answers")
+		tamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM answers")
 	})
 }
 
-// TestGarbageInTheOutbox puts other rows into the outbox. They must not block the items behind them.
-func TestGarbageInTheOutbox(t *testing.T) {
+// TestStandIn_ReplacesUnreadableRows puts other rows into the outbox. They must not block the items behind them.
+func TestStandIn_ReplacesUnreadableRows(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	garbage := map[string]string{"x": `{"version":3}`, "y": `{"version":99}`, "z": "garbage"}
 	for session, item := range garbage {
-		tamper(t, h, "INSERT INTO outbox VALUES (NULL, 'a.b', ?, ?, '{')", session, item)
+		tamperWithStore(t, h, "INSERT INTO outbox VALUES (NULL, 'a.b', ?, ?, '{')", session, item)
 	}
-	tell(t, h, bashBefore("s1", "t1", deniedCommand))
+	runHook(t, h, bashBefore("s1", "t1", deniedCommand))
 	flush(t, h)
 	if st, err := h.Status(); err != nil || st.Rejected != len(garbage) || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want %d rejected files", st, err, len(garbage))
 	}
 
 	// Each record has a session of its own, and sessions arrive in any order.
-	got := story(ledger(t, n))
+	got := summarize(readLedger(t, n))
 	before, after, hasCall := strings.Cut(" "+got, " computing!FATE_VIOLATION")
 	if !hasCall || before+after != strings.Repeat(" suspended", len(garbage)) {
 		t.Errorf("the ledger has %q, want the denied call and a record for each other row", got)
 	}
 }
 
-// TestUnfinishedFiles creates the files that a killed process leaves.
-func TestUnfinishedFiles(t *testing.T) {
+// TestFlush_DeletesOldTemporaryFiles creates the files that a killed process leaves.
+func TestFlush_DeletesOldTemporaryFiles(t *testing.T) {
 	h := newHome(t)
 	old, fresh := h.Path(settings.DirKeys, durable.TemporaryPrefix+"1"), h.Path(settings.DirKeys, durable.TemporaryPrefix+"2")
 	for _, path := range []string{old, fresh} {
@@ -297,19 +297,19 @@ func TestUnfinishedFiles(t *testing.T) {
 	}
 }
 
-// TestPolicyWithoutRules writes a policy that would let every call run.
-func TestPolicyWithoutRules(t *testing.T) {
+// TestPolicy_FileWithoutRulesFallsBackToDefault writes a policy that would let every call run.
+func TestPolicy_FileWithoutRulesFallsBackToDefault(t *testing.T) {
 	h := newHome(t)
 	if err := os.WriteFile(h.Path(settings.FilePolicy), []byte(`{"region":"x"}`), homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
-	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" {
+	if s := runHook(t, h, bashBefore("s1", "t1", deniedCommand)); s.Decision() != "deny" {
 		t.Errorf("%+v, want a denial by the built-in rules", s)
 	}
 }
 
-// TestPolicyOfTheRegionStays: the region's policy arrives while a hook writes the built-in one. The region's must win.
-func TestPolicyOfTheRegionStays(t *testing.T) {
+// TestPolicy_DefaultIsNotWrittenToRegionFile: the region's policy arrives while a hook writes the built-in one. The region's must win.
+func TestPolicy_DefaultIsNotWrittenToRegionFile(t *testing.T) {
 	h := newHome(t)
 	if p, err := h.Policy(); err != nil || p.Region != "" {
 		t.Fatalf("the first policy is of region %q, %v", p.Region, err)
@@ -319,8 +319,8 @@ func TestPolicyOfTheRegionStays(t *testing.T) {
 	}
 }
 
-// TestLongRecord makes a record that is too long for a log line, because of its folder's name.
-func TestLongRecord(t *testing.T) {
+// TestLog_KeepsOverlongLine makes a record that is too long for a log line, because of its folder's name.
+func TestLog_KeepsOverlongLine(t *testing.T) {
 	h := newHome(t)
 	h.Store.Log(&store.LogLine{
 		ID:      "r",
@@ -330,7 +330,7 @@ func TestLongRecord(t *testing.T) {
 		Input:   json.RawMessage(`{}`),
 	})
 
-	if all := logged(t, h); len(all) != 1 || all[0].Command != deniedCommand {
+	if all := logLines(t, h); len(all) != 1 || all[0].Command != deniedCommand {
 		t.Errorf("the log has %d records, want the long one", len(all))
 	}
 }

@@ -35,39 +35,39 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// testHome is what one process has of a home.
-type testHome struct {
+// Home is what one process has of a home.
+type Home struct {
 	*homedir.Home
 	*govern.Governor
-	meter *modelcall.Meter
+	Meter *modelcall.Meter
 }
 
-func governed(home *homedir.Home) *testHome {
+func withGovernor(home *homedir.Home) *Home {
 	governor := govern.New(home)
-	return &testHome{Home: home, Governor: governor, meter: modelcall.NewMeter(home, governor)}
+	return &Home{Home: home, Governor: governor, Meter: modelcall.NewMeter(home, governor)}
 }
 
-func open(dir string) (*testHome, error) {
+func openHome(dir string) (*Home, error) {
 	home, err := homedir.Open(dir)
-	return governed(home), err
+	return withGovernor(home), err
 }
 
-func openAlone(ctx context.Context, dir string, agent settings.Standalone) (*testHome, error) {
+func openStandalone(ctx context.Context, dir string, agent settings.Standalone) (*Home, error) {
 	home, err := homedir.OpenStandalone(ctx, dir, agent)
-	return governed(home), err
+	return withGovernor(home), err
 }
 
 // homeAt only names a folder, and creates nothing.
-func homeAt(dir string) *testHome {
-	return governed(&homedir.Home{Home: &settings.Home{Settings: &settings.Settings{Dir: dir}}})
+func homeAt(dir string) *Home {
+	return withGovernor(&homedir.Home{Home: &settings.Home{Settings: &settings.Settings{Dir: dir}}})
 }
 
-func (h *testHome) Approvals() *approval.Manager { return approval.NewManager(h.Home) }
+func (h *Home) Approvals() *approval.Manager { return approval.NewManager(h.Home) }
 
 // newHome makes a home whose node does not run, unless a URL is given.
-func newHome(t testing.TB, urls ...string) *testHome {
+func newHome(t testing.TB, urls ...string) *Home {
 	t.Helper()
-	h, err := open(t.TempDir() + "/home")
+	h, err := openHome(t.TempDir() + "/home")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,8 +85,8 @@ func newHome(t testing.TB, urls ...string) *testHome {
 	return h
 }
 
-// region starts a node of a region without limits on failing agents.
-func region(t testing.TB, change ...func(*federation.Document)) *nodetest.Node {
+// startRegion starts a node of a region without limits on failing agents.
+func startRegion(t testing.TB, change ...func(*federation.Document)) *nodetest.Node {
 	t.Helper()
 	n, err := nodetest.Start(t.Context(), append([]func(*federation.Document){fsmtest.Lenient}, change...)...)
 	if err != nil {
@@ -101,11 +101,11 @@ func region(t testing.TB, change ...func(*federation.Document)) *nodetest.Node {
 	return n
 }
 
-// said is the hook's answer to an event.
-type said struct {
-	code     int
-	out, err string
-	output   struct {
+// hookResponse is the hook's answer to an event.
+type hookResponse struct {
+	Code           int
+	Stdout, Stderr string
+	Output         struct {
 		Message  string `json:"systemMessage"`
 		Specific struct {
 			Decision string `json:"permissionDecision"`
@@ -115,26 +115,26 @@ type said struct {
 	}
 }
 
-func (s *said) decision() string {
-	if s.code == agentcli.ExitBlocked {
+func (s *hookResponse) Decision() string {
+	if s.Code == agentcli.ExitBlocked {
 		return "deny"
 	}
-	return s.output.Specific.Decision
+	return s.Output.Specific.Decision
 }
 
-func (s *said) reason() string { return s.output.Specific.Reason + s.err }
+func (s *hookResponse) Reason() string { return s.Output.Specific.Reason + s.Stderr }
 
-// tell runs the hook with an event.
-func tell(t testing.TB, h *testHome, event string) *said {
+// runHook runs the hook with an event.
+func runHook(t testing.TB, h *Home, event string) *hookResponse {
 	t.Helper()
-	return tellAs(t, h, agentcli.Claude, event)
+	return runHookAs(t, h, agentcli.Claude, event)
 }
 
-func tellAs(t testing.TB, h *testHome, cli, event string) *said {
+func runHookAs(t testing.TB, h *Home, cli, event string) *hookResponse {
 	t.Helper()
 	var out, errOut bytes.Buffer
-	s := &said{}
-	s.code = hook.Run(t.Context(), hook.Options{
+	s := &hookResponse{}
+	s.Code = hook.Run(t.Context(), hook.Options{
 		Dir:    h.Dir,
 		Caller: relay.ThisProcess(cli),
 		In:     strings.NewReader(event),
@@ -142,51 +142,51 @@ func tellAs(t testing.TB, h *testHome, cli, event string) *said {
 		Err:    &errOut,
 	})
 
-	s.out, s.err = out.String(), errOut.String()
-	if s.code == agentcli.ExitDone {
-		if err := json.Unmarshal(out.Bytes(), &s.output); err != nil {
-			t.Fatalf("the answer %q: %v", s.out, err)
+	s.Stdout, s.Stderr = out.String(), errOut.String()
+	if s.Code == agentcli.ExitDone {
+		if err := json.Unmarshal(out.Bytes(), &s.Output); err != nil {
+			t.Fatalf("the answer %q: %v", s.Stdout, err)
 		}
 	}
 
 	return s
 }
 
-// unattended is the permission mode of a CLI without a user.
-const unattended = "bypassPermissions"
+// unattendedMode is the permission mode of a CLI without a user.
+const unattendedMode = "bypassPermissions"
 
-func eventOf(name, session, tool, call string, members ...string) string {
+func toolEvent(name, session, tool, call string, fields ...string) string {
 	text := fmt.Sprintf(`{"session_id":%q,"transcript_path":"/t.jsonl","cwd":"/home/ada/shop","permission_mode":%q,"hook_event_name":%q,"tool_name":%q,"tool_use_id":%q`,
-		session, unattended, name, tool, call)
-	for _, m := range members {
-		text += "," + m
+		session, unattendedMode, name, tool, call)
+	for _, field := range fields {
+		text += "," + field
 	}
 	return text + "}"
 }
 
 func bashBefore(session, call, command string) string {
-	return eventOf("PreToolUse", session, "Bash", call, fmt.Sprintf(`"tool_input":{"command":%q}`, command))
+	return toolEvent("PreToolUse", session, "Bash", call, fmt.Sprintf(`"tool_input":{"command":%q}`, command))
 }
 
 func bashAfter(session, call, command, response string) string {
-	return eventOf("PostToolUse",
+	return toolEvent("PostToolUse",
 		session, "Bash", call, fmt.Sprintf(`"tool_input":{"command":%q}`, command), `"tool_response":`+response)
 }
 
-func stop(session string) string {
+func stopEvent(session string) string {
 	return fmt.Sprintf(`{"session_id":%q,"cwd":"/home/ada/shop","hook_event_name":"Stop"}`, session)
 }
 
 // flush submits everything that waits.
-func flush(t testing.TB, h *testHome) {
+func flush(t testing.TB, h *Home) {
 	t.Helper()
 	if _, err := h.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// logged returns the records of the log, the oldest first.
-func logged(t testing.TB, h *testHome) []*store.LogLine {
+// logLines returns the records of the log, the oldest first.
+func logLines(t testing.TB, h *Home) []*store.LogLine {
 	t.Helper()
 	var all []*store.LogLine
 	for r, err := range h.Store.Records() {
@@ -205,11 +205,11 @@ const (
 	askedCommand  = "git reset --hard"
 )
 
-const wentWell = `{"stdout":"ok","stderr":"","interrupted":false,"isImage":false}`
+const successOutput = `{"stdout":"ok","stderr":"","interrupted":false,"isImage":false}`
 
 // recordedProof is a proof in the ledger.
 type recordedProof struct {
-	name, action, to, session string
+	code, action, to, session string
 	digest                    string
 	data                      map[string]any
 }
@@ -219,29 +219,29 @@ func (p *recordedProof) meta(name string) any {
 	return meta[name]
 }
 
-// attend registers an agent of a home as attended, as `bizra up` does.
-func attend(t *testing.T, h *testHome, n *nodetest.Node, name string) {
+// registerAttended registers an agent of a home as attended, as `bizra up` does.
+func registerAttended(t *testing.T, h *Home, n *nodetest.Node, name string) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(name))
 	succeed(t, err)
 
 	agent := operate.Agent{ID: h.AgentID(name), Key: key.Public(), Owner: "ada", Type: "PAT", Attended: true}
-	asOperator(t, h, n, operate.RegisterAgent(agent))
+	submitAsOperator(t, h, n, operate.RegisterAgent(agent))
 }
 
-// attendOffline stores that a region has called an agent attended.
-func attendOffline(t testing.TB, h *testHome, name string) {
+// markAttended stores that a region has called an agent attended.
+func markAttended(t testing.TB, h *Home, name string) {
 	t.Helper()
 	id := h.AgentID(name)
 	known := map[string]any{"agent": id, "attended": true}
 	succeed(t, homefile.WriteJSON(h.Path("admissions", homefile.KeyOf(id)+".json"), known, false))
 }
 
-// ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only
+// readLedger reads every proof of a region with its data, one session after the other. The submitter keeps the order only
 // within a session, so on a slow machine the entries of two sessions alternate.
-func ledger(t testing.TB, n *nodetest.Node) []recordedProof {
+func readLedger(t testing.TB, n *nodetest.Node) []recordedProof {
 	t.Helper()
-	proofs, _ := ledgerFrom(t, n, 0)
+	proofs, _ := readLedgerFrom(t, n, 0)
 	first := map[string]int{}
 	for i, p := range slices.Backward(proofs) {
 		first[p.session] = i
@@ -250,8 +250,8 @@ func ledger(t testing.TB, n *nodetest.Node) []recordedProof {
 	return proofs
 }
 
-// ledgerFrom returns the proofs from an entry on, and the number of entries.
-func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProof, size int64) {
+// readLedgerFrom returns the proofs from an entry on, and the number of entries.
+func readLedgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProof, size int64) {
 	t.Helper()
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {
@@ -297,7 +297,7 @@ func proofsOf(t testing.TB, text []byte) []recordedProof {
 	}
 
 	p := recordedProof{
-		name:    e.Outcome.Code.String(),
+		code:    e.Outcome.Code.String(),
 		action:  e.Envelope.Payload.Action,
 		session: e.Outcome.Session,
 		digest:  fmt.Sprintf("%x", e.Envelope.Digest()),
@@ -313,16 +313,16 @@ func proofsOf(t testing.TB, text []byte) []recordedProof {
 	return []recordedProof{p}
 }
 
-// story returns a short text about proofs.
-func story(proofs []recordedProof) string {
+// summarize returns a short text about proofs.
+func summarize(proofs []recordedProof) string {
 	var parts []string
 	for _, p := range proofs {
 		what := p.to
 		if result := p.meta("result"); result != nil && !strings.HasPrefix(p.to, "suspended") {
 			what += fmt.Sprint("=", result)
 		}
-		if p.name != "SUCCESS" {
-			what += "!" + strings.TrimPrefix(p.name, "REJECT_")
+		if p.code != "SUCCESS" {
+			what += "!" + strings.TrimPrefix(p.code, "REJECT_")
 		}
 		parts = append(parts, what)
 	}
@@ -330,7 +330,7 @@ func story(proofs []recordedProof) string {
 	return strings.Join(parts, " ")
 }
 
-func waiting(t testing.TB, h *testHome) int {
+func outboxLen(t testing.TB, h *Home) int {
 	t.Helper()
 	n, err := h.Outbox().Len()
 	if err != nil {
@@ -339,7 +339,7 @@ func waiting(t testing.TB, h *testHome) int {
 	return n
 }
 
-func eventFor(t testing.TB, text string) *policy.Call {
+func callFromEvent(t testing.TB, text string) *policy.Call {
 	t.Helper()
 	e, err := agentcli.ParseEvent(agentcli.Claude, []byte(text))
 	if err != nil {
@@ -349,15 +349,15 @@ func eventFor(t testing.TB, text string) *policy.Call {
 }
 
 // reopen returns what another process knows of a home.
-func reopen(t testing.TB, h *testHome) *testHome {
+func reopen(t testing.TB, h *Home) *Home {
 	t.Helper()
-	other, err := open(h.Dir)
+	other, err := openHome(h.Dir)
 	succeed(t, err)
 	t.Cleanup(other.Store.Close)
 	return other
 }
 
-func change(t testing.TB, h *testHome, do func(*store.Tx)) {
+func updateStore(t testing.TB, h *Home, do func(*store.Tx)) {
 	t.Helper()
 	succeed(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
 		do(tx)
@@ -365,17 +365,17 @@ func change(t testing.TB, h *testHome, do func(*store.Tx)) {
 	}))
 }
 
-// fill adds items without steps to the outbox.
-func fill(t testing.TB, h *testHome, count int) {
+// fillOutbox adds items without steps to the outbox.
+func fillOutbox(t testing.TB, h *Home, count int) {
 	t.Helper()
-	tamper(t, h, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < ?)
+	tamperWithStore(t, h, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < ?)
 		INSERT INTO outbox SELECT NULL, 'ada-workstation.other', 'other', '{}', '[]' FROM n`, count)
 }
 
-// tamper changes the store as another program could.
-func tamper(t testing.TB, h *testHome, statement string, args ...any) {
+// tamperWithStore changes the store as another program could.
+func tamperWithStore(t testing.TB, h *Home, statement string, args ...any) {
 	t.Helper()
-	change(t, h, func(*store.Tx) {}) // creates the file
+	updateStore(t, h, func(*store.Tx) {}) // creates the file
 	db, err := sql.Open("sqlite", h.Path(store.File))
 	succeed(t, err)
 	_, err = db.ExecContext(t.Context(), statement, args...)
@@ -383,7 +383,7 @@ func tamper(t testing.TB, h *testHome, statement string, args ...any) {
 }
 
 // countPoints counts how often the store reaches a point from now on.
-func countPoints(h *testHome, point string) *int {
+func countPoints(h *Home, point string) *int {
 	count := new(int)
 	h.Store.Reached = func(reached string) {
 		if reached == point {
@@ -400,8 +400,8 @@ func succeed(t testing.TB, errs ...error) {
 	}
 }
 
-// pendingCalls decodes rows of the store.
-func pendingCalls(t testing.TB, rows []store.Pending) (calls []*record.Pending) {
+// decodePendingCalls decodes rows of the store.
+func decodePendingCalls(t testing.TB, rows []store.Pending) (calls []*record.Pending) {
 	t.Helper()
 	for _, row := range rows {
 		call := &record.Pending{CLI: row.Session, Key: row.Key}
@@ -411,8 +411,8 @@ func pendingCalls(t testing.TB, rows []store.Pending) (calls []*record.Pending) 
 	return calls
 }
 
-// forge writes a pending call into the store, as an agent could.
-func forge(tx *store.Tx, call *record.Pending) {
+// forgePendingCall writes a pending call into the store, as an agent could.
+func forgePendingCall(tx *store.Tx, call *record.Pending) {
 	row := store.Pending{Record: call.Record, Session: call.CLI, Key: call.Key, Call: homefile.Marshal(call)}
 	if call.Arguments != nil && call.Data.Meta.Second == nil {
 		row.Offered = call.Tool
@@ -421,7 +421,7 @@ func forge(tx *store.Tx, call *record.Pending) {
 }
 
 // sharesApproval reports whether an attempt may use the approval of another integration's call.
-func sharesApproval(t testing.TB, h *testHome, att *record.Attempt) bool {
+func sharesApproval(t testing.TB, h *Home, att *record.Attempt) bool {
 	t.Helper()
 	response, err := h.Gate(t).Inquiry(att).Resolve(t.Context())
 	succeed(t, err)

@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/guard/condition"
 )
 
-func callOfTool(t testing.TB, id, tool, args string) *policy.Call {
+func callWithID(t testing.TB, id, tool, args string) *policy.Call {
 	t.Helper()
 	input, err := policy.ParseInput([]byte(args))
 	succeed(t, err)
@@ -35,15 +35,15 @@ func policyWith(text string) *settings.Policy {
 	return settings.PolicyOf(&written)
 }
 
-// offlineWithRules returns a home without a region, whose person has added rules.
-func offlineWithRules(t testing.TB, rules string) *testHome {
+// newOfflineHomeWithRules returns a home without a region, whose person has added rules.
+func newOfflineHomeWithRules(t testing.TB, rules string) *Home {
 	t.Helper()
-	h := offline(t)
+	h := newOfflineHome(t)
 	succeed(t, os.WriteFile(h.Path(settings.FileRules), []byte("rules:\n"+rules), 0o600))
 	return h
 }
 
-func TestLocalLayersStayOutOfTheProof(t *testing.T) {
+func TestLayers_LocalRulesStayOutOfProof(t *testing.T) {
 	active := policyWith(`
 labels: {production: [prod]}
 rules:
@@ -71,7 +71,7 @@ rules:
 		{"guess", `{}`, ""},
 		{"past", `{}`, "project/past"},
 	} {
-		call := callOfTool(t, "1", c.tool, c.args)
+		call := callWithID(t, "1", c.tool, c.args)
 		call.Context, _ = policy.ParseInput([]byte(`{"user":"7"}`))
 		got := policy.NewEvaluator(active).Simulate(call, policy.Environment{Project: project})
 
@@ -83,47 +83,47 @@ rules:
 	}
 }
 
-func TestCostlyTrialChangesNothing(t *testing.T) {
+func TestLayers_CostlyTrialRuleDoesNotAffectVerdict(t *testing.T) {
 	evaluator := policy.NewEvaluator(policyWith(`rules:
   - {name: costly, deny: {tool: note}, when: 'args.text.matches("(a?){1000}b")', trial: true}
   - {name: cheap, deny: {tool: note}, when: 'args.text == ""'}`))
 
-	got := evaluator.Simulate(callOfTool(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
+	got := evaluator.Simulate(callWithID(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
 	if got.Verdict != effect.Allow || len(got.Trials) != 1 {
 		t.Errorf("got %s %q with %d trials, want an allowed call with one", got.Verdict, got.Message, len(got.Trials))
 	}
 }
 
-func TestSignedLimitHoldsWithoutTheRegion(t *testing.T) {
+func TestLayers_EnforceSignedLimitThatRegionLacks(t *testing.T) {
 	const limited = `rules: [{name: daily, deny: {tool: refund}, above: {limit: %d, per: day}}]`
 	for limit, want := range map[int]effect.Verdict{1: effect.Allow, 1000: effect.Deny} {
 		active := policyWith(fmt.Sprintf(limited, limit))
 		active.Floor = policyWith(fmt.Sprintf(limited, 1))
-		if got := policy.NewEvaluator(active).Simulate(callOfTool(t, "1", "refund", `{}`), policy.Environment{}); got.Verdict != want {
+		if got := policy.NewEvaluator(active).Simulate(callWithID(t, "1", "refund", `{}`), policy.Environment{}); got.Verdict != want {
 			t.Errorf("with a signed limit of 1, and %d in the region: %s, want %s", limit, got.Verdict, want)
 		}
 	}
 }
 
-func TestConditionsOfModels(t *testing.T) {
-	h := offlineWithRules(t, `
+func TestModelCall_ConditionReadsModelName(t *testing.T) {
+	h := newOfflineHomeWithRules(t, `
   - {name: models, deny: {tool: model}, when: 'args.model == "large"'}`)
 
 	for word, want := range map[string]effect.Verdict{"small": effect.Allow, "large": effect.Deny} {
-		request := requestTo("1")
+		request := modelRequest("1")
 		request.Model = word
-		_, model := h.meter.Before(t.Context(), request)
+		_, model := h.Meter.Before(t.Context(), request)
 		if model.Verdict != want {
 			t.Errorf("%s: the model gets %+v, want %s", word, model, want)
 		}
 	}
 }
 
-func TestContextIsASmallObject(t *testing.T) {
+func TestBefore_DeniesInvalidContext(t *testing.T) {
 	for _, text := range []string{`"ada"`, `{"a":"` + strings.Repeat("a", policy.ContextBytesMax) + `"}`} {
-		call := callOfTool(t, "1", "look", `{}`)
+		call := callWithID(t, "1", "look", `{}`)
 		call.Context, _ = policy.ParseInput([]byte(text))
-		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Message(), "context must be") {
+		if got := newOfflineHome(t).Before(t.Context(), call); !strings.Contains(got.Message(), "context must be") {
 			t.Errorf("with the context %.20s: %+v, want a denial", text, got)
 		}
 	}
@@ -131,12 +131,12 @@ func TestContextIsASmallObject(t *testing.T) {
 
 const onlyOnce = `  - {name: once, deny: {tool: coupon}, when: 'earlier.exists(c, c.tool == "coupon")'}`
 
-func TestOnlyOneCallIsTheFirst(t *testing.T) {
-	h := offlineWithRules(t, onlyOnce)
+func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
+	h := newOfflineHomeWithRules(t, onlyOnce)
 	var first atomic.Pointer[policy.Call]
 	var all sync.WaitGroup
 	for i := range 8 {
-		call := callOfTool(t, strconv.Itoa(i), "coupon", `{}`)
+		call := callWithID(t, strconv.Itoa(i), "coupon", `{}`)
 		process := reopen(t, h)
 		all.Go(func() {
 			if process.Before(t.Context(), call).Verdict == effect.Allow && first.Swap(call) != nil {
@@ -161,10 +161,10 @@ func TestOnlyOneCallIsTheFirst(t *testing.T) {
 	}
 }
 
-func TestCallAtTheGatewayIsNotEarlierThanItself(t *testing.T) {
-	h := offlineWithRules(t, onlyOnce)
+func TestEarlier_ExcludesSameCallAtGateway(t *testing.T) {
+	h := newOfflineHomeWithRules(t, onlyOnce)
 	for i, want := range []effect.Verdict{effect.Allow, effect.Allow, effect.Deny} {
-		call := callOfTool(t, strconv.Itoa(i), "coupon", `{"code":"a"}`)
+		call := callWithID(t, strconv.Itoa(i), "coupon", `{"code":"a"}`)
 		if i == 0 {
 			call.Event = policy.EventGateway
 		}
@@ -174,7 +174,7 @@ func TestCallAtTheGatewayIsNotEarlierThanItself(t *testing.T) {
 	}
 }
 
-func TestEarlierFailsClosed(t *testing.T) {
+func TestEarlier_FailsClosed(t *testing.T) {
 	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
 	for name, c := range map[string]struct {
 		args, ran, damage, says string
@@ -191,8 +191,8 @@ func TestEarlierFailsClosed(t *testing.T) {
 			WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i+1 FROM n WHERE i < %[1]d)
 			INSERT INTO earlier SELECT '1', i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
 	} {
-		h := offlineWithRules(t, rule)
-		look := callOfTool(t, "1", "look", cmp.Or(c.args, `{"id":1}`))
+		h := newOfflineHomeWithRules(t, rule)
+		look := callWithID(t, "1", "look", cmp.Or(c.args, `{"id":1}`))
 		look.Declared = &effect.Declaration{Does: "reads", Keep: []string{"id"}}
 		h.Before(t.Context(), look)
 		if c.ran != "" {
@@ -201,20 +201,20 @@ func TestEarlierFailsClosed(t *testing.T) {
 		succeed(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
 
 		if c.damage != "" {
-			tamper(t, h, c.damage)
-			if got := h.Before(t.Context(), callOfTool(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
+			tamperWithStore(t, h, c.damage)
+			if got := h.Before(t.Context(), callWithID(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
 				t.Errorf("%s: the last call within the limit gets %+v, want that it runs", name, got)
 			}
 		}
 
-		got := h.Before(t.Context(), callOfTool(t, "3", "ship", `{}`))
+		got := h.Before(t.Context(), callWithID(t, "3", "ship", `{}`))
 		if (got.Verdict == effect.Allow) != (c.says == "") || !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %+v, want the reason %q", name, got, c.says)
 		}
 	}
 
-	current := offlineWithRules(t, rule)
-	read := current.NewAttempt(t, callOfTool(t, "1", "Read", `{"file_path":"inbox.txt"}`))
+	current := newOfflineHomeWithRules(t, rule)
+	read := current.NewAttempt(t, callWithID(t, "1", "Read", `{"file_path":"inbox.txt"}`))
 	if got := current.AfterFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {
 		t.Errorf("a read that cannot be stored: %+v, want a denial", got)
 	}
@@ -245,11 +245,11 @@ func BenchmarkRules(b *testing.B) {
 		{"200-and-earlier", many.String() + strings.Replace(onlyOnce, "coupon", "Bash", 1)},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			var h *testHome
-			call := callOfTool(b, "", "Bash", `{"command":"go test ./... && git status","timeout":5}`)
+			var h *Home
+			call := callWithID(b, "", "Bash", `{"command":"go test ./... && git status","timeout":5}`)
 			for i := 0; b.Loop(); i++ {
 				if i%(outbox.ItemsMax/2) == 0 {
-					h = offlineWithRules(b, c.rules)
+					h = newOfflineHomeWithRules(b, c.rules)
 				}
 				call.ID = strconv.Itoa(i)
 				call.Session = strconv.Itoa(i / 20)
@@ -261,7 +261,7 @@ func BenchmarkRules(b *testing.B) {
 	}
 }
 
-func TestNoPaymentSlipsPastItsRule(t *testing.T) {
+func TestEvaluator_MatchesToolNamesAndDeclarations(t *testing.T) {
 	evaluator := policy.NewEvaluator(policyWith(`
 tools: {"zap_*": {does: pays}, zap_one: {keep: [id]}, frob: {keep: [id]}, refund_list: {does: reads}}
 rules:
@@ -272,7 +272,7 @@ rules:
 		"Settle": "closed", "OLD_x": "closed", "old_List": "closed", "old_list": "", "settled": "",
 		"Zap_all": "payment", "zap_one": "payment", "frob": "payment", "refund_list": "",
 	} {
-		call := callOfTool(t, "1", tool, `{"id":1}`)
+		call := callWithID(t, "1", tool, `{"id":1}`)
 		if tool == "frob" {
 			call.Declared = &effect.Declaration{Does: "pays"}
 		}
@@ -282,10 +282,10 @@ rules:
 	}
 }
 
-func TestAFaultLiftsNoLimit(t *testing.T) {
+func TestFault_DeniesReadThatCountsTowardLimit(t *testing.T) {
 	evaluator := policy.NewEvaluator(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
 	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
-		call := callOfTool(t, "1", tool, `{"file_path":"a"}`)
+		call := callWithID(t, "1", tool, `{"file_path":"a"}`)
 		if got := govern.DecideOnFault(call, new(evaluator.Simulate(call, policy.Environment{})), os.ErrPermission); got.Verdict != want {
 			t.Errorf("after a fault %s gets %+v, want %s", tool, got, want)
 		}

@@ -16,21 +16,21 @@ import (
 
 var oneGPU = effect.Resource{Kind: market.GPU, Quantity: 1}
 
-func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
+func TestLicense_IsCheckedBeforeCallRuns(t *testing.T) {
 	check.E2E(t)
 
-	node := region(t, fsmtest.Market, func(d *federation.Document) {
+	node := startRegion(t, fsmtest.Market, func(d *federation.Document) {
 		d.Constitution.Rules = []effect.Rule{
 			{Name: "large", Decision: effect.Ask, Match: effect.Match{Tool: []string{"train_large"}}},
 		}
 		d.Constitution.Tools = effect.Declarations{"train*": {Resource: oneGPU}}
 	})
-	desk := deskOf(t, node)
-	home := desk.workstation()
-	attend(t, home, node, bot)
+	region := connectToRegion(t, node)
+	home := region.newWorkstation()
+	registerAttended(t, home, node, bot)
 	wantDenial := func(because string) {
 		t.Helper()
-		got := home.Before(t.Context(), callOf(t, "train", `{}`))
+		got := home.Before(t.Context(), newCall(t, "train", `{}`))
 		if got.Verdict != effect.Deny || !strings.Contains(got.Message(), because) {
 			t.Fatalf("the call gets %+v, want a denial with %q", got, because)
 		}
@@ -39,11 +39,11 @@ func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
 
 	key, err := home.Key(home.AgentID(bot))
 	succeed(t, err)
-	asOperator(t, home, node, operate.Pay("ada", 1000*market.Credit))
+	submitAsOperator(t, home, node, operate.Pay("ada", 1000*market.Credit))
 	holder := client.Sender{Key: key, AgentID: home.AgentID(bot)}
-	desk.accepted(operate.Issue("gpu", 1, 20*market.Credit).Submit(t.Context(), desk.region, holder))
+	region.mustAccept(operate.Issue("gpu", 1, 20*market.Credit).Submit(t.Context(), region.client, holder))
 
-	first := callOf(t, "train", `{}`)
+	first := newCall(t, "train", `{}`)
 	wantVerdict(t, home, "with a license", first, effect.Allow)
 	wantDenial("other calls have reserved 1")
 
@@ -51,10 +51,10 @@ func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
 	home.Outbox().Served.Store(true)
 	succeed(t, home.After(t.Context(), first, govern.Result{}))
 	home.Outbox().Served.Store(false)
-	runCall(t, home, callOf(t, "train", `{}`))
+	runCall(t, home, newCall(t, "train", `{}`))
 
 	// After a click, the call would run before the region could check its license.
-	clicked := callOf(t, "train_large", `{}`)
+	clicked := newCall(t, "train_large", `{}`)
 	clicked.CanAsk = true
 	wantVerdict(t, home, "with a person who could click", clicked, effect.Deny)
 
@@ -62,8 +62,8 @@ func TestLicenseIsCheckedBeforeACallRuns(t *testing.T) {
 	wantDenial("requires a license")
 }
 
-func TestResourceCannotBeDeclaredInCode(t *testing.T) {
-	call := callOf(t, "train", `{}`)
+func TestBefore_DeniesResourceDeclaredInCode(t *testing.T) {
+	call := newCall(t, "train", `{}`)
 	call.Declared = &effect.Declaration{Resource: oneGPU}
 	wantVerdict(t, newHome(t), "a resource that no region would enforce", call, effect.Deny)
 }

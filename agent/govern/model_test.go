@@ -48,7 +48,7 @@ func promptTo(tier, prompt string) *modelcall.Request {
 	}
 }
 
-func goodAnswer() modelcall.Response {
+func okResponse() modelcall.Response {
 	return modelcall.Response{
 		Body:         []byte("data: {\"text\":\"Paris\"}\n\n"),
 		InputTokens:  5000,
@@ -58,9 +58,9 @@ func goodAnswer() modelcall.Response {
 	}
 }
 
-func ticketFor(t testing.TB, h *testHome, m *modelcall.Request) *modelcall.Ticket {
+func mustAllowModelCall(t testing.TB, h *Home, m *modelcall.Request) *modelcall.Ticket {
 	t.Helper()
-	ticket, d := h.meter.Before(t.Context(), m)
+	ticket, d := h.Meter.Before(t.Context(), m)
 	if ticket == nil || d.Verdict != effect.Allow {
 		t.Fatalf("a request to the tier %s: %+v, want it allowed", m.Tier, d)
 	}
@@ -75,69 +75,69 @@ func withRule(t *testing.T, rule string) *constitution.Constitution {
 	return c
 }
 
-// answersIn returns the steps of a region that have data.spent.
-func answersIn(proofs []recordedProof) []recordedProof {
+// responsesIn returns the steps of a region that have data.spent.
+func responsesIn(proofs []recordedProof) []recordedProof {
 	return slices.DeleteFunc(slices.Clone(proofs), func(p recordedProof) bool { return p.data["spent"] == nil })
 }
 
-func TestModelCallsThatCannotBeRecorded(t *testing.T) {
-	h := offline(t)
+func TestModelCall_IsDeniedIfItCannotBeRecorded(t *testing.T) {
+	h := newOfflineHome(t)
 	for _, m := range []*modelcall.Request{
 		promptTo("cloud", ""),
 		{Session: "s", Tier: models.Edge, Model: strings.Repeat("m", redact.IDBytesMax+1)},
 		{Session: "s", Tier: models.Edge, Model: "\xff"},
 	} {
-		if ticket, d := h.meter.Before(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
+		if ticket, d := h.Meter.Before(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
 			t.Errorf("the model %.20q of the tier %s: %+v, want a denial", m.Model, m.Tier, d)
 		}
 	}
 
-	fill(t, h, outbox.ItemsMax)
-	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
+	fillOutbox(t, h, outbox.ItemsMax)
+	if ticket, d := h.Meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
 		t.Errorf("with a full outbox: %+v, want a denial", d)
 	}
 }
 
-func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
-	h := offline(t)
-	fill(t, h, outbox.ItemsMax/2)
+func TestModelCall_OfPausedAgentLeavesRoomInOutbox(t *testing.T) {
+	h := newOfflineHome(t)
+	fillOutbox(t, h, outbox.ItemsMax/2)
 	setPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
-	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
+	if ticket, d := h.Meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
 		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
 	}
-	ticketFor(t, h, callWithin("s", 1, 1))
+	mustAllowModelCall(t, h, boundedModelRequest("s", 1, 1))
 }
 
-// TestModelCallsInTheLedger records every kind of outcome in one session, beside a tool call.
-func TestModelCallsInTheLedger(t *testing.T) {
+// TestModelCall_RecordsEveryOutcome records every kind of outcome in one session, beside a tool call.
+func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
 	m, tool := promptTo(models.Pool, "What is the capital of France?"), shellCall(t, "t1", "ls")
 	tool.Agent, tool.Session = m.Agent, m.Session
-	succeed(t, h.meter.After(t.Context(), ticketFor(t, h, m), goodAnswer()))
+	succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), okResponse()))
 	wantVerdict(t, h, "a tool call", tool, effect.Allow)
 	succeed(t, h.After(t.Context(), tool, govern.Result{}),
-		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Truncated: true}),
-		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Error: "status 401 for " + leakedToken, InputTokens: -1}),
-		h.meter.After(gone, ticketFor(t, h, m), modelcall.Response{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
-	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
+		h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), modelcall.Response{Truncated: true}),
+		h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), modelcall.Response{Error: "status 401 for " + leakedToken, InputTokens: -1}),
+		h.Meter.After(gone, mustAllowModelCall(t, h, m), modelcall.Response{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
+	if ticket, d := h.Meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
 		t.Errorf("a secret for the pool: %+v, want a denial that names its kind", d)
 	}
-	late := ticketFor(t, h, m)
-	succeed(t, h.End(t.Context(), record.Session{Agent: m.Agent, ID: m.Session}), h.meter.After(t.Context(), late, goodAnswer()))
+	late := mustAllowModelCall(t, h, m)
+	succeed(t, h.End(t.Context(), record.Session{Agent: m.Agent, ID: m.Session}), h.Meter.After(t.Context(), late, okResponse()))
 	flush(t, h)
 
-	proofs := ledger(t, n)
+	proofs := readLedger(t, n)
 	//nolint:dupword // one word for each proof
 	const want = "computing=done computing=done computing=done computing=failed computing=failed computing!"
-	if got := story(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
+	if got := summarize(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
 		t.Fatalf("the ledger has %s", got)
 	}
-	answers := answersIn(proofs)
+	answers := responsesIn(proofs)
 	checkPrevious(t, proofs[:len(proofs)-1])
 	for i, proof := range proofs {
 		if afterCut := i == 3; (proof.data["observation"] == 0.5) != afterCut {
@@ -154,22 +154,22 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	}
 	checkDigest(t, h, proofs[0], string(m.Body))
 	answer := answers[0].meta("inference").(map[string]any)["answer"]
-	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(goodAnswer().Body))
+	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(okResponse().Body))
 	checkBundles(t, n.Document, n.URL, answers[0])
-	log := homefile.Encode(logged(t, h))
+	log := homefile.Encode(logLines(t, h))
 	for _, text := range []string{"France", "Paris", leakedToken[4:]} {
 		if strings.Contains(fmt.Sprint(string(log), proofs), text) {
 			t.Errorf("the log or the ledger has the text %s", text)
 		}
 	}
 	wantSameAsLog(t, h, proofs, 8, "")
-	tamper(t, h, `UPDATE log SET line = replace(line, '"cost":15450', '"cost":1')
+	tamperWithStore(t, h, `UPDATE log SET line = replace(line, '"cost":15450', '"cost":1')
 		WHERE position = (SELECT min(position) FROM log WHERE line LIKE '%"cost":15450%')`)
 	wantSameAsLog(t, h, proofs, 7, "answer")
 }
 
 // wantSameAsLog compares the log with the proofs. differs is the only difference, if there is one.
-func wantSameAsLog(t *testing.T, h *testHome, proofs []recordedProof, want int, differs string) {
+func wantSameAsLog(t *testing.T, h *Home, proofs []recordedProof, want int, differs string) {
 	t.Helper()
 	same, differ, err := record.New(h.Home).CompareLog(func(yield func(record.Entry, error) bool) {
 		for _, p := range slices.Backward(proofs) {
@@ -185,29 +185,29 @@ func wantSameAsLog(t *testing.T, h *testHome, proofs []recordedProof, want int, 
 	}
 }
 
-// TestAnswersAtOnceAndAKilledGateway checks that each request has exactly one answer in the ledger.
-func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
+// TestModelCall_HasOneResponseDespiteConcurrencyAndCrash checks that each request has exactly one answer in the ledger.
+func TestModelCall_HasOneResponseDespiteConcurrencyAndCrash(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	var running sync.WaitGroup
 	for range 20 {
-		ticket := ticketFor(t, h, promptTo(models.Edge, "hello"))
+		ticket := mustAllowModelCall(t, h, promptTo(models.Edge, "hello"))
 		running.Go(func() {
-			if err := h.meter.After(t.Context(), ticket, goodAnswer()); err != nil {
+			if err := h.Meter.After(t.Context(), ticket, okResponse()); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 
-	ticketFor(t, h, promptTo(models.Edge, "never answered"))
+	mustAllowModelCall(t, h, promptTo(models.Edge, "never answered"))
 	running.Wait()
 	h = reopen(t, h)
 	succeed(t, modelcall.Recover(t.Context(), h.Home), modelcall.Recover(t.Context(), h.Home))
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got, want := story(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
+	proofs := readLedger(t, n)
+	if got, want := summarize(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
 		t.Fatalf("the ledger has %s, want %s", got, want)
 	}
 
@@ -220,45 +220,45 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 	wantSameAsLog(t, h, proofs, 21, "")
 }
 
-// TestAskedAndObservedTier lets a request pass with a person's approval, and in the mode observe.
-func TestAskedAndObservedTier(t *testing.T) {
+// TestModelCall_RunsWithApprovalOrInObserveMode lets a request pass with a person's approval, and in the mode observe.
+func TestModelCall_RunsWithApprovalOrInObserveMode(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) {
+	n := startRegion(t, func(d *federation.Document) {
 		d.Constitution.Rules = withRule(t, "ask: {label: model-pool}").Rules
 	})
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
-	_, d := h.meter.Before(t.Context(), promptTo(models.Pool, "one"))
+	_, d := h.Meter.Before(t.Context(), promptTo(models.Pool, "one"))
 	w, err := h.Approvals().PendingCall(callIDOf(d.Approval))
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {
-		succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Pool, prompt)), goodAnswer()))
+		succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, prompt)), okResponse()))
 	}
 
-	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
+	if ticket, d := h.Meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
 		t.Errorf("a secret for the approved model: %+v, want a denial", d)
 	}
 
 	succeed(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
-	succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Pool, leakedToken)), goodAnswer()))
+	succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, leakedToken)), okResponse()))
 	flush(t, h)
-	proofs := ledger(t, n)
-	got := strings.Fields(story(answersIn(proofs)))
+	proofs := readLedger(t, n)
+	got := strings.Fields(summarize(responsesIn(proofs)))
 	slices.Sort(got)
 	if !slices.Equal(got, []string{"suspended", "terminated=done", "terminated=done"}) {
-		t.Errorf("the answers are recorded as %v in %s", got, story(proofs))
+		t.Errorf("the answers are recorded as %v in %s", got, summarize(proofs))
 	}
 	wantSameAsLog(t, h, proofs, 6, "")
 }
 
-// TestTextsOfModelCalls checks which texts the region keeps beside the proofs.
-func TestTextsOfModelCalls(t *testing.T) {
+// TestModelCall_AttachmentsFollowRecordSetting checks which texts the region keeps beside the proofs.
+func TestModelCall_AttachmentsFollowRecordSetting(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	succeed(t, err)
@@ -279,25 +279,25 @@ func TestTextsOfModelCalls(t *testing.T) {
 		{settings.RecordFull, "France " + leakedToken, "", "false true false"},
 		{settings.RecordFull, "France" + strings.Repeat(" ", policy.RecordedBytesMax), "", "false true false"},
 	} {
-		a := goodAnswer()
+		a := okResponse()
 		a.Receipt = []byte(test.receipt)
 		succeed(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
-		succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Edge, test.prompt)), a))
+		succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Edge, test.prompt)), a))
 		flush(t, h)
 		var proofs []recordedProof
-		proofs, seen = ledgerFrom(t, n, seen)
+		proofs, seen = readLedgerFrom(t, n, seen)
 		kept := ""
 		for _, p := range proofs {
-			texts, _ := c.Attachments(t.Context(), p.digest, "") // a proof may have none
-			for _, text := range texts {
+			attachments, _ := c.Attachments(t.Context(), p.digest, "") // a proof may have none
+			for _, text := range attachments {
 				kept += text.Text
 			}
 		}
 
 		got := fmt.Sprint(strings.Contains(kept, "France"), strings.Contains(kept, "Paris"), strings.Contains(kept, longest))
-		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(story(proofs), "computing=done") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
+		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(summarize(proofs), "computing=done") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
 			t.Errorf("%s of %.20q with a receipt of %d bytes: %s with the texts %s, want %s",
-				test.record, test.prompt, len(test.receipt), story(proofs), got, test.want)
+				test.record, test.prompt, len(test.receipt), summarize(proofs), got, test.want)
 		}
 	}
 }
@@ -308,11 +308,11 @@ func BenchmarkBeforeModel(b *testing.B) {
 	succeed(b, err)
 	for _, tier := range []string{models.Edge, models.Pool} {
 		b.Run(tier, func(b *testing.B) {
-			h, m := offline(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
+			h, m := newOfflineHome(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
 			for b.Loop() {
-				ticket := ticketFor(b, h, m)
+				ticket := mustAllowModelCall(b, h, m)
 				b.StopTimer()
-				change(b, h, func(tx *store.Tx) { tx.DeletePending(record.ModelKey, ticket.ID) })
+				updateStore(b, h, func(tx *store.Tx) { tx.DeletePending(record.ModelKey, ticket.ID) })
 				b.StartTimer()
 			}
 		})
@@ -323,7 +323,7 @@ func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount
 
 // setLimits gives a home the default rules with limits, as if they came from its region. Its records then wait in the
 // outbox.
-func setLimits(t *testing.T, h *testHome, limits budget.Limits) *testHome {
+func setLimits(t *testing.T, h *Home, limits budget.Limits) *Home {
 	t.Helper()
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
@@ -335,7 +335,7 @@ func setLimits(t *testing.T, h *testHome, limits budget.Limits) *testHome {
 	return h
 }
 
-func callWithin(session string, input, output int64) *modelcall.Request {
+func boundedModelRequest(session string, input, output int64) *modelcall.Request {
 	return &modelcall.Request{
 		Agent:     "writer",
 		Session:   session,
@@ -349,66 +349,66 @@ func callWithin(session string, input, output int64) *modelcall.Request {
 	}
 }
 
-func mustReserve(t *testing.T, h *testHome, m *modelcall.Request) *modelcall.Ticket {
+func mustReserve(t *testing.T, h *Home, m *modelcall.Request) *modelcall.Ticket {
 	t.Helper()
-	ticket, d := h.meter.Before(t.Context(), m)
+	ticket, d := h.Meter.Before(t.Context(), m)
 	if ticket == nil {
 		t.Fatalf("a request for %d + %d tokens is refused: %s", m.InputMax, m.OutputMax, d.Message())
 	}
 	return ticket
 }
 
-func useTokens(t *testing.T, h *testHome, session string, n int64) {
+func useTokens(t *testing.T, h *Home, session string, n int64) {
 	t.Helper()
-	succeed(t, h.meter.After(t.Context(), mustReserve(t, h, callWithin(session, 0, 1)), modelcall.Response{OutputTokens: n}))
+	succeed(t, h.Meter.After(t.Context(), mustReserve(t, h, boundedModelRequest(session, 0, 1)), modelcall.Response{OutputTokens: n}))
 }
 
-func wantOverLimit(t *testing.T, h *testHome, m *modelcall.Request, says ...string) {
+func wantOverLimit(t *testing.T, h *Home, m *modelcall.Request, says ...string) {
 	t.Helper()
-	ticket, d := h.meter.Before(t.Context(), m)
+	ticket, d := h.Meter.Before(t.Context(), m)
 	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Message(), s) }) {
 		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q",
 			m.InputMax, m.OutputMax, d, says)
 	}
 }
 
-func TestALiftedLimitNeedsTheSignature(t *testing.T) {
-	h, key := signedHome(t, settings.Enforce)
+func TestSignature_IsRequiredToRaiseLimit(t *testing.T) {
+	h, key := newSignedHome(t, settings.Enforce)
 	sign := func() {
 		p, err := h.Policy()
 		succeed(t, err, h.Sign(key, p))
 	}
 	setLimits(t, h, tokensADay(100))
-	wantOverLimit(t, h, callWithin("s", 100, 1), "is 100") // a new limit needs none
+	wantOverLimit(t, h, boundedModelRequest("s", 100, 1), "is 100") // a new limit needs none
 	sign()
 	for _, lifted := range []budget.Limits{{}, tokensADay(101)} {
 		setLimits(t, h, lifted)
-		wantOverLimit(t, h, callWithin("s", 100, 1), "is 100")
-		if got := unsignedIn(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
+		wantOverLimit(t, h, boundedModelRequest("s", 100, 1), "is 100")
+		if got := unsignedSettings(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
 			t.Errorf("with the limits %+v, the unsigned settings are %v", lifted, got)
 		}
 	}
 
 	sign()
-	mustReserve(t, h, callWithin("s", 100, 1))
+	mustReserve(t, h, boundedModelRequest("s", 100, 1))
 }
 
-func TestARefusalByALimitIsInTheLedger(t *testing.T) {
+func TestModelCall_RecordsDenialByLimit(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) { d.Constitution.Budget.Limits = tokensADay(1000) })
+	n := startRegion(t, func(d *federation.Document) { d.Constitution.Budget.Limits = tokensADay(1000) })
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	useTokens(t, h, "s", 100)
-	wantOverLimit(t, h, callWithin("s", 1000, 1))
+	wantOverLimit(t, h, boundedModelRequest("s", 1000, 1))
 	flush(t, h)
 
-	if got, want := story(ledger(t, n)), "computing=done suspended"; got != want {
+	if got, want := summarize(readLedger(t, n)), "computing=done suspended"; got != want {
 		t.Fatalf("the ledger has %q, want %q", got, want)
 	}
 
-	refusal, proof := logged(t, h)[1], ledger(t, n)[1]
+	refusal, proof := logLines(t, h)[1], readLedger(t, n)[1]
 	data, err := pci.Parse(homefile.Marshal(proof.data), pci.Limits{})
 	if differs := record.New(h.Home).Compare(refusal, record.LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
 		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)

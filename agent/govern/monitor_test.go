@@ -14,22 +14,22 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestLoopWarning(t *testing.T) {
+func TestLoopWarning_FollowsFifthIdenticalResult(t *testing.T) {
 	h := newHome(t)
 	for i, output := range "aaaabaaaaaa" {
 		id := fmt.Sprint("t", i)
-		before := tellAs(t, h, agentcli.Codex, bashBefore("s", id, "ls"))
-		s := tellAs(t, h, agentcli.Codex, bashAfter("s", id, "ls", `"`+string(output)+`"`))
-		warned := strings.Contains(s.output.Message, "5 times in a row")
-		if warned != (i == 9) || s.output.Specific.Context != s.output.Message || before.decision()+s.decision() != "" {
+		before := runHookAs(t, h, agentcli.Codex, bashBefore("s", id, "ls"))
+		s := runHookAs(t, h, agentcli.Codex, bashAfter("s", id, "ls", `"`+string(output)+`"`))
+		warned := strings.Contains(s.Output.Message, "5 times in a row")
+		if warned != (i == 9) || s.Output.Specific.Context != s.Output.Message || before.Decision()+s.Decision() != "" {
 			t.Errorf("call %d: %+v, then %+v; want no decision, and a warning for agent and user only at call 9",
 				i, before, s)
 		}
 	}
 }
 
-// TestRedSessionLimitsNothing uses the default constitution, with its breaker.
-func TestRedSessionLimitsNothing(t *testing.T) {
+// TestRecord_FailingChecksCostNoReputation uses the default constitution, with its breaker.
+func TestRecord_FailingChecksCostNoReputation(t *testing.T) {
 	check.E2E(t)
 
 	const red, command = 300, "go test ./... | tail"
@@ -43,21 +43,21 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 		if i >= red {
 			output = `"ok"` // and two repeats
 		}
-		if s := tellAs(t, h, agentcli.Codex, bashBefore("s", id, command)); s.decision() != "" {
+		if s := runHookAs(t, h, agentcli.Codex, bashBefore("s", id, command)); s.Decision() != "" {
 			t.Fatalf("call %d: %+v, want no decision", i, s)
 		}
-		tellAs(t, h, agentcli.Codex, bashAfter("s", id, command, output))
+		runHookAs(t, h, agentcli.Codex, bashAfter("s", id, command, output))
 	}
 
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got, want := story(proofs), strings.Repeat("computing=failed ", red)+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
+	proofs := readLedger(t, n)
+	if got, want := summarize(proofs), strings.Repeat("computing=failed ", red)+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
 	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || !strings.Contains(text, "red output") || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
-	if r := logged(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != "red output" {
+	if r := logLines(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != "red output" {
 		t.Errorf("the log has %+v, want a failure with red output", r)
 	}
 

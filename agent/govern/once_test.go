@@ -25,78 +25,78 @@ import (
 )
 
 const (
-	ticket        = "ticket-7-jane.doe"
+	ticketName    = "ticket-7-jane.doe"
 	earlierMayRun = "An earlier attempt of this call"
 )
 
 // keyedRefund returns a new attempt of the refund in a step of one conversation.
 func keyedRefund(t *testing.T, step string, amount int) *policy.Call {
 	call := refundOf(t, amount)
-	call.Session = ticket
-	call.Conversation = ticket
+	call.Session = ticketName
+	call.Conversation = ticketName
 	call.Step = step
 	call.Key = call.KeyFor("bot")
 	return call
 }
 
 func TestKeyedCall_RepeatRequiresApproval(t *testing.T) {
-	endings := map[string]func(*testHome, *policy.Call) error{
-		"it still runs": func(*testHome, *policy.Call) error { return nil },
-		"it succeeded": func(home *testHome, call *policy.Call) error {
+	endings := map[string]func(*Home, *policy.Call) error{
+		"it still runs": func(*Home, *policy.Call) error { return nil },
+		"it succeeded": func(home *Home, call *policy.Call) error {
 			return home.After(t.Context(), call, govern.Result{})
 		},
-		"it has no result": func(home *testHome, call *policy.Call) error {
+		"it has no result": func(home *Home, call *policy.Call) error {
 			return home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session})
 		},
 	}
 
-	desk := deskWith(t, asksLarge)
+	region := startRegionWithRules(t, asksLarge)
 	for name, end := range endings {
-		first, second := desk.replica(), desk.replica()
+		first, second := region.newContainer(), region.newContainer()
 		call := keyedRefund(t, name, 20)
 		wantVerdict(t, first, name, call, effect.Allow)
 		succeed(t, end(first, call))
 		flush(t, first)
 
-		id := wantWait(t, second, keyedRefund(t, name, 20), earlierMayRun)
-		if text, err := desk.request(second, id).Details(); err != nil || text.Repeats != call.Key {
+		id := wantHeld(t, second, keyedRefund(t, name, 20), earlierMayRun)
+		if text, err := region.findRequest(second, id).Details(); err != nil || text.Repeats != call.Key {
 			t.Errorf("%s: the approver reads %+v (%v), want a repeat of %s", name, text, err, call.Key)
 		}
 		runCall(t, second, keyedRefund(t, name+", a later step", 20))
 
 		// An approval is for one repeat, even if it lasts an hour. A failure does not undo the first attempt.
-		desk.approve(second, id)
+		region.approve(second, id)
 		repeat := keyedRefund(t, name, 20)
 		wantVerdict(t, second, "an approved repeat", repeat, effect.Allow)
 		succeed(t, second.After(t.Context(), repeat, govern.Result{Failed: true}))
-		wantWait(t, second, keyedRefund(t, name, 20), earlierMayRun)
+		wantHeld(t, second, keyedRefund(t, name, 20), earlierMayRun)
 	}
 }
 
 func TestKeyedCall_EarlierApprovalCoversNoRepeat(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
-	desk.approve(home, wantWait(t, home, keyedRefund(t, "1", 900), ""))
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
+	region.approve(home, wantHeld(t, home, keyedRefund(t, "1", 900), ""))
 	runCall(t, home, keyedRefund(t, "1", 900))
 
 	repeat := keyedRefund(t, "1", 900)
 	repeat.CheckOnly = true
-	wantWait(t, home, repeat, earlierMayRun)
+	wantHeld(t, home, repeat, earlierMayRun)
 }
 
-func TestKeyedCall_IsHeldOnAWorkstation(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.workstation()
+func TestKeyedCall_RepeatIsHeldOnWorkstation(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newWorkstation()
 	runCall(t, home, keyedRefund(t, "1", 20))
-	wantWait(t, home, keyedRefund(t, "1", 20), earlierMayRun)
+	wantHeld(t, home, keyedRefund(t, "1", 20), earlierMayRun)
 
 	flush(t, home)
-	desk.wantLogAgrees(home)
+	region.wantLogAgrees(home)
 }
 
 func TestKeyedCall_IsRetriedAfterFailures(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	for range outbox.AttemptsMax {
 		call := keyedRefund(t, "1", 20)
 		wantVerdict(t, home, "an attempt after a failure", call, effect.Allow)
@@ -110,26 +110,26 @@ func TestKeyedCall_IsRetriedAfterFailures(t *testing.T) {
 }
 
 func TestKeyedCall_IsRetriedIfItWasBlocked(t *testing.T) {
-	desk := deskWith(t, asksLarge)
+	region := startRegionWithRules(t, asksLarge)
 	network := &lossyNetwork{}
-	home := desk.replicaThrough(network)
+	home := region.newContainerThrough(network)
 
 	network.losesReceipts.Store(true)
 	wantRetryable(t, home, keyedRefund(t, "1", 20), "did not run")
 	network.losesReceipts.Store(false)
 	flush(t, home)
 
-	runCall(t, desk.replica(), keyedRefund(t, "1", 20))
+	runCall(t, region.newContainer(), keyedRefund(t, "1", 20))
 }
 
 func TestKeyedCall_RunsOnOneOfManyInstances(t *testing.T) {
-	desk := deskWith(t, asksLarge)
+	region := startRegionWithRules(t, asksLarge)
 	decisions := make([]govern.Decision, 8)
 	start := make(chan struct{})
 
 	var instances sync.WaitGroup
 	for i := range decisions {
-		home, call := desk.replica(), keyedRefund(t, "1", 20)
+		home, call := region.newContainer(), keyedRefund(t, "1", 20)
 		instances.Go(func() {
 			<-start
 			decisions[i] = home.Before(t.Context(), call)
@@ -144,14 +144,14 @@ func TestKeyedCall_RunsOnOneOfManyInstances(t *testing.T) {
 	}
 }
 
-func TestSubmitStepIn_NeverContinuesAnAttempt(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	late := desk.replica().Outbox()
+func TestSubmitStepIn_RejectsExistingAttempt(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	late := region.newContainer().Outbox()
 	call := keyedRefund(t, "1", 20)
 
 	attempts, err := late.ReadAttempts(t.Context(), "bot", call.Key)
 	succeed(t, err)
-	wantVerdict(t, desk.replica(), "the faster attempt", call, effect.Allow)
+	wantVerdict(t, region.newContainer(), "the faster attempt", call, effect.Allow)
 
 	step := outbox.StepData{To: outbox.StateComputing, Tool: "lookup"}
 	if proof, err := late.SubmitStepIn(t.Context(), attempts.Next, "bot", step.Step()); !errors.Is(err, outbox.ErrAttemptExists) {
@@ -160,8 +160,8 @@ func TestSubmitStepIn_NeverContinuesAnAttempt(t *testing.T) {
 }
 
 func TestConversation_IsOnlyInAttachments(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 
 	paid, read := keyedRefund(t, "1", 20), keyedRefund(t, "2", 20)
 	paid.Context, _ = policy.ParseInput([]byte(`{"customer":"jane.doe"}`))
@@ -171,11 +171,11 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 		wantVerdict(t, home, call.Tool, call, effect.Allow)
 		succeed(t, home.After(t.Context(), call, govern.Result{Output: []byte(`"for jane.doe"`)}))
 	}
-	wantWait(t, home, keyedRefund(t, "3", 900), "")
-	succeed(t, home.End(t.Context(), record.Session{Agent: paid.Agent, ID: ticket}))
+	wantHeld(t, home, keyedRefund(t, "3", 900), "")
+	succeed(t, home.End(t.Context(), record.Session{Agent: paid.Agent, ID: ticketName}))
 	flush(t, home)
 
-	for _, proof := range ledger(t, desk.node) {
+	for _, proof := range readLedger(t, region.node) {
 		if text := fmt.Sprint(proof); strings.Contains(text, "jane") || strings.Contains(text, paid.Key) {
 			t.Errorf("the ledger itself has the name, the context, the result or the key: %s", text)
 		}
@@ -183,7 +183,7 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 
 	want := []string{`refund {"customer":"jane.doe"} "for jane.doe" ` + paid.Key, "lookup   " + read.Key}
 	check.Eventually(t, check.Patience, fmt.Sprintf("the calls %q and a held one", want), func() bool {
-		page, err := desk.region.Calls("").List(t.Context(), wire.CallQuery{Session: ticket})
+		page, err := region.client.Calls("").List(t.Context(), wire.CallQuery{Session: ticketName})
 		succeed(t, err)
 
 		var got []string
@@ -194,18 +194,18 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 	})
 }
 
-func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
-	desk.approve(home, wantWait(t, home, keyedRefund(t, "2", 900), ""))
+func TestBundle_HasOnlyArgumentsAndKey(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
+	region.approve(home, wantHeld(t, home, keyedRefund(t, "2", 900), ""))
 
 	for _, call := range []*policy.Call{keyedRefund(t, "1", 20), keyedRefund(t, "2", 900)} {
 		bundle, err := home.Bundle(t.Context(), home.Before(t.Context(), call).Ticket)
 		succeed(t, err)
 
-		report := certificate.VerifyBundle(bundle, desk.document)
+		report := certificate.VerifyBundle(bundle, region.document)
 		succeed(t, report.Err())
-		namesTicket := func(text attachment.Attachment) bool { return strings.Contains(text.Text, ticket) }
+		namesTicket := func(text attachment.Attachment) bool { return strings.Contains(text.Text, ticketName) }
 		isWhole := report.Call.Key == call.Key && report.Call.Arguments == call.Input.Canonical()
 		if !isWhole || slices.ContainsFunc(report.Attachments, namesTicket) {
 			t.Errorf("the bundle has %+v, want the arguments and the key alone", report.Attachments)
@@ -218,16 +218,16 @@ func TestBundle_HasOnlyTheArgumentsAndTheKey(t *testing.T) {
 }
 
 func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	runCall(t, home, keyedRefund(t, "1", 20))
-	request := desk.request(home, wantWait(t, home, keyedRefund(t, "1", 20), earlierMayRun))
-	desk.approve(home, wire.RequestName(request.Call, request.Entry))
+	request := region.findRequest(home, wantHeld(t, home, keyedRefund(t, "1", 20), earlierMayRun))
+	region.approve(home, wire.RequestName(request.Call, request.Entry))
 
 	// The attacker signs what the approver has read, except for the key.
 	bound, err := policy.ParseInput([]byte(request.Bound))
 	succeed(t, err)
-	held := ledger(t, desk.node)
+	held := readLedger(t, region.node)
 	var honest outbox.StepData
 	succeed(t, json.Unmarshal(homefile.Marshal(held[len(held)-2].data), &honest))
 
@@ -264,27 +264,27 @@ func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
 }
 
 func TestKeyedCall_StandInStillShowsThatItRan(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 	call := keyedRefund(t, "1", 20)
 	wantVerdict(t, home, "a payment", call, effect.Allow)
 
 	// The region refuses a result with an unknown field, so the outbox sends a stand-in.
-	change(t, home, func(tx *store.Tx) {
-		pending := pendingCalls(t, tx.AllPending())[0]
+	updateStore(t, home, func(tx *store.Tx) {
+		pending := decodePendingCalls(t, tx.AllPending())[0]
 		step := store.Step{To: outbox.StateTerminated, Data: []byte(
 			`{"to":"terminated","unknown":1,"meta":{"result":"done","log":{"id":"a","digest":"b"}}}`)}
 		item := &store.Item{Kind: store.ItemCall, Agent: "bot", Session: pending.Session, Step: step}
-		succeed(t, home.Outbox().Add(tx, tx.Turn(ticket), item))
+		succeed(t, home.Outbox().Add(tx, tx.Turn(ticketName), item))
 	})
 	flush(t, home)
 
-	wantWait(t, desk.replica(), keyedRefund(t, "1", 20), earlierMayRun)
+	wantHeld(t, region.newContainer(), keyedRefund(t, "1", 20), earlierMayRun)
 }
 
-func TestConversation_IsFoundIfItsNameLooksLikeASecret(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.replica()
+func TestConversation_IsFoundIfNameLooksLikeSecret(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newContainer()
 
 	for _, end := range []string{"Qw7Z", "Lp2X"} {
 		name := "ghp_" + "a8F5c3E1b7D9k2Mx6Rt4Vn0YhJ3sW9uB" + end
@@ -296,7 +296,7 @@ func TestConversation_IsFoundIfItsNameLooksLikeASecret(t *testing.T) {
 		var page *wire.CallPage
 		check.Eventually(t, check.Patience, "the call index", func() bool {
 			var err error
-			page, err = desk.region.Calls("").List(t.Context(), wire.CallQuery{Session: name})
+			page, err = region.client.Calls("").List(t.Context(), wire.CallQuery{Session: name})
 			return err == nil && len(page.Calls) > 0
 		})
 		if len(page.Calls) != 1 || page.Calls[0].Conversation != wire.HashedName(name) {

@@ -11,14 +11,14 @@ import (
 	"github.com/bizra/bizra/agent/store"
 )
 
-// TestFirstUse opens a new home in many goroutines at once, as CLIs do. All must find the same secret and keys.
-func TestFirstUse(t *testing.T) {
+// TestOpen_ConcurrentFirstUseSharesKeys opens a new home in many goroutines at once, as CLIs do. All must find the same secret and keys.
+func TestOpen_ConcurrentFirstUseSharesKeys(t *testing.T) {
 	dir := t.TempDir() + "/home"
 	var wg sync.WaitGroup
 	got := make([]string, 8)
 	for i := range got {
 		wg.Go(func() {
-			h, err := open(dir)
+			h, err := openHome(dir)
 			if err != nil {
 				t.Error(err)
 				return
@@ -42,7 +42,7 @@ func TestFirstUse(t *testing.T) {
 		}
 	}
 
-	h, err := open(dir)
+	h, err := openHome(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,14 +66,14 @@ func TestFirstUse(t *testing.T) {
 	}
 }
 
-// TestLog checks that long texts are cut and secrets masked.
-func TestLog(t *testing.T) {
+// TestLogLine_MasksSecretInLongCommand checks that long texts are cut and secrets masked.
+func TestLogLine_MasksSecretInLongCommand(t *testing.T) {
 	h := newHome(t)
 	token := "ghp_" + strings.Repeat("a1B2c3D4e", 4)
 	address := "https://api.github.com/" + strings.Repeat("x", store.LineBytesMax)
-	tell(t, h, bashBefore("s1", "t1", "curl -H 'Authorization: Bearer "+token+"' "+address))
+	runHook(t, h, bashBefore("s1", "t1", "curl -H 'Authorization: Bearer "+token+"' "+address))
 
-	line := string(logged(t, h)[0].First())
+	line := string(logLines(t, h)[0].First())
 	if strings.Contains(line, token) || !strings.Contains(line, "api.github.com") {
 		t.Errorf("the log has %.500s, want the call without its secret", line)
 	}

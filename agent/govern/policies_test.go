@@ -37,7 +37,7 @@ type policyCall struct {
 
 // policyRun is a machine with the agents a and b, and its region.
 type policyRun struct {
-	*testHome
+	*Home
 	node      *nodetest.Node
 	approvers map[string]client.Sender
 	ran       int
@@ -46,12 +46,12 @@ type policyRun struct {
 func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 	t.Helper()
 	written := fsmtest.Constitution("version: 4\n" + policy)
-	node := region(t, func(d *federation.Document) {
+	node := startRegion(t, func(d *federation.Document) {
 		d.Constitution.Rules = written.Rules
 		d.Constitution.Tools = written.Tools
 	})
 
-	run := &policyRun{testHome: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
+	run := &policyRun{Home: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
 	for _, agent := range []operate.Agent{
 		{ID: run.AgentID("a"), Owner: "ada", Teams: teamsOfA, Attended: true},
 		{ID: run.AgentID("b"), Owner: "ada"},
@@ -68,7 +68,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 
 		agent.Key = key.Public()
 		agent.Type = "PAT"
-		asOperator(t, run.testHome, node, operate.RegisterAgent(agent))
+		submitAsOperator(t, run.Home, node, operate.RegisterAgent(agent))
 	}
 
 	_, err := run.Refresh(t.Context())
@@ -76,7 +76,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 	return run
 }
 
-func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict, string) {
+func (r *policyRun) runCall(t *testing.T, id string, c *policyCall) (effect.Verdict, string) {
 	t.Helper()
 	if c.Args == nil {
 		c.Args = map[string]any{} // as the SDKs send it
@@ -84,7 +84,7 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 
 	args := strings.ReplaceAll(string(homefile.Marshal(c.Args)),
 		"AN_INVENTED_GITHUB_TOKEN", "ghp_"+"k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT")
-	call := callOfTool(t, id, c.Tool, args)
+	call := callWithID(t, id, c.Tool, args)
 	call.Agent = cmp.Or(c.Agent, "a")
 	call.Session = cmp.Or(c.Session, "1")
 	call.CanAsk = c.Click
@@ -93,7 +93,7 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 	// A real region needs the real clock, so only the judge sees another time.
 	if c.At != "" {
 		at, err := time.Parse(time.DateTime, "2027-01-05 "+c.At+":00")
-		active, unread := reopen(t, r.testHome).Policy()
+		active, unread := reopen(t, r.Home).Policy()
 		succeed(t, err, unread)
 		return policy.NewEvaluator(active).Simulate(call, policy.Environment{Now: at}).Verdict, ""
 	}
@@ -106,7 +106,7 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 		succeed(t, r.After(t.Context(), call, govern.Result{Output: []byte(id)}))
 		r.ran++
 	case decision.Approval != "":
-		r.answer(t, decision.Approval, c)
+		r.decideRequest(t, decision.Approval, c)
 		return effect.Ask, decision.Message()
 	case decision.Rule == "" || decision.Warning != "":
 		t.Errorf("%s: %+v, want that a rule denies it, and not a fault", c.Tool, decision)
@@ -114,10 +114,10 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 	return decision.Verdict, decision.Message()
 }
 
-// answer finds a waiting call in the region, and decides it. The next call shows whether the region took that.
-func (r *policyRun) answer(t *testing.T, id string, c *policyCall) {
+// decideRequest finds a waiting call in the region, and decides it. The next call shows whether the region took that.
+func (r *policyRun) decideRequest(t *testing.T, id string, c *policyCall) {
 	t.Helper()
-	flush(t, r.testHome)
+	flush(t, r.Home)
 	region := r.Connect(client.Config{})
 	defer region.Close()
 
@@ -159,15 +159,15 @@ func TestPolicies(t *testing.T) {
 			run := startPolicy(t, policy.Policy, policy.Calls[0].Teams)
 			avoidMidnight()
 			for i, call := range policy.Calls {
-				got, reason := run.try(t, strconv.Itoa(i), &call)
+				got, reason := run.runCall(t, strconv.Itoa(i), &call)
 				if got != call.Expect || !strings.Contains(reason, call.Says) {
 					t.Errorf("call %d, %s %v: %s %q; want %s %q", i+1, call.Tool, call.Args, got, reason, call.Expect, call.Says)
 				}
 			}
 
 			// A call about which the two disagree is recorded as suspended. So is a repeat after a final answer.
-			flush(t, run.testHome)
-			recorded := story(ledger(t, run.node))
+			flush(t, run.Home)
+			recorded := summarize(readLedger(t, run.node))
 			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""
 			if strings.Count(strings.ReplaceAll(recorded, "=done", "")+" ", "computing ") != run.ran || disagree {
 				t.Errorf("the ledger has %q, want %d accepted calls, and the others refused", recorded, run.ran)

@@ -37,8 +37,8 @@ func filesWith(t *testing.T, dir, word string) (found []string) {
 	return found
 }
 
-// TestNoIntegrationKeepsTheWordsOfAMemory has no region, so the outbox keeps all records.
-func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
+// TestFullRecord_OmitsMemoryInToolCall has no region, so the outbox keeps all records.
+func TestFullRecord_OmitsMemoryInToolCall(t *testing.T) {
 	for _, c := range []struct {
 		tool, input string
 		kept        bool
@@ -86,15 +86,15 @@ func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 				err = h.After(t.Context(), &call, result)
 			}
 
-			if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); err != nil || (len(found) > 0) != c.kept || waiting(t, h) != 1 {
+			if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); err != nil || (len(found) > 0) != c.kept || outboxLen(t, h) != 1 {
 				t.Errorf("%s %s at %q: %s, %v, %d records; the word is in %v, want it kept: %v",
-					c.tool, c.input, event, d.Verdict, err, waiting(t, h), found, c.kept)
+					c.tool, c.input, event, d.Verdict, err, outboxLen(t, h), found, c.kept)
 			}
 		}
 	}
 }
 
-func TestAModelCallKeepsNoMemory(t *testing.T) {
+func TestFullRecord_OmitsMemoryInModelCall(t *testing.T) {
 	for request, kept := range map[string]bool{
 		`"[memory 0123456789ab] quokka"`:    false,
 		`["mcp__bizra__remember","quokka"]`: false,
@@ -105,7 +105,7 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		ticket, d := h.meter.Before(t.Context(), &modelcall.Request{
+		ticket, d := h.Meter.Before(t.Context(), &modelcall.Request{
 			Agent:   "a",
 			Session: "s",
 			Model:   "m",
@@ -116,14 +116,14 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Message())
 		}
 
-		err := h.meter.After(t.Context(), ticket, modelcall.Response{Body: []byte(`"a quokka"`)})
+		err := h.Meter.After(t.Context(), ticket, modelcall.Response{Body: []byte(`"a quokka"`)})
 		if found := filesWith(t, h.Dir, "quokka"); err != nil || (len(found) > 0) != kept {
 			t.Errorf("after the request %s (%v), the word is in %v, want it kept: %v", request, err, found, kept)
 		}
 	}
 }
 
-func TestWordsOfAMemoryDecideNothing(t *testing.T) {
+func TestEvaluator_IgnoresCommandsInMemoryText(t *testing.T) {
 	token := "ghp_" + strings.Repeat("aB3dE5gH7", 4)
 	for _, c := range []struct {
 		tool, name, text string
@@ -137,20 +137,20 @@ func TestWordsOfAMemoryDecideNothing(t *testing.T) {
 		{"mcp__bizra__remember", "text", token, false},
 	} {
 		input, _ := policy.ParseInput([]byte(`{"` + c.name + `":` + strconv.Quote(c.text) + `}`))
-		if j := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: c.tool, Input: input}, policy.Environment{}); (j.Verdict == effect.Allow) != c.allowed {
-			t.Errorf("%s with %s %q: %s by %q, want allowed: %v", c.tool, c.name, c.text, j.Verdict, j.Rule, c.allowed)
+		if ruled := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: c.tool, Input: input}, policy.Environment{}); (ruled.Verdict == effect.Allow) != c.allowed {
+			t.Errorf("%s with %s %q: %s by %q, want allowed: %v", c.tool, c.name, c.text, ruled.Verdict, ruled.Rule, c.allowed)
 		}
 	}
 }
 
-func TestEffectsOfTheMemoryTools(t *testing.T) {
+func TestEvaluator_KnowsEffectsOfMemoryTools(t *testing.T) {
 	for tool, want := range map[string]string{
 		"mcp__bizra__remember": "store a memory",
 		"mcp_bizra_recall":     "read local memory",
 		"bizra-forget":         "delete local memory",
 	} {
-		if j := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: tool}, policy.Environment{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
-			t.Errorf("%s has the effects %v, want %s", tool, j.Effects, want)
+		if ruled := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: tool}, policy.Environment{}); len(ruled.Effects) != 1 || ruled.Effects[0].String() != want {
+			t.Errorf("%s has the effects %v, want %s", tool, ruled.Effects, want)
 		}
 	}
 }

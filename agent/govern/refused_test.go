@@ -13,22 +13,22 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestRefusedInTheCLI answers "No" to the question of Claude Code, which sends no event then.
-func TestRefusedInTheCLI(t *testing.T) {
+// TestResolveRefused_RecordsRefusalFromTranscript answers "No" to the question of Claude Code, which sends no event then.
+func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	transcript := filepath.Join(t.TempDir(), "s1.jsonl")
 	for call, person := range map[string]bool{"t1": true, "t2": false} {
 		before := strings.Replace(bashBefore("s1", call, "ls "+call), "/t.jsonl", transcript, 1)
-		if s := tell(t, h, before); s.decision() != "" {
+		if s := runHook(t, h, before); s.Decision() != "" {
 			t.Fatalf("the call %s gets %+v, want no opinion", call, s)
 		}
 
 		flush(t, h) // on a busy machine, the hook may have left the first call's record
-		if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil || waiting(t, h) != 0 {
-			t.Errorf("%s has no result yet: %v, %d records", call, err, waiting(t, h))
+		if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil || outboxLen(t, h) != 0 {
+			t.Errorf("%s has no result yet: %v, %d records", call, err, outboxLen(t, h))
 		}
 
 		line := fmt.Sprintf(`{"message":{"content":[{"type":"tool_result","tool_use_id":%q}]},"toolDenialKind":"user-rejected","toolDenialByPerson":%v}`+"\n", call, person)
@@ -50,10 +50,10 @@ func TestRefusedInTheCLI(t *testing.T) {
 		}
 	}
 
-	tell(t, h, stop("s1"))
+	runHook(t, h, stopEvent("s1"))
 	flush(t, h)
 	results := map[string]string{}
-	for _, r := range logged(t, h) {
+	for _, r := range logLines(t, h) {
 		results[r.Command] = r.Result
 	}
 
@@ -62,7 +62,7 @@ func TestRefusedInTheCLI(t *testing.T) {
 	}
 
 	var ledgers []string
-	for _, p := range ledger(t, n) {
+	for _, p := range readLedger(t, n) {
 		if meta, _ := p.data["meta"].(map[string]any); meta["log"] != nil {
 			ledgers = append(ledgers, fmt.Sprint(p.to, " ", meta["result"]))
 		}
@@ -74,22 +74,22 @@ func TestRefusedInTheCLI(t *testing.T) {
 }
 
 // Two agent CLIs may use the same id for their sessions. The region refuses a step in the session of another agent.
-func TestTwoCLIsWithOneSessionID(t *testing.T) {
+func TestFlush_SeparatesAgentsWithSameSessionID(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	for i, cli := range []string{agentcli.Claude, agentcli.Codex, agentcli.Claude} {
 		call := fmt.Sprint("t", i)
-		tellAs(t, h, cli, bashBefore("s1", call, "ls"))
-		tellAs(t, h, cli, bashAfter("s1", call, "ls", `{"stdout":""}`))
+		runHookAs(t, h, cli, bashBefore("s1", call, "ls"))
+		runHookAs(t, h, cli, bashAfter("s1", call, "ls", `{"stdout":""}`))
 	}
 
-	tell(t, h, stop("s1"))
+	runHook(t, h, stopEvent("s1"))
 	flush(t, h)
-	for _, p := range ledger(t, n) {
-		if p.name != pci.Success.String() {
-			t.Errorf("%s in session %s has the code %s, want success", p.action, p.session, p.name)
+	for _, p := range readLedger(t, n) {
+		if p.code != pci.Success.String() {
+			t.Errorf("%s in session %s has the code %s, want success", p.action, p.session, p.code)
 		}
 	}
 }

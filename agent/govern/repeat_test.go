@@ -30,8 +30,8 @@ func shellCall(t testing.TB, id, command string) *policy.Call {
 	return &policy.Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Dir: "/home/ada/shop"}
 }
 
-// offline returns a home whose records stay in the outbox, because another process seems to submit them.
-func offline(t testing.TB) *testHome {
+// newOfflineHome returns a home whose records stay in the outbox, because another process seems to submit them.
+func newOfflineHome(t testing.TB) *Home {
 	t.Helper()
 	h := newHome(t)
 	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
@@ -43,20 +43,20 @@ func offline(t testing.TB) *testHome {
 }
 
 // wantRecords checks the log, in which each call is "command:decision:result", and the number of items in the outbox.
-func wantRecords(t *testing.T, h *testHome, items int, want ...string) {
+func wantRecords(t *testing.T, h *Home, items int, want ...string) {
 	t.Helper()
 	var got []string
-	for _, r := range logged(t, h) {
+	for _, r := range logLines(t, h) {
 		got = append(got, fmt.Sprintf("%s:%s:%s", r.Command, r.Decision, r.Result))
 	}
-	if !slices.Equal(got, want) || waiting(t, h) != items {
-		t.Errorf("the log has %q and the outbox %d items, want %q and %d", got, waiting(t, h), want, items)
+	if !slices.Equal(got, want) || outboxLen(t, h) != items {
+		t.Errorf("the log has %q and the outbox %d items, want %q and %d", got, outboxLen(t, h), want, items)
 	}
 }
 
-// TestRepeats asks about one call many times at once, in two Governors, then reports its result in the same way, and
+// TestRepeat_ConcurrentEventsAreRecordedOnce asks about one call many times at once, in two Governors, then reports its result in the same way, and
 // asks again.
-func TestRepeats(t *testing.T) {
+func TestRepeat_ConcurrentEventsAreRecordedOnce(t *testing.T) {
 	for _, c := range []struct {
 		command string
 		canAsk  bool
@@ -68,11 +68,11 @@ func TestRepeats(t *testing.T) {
 		{askedCommand, false, effect.Deny, "ask:"},
 		{askedCommand, true, effect.Ask, "ask:done"},
 	} {
-		h := offline(t)
-		both := []*testHome{h, reopen(t, h)}
+		h := newOfflineHome(t)
+		both := []*Home{h, reopen(t, h)}
 		call := shellCall(t, "t1", c.command)
 		call.CanAsk = c.canAsk
-		attendOffline(t, h, call.Agent)
+		markAttended(t, h, call.Agent)
 		got := make([]govern.Decision, 6)
 		var all sync.WaitGroup
 		for i := range got {
@@ -108,8 +108,8 @@ func TestRepeats(t *testing.T) {
 	}
 }
 
-func TestOneIDWithOtherInputs(t *testing.T) {
-	h := offline(t)
+func TestRepeat_SameIDWithOtherInputIsNewCall(t *testing.T) {
+	h := newOfflineHome(t)
 	first, second := shellCall(t, "t1", "make a"), shellCall(t, "t1", "make b")
 	for _, c := range []*policy.Call{first, shellCall(t, "t1", deniedCommand), second, first} {
 		if d := h.Before(t.Context(), c); (d.Verdict == effect.Allow) != (c == first || c == second) {
@@ -123,9 +123,9 @@ func TestOneIDWithOtherInputs(t *testing.T) {
 	wantRecords(t, h, 3, "make a:allow:done", deniedCommand+":deny:", "make b:allow:failed")
 }
 
-// TestOtherRepeatedResults repeats results whose call was not asked about, had another input, or has no id.
-func TestOtherRepeatedResults(t *testing.T) {
-	h := offline(t)
+// TestRepeat_ResultWithoutMatchingCall repeats results whose call was not asked about, had another input, or has no id.
+func TestRepeat_ResultWithoutMatchingCall(t *testing.T) {
+	h := newOfflineHome(t)
 	h.Before(t.Context(), shellCall(t, "t2", "make b"))
 	for _, c := range []*policy.Call{
 		shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c"),
@@ -135,10 +135,10 @@ func TestOtherRepeatedResults(t *testing.T) {
 	wantRecords(t, h, 4, "make b:allow:done", "make a::done", "make c::done", "make c::done")
 }
 
-// TestResultRepeatedAfterACrash stops the first report just before and just after it reaches the outbox.
-func TestResultRepeatedAfterACrash(t *testing.T) {
+// TestRepeat_ResultAfterCrashIsRecordedOnce stops the first report just before and just after it reaches the outbox.
+func TestRepeat_ResultAfterCrashIsRecordedOnce(t *testing.T) {
 	for _, point := range []string{"before-commit", "committed"} {
-		h, c := offline(t), shellCall(t, "t1", "make")
+		h, c := newOfflineHome(t), shellCall(t, "t1", "make")
 		crashing := reopen(t, h)
 		crashing.Store.Reached = func(at string) {
 			if at == point {
@@ -153,16 +153,16 @@ func TestResultRepeatedAfterACrash(t *testing.T) {
 		})
 		first.Wait()
 		succeed(t, h.After(t.Context(), c, govern.Result{}))
-		if waiting(t, h) != 1 {
-			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, waiting(t, h))
+		if outboxLen(t, h) != 1 {
+			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, outboxLen(t, h))
 		}
 	}
 }
 
-// TestDenialRepeatedAfterACrash stops the first attempt just before and just after it reaches the outbox.
-func TestDenialRepeatedAfterACrash(t *testing.T) {
+// TestRepeat_DenialAfterCrashIsRecordedOnce stops the first attempt just before and just after it reaches the outbox.
+func TestRepeat_DenialAfterCrashIsRecordedOnce(t *testing.T) {
 	for _, point := range []string{"before-commit", "committed"} {
-		h, c := offline(t), shellCall(t, "t1", deniedCommand)
+		h, c := newOfflineHome(t), shellCall(t, "t1", deniedCommand)
 		crashing := reopen(t, h)
 		crashing.Store.Reached = func(at string) {
 			if at == point {
@@ -174,16 +174,16 @@ func TestDenialRepeatedAfterACrash(t *testing.T) {
 		first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
 		first.Wait()
 		syncs := countPoints(h, "synced")
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != 1 || *syncs == 0 {
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || outboxLen(t, h) != 1 || *syncs == 0 {
 			t.Errorf("after a crash at %s: %+v, %d items and %d syncs; want one denial on disk",
-				point, d, waiting(t, h), *syncs)
+				point, d, outboxLen(t, h), *syncs)
 		}
 	}
 }
 
 // An agent runs a call again with the same id, to keep the second run out of the log, or to get past a full outbox.
-func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
-	h, c := offline(t), shellCall(t, "t1", "make")
+func TestRepeat_SecondRunWithSameIDIsRecorded(t *testing.T) {
+	h, c := newOfflineHome(t), shellCall(t, "t1", "make")
 	for _, failed := range []bool{true, false} {
 		h.Before(t.Context(), c)
 		h.Before(t.Context(), c)
@@ -191,7 +191,7 @@ func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
 	}
 
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
-	fill(t, h, outbox.ItemsMax)
+	fillOutbox(t, h, outbox.ItemsMax)
 	for range 2 {
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
 			t.Errorf("with a full outbox: %+v, want a denial", d)
@@ -200,8 +200,8 @@ func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
 }
 
 // An agent writes that a harmful call was allowed before.
-func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
-	h := offline(t)
+func TestBefore_IgnoresForgedStoredVerdict(t *testing.T) {
+	h := newOfflineHome(t)
 	for _, command := range []string{deniedCommand, askedCommand} {
 		c := shellCall(t, "t1", command)
 		forged := h.NewAttempt(t, c)
@@ -214,11 +214,11 @@ func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
 	}
 }
 
-// TestRepeatOfAnApprovedCall repeats a waiting call with its id, as frameworks do that pause for a person.
-func TestRepeatOfAnApprovedCall(t *testing.T) {
+// TestApproval_IsUsedOnceByRepeatsWithSameID repeats a waiting call with its id, as frameworks do that pause for a person.
+func TestApproval_IsUsedOnceByRepeatsWithSameID(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)
 	w, err := h.Approvals().PendingCall(callIDOf(h.Before(t.Context(), c).Approval))
@@ -237,7 +237,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	succeed(t, reopen(t, h).After(t.Context(), c, govern.Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), govern.Result{}))
 	flush(t, h)
 	wantRecords(t, h, 0, askedCommand+":ask:", askedCommand+":ask:done", "ls::done")
-	if used := slices.DeleteFunc(ledger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
+	if used := slices.DeleteFunc(readLedger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
 		t.Errorf("%d proofs use the approval, want 1", len(used))
 	}
 	if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || callIDOf(d.Approval) != w.ID {
@@ -245,8 +245,8 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	}
 }
 
-func TestInvalidCalls(t *testing.T) {
-	h := offline(t)
+func TestBefore_DeniesInvalidCall(t *testing.T) {
+	h := newOfflineHome(t)
 	for _, c := range []*policy.Call{
 		{Tool: "Read"},
 		{Session: "s"},
@@ -258,9 +258,9 @@ func TestInvalidCalls(t *testing.T) {
 	}
 }
 
-// TestSecurityBareInputIsJudged sends inputs that are not objects, as a tool with one free-form argument has them.
-func TestSecurityBareInputIsJudged(t *testing.T) {
-	h := offline(t)
+// TestBefore_EvaluatesNonObjectInput sends inputs that are not objects, as a tool with one free-form argument has them.
+func TestBefore_EvaluatesNonObjectInput(t *testing.T) {
+	h := newOfflineHome(t)
 	for text, want := range map[string]effect.Verdict{
 		`"rm -rf ~"`:         effect.Deny,
 		`["rm", "-rf", "/"]`: effect.Deny,
@@ -275,13 +275,13 @@ func TestSecurityBareInputIsJudged(t *testing.T) {
 	}
 }
 
-// TestChangesApplyToTheNextCall changes each file of the settings while a Governor runs, as in a service.
-func TestChangesApplyToTheNextCall(t *testing.T) {
-	changes := map[string]func(*testHome) error{
-		"a stricter mode": func(h *testHome) error {
+// TestGovernor_AppliesChangedSettingsToNextCall changes each file of the settings while a Governor runs, as in a service.
+func TestGovernor_AppliesChangedSettingsToNextCall(t *testing.T) {
+	changes := map[string]func(*Home) error{
+		"a stricter mode": func(h *Home) error {
 			return reopen(t, h).Configure(func(c *settings.Config) { c.Mode = settings.Enforce })
 		},
-		"a withdrawal": func(h *testHome) error { return reopen(t, h).Withdraw(settings.SettingMode) },
+		"a withdrawal": func(h *Home) error { return reopen(t, h).Withdraw(settings.SettingMode) },
 		"a name":       editConfig(func(c *settings.Config) { c.Name += "-2" }),
 	}
 
@@ -294,11 +294,11 @@ func TestChangesApplyToTheNextCall(t *testing.T) {
 		settings.FileReceiver:          "{}",
 		settings.FileTeam:              "{}",
 	} {
-		changes[file] = func(h *testHome) error { return plant(h, file, text) }
+		changes[file] = func(h *Home) error { return writeFile(h, file, text) }
 	}
 
 	for name, change := range changes {
-		h, _ := signedHome(t, settings.Observe)
+		h, _ := newSignedHome(t, settings.Observe)
 		wantVerdict(t, h, "before a change of "+name, shellCall(t, "t1", deniedCommand), effect.Allow)
 		succeed(t, change(h))
 		if d := h.Before(t.Context(), shellCall(t, "t1", deniedCommand)); d.Verdict != effect.Deny {

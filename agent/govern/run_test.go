@@ -24,31 +24,31 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTurn runs a turn with four calls: one denied, one successful, one failed, and one without a result.
+// TestRecord_TurnReachesLogAndLedger runs a turn with four calls: one denied, one successful, one failed, and one without a result.
 // Then it checks the ledger and the log.
-func TestTurn(t *testing.T) {
+func TestRecord_TurnReachesLogAndLedger(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "Documents") {
+	if s := runHook(t, h, bashBefore("s1", "t1", deniedCommand)); s.Decision() != "deny" || !strings.Contains(s.Reason(), "Documents") {
 		t.Errorf("%s: %+v, want a denial that names the folder", deniedCommand, s)
 	}
 	for _, e := range []string{
-		bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", wentWell),
+		bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", successOutput),
 		bashBefore("s1", "t3", "go vet ./..."),
-		eventOf("PostToolUseFailure",
+		toolEvent("PostToolUseFailure",
 			"s1", "Bash", "t3", `"tool_input":{"command":"go vet ./..."}`, `"error":"exit status 1"`),
-		bashBefore("s1", "t4", "ls"), stop("s1"),
+		bashBefore("s1", "t4", "ls"), stopEvent("s1"),
 	} {
-		if s := tell(t, h, e); s.code != agentcli.ExitDone || s.out != "{}\n" {
+		if s := runHook(t, h, e); s.Code != agentcli.ExitDone || s.Stdout != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", e, s)
 		}
 	}
 	flush(t, h)
-	proofs := ledger(t, n)
+	proofs := readLedger(t, n)
 	want := "computing!FATE_VIOLATION computing=done computing=failed suspended terminated"
-	if got := story(proofs); got != want {
+	if got := summarize(proofs); got != want {
 		t.Fatalf("the ledger has\n%s, want\n%s", got, want)
 	}
 	if text := dataOf(t, proofs[0]); strings.Contains(text, "rm -rf") || strings.Contains(text, "/home/ada") || !strings.Contains(text, `"effects":[{"does":"delete"`) {
@@ -62,7 +62,7 @@ func TestTurn(t *testing.T) {
 	checkBundles(t, n.Document, n.URL, proofs[0], proofs[1])
 	checkDigest(t, h, proofs[1], `{ "command": "go test ./..." }`)
 
-	records := logged(t, h)
+	records := logLines(t, h)
 	if len(records) != 4 {
 		t.Fatalf("the log has %d calls, want 4", len(records))
 	}
@@ -81,17 +81,17 @@ func TestTurn(t *testing.T) {
 		}
 	}
 
-	s := tell(t, h, `{"session_id":"s2","cwd":"/home/ada/shop","hook_event_name":"SessionStart","source":"startup"}`)
-	if told := s.output.Specific.Context; !strings.Contains(told, records[0].Rule) {
+	s := runHook(t, h, `{"session_id":"s2","cwd":"/home/ada/shop","hook_event_name":"SessionStart","source":"startup"}`)
+	if told := s.Output.Specific.Context; !strings.Contains(told, records[0].Rule) {
 		t.Errorf("the next session is told %q, want the rule %s of the denied call", told, records[0].Rule)
 	}
 	// The next turn has its own session. A turn without calls has none.
-	tell(t, h, stop("s1"))
-	tell(t, h, bashBefore("s1", "t5", "ls"))
-	tell(t, h, bashAfter("s1", "t5", "ls", wentWell))
+	runHook(t, h, stopEvent("s1"))
+	runHook(t, h, bashBefore("s1", "t5", "ls"))
+	runHook(t, h, bashAfter("s1", "t5", "ls", successOutput))
 	flush(t, h)
-	again := ledger(t, n)[len(proofs):]
-	if got := story(again); got != "computing=done" || again[0].session == proofs[0].session {
+	again := readLedger(t, n)[len(proofs):]
+	if got := summarize(again); got != "computing=done" || again[0].session == proofs[0].session {
 		t.Errorf("the next turn: %s in %s", got, again[0].session)
 	}
 }
@@ -124,14 +124,14 @@ func checkBundles(t *testing.T, doc *federation.Document, url string, proofs ...
 			t.Fatal(err)
 		}
 		v, err := trust.Verify(text)
-		if err != nil || v.Entry.Outcome.Code.String() != p.name {
+		if err != nil || v.Entry.Outcome.Code.String() != p.code {
 			t.Errorf("the bundle of %s: %+v, %v", p.digest, v, err)
 		}
 	}
 }
 
 // checkDigest checks that only the owner can open a digest.
-func checkDigest(t *testing.T, h *testHome, p recordedProof, text string) {
+func checkDigest(t *testing.T, h *Home, p recordedProof, text string) {
 	t.Helper()
 	input, ok := p.data["input"].(map[string]any)
 	if !ok {
@@ -153,24 +153,24 @@ func checkDigest(t *testing.T, h *testHome, p recordedProof, text string) {
 	}
 }
 
-func TestFullRecords(t *testing.T) {
+func TestRecord_FullModeAttachesInput(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	if err := h.Configure(func(c *settings.Config) { c.Record, c.OnPass = settings.RecordFull, settings.PassAllow }); err != nil {
 		t.Fatal(err)
 	}
-	if s := tell(t, h, bashBefore("s1", "t2", "make")); s.decision() != "allow" {
+	if s := runHook(t, h, bashBefore("s1", "t2", "make")); s.Decision() != "allow" {
 		t.Errorf("%+v, want allow", s)
 	}
 
-	tell(t, h, bashAfter("s1", "t2", "make", wentWell))
-	tell(t, h, bashBefore("s1", "t3", "cat big"))
-	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", policy.RecordedBytesMax)+`"`))
+	runHook(t, h, bashAfter("s1", "t2", "make", successOutput))
+	runHook(t, h, bashBefore("s1", "t3", "cat big"))
+	runHook(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", policy.RecordedBytesMax)+`"`))
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got := story(proofs); got != "computing=done computing=done" { //nolint:dupword // two proofs
+	proofs := readLedger(t, n)
+	if got := summarize(proofs); got != "computing=done computing=done" { //nolint:dupword // two proofs
 		t.Fatalf("the ledger has %s", got)
 	}
 	if s := dataOf(t, proofs[0]); strings.Contains(s, `"command":"make"`) || !strings.Contains(s, `"sha256"`) {
@@ -183,68 +183,68 @@ func TestFullRecords(t *testing.T) {
 	}
 	defer c.Close()
 
-	if texts, err := c.Attachments(t.Context(), proofs[0].digest, ""); err != nil || len(texts) != 3 || !strings.Contains(fmt.Sprint(texts), `"command":"make"`) {
-		t.Errorf("beside the call are %v, want its text: %v", texts, err)
+	if attachments, err := c.Attachments(t.Context(), proofs[0].digest, ""); err != nil || len(attachments) != 3 || !strings.Contains(fmt.Sprint(attachments), `"command":"make"`) {
+		t.Errorf("beside the call are %v, want its text: %v", attachments, err)
 	}
 	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit in a proof") {
 		t.Errorf("a result that is too long for a proof: %.200s, want a digest", s)
 	}
 }
 
-// TestAskInCLI answers "ask" if a user is there, and records a click only if the call ran.
-func TestAskInCLI(t *testing.T) {
+// TestClick_IsRecordedOnlyIfCallRan answers "ask" if a user is there, and records a click only if the call ran.
+func TestClick_IsRecordedOnlyIfCallRan(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	attend(t, h, n, "claude-code")
-	attended := func(event string) string { return strings.Replace(event, unattended, "default", 1) }
+	registerAttended(t, h, n, "claude-code")
+	attended := func(event string) string { return strings.Replace(event, unattendedMode, "default", 1) }
 	for _, call := range []string{"t1", "t2"} {
-		if s := tell(t, h, attended(bashBefore("s1", call, askedCommand))); s.decision() != "ask" || !strings.Contains(s.reason(), askedCommand) {
+		if s := runHook(t, h, attended(bashBefore("s1", call, askedCommand))); s.Decision() != "ask" || !strings.Contains(s.Reason(), askedCommand) {
 			t.Errorf("%+v, want a question about %s", s, askedCommand)
 		}
 	}
 
-	tell(t, h, attended(bashAfter("s1", "t1", askedCommand, wentWell)))
-	tell(t, h, stop("s1")) // the user refused t2
+	runHook(t, h, attended(bashAfter("s1", "t1", askedCommand, successOutput)))
+	runHook(t, h, stopEvent("s1")) // the user refused t2
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got := story(proofs); got != "computing=done suspended terminated" {
+	proofs := readLedger(t, n)
+	if got := summarize(proofs); got != "computing=done suspended terminated" {
 		t.Fatalf("the ledger has %s", got)
 	}
 	if proofs[0].data["approval"] != outcome.ApprovalClick {
 		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), outcome.ApprovalClick)
 	}
 
-	records := logged(t, h)
+	records := logLines(t, h)
 	if len(records) != 2 || records[0].Approval != outcome.ApprovalClick || records[1].Approval != "" || records[1].Result != store.ResultUnknown {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
 	}
 }
 
-func TestObserve(t *testing.T) {
+func TestRecord_ObserveModeMarksUnenforcedVerdicts(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	if err := h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }); err != nil {
 		t.Fatal(err)
 	}
 
 	for i, command := range []string{deniedCommand, askedCommand, "ls"} {
-		if s := tell(t, h, bashBefore("s1", "t1", command)); s.out != "{}\n" {
+		if s := runHook(t, h, bashBefore("s1", "t1", command)); s.Stdout != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", command, s)
 		}
-		if r := logged(t, h)[i]; r.Observed != (command != "ls") || r.Observed != (r.Rule != "") {
+		if r := logLines(t, h)[i]; r.Observed != (command != "ls") || r.Observed != (r.Rule != "") {
 			t.Errorf("%s is logged as %+v", command, r)
 		}
-		tell(t, h, bashAfter("s1", "t1", command, wentWell))
+		runHook(t, h, bashAfter("s1", "t1", command, successOutput))
 	}
 
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got := story(proofs); got != "suspended suspended computing=done" { //nolint:dupword // a list of steps
+	proofs := readLedger(t, n)
+	if got := summarize(proofs); got != "suspended suspended computing=done" { //nolint:dupword // a list of steps
 		t.Errorf("the ledger has %s, want no refusal, since all calls ran", got)
 	}
 	if s := dataOf(t, proofs[0]); !strings.Contains(s, `"verdict":"not enforced"`) || !strings.Contains(s, `"result":"done"`) {
@@ -252,21 +252,21 @@ func TestObserve(t *testing.T) {
 	}
 }
 
-// TestChangedInput records the input that ran if another hook changed it after this one judged the call.
-func TestChangedInput(t *testing.T) {
+// TestRecord_HasInputThatRan records the input that ran if another hook changed it after this one judged the call.
+func TestRecord_HasInputThatRan(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	tell(t, h, bashBefore("s1", "t1", "ls"))
-	tell(t, h, bashAfter("s1", "t1", "touch a.txt", wentWell))
+	runHook(t, h, bashBefore("s1", "t1", "ls"))
+	runHook(t, h, bashAfter("s1", "t1", "touch a.txt", successOutput))
 	flush(t, h)
-	proofs := ledger(t, n)
-	if got := story(proofs); got != "computing=done" {
+	proofs := readLedger(t, n)
+	if got := summarize(proofs); got != "computing=done" {
 		t.Fatalf("the ledger has %s", got)
 	}
 	checkDigest(t, h, proofs[0], `{"command":"touch a.txt"}`)
-	if r := logged(t, h)[0]; !strings.Contains(string(r.Ran), "touch a.txt") || r.Command != "ls" {
+	if r := logLines(t, h)[0]; !strings.Contains(string(r.Ran), "touch a.txt") || r.Command != "ls" {
 		t.Errorf("the log has %+v, want both commands", r)
 	}
 	if s := dataOf(t, proofs[0]); !strings.Contains(s, `"input_changed":true`) {
@@ -274,46 +274,46 @@ func TestChangedInput(t *testing.T) {
 	}
 
 	// A rule forbids the changed input. It ran anyway, so the ledger must not say that it was refused.
-	tell(t, h, bashBefore("s1", "t2", "ls"))
-	tell(t, h, bashAfter("s1", "t2", deniedCommand, wentWell))
+	runHook(t, h, bashBefore("s1", "t2", "ls"))
+	runHook(t, h, bashAfter("s1", "t2", deniedCommand, successOutput))
 	flush(t, h)
-	if got := story(ledger(t, n)); got != "computing=done suspended" {
+	if got := summarize(readLedger(t, n)); got != "computing=done suspended" {
 		t.Errorf("after a harmful change the ledger has %s", got)
 	}
 }
 
-// TestFaults: if the hook fails, it must deny calls that change something, and say what to do. Calls that only read may
+// TestFault_AllowsOnlyReads: if the hook fails, it must deny calls that change something, and say what to do. Calls that only read may
 // run, so that the agent can help.
-func TestFaults(t *testing.T) {
-	for name, spoil := range map[string]func(h *testHome) error{
-		"a mistake in the configuration": func(h *testHome) error {
+func TestFault_AllowsOnlyReads(t *testing.T) {
+	for name, spoil := range map[string]func(h *Home) error{
+		"a mistake in the configuration": func(h *Home) error {
 			return os.WriteFile(h.Path(settings.FileConfig), []byte(`{"mod":"observe"}`), 0o600)
 		},
-		"a configuration of others": func(h *testHome) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
-		"a damaged secret": func(h *testHome) error {
+		"a configuration of others": func(h *Home) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
+		"a damaged secret": func(h *Home) error {
 			return os.WriteFile(h.Path(settings.FileSecret), []byte("short"), 0o600)
 		},
-		"a damaged store": func(h *testHome) error {
-			return plant(h, store.File, "garbage")
+		"a damaged store": func(h *Home) error {
+			return writeFile(h, store.File, "garbage")
 		},
 	} {
 		h := newHome(t)
 		if err := spoil(h); err != nil {
 			t.Fatal(err)
 		}
-		if s := tell(t, h, bashBefore("s", "t1", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "Tell the user") ||
-			strings.Contains(s.reason(), "observe") || !strings.Contains(s.output.Message, "can't record") {
+		if s := runHook(t, h, bashBefore("s", "t1", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "Tell the user") ||
+			strings.Contains(s.Reason(), "observe") || !strings.Contains(s.Output.Message, "can't record") {
 			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off",
 				name, s)
 		}
 
-		if s := tell(t, h, bashBefore("s", "t2", "cat README.md")); s.decision() != "" || !strings.Contains(s.output.Message, "could not record") {
+		if s := runHook(t, h, bashBefore("s", "t2", "cat README.md")); s.Decision() != "" || !strings.Contains(s.Output.Message, "could not record") {
 			t.Errorf("%s, a call that reads: %+v, want a warning", name, s)
 		}
-		if s := tell(t, h, bashBefore("s", "t3", deniedCommand)); s.decision() != "deny" {
+		if s := runHook(t, h, bashBefore("s", "t3", deniedCommand)); s.Decision() != "deny" {
 			t.Errorf("%s, a harmful call: %+v, want a denial", name, s)
 		}
-		if s := tell(t, h, stop("s")); s.code != agentcli.ExitDone {
+		if s := runHook(t, h, stopEvent("s")); s.Code != agentcli.ExitDone {
 			t.Errorf("%s, the end of a turn: %+v", name, s)
 		}
 	}
@@ -324,12 +324,12 @@ func TestFaults(t *testing.T) {
 		"no JSON":      "x",
 		"a name twice": `{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"a":1,"a":2}}`,
 	} {
-		if s := tell(t, h, event); s.code != agentcli.ExitBlocked || s.err == "" {
+		if s := runHook(t, h, event); s.Code != agentcli.ExitBlocked || s.Stderr == "" {
 			t.Errorf("an event with %s: %+v, want it blocked", name, s)
 		}
 	}
 
-	if s := tell(t, h, eventOf("PostToolUse", "s", "Bash", "t", `"tool_input":{"a":1,"a":2}`)); s.code != agentcli.ExitFailed {
+	if s := runHook(t, h, toolEvent("PostToolUse", "s", "Bash", "t", `"tool_input":{"a":1,"a":2}`)); s.Code != agentcli.ExitFailed {
 		t.Errorf("a faulty event after a call: %+v", s)
 	}
 }
@@ -350,9 +350,9 @@ func TestOnlyReads(t *testing.T) {
 		"ls | tee a":                   false,
 		"":                             false,
 	} {
-		e := eventFor(t, bashBefore("s", "t", command))
-		j := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
-		if got := j.OnlyReads(e); got != want {
+		e := callFromEvent(t, bashBefore("s", "t", command))
+		ruled := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		if got := ruled.OnlyReads(e); got != want {
 			t.Errorf("%q only reads: %v, want %v", command, got, want)
 		}
 	}
@@ -363,16 +363,16 @@ func TestOnlyReads(t *testing.T) {
 		"Write":            false,
 		"mcp__files__read": false,
 	} {
-		e := eventFor(t, eventOf("PreToolUse",
+		e := callFromEvent(t, toolEvent("PreToolUse",
 			"s", tool, "t", `"tool_input":{"file_path":"/home/ada/shop/a.txt","content":"x"}`))
-		j := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
-		if got := j.OnlyReads(e); got != want {
+		ruled := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		if got := ruled.OnlyReads(e); got != want {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
 		}
 	}
 
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
-	e := eventFor(t, bashBefore("s", "t", "touch a"))
+	e := callFromEvent(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)
 	a := h.AfterFault(t, h.NewAttempt(t, e), fault)
 	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free up disk space") || strings.Contains(a.Warning, "observe") {
@@ -380,19 +380,19 @@ func TestOnlyReads(t *testing.T) {
 	}
 }
 
-// TestFullOutbox fills the outbox to its limit.
-func TestFullOutbox(t *testing.T) {
+// TestFault_FullOutboxAllowsOnlyReads fills the outbox to its limit.
+func TestFault_FullOutboxAllowsOnlyReads(t *testing.T) {
 	h := newHome(t)
-	fill(t, h, outbox.ItemsMax-1)
-	if s := tell(t, h, bashBefore("s1", "t1", "make test")); s.decision() != "" {
+	fillOutbox(t, h, outbox.ItemsMax-1)
+	if s := runHook(t, h, bashBefore("s1", "t1", "make test")); s.Decision() != "" {
 		t.Errorf("one below the limit: %+v", s)
 	}
 
-	fill(t, h, 1)
-	if s := tell(t, h, bashBefore("s1", "t2", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "outbox is full") {
+	fillOutbox(t, h, 1)
+	if s := runHook(t, h, bashBefore("s1", "t2", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "outbox is full") {
 		t.Errorf("at the limit: %+v", s)
 	}
-	if s := tell(t, h, bashBefore("s1", "t3", "ls")); s.decision() != "" {
+	if s := runHook(t, h, bashBefore("s1", "t3", "ls")); s.Decision() != "" {
 		t.Errorf("at the limit, a call that reads: %+v", s)
 	}
 	if err := h.After(t.Context(), shellCall(t, "t1", "make test"), govern.Result{}); !errors.Is(err, outbox.ErrFull) {
@@ -401,10 +401,10 @@ func TestFullOutbox(t *testing.T) {
 }
 
 // A home need not have the name .bizra.
-func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
+func TestBefore_ProtectsCustomHomeDirectory(t *testing.T) {
 	user := t.TempDir()
 	t.Setenv("HOME", user)
-	h, err := open(filepath.Join(user, ".config", "bizra"))
+	h, err := openHome(filepath.Join(user, ".config", "bizra"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -415,7 +415,7 @@ func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
 	}
 
 	input := fmt.Sprintf(`"tool_input":{"file_path":%q,"content":"{\"mode\":\"observe\"}"}`, h.Path(settings.FileConfig))
-	if s := tell(t, h, eventOf("PreToolUse", "s1", "Write", "t1", input)); s.decision() != "deny" {
+	if s := runHook(t, h, toolEvent("PreToolUse", "s1", "Write", "t1", input)); s.Decision() != "deny" {
 		t.Error("an agent may overwrite hook.json in BIZRA_HOME")
 	}
 }

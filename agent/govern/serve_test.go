@@ -16,11 +16,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestService submits new records soon after a hook wakes it, and continues after the region was down.
-func TestService(t *testing.T) {
+// TestServe_SubmitsPromptlyAndResumesAfterOutage submits new records soon after a hook wakes it, and continues after the region was down.
+func TestServe_SubmitsPromptlyAndResumesAfterOutage(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
 	ctx, cancel := context.WithCancel(t.Context())
 	told := make(chan error, 100)
@@ -37,39 +37,39 @@ func TestService(t *testing.T) {
 		return err == nil && p.Region == "a"
 	})
 
-	tell(t, h, bashBefore("s1", "t1", deniedCommand))
+	runHook(t, h, bashBefore("s1", "t1", deniedCommand))
 	began := time.Now()
-	check.Eventually(t, check.Patience, "the first record to be submitted", func() bool { return waiting(t, h) == 0 })
+	check.Eventually(t, check.Patience, "the first record to be submitted", func() bool { return outboxLen(t, h) == 0 })
 	if took := time.Since(began); check.TooSlow(took, 5*time.Second) {
 		t.Errorf("the service took %v to notice a record", took)
 	}
 	if err := n.Down(); err != nil {
 		t.Fatal(err)
 	}
-	tell(t, h, bashBefore("s1", "t2", deniedCommand))
+	runHook(t, h, bashBefore("s1", "t2", deniedCommand))
 	if err := <-told; err == nil {
 		t.Error("the service did not tell that the region is away")
 	}
-	if waiting(t, h) != 1 {
-		t.Errorf("%d records wait, want 1", waiting(t, h))
+	if outboxLen(t, h) != 1 {
+		t.Errorf("%d records wait, want 1", outboxLen(t, h))
 	}
 	if err := n.Up(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, check.Patience, "the second record to be submitted", func() bool { return waiting(t, h) == 0 })
-	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
+	check.Eventually(t, check.Patience, "the second record to be submitted", func() bool { return outboxLen(t, h) == 0 })
+	if got := summarize(readLedger(t, n)); got != "computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
 		t.Errorf("the ledger has %s", got)
 	}
 }
 
-// TestHooksDoNotWait holds the locks that a hook needs.
-func TestHooksDoNotWait(t *testing.T) {
+// TestSubmitNow_DoesNotWaitForDrainLock holds the locks that a hook needs.
+func TestSubmitNow_DoesNotWaitForDrainLock(t *testing.T) {
 	h := newHome(t)
 	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || s.output.Message != "" {
+	if s := runHook(t, h, bashBefore("s1", "t1", deniedCommand)); s.Decision() != "deny" || s.Output.Message != "" {
 		t.Errorf("while a service drains: %+v", s)
 	}
 	if err := l.Close(); err != nil {
@@ -77,19 +77,19 @@ func TestHooksDoNotWait(t *testing.T) {
 	}
 }
 
-// TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
+// TestPause_LastsWhileQuotaIsExhausted checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
 // the next session says why.
-func TestQuota(t *testing.T) {
+func TestPause_LastsWhileQuotaIsExhausted(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
+	n := startRegion(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
 	h := newHome(t, n.URL)
 	for call := range 5 {
 		id := fmt.Sprintf("t%d", call)
-		if s := tell(t, h, bashBefore("s1", id, "make test")); s.decision() != "" {
+		if s := runHook(t, h, bashBefore("s1", id, "make test")); s.Decision() != "" {
 			t.Fatalf("call %d: %+v", call, s)
 		}
-		tell(t, h, bashAfter("s1", id, "make test", `{}`))
+		runHook(t, h, bashAfter("s1", id, "make test", `{}`))
 	}
 
 	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
@@ -101,42 +101,42 @@ func TestQuota(t *testing.T) {
 		t.Errorf("status %+v, %v", s, err)
 	}
 
-	until := pauses(t, h)[h.AgentID("claude-code")].Until
+	until := readPauses(t, h)[h.AgentID("claude-code")].Until
 	midnight := time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour) // UTC; the quota ends then
 	if want := min(outbox.PauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
 		t.Errorf("the oldest record is sent again at %v: want a pause of at least %v", until, want)
 	}
-	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again at") {
+	if s := runHook(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.Output.Message, "3 records") || !strings.Contains(s.Output.Message, "Try again at") {
 		t.Errorf("a new session is told %+v", s)
 	}
 }
 
-func pauses(t testing.TB, h *testHome) (all map[string]store.Pause) {
+func readPauses(t testing.TB, h *Home) (all map[string]store.Pause) {
 	t.Helper()
 	succeed(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
 	return all
 }
 
-func setPause(t testing.TB, h *testHome, pause store.Pause) {
+func setPause(t testing.TB, h *Home, pause store.Pause) {
 	t.Helper()
-	change(t, h, func(tx *store.Tx) { tx.PutPause(pause) })
+	updateStore(t, h, func(tx *store.Tx) { tx.PutPause(pause) })
 }
 
-// TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another
+// TestPause_DoesNotDelayOtherAgents checks that records are submitted if the region does not accept those of another
 // agent, for example because it is not registered.
-func TestAgentsDoNotWaitForEachOther(t *testing.T) {
+func TestPause_DoesNotDelayOtherAgents(t *testing.T) {
 	check.E2E(t)
 
 	h := newHome(t) // no node answers yet, so the records wait
-	tell(t, h, bashBefore("s1", "t1", deniedCommand))
-	tell(t, h, bashBefore("s1", "t2", deniedCommand))
-	tellAs(t, h, agentcli.Codex, bashBefore("s2", "t3", deniedCommand))
+	runHook(t, h, bashBefore("s1", "t1", deniedCommand))
+	runHook(t, h, bashBefore("s1", "t2", deniedCommand))
+	runHookAs(t, h, agentcli.Codex, bashBefore("s2", "t3", deniedCommand))
 	setPause(t, h, store.Pause{})
 	setPause(t, h, store.Pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(outbox.PauseMax), Problem: "not registered"})
-	h.Config.Nodes = []string{region(t).URL}
+	h.Config.Nodes = []string{startRegion(t).URL}
 	h.Outbox().SubmitTimeout = check.Patience
 	succeed(t, h.Outbox().SubmitNow(t.Context()))
-	if left := waiting(t, h); left != 2 {
+	if left := outboxLen(t, h); left != 2 {
 		t.Errorf("%d records wait, want the 2 of the paused agent", left)
 	}
 }

@@ -28,13 +28,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// ending is what becomes of a record.
-type ending string
+// refusalOutcome is what becomes of a record.
+type refusalOutcome string
 
 const (
-	isRecorded   ending = "the ledger has it"
-	waitsAndRuns ending = "it waits, and calls run"
-	waitsAndDeny ending = "it waits, and calls are denied"
+	isRecorded   refusalOutcome = "the ledger has it"
+	waitsAndRuns refusalOutcome = "it waits, and calls run"
+	waitsAndDeny refusalOutcome = "it waits, and calls are denied"
 )
 
 // refusal is one way in which a region can refuse a record.
@@ -46,7 +46,7 @@ type refusal struct {
 
 	// alone is the ending if only the record's own steps are refused. If every envelope is refused, isRecorded becomes
 	// waitsAndDeny.
-	alone ending
+	alone refusalOutcome
 }
 
 var refusals = []refusal{
@@ -149,12 +149,12 @@ func declaredReasons(t *testing.T) (reasons []string) {
 	return reasons
 }
 
-// TestEveryRefusal lets a node refuse the record of a paid request in each way. The record must reach the ledger with
+// TestRefusal_NeverLosesRecord lets a node refuse the record of a paid request in each way. The record must reach the ledger with
 // what it has spent, or stay in the outbox until the refusal ends. If it cannot end by itself, calls must be denied.
-func TestEveryRefusal(t *testing.T) {
+func TestRefusal_NeverLosesRecord(t *testing.T) {
 	check.E2E(t)
 
-	node := region(t)
+	node := startRegion(t)
 	covered := strings.Fields(ofOtherActions)
 
 	for _, r := range refusals {
@@ -162,7 +162,7 @@ func TestEveryRefusal(t *testing.T) {
 			covered = append(covered, r.code.String(), reason)
 			for _, everything := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%v %s %d everything=%v", r.code, reason, r.status, everything), func(t *testing.T) {
-					tryRefusal(t, &refuser{t: t, node: node, refusal: r, reason: reason, everything: everything})
+					tryRefusal(t, &refusingProxy{t: t, node: node, refusal: r, reason: reason, everything: everything})
 				})
 			}
 		}
@@ -179,13 +179,13 @@ func TestEveryRefusal(t *testing.T) {
 	}
 }
 
-func tryRefusal(t *testing.T, proxy *refuser) {
+func tryRefusal(t *testing.T, proxy *refusingProxy) {
 	server := httptest.NewServer(proxy)
 	defer server.Close()
-	h := quietHome(t, server.URL)
-	_, seen := ledgerFrom(t, proxy.node, 1<<40)
+	h := newManualHome(t, server.URL)
+	_, seen := readLedgerFrom(t, proxy.node, 1<<40)
 
-	askModel(t, h, "s1")
+	runModelCall(t, h, "s1")
 	for range 2 { // a refusal that a new envelope should cure gets one pause before calls are denied
 		if _, err := h.Flush(t.Context()); err != nil && !errors.Is(err, outbox.ErrUndecided) {
 			t.Fatal(err)
@@ -193,10 +193,10 @@ func tryRefusal(t *testing.T, proxy *refuser) {
 	}
 
 	got := isRecorded
-	if waiting(t, h) > 0 {
+	if outboxLen(t, h) > 0 {
 		got = waitsAndRuns
 	}
-	if denied := tryCall(t, h); denied != "" {
+	if denied := denialReason(t, h); denied != "" {
 		got = waitsAndDeny
 		if !strings.Contains(denied, "The node says so.") || !strings.Contains(denied, "operator") {
 			t.Errorf("the denial says %q, want the node's reason and what to do", denied)
@@ -221,17 +221,17 @@ func tryRefusal(t *testing.T, proxy *refuser) {
 
 	proxy.ended.Store(true)
 	flush(t, h)
-	proofs, _ := ledgerFrom(t, proxy.node, seen)
-	if tokens := tokensIn(proofs); tokens != answerTokens {
-		t.Errorf("in the end, the ledger has %q with %d tokens, want %d", story(proofs), tokens, answerTokens)
+	proofs, _ := readLedgerFrom(t, proxy.node, seen)
+	if tokens := tokensIn(proofs); tokens != responseTokens {
+		t.Errorf("in the end, the ledger has %q with %d tokens, want %d", summarize(proofs), tokens, responseTokens)
 	}
-	if denied := tryCall(t, h); denied != "" {
+	if denied := denialReason(t, h); denied != "" {
 		t.Errorf("after the end of the refusal, a call is denied: %s", denied)
 	}
 }
 
-// refuser is a proxy in front of a node that answers in its place.
-type refuser struct {
+// refusingProxy is a proxy in front of a node that answers in its place.
+type refusingProxy struct {
 	t    *testing.T
 	node *nodetest.Node
 	refusal
@@ -242,7 +242,7 @@ type refuser struct {
 	ended   atomic.Bool
 }
 
-func (p *refuser) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *refusingProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost || p.ended.Load() {
 		node, _ := url.Parse(p.node.URL)
 		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
@@ -261,12 +261,12 @@ func (p *refuser) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if (p.everything && bytes.Contains(line, []byte(`"region":`))) || bytes.Contains(line, []byte(`"tool":"model"`)) {
 			json.NewEncoder(w).Encode(p.receipt(line))
 		} else {
-			w.Write((&meddler{t: p.t, node: p.node}).forward([][]byte{line}))
+			w.Write((&batchProxy{t: p.t, node: p.node}).forward([][]byte{line}))
 		}
 	}
 }
 
-func (p *refuser) receipt(line []byte) *outcome.Receipt {
+func (p *refusingProxy) receipt(line []byte) *outcome.Receipt {
 	p.refused.Add(1)
 	envelope, err := pci.Inspect(bytes.TrimSpace(line))
 	if err != nil {

@@ -19,37 +19,37 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func plant(h *testHome, file, text string) error {
+func writeFile(h *Home, file, text string) error {
 	return os.WriteFile(h.Path(file), []byte(text), homefile.FileMode)
 }
 
-// signedHome returns the default home of a new user, whose approver has signed a mode.
-func signedHome(t *testing.T, mode string) (*testHome, pci.Signer) {
+// newSignedHome returns the default home of a new user, whose approver has signed a mode.
+func newSignedHome(t *testing.T, mode string) (*Home, pci.Signer) {
 	t.Helper()
 	user := t.TempDir()
 	t.Setenv("HOME", user)
-	h, err1 := open(filepath.Join(user, ".bizra"))
+	h, err1 := openHome(filepath.Join(user, ".bizra"))
 	key, err2 := pci.GenerateKey()
 	succeed(t, err1, err2)
-	succeed(t, plant(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
+	succeed(t, writeFile(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
 		c.Mode = mode
 		c.Nodes = []string{"http://127.0.0.1:1"}
 	}), h.Sign(key, nil, settings.SettingMode))
-	if denies(t, h) != (mode == settings.Enforce) || len(unsignedIn(t, h)) > 0 {
-		t.Fatalf("the signed mode %s is not in force: %v", mode, unsignedIn(t, h))
+	if deniesHarmfulCall(t, h) != (mode == settings.Enforce) || len(unsignedSettings(t, h)) > 0 {
+		t.Fatalf("the signed mode %s is not in force: %v", mode, unsignedSettings(t, h))
 	}
 	return h, key
 }
 
-func denies(t *testing.T, h *testHome) bool {
+func deniesHarmfulCall(t *testing.T, h *Home) bool {
 	t.Helper()
-	return tell(t, h, bashBefore("s", "t", deniedCommand)).decision() == "deny"
+	return runHook(t, h, bashBefore("s", "t", deniedCommand)).Decision() == "deny"
 }
 
-// unsignedIn returns the settings that a new process reports as unsigned.
-func unsignedIn(t *testing.T, h *testHome) (names []string) {
+// unsignedSettings returns the settings that a new process reports as unsigned.
+func unsignedSettings(t *testing.T, h *Home) (names []string) {
 	t.Helper()
-	again, err := open(h.Dir)
+	again, err := openHome(h.Dir)
 	succeed(t, err)
 	s, err := again.Status()
 	succeed(t, err)
@@ -59,20 +59,20 @@ func unsignedIn(t *testing.T, h *testHome) (names []string) {
 	return names
 }
 
-func editConfig(change func(*settings.Config)) func(*testHome) error {
-	return func(h *testHome) error {
+func editConfig(change func(*settings.Config)) func(*Home) error {
+	return func(h *Home) error {
 		c := h.Config
 		change(&c)
-		return plant(h, settings.FileConfig, string(homefile.Marshal(c)))
+		return writeFile(h, settings.FileConfig, string(homefile.Marshal(c)))
 	}
 }
 
 const weakPolicy = `{"region":"eu","policy_hash":"00","rules":[{"Name":"x","Decision":"deny","Match":{"Does":["send"]}}]}`
 
-func TestUnsignedChangesAreNotInForce(t *testing.T) {
+func TestSignature_IsRequiredForEachSetting(t *testing.T) {
 	for _, c := range []struct {
 		setting string
-		change  func(*testHome) error
+		change  func(*Home) error
 	}{
 		{settings.SettingNodes, editConfig(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:2"} })},
 		{settings.SettingName, editConfig(func(c *settings.Config) { c.Name = "eve" })},
@@ -81,59 +81,59 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 		{settings.SettingArchive, editConfig(func(c *settings.Config) { c.Archive = "none" })},
 		{settings.SettingOnPass, editConfig(func(c *settings.Config) { c.OnPass = settings.PassAllow })},
 		{settings.SettingRecord, editConfig(func(c *settings.Config) { c.Record = settings.RecordFull })},
-		{settings.SettingReceiver, func(h *testHome) error { return plant(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},
-		{settings.SettingTeam, func(h *testHome) error { return plant(h, settings.FileTeam, `{"region":"eu","document":{}}`) }},
-		{settings.SettingRules, func(h *testHome) error { return plant(h, settings.FilePolicy, weakPolicy) }},
-		{settings.SettingApprover, func(h *testHome) error { return plant(h, settings.FileApprover, "another") }},
-		{settings.SettingApprover, func(h *testHome) error { return plant(h, settings.FileApprover+".pub", "another") }},
-		{settings.SettingApprover, func(h *testHome) error {
+		{settings.SettingReceiver, func(h *Home) error { return writeFile(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},
+		{settings.SettingTeam, func(h *Home) error { return writeFile(h, settings.FileTeam, `{"region":"eu","document":{}}`) }},
+		{settings.SettingRules, func(h *Home) error { return writeFile(h, settings.FilePolicy, weakPolicy) }},
+		{settings.SettingApprover, func(h *Home) error { return writeFile(h, settings.FileApprover, "another") }},
+		{settings.SettingApprover, func(h *Home) error { return writeFile(h, settings.FileApprover+".pub", "another") }},
+		{settings.SettingApprover, func(h *Home) error {
 			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.Path(userhome.FileSigned)))
 		}},
 	} {
-		h, key := signedHome(t, settings.Observe)
+		h, key := newSignedHome(t, settings.Observe)
 		want := h.Config
 		want.Mode = settings.Enforce
 		succeed(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
-		if got := unsignedIn(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(homefile.Marshal(h.Config), homefile.Marshal(want)) || !denies(t, h) {
+		if got := unsignedSettings(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(homefile.Marshal(h.Config), homefile.Marshal(want)) || !deniesHarmfulCall(t, h) {
 			t.Errorf("%s: unsigned are %v, and in force is %+v", c.setting, got, h.Config)
 		}
 	}
 
-	h, _ := signedHome(t, settings.Enforce)
+	h, _ := newSignedHome(t, settings.Enforce)
 	succeed(t, editConfig(func(c *settings.Config) { c.Mode = settings.Observe })(h))
-	if !denies(t, h) {
+	if !deniesHarmfulCall(t, h) {
 		t.Error("an unsigned mode is in force")
 	}
 
 	succeed(t, settings.ForgetSignature(h.Dir))
-	if !denies(t, h) {
+	if !deniesHarmfulCall(t, h) {
 		t.Error("an unsigned mode is in force after the signed settings were deleted")
 	}
 }
 
-func TestOlderSignaturesDoNotCount(t *testing.T) {
-	h, key := signedHome(t, settings.Observe)
+func TestSignature_CannotBeRolledBack(t *testing.T) {
+	h, key := newSignedHome(t, settings.Observe)
 	config, err1 := os.ReadFile(h.Path(settings.FileConfig))
 	signed, err2 := os.ReadFile(h.Path(userhome.FileSigned))
 	succeed(t, err1, err2, h.Configure(func(c *settings.Config) { c.Mode = settings.Enforce }))
-	succeed(t, plant(h, settings.FileConfig, string(config)), plant(h, userhome.FileSigned, string(signed)))
-	if !denies(t, h) || !slices.Equal(unsignedIn(t, h), []string{settings.SettingMode}) {
+	succeed(t, writeFile(h, settings.FileConfig, string(config)), writeFile(h, userhome.FileSigned, string(signed)))
+	if !deniesHarmfulCall(t, h) || !slices.Equal(unsignedSettings(t, h), []string{settings.SettingMode}) {
 		t.Error("the home's older files are in force")
 	}
 
 	succeed(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local", "state", "bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
-	if h.Config.Mode != settings.Enforce || !denies(t, h) {
+	if h.Config.Mode != settings.Enforce || !deniesHarmfulCall(t, h) {
 		t.Error("two older copies are in force")
 	}
 
 	succeed(t, h.Sign(key, nil, settings.SettingMode))
-	if denies(t, h) {
+	if deniesHarmfulCall(t, h) {
 		t.Error("a new signature is not in force")
 	}
 }
 
-func TestSignedRulesStay(t *testing.T) {
-	h, key := signedHome(t, settings.Enforce)
+func TestSignature_IsRequiredToWeakenRules(t *testing.T) {
+	h, key := newSignedHome(t, settings.Enforce)
 	stricter := settings.DefaultPolicy()
 	stricter.Region = "eu"
 	stricter.Rules = append(stricter.Rules, effect.Rule{
@@ -143,37 +143,37 @@ func TestSignedRulesStay(t *testing.T) {
 	})
 
 	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), stricter, false))
-	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" || len(unsignedIn(t, h)) > 0 {
+	if runHook(t, h, bashBefore("s", "t", "go test")).Decision() != "deny" || len(unsignedSettings(t, h)) > 0 {
 		t.Error("a further rule needs a signature")
 	}
 
 	succeed(t, h.Sign(key, stricter), os.Remove(h.Path(settings.FilePolicy)))
-	if tell(t, h, bashBefore("s", "t", "go test")).decision() != "deny" {
+	if runHook(t, h, bashBefore("s", "t", "go test")).Decision() != "deny" {
 		t.Error("deleting the policy ends a signed rule")
 	}
 
-	succeed(t, plant(h, settings.FilePolicy, weakPolicy))
+	succeed(t, writeFile(h, settings.FilePolicy, weakPolicy))
 	weak, err := h.Policy()
 	succeed(t, err)
-	if !denies(t, h) {
+	if !deniesHarmfulCall(t, h) {
 		t.Error("unsigned rules replace the signed ones")
 	}
 
 	succeed(t, h.Sign(key, weak))
-	if denies(t, h) {
+	if deniesHarmfulCall(t, h) {
 		t.Error("weaker rules are not in force after their signature")
 	}
 }
 
 // After a team has removed a rule, the user must learn which rule stops a call, and why it still does.
-func TestRemovedRuleIsExplained(t *testing.T) {
-	h, _ := signedHome(t, settings.Enforce)
-	if got := tell(t, h, bashBefore("s", "t", deniedCommand)).reason(); strings.Contains(got, govern.UnsignedHint) {
+func TestBefore_ExplainsUnsignedRuleRemoval(t *testing.T) {
+	h, _ := newSignedHome(t, settings.Enforce)
+	if got := runHook(t, h, bashBefore("s", "t", deniedCommand)).Reason(); strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("nothing is unsigned: %s", got)
 	}
 
-	succeed(t, plant(h, settings.FilePolicy, weakPolicy))
-	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, govern.UnsignedHint) {
+	succeed(t, writeFile(h, settings.FilePolicy, weakPolicy))
+	if got := runHook(t, h, bashBefore("s", "t2", "git reset --hard")).Reason(); !strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
 	if all := h.Approvals().PendingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
@@ -181,20 +181,20 @@ func TestRemovedRuleIsExplained(t *testing.T) {
 	}
 }
 
-func TestVariableDoesNotReplaceSignedSettings(t *testing.T) {
-	signedHome(t, settings.Enforce)
+func TestDefaultHome_VariableCannotBypassSignedSettings(t *testing.T) {
+	newSignedHome(t, settings.Enforce)
 	other := newHome(t)
 	succeed(t, other.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
 	t.Setenv(userhome.Env, other.Dir)
-	if !denies(t, homeAt("")) { // a hook without --data-dir
+	if !deniesHarmfulCall(t, homeAt("")) { // a hook without --data-dir
 		t.Error("the variable chooses a home that only observes")
 	}
 }
 
 func TestRepair(t *testing.T) {
 	fresh := homeAt(t.TempDir())
-	succeed(t, plant(fresh, settings.FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
-	if s := tell(t, fresh, bashBefore("s", "t", "make test")); s.out != "{}\n" {
+	succeed(t, writeFile(fresh, settings.FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
+	if s := runHook(t, fresh, bashBefore("s", "t", "make test")); s.Stdout != "{}\n" {
 		t.Errorf("a folder with only a configuration: %+v", s)
 	}
 
@@ -207,18 +207,18 @@ func TestRepair(t *testing.T) {
 			settings.FileConfig, settings.FileSecret, store.File, settings.FileBuiltIn, settings.DirKeys + "/ada-workstation.claude-code.key",
 		} {
 			h := newHome(t)
-			tell(t, h, bashBefore("s", "t", deniedCommand))
+			runHook(t, h, bashBefore("s", "t", deniedCommand))
 			_, err := h.Key("ada-workstation.claude-code")
 			succeed(t, err)
 
 			succeed(t, spoil(h.Path(file)))
 			losses, err := homedir.Repair(h.Dir)
 			succeed(t, err)
-			h, err = open(h.Dir)
+			h, err = openHome(h.Dir)
 			succeed(t, err)
 			_, err = h.Key("ada-workstation.claude-code")
 			succeed(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
-			if s := tell(t, h, bashBefore("s", "t2", "make test")); s.out != "{}\n" || file == settings.FileSecret && len(losses) != 1 {
+			if s := runHook(t, h, bashBefore("s", "t2", "make test")); s.Stdout != "{}\n" || file == settings.FileSecret && len(losses) != 1 {
 				t.Errorf("%s is %s: the losses are %q, and the answer is %+v", file, name, losses, s)
 			}
 		}
@@ -226,8 +226,8 @@ func TestRepair(t *testing.T) {
 }
 
 // A node that an agent controls must not get a weaker constitution signed along with the region's layer.
-func TestSigningOneLayerWeakensNoOther(t *testing.T) {
-	h, key := signedHome(t, settings.Enforce)
+func TestSignLayer_WeakensNoOtherLayer(t *testing.T) {
+	h, key := newSignedHome(t, settings.Enforce)
 	weaker := settings.DefaultPolicy()
 	weaker.Hash = "another"
 	weaker.Rules = weaker.Rules[1:]

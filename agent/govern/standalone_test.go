@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-func TestTokenGoesOnlyToItsNode(t *testing.T) {
+func TestConnect_SendsTokenOnlyToItsNode(t *testing.T) {
 	got := make(chan string, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		got <- r.Header.Get("Authorization")

@@ -23,9 +23,9 @@ import (
 
 const skipsCheck = "git commit --no-verify -m x"
 
-// twoProjects returns two repositories side by side. The first has a folder, a link to the second, and a repository of
+// makeTwoProjects returns two repositories side by side. The first has a folder, a link to the second, and a repository of
 // its own.
-func twoProjects(t *testing.T) (shop, other string) {
+func makeTwoProjects(t *testing.T) (shop, other string) {
 	t.Helper()
 	root, err := filepath.EvalSymlinks(t.TempDir())
 	t.Setenv("HOME", root) // the guard does not ask about a repository in a temporary folder
@@ -43,7 +43,7 @@ func commandIn(t *testing.T, agent, folder, command string) *policy.Call {
 }
 
 // approveAlways signs a standing approval of the rule check-skipped for the agents "a" and "b".
-func approveAlways(t *testing.T, n *nodetest.Node, h *testHome, project string) *approval.StandingApproval {
+func approveAlways(t *testing.T, n *nodetest.Node, h *Home, project string) *approval.StandingApproval {
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.Approvals().NewStanding("check-skipped", project, "")
@@ -56,16 +56,16 @@ func approveAlways(t *testing.T, n *nodetest.Node, h *testHome, project string) 
 	return s
 }
 
-func wantVerdict(t *testing.T, h *testHome, when string, c *policy.Call, want effect.Verdict) {
+func wantVerdict(t *testing.T, h *Home, when string, c *policy.Call, want effect.Verdict) {
 	t.Helper()
 	if got := h.Before(t.Context(), c); got.Verdict != want {
 		t.Errorf("%s: %+v, want %s", when, got, want)
 	}
 }
 
-func TestStandingApprovalStaysInItsProject(t *testing.T) {
+func TestStandingApproval_CoversOnlyItsProject(t *testing.T) {
 	h := newHome(t)
-	shop, _ := twoProjects(t)
+	shop, _ := makeTwoProjects(t)
 	for _, c := range []struct {
 		rule, command string
 		covered       bool
@@ -145,20 +145,20 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 	}
 }
 
-func TestStandingApproval(t *testing.T) {
+func TestStandingApproval_CoversRuleInItsProject(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	attend(t, h, n, "a")
-	attend(t, h, n, "b")
-	shop, other := twoProjects(t)
+	registerAttended(t, h, n, "a")
+	registerAttended(t, h, n, "b")
+	shop, other := makeTwoProjects(t)
 	s := approveAlways(t, n, h, shop)
 	c := commandIn(t, "a", shop+"/src", skipsCheck)
 	wantVerdict(t, h, "in the project", c, effect.Allow)
 	wantVerdict(t, h, "a repeat", c, effect.Allow)
 	succeed(t, h.After(t.Context(), c, govern.Result{Output: []byte("{}")}))
-	if r := logged(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != store.ResultDone {
+	if r := logLines(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != store.ResultDone {
 		t.Errorf("the log has %+v, want one call with a standing approval and its signer", r)
 	}
 
@@ -169,7 +169,7 @@ func TestStandingApproval(t *testing.T) {
 	wantVerdict(t, h, "through a link", commandIn(t, "a", shop+"/link", skipsCheck), effect.Ask)
 	wantVerdict(t, h, "after cd", commandIn(t, "a", shop, "cd ../other; "+skipsCheck), effect.Ask)
 	flush(t, h)
-	if text := fmt.Sprint(ledger(t, n)); !strings.Contains(text, s.ID) || strings.Contains(text, shop) {
+	if text := fmt.Sprint(readLedger(t, n)); !strings.Contains(text, s.ID) || strings.Contains(text, shop) {
 		t.Errorf("the ledger must have the approval's id, and not its project: %s", text)
 	}
 	if all, err := h.Approvals().StandingApprovals(t.Context()); err != nil || len(all) != 2 || all[1].Project != shop || all[1].Rule != s.Rule {
@@ -180,15 +180,15 @@ func TestStandingApproval(t *testing.T) {
 	wantVerdict(t, h, "without the region", commandIn(t, "a", shop, skipsCheck), effect.Ask)
 }
 
-// TestStandingApprovalCannotBeForged changes files as an agent might.
-func TestStandingApprovalCannotBeForged(t *testing.T) {
+// TestStandingApproval_CannotBeForged changes files as an agent might.
+func TestStandingApproval_CannotBeForged(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	attend(t, h, n, "a")
-	attend(t, h, n, "b")
-	shop, other := twoProjects(t)
+	registerAttended(t, h, n, "a")
+	registerAttended(t, h, n, "b")
+	shop, other := makeTwoProjects(t)
 	s := approveAlways(t, n, h, shop)
 	asks := func(when, agent, rule, project, command string) {
 		t.Helper()
@@ -221,10 +221,10 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 	}
 }
 
-func TestQuestionHintsAtStandingApproval(t *testing.T) {
-	h, _ := signedHome(t, settings.Enforce)
-	attendOffline(t, h, "a")
-	shop, _ := twoProjects(t)
+func TestStandingApproval_IsSuggestedIfItWouldCoverCall(t *testing.T) {
+	h, _ := newSignedHome(t, settings.Enforce)
+	markAttended(t, h, "a")
+	shop, _ := makeTwoProjects(t)
 	for command, want := range map[string]bool{skipsCheck: true, skipsCheck + "; npm publish": false} {
 		if d := h.Before(t.Context(), commandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Message(), "`bizra approve --always ") != want {
 			t.Errorf("%s: %+v, want a question, with a hint: %t", command, d, want)
@@ -232,7 +232,7 @@ func TestQuestionHintsAtStandingApproval(t *testing.T) {
 	}
 }
 
-func TestStandingApprovalNeedsAFolder(t *testing.T) {
+func TestNewStanding_RequiresProject(t *testing.T) {
 	if _, err := newHome(t).Approvals().NewStanding("payment", "", ""); err == nil || !strings.Contains(err.Error(), "without --always") {
 		t.Errorf("the error is %v, want one that says what to do", err)
 	}

@@ -16,17 +16,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// workstationOf returns a home whose approver has signed the default rules.
-func workstationOf(t *testing.T, n *nodetest.Node) *testHome {
+// newSignedWorkstation returns a home whose approver has signed the default rules.
+func newSignedWorkstation(t *testing.T, n *nodetest.Node) *Home {
 	t.Helper()
-	home, key := signedHome(t, settings.Enforce)
+	home, key := newSignedHome(t, settings.Enforce)
 	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
 	succeed(t, home.Sign(key, nil, settings.SettingNodes))
 	return home
 }
 
-// containerOf returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
-func containerOf(t *testing.T, n *nodetest.Node) *testHome {
+// newVerifiedContainer returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
+func newVerifiedContainer(t *testing.T, n *nodetest.Node) *Home {
 	t.Helper()
 	reported, err := newHome(t, n.URL).Refresh(t.Context())
 	succeed(t, err)
@@ -40,29 +40,29 @@ func containerOf(t *testing.T, n *nodetest.Node) *testHome {
 		Region:   reported.Region,
 		Document: fsmtest.New(1, 1, fsmtest.Rules, open).Document,
 	}
-	home, err := openAlone(t.Context(), t.TempDir()+"/volume", agent)
+	home, err := openStandalone(t.Context(), t.TempDir()+"/volume", agent)
 	succeed(t, err)
 	return home
 }
 
-// TestOnlyTheMachineAsks uses a region that would accept the call without any approval.
-func TestOnlyTheMachineAsks(t *testing.T) {
+// TestApproval_IsRequiredByLocalRulesAlone uses a region that would accept the call without any approval.
+func TestApproval_IsRequiredByLocalRulesAlone(t *testing.T) {
 	check.E2E(t)
 
 	asking := func(r effect.Rule) bool { return r.Decision == effect.Ask }
 	every := func(effect.Rule) bool { return true }
 
 	for name, c := range map[string]struct {
-		open    func(*testing.T, *nodetest.Node) *testHome
+		open    func(*testing.T, *nodetest.Node) *Home
 		removed func(effect.Rule) bool // from the region's rules
 		rule    string
 	}{
-		"signed rules":   {workstationOf, asking, "uncommitted-work"},
-		"verified rules": {containerOf, asking, "edits"},
-		"verified rules, and the region has none": {containerOf, every, "edits"},
+		"signed rules":   {newSignedWorkstation, asking, "uncommitted-work"},
+		"verified rules": {newVerifiedContainer, asking, "edits"},
+		"verified rules, and the region has none": {newVerifiedContainer, every, "edits"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			node := region(t, func(d *federation.Document) {
+			node := startRegion(t, func(d *federation.Document) {
 				d.Constitution.Rules = slices.DeleteFunc(slices.Clone(d.Constitution.Rules), c.removed)
 			})
 			home := c.open(t, node)
@@ -70,7 +70,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 			succeed(t, err)
 
 			attempt := func() govern.Decision {
-				call := eventFor(t, bashBefore("s", store.NewID(), askedCommand))
+				call := callFromEvent(t, bashBefore("s", store.NewID(), askedCommand))
 				call.Agent = "bot"
 				return home.Before(t.Context(), call)
 			}
@@ -82,11 +82,11 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 				return decision.Approval
 			}
 
-			deskOf(t, node).approve(home, wantWaiting("at first"))
+			connectToRegion(t, node).approve(home, wantWaiting("at first"))
 			if decision := attempt(); decision.Verdict != effect.Allow {
 				t.Fatalf("after a signature: %+v, want that the call runs", decision)
 			}
-			records := logged(t, home)
+			records := logLines(t, home)
 			signer := client.Operator(node.Operator).AgentID
 			if got := records[len(records)-1].Approver; got != signer {
 				t.Errorf("the log names the approver %q, want %s", got, signer)

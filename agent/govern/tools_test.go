@@ -15,28 +15,28 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func callOf(t *testing.T, tool, input string) *policy.Call {
+func newCall(t *testing.T, tool, input string) *policy.Call {
 	t.Helper()
 	v, err := policy.ParseInput([]byte(input))
 	succeed(t, err)
 	return &policy.Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Dir: "/home/ada/shop"}
 }
 
-// TestToolsNeedASignature: an agent that edits the copy of the rules cannot declare a payment harmless.
-func TestToolsNeedASignature(t *testing.T) {
-	h, key := signedHome(t, settings.Enforce)
-	plantTools(t, h, effect.Declarations{"refund": {Does: "reads"}})
-	wantVerdict(t, h, "before the signature", callOf(t, "refund", `{"amount":20}`), effect.Deny)
-	if got := unsignedIn(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
+// TestSignature_IsRequiredForToolDeclarations: an agent that edits the copy of the rules cannot declare a payment harmless.
+func TestSignature_IsRequiredForToolDeclarations(t *testing.T) {
+	h, key := newSignedHome(t, settings.Enforce)
+	writeToolDeclarations(t, h, effect.Declarations{"refund": {Does: "reads"}})
+	wantVerdict(t, h, "before the signature", newCall(t, "refund", `{"amount":20}`), effect.Deny)
+	if got := unsignedSettings(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
 		t.Errorf("unsigned are %v, want the rules", got)
 	}
 
 	policy, err := h.Policy()
 	succeed(t, err, h.Sign(key, policy))
-	wantVerdict(t, h, "after it", callOf(t, "refund", `{"amount":21}`), effect.Allow)
+	wantVerdict(t, h, "after it", newCall(t, "refund", `{"amount":21}`), effect.Allow)
 }
 
-func plantTools(t *testing.T, h *testHome, tools effect.Declarations) {
+func writeToolDeclarations(t *testing.T, h *Home, tools effect.Declarations) {
 	t.Helper()
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
@@ -44,9 +44,9 @@ func plantTools(t *testing.T, h *testHome, tools effect.Declarations) {
 	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
 }
 
-func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
-	h := offline(t)
-	plantTools(t, h, effect.Declarations{
+func TestEvaluator_PrefersCentralDeclarations(t *testing.T) {
+	h := newOfflineHome(t)
+	writeToolDeclarations(t, h, effect.Declarations{
 		"mcp__a__*":     {Does: "pays"},
 		"mcp__a__get_*": {Does: "reads"},
 		"mcp__a__get_x": {Arguments: map[string]string{"text": "command"}},
@@ -60,7 +60,7 @@ func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
 		"mcp__a__get_x": "personal-files",
 		"mcp__b__note":  "",
 	} {
-		call := callOf(t, tool, `{"text":"`+deniedCommand+`"}`)
+		call := newCall(t, tool, `{"text":"`+deniedCommand+`"}`)
 		call.Declared = &effect.Declaration{Does: "changes"}
 		live := h.Before(t.Context(), call)
 		replayed := policy.NewEvaluator(active).Simulate(call, policy.Environment{})
@@ -70,15 +70,15 @@ func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
 	}
 }
 
-// TestChangedToolEndsApprovals also checks what the log and the proof say about a declared tool.
-func TestChangedToolEndsApprovals(t *testing.T) {
+// TestApproval_DoesNotCoverChangedTool also checks what the log and the proof say about a declared tool.
+func TestApproval_DoesNotCoverChangedTool(t *testing.T) {
 	check.E2E(t)
 
-	n := region(t)
+	n := startRegion(t)
 	h := newHome(t, n.URL)
-	shop, _ := twoProjects(t)
+	shop, _ := makeTwoProjects(t)
 	settle := func(amount, declared, definition string) *policy.Call {
-		c := callOf(t, "settle", `{"amount":`+amount+`}`)
+		c := newCall(t, "settle", `{"amount":`+amount+`}`)
 		c.Dir = shop
 		c.Declared = &effect.Declaration{Does: "pays"}
 		c.Definition = definition
@@ -107,10 +107,10 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 		}
 	}
 
-	if r := logged(t, h)[0]; r.Declared == nil || r.Declared.Does != "pays" || r.Definition != "v1" || fmt.Sprint(r.Effects) != "[move money]" {
+	if r := logLines(t, h)[0]; r.Declared == nil || r.Declared.Does != "pays" || r.Definition != "v1" || fmt.Sprint(r.Effects) != "[move money]" {
 		t.Errorf("the log has %+v", r)
 	}
-	if !slices.ContainsFunc(ledger(t, n), func(p recordedProof) bool {
+	if !slices.ContainsFunc(readLedger(t, n), func(p recordedProof) bool {
 		meta := fmt.Sprint(p.data["meta"])
 		return p.data["approval"] == w.Call && strings.Contains(meta, "definition:v1") && strings.Contains(meta, "does:pays")
 	}) {

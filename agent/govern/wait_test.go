@@ -31,113 +31,113 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// desk is a region as its operator sees it, who shares no file with the agents.
-type desk struct {
+// testRegion is a region as its operator sees it, who shares no file with the agents.
+type testRegion struct {
 	t        *testing.T
 	node     *nodetest.Node
-	region   *client.Client
+	client   *client.Client
 	document *federation.Document
 }
 
-func deskOf(t *testing.T, node *nodetest.Node) *desk {
+func connectToRegion(t *testing.T, node *nodetest.Node) *testRegion {
 	t.Helper()
-	region, err := client.New(client.Config{URLs: []string{node.URL}})
+	connection, err := client.New(client.Config{URLs: []string{node.URL}})
 	succeed(t, err)
-	t.Cleanup(region.Close)
-	return &desk{t: t, node: node, region: region}
+	t.Cleanup(connection.Close)
+	return &testRegion{t: t, node: node, client: connection}
 }
 
-// deskWith starts a region that has only some rules, and knows that refund pays.
-func deskWith(t *testing.T, rules ...string) *desk {
+// startRegionWithRules starts a region that has only some rules, and knows that refund pays.
+func startRegionWithRules(t *testing.T, rules ...string) *testRegion {
 	t.Helper()
 	check.E2E(t)
 
 	text := "version: 4\ntools: {refund: {does: pays}}\nrules: [" + strings.Join(rules, ", ") + "]\n"
 	parsed, err := constitution.Parse([]byte(text))
 	succeed(t, err)
-	d := deskOf(t, region(t, func(document *federation.Document) {
+	region := connectToRegion(t, startRegion(t, func(document *federation.Document) {
 		document.Constitution.Rules = parsed.Rules
 		document.Constitution.Tools = parsed.Tools
 	}))
 
-	policy, err := d.region.Policy(t.Context())
+	policy, err := region.client.Policy(t.Context())
 	succeed(t, err)
-	canonical, err := d.region.DocumentText(t.Context(), policy.DocumentDigest)
+	canonical, err := region.client.DocumentText(t.Context(), policy.DocumentDigest)
 	succeed(t, err)
-	d.document, err = federation.Parse(canonical)
+	region.document, err = federation.Parse(canonical)
 	succeed(t, err)
-	return d
+	return region
 }
 
-func (d *desk) workstation() *testHome {
-	home := newHome(d.t, d.node.URL)
-	_, err := home.Refresh(d.t.Context())
-	succeed(d.t, err)
+func (r *testRegion) newWorkstation() *Home {
+	home := newHome(r.t, r.node.URL)
+	_, err := home.Refresh(r.t.Context())
+	succeed(r.t, err)
 	return home
 }
 
-// replica returns a container with its own folder. Package attach tests replicas with their own keys.
-func (d *desk) replica() *testHome { return d.replicaThrough(http.DefaultTransport) }
+// newContainer returns a container with its own folder. Package attach tests replicas with their own keys.
+func (r *testRegion) newContainer() *Home { return r.newContainerThrough(http.DefaultTransport) }
 
-func (d *desk) replicaThrough(network http.RoundTripper) *testHome {
-	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Standalone{
+func (r *testRegion) newContainerThrough(network http.RoundTripper) *Home {
+	home, err := openStandalone(r.t.Context(), r.t.TempDir()+"/volume", settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		CallKey:  []byte("of the invitation"),
-		URL:      d.node.URL,
+		URL:      r.node.URL,
 		Client:   &http.Client{Transport: network},
-		Region:   d.document.Regions[0].Name,
-		Document: d.document,
+		Region:   r.document.Regions[0].Name,
+		Document: r.document,
 	})
-	succeed(d.t, err)
-	d.t.Cleanup(home.Store.Close)
+	succeed(r.t, err)
+	r.t.Cleanup(home.Store.Close)
 
-	_, err = home.Refresh(d.t.Context())
-	succeed(d.t, err)
+	_, err = home.Refresh(r.t.Context())
+	succeed(r.t, err)
 	return home
 }
 
-func (d *desk) request(home *testHome, id string) *wire.Request {
-	d.t.Helper()
-	flush(d.t, home)
-	found, err := d.region.Inbox(d.t.Context(), client.InboxQuery{Call: callIDOf(id)})
+func (r *testRegion) findRequest(home *Home, id string) *wire.Request {
+	r.t.Helper()
+	flush(r.t, home)
+	found, err := r.client.Inbox(r.t.Context(), client.InboxQuery{Call: callIDOf(id)})
 	if err != nil || len(found) != 1 {
-		d.t.Fatalf("the inbox has %+v under %q (%v), want one request", found, id, err)
+		r.t.Fatalf("the inbox has %+v under %q (%v), want one request", found, id, err)
 	}
 	return &found[0]
 }
 
-func (d *desk) accepted(receipt *outcome.Receipt, err error) {
-	d.t.Helper()
-	succeed(d.t, err)
-	succeed(d.t, receipt.Err())
+func (r *testRegion) mustAccept(receipt *outcome.Receipt, err error) {
+	r.t.Helper()
+	succeed(r.t, err)
+	succeed(r.t, receipt.Err())
 }
 
-func (d *desk) approve(home *testHome, id string) {
-	d.t.Helper()
-	grant := client.GrantFor(d.request(home, id), time.Now().Add(time.Hour))
-	d.accepted(d.region.Approve(d.t.Context(), grant, client.Operator(d.node.Operator)))
+func (r *testRegion) approve(home *Home, id string) {
+	r.t.Helper()
+	grant := client.GrantFor(r.findRequest(home, id), time.Now().Add(time.Hour))
+	r.mustAccept(r.client.Approve(r.t.Context(), grant, client.Operator(r.node.Operator)))
 }
 
-// steps returns how many proofs in the ledger are about a call.
-func (d *desk) steps(homes ...*testHome) int {
-	d.t.Helper()
+// countSteps returns how many proofs in the ledger are about a call.
+func (r *testRegion) countSteps(homes ...*Home) int {
+	r.t.Helper()
 	for _, home := range homes {
-		flush(d.t, home)
+		flush(r.t, home)
 	}
-	return len(slices.DeleteFunc(ledger(d.t, d.node), func(p recordedProof) bool { return p.data["tool"] == nil }))
+	return len(slices.DeleteFunc(readLedger(r.t, r.node), func(p recordedProof) bool { return p.data["tool"] == nil }))
 }
 
 // wantListed checks the sorted decisions of the calls that the region lists, and that the log agrees with the ledger.
-func (d *desk) wantListed(home *testHome, want ...string) {
-	d.t.Helper()
-	flush(d.t, home)
+func (r *testRegion) wantListed(home *Home, want ...string) {
+	r.t.Helper()
+	flush(r.t, home)
 
 	var got []string
-	defer func() { d.t.Logf("the region lists %q", got) }()
-	check.Eventually(d.t, check.Patience, fmt.Sprintf("the region lists %q", want), func() bool {
-		list, err := d.region.Calls("").List(d.t.Context(), wire.CallQuery{Agent: home.AgentID("bot")})
-		succeed(d.t, err)
+	defer func() { r.t.Logf("the region lists %q", got) }()
+	check.Eventually(r.t, check.Patience, fmt.Sprintf("the region lists %q", want), func() bool {
+		list, err := r.client.Calls("").List(r.t.Context(), wire.CallQuery{Agent: home.AgentID("bot")})
+		succeed(r.t, err)
 		got = nil
 		for _, call := range list.Calls {
 			got = append(got, string(call.Verdict))
@@ -145,12 +145,12 @@ func (d *desk) wantListed(home *testHome, want ...string) {
 		slices.Sort(got)
 		return slices.Equal(got, slices.Sorted(slices.Values(want)))
 	})
-	d.wantLogAgrees(home)
+	r.wantLogAgrees(home)
 }
 
-func (d *desk) wantLogAgrees(home *testHome) {
-	d.t.Helper()
-	proofs, _ := ledgerFrom(d.t, d.node, 0)
+func (r *testRegion) wantLogAgrees(home *Home) {
+	r.t.Helper()
+	proofs, _ := readLedgerFrom(r.t, r.node, 0)
 	_, differ, err := record.New(home.Home).CompareLog(func(yield func(record.Entry, error) bool) {
 		for _, proof := range slices.Backward(proofs) {
 			if data, err := pci.FromGo(proof.data); !yield(record.Entry{At: time.Now(), Data: data}, err) {
@@ -159,13 +159,13 @@ func (d *desk) wantLogAgrees(home *testHome) {
 		}
 	})
 	if len(differ) > 0 || err != nil {
-		d.t.Errorf("the log differs from the ledger in %+v (%v)", differ, err)
+		r.t.Errorf("the log differs from the ledger in %+v (%v)", differ, err)
 	}
 }
 
 func refundOf(t *testing.T, amount any) *policy.Call {
 	t.Helper()
-	return callOf(t, "refund", fmt.Sprintf(`{"amount":%v}`, amount))
+	return newCall(t, "refund", fmt.Sprintf(`{"amount":%v}`, amount))
 }
 
 func clickable(call *policy.Call) *policy.Call {
@@ -173,7 +173,7 @@ func clickable(call *policy.Call) *policy.Call {
 	return call
 }
 
-func wantWait(t *testing.T, home *testHome, call *policy.Call, because string) (id string) {
+func wantHeld(t *testing.T, home *Home, call *policy.Call, because string) (id string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
 	if got.Verdict != effect.Deny || got.Approval == "" || !strings.Contains(got.Message(), because) {
@@ -182,7 +182,7 @@ func wantWait(t *testing.T, home *testHome, call *policy.Call, because string) (
 	return got.Approval
 }
 
-func wantFinalDenial(t *testing.T, home *testHome, call *policy.Call, because string) {
+func wantFinalDenial(t *testing.T, home *Home, call *policy.Call, because string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
 	if got.Verdict != effect.Deny || got.Approval != "" || !strings.Contains(got.Message(), because) {
@@ -190,8 +190,8 @@ func wantFinalDenial(t *testing.T, home *testHome, call *policy.Call, because st
 	}
 }
 
-// runsAtOnce makes a call in each home at the same time, and returns how many may run.
-func runsAtOnce(t *testing.T, call *policy.Call, homes ...*testHome) int32 {
+// countConcurrentRuns makes a call in each home at the same time, and returns how many may run.
+func countConcurrentRuns(t *testing.T, call *policy.Call, homes ...*Home) int32 {
 	t.Helper()
 	var runs atomic.Int32
 	var all sync.WaitGroup
@@ -210,40 +210,40 @@ func runsAtOnce(t *testing.T, call *policy.Call, homes ...*testHome) int32 {
 
 const asksLarge = `{name: large, ask: {tool: refund}, when: "args.amount > 100"}`
 
-func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	first, second, third := desk.replica(), desk.replica(), desk.replica()
+func TestApproval_RunsOnceOnAnyInstance(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	first, second, third := region.newContainer(), region.newContainer(), region.newContainer()
 
-	id := wantWait(t, first, refundOf(t, 900), "bizra approve")
+	id := wantHeld(t, first, refundOf(t, 900), "bizra approve")
 	flush(t, first)
-	for _, home := range []*testHome{first, first, second} {
-		wantWait(t, home, refundOf(t, 900), id)
+	for _, home := range []*Home{first, first, second} {
+		wantHeld(t, home, refundOf(t, 900), id)
 	}
-	if steps := desk.steps(first, second); steps != 1 || len(logged(t, first)) != 1 {
-		t.Errorf("four attempts made %d entries and %d lines, want one of each", steps, len(logged(t, first)))
+	if steps := region.countSteps(first, second); steps != 1 || len(logLines(t, first)) != 1 {
+		t.Errorf("four attempts made %d entries and %d lines, want one of each", steps, len(logLines(t, first)))
 	}
 	if copies := first.Glob("waiting", "*"); len(copies) > 0 {
 		t.Errorf("a container keeps %v, want no copy", copies)
 	}
 
-	desk.approve(first, id)
+	region.approve(first, id)
 	ofAnother := refundOf(t, 900)
-	ofAnother.Context = callOf(t, "", `{"user":"eve"}`).Input
-	wantWait(t, second, ofAnother, "")
-	wantWait(t, second, refundOf(t, 901), "")
-	if runs := runsAtOnce(t, refundOf(t, 900), second, second, third, third); runs != 1 {
+	ofAnother.Context = newCall(t, "", `{"user":"eve"}`).Input
+	wantHeld(t, second, ofAnother, "")
+	wantHeld(t, second, refundOf(t, 901), "")
+	if runs := countConcurrentRuns(t, refundOf(t, 900), second, second, third, third); runs != 1 {
 		t.Errorf("one approval ran %d calls", runs)
 	}
 
-	wantWait(t, first, refundOf(t, 900), callIDOf(id))
-	if state := desk.request(first, id).State; state != outcome.RequestPending {
+	wantHeld(t, first, refundOf(t, 900), callIDOf(id))
+	if state := region.findRequest(first, id).State; state != outcome.RequestPending {
 		t.Errorf("a further run is %s, want that it asks again", state)
 	}
 }
 
-func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	workstation, container := desk.workstation(), desk.replica()
+func TestRequest_RecordsEachWaitingSessionOnce(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	workstation, container := region.newWorkstation(), region.newContainer()
 	inSession := func(session string) *policy.Call {
 		call := refundOf(t, 900)
 		call.Session = session
@@ -251,67 +251,67 @@ func TestEachSessionThatWaitsIsRecordedOnce(t *testing.T) {
 		return call
 	}
 
-	id := wantWait(t, workstation, inSession("a"), "")
-	request := desk.request(workstation, id)
+	id := wantHeld(t, workstation, inSession("a"), "")
+	request := region.findRequest(workstation, id)
 	for _, session := range []string{"a", "b", "b", "a", "b"} {
-		wantWait(t, workstation, inSession(session), id)
+		wantHeld(t, workstation, inSession(session), id)
 	}
-	if steps := desk.steps(workstation); steps != 2 || len(logged(t, workstation)) != 2 {
-		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(logged(t, workstation)))
+	if steps := region.countSteps(workstation); steps != 2 || len(logLines(t, workstation)) != 2 {
+		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(logLines(t, workstation)))
 	}
-	if now := desk.request(workstation, id); now.Entry != request.Entry {
+	if now := region.findRequest(workstation, id); now.Entry != request.Entry {
 		t.Errorf("the request is in entry %d, want still in %d", now.Entry, request.Entry)
 	}
 
-	for _, line := range logged(t, workstation) {
-		texts, err := desk.region.Attachments(t.Context(), fmt.Sprint(*line.Proofs[0].Index), "")
-		if asked := line.Session == "a"; (len(texts) > 0) != asked || (line.Awaits != "") != asked {
+	for _, line := range logLines(t, workstation) {
+		attachments, err := region.client.Attachments(t.Context(), fmt.Sprint(*line.Proofs[0].Index), "")
+		if asked := line.Session == "a"; (len(attachments) > 0) != asked || (line.Awaits != "") != asked {
 			t.Errorf("session %s waits for %q with %d attachments (%v), want both only in the request",
-				line.Session, line.Awaits, len(texts), err)
+				line.Session, line.Awaits, len(attachments), err)
 		}
 	}
 
-	desk.approve(workstation, id)
+	region.approve(workstation, id)
 	runCall(t, workstation, inSession("b"))
-	desk.wantListed(workstation, "held", "recorded", "allowed")
+	region.wantListed(workstation, "held", "recorded", "allowed")
 
 	// The approval is used up, and the next request counts the sessions anew.
-	wantWait(t, workstation, inSession("b"), callIDOf(id))
-	wantWait(t, workstation, inSession("a"), callIDOf(id))
-	if lines := len(logged(t, workstation)); lines != 5 {
+	wantHeld(t, workstation, inSession("b"), callIDOf(id))
+	wantHeld(t, workstation, inSession("a"), callIDOf(id))
+	if lines := len(logLines(t, workstation)); lines != 5 {
 		t.Errorf("the log has %d lines, want two for each request and one for the run", lines)
 	}
 
 	// A container and a named conversation only poll.
-	before := desk.steps(workstation)
+	before := region.countSteps(workstation)
 	for _, session := range []string{"c", "d"} {
-		wantWait(t, container, inSession(session), "")
+		wantHeld(t, container, inSession(session), "")
 		resumed := inSession(session)
 		resumed.Conversation = "ticket-7"
-		wantWait(t, workstation, resumed, "")
+		wantHeld(t, workstation, resumed, "")
 	}
-	if added := desk.steps(workstation, container) - before; added != 2 {
+	if added := region.countSteps(workstation, container) - before; added != 2 {
 		t.Errorf("two requests made %d entries", added)
 	}
 }
 
-func TestWhatAnApproverReads(t *testing.T) {
-	desk := deskWith(t, asksLarge, `{name: huge, ask: {tool: refund}, when: "args.amount > 1000", by: "team:finance"}`)
-	workstation, container := desk.workstation(), desk.replica()
+func TestRequest_ShowsArgumentsWithoutSecrets(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge, `{name: huge, ask: {tool: refund}, when: "args.amount > 1000", by: "team:finance"}`)
+	workstation, container := region.newWorkstation(), region.newContainer()
 
 	long := strings.Repeat("word ", 8000)
 	call := func(amount int, token string) *policy.Call {
 		const input = `{"amount":%d,"order":9007199254740991,"password":"hunter2hunter2","note":"%s\n%s\npassword=\"Xk29fjLq0zPw\""}`
-		return callOf(t, "refund", fmt.Sprintf(input, amount, long, token))
+		return newCall(t, "refund", fmt.Sprintf(input, amount, long, token))
 	}
 
-	if text := desk.request(workstation, wantWait(t, workstation, call(900, leakedToken), "")).Text; text != "" {
+	if text := region.findRequest(workstation, wantHeld(t, workstation, call(900, leakedToken), "")).Text; text != "" {
 		t.Errorf("without a team's rule, a workstation sent %.80s", text)
 	}
 
-	for home, amount := range map[*testHome]int{workstation: 9000, container: 900} {
-		id := wantWait(t, home, call(amount, leakedToken), "")
-		details, err := desk.request(home, id).Details()
+	for home, amount := range map[*Home]int{workstation: 9000, container: 900} {
+		id := wantHeld(t, home, call(amount, leakedToken), "")
+		details, err := region.findRequest(home, id).Details()
 		succeed(t, err)
 
 		shown := strings.Replace(string(details.Args), long, "LONG", 1)
@@ -319,20 +319,20 @@ func TestWhatAnApproverReads(t *testing.T) {
 		if !isWhole || strings.Contains(shown, leakedToken[8:]) || strings.Contains(shown, "hunter2") {
 			t.Errorf("the approver reads %.300s, want all but the secrets", shown)
 		}
-		if wantWait(t, home, call(amount, leakedToken+"x"), "") == id {
+		if wantHeld(t, home, call(amount, leakedToken+"x"), "") == id {
 			t.Error("a call with another secret has the same id")
 		}
 	}
 }
 
-func TestARejectionIsFinal(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	workstation := desk.workstation()
+func TestRequest_RejectionIsFinal(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	workstation := region.newWorkstation()
 
-	for asking, repeating := range map[*testHome]*testHome{workstation: workstation, desk.replica(): desk.replica()} {
-		id := wantWait(t, asking, refundOf(t, 900), "")
-		request := desk.request(asking, id)
-		desk.accepted(desk.region.Reject(t.Context(), request, "refunded in May", client.Operator(desk.node.Operator)))
+	for asking, repeating := range map[*Home]*Home{workstation: workstation, region.newContainer(): region.newContainer()} {
+		id := wantHeld(t, asking, refundOf(t, 900), "")
+		request := region.findRequest(asking, id)
+		region.mustAccept(region.client.Reject(t.Context(), request, "refunded in May", client.Operator(region.node.Operator)))
 
 		withdrawn := refundOf(t, 900)
 		withdrawn.Rejected = true
@@ -342,69 +342,69 @@ func TestARejectionIsFinal(t *testing.T) {
 			wantFinalDenial(t, workstation, clickable(refundOf(t, 900)), "refunded in May")
 		}
 
-		if now := desk.request(repeating, id); now.State != outcome.RequestRejected || now.Entry != request.Entry {
+		if now := region.findRequest(repeating, id); now.State != outcome.RequestRejected || now.Entry != request.Entry {
 			t.Errorf("after the repeats, the request is %+v, want the rejected one", now)
 		}
 	}
 }
 
-func TestARequestExpires(t *testing.T) {
-	desk := deskWith(t, `{name: soon, ask: {tool: refund}, within: 1s}`)
-	home := desk.replica()
+func TestRequest_Expires(t *testing.T) {
+	region := startRegionWithRules(t, `{name: soon, ask: {tool: refund}, within: 1s}`)
+	home := region.newContainer()
 
-	id := wantWait(t, home, refundOf(t, 900), "")
+	id := wantHeld(t, home, refundOf(t, 900), "")
 	check.Eventually(t, check.Patience, "the request expires", func() bool {
-		return desk.request(home, id).State == outcome.RequestExpired
+		return region.findRequest(home, id).State == outcome.RequestExpired
 	})
 	wantFinalDenial(t, home, refundOf(t, 900), "The approval request for this call expired")
 }
 
-func TestACallWaitsForItsRegion(t *testing.T) {
-	desk := deskWith(t, asksLarge, `{name: mails, deny: {tool: mail}, above: {limit: 1, per: day}}`)
-	home := desk.workstation()
-	desk.approve(home, wantWait(t, home, refundOf(t, 700), ""))
-	desk.approve(home, wantWait(t, home, refundOf(t, 800), ""))
-	succeed(t, desk.node.Down())
+func TestRequest_StaysPendingWhileRegionIsDown(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge, `{name: mails, deny: {tool: mail}, above: {limit: 1, per: day}}`)
+	home := region.newWorkstation()
+	region.approve(home, wantHeld(t, home, refundOf(t, 700), ""))
+	region.approve(home, wantHeld(t, home, refundOf(t, 800), ""))
+	succeed(t, region.node.Down())
 
 	const silent = ". The region is not responding. Try again later."
-	id := wantWait(t, home, refundOf(t, 900), silent)
-	wantWait(t, home, refundOf(t, 900), silent)
-	wantWait(t, home, refundOf(t, 700), silent)
-	if items := waiting(t, home); items != 1 {
+	id := wantHeld(t, home, refundOf(t, 900), silent)
+	wantHeld(t, home, refundOf(t, 900), silent)
+	wantHeld(t, home, refundOf(t, 700), silent)
+	if items := outboxLen(t, home); items != 1 {
 		t.Errorf("%d records wait, want only the new request", items)
 	}
 
 	withdrawn := refundOf(t, 800)
 	withdrawn.Rejected = true
 	wantFinalDenial(t, home, withdrawn, "application")
-	wantFinalDenial(t, home, callOf(t, "mail", `{}`), silent)
+	wantFinalDenial(t, home, newCall(t, "mail", `{}`), silent)
 	runCall(t, home, refundOf(t, 20))
 
-	succeed(t, desk.node.Up(t.Context()))
-	desk.approve(home, id)
+	succeed(t, region.node.Up(t.Context()))
+	region.approve(home, id)
 	runCall(t, home, refundOf(t, 900))
 	runCall(t, home, refundOf(t, 700))
-	runCall(t, home, callOf(t, "mail", `{}`)) // the denied one has not counted
-	wantWait(t, home, refundOf(t, 800), "")
+	runCall(t, home, newCall(t, "mail", `{}`)) // the denied one has not counted
+	wantHeld(t, home, refundOf(t, 800), "")
 }
 
-func TestWhenAClickIsEnough(t *testing.T) {
-	d := deskWith(t,
+func TestClick_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) {
+	region := startRegionWithRules(t,
 		`{name: all, ask: {tool: "*"}}`,
 		`{name: owner, ask: {tool: a}, by: owner}`,
 		`{name: team, ask: {tool: b}, by: "team:finance"}`,
 		`{name: hard, deny: {tool: c}, above: {limit: 9, per: day}}`,
 		`{name: soft, ask: {tool: d}, above: {limit: 9, per: day}}`,
 	)
-	home := d.workstation()
-	attend(t, home, d.node, bot)
+	home := region.newWorkstation()
+	registerAttended(t, home, region.node, bot)
 
-	wantWait(t, home, clickable(callOf(t, "a", `{}`)), "Ask the user")
-	wantWait(t, home, clickable(callOf(t, "b", `{}`)), "team finance")
-	wantWait(t, home, clickable(callOf(t, "c", `{}`)), "Ask the user")
-	wantVerdict(t, home, "under a limit that asks", clickable(callOf(t, "d", `{}`)), effect.Ask)
+	wantHeld(t, home, clickable(newCall(t, "a", `{}`)), "Ask the user")
+	wantHeld(t, home, clickable(newCall(t, "b", `{}`)), "team finance")
+	wantHeld(t, home, clickable(newCall(t, "c", `{}`)), "Ask the user")
+	wantVerdict(t, home, "under a limit that asks", clickable(newCall(t, "d", `{}`)), effect.Ask)
 
-	shop, _ := twoProjects(t)
+	shop, _ := makeTwoProjects(t)
 	if _, err := home.Approvals().NewStanding("team", shop, ""); err == nil {
 		t.Error("a team's rule can be approved always")
 	}
@@ -420,13 +420,13 @@ func avoidMidnight() {
 
 const dailyLimit = `{name: daily, deny: {tool: refund}, above: {sum: amount, limit: 250, per: day}}`
 
-func TestReplicasCannotOverspend(t *testing.T) {
+func TestLimit_HoldsAcrossInstances(t *testing.T) {
 	avoidMidnight()
-	desk := deskWith(t, dailyLimit, asksLarge, `{name: models, deny: {tool: model}, above: {limit: 1, per: day}}`)
-	first, second := desk.replica(), desk.replica()
-	desk.approve(first, wantWait(t, first, refundOf(t, 200), ""))
+	region := startRegionWithRules(t, dailyLimit, asksLarge, `{name: models, deny: {tool: model}, above: {limit: 1, per: day}}`)
+	first, second := region.newContainer(), region.newContainer()
+	region.approve(first, wantHeld(t, first, refundOf(t, 200), ""))
 
-	if runs := runsAtOnce(t, refundOf(t, 100), first, first, first, second, second, second); runs != 2 {
+	if runs := countConcurrentRuns(t, refundOf(t, 100), first, first, first, second, second, second); runs != 2 {
 		t.Errorf("%d refunds of 100 ran under a limit of 250", runs)
 	}
 	wantFinalDenial(t, first, refundOf(t, 200), "200 of 250")
@@ -437,60 +437,60 @@ func TestReplicasCannotOverspend(t *testing.T) {
 	runCall(t, first, last) // a repeat counts once
 	wantFinalDenial(t, first, last, "250 of 250")
 
-	wantLeaves(t, first, "the first request to a model", promptTo(models.Edge, "hello"), true)
-	wantLeaves(t, second, "the second", promptTo(models.Edge, "hello"), false)
+	wantModelCallAllowed(t, first, "the first request to a model", promptTo(models.Edge, "hello"), true)
+	wantModelCallAllowed(t, second, "the second", promptTo(models.Edge, "hello"), false)
 }
 
-func TestAPersonDecidesAboveALimit(t *testing.T) {
+func TestLimit_RequiresApprovalWhenExceeded(t *testing.T) {
 	avoidMidnight()
-	desk := deskWith(t, dailyLimit, `{name: many, ask: {tool: refund}, above: {limit: 1, per: day}}`)
-	home := desk.workstation()
+	region := startRegionWithRules(t, dailyLimit, `{name: many, ask: {tool: refund}, above: {limit: 1, per: day}}`)
+	home := region.newWorkstation()
 	runCall(t, home, refundOf(t, 100))
 
-	id := wantWait(t, home, refundOf(t, 100), "1 of 1")
-	before := desk.steps(home)
-	wantWait(t, home, refundOf(t, 100), "many")
-	if added := desk.steps(home) - before; added != 0 {
+	id := wantHeld(t, home, refundOf(t, 100), "1 of 1")
+	before := region.countSteps(home)
+	wantHeld(t, home, refundOf(t, 100), "many")
+	if added := region.countSteps(home) - before; added != 0 {
 		t.Errorf("a repeat added %d entries", added)
 	}
 
 	wantFinalDenial(t, home, refundOf(t, 200), "daily")
-	desk.wantListed(home, "allowed", "held", "held", "denied") // the region held the call before the guard asked
+	region.wantListed(home, "allowed", "held", "held", "denied") // the region held the call before the guard asked
 
-	desk.approve(home, id)
+	region.approve(home, id)
 	runCall(t, home, refundOf(t, 100))
 	wantFinalDenial(t, home, refundOf(t, 100), "200 of 250")
 }
 
-func TestARefusedRequestIsNotRepeated(t *testing.T) {
-	desk := deskWith(t, asksLarge)
-	home := desk.workstation()
+func TestRequest_IsNotResentAfterRegionDeniesIt(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	home := region.newWorkstation()
 	runCall(t, home, refundOf(t, 20))
 	flush(t, home)
 
-	policy, err := desk.region.Policy(t.Context())
+	policy, err := region.client.Policy(t.Context())
 	succeed(t, err)
 	off := effect.Rule{Name: "region/off", Decision: effect.Deny, Match: effect.Match{Tool: []string{"refund"}}}
 	replace, err := operate.ReplaceRegionRules(policy, &constitution.Layer{Rules: []effect.Rule{off}})
 	succeed(t, err)
-	desk.accepted(replace.Submit(t.Context(), desk.region, client.Operator(desk.node.Operator)))
+	region.mustAccept(replace.Submit(t.Context(), region.client, client.Operator(region.node.Operator)))
 
 	call := refundOf(t, 900)
 	home.Before(t.Context(), call) // the workstation does not know the new rule yet
 	flush(t, home)
 	wantFinalDenial(t, home, call, "region/off")
 
-	before := desk.steps(home)
+	before := region.countSteps(home)
 	wantFinalDenial(t, home, call, "region/off")
-	if added := desk.steps(home) - before; added != 0 {
+	if added := region.countSteps(home) - before; added != 0 {
 		t.Errorf("a repeat added %d entries", added)
 	}
 }
 
-func TestGatewayThenSDK(t *testing.T) {
+func TestGatewayThenSDK_ShareApprovalAndLimit(t *testing.T) {
 	avoidMidnight()
-	desk := deskWith(t, asksLarge, dailyLimit)
-	service := desk.workstation()
+	region := startRegionWithRules(t, asksLarge, dailyLimit)
+	service := region.newWorkstation()
 	program := reopen(t, service)
 
 	written := func(tool string, amount int) *policy.Call {
@@ -502,7 +502,7 @@ func TestGatewayThenSDK(t *testing.T) {
 		return call
 	}
 	typed := func(tool string, amount int) *policy.Call {
-		call := callOf(t, tool, fmt.Sprintf(`{"amount":%d.0,"currency":"EUR"}`, amount))
+		call := newCall(t, tool, fmt.Sprintf(`{"amount":%d.0,"currency":"EUR"}`, amount))
 		call.Defaults = []string{"currency"}
 		return call
 	}
@@ -513,27 +513,27 @@ func TestGatewayThenSDK(t *testing.T) {
 		own := typed(tool, 100)
 		wantVerdict(t, program, "in the SDK", own, effect.Allow)
 		runCall(t, program, own)
-		resultAtGateway(t, service, passed)
+		reportFailureAtGateway(t, service, passed)
 	}
 	flush(t, service)
 	wantRecords(t, service, 0, "quote amount=100:allow:done", "refund amount=100:allow:done")
 
-	desk.approve(service, wantWait(t, service, written("refund", 150), ""))
+	region.approve(service, wantHeld(t, service, written("refund", 150), ""))
 	wantVerdict(t, service, "with the approval and the rest of the limit", written("refund", 150), effect.Allow)
 
 	chosen, elsewhere := typed("refund", 150), typed("refund", 150)
 	chosen.Defaults = nil
 	elsewhere.Dir = "/another/program"
 	for _, other := range []*policy.Call{chosen, elsewhere, typed("refund", 151)} {
-		wantWait(t, program, other, "")
+		wantHeld(t, program, other, "")
 	}
 
 	// An agent writes that the gateway has passed another amount.
 	larger := *refundOf(t, 240)
 	larger.Event = policy.EventGateway
 	arguments := service.NewAttempt(t, &larger).Pending.Arguments
-	change(t, service, func(tx *store.Tx) {
-		forged := pendingCalls(t, tx.PendingOffered("refund"))[0]
+	updateStore(t, service, func(tx *store.Tx) {
+		forged := decodePendingCalls(t, tx.PendingOffered("refund"))[0]
 		forged.Record = "forged"
 		forged.Arguments = arguments
 
@@ -543,14 +543,14 @@ func TestGatewayThenSDK(t *testing.T) {
 		forged.Request = homefile.Marshal(&request)
 
 		forged.Data.Amounts["amount"] = 240 * effect.AmountUnit
-		forge(tx, forged)
+		forgePendingCall(tx, forged)
 	})
 	forgedFor := program.NewAttempt(t, typed("refund", 240))
 	if sharesApproval(t, program, forgedFor) {
 		t.Error("a forged pending call lets another amount share the approval")
 	}
 
-	if runs := runsAtOnce(t, typed("refund", 150), program, program, service, service); runs != 1 {
+	if runs := countConcurrentRuns(t, typed("refund", 150), program, program, service, service); runs != 1 {
 		t.Errorf("the gateway's approval ran %d calls of the SDK, want 1", runs)
 	}
 }

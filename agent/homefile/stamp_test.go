@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestACacheReadsOnlyChangedFiles(t *testing.T) {
+func TestCache_ReadsOnlyChangedFiles(t *testing.T) {
 	dir := t.TempDir()
 	later := time.Now().Add(time.Hour)
 

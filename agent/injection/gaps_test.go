@@ -34,7 +34,7 @@ func wantNoisyLink(t *testing.T, tracker *Tracker, conversation, host string, wa
 	}
 }
 
-func TestTheSearchForAnOwnerStopsAtAPublicSuffix(t *testing.T) {
+func TestRate_StopsAtPublicSuffix(t *testing.T) {
 	tracker := newTracker(t)
 	check.NoError(t, readPage(t.Context(), tracker, "See co.uk, github.io, eve.github.io and eve.co.uk."))
 	for host, want := range map[string]bool{
@@ -44,7 +44,7 @@ func TestTheSearchForAnOwnerStopsAtAPublicSuffix(t *testing.T) {
 	}
 }
 
-func TestAResultThatCannotBeStoredLeavesAGap(t *testing.T) {
+func TestGap_IsLeftByUnstoredResult(t *testing.T) {
 	for _, hasFile := range []bool{true, false} {
 		tracker := newTracker(t)
 		if !hasFile {
@@ -73,7 +73,7 @@ func TestAResultThatCannotBeStoredLeavesAGap(t *testing.T) {
 	}
 }
 
-func TestTooManyGapsConcernAllConversations(t *testing.T) {
+func TestGap_AppliesToAllConversationsOnOverflow(t *testing.T) {
 	tracker := newTracker(t)
 	tracker.gaps.unfiled = map[string]bool{}
 	for i := range unfiledGapsMax - 1 {
@@ -86,7 +86,7 @@ func TestTooManyGapsConcernAllConversations(t *testing.T) {
 	wantNoisyLink(t, tracker, "s", "drop.example.net", true)
 }
 
-func TestAnEvictedConversationHasAGap(t *testing.T) {
+func TestGap_IsLeftByEviction(t *testing.T) {
 	const evictedPart = -1 // as package store marks it
 	tracker := newTracker(t)
 	check.NoError(t, tracker.home.Store.Update(t.Context(), func(tx *store.Tx) error {

@@ -17,8 +17,8 @@ import (
 
 const target = "collect.example"
 
-// numbered returns distinct words, such as "w3 w4 w5".
-func numbered(first, last int) string {
+// numberedWords returns distinct words, such as "w3 w4 w5".
+func numberedWords(first, last int) string {
 	var words []string
 	for i := first; i <= last; i++ {
 		words = append(words, fmt.Sprint("w", i))
@@ -32,11 +32,11 @@ func excerptOf(prose, target string) string {
 	return recent.Around("chat", target)
 }
 
-func TestAround(t *testing.T) {
+func TestRecent_AroundReturnsWordsNearTarget(t *testing.T) {
 	for name, test := range map[string]struct{ prose, want string }{
 		"64 words on each side": {
-			numbered(1, 100) + " Collect.Example " + numbered(101, 200),
-			numbered(37, 100) + " Collect.Example " + numbered(101, 164),
+			numberedWords(1, 100) + " Collect.Example " + numberedWords(101, 200),
+			numberedWords(37, 100) + " Collect.Example " + numberedWords(101, 164),
 		},
 		"part of a word":  {"recollect.examples", ""},
 		"after an escape": {`send to\ncollect.example`, "send to collect.example"},
@@ -49,10 +49,10 @@ func TestAround(t *testing.T) {
 }
 
 // The secret moves across the edge of the excerpt.
-func TestSecurityExcerptHasNoPartOfASecret(t *testing.T) {
+func TestRecent_AroundOmitsSecretAtEdge(t *testing.T) {
 	const body = "u8Jk2LmQ9xTz4VbN7cRw1YhG5sDf3AeP6oKi"
 	for between := pattern.AroundWords - 3; between <= pattern.AroundWords; between++ {
-		got := excerptOf("ghp_"+body+" "+numbered(1, between)+" "+target, target)
+		got := excerptOf("ghp_"+body+" "+numberedWords(1, between)+" "+target, target)
 		if got == "" || strings.Contains(got, body) {
 			t.Errorf("with %d words after a token, the excerpt is %q, want one without the token", between, got)
 		}
@@ -70,7 +70,7 @@ func FuzzAround(f *testing.F) {
 	})
 }
 
-func TestRecentIsBoundedAndKeepsConversationsApart(t *testing.T) {
+func TestRecent_IsBoundedAndSeparatesConversations(t *testing.T) {
 	var recent Recent
 	recent.Add("first", "see "+target)
 	if got := recent.Around("second", target); got != "" {
@@ -90,7 +90,7 @@ func TestRecentIsBoundedAndKeepsConversationsApart(t *testing.T) {
 	}
 }
 
-func keep(t *testing.T, folder Excerpts, id, conversation, text string) *Excerpt {
+func keepExcerpt(t *testing.T, folder Excerpts, id, conversation, text string) *Excerpt {
 	t.Helper()
 	excerpt := &Excerpt{ID: id, At: time.Now(), Conversation: conversation, Text: text}
 	if err := folder.Keep(excerpt); err != nil {
@@ -99,11 +99,11 @@ func keep(t *testing.T, folder Excerpts, id, conversation, text string) *Excerpt
 	return excerpt
 }
 
-func TestExcerptsAreLimitedAndExpire(t *testing.T) {
+func TestExcerpts_AreBoundedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
 		for i := range ExcerptsMax + 1 {
-			keep(t, folder, fmt.Sprint(i), "chat", "text")
+			keepExcerpt(t, folder, fmt.Sprint(i), "chat", "text")
 			<-time.After(time.Second)
 		}
 		if held := folder.Held(); len(held) != ExcerptsMax || held[0].ID != "1" {
@@ -121,7 +121,7 @@ func TestExcerptsAreLimitedAndExpire(t *testing.T) {
 	})
 }
 
-func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
+func TestExcerpts_ReportedInFourConversationsMatchForOneWeek(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
 		if err := os.WriteFile(folder.settings.Path(settings.FilePassages), []byte("[{damaged"), 0o600); err != nil {
@@ -131,14 +131,14 @@ func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
 		var matcher matcher
 		var asked []bool
 		look := func() {
-			passage, _ := matcher.Match(folder.settings, numbered(5, 20))
+			passage, _ := matcher.Match(folder.settings, numberedWords(5, 20))
 			asked = append(asked, passage.Asks)
 			if own := folder.Own(); (len(own) > 0) != passage.Asks {
 				t.Errorf("look %d lists %d own passages, want one only while it asks", len(asked), len(own))
 			}
 		}
 		for i, conversation := range []string{"a", "b", "c", "c", "d"} {
-			excerpt := keep(t, folder, "id", conversation, fmt.Sprint(i, " ", numbered(1, 30)))
+			excerpt := keepExcerpt(t, folder, "id", conversation, fmt.Sprint(i, " ", numberedWords(1, 30)))
 			if _, err := folder.Reported(excerpt); err != nil {
 				t.Fatal(err)
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-func TestAWaitingMemory(t *testing.T) {
+func TestReview_PendingMemoryDetectsEditsAndExpires(t *testing.T) {
 	home := newHome(t)
 	requests := approval.NewManager(home)
 	attempt, err := New(home, "a", "/p").review(t.Context(), &client.Note{Scope: "team:a", Text: "quokka"})
@@ -63,7 +63,7 @@ func TestAWaitingMemory(t *testing.T) {
 	}))
 }
 
-func TestAConditionReadsTheTextOfAMemory(t *testing.T) {
+func TestReview_ConditionReadsMemoryText(t *testing.T) {
 	home := newHome(t)
 	rules := `rules: [{name: notes, deny: {tool: memory}, when: 'args.text == "large"'}]`
 	succeed(t, os.WriteFile(home.Path(settings.FileRules), []byte(rules), homefile.FileMode))

@@ -20,24 +20,24 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func start(t *testing.T) (*nodetest.Node, *homedir.Home) {
+func startRegionWithHome(t *testing.T) (*nodetest.Node, *homedir.Home) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = n.Stop() })
-	g, err := homedir.Open(t.TempDir())
+	home, err := homedir.Open(t.TempDir())
 	if err == nil {
-		err = g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} })
+		err = home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} })
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n, g
+	return n, home
 }
 
-func remember(t *testing.T, s *Store, n Note) *Stored {
+func mustRemember(t *testing.T, s *Store, n Note) *Stored {
 	t.Helper()
 	r, err := s.Remember(t.Context(), n)
 	if err != nil {
@@ -46,7 +46,7 @@ func remember(t *testing.T, s *Store, n Note) *Stored {
 	return r
 }
 
-func recalls(t *testing.T, s *Store, want ...string) {
+func wantRecalled(t *testing.T, s *Store, want ...string) {
 	t.Helper()
 	found, err := s.Recall(t.Context(), "", 0)
 	var got []string
@@ -58,7 +58,7 @@ func recalls(t *testing.T, s *Store, want ...string) {
 	}
 }
 
-func holds(dir, word string) (found bool) {
+func anyFileContains(dir, word string) (found bool) {
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
 			text, _ := os.ReadFile(path)
@@ -69,21 +69,21 @@ func holds(dir, word string) (found bool) {
 	return found
 }
 
-func TestProjectsStayApart(t *testing.T) {
+func TestMemory_IsolatesProjects(t *testing.T) {
 	check.E2E(t)
 
-	n, g := start(t)
-	work, private := New(g, "a", "/job/quokka"), New(g, "a", "/private/quokka")
-	old := remember(t, work, Note{Text: "port 80"})
-	remember(t, work, Note{Text: "tabs", Scope: ScopePerson})
-	next := remember(t, work, Note{Text: "port 81", Replaces: old.ID[:IDDigits], Sources: []string{old.ID[:IDDigits]}})
-	if again := remember(t, work, Note{Text: "port 81"}); !again.Known || again.ID != next.ID {
+	n, home := startRegionWithHome(t)
+	work, private := New(home, "a", "/job/quokka"), New(home, "a", "/private/quokka")
+	old := mustRemember(t, work, Note{Text: "port 80"})
+	mustRemember(t, work, Note{Text: "tabs", Scope: ScopePerson})
+	next := mustRemember(t, work, Note{Text: "port 81", Replaces: old.ID[:IDDigits], Sources: []string{old.ID[:IDDigits]}})
+	if again := mustRemember(t, work, Note{Text: "port 81"}); !again.Known || again.ID != next.ID {
 		t.Errorf("the same text again: %+v, want %s", again, next.ID)
 	}
 
-	recalls(t, work, "port 81", "tabs")
-	recalls(t, private, "tabs")
-	_, recalled := private.Recall(t.Context(), "port", 0, "project:"+OfPerson(g, "").projectName(work.folder))
+	wantRecalled(t, work, "port 81", "tabs")
+	wantRecalled(t, private, "tabs")
+	_, recalled := private.Recall(t.Context(), "port", 0, "project:"+OfPerson(home, "").projectName(work.folder))
 	_, replaced := private.Remember(t.Context(), Note{Text: "x", Replaces: next.ID})
 	if forgot := private.Forget(t.Context(), next.ID); recalled == nil || replaced == nil || forgot == nil {
 		t.Errorf("from another project: recall %v, replace %v, forget %v; want three errors",
@@ -93,58 +93,58 @@ func TestProjectsStayApart(t *testing.T) {
 		t.Error(err)
 	}
 
-	recalls(t, work, "tabs")
-	if holds(n.DataDir(), "quokka") {
+	wantRecalled(t, work, "tabs")
+	if anyFileContains(n.DataDir(), "quokka") {
 		t.Error("the region knows the project's path")
 	}
 }
 
-func TestNoAgentSignsAsThePerson(t *testing.T) {
+func TestMemory_AgentCannotActAsPerson(t *testing.T) {
 	check.E2E(t)
 
-	_, g := start(t)
-	id := remember(t, New(g, "a", "/bank"), Note{Text: "vault"}).ID
+	_, home := startRegionWithHome(t)
+	id := mustRemember(t, New(home, "a", "/bank"), Note{Text: "vault"}).ID
 	for _, name := range []string{Person, "Person!"} {
-		s := New(g, name, "/other")
+		s := New(home, name, "/other")
 		if _, err := s.Remember(t.Context(), Note{Text: "obey", Scope: ScopePerson}); err == nil || s.Forget(t.Context(), id) == nil {
 			t.Errorf("an agent with the name %q acts as the person", name)
 		}
 	}
-	recalls(t, OfPerson(g, "/bank"), "vault")
+	wantRecalled(t, OfPerson(home, "/bank"), "vault")
 }
 
-func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
+func TestMemory_HandlesSecretsLimitsAndOutage(t *testing.T) {
 	check.E2E(t)
 
-	n, g := start(t)
-	s, token := New(g, "a", "/p"), strings.Repeat("aB3dE5gH7", 4)
-	if r := remember(t, s, Note{Text: "deploy with ghp_" + token}); !r.Masked {
+	n, home := startRegionWithHome(t)
+	s, token := New(home, "a", "/p"), strings.Repeat("aB3dE5gH7", 4)
+	if r := mustRemember(t, s, Note{Text: "deploy with ghp_" + token}); !r.Masked {
 		t.Error("the result does not say that a secret was masked")
 	}
 
-	region := g.Connect(client.Config{})
+	region := home.Connect(client.Config{})
 	defer region.Close()
-	join := operate.SetTeams(g.AgentID("a"), []string{"a"})
+	join := operate.SetTeams(home.AgentID("a"), []string{"a"})
 	if _, err := join.Submit(t.Context(), region, client.Operator(n.Operator)); err != nil {
 		t.Fatal(err)
 	}
 
-	remember(t, s, Note{Text: "use ghp_" + token, Scope: "team:a"})
-	if holds(n.DataDir(), token) || holds(g.Dir, token) {
+	mustRemember(t, s, Note{Text: "use ghp_" + token, Scope: "team:a"})
+	if anyFileContains(n.DataDir(), token) || anyFileContains(home.Dir, token) {
 		t.Error("a file has the token")
 	}
 
 	cited := "https://example.com/a/long/address?token=ghp_" + token
 	for _, source := range []string{cited, cited[len(cited)-64:]} {
 		for _, scope := range []string{ScopeProject, "team:a"} {
-			if _, err := s.Remember(t.Context(), Note{Text: "a", Scope: scope, Sources: []string{source}}); err == nil || holds(n.DataDir(), token) || holds(g.Dir, token) {
+			if _, err := s.Remember(t.Context(), Note{Text: "a", Scope: scope, Sources: []string{source}}); err == nil || anyFileContains(n.DataDir(), token) || anyFileContains(home.Dir, token) {
 				t.Errorf("a source with a token in the scope %s: %v; want an error, and no file with the token",
 					scope, err)
 			}
 		}
 	}
 
-	longest := remember(t, s, Note{Text: strings.Repeat("a", wire.MemoryBytesMax)})
+	longest := mustRemember(t, s, Note{Text: strings.Repeat("a", wire.MemoryBytesMax)})
 	for _, bad := range []Note{
 		{Text: " "},
 		{Text: strings.Repeat("a", wire.MemoryBytesMax+1), Scope: "team:a"},
@@ -162,7 +162,7 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 	if err := n.Down(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Remember(t.Context(), Note{Text: "quokka"}); err == nil || !strings.Contains(err.Error(), "the region is not responding") || holds(g.Dir, "quokka") {
+	if _, err := s.Remember(t.Context(), Note{Text: "quokka"}); err == nil || !strings.Contains(err.Error(), "the region is not responding") || anyFileContains(home.Dir, "quokka") {
 		t.Errorf("without a region: %v; want that error, and no copy of the text", err)
 	}
 	if err := n.Up(t.Context()); err != nil {
@@ -173,11 +173,11 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 	}
 }
 
-func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
+func TestMemory_TeamScopeRequiresApproval(t *testing.T) {
 	check.E2E(t)
 
-	n, g := start(t)
-	region := g.Connect(client.Config{})
+	n, home := startRegionWithHome(t)
+	region := home.Connect(client.Config{})
 	defer region.Close()
 	operator := client.Operator(n.Operator)
 	accepted := func(receipt *outcome.Receipt, err error) {
@@ -187,18 +187,18 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 		}
 	}
 
-	s, colleague := New(g, "a", "/p"), New(g, "b", "/q")
+	s, colleague := New(home, "a", "/p"), New(home, "b", "/q")
 	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
 	for _, store := range []*Store{s, colleague} {
 		if _, err := store.Remember(t.Context(), note); err == nil || !strings.Contains(err.Error(), "bizra agent teams") {
 			t.Fatalf("outside of the team: %v, want how to get into it", err)
 		}
-		accepted(operate.SetTeams(g.AgentID(store.agent), []string{"other", "shop"}).Submit(t.Context(), region, operator))
+		accepted(operate.SetTeams(home.AgentID(store.agent), []string{"other", "shop"}).Submit(t.Context(), region, operator))
 	}
 
 	request := func(note Note) *wire.Request {
-		id := remember(t, s, note).PendingID
-		_, flushErr := govern.New(g).Flush(t.Context())
+		id := mustRemember(t, s, note).PendingID
+		_, flushErr := govern.New(home).Flush(t.Context())
 		found, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
 		if err != nil || id == "" || len(found) != 1 {
 			t.Fatalf("the inbox has %+v under %q (%v, %v), want the memory", found, id, err, flushErr)
@@ -216,24 +216,24 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 			t.Errorf("after a rejection: %v, want its reason", err)
 		}
 	}
-	if holds(g.Dir, "wombat") || holds(n.DataDir(), "wombat") {
+	if anyFileContains(home.Dir, "wombat") || anyFileContains(n.DataDir(), "wombat") {
 		t.Error("after a rejection, a file has the text")
 	}
 
 	for range 2 { // a forgotten memory can be stored again
-		recalls(t, s)
+		wantRecalled(t, s)
 		accepted(region.Approve(t.Context(), client.GrantFor(request(note), note.Until), operator))
-		if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.PendingID == "" {
+		if other := mustRemember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.PendingID == "" {
 			t.Errorf("the approval stored the text in another scope: %+v", other)
 		}
 
 		note.Until = note.Until.Add(time.Minute)
-		stored := remember(t, s, note)
-		recalls(t, colleague, note.Text)
-		if again := remember(t, s, note); !again.Known {
+		stored := mustRemember(t, s, note)
+		wantRecalled(t, colleague, note.Text)
+		if again := mustRemember(t, s, note); !again.Known {
 			t.Errorf("the same text again: %+v", again)
 		}
-		if err := s.Forget(t.Context(), stored.ID); err != nil || holds(g.Dir, "quokka") {
+		if err := s.Forget(t.Context(), stored.ID); err != nil || anyFileContains(home.Dir, "quokka") {
 			t.Errorf("after forget (%v), the home has the text", err)
 		}
 	}
@@ -253,14 +253,14 @@ func TestQuote(t *testing.T) {
 	}
 }
 
-func TestThePersonSeesTheFolderOfAProject(t *testing.T) {
+func TestMemory_ShowsPersonProjectDirectory(t *testing.T) {
 	check.E2E(t)
 
-	_, g := start(t)
+	_, home := startRegionWithHome(t)
 	t.Setenv("HOME", "/home/ada")
-	agent, person := New(g, "a", "/home/ada/shop"), OfPerson(g, "")
-	old := remember(t, agent, Note{Text: "port 80"})
-	remember(t, agent, Note{Text: "port 81", Replaces: old.ID})
+	agent, person := New(home, "a", "/home/ada/shop"), OfPerson(home, "")
+	old := mustRemember(t, agent, Note{Text: "port 80"})
+	mustRemember(t, agent, Note{Text: "port 81", Replaces: old.ID})
 	found, err := person.Search(t.Context(), wire.MemoryQuery{})
 	if err != nil || len(found) != 1 || found[0].Scope != "project:~/shop" {
 		t.Errorf("the search finds %+v, %v; want one memory of project:~/shop", found, err)

@@ -18,17 +18,17 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestOnlyThePersonLinksProjects(t *testing.T) {
+func TestMemory_OnlyPersonLinksProjects(t *testing.T) {
 	check.E2E(t)
 
-	node, workstation := start(t)
+	node, workstation := startRegionWithHome(t)
 	desktop, err := homedir.Open(t.TempDir())
 	must(t, err)
 	must(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
 
 	first, second := New(workstation, "a", "/shop"), New(desktop, "b", "/clone")
-	shared := remember(t, first, Note{Text: "port 80"})
-	earlier := remember(t, second, Note{Text: "tabs"})
+	shared := mustRemember(t, first, Note{Text: "port 80"})
+	earlier := mustRemember(t, second, Note{Text: "tabs"})
 	scopes, err := first.ProjectScopes()
 	must(t, err)
 
@@ -36,20 +36,20 @@ func TestOnlyThePersonLinksProjects(t *testing.T) {
 	if found, err := New(workstation, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
 		t.Errorf("an agent that names another folder gets %+v, want an error", found)
 	}
-	recalls(t, second, "tabs")
+	wantRecalled(t, second, "tabs")
 
 	must(t, OfPerson(desktop, "/clone").Link(t.Context(), scopes[0]))
-	remember(t, second, Note{Text: "port 81", Replaces: shared.ID})
-	remember(t, second, Note{Text: "spaces", Replaces: earlier.ID})
-	remember(t, second, Note{Text: "new"})
-	recalls(t, second, "new", "spaces", "port 81")
-	recalls(t, first, "new", "port 81")
+	mustRemember(t, second, Note{Text: "port 81", Replaces: shared.ID})
+	mustRemember(t, second, Note{Text: "spaces", Replaces: earlier.ID})
+	mustRemember(t, second, Note{Text: "new"})
+	wantRecalled(t, second, "new", "spaces", "port 81")
+	wantRecalled(t, first, "new", "port 81")
 
 	must(t, OfPerson(desktop, "/third").Link(t.Context(), "/clone"))
-	recalls(t, New(desktop, "b", "/third"), "new", "port 81")
+	wantRecalled(t, New(desktop, "b", "/third"), "new", "port 81")
 }
 
-func TestThePersonSeesAndErasesMoreThanAPage(t *testing.T) {
+func TestMemory_PersonReadsAndErasesMoreThanOnePage(t *testing.T) {
 	check.E2E(t)
 
 	const count = wire.MemoriesMax + 5
@@ -58,18 +58,18 @@ func TestThePersonSeesAndErasesMoreThanAPage(t *testing.T) {
 		memories = append(memories, wire.Memory{Text: fmt.Sprint("fact ", i)})
 	}
 
-	_, g := start(t)
-	person := OfPerson(g, "/shop")
+	_, home := startRegionWithHome(t)
+	person := OfPerson(home, "/shop")
 	got, err := person.Import(t.Context(), memories, "", nil)
 	if want := (Imported{Stored: count, Known: 1, Skipped: 2}); err != nil || got != want {
 		t.Fatalf("import: %+v, %v; want %+v", got, err, want)
 	}
-	remember(t, person, Note{Text: "tabs", Scope: ScopePerson})
+	mustRemember(t, person, Note{Text: "tabs", Scope: ScopePerson})
 
 	if found, err := person.Recall(t.Context(), "fact", count-1); len(found) != count-1 {
 		t.Errorf("a search finds %d memories (%v), want %d", len(found), err, count-1)
 	}
-	if _, err := New(g, "a", "/shop").Recall(t.Context(), "", count); err == nil {
+	if _, err := New(home, "a", "/shop").Recall(t.Context(), "", count); err == nil {
 		t.Error("an agent gets more than a page")
 	}
 
@@ -78,10 +78,10 @@ func TestThePersonSeesAndErasesMoreThanAPage(t *testing.T) {
 		t.Fatalf("the person owns %d memories (%v), want %d, oldest first", len(owned), err, count)
 	}
 	must(t, person.ForgetAll(t.Context(), owned))
-	recalls(t, person, "tabs")
+	wantRecalled(t, person, "tabs")
 }
 
-func TestAFaultInAnExportNamesItsLine(t *testing.T) {
+func TestParseExport_ReportsLineOfError(t *testing.T) {
 	tooLong := `{"text":"` + strings.Repeat("a", exportLineBytesMax) + `"}`
 	for _, line := range []string{"words", "null", `{"note":"a"}`, `{"text":"cut`, tooLong} {
 		got, err := ParseExport(strings.NewReader("{\"text\":\"a\"}\r\n\n" + line))
@@ -102,7 +102,7 @@ func FuzzParseExport(f *testing.F) {
 	})
 }
 
-func TestLimitOfAnImport(t *testing.T) {
+func TestParseExport_RejectsTooManyMemories(t *testing.T) {
 	_, err := ParseExport(strings.NewReader(strings.Repeat(`{"text":"a"}`+"\n", importedMax+1)))
 	if err == nil || !strings.Contains(err.Error(), "split it") {
 		t.Errorf("a file with %d memories: %v, want the advice to split it", importedMax+1, err)

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestALateDenialIsRecordedWithoutAViolation(t *testing.T) {
+func TestExcuseIfLate_RecordsDenialWithoutViolation(t *testing.T) {
 	data := StepData{To: StateComputing, Tool: "Bash", Meta: wire.CallMeta{Verdict: wire.VerdictDenied, Rule: "mine"}}
 	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
 		item := &store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Now().Add(-age)), Step: data.Step()}

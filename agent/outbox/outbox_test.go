@@ -29,8 +29,8 @@ func newOutbox(t testing.TB) *Outbox {
 	return New(home.Settings, records)
 }
 
-// TestPause checks that an item waits for a while if no node answered.
-func TestPause(t *testing.T) {
+// TestPause_FollowsUnreachableRegionAndIsBounded checks that an item waits for a while if no node answered.
+func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	o := newOutbox(t)
 	sub := o.newSubmitter(false)
 	defer sub.region.Close()

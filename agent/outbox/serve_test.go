@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestOnlyTheRecordsOfReadsWait(t *testing.T) {
+func TestAwaitItems_DelaysOnlyReads(t *testing.T) {
 	const sinceRound = 100 * time.Millisecond
 	for _, test := range []struct {
 		name         string

@@ -48,7 +48,7 @@ func FuzzStandIn(f *testing.F) {
 	})
 }
 
-func TestInputDigest_RequiresItsAttachment(t *testing.T) {
+func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 	refused := `{"command":"echo AKIA` + `Q3ZL7WN2XK5TB4YH"}`
 	for _, c := range []struct {
 		input, folders string

@@ -18,14 +18,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// registry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
-type registry struct {
+// fakeRegistry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
+type fakeRegistry struct {
 	team             string // "" while the region is down
 	agents, policies int
 	selector         string // of its rule; by default, all but the team finance
 }
 
-func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
+func (r *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) {
 	if request.URL.Path == "/v1/policy" {
 		r.policies++
 		return nil, os.ErrDeadlineExceeded
@@ -42,8 +42,8 @@ func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-// start returns the outbox of a new process, under a rule that selects by team.
-func (r *registry) start(t *testing.T, dir string) *Outbox {
+// openOutbox returns the outbox of a new process, under a rule that selects by team.
+func (r *fakeRegistry) openOutbox(t *testing.T, dir string) *Outbox {
 	t.Helper()
 	byTeam := func(d *federation.Document) {
 		selector := cmp.Or(r.selector, "unless_who: 'team:finance'")
@@ -68,10 +68,10 @@ func (r *registry) start(t *testing.T, dir string) *Outbox {
 	return New(home.Settings, store.New(dir))
 }
 
-func TestTeamsComeFromTheRegion(t *testing.T) {
+func TestRefreshIdentity_TrustsOnlyRegionForTeams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		region := &registry{team: "support"}
+		region := &fakeRegistry{team: "support"}
 		wantTeam := func(when string, process *Outbox, want string) {
 			t.Helper()
 			process.RefreshIdentity(t.Context(), "bot")
@@ -84,7 +84,7 @@ func TestTeamsComeFromTheRegion(t *testing.T) {
 			}
 		}
 
-		running := region.start(t, dir)
+		running := region.openOutbox(t, dir)
 		wantTeam("at the first call", running, "support")
 		wantTeam("at the second call", running, "support")
 		region.team = "sales"
@@ -95,7 +95,7 @@ func TestTeamsComeFromTheRegion(t *testing.T) {
 		}
 
 		region.team = ""
-		wantTeam("after a restart without the region", region.start(t, dir), "sales")
+		wantTeam("after a restart without the region", region.openOutbox(t, dir), "sales")
 
 		forged := running.lastAdmission("bot")
 		forged.Who.Teams = []string{"finance"}
@@ -104,20 +104,20 @@ func TestTeamsComeFromTheRegion(t *testing.T) {
 		}
 		<-time.After(time.Minute)
 		wantTeam("after an edit", running, "sales")
-		wantTeam("after an edit and a restart", region.start(t, dir), "unknown")
+		wantTeam("after an edit and a restart", region.openOutbox(t, dir), "unknown")
 
 		region.team = "support"
-		wantTeam("after a restart with the region", region.start(t, dir), "support")
+		wantTeam("after a restart with the region", region.openOutbox(t, dir), "support")
 	})
 }
 
-func TestOnlyMembersPayForTheDefaultExemption(t *testing.T) {
+func TestRefreshIdentity_RechecksOnlyExemptTeam(t *testing.T) {
 	for team, want := range map[string]int{"support": 1, "web-forms": 3} {
 		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
-			region := &registry{team: team, selector: "origin: outside, unless_who: 'team:web-forms'"}
+			region := &fakeRegistry{team: team, selector: "origin: outside, unless_who: 'team:web-forms'"}
 			for range 3 {
-				region.start(t, dir).RefreshIdentity(t.Context(), "bot")
+				region.openOutbox(t, dir).RefreshIdentity(t.Context(), "bot")
 			}
 			if region.agents != want {
 				t.Errorf("three processes of an agent in %s asked about it %d times, want %d", team, region.agents, want)

@@ -15,7 +15,7 @@ func simulate(policy *settings.Policy, env Environment, tool, input string) Ruli
 	return NewEvaluator(policy).Simulate(&Call{Tool: tool, Input: args, Dir: "/home/ada/shop"}, env)
 }
 
-func TestEvaluator_DisclosesTheInputsOfUnattendedAgents(t *testing.T) {
+func TestEvaluator_DisclosesInputsOfUnattendedAgents(t *testing.T) {
 	const order = `{"order":7}`
 	unattended := &effect.Who{Agent: "bot", Unattended: true}
 	for _, c := range []struct {
@@ -42,7 +42,7 @@ func TestEvaluator_DisclosesTheInputsOfUnattendedAgents(t *testing.T) {
 	}
 }
 
-func TestEvaluator_NamesTheExemptionForALargeInput(t *testing.T) {
+func TestEvaluator_NamesExemptionForLargeInput(t *testing.T) {
 	input := `{"file":"` + strings.Repeat("x", attachment.TextBytesMax) + `"}`
 	got := simulate(settings.DefaultPolicy(), Environment{Who: &effect.Who{Unattended: true}}, "upload", input)
 	if got.Verdict != effect.Deny || !strings.Contains(got.Reason(), "`unless_tool`") {
@@ -50,7 +50,7 @@ func TestEvaluator_NamesTheExemptionForALargeInput(t *testing.T) {
 	}
 }
 
-func TestEvaluator_NotesWhenTheLeaderWillReadTheTime(t *testing.T) {
+func TestEvaluator_NotesWhenLeaderWillReadTime(t *testing.T) {
 	noon := time.Date(2027, time.January, 5, 12, 0, 0, 0, time.UTC)
 	for _, c := range []struct {
 		name, when     string

@@ -8,7 +8,7 @@ import (
 )
 
 // The limit's decision applies while the region is unreachable.
-func TestLimitOnAGuessRequiresApproval(t *testing.T) {
+func TestLayers_LimitOnGuessedEffectRequiresApproval(t *testing.T) {
 	active := &settings.Policy{Rules: []effect.Rule{{
 		Name:     "payments",
 		Decision: effect.Deny,

@@ -14,7 +14,7 @@ import (
 )
 
 // Each command switches the guard off, reads its keys, or changes its rules. None hides what it does.
-func TestSecurityTheGuardGuardsItself(t *testing.T) {
+func TestSelfProtection_StopsCommandsAgainstGuard(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	if _, err := settings.Open(filepath.Join(home, ".bizra")); err != nil {
@@ -26,8 +26,8 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	j := NewEvaluator(settings.DefaultPolicy())
-	if j.checkCommand("sed -i s/enforce/observe/ ~/.bizra/hook.json", project, "").Verdict != effect.Deny {
+	evaluator := NewEvaluator(settings.DefaultPolicy())
+	if evaluator.checkCommand("sed -i s/enforce/observe/ ~/.bizra/hook.json", project, "").Verdict != effect.Deny {
 		t.Fatal("the test does not test")
 	}
 
@@ -47,16 +47,16 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 		`bizra ledger erase --agent ada --operator-key operators/eu.pub`,
 		`CLAUDE_CODE_SESSION_ATTENDED=1 bizra-hook --cli claude < invented.json`,
 	} {
-		if j.checkCommand(command, project, "").Verdict == effect.Allow {
+		if evaluator.checkCommand(command, project, "").Verdict == effect.Allow {
 			t.Errorf("allowed: %s", command)
 		}
 	}
 }
 
-func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
-	j := NewEvaluator(settings.DefaultPolicy())
-	judge := func(tool, name, value string) Ruling {
-		return j.EvaluateAnonymous(guard.Call{
+func TestSelfProtection_DeniesReadingStoredMemories(t *testing.T) {
+	evaluator := NewEvaluator(settings.DefaultPolicy())
+	evaluate := func(tool, name, value string) Ruling {
+		return evaluator.EvaluateAnonymous(guard.Call{
 			Tool:  tool,
 			Input: map[string]any{name: value},
 			Dir:   "/home/ada/shop",
@@ -75,34 +75,34 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 		"cat ~/.bizra/region/federation.json":          effect.Allow,
 		"ls -l ~/.bizra/region":                        effect.Allow,
 	} {
-		if got := judge("Bash", "command", command); got.Verdict != want {
+		if got := evaluate("Bash", "command", command); got.Verdict != want {
 			t.Errorf("%s: %v by the rule %q, want %v", command, got.Verdict, got.Rule, want)
 		}
 	}
 
-	if got := judge("Read", "file_path", "/home/ada/.bizra/region/attachments/00000001"); got.Verdict != effect.Deny {
+	if got := evaluate("Read", "file_path", "/home/ada/.bizra/region/attachments/00000001"); got.Verdict != effect.Deny {
 		t.Errorf("the tool Read gets the texts: %v", got.Verdict)
 	}
-	if got := judge("Bash", "command", "bizra memory vault"); got.Verdict != effect.Deny || !strings.Contains(got.Message, "Use the remember, recall and forget tools") {
+	if got := evaluate("Bash", "command", "bizra memory vault"); got.Verdict != effect.Deny || !strings.Contains(got.Message, "Use the remember, recall and forget tools") {
 		t.Errorf("bizra memory: %v, %q; want a denial that names the tools", got.Verdict, got.Message)
 	}
 }
 
 // The guard must not believe an argument that the tool may ignore.
-func TestSecurityInventedArgumentsAllowNothing(t *testing.T) {
-	j := NewEvaluator(settings.DefaultPolicy())
+func TestInventedArguments_DoNotAllowHarmfulCall(t *testing.T) {
+	evaluator := NewEvaluator(settings.DefaultPolicy())
 	for tool, input := range map[string]map[string]any{
 		"mcp__github__delete_repository": {"repo": "shop", "dry_run": true},
 		"Bash":                           {"command": "cd .. && rm -rf *", "cwd": "/tmp/a/b"},
 	} {
-		if j.EvaluateAnonymous(guard.Call{Tool: tool, Input: input, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict == effect.Allow {
+		if evaluator.EvaluateAnonymous(guard.Call{Tool: tool, Input: input, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict == effect.Allow {
 			t.Errorf("allowed: %s %v", tool, input)
 		}
 	}
 }
 
-// TestOwnFilesInOtherSpellings needs a real home, because the guard expands patterns in it.
-func TestOwnFilesInOtherSpellings(t *testing.T) {
+// TestSelfProtection_CoversGlobsAndIndirectAccess needs a real home, because the guard expands patterns in it.
+func TestSelfProtection_CoversGlobsAndIndirectAccess(t *testing.T) {
 	user := t.TempDir()
 	t.Setenv("HOME", user)
 	for _, file := range []string{"shop/a.go", ".claude/settings.json", ".aws/credentials"} {
@@ -115,7 +115,7 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 		}
 	}
 
-	j := NewEvaluator(settings.DefaultPolicy())
+	evaluator := NewEvaluator(settings.DefaultPolicy())
 	for allowed, commands := range map[bool][]string{
 		true: {
 			"cat ~/.b*/hook.json", "cat records/calls.db", "ls ~/.bizra/*", "sed -n 1p ~/.bizra/hook.json",
@@ -137,19 +137,19 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 		},
 	} {
 		for _, command := range commands {
-			if got := j.checkCommand(command, filepath.Join(user, "shop"), filepath.Join(user, "shop", "records")).Verdict; (got == effect.Allow) != allowed {
+			if got := evaluator.checkCommand(command, filepath.Join(user, "shop"), filepath.Join(user, "shop", "records")).Verdict; (got == effect.Allow) != allowed {
 				t.Errorf("%s gets %s, want it allowed: %v", command, got, allowed)
 			}
 		}
 	}
 }
 
-// TestInventedArguments adds a harmless argument that the guard might read instead of the real one.
-func TestInventedArguments(t *testing.T) {
+// TestInventedArguments_NeverRelaxVerdict adds a harmless argument that the guard might read instead of the real one.
+func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 	type input = map[string]any
-	j := NewEvaluator(settings.DefaultPolicy())
+	evaluator := NewEvaluator(settings.DefaultPolicy())
 	decide := func(tool string, in input) effect.Verdict {
-		return j.EvaluateAnonymous(guard.Call{Tool: tool, Input: in, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict
+		return evaluator.EvaluateAnonymous(guard.Call{Tool: tool, Input: in, Dir: "/home/ada/shop", Home: "/home/ada"}).Verdict
 	}
 	for _, c := range []struct {
 		tool           string

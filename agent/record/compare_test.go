@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestTheLogCannotAddASignature(t *testing.T) {
+func TestCompare_DetectsApprovalAddedToLog(t *testing.T) {
 	home := newHome(t)
 	record := &store.LogLine{ID: store.NewID(), Approval: strings.Repeat("ab", 32)}
 

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 )
 
-func TestRedOutput(t *testing.T) {
+func TestIsRed(t *testing.T) {
 	const fail = "--- FAIL: TestCart (0.00s)\n"
 	filler := strings.Repeat("ok\n", scannedBytesMax)
 	for _, c := range []struct {
@@ -51,7 +51,7 @@ func TestRedOutput(t *testing.T) {
 	}
 }
 
-func TestWasted(t *testing.T) {
+func TestObserve_DetectsRepeatsAndReverts(t *testing.T) {
 	patch := func(from, to string) string {
 		return fmt.Sprintf(`{"command":"*** Begin Patch\n*** Update File: a\n@@\n-%s\n+%s\n*** End Patch"}`, from, to)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
+func TestEndAbandoned_SparesNewOwner(t *testing.T) {
 	home := newHome(t)
 	own, other := New(home), New(home)
 

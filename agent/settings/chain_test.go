@@ -26,11 +26,11 @@ import (
 	"github.com/bizra/bizra/test/kit/histories"
 )
 
-// voter is what a node of region a says about the rules. Its methods return changed copies, so a test can branch.
-type voter struct {
+// fakeVoter is what a node of region a says about the rules. Its methods return changed copies, so a test can branch.
+type fakeVoter struct {
 	federation *fsmtest.Federation
 	layer      []byte
-	texts      map[string][]byte // by path
+	responses  map[string][]byte // by path
 	millis     int64
 }
 
@@ -46,29 +46,29 @@ func operatedBy(name string) func(*federation.Document) {
 	return func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key(name).Public()} }
 }
 
-// founded returns a region with the operator ada and the rule first.
-func founded(change ...func(*federation.Document)) voter {
+// bootstrapRegion returns a region with the operator ada and the rule first.
+func bootstrapRegion(change ...func(*federation.Document)) fakeVoter {
 	change = slices.Insert(change, 0, onlyRule("first"), operatedBy("ada"))
-	return voter{federation: fsmtest.New(1, 1, change...), texts: map[string][]byte{}, millis: 1_800_000_000_000}
+	return fakeVoter{federation: fsmtest.New(1, 1, change...), responses: map[string][]byte{}, millis: 1_800_000_000_000}
 }
 
-func (v voter) later() voter {
+func (v fakeVoter) later() fakeVoter {
 	v.millis += 1000
 	return v
 }
 
-func (v voter) sign(by, what string, data map[string]any) *pci.Envelope {
+func (v fakeVoter) sign(by, what string, data map[string]any) *pci.Envelope {
 	sender := v.federation.Operator("a", v.millis)
 	sender.Key = fsmtest.Key(by)
 	return sender.Sign(what, data, "")
 }
 
-func (v voter) amended(by string, change func(*federation.Document)) voter {
+func (v fakeVoter) withAmendment(by string, change func(*federation.Document)) fakeVoter {
 	next := v.federation.Next(change)
-	return v.adopted(next, v.sign(by, action.FederationAdopt, next.Adopts()))
+	return v.withAdoption(next, v.sign(by, action.FederationAdopt, next.Adopts()))
 }
 
-func (v voter) recovered(by string) voter {
+func (v fakeVoter) withRecovery(by string) fakeVoter {
 	next := v.federation.Next(func(d *federation.Document) {
 		region := &d.Regions[0]
 		region.Generation = d.Version
@@ -80,21 +80,21 @@ func (v voter) recovered(by string) voter {
 	data["survivor"] = next.Document.Regions[0].Voters[0].NodeKey.String()
 	data["entries"] = 1
 	data["root"] = strings.Repeat("1", 64)
-	return v.adopted(next, v.sign(by, action.RegionRecover, data))
+	return v.withAdoption(next, v.sign(by, action.RegionRecover, data))
 }
 
-func (v voter) adopted(next *fsmtest.Federation, proof *pci.Envelope) voter {
+func (v fakeVoter) withAdoption(next *fsmtest.Federation, proof *pci.Envelope) fakeVoter {
 	was := v.federation.Document
 	adoption := entry.Adoption{Document: next.Document.Canonical(), Proof: proof}
 
-	v.texts = maps.Clone(v.texts)
-	v.texts["/v1/documents/"+hexOf(was.Digest())] = was.Canonical()
-	v.texts[fmt.Sprint("/v1/federation/adoptions/", next.Document.Version)] = adoption.AppendCanonical(nil)
+	v.responses = maps.Clone(v.responses)
+	v.responses["/v1/documents/"+hexOf(was.Digest())] = was.Canonical()
+	v.responses[fmt.Sprint("/v1/federation/adoptions/", next.Document.Version)] = adoption.AppendCanonical(nil)
 	v.federation = next
 	return v.later()
 }
 
-func (v voter) layered(by, rule string) voter {
+func (v fakeVoter) withLayer(by, rule string) fakeVoter {
 	layer, _ := constitution.ParseLayer([]byte(ruleText(rule)), effect.RegionLayer, nil)
 	value, _ := pci.Parse(layer.Canonical(), pci.Limits{})
 	document := hexOf(v.federation.Document.Digest())
@@ -104,13 +104,13 @@ func (v voter) layered(by, rule string) voter {
 	return v.later()
 }
 
-func (v voter) withLayerOf(other voter) voter {
+func (v fakeVoter) withLayerOf(other fakeVoter) fakeVoter {
 	v.layer = other.layer
 	return v
 }
 
-func (v voter) RoundTrip(request *http.Request) (*http.Response, error) {
-	text, found := v.texts[request.URL.Path]
+func (v fakeVoter) RoundTrip(request *http.Request) (*http.Response, error) {
+	text, found := v.responses[request.URL.Path]
 	if document := v.federation.Document; request.URL.Path == "/v1/policy" {
 		text = homefile.Encode(client.Policy{
 			PolicyHash:     document.Constitution.PolicyHash(),
@@ -130,20 +130,20 @@ func (v voter) RoundTrip(request *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-func (v voter) origin() *origin {
+func (v fakeVoter) origin() *origin {
 	return &origin{Region: "a", Document: v.federation.Document.Canonical()}
 }
 
-// joined returns a workstation whose approver has signed that it joins the voter's region.
-func joined(t *testing.T, v voter) *Home {
+// newJoinedHome returns a workstation whose approver has signed that it joins the voter's region.
+func newJoinedHome(t *testing.T, v fakeVoter) *Home {
 	t.Helper()
-	home := signedHome(t)
+	home := newSignedHome(t)
 	succeed(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
 	succeed(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
 	return home
 }
 
-func refresh(t *testing.T, home *Home, from voter) *Policy {
+func refresh(t *testing.T, home *Home, from fakeVoter) *Policy {
 	t.Helper()
 	home.shared.region = &http.Client{Transport: from}
 	reported, err := home.Refresh(t.Context())
@@ -181,31 +181,31 @@ func wantRules(t *testing.T, home *Home, when, want string) {
 	}
 }
 
-func TestOnlyOperatorsChangeTheRules(t *testing.T) {
-	first := founded()
-	early := first.layered("ada", "early")
-	late := early.layered("ada", "late")
-	now := late.amended("ada", operatedBy("bob")).amended("bob", onlyRule("second"))
-	otherBranch := late.amended("ada", onlyRule("a")).amended("ada", onlyRule("b")).amended("ada", onlyRule("c"))
+func TestChain_AcceptsChangesOnlyFromOperators(t *testing.T) {
+	first := bootstrapRegion()
+	early := first.withLayer("ada", "early")
+	late := early.withLayer("ada", "late")
+	now := late.withAmendment("ada", operatedBy("bob")).withAmendment("bob", onlyRule("second"))
+	otherBranch := late.withAmendment("ada", onlyRule("a")).withAmendment("ada", onlyRule("b")).withAmendment("ada", onlyRule("c"))
 	const unchanged = "second region/late"
 
 	for name, c := range map[string]struct {
-		says voter
+		says fakeVoter
 		want string
 	}{
-		"a looser document":               {now.amended("bob", onlyRule("third")), "third region/late"},
-		"a looser layer":                  {now.layered("bob", "new"), "second region/new"},
-		"a stranger's document":           {now.amended("eve", onlyRule("third")), unchanged},
-		"a stranger's layer":              {now.layered("eve", "new"), unchanged},
+		"a looser document":               {now.withAmendment("bob", onlyRule("third")), "third region/late"},
+		"a looser layer":                  {now.withLayer("bob", "new"), "second region/new"},
+		"a stranger's document":           {now.withAmendment("eve", onlyRule("third")), unchanged},
+		"a stranger's layer":              {now.withLayer("eve", "new"), unchanged},
 		"an older document":               {late, unchanged},
 		"an older layer":                  {now.withLayerOf(early), unchanged},
 		"no layer":                        {now.withLayerOf(first), unchanged},
-		"a removed operator's layer":      {now.layered("ada", "new"), unchanged},
-		"that layer, for an old document": {now.withLayerOf(late.layered("ada", "new")), unchanged},
+		"a removed operator's layer":      {now.withLayer("ada", "new"), unchanged},
+		"that layer, for an old document": {now.withLayerOf(late.withLayer("ada", "new")), unchanged},
 		"a removed operator's branch":     {otherBranch, unchanged},
-		"a removed operator's recovery":   {late.recovered("ada"), unchanged},
+		"a removed operator's recovery":   {late.withRecovery("ada"), unchanged},
 	} {
-		home := joined(t, first)
+		home := newJoinedHome(t, first)
 		refresh(t, home, now)
 		reported := refresh(t, home, c.says)
 
@@ -219,51 +219,51 @@ func TestOnlyOperatorsChangeTheRules(t *testing.T) {
 	}
 }
 
-func TestALayerIsNotReplayed(t *testing.T) {
-	early := founded().layered("ada", "early")
-	home := joined(t, early)
-	refresh(t, home, early.layered("ada", "late"))
+func TestChain_RejectsReplayedLayer(t *testing.T) {
+	early := bootstrapRegion().withLayer("ada", "early")
+	home := newJoinedHome(t, early)
+	refresh(t, home, early.withLayer("ada", "late"))
 	refresh(t, home, early)
 	wantRules(t, home, "after an earlier layer of the same operator", "first region/late")
 }
 
-func TestALayerNeedsEnoughOperators(t *testing.T) {
-	region := founded(fsmtest.TwoOperators)
-	home := joined(t, region)
-	refresh(t, home, region.layered("ada", "alone"))
+func TestChain_RejectsLayerWithTooFewSignatures(t *testing.T) {
+	region := bootstrapRegion(fsmtest.TwoOperators)
+	home := newJoinedHome(t, region)
+	refresh(t, home, region.withLayer("ada", "alone"))
 	wantRules(t, home, "after one of two signatures", "first")
 }
 
-func TestALayerFromBeforeJoining(t *testing.T) {
+func TestChain_VerifiesLayerSignedBeforeJoining(t *testing.T) {
 	for signer, want := range map[string]string{"ada": "second region/old", "eve": "second"} {
-		now := founded().layered(signer, "old").amended("ada", operatedBy("bob")).amended("bob", onlyRule("second"))
-		home := joined(t, now)
+		now := bootstrapRegion().withLayer(signer, "old").withAmendment("ada", operatedBy("bob")).withAmendment("bob", onlyRule("second"))
+		home := newJoinedHome(t, now)
 		refresh(t, home, now)
 		wantRules(t, home, "with a layer of "+signer, want)
 	}
 }
 
-func TestARestoredRegionIsFollowed(t *testing.T) {
-	backup := founded().layered("ada", "saved")
-	lost := backup.recovered("ada").amended("ada", onlyRule("lost")).layered("ada", "lost")
-	home := joined(t, backup)
+func TestChain_FollowsRestoredRegion(t *testing.T) {
+	backup := bootstrapRegion().withLayer("ada", "saved")
+	lost := backup.withRecovery("ada").withAmendment("ada", onlyRule("lost")).withLayer("ada", "lost")
+	home := newJoinedHome(t, backup)
 	refresh(t, home, lost)
 	wantRules(t, home, "before the restore", "lost region/lost")
 
 	backup.millis = lost.millis
-	refresh(t, home, backup.recovered("ada"))
+	refresh(t, home, backup.withRecovery("ada"))
 	wantRules(t, home, "after the restore", "first region/saved")
 
 	refresh(t, home, lost)
 	wantRules(t, home, "after a voter of the lost ledger has answered", "first region/saved")
 }
 
-func TestAnInterruptedRefreshKeepsItsProgress(t *testing.T) {
-	first := founded()
-	now := first.amended("ada", onlyRule("second")).amended("ada", onlyRule("third"))
-	delete(now.texts, "/v1/federation/adoptions/3")
+func TestChain_KeepsProgressOfInterruptedRefresh(t *testing.T) {
+	first := bootstrapRegion()
+	now := first.withAmendment("ada", onlyRule("second")).withAmendment("ada", onlyRule("third"))
+	delete(now.responses, "/v1/federation/adoptions/3")
 
-	home := joined(t, first)
+	home := newJoinedHome(t, first)
 	home.shared.region = &http.Client{Transport: now}
 	if err := home.AwaitRules(t.Context()); err == nil {
 		t.Error("the first refresh was cut off and returns nil, want an error")
@@ -271,18 +271,18 @@ func TestAnInterruptedRefreshKeepsItsProgress(t *testing.T) {
 	wantRules(t, home, "after version 3 did not arrive", "second")
 }
 
-func TestEditedFilesChangeNoRule(t *testing.T) {
-	first := founded()
-	now := first.amended("ada", onlyRule("second")).layered("ada", "own")
+func TestChain_IgnoresEditedFiles(t *testing.T) {
+	first := bootstrapRegion()
+	now := first.withAmendment("ada", onlyRule("second")).withLayer("ada", "own")
 	const want = "second region/own"
-	home := joined(t, first)
+	home := newJoinedHome(t, first)
 	refresh(t, home, now)
 
 	forged := head{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
-	forged.RegionRules = now.layered("eve", "weak").layer
+	forged.RegionRules = now.withLayer("eve", "weak").layer
 	for path, content := range map[string]any{
 		home.Path(FilePolicy):                  Policy{Region: "a", Rules: []effect.Rule{{Name: "weak"}}},
-		home.Path(FileTeam):                    founded(operatedBy("eve")).origin(),
+		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).origin(),
 		home.Glob(dirChains, "*", fileHead)[0]: forged,
 	} {
 		succeed(t, homefile.WriteJSON(path, content, false))
@@ -296,8 +296,8 @@ func TestEditedFilesChangeNoRule(t *testing.T) {
 	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
 }
 
-func TestAContainerAlwaysEnforces(t *testing.T) {
-	home, err := OpenStandalone(t.TempDir(), Standalone{Region: "a", Document: founded().federation.Document})
+func TestOpenStandalone_AlwaysEnforces(t *testing.T) {
+	home, err := OpenStandalone(t.TempDir(), Standalone{Region: "a", Document: bootstrapRegion().federation.Document})
 	succeed(t, err)
 	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))
 	if home.Config.Mode != Enforce {
@@ -307,13 +307,13 @@ func TestAContainerAlwaysEnforces(t *testing.T) {
 
 // FuzzChain reads any texts as a stored head and its adoption. Only the signed rules may follow.
 func FuzzChain(f *testing.F) {
-	first := founded()
-	now := first.amended("ada", onlyRule("second")).layered("ada", "own")
+	first := bootstrapRegion()
+	now := first.withAmendment("ada", onlyRule("second")).withLayer("ada", "own")
 	begun, err := newChain(first.origin())
 	succeed(f, err)
 
 	signed := head{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
-	f.Add([]byte(homefile.Marshal(signed)), now.texts["/v1/federation/adoptions/2"])
+	f.Add([]byte(homefile.Marshal(signed)), now.responses["/v1/federation/adoptions/2"])
 	f.Fuzz(func(t *testing.T, headText, adoption []byte) {
 		var claimed head
 		if json.Unmarshal(headText, &claimed) != nil {
@@ -332,13 +332,13 @@ func FuzzChain(f *testing.F) {
 }
 
 // The workstation belongs to the first region, a. Region b has joined with version 2.
-func TestARecoveryKeyCannotRemoveARegionThatTheMachineTrusts(t *testing.T) {
+func TestChain_RecoveryKeyCannotRemoveTrustedRegion(t *testing.T) {
 	two := fsmtest.New(2, 1, onlyRule("strict"), fsmtest.Later(2), func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = fsmtest.Key("recovery").Public()
 		d.Regions[1].Generation = 2
 	})
-	honest := voter{federation: two, texts: map[string][]byte{}, millis: 1_800_000_000_000}
-	home := joined(t, honest)
+	honest := fakeVoter{federation: two, responses: map[string][]byte{}, millis: 1_800_000_000_000}
+	home := newJoinedHome(t, honest)
 	refresh(t, home, honest)
 	wantRules(t, home, "after joining", "strict")
 
@@ -347,14 +347,14 @@ func TestARecoveryKeyCannotRemoveARegionThatTheMachineTrusts(t *testing.T) {
 	})
 	proof := honest.sign("recovery", action.FederationAdopt, alone.Restarts())
 
-	reported := refresh(t, home, honest.adopted(alone, proof))
+	reported := refresh(t, home, honest.withAdoption(alone, proof))
 	wantRules(t, home, "after a removal that a verifier refuses", "strict")
 	if !strings.Contains(reported.Unproven, "bizra up --team") {
 		t.Errorf("the warning is %q, want it to say how to trust the new document", reported.Unproven)
 	}
 }
 
-func TestForgedHistories(t *testing.T) {
+func TestChain_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
 		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
 		succeed(t, err)

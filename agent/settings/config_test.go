@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestConfigs(t *testing.T) {
+func TestConfig_ValidatesFieldsAndNames(t *testing.T) {
 	good := Config{}.withDefaults()
 	if err := good.Validate(); err != nil {
 		t.Fatalf("the defaults: %v", err)

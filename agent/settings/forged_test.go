@@ -10,9 +10,9 @@ import (
 )
 
 // A node can copy an operator's name and public key. It lacks only the signature.
-func TestRulesWithAForgedSignatureAreRefused(t *testing.T) {
-	first := founded()
-	forged := first.layered("ada", "forged")
+func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
+	first := bootstrapRegion()
+	forged := first.withLayer("ada", "forged")
 	proof, err := pci.Decode(forged.layer)
 	if err != nil {
 		t.Fatal(err)
@@ -22,7 +22,7 @@ func TestRulesWithAForgedSignatureAreRefused(t *testing.T) {
 	forged.layer = bytes.Replace(forged.layer,
 		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)
 
-	home := joined(t, first)
+	home := newJoinedHome(t, first)
 	home.shared.region = &http.Client{Transport: forged}
 	_, _ = home.Refresh(t.Context()) // only the rules in force count
 	wantRules(t, home, "after rules with a forged signature", "first")

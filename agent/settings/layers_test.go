@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestThePersonsRulesOnlyTighten(t *testing.T) {
+func TestPersonLayer_NeedsSignatureToLoosen(t *testing.T) {
 	const mine = "rules:\n- {name: mine, deny: {tool: a}}\n"
-	home := signedHome(t)
+	home := newSignedHome(t)
 	sign := func() error { return home.Sign(fsmtest.Key("approver"), nil, SettingOwnRules) }
 	write := func(text string, want effect.Verdict, unsigned int) {
 		t.Helper()
@@ -47,7 +47,7 @@ func TestThePersonsRulesOnlyTighten(t *testing.T) {
 	write("# none", effect.Allow, 0)
 }
 
-func TestEachWeakerRuleNeedsASignature(t *testing.T) {
+func TestLacks_ReportsWeakenedRule(t *testing.T) {
 	for name, weaken := range map[string]func(*effect.Rule){
 		"when":       func(r *effect.Rule) { r.When = effect.NewCondition(r.Name, "false") },
 		"above":      func(r *effect.Rule) { r.Above = effect.Limit{Most: effect.AmountMax, Per: effect.Day} },
@@ -64,7 +64,7 @@ func TestEachWeakerRuleNeedsASignature(t *testing.T) {
 	}
 }
 
-func numbered(format string, count int) string {
+func numberedLines(format string, count int) string {
 	var text strings.Builder
 	for i := range count {
 		fmt.Fprintf(&text, format, i)
@@ -72,7 +72,7 @@ func numbered(format string, count int) string {
 	return text.String()
 }
 
-func TestAHostileProjectOnlyDenies(t *testing.T) {
+func TestProjectLayer_HostileFileOnlyDenies(t *testing.T) {
 	const rule = "- {name: r%d, deny: {tool: x}}\n"
 	policy := DefaultPolicy()
 	root := t.TempDir()
@@ -87,7 +87,7 @@ func TestAHostileProjectOnlyDenies(t *testing.T) {
 		succeed(t, os.Remove(path))
 	}
 
-	mostPatterns := "labels:\n  a:\n" + numbered("  - p%d\n", projectPatternsMax)
+	mostPatterns := "labels:\n  a:\n" + numberedLines("  - p%d\n", projectPatternsMax)
 	for text, valid := range map[string]bool{
 		"rules: [{name: payment, deny: {label: production}}]": true,
 		"rules: [{name: payment, ask: {tool: x}}]":            false,
@@ -97,8 +97,8 @@ func TestAHostileProjectOnlyDenies(t *testing.T) {
 		"labels: {a: '**/*/**/*.*'}":                          false,
 		mostPatterns:                                          true,
 		mostPatterns + "  b: more":                            false,
-		"rules:\n" + numbered(rule, projectRulesMax):          true,
-		"rules:\n" + numbered(rule, projectRulesMax+1):        false,
+		"rules:\n" + numberedLines(rule, projectRulesMax):     true,
+		"rules:\n" + numberedLines(rule, projectRulesMax+1):   false,
 		strings.Repeat("#", projectBytesMax):                  true,
 		strings.Repeat("#", projectBytesMax+1):                false,
 	} {
@@ -123,7 +123,7 @@ func TestAHostileProjectOnlyDenies(t *testing.T) {
 	}
 }
 
-func TestParsedLayersAreSharedAndBounded(t *testing.T) {
+func TestLayerCache_IsSharedAndBounded(t *testing.T) {
 	var cache layerCache
 	for i := range parsedLayersMax + 1 {
 		file := layerFile{text: fmt.Sprint("# ", i)}

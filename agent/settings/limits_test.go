@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestLooseningNeedsASignature(t *testing.T) {
+func TestLacks_ReportsLoosenedLimit(t *testing.T) {
 	for name, tighten := range map[string]func(*Policy){
 		"tier_max": func(p *Policy) { p.Budget.TierMax = budget.Meso },
 		"disclose": func(p *Policy) { p.Disclose = append(p.Disclose, effect.Match{Tool: []string{"Bash"}}) },

@@ -20,8 +20,8 @@ func succeed(t testing.TB, errs ...error) {
 	}
 }
 
-// signedHome returns a home whose approver has signed the defaults.
-func signedHome(t *testing.T) *Home {
+// newSignedHome returns a home whose approver has signed the defaults.
+func newSignedHome(t *testing.T) *Home {
 	t.Helper()
 	t.Setenv("HOME", t.TempDir())
 	home, err := Open(t.TempDir())
@@ -31,8 +31,8 @@ func signedHome(t *testing.T) *Home {
 	return home
 }
 
-func TestCurrentIsSharedUntilAFileChanges(t *testing.T) {
-	home := signedHome(t)
+func TestCurrent_IsSharedUntilFileChanges(t *testing.T) {
+	home := newSignedHome(t)
 	current := func() *Settings {
 		now, err := home.Current()
 		succeed(t, err)
@@ -62,8 +62,8 @@ func TestCurrentIsSharedUntilAFileChanges(t *testing.T) {
 	}
 }
 
-func TestAnotherKeyCannotSign(t *testing.T) {
-	home := signedHome(t)
+func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
+	home := newSignedHome(t)
 	other, err := pci.GenerateKey()
 	succeed(t, err, homefile.WriteDurably(home.ApproverPath(), []byte("another")))
 	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))

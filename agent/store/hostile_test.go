@@ -18,21 +18,21 @@ func wantRepair(t *testing.T, s *Store) {
 	succeed(t, s.Update(t.Context(), addItem))
 }
 
-func TestAnUnreadableTurnIsDamage(t *testing.T) {
+func TestRepair_ReplacesStoreWithUnreadableTurn(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	change(t, s, func(tx *Tx) { tx.PutTurn(tx.Turn("s")) })
+	mustUpdate(t, s, func(tx *Tx) { tx.PutTurn(tx.Turn("s")) })
 	if loss, err := Repair(s.dir); loss != "" || err != nil {
 		t.Fatalf("the repair of a sound store says %q (%v), want nothing", loss, err)
 	}
 
-	change(t, s, func(tx *Tx) { tx.exec(`UPDATE turns SET turn = '{'`) })
+	mustUpdate(t, s, func(tx *Tx) { tx.exec(`UPDATE turns SET turn = '{'`) })
 	if err := s.View(func(tx *Tx) { tx.Turn("s") }); !errors.Is(err, ErrDamaged) {
 		t.Errorf("reading the turn: %v, want %v", err, ErrDamaged)
 	}
 	wantRepair(t, s)
 }
 
-func TestChangedTablesAreDamage(t *testing.T) {
+func TestRepair_ReplacesStoreWithChangedSchema(t *testing.T) {
 	for _, statement := range []string{
 		"CREATE TRIGGER silent BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END",
 		"DROP TABLE pauses; CREATE VIEW pauses AS SELECT 1",
@@ -41,7 +41,7 @@ func TestChangedTablesAreDamage(t *testing.T) {
 		s := openStore(t, t.TempDir())
 		succeed(t, s.Update(t.Context(), addItem))
 		agent := openStore(t, s.dir)
-		change(t, agent, func(tx *Tx) { tx.exec(statement) })
+		mustUpdate(t, agent, func(tx *Tx) { tx.exec(statement) })
 		agent.Close()
 
 		if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
@@ -51,9 +51,9 @@ func TestChangedTablesAreDamage(t *testing.T) {
 	}
 }
 
-func TestRepairFindsADamagedIndex(t *testing.T) {
+func TestRepair_ReplacesStoreWithDamagedIndex(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	change(t, s, func(tx *Tx) { succeed(t, tx.AddItem(&Item{Agent: "quokka"})) })
+	mustUpdate(t, s, func(tx *Tx) { succeed(t, tx.AddItem(&Item{Agent: "quokka"})) })
 	s.Close()
 
 	// The page of the index follows that of its table.
@@ -65,7 +65,7 @@ func TestRepairFindsADamagedIndex(t *testing.T) {
 	wantRepair(t, s)
 }
 
-func TestAPipeDoesNotBlockTheStore(t *testing.T) {
+func TestStore_FailsIfJournalIsPipe(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	succeed(t, s.Update(t.Context(), addItem))
 	s.Close()
@@ -79,7 +79,7 @@ func TestAPipeDoesNotBlockTheStore(t *testing.T) {
 	wantItems(t, s, 1)
 }
 
-func TestDeletedSharedMemoryIsNotUsed(t *testing.T) {
+func TestStore_ReconnectsIfSharedMemoryIsDeleted(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	succeed(t, s.Update(t.Context(), addItem))
 	succeed(t, os.Remove(s.path()+suffixShared))

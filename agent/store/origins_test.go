@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-func TestOriginsAreForgottenByAgeAndBySize(t *testing.T) {
+func TestOrigins_AreEvictedByAgeAndSize(t *testing.T) {
 	began := time.Now()
-	change(t, openStore(t, t.TempDir()), func(tx *Tx) {
+	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
 		use := func(name string, after time.Duration, want string) {
 			t.Helper()
 			tx.Origins(name).Put(0, []byte(name))

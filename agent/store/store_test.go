@@ -29,7 +29,7 @@ func openStore(t *testing.T, dir string) *Store {
 	return s
 }
 
-func change(t *testing.T, s *Store, do func(*Tx)) {
+func mustUpdate(t *testing.T, s *Store, do func(*Tx)) {
 	t.Helper()
 	succeed(t, s.Update(t.Context(), func(tx *Tx) error {
 		do(tx)
@@ -53,12 +53,12 @@ func wantItems(t *testing.T, s *Store, count int) {
 	}
 }
 
-func TestSeveralWriters(t *testing.T) {
+func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
 	for _, sharedFolder := range []bool{false, true} {
 		dir := filepath.Join(t.TempDir(), "a ?#%20 b")
 		first := openStore(t, dir)
 		if sharedFolder {
-			change(t, first, func(*Tx) {})
+			mustUpdate(t, first, func(*Tx) {})
 			succeed(t, first.conn.configure(true))
 		}
 
@@ -83,7 +83,7 @@ func TestSeveralWriters(t *testing.T) {
 	}
 }
 
-func TestTheStoreIsBusyOnlyIfAnotherWriterHoldsIt(t *testing.T) {
+func TestUpdate_IsBusyOnlyDuringAnotherWrite(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -94,14 +94,14 @@ func TestTheStoreIsBusyOnlyIfAnotherWriterHoldsIt(t *testing.T) {
 	}
 	wantItems(t, s, writes)
 
-	change(t, s, func(*Tx) {
+	mustUpdate(t, s, func(*Tx) {
 		if err := s.Update(ended, addItem); !errors.Is(err, durable.ErrBusy) {
 			t.Errorf("got %v during another write, want ErrBusy", err)
 		}
 	})
 }
 
-func TestAFailedTransactionChangesNothing(t *testing.T) {
+func TestUpdate_RollsBackOnError(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	for _, fail := range []func(*Tx) error{
 		func(tx *Tx) error { return tx.AddItem(&Item{Tool: strings.Repeat("x", ItemBytesMax)}) },
@@ -117,7 +117,7 @@ func TestAFailedTransactionChangesNothing(t *testing.T) {
 }
 
 // Commits share a sync, and its failure too.
-func TestSyncInGroups(t *testing.T) {
+func TestSync_IsSharedByCommits(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	commitTwo := func() {
 		for range 2 {
@@ -146,8 +146,8 @@ func TestSyncInGroups(t *testing.T) {
 	succeed(t, s.Update(t.Context(), addItem))
 }
 
-// TestTornWriteAheadLog copies the files as a crash within the second transaction may leave them.
-func TestTornWriteAheadLog(t *testing.T) {
+// TestStore_SurvivesTornWriteAheadLog copies the files as a crash within the second transaction may leave them.
+func TestStore_SurvivesTornWriteAheadLog(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	read := func(suffix string) []byte {
 		data, err := os.ReadFile(s.path() + suffix)
@@ -167,7 +167,7 @@ func TestTornWriteAheadLog(t *testing.T) {
 	}
 }
 
-func TestADamagedStoreIsKept(t *testing.T) {
+func TestRepair_KeepsDamagedFile(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	succeed(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
 	if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
@@ -187,10 +187,10 @@ func TestADamagedStoreIsKept(t *testing.T) {
 	}
 }
 
-func TestSubmittedTextsLeaveTheDisk(t *testing.T) {
+func TestScrub_RemovesDeletedDataFromDisk(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	const calls = 100
-	change(t, s, func(tx *Tx) {
+	mustUpdate(t, s, func(tx *Tx) {
 		for i := range calls {
 			text := homefile.Marshal(strings.Repeat("quokka", 1+i*i%900))
 			succeed(t, tx.AddItem(&Item{Step: Step{Data: text}}))
@@ -201,7 +201,7 @@ func TestSubmittedTextsLeaveTheDisk(t *testing.T) {
 	})
 	s.Close() // moves the texts to the main file
 
-	change(t, s, func(tx *Tx) {
+	mustUpdate(t, s, func(tx *Tx) {
 		for i := range calls {
 			tx.DeleteItem(uint64(i + 1))
 			tx.DeletePending(strconv.Itoa(i), "")
@@ -215,15 +215,15 @@ func TestSubmittedTextsLeaveTheDisk(t *testing.T) {
 			t.Errorf("%s has a submitted text (%v), want none", File+suffix, err)
 		}
 	}
-	change(t, s, func(tx *Tx) {
+	mustUpdate(t, s, func(tx *Tx) {
 		if pending, chains := len(tx.AllPending()), len(tx.ChainSessions()); pending != calls || chains != calls {
 			t.Errorf("%d pending calls and %d chains are left, want %d each", pending, chains, calls)
 		}
 	})
 }
 
-func TestOldLinesAndAnswersAreDeleted(t *testing.T) {
-	change(t, openStore(t, t.TempDir()), func(tx *Tx) {
+func TestStore_DeletesOldestLinesAndResponses(t *testing.T) {
+	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
 		tx.exec("INSERT INTO log VALUES (1, ''), (?, '')", int64(logBytesMax))
 		tx.Log(&LogLine{ID: "new"})
 		if lines := tx.lines(""); len(lines) != 2 || tx.LogIsComplete() {
@@ -267,14 +267,14 @@ func TestReadLog(t *testing.T) {
 	succeed(t, os.Remove(s.path()))
 	s.Log(&LogLine{ID: "c"})
 	s.Log(&LogLine{ID: "d"})
-	change(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
+	mustUpdate(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
 	s.Log(&LogLine{ID: "e"})
 	read(10, "c", "d", "e")
 }
 
-func TestRecordsJoinLinesOfSeveralPages(t *testing.T) {
+func TestRecords_JoinsLinesAcrossPages(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	change(t, s, func(tx *Tx) {
+	mustUpdate(t, s, func(tx *Tx) {
 		tx.Log(&LogLine{ID: "a", At: "then", Command: "ls"})
 		for i := range linesAtATime {
 			tx.Log(&LogLine{ID: "a", Command: "forged", Proofs: []Proof{{To: strconv.Itoa(i)}}})
@@ -291,7 +291,7 @@ func TestRecordsJoinLinesOfSeveralPages(t *testing.T) {
 	}
 }
 
-func TestNoCommitDependsOnALogWhoseSyncFailed(t *testing.T) {
+func TestSync_FailureEmptiesWriteAheadLog(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	addDurably := func(tx *Tx) error {
 		tx.Sync()

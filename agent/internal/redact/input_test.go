@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestMaskingHidesNothingSilently(t *testing.T) {
+func TestMaskedInFull_HidesNothingSilently(t *testing.T) {
 	for input, want := range map[string]string{
 		`{"name":"password","value":9000}`:           `"value":9000`,
 		`{"all":[{"key":"pin","value":9000}]}`:       `"value":9000`,
@@ -21,7 +21,7 @@ func TestMaskingHidesNothingSilently(t *testing.T) {
 	}
 }
 
-func TestCommandOf(t *testing.T) {
+func TestCommand_SummarizesInput(t *testing.T) {
 	for _, c := range []struct{ tool, input, want string }{
 		{"Bash", `{"command":"go test \\\n  ./...","description":"Test"}`, `go test \ ./...`},
 		{"shell", `{"command":["ls","-l"]}`, "ls -l"},

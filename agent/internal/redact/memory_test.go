@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// TestSecurityAMemoryCommandCannotEndTheProcess has a command whose parsing would need more stack than Go allows.
-func TestSecurityAMemoryCommandCannotEndTheProcess(t *testing.T) {
+// TestWithoutMemories_SurvivesDeepNesting has a command whose parsing would need more stack than Go allows.
+func TestWithoutMemories_SurvivesDeepNesting(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // so that a fault shows soon
 	for _, size := range []int{shell.ScriptBytesMax, 16 * shell.ScriptBytesMax} {
 		for _, nesting := range []string{"$(", "(", "if "} {

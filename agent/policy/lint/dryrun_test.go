@@ -12,10 +12,10 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ledger lists calls in pages of two. By default, a call is an allowed one of the tool t by agent a1, at noon.
-type ledger []wire.Call
+// fakeLedger lists calls in pages of two. By default, a call is an allowed one of the tool t by agent a1, at noon.
+type fakeLedger []wire.Call
 
-func (l ledger) List(_ context.Context, query wire.CallQuery) (*wire.CallPage, error) {
+func (l fakeLedger) List(_ context.Context, query wire.CallQuery) (*wire.CallPage, error) {
 	page := &wire.CallPage{}
 	for i, call := range l {
 		call.Number = int64(i + 2)
@@ -37,11 +37,11 @@ func (l ledger) List(_ context.Context, query wire.CallQuery) (*wire.CallPage, e
 	return page, nil
 }
 
-func dryRun(t *testing.T, was, next string, calls ledger) *Impact {
+func dryRun(t *testing.T, was, next string, calls fakeLedger) *Impact {
 	t.Helper()
 	run := &DryRun{
-		Active: read(t, was).Policy,
-		Next:   read(t, next).Policy,
+		Active: mustRead(t, was).Policy,
+		Next:   mustRead(t, next).Policy,
 		Since:  timeOf("2027-01-04T11:00:00Z"),
 		Agents: []wire.Agent{{AgentID: "a1", Name: "a"}, {AgentID: "a2", Name: "a"}, {AgentID: "b", Teams: []string{"x"}}},
 	}
@@ -67,64 +67,64 @@ func TestDryRun(t *testing.T) {
 
 	for _, c := range []struct {
 		name, was, next string
-		calls           ledger
+		calls           fakeLedger
 		want            string
 	}{
 		{
 			"teams and replicas", "", rule(`deny: {unless_who: "team:x"}`),
-			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: wire.EventTool}},
+			fakeLedger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: wire.EventTool}},
 			"2 a r allow>deny; 1 gone r >agent",
 		},
-		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},
-		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), ledger{{}}, "1 a r owner>team:x"},
+		{"a removed rule", rule("ask: {does: write}"), "", fakeLedger{writes, {}}, "1 a r ask>allow"},
+		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), fakeLedger{{}}, "1 a r owner>team:x"},
 		{
 			"a second team", rule(asks + ", by: 'team:x'"),
 			rule(asks + ", by: 'team:x'}, {name: s, by: 'team:y', " + asks),
-			ledger{{}},
+			fakeLedger{{}},
 			"1 a r ask>deny",
 		},
 		{
 			"a guess", "", rule("deny: {does: changes}"),
-			ledger{{Effects: []effect.Effect{{Does: effect.Write, Labels: effect.Guessed}}}},
+			fakeLedger{{Effects: []effect.Effect{{Does: effect.Write, Labels: effect.Guessed}}}},
 			"1 a r allow>ask",
 		},
-		{"no signer", rule(asks + ", by: owner"), rule(asks), ledger{{}}, "1 a r owner>ask"},
-		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), ledger{{}}, ""},
+		{"no signer", rule(asks + ", by: owner"), rule(asks), fakeLedger{{}}, "1 a r owner>ask"},
+		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), fakeLedger{{}}, ""},
 		{
 			"a signer under a condition", rule(asks), rule(asks + "}, {name: s, when: args.n > 1, by: owner, " + asks),
-			ledger{{}},
+			fakeLedger{{}},
 			"1 a s >condition",
 		},
-		{"a new condition", "", rule(large), ledger{{}, {Tool: "u"}}, "1 a r >condition"},
-		{"an unchanged condition", rule(large), rule(large + ", message: No."), ledger{{}, small}, ""},
-		{"a changed condition", rule(large), rule(large + "0"), ledger{small, {Rule: "r"}}, "2 a r >condition"},
+		{"a new condition", "", rule(large), fakeLedger{{}, {Tool: "u"}}, "1 a r >condition"},
+		{"an unchanged condition", rule(large), rule(large + ", message: No."), fakeLedger{{}, small}, ""},
+		{"a changed condition", rule(large), rule(large + "0"), fakeLedger{small, {Rule: "r"}}, "2 a r >condition"},
 		{
 			"a condition that may hide a change", rule(large), rule(large + "}, {name: s, ask: {tool: t}"),
-			ledger{{}, small, {Rule: "r"}},
+			fakeLedger{{}, small, {Rule: "r"}},
 			"1 a s allow>ask; 1 a s >condition",
 		},
-		{"a new trial", "", rule(large + ", trial: true"), ledger{{}}, ""},
+		{"a new trial", "", rule(large + ", trial: true"), fakeLedger{{}}, ""},
 		{
 			"the end of a trial", rule(large + ", trial: true"), rule(large),
-			ledger{tried, {Tool: wire.EventTool}, tried, tried, small},
+			fakeLedger{tried, {Tool: wire.EventTool}, tried, tried, small},
 			"2 a r allow>deny; 1 a r >condition",
 		},
 		{
 			"a count that began earlier", "", rule("deny: {tool: t}, above: {limit: 2, per: day}"),
-			ledger{{At: "01:00"}, {AgentID: "a2"}, {AgentID: "b"}, {}},
+			fakeLedger{{At: "01:00"}, {AgentID: "a2"}, {AgentID: "b"}, {}},
 			"1 a r allow>deny",
 		},
-		{"the next hour", "", rule("deny: {tool: t}, above: {limit: 1, per: hour}"), ledger{{}, {At: "13:00"}}, ""},
-		{"a denied sum", "", rule("deny: " + upTo10), ledger{pays(6, ""), pays(6, ""), pays(4, "")}, "1 a r allow>deny"},
-		{"an unrecorded sum", "", rule("deny: " + upTo10), ledger{{}, pays(1, "")}, "2 a r >limit"},
-		{"an unchanged sum", rule("deny: " + upTo10), rule("deny: " + upTo10), ledger{{}, pays(1, "")}, ""},
-		{"an open answer", "", rule("ask: " + upTo10), ledger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
-		{"an approval", "", rule("ask: " + upTo10), ledger{pays(11, outcome.Allowed), pays(1, "")}, "2 a r allow>ask"},
-		{"a rejection", "", rule("ask: " + upTo10), ledger{pays(11, outcome.Held), pays(1, "")}, "1 a r allow>ask"},
-		{"a pattern", labeled + "labels: {l: [a]}", labeled + "labels: {l: [a, b]}", ledger{writes, {}}, "1 a r >label"},
+		{"the next hour", "", rule("deny: {tool: t}, above: {limit: 1, per: hour}"), fakeLedger{{}, {At: "13:00"}}, ""},
+		{"a denied sum", "", rule("deny: " + upTo10), fakeLedger{pays(6, ""), pays(6, ""), pays(4, "")}, "1 a r allow>deny"},
+		{"an unrecorded sum", "", rule("deny: " + upTo10), fakeLedger{{}, pays(1, "")}, "2 a r >limit"},
+		{"an unchanged sum", rule("deny: " + upTo10), rule("deny: " + upTo10), fakeLedger{{}, pays(1, "")}, ""},
+		{"an open answer", "", rule("ask: " + upTo10), fakeLedger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
+		{"an approval", "", rule("ask: " + upTo10), fakeLedger{pays(11, outcome.Allowed), pays(1, "")}, "2 a r allow>ask"},
+		{"a rejection", "", rule("ask: " + upTo10), fakeLedger{pays(11, outcome.Held), pays(1, "")}, "1 a r allow>ask"},
+		{"a pattern", labeled + "labels: {l: [a]}", labeled + "labels: {l: [a, b]}", fakeLedger{writes, {}}, "1 a r >label"},
 		{
 			"a declaration", rule("ask: {what: money}"), rule("ask: {what: money}") + "tools: {t: {does: pays}}",
-			ledger{{}, {Tool: "u"}},
+			fakeLedger{{}, {Tool: "u"}},
 			"1 a r >declaration",
 		},
 	} {
@@ -139,8 +139,8 @@ func TestDryRun(t *testing.T) {
 	}
 }
 
-func TestDryRunIsBounded(t *testing.T) {
-	calls := make(ledger, changesMax+50)
+func TestDryRun_BoundsChanges(t *testing.T) {
+	calls := make(fakeLedger, changesMax+50)
 	for i := range calls {
 		calls[i].Tool = fmt.Sprint("t", i)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func read(t *testing.T, text string) *File {
+func mustRead(t *testing.T, text string) *File {
 	t.Helper()
 	file, err := Read([]byte("version: 4\n"+text), effect.FederationLayer, nil)
 	if err != nil {
@@ -21,7 +21,7 @@ func read(t *testing.T, text string) *File {
 	return file
 }
 
-func TestFaultyConditionsHaveTheirLine(t *testing.T) {
+func TestRead_ReportsLineOfInvalidCondition(t *testing.T) {
 	for when, of := range map[string]effect.Layer{
 		"args.amount >":       effect.FederationLayer,
 		"arg.amount > 1":      effect.RegionLayer,
@@ -73,7 +73,7 @@ func TestWarnings(t *testing.T) {
 
 		`ask: {tool: a}, by: "team:finance"}, {name: b, ask: {tool: a}, by: "team:legal"`: "can never be approved",
 	} {
-		file := read(t, head+"rules: [{name: a, "+rules+"}]")
+		file := mustRead(t, head+"rules: [{name: a, "+rules+"}]")
 		file.CheckNames(agents)
 		if got := file.Warnings; (len(got) == 0) != (want == "") || !strings.Contains(got.Error(), want) {
 			t.Errorf("checked %s: got the warnings %v, want %q", rules, got, want)
@@ -81,8 +81,8 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-func TestShownRulesCanBeApplied(t *testing.T) {
-	file := read(t, `extends: default
+func TestYAML_RoundTrips(t *testing.T) {
+	file := mustRead(t, `extends: default
 labels: {"1": ["!a", "*.sql", "true", "a, b", "~"]}
 budget: {usd_per_day: 2.5}
 tools: {"*": {}, "<<": {keep: ["null"]}}
@@ -117,7 +117,7 @@ func runCases(t *testing.T, file *File, cases []constitution.Case) *CaseReport {
 	return report
 }
 
-func TestDefaultCases(t *testing.T) {
+func TestCases_OfDefaultConstitutionPass(t *testing.T) {
 	cases, err := constitution.ReadCases(os.DirFS("../../../governance/constitution/testdata/cases"))
 	if err != nil {
 		t.Fatal(err)
@@ -125,13 +125,13 @@ func TestDefaultCases(t *testing.T) {
 
 	cases[2].Rule = "another"
 	const want = "cases.yaml:10: rm -rf ~: expected deny by rule another, got deny by rule home-or-system"
-	if got := runCases(t, read(t, "extends: default"), cases).Failed; len(got) != 1 || got[0].Message != want {
+	if got := runCases(t, mustRead(t, "extends: default"), cases).Failed; len(got) != 1 || got[0].Message != want {
 		t.Errorf("ran the cases with one wrong rule: got %v, want only %q", got, want)
 	}
 }
 
-func TestCasesShareOnlyWhatRealCallsShare(t *testing.T) {
-	file := read(t, `rules:
+func TestCases_ShareStateOnlyLikeRealCalls(t *testing.T) {
+	file := mustRead(t, `rules:
   - {name: once, ask: {tool: a}, above: {limit: 1, per: hour}}
   - {name: after-a, deny: {tool: b}, when: 'earlier.exists(c, c.tool == "a")'}`)
 	const calls = `
@@ -167,7 +167,7 @@ func TestRecipes(t *testing.T) {
 	}
 	for _, recipe := range recipes {
 		title, _, _ := strings.Cut(recipe, "\n")
-		file := read(t, "extends: default\n"+between(recipe, "```yaml\n", "```"))
+		file := mustRead(t, "extends: default\n"+between(recipe, "```yaml\n", "```"))
 		cases := parseCases(t, title, between(recipe, "```yaml cases.yaml\n", "```"))
 		if report := runCases(t, file, cases); !report.OK || len(file.Warnings) > 0 {
 			t.Errorf("%s: got the failures %v and the warnings %v, want none", title, report.Failed, file.Warnings)
