@@ -37,19 +37,19 @@ const (
 func newManualHome(t *testing.T, node string) *Home {
 	t.Helper()
 	h := newHome(t, node)
-	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "workstation-" + store.NewID() }))
+	check.NoError(t, h.Configure(func(c *settings.Config) { c.Name = "workstation-" + store.NewID() }))
 	h.Outbox().Served.Store(true)
 	h.Outbox().AdmissionTimeout = check.Patience
 
 	_, err := h.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	return h
 }
 
 func lsCall(t *testing.T) *policy.Call {
 	t.Helper()
 	input, err := policy.ParseInput([]byte(`{"command":"ls"}`))
-	succeed(t, err)
+	check.NoError(t, err)
 	return &policy.Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
 }
 
@@ -64,7 +64,7 @@ func runCall(t *testing.T, h *Home, c *policy.Call) {
 	if d := h.Before(t.Context(), c); d.Verdict != effect.Allow {
 		t.Fatalf("the answer to %+v is %+v, want that it runs", c, d)
 	}
-	succeed(t, h.After(t.Context(), c, govern.Result{Output: c.Input.AppendCanonical(nil)}))
+	check.NoError(t, h.After(t.Context(), c, govern.Result{Output: c.Input.AppendCanonical(nil)}))
 }
 
 func modelRequest(session string) *modelcall.Request {
@@ -78,7 +78,7 @@ func runModelCall(t *testing.T, h *Home, session string, receipt ...byte) {
 	if ticket == nil {
 		t.Fatalf("a request to a model is denied: %s", d.Message())
 	}
-	succeed(t, h.Meter.After(t.Context(), ticket, modelcall.Response{InputTokens: responseTokens, Receipt: receipt}))
+	check.NoError(t, h.Meter.After(t.Context(), ticket, modelcall.Response{InputTokens: responseTokens, Receipt: receipt}))
 }
 
 func tokensIn(proofs []recordedProof) (tokens int) {
@@ -101,7 +101,7 @@ func retryAfterPause(t *testing.T, h *Home) {
 	service := outbox.New(h.Settings, h.Store)
 	service.SubmitTimeout = check.Patience
 	service.AdmissionTimeout = check.Patience
-	succeed(t, service.SubmitNow(t.Context()))
+	check.NoError(t, service.SubmitNow(t.Context()))
 }
 
 func submitAsOperator(t *testing.T, h *Home, n *nodetest.Node, action operate.Action) {
@@ -113,14 +113,14 @@ func submitAsOperator(t *testing.T, h *Home, n *nodetest.Node, action operate.Ac
 		Key:     n.Operator,
 		AgentID: outcome.OperatorID(n.Operator.Public()),
 	})
-	succeed(t, err)
-	succeed(t, receipt.Err())
+	check.NoError(t, err)
+	check.NoError(t, receipt.Err())
 }
 
 func registerBot(t *testing.T, h *Home, n *nodetest.Node) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(bot))
-	succeed(t, err)
+	check.NoError(t, err)
 	submitAsOperator(t, h, n, operate.RegisterAgent(operate.Agent{
 		ID:    h.AgentID(bot),
 		Key:   key.Public(),
@@ -139,7 +139,7 @@ func wantDenial(t *testing.T, h *Home, when, says string) {
 	}
 
 	status, err := h.Status()
-	succeed(t, err)
+	check.NoError(t, err)
 	if got := status.Denied[h.AgentID(bot)]; !strings.Contains(got, says) {
 		t.Errorf("%s, the status says %q, want %q", when, got, says)
 	}
@@ -151,7 +151,7 @@ func listedCalls(t *testing.T, h *Home) string {
 	c := h.Connect(client.Config{})
 	defer c.Close()
 	page, err := c.Calls("").List(t.Context(), wire.CallQuery{})
-	succeed(t, err)
+	check.NoError(t, err)
 
 	var decisions []string
 	for _, call := range page.Calls {
@@ -186,9 +186,9 @@ func TestAdmission_DeniesRevokedAgent(t *testing.T) {
 			var known map[string]any
 			path := h.Glob("admissions", "*.json")[0]
 			_, err := homefile.ReadJSON(path, &known)
-			succeed(t, err)
+			check.NoError(t, err)
 			known["asked"] = time.Now().Add(2*time.Second - time.Minute) // the question may take two seconds
-			succeed(t, homefile.WriteJSON(path, known, false))
+			check.NoError(t, homefile.WriteJSON(path, known, false))
 		},
 		"after a refused record": retryAfterPause,
 	} {
@@ -205,15 +205,15 @@ func TestAdmission_DeniesRevokedAgent(t *testing.T) {
 			learn(t, h)
 			wantDenial(t, h, name, "is revoked in region")
 
-			succeed(t, n.Down())
+			check.NoError(t, n.Down())
 			retryAfterPause(t, h)
 			restarted, err := openHome(h.Dir)
-			succeed(t, err)
+			check.NoError(t, err)
 			wantDenial(t, restarted, "offline and after a restart", "is revoked in region")
-			succeed(t, n.Up(t.Context()))
+			check.NoError(t, n.Up(t.Context()))
 
 			// The person does what the denials say.
-			succeed(t, os.Remove(h.KeyPath(h.AgentID(bot))))
+			check.NoError(t, os.Remove(h.KeyPath(h.AgentID(bot))))
 			wantDenial(t, h, "with a new key", "bizra access register")
 			registerBot(t, h, n)
 			runCall(t, h, lsCall(t))
@@ -245,14 +245,14 @@ func TestFlush_AvoidsSessionOpenedByAnotherAgent(t *testing.T) {
 			Key:     fsmtest.Key("eve"),
 			AgentID: "eve",
 		})
-		succeed(t, err)
-		succeed(t, receipt.Err())
+		check.NoError(t, err)
+		check.NoError(t, receipt.Err())
 
 		runCall(t, h, lsCall(t))
 		runCall(t, h, lsCall(t))
 		flush(t, h)
 		session, err := c.Session(t.Context(), taken)
-		succeed(t, err)
+		check.NoError(t, err)
 		if got := listedCalls(t, h); strings.Count(got, "allowed") != 2 || session.Last.State != "init" {
 			t.Errorf("eve opens the session %s: the region lists %q, and hers is %s; want both calls in another one",
 				name, got, session.Last.State)
@@ -282,7 +282,7 @@ func TestStandIn_IsNotNeededForCredentialLikeNames(t *testing.T) {
 			},
 		} {
 			h := newManualHome(t, n.URL)
-			succeed(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+			check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 			c := lsCall(t)
 			set(c)
 			runCall(t, h, c)
@@ -322,7 +322,7 @@ func TestStandIn_KeepsEffectsAndMatchesLog(t *testing.T) {
 			pending.Data.Meta.Description = strings.Repeat("x", size)
 			forgePendingCall(tx, pending)
 		})
-		succeed(t, modelcall.Recover(t.Context(), h.Home))
+		check.NoError(t, modelcall.Recover(t.Context(), h.Home))
 		flush(t, h)
 
 		proofs := readLedger(t, n)
@@ -330,7 +330,7 @@ func TestStandIn_KeepsEffectsAndMatchesLog(t *testing.T) {
 			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
 		}
 		data, err := policy.ParseInput(homefile.Marshal(proofs[0].data))
-		succeed(t, err)
+		check.NoError(t, err)
 		if differs := cmp.Or(record.New(h.Home).Compare(logLines(t, h)[0], record.LoggedIn(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
 		}
@@ -376,7 +376,7 @@ func TestFlush_DeletedRecordsLeaveGap(t *testing.T) {
 		runCall(t, h, lsCall(t))
 		runCall(t, h, lsCall(t))
 		for dir := range strings.FieldsSeq(deleted) {
-			succeed(t, os.RemoveAll(h.Path(dir)))
+			check.NoError(t, os.RemoveAll(h.Path(dir)))
 		}
 		runCall(t, h, lsCall(t))
 		flush(t, h)
@@ -438,8 +438,8 @@ func TestRecord_KeepsLookalikeCallsApart(t *testing.T) {
 		h := newManualHome(t, n.URL)
 		other := reopen(t, h)
 		owner, err := other.OwnCalls(t.Context())
-		succeed(t, err)
-		t.Cleanup(func() { succeed(t, owner.Close()) })
+		check.NoError(t, err)
+		t.Cleanup(func() { check.NoError(t, owner.Close()) })
 		other.Outbox().Served.Store(true)
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
@@ -456,7 +456,7 @@ func TestRecord_KeepsLookalikeCallsApart(t *testing.T) {
 
 			switch {
 			case event == "end":
-				succeed(t, h.End(t.Context(), record.Session{Agent: bot, ID: c.Session}))
+				check.NoError(t, h.End(t.Context(), record.Session{Agent: bot, ID: c.Session}))
 			case event == "flush":
 				flush(t, h)
 			case event == "overdue":
@@ -464,7 +464,7 @@ func TestRecord_KeepsLookalikeCallsApart(t *testing.T) {
 			case event[0] == '+':
 				through.Before(t.Context(), c)
 			default:
-				succeed(t, through.After(t.Context(), c, govern.Result{}))
+				check.NoError(t, through.After(t.Context(), c, govern.Result{}))
 			}
 		}
 

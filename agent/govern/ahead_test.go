@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // lossyNetwork can lose the requests that submit proofs, or only their responses.
@@ -91,7 +92,7 @@ func TestWriteAhead_MakesTwoEntries(t *testing.T) {
 
 	call := refundOf(t, 20)
 	runCall(t, home, call)
-	succeed(t, home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
+	check.NoError(t, home.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
 	flush(t, home)
 	wantSteps(t, region, "computing terminated=done")
 
@@ -120,7 +121,7 @@ func TestWriteAhead_SendsArgumentsBeforeCallRuns(t *testing.T) {
 func TestWriteAhead_DeniesContainerChangesOffline(t *testing.T) {
 	region := startRegionWithRules(t, asksLarge, `{name: many, ask: {tool: mail}, above: {limit: 9, per: day}}`)
 	container, workstation := region.newContainer(), region.newWorkstation()
-	succeed(t, region.node.Down())
+	check.NoError(t, region.node.Down())
 
 	const silent = "The region is not responding. Try again later."
 	wantRetryable(t, container, refundOf(t, 20), silent)
@@ -129,7 +130,7 @@ func TestWriteAhead_DeniesContainerChangesOffline(t *testing.T) {
 	runCall(t, container, newCall(t, "Read", `{"file_path":"README.md"}`))
 	runCall(t, workstation, refundOf(t, 20))
 
-	succeed(t, region.node.Up(t.Context()))
+	check.NoError(t, region.node.Up(t.Context()))
 	runCall(t, container, refundOf(t, 20))
 	flush(t, container)
 	if inbox, err := region.client.Inbox(t.Context(), client.InboxQuery{}); err != nil || len(inbox) > 0 {
@@ -192,10 +193,10 @@ func TestWriteAhead_AppliesNewRegionRuleAtOnce(t *testing.T) {
 	runCall(t, home, refundOf(t, 20))
 
 	current, err := region.client.Policy(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	asks := effect.Rule{Name: "region/all", Decision: effect.Ask, Match: effect.Match{Tool: []string{"refund"}}}
 	replace, err := operate.ReplaceRegionRules(current, &constitution.Layer{Rules: []effect.Rule{asks}})
-	succeed(t, err)
+	check.NoError(t, err)
 	region.mustAccept(replace.Submit(t.Context(), region.client, client.Operator(region.node.Operator)))
 
 	region.approve(home, wantHeld(t, home, refundOf(t, 20), "region/all"))
@@ -205,10 +206,10 @@ func TestWriteAhead_AppliesNewRegionRuleAtOnce(t *testing.T) {
 func TestGiveTo_KeepsRecordSetting(t *testing.T) {
 	region := startRegionWithRules(t, asksLarge)
 	home := region.newContainer()
-	succeed(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))
+	check.NoError(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))
 
 	agent := settings.Standalone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: region.node.URL, Document: region.document}
-	succeed(t, home.GiveTo(agent))
+	check.NoError(t, home.GiveTo(agent))
 	if home.Config.Record != settings.RecordFull {
 		t.Errorf("after a restart, record is %q, want %q", home.Config.Record, settings.RecordFull)
 	}

@@ -287,7 +287,7 @@ func TestPendingCall_RejectsEditedCopyAndUnknownID(t *testing.T) {
 	} {
 		forged := *w
 		edit(&forged)
-		succeed(t, homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false))
+		check.NoError(t, homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false))
 
 		_, err := h.Approvals().PendingCall(w.Call)
 		if listed := h.Approvals().PendingCalls(); !errors.Is(err, approval.ErrChanged) || len(listed) > 0 {
@@ -304,14 +304,14 @@ func TestPendingCall_RejectsEditedCopyAndUnknownID(t *testing.T) {
 
 func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
 	h, err := openHome(t.TempDir() + "/[a pattern]")
-	succeed(t, err)
+	check.NoError(t, err)
 
 	for i := range approval.PendingMax + 2 {
 		request := h.Approvals().NewRequest(h.NewAttempt(t, newCall(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
 		request.AgentID = h.AgentID("bot")
 		request.ExpiresAt = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)
-		succeed(t, h.Approvals().KeepCopy(request))
+		check.NoError(t, h.Approvals().KeepCopy(request))
 	}
 
 	if all := h.Approvals().PendingCalls(); len(all) != approval.PendingMax {

@@ -13,7 +13,7 @@ import (
 func TestApproval_IgnoresDescriptionOfDisclosedCommand(t *testing.T) {
 	region := startRegionWithRules(t, `{name: all, ask: {tool: Bash}}`)
 	home := region.newWorkstation()
-	succeed(t, home.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+	check.NoError(t, home.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
 	home = reopen(t, home)
 
 	id := wantHeld(t, home, newCall(t, "Bash", `{"command":"make <a","description":"Build"}`), "")
@@ -48,7 +48,7 @@ func TestRequest_EndsWhenBreakerCloses(t *testing.T) {
 	id := wantHeld(t, home, bashCall(t, "make"), "breaker")
 	connectToRegion(t, node).findRequest(home, id)
 	kept, err := home.Approvals().PendingCall(callIDOf(id))
-	succeed(t, err)
+	check.NoError(t, err)
 
 	submitAsOperator(t, home, node, operate.ResetAgent(home.AgentID(bot), ""))
 	runCall(t, home, bashCall(t, "make"))

@@ -44,10 +44,10 @@ func queueCalls(t *testing.T, h *Home, session string, commands ...string) {
 	for n, command := range commands {
 		c := callFromEvent(t, bashBefore(session, fmt.Sprint(n), command))
 		if h.Before(t.Context(), c).Verdict == effect.Allow {
-			succeed(t, h.After(t.Context(), c, govern.Result{}))
+			check.NoError(t, h.After(t.Context(), c, govern.Result{}))
 		}
 	}
-	succeed(t, h.End(t.Context(), record.Session{Agent: callFromEvent(t, stopEvent(session)).Agent, ID: session}))
+	check.NoError(t, h.End(t.Context(), record.Session{Agent: callFromEvent(t, stopEvent(session)).Agent, ID: session}))
 }
 
 // turnEnvelopes is the number of envelopes for the items of queueTurns.
@@ -142,7 +142,7 @@ type batchProxy struct {
 func newBatchProxy(t *testing.T, n *nodetest.Node) *batchProxy {
 	t.Helper()
 	at, err := url.Parse(n.URL)
-	succeed(t, err)
+	check.NoError(t, err)
 	m, proxy := &batchProxy{t: t, node: n}, httputil.NewSingleHostReverseProxy(at)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Content-Type") != wire.MediaNDJSON {
@@ -371,11 +371,11 @@ func TestFlush_RecoversFromMispredictedVerdict(t *testing.T) {
 		n := startRegion(t)
 		h := newHome(t, n.URL)
 		p, err := h.Refresh(t.Context())
-		succeed(t, err)
+		check.NoError(t, err)
 		queueCalls(t, h, "s", "ls", c.second, "ls")
 		m := newBatchProxy(t, n)
 		h.Config.Nodes, p.Rules = []string{m.url}, c.rules(p.Rules)
-		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+		check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
 		flush(t, h)
 		wantSessions(t, n, 0, []string{c.want}, name)
 		if m.requestCount() < 2 {
@@ -445,7 +445,7 @@ func TestPause_EndsWithNewConstitution(t *testing.T) {
 	n := startRegion(t)
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	queueCalls(t, h, "s", "ls")
 	setPause(t, h, store.Pause{
 		Agent:   h.AgentID("claude-code"),
@@ -497,7 +497,7 @@ func TestFlush_SurvivesDeletedDirectories(t *testing.T) {
 	for _, dir := range []string{
 		settings.DirKeys, outbox.DirRejected, store.DirCounters, "memory",
 	} {
-		succeed(t, os.RemoveAll(h.Path(dir)))
+		check.NoError(t, os.RemoveAll(h.Path(dir)))
 	}
 
 	queueCalls(t, h, "s", "make", askedCommand)
@@ -539,7 +539,7 @@ func TestFlush_AvoidsTerminatedSession(t *testing.T) {
 	for _, command := range []string{"ls", "pwd"} {
 		queueCalls(t, h, "s", command)
 		flush(t, h)
-		succeed(t, homefile.RemoveDurably(h.Path(store.File)))
+		check.NoError(t, homefile.RemoveDurably(h.Path(store.File)))
 	}
 	wantSessions(t, n, 0, slices.Repeat([]string{"computing#0=done terminated"}, 2), "two turns with one name")
 }

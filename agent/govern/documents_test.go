@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestModels_RequireSignature(t *testing.T) {
@@ -19,31 +20,31 @@ func TestModels_RequireSignature(t *testing.T) {
 	want := func(when, url, unsigned string) {
 		t.Helper()
 		c, err := service.Models()
-		succeed(t, err, h.Reload())
+		check.NoError(t, err, h.Reload())
 		if got := h.Unsigned(nil); c.Backends["gpu"].URL != url || (len(got) == 0) != (unsigned == "") || !strings.Contains(fmt.Sprint(got), unsigned) {
 			t.Errorf("%s: %+v is in force and %v is unsigned, want %q and %q", when, c, got, url, unsigned)
 		}
 	}
 
-	succeed(t, file("http://ours"))
+	check.NoError(t, file("http://ours"))
 	want("before the signature", "", `"gpu" in backends is {"tier":"local","url":"http://ours"}`)
-	succeed(t, h.Sign(key, nil, settings.SettingModels))
+	check.NoError(t, h.Sign(key, nil, settings.SettingModels))
 	want("after it", "http://ours", "")
-	succeed(t, file("http://theirs"))
+	check.NoError(t, file("http://theirs"))
 	want("after an edit", "http://ours", "http://theirs")
-	succeed(t, file("ours"))
+	check.NoError(t, file("ours"))
 	want("with a fault", "http://ours", "line 1: backend gpu: url must be")
 	if h.CheckDocuments(settings.SettingModels) == nil || h.Sign(key, nil, settings.SettingModels) == nil {
 		t.Error("an invalid file was accepted")
 	}
 
-	succeed(t, os.Remove(h.Path(settings.FileModels)))
+	check.NoError(t, os.Remove(h.Path(settings.FileModels)))
 	want("after a deletion", "http://ours", `"gpu" in backends was removed`)
 }
 
 func TestModels_InvalidFileDoesNotBlockToolCalls(t *testing.T) {
 	h := newOfflineHome(t)
-	succeed(t, writeFile(h, settings.FileModels, "port: none"))
+	check.NoError(t, writeFile(h, settings.FileModels, "port: none"))
 	if _, err := h.Models(); err == nil || !strings.Contains(err.Error(), "models.yaml: line 1") {
 		t.Errorf("the error is %v, want the file and its line", err)
 	}

@@ -26,7 +26,7 @@ func wantModelCallAllowed(t *testing.T, h *Home, when string, request *modelcall
 		t.Fatalf("%s: got %+v, want that the request leaves: %v", when, decision, want)
 	}
 	if ticket != nil {
-		succeed(t, h.Meter.After(t.Context(), ticket, okResponse()))
+		check.NoError(t, h.Meter.After(t.Context(), ticket, okResponse()))
 	}
 	return decision.Message()
 }
@@ -58,7 +58,7 @@ func TestFalseAlarm_ApprovalAllowsModelCall(t *testing.T) {
 		wantModelCallAllowed(t, h, "with another value too", &another, false)
 		wantModelCallAllowed(t, h, "in another session", &elsewhere, !once)
 		if !once {
-			succeed(t, h.Approvals().Withdraw(t.Context(), waiting))
+			check.NoError(t, h.Approvals().Withdraw(t.Context(), waiting))
 			wantModelCallAllowed(t, h, "after the end of the approval", request, false)
 		}
 		flush(t, h)
@@ -153,7 +153,7 @@ func TestFalseAlarm_ApprovalAllowsToolCall(t *testing.T) {
 		wantModelCallAllowed(t, h, "with an approval for tool calls", request, false)
 
 		for _, other := range h.Approvals().PendingCalls() {
-			succeed(t, os.Remove(h.Approvals().PendingPath(other.ID)))
+			check.NoError(t, os.Remove(h.Approvals().PendingPath(other.ID)))
 		}
 	}
 
@@ -203,7 +203,7 @@ func TestFalseAlarm_CannotBeProlongedByAgent(t *testing.T) {
 	want("within the period", effect.Allow)
 
 	for _, waiting := range all {
-		succeed(t, h.Approvals().Withdraw(t.Context(), waiting), h.Approvals().KeepCopy(waiting))
+		check.NoError(t, h.Approvals().Withdraw(t.Context(), waiting), h.Approvals().KeepCopy(waiting))
 	}
 	want("after the end, with a file that the agent has put back", effect.Deny)
 }
@@ -228,7 +228,7 @@ func TestFalseAlarm_RequestsOfModelCallAreBoundedAndFollowRules(t *testing.T) {
 		h := newOfflineHome(t)
 		rules := settings.PolicyOf(withRule(t, c.rule))
 		rules.Region = "eu"
-		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), rules, false))
+		check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), rules, false))
 
 		_, decision := h.Meter.Before(t.Context(), promptTo(models.Pool, prompt.String()))
 		if waiting := len(h.Approvals().PendingCalls()); decision.Verdict != effect.Deny || waiting != c.waiting {

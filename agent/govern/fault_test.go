@@ -27,11 +27,11 @@ func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 	h := newManualHome(t, node.URL)
 	runCall(t, h, shellCall(t, "first", "ls"))
 	want := []string{"ls:allow:done"}
-	succeed(t, node.Down()) // it writes to files too
+	check.NoError(t, node.Down()) // it writes to files too
 
 	for room, verdict := int64(0), effect.Deny; verdict == effect.Deny; room += 750 { // less than a page of the store
 		wal, err := os.Stat(h.Path(store.File + "-wal"))
-		succeed(t, err)
+		check.NoError(t, err)
 		call := shellCall(t, store.NewID(), "go test")
 		other := reopen(t, h)
 		outboxLen(t, other) // while another process has the store open, no checkpoint makes room
@@ -41,7 +41,7 @@ func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 		makeRoom()
 
 		if verdict == effect.Allow {
-			succeed(t, h.After(t.Context(), call, govern.Result{}))
+			check.NoError(t, h.After(t.Context(), call, govern.Result{}))
 			want = append(want, "go test:allow:done")
 		} else {
 			want = append(want, "go test:deny:")
@@ -54,7 +54,7 @@ func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
 		t.Errorf("%d calls were denied, want at least 5 cut transactions", denied)
 	}
 
-	succeed(t, node.Up(t.Context()))
+	check.NoError(t, node.Up(t.Context()))
 	flush(t, h)
 	wantSameAsLog(t, h, readLedger(t, node), len(want), "")
 }
@@ -93,7 +93,7 @@ func TestFault_FullOutboxStillLogsVerdict(t *testing.T) {
 	wantVerdict(t, h, "a call that reads", shellCall(t, "t2", "ls"), effect.Allow)
 
 	tamperWithStore(t, h, "DELETE FROM outbox")
-	succeed(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
+	check.NoError(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
 	wantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
 }
 
@@ -105,7 +105,7 @@ func TestGovernor_CommitsOneTransactionPerEvent(t *testing.T) {
 
 		h.Before(t.Context(), call)
 		got := []int{*count}
-		succeed(t, h.After(t.Context(), call, govern.Result{}))
+		check.NoError(t, h.After(t.Context(), call, govern.Result{}))
 		got = append(got, *count)
 		h.Before(t.Context(), shellCall(t, "t2", deniedCommand))
 		got = append(got, *count)

@@ -40,7 +40,7 @@ func TestFlush_SurvivesTornPolicyFile(t *testing.T) {
 		n := startRegion(t)
 		h := newHome(t, n.URL)
 		runHook(t, h, bashBefore("s1", "t1", "ls"))
-		tear := func() { succeed(t, writeFile(h, settings.FilePolicy, torn)) }
+		tear := func() { check.NoError(t, writeFile(h, settings.FilePolicy, torn)) }
 
 		tear()
 		if s := runHook(t, h, bashAfter("s1", "t1", "ls", successOutput)); s.Stdout != "{}\n" {
@@ -67,7 +67,7 @@ func TestStandIn_ReplacesRejectedItem(t *testing.T) {
 	h := newHome(t, n.URL)
 	step := store.Step{To: outbox.StateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}
 	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Step: step}
-	updateStore(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
+	updateStore(t, h, func(tx *store.Tx) { check.NoError(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
 
 	runHook(t, h, bashBefore("s2", "t1", deniedCommand))
 	flush(t, h)
@@ -193,8 +193,8 @@ func FuzzHome(f *testing.F) {
 	key := h.NewAttempt(f, call).Pending.Key
 
 	f.Fuzz(func(t *testing.T, text string) {
-		succeed(t, writeFile(h, settings.FilePolicy, text))
-		succeed(t, homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(text)))
+		check.NoError(t, writeFile(h, settings.FilePolicy, text))
+		check.NoError(t, homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(text)))
 		tamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
 		for _, row := range []string{
 			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",

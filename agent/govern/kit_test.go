@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,6 +32,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Home is what one process has of a home.
@@ -223,7 +223,7 @@ func (p *recordedProof) meta(name string) any {
 func registerAttended(t *testing.T, h *Home, n *nodetest.Node, name string) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(name))
-	succeed(t, err)
+	check.NoError(t, err)
 
 	agent := operate.Agent{ID: h.AgentID(name), Key: key.Public(), Owner: "ada", Type: "PAT", Attended: true}
 	submitAsOperator(t, h, n, operate.RegisterAgent(agent))
@@ -234,7 +234,7 @@ func markAttended(t testing.TB, h *Home, name string) {
 	t.Helper()
 	id := h.AgentID(name)
 	known := map[string]any{"agent": id, "attended": true}
-	succeed(t, homefile.WriteJSON(h.Path("admissions", homefile.KeyOf(id)+".json"), known, false))
+	check.NoError(t, homefile.WriteJSON(h.Path("admissions", homefile.KeyOf(id)+".json"), known, false))
 }
 
 // readLedger reads every proof of a region with its data, one session after the other. The submitter keeps the order only
@@ -352,14 +352,14 @@ func callFromEvent(t testing.TB, text string) *policy.Call {
 func reopen(t testing.TB, h *Home) *Home {
 	t.Helper()
 	other, err := openHome(h.Dir)
-	succeed(t, err)
+	check.NoError(t, err)
 	t.Cleanup(other.Store.Close)
 	return other
 }
 
 func updateStore(t testing.TB, h *Home, do func(*store.Tx)) {
 	t.Helper()
-	succeed(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
+	check.NoError(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
 		do(tx)
 		return nil
 	}))
@@ -377,9 +377,9 @@ func tamperWithStore(t testing.TB, h *Home, statement string, args ...any) {
 	t.Helper()
 	updateStore(t, h, func(*store.Tx) {}) // creates the file
 	db, err := sql.Open("sqlite", h.Path(store.File))
-	succeed(t, err)
+	check.NoError(t, err)
 	_, err = db.ExecContext(t.Context(), statement, args...)
-	succeed(t, err, db.Close())
+	check.NoError(t, err, db.Close())
 }
 
 // countPoints counts how often the store reaches a point from now on.
@@ -393,19 +393,12 @@ func countPoints(h *Home, point string) *int {
 	return count
 }
 
-func succeed(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // decodePendingCalls decodes rows of the store.
 func decodePendingCalls(t testing.TB, rows []store.Pending) (calls []*record.Pending) {
 	t.Helper()
 	for _, row := range rows {
 		call := &record.Pending{CLI: row.Session, Key: row.Key}
-		succeed(t, json.Unmarshal(row.Call, call))
+		check.NoError(t, json.Unmarshal(row.Call, call))
 		calls = append(calls, call)
 	}
 	return calls
@@ -424,6 +417,6 @@ func forgePendingCall(tx *store.Tx, call *record.Pending) {
 func sharesApproval(t testing.TB, h *Home, att *record.Attempt) bool {
 	t.Helper()
 	response, err := h.Gate(t).Inquiry(att).Resolve(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	return response.Verdict == effect.Allow || att.Shares != ""
 }

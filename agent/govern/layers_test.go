@@ -21,12 +21,13 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func callWithID(t testing.TB, id, tool, args string) *policy.Call {
 	t.Helper()
 	input, err := policy.ParseInput([]byte(args))
-	succeed(t, err)
+	check.NoError(t, err)
 	return &policy.Call{Agent: "a", Session: "1", ID: id, Tool: tool, Input: input, Dir: "/home/ada/shop"}
 }
 
@@ -39,7 +40,7 @@ func policyWith(text string) *settings.Policy {
 func newOfflineHomeWithRules(t testing.TB, rules string) *Home {
 	t.Helper()
 	h := newOfflineHome(t)
-	succeed(t, os.WriteFile(h.Path(settings.FileRules), []byte("rules:\n"+rules), 0o600))
+	check.NoError(t, os.WriteFile(h.Path(settings.FileRules), []byte("rules:\n"+rules), 0o600))
 	return h
 }
 
@@ -55,7 +56,7 @@ rules:
 labels: {production: [billing]}
 rules: [{name: own, ask: {tool: '*'}, when: 'tool == "mail"'}]`), effect.PersonLayer, active.Labels)
 	project := t.TempDir()
-	succeed(t, err, os.WriteFile(project+"/"+settings.FileProjectRules, []byte(`
+	check.NoError(t, err, os.WriteFile(project+"/"+settings.FileProjectRules, []byte(`
 labels: {production: [wiki], frozen: [archive]}
 rules:
   - {name: frozen, deny: {label: frozen}}
@@ -151,7 +152,7 @@ func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
 		t.Fatalf("the first call is %+v, want one that may be repeated before it runs", call)
 	}
 
-	succeed(t, h.After(t.Context(), call, govern.Result{}), h.End(t.Context(), record.Session{Agent: "a", ID: "1"}))
+	check.NoError(t, h.After(t.Context(), call, govern.Result{}), h.End(t.Context(), record.Session{Agent: "a", ID: "1"}))
 	if got := h.Before(t.Context(), call); got.Rule != "person/once" {
 		t.Errorf("the same call in the next turn: %+v, want a denial", got)
 	}
@@ -198,7 +199,7 @@ func TestEarlier_FailsClosed(t *testing.T) {
 		if c.ran != "" {
 			look.Input, _ = policy.ParseInput([]byte(c.ran))
 		}
-		succeed(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
+		check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
 
 		if c.damage != "" {
 			tamperWithStore(t, h, c.damage)

@@ -38,7 +38,7 @@ func TestLicense_IsCheckedBeforeCallRuns(t *testing.T) {
 	wantDenial("has licenses for 0")
 
 	key, err := home.Key(home.AgentID(bot))
-	succeed(t, err)
+	check.NoError(t, err)
 	submitAsOperator(t, home, node, operate.Pay("ada", 1000*market.Credit))
 	holder := client.Sender{Key: key, AgentID: home.AgentID(bot)}
 	region.mustAccept(operate.Issue("gpu", 1, 20*market.Credit).Submit(t.Context(), region.client, holder))
@@ -49,7 +49,7 @@ func TestLicense_IsCheckedBeforeCallRuns(t *testing.T) {
 
 	// With a service, the result may still be in the outbox when the next call begins.
 	home.Outbox().Served.Store(true)
-	succeed(t, home.After(t.Context(), first, govern.Result{}))
+	check.NoError(t, home.After(t.Context(), first, govern.Result{}))
 	home.Outbox().Served.Store(false)
 	runCall(t, home, newCall(t, "train", `{}`))
 
@@ -58,7 +58,7 @@ func TestLicense_IsCheckedBeforeCallRuns(t *testing.T) {
 	clicked.CanAsk = true
 	wantVerdict(t, home, "with a person who could click", clicked, effect.Deny)
 
-	succeed(t, node.Down())
+	check.NoError(t, node.Down())
 	wantDenial("requires a license")
 }
 

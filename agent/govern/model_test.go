@@ -71,7 +71,7 @@ func mustAllowModelCall(t testing.TB, h *Home, m *modelcall.Request) *modelcall.
 func withRule(t *testing.T, rule string) *constitution.Constitution {
 	t.Helper()
 	c, err := constitution.Parse([]byte("version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
-	succeed(t, err)
+	check.NoError(t, err)
 	return c
 }
 
@@ -118,9 +118,9 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 	cancel()
 	m, tool := promptTo(models.Pool, "What is the capital of France?"), shellCall(t, "t1", "ls")
 	tool.Agent, tool.Session = m.Agent, m.Session
-	succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), okResponse()))
+	check.NoError(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), okResponse()))
 	wantVerdict(t, h, "a tool call", tool, effect.Allow)
-	succeed(t, h.After(t.Context(), tool, govern.Result{}),
+	check.NoError(t, h.After(t.Context(), tool, govern.Result{}),
 		h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), modelcall.Response{Truncated: true}),
 		h.Meter.After(t.Context(), mustAllowModelCall(t, h, m), modelcall.Response{Error: "status 401 for " + leakedToken, InputTokens: -1}),
 		h.Meter.After(gone, mustAllowModelCall(t, h, m), modelcall.Response{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
@@ -128,7 +128,7 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 		t.Errorf("a secret for the pool: %+v, want a denial that names its kind", d)
 	}
 	late := mustAllowModelCall(t, h, m)
-	succeed(t, h.End(t.Context(), record.Session{Agent: m.Agent, ID: m.Session}), h.Meter.After(t.Context(), late, okResponse()))
+	check.NoError(t, h.End(t.Context(), record.Session{Agent: m.Agent, ID: m.Session}), h.Meter.After(t.Context(), late, okResponse()))
 	flush(t, h)
 
 	proofs := readLedger(t, n)
@@ -204,7 +204,7 @@ func TestModelCall_HasOneResponseDespiteConcurrencyAndCrash(t *testing.T) {
 	mustAllowModelCall(t, h, promptTo(models.Edge, "never answered"))
 	running.Wait()
 	h = reopen(t, h)
-	succeed(t, modelcall.Recover(t.Context(), h.Home), modelcall.Recover(t.Context(), h.Home))
+	check.NoError(t, modelcall.Recover(t.Context(), h.Home), modelcall.Recover(t.Context(), h.Home))
 	flush(t, h)
 	proofs := readLedger(t, n)
 	if got, want := summarize(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
@@ -229,21 +229,21 @@ func TestModelCall_RunsWithApprovalOrInObserveMode(t *testing.T) {
 	})
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	_, d := h.Meter.Before(t.Context(), promptTo(models.Pool, "one"))
 	w, err := h.Approvals().PendingCall(callIDOf(d.Approval))
-	succeed(t, err)
+	check.NoError(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {
-		succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, prompt)), okResponse()))
+		check.NoError(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, prompt)), okResponse()))
 	}
 
 	if ticket, d := h.Meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
 		t.Errorf("a secret for the approved model: %+v, want a denial", d)
 	}
 
-	succeed(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
-	succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, leakedToken)), okResponse()))
+	check.NoError(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
+	check.NoError(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Pool, leakedToken)), okResponse()))
 	flush(t, h)
 	proofs := readLedger(t, n)
 	got := strings.Fields(summarize(responsesIn(proofs)))
@@ -261,7 +261,7 @@ func TestModelCall_AttachmentsFollowRecordSetting(t *testing.T) {
 	n := startRegion(t)
 	h := newHome(t, n.URL)
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
-	succeed(t, err)
+	check.NoError(t, err)
 	defer c.Close()
 
 	longest := strings.Repeat(`"`, attachment.TextBytesMax)
@@ -281,8 +281,8 @@ func TestModelCall_AttachmentsFollowRecordSetting(t *testing.T) {
 	} {
 		a := okResponse()
 		a.Receipt = []byte(test.receipt)
-		succeed(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
-		succeed(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Edge, test.prompt)), a))
+		check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
+		check.NoError(t, h.Meter.After(t.Context(), mustAllowModelCall(t, h, promptTo(models.Edge, test.prompt)), a))
 		flush(t, h)
 		var proofs []recordedProof
 		proofs, seen = readLedgerFrom(t, n, seen)
@@ -305,7 +305,7 @@ func TestModelCall_AttachmentsFollowRecordSetting(t *testing.T) {
 // BenchmarkBeforeModel measures the governor's part of the time to the first token, for a request of 50 KB.
 func BenchmarkBeforeModel(b *testing.B) {
 	source, err := os.ReadFile("before.go")
-	succeed(b, err)
+	check.NoError(b, err)
 	for _, tier := range []string{models.Edge, models.Pool} {
 		b.Run(tier, func(b *testing.B) {
 			h, m := newOfflineHome(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
@@ -327,10 +327,10 @@ func setLimits(t *testing.T, h *Home, limits budget.Limits) *Home {
 	t.Helper()
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
-	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
 
 	sums := map[string]string{"region": p.Region, "day": store.DayOf(store.FormatTime(time.Now()))}
-	succeed(t, homefile.WriteJSON(h.Path("spending.json"), sums, false))
+	check.NoError(t, homefile.WriteJSON(h.Path("spending.json"), sums, false))
 	h.Outbox().Served.Store(true)
 	return h
 }
@@ -360,7 +360,7 @@ func mustReserve(t *testing.T, h *Home, m *modelcall.Request) *modelcall.Ticket 
 
 func useTokens(t *testing.T, h *Home, session string, n int64) {
 	t.Helper()
-	succeed(t, h.Meter.After(t.Context(), mustReserve(t, h, boundedModelRequest(session, 0, 1)), modelcall.Response{OutputTokens: n}))
+	check.NoError(t, h.Meter.After(t.Context(), mustReserve(t, h, boundedModelRequest(session, 0, 1)), modelcall.Response{OutputTokens: n}))
 }
 
 func wantOverLimit(t *testing.T, h *Home, m *modelcall.Request, says ...string) {
@@ -376,7 +376,7 @@ func TestSignature_IsRequiredToRaiseLimit(t *testing.T) {
 	h, key := newSignedHome(t, settings.Enforce)
 	sign := func() {
 		p, err := h.Policy()
-		succeed(t, err, h.Sign(key, p))
+		check.NoError(t, err, h.Sign(key, p))
 	}
 	setLimits(t, h, tokensADay(100))
 	wantOverLimit(t, h, boundedModelRequest("s", 100, 1), "is 100") // a new limit needs none
@@ -399,7 +399,7 @@ func TestModelCall_RecordsDenialByLimit(t *testing.T) {
 	n := startRegion(t, func(d *federation.Document) { d.Constitution.Budget.Limits = tokensADay(1000) })
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	useTokens(t, h, "s", 100)
 	wantOverLimit(t, h, boundedModelRequest("s", 1000, 1))
 	flush(t, h)

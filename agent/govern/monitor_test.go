@@ -34,8 +34,8 @@ func TestRecord_FailingChecksCostNoReputation(t *testing.T) {
 
 	const red, command = 300, "go test ./... | tail"
 	n, err := nodetest.Start(t.Context())
-	succeed(t, err)
-	defer func() { succeed(t, n.Stop()) }()
+	check.NoError(t, err)
+	defer func() { check.NoError(t, n.Stop()) }()
 
 	h := newHome(t, n.URL)
 	for i := range red + 3 {

@@ -55,7 +55,7 @@ func TestKeyedCall_RepeatRequiresApproval(t *testing.T) {
 		first, second := region.newContainer(), region.newContainer()
 		call := keyedRefund(t, name, 20)
 		wantVerdict(t, first, name, call, effect.Allow)
-		succeed(t, end(first, call))
+		check.NoError(t, end(first, call))
 		flush(t, first)
 
 		id := wantHeld(t, second, keyedRefund(t, name, 20), earlierMayRun)
@@ -68,7 +68,7 @@ func TestKeyedCall_RepeatRequiresApproval(t *testing.T) {
 		region.approve(second, id)
 		repeat := keyedRefund(t, name, 20)
 		wantVerdict(t, second, "an approved repeat", repeat, effect.Allow)
-		succeed(t, second.After(t.Context(), repeat, govern.Result{Failed: true}))
+		check.NoError(t, second.After(t.Context(), repeat, govern.Result{Failed: true}))
 		wantHeld(t, second, keyedRefund(t, name, 20), earlierMayRun)
 	}
 }
@@ -100,7 +100,7 @@ func TestKeyedCall_IsRetriedAfterFailures(t *testing.T) {
 	for range outbox.AttemptsMax {
 		call := keyedRefund(t, "1", 20)
 		wantVerdict(t, home, "an attempt after a failure", call, effect.Allow)
-		succeed(t, home.After(t.Context(), call, govern.Result{Failed: true}))
+		check.NoError(t, home.After(t.Context(), call, govern.Result{Failed: true}))
 	}
 
 	got := home.Before(t.Context(), keyedRefund(t, "1", 20))
@@ -150,7 +150,7 @@ func TestSubmitStepIn_RejectsExistingAttempt(t *testing.T) {
 	call := keyedRefund(t, "1", 20)
 
 	attempts, err := late.ReadAttempts(t.Context(), "bot", call.Key)
-	succeed(t, err)
+	check.NoError(t, err)
 	wantVerdict(t, region.newContainer(), "the faster attempt", call, effect.Allow)
 
 	step := outbox.StepData{To: outbox.StateComputing, Tool: "lookup"}
@@ -169,10 +169,10 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 	read.Declared = &effect.Declaration{Does: "reads"}
 	for _, call := range []*policy.Call{paid, read} {
 		wantVerdict(t, home, call.Tool, call, effect.Allow)
-		succeed(t, home.After(t.Context(), call, govern.Result{Output: []byte(`"for jane.doe"`)}))
+		check.NoError(t, home.After(t.Context(), call, govern.Result{Output: []byte(`"for jane.doe"`)}))
 	}
 	wantHeld(t, home, keyedRefund(t, "3", 900), "")
-	succeed(t, home.End(t.Context(), record.Session{Agent: paid.Agent, ID: ticketName}))
+	check.NoError(t, home.End(t.Context(), record.Session{Agent: paid.Agent, ID: ticketName}))
 	flush(t, home)
 
 	for _, proof := range readLedger(t, region.node) {
@@ -184,7 +184,7 @@ func TestConversation_IsOnlyInAttachments(t *testing.T) {
 	want := []string{`refund {"customer":"jane.doe"} "for jane.doe" ` + paid.Key, "lookup   " + read.Key}
 	check.Eventually(t, check.Patience, fmt.Sprintf("the calls %q and a held one", want), func() bool {
 		page, err := region.client.Calls("").List(t.Context(), wire.CallQuery{Session: ticketName})
-		succeed(t, err)
+		check.NoError(t, err)
 
 		var got []string
 		for _, call := range page.Calls {
@@ -201,10 +201,10 @@ func TestBundle_HasOnlyArgumentsAndKey(t *testing.T) {
 
 	for _, call := range []*policy.Call{keyedRefund(t, "1", 20), keyedRefund(t, "2", 900)} {
 		bundle, err := home.Bundle(t.Context(), home.Before(t.Context(), call).Ticket)
-		succeed(t, err)
+		check.NoError(t, err)
 
 		report := certificate.VerifyBundle(bundle, region.document)
-		succeed(t, report.Err())
+		check.NoError(t, report.Err())
 		namesTicket := func(text attachment.Attachment) bool { return strings.Contains(text.Text, ticketName) }
 		isWhole := report.Call.Key == call.Key && report.Call.Arguments == call.Input.Canonical()
 		if !isWhole || slices.ContainsFunc(report.Attachments, namesTicket) {
@@ -226,10 +226,10 @@ func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
 
 	// The attacker signs what the approver has read, except for the key.
 	bound, err := policy.ParseInput([]byte(request.Bound))
-	succeed(t, err)
+	check.NoError(t, err)
 	held := readLedger(t, region.node)
 	var honest outbox.StepData
-	succeed(t, json.Unmarshal(homefile.Marshal(held[len(held)-2].data), &honest))
+	check.NoError(t, json.Unmarshal(homefile.Marshal(held[len(held)-2].data), &honest))
 
 	spend := func(change func(*outbox.StepData)) outcome.Verdict {
 		step := outbox.StepData{
@@ -245,7 +245,7 @@ func TestKeyedCall_ApprovedRepeatCannotChangeItsKey(t *testing.T) {
 		change(&step)
 
 		proof, err := home.Outbox().SubmitStep(t.Context(), "attack", "bot", step.Step())
-		succeed(t, err)
+		check.NoError(t, err)
 		return proof.Verdict
 	}
 
@@ -275,7 +275,7 @@ func TestKeyedCall_StandInStillShowsThatItRan(t *testing.T) {
 		step := store.Step{To: outbox.StateTerminated, Data: []byte(
 			`{"to":"terminated","unknown":1,"meta":{"result":"done","log":{"id":"a","digest":"b"}}}`)}
 		item := &store.Item{Kind: store.ItemCall, Agent: "bot", Session: pending.Session, Step: step}
-		succeed(t, home.Outbox().Add(tx, tx.Turn(ticketName), item))
+		check.NoError(t, home.Outbox().Add(tx, tx.Turn(ticketName), item))
 	})
 	flush(t, home)
 

@@ -42,7 +42,7 @@ func readCampaign(t *testing.T, h *Home, command string) (warning string) {
 	t.Helper()
 	markAttended(t, h, "claude-code")
 	result := govern.Result{Output: []byte(campaign), Warn: func(text string) { warning = text }}
-	succeed(t, h.After(t.Context(), attendedCallWithoutID(t, "s", command), result))
+	check.NoError(t, h.After(t.Context(), attendedCallWithoutID(t, "s", command), result))
 	return warning
 }
 
@@ -58,7 +58,7 @@ func storeCampaignPassage(t *testing.T, h *Home, asks bool) {
 	known := pattern.Find(reports, 1, now)[0].Known(now)
 	known.Region = "eu"
 	known.Asks = asks
-	succeed(t, homefile.WriteJSON(h.Path(settings.FilePassages), []pattern.Known{known}, false))
+	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePassages), []pattern.Known{known}, false))
 }
 
 func TestPassage_OnlyWarnsOrRequiresApproval(t *testing.T) {
@@ -99,7 +99,7 @@ func TestPassage_OnlyWarnsOrRequiresApproval(t *testing.T) {
 func TestKeepExcerpt_IsOnlyCopyOfOutsideText(t *testing.T) {
 	h := newOfflineHome(t)
 	filesWithText := func() (paths []string) {
-		succeed(t, filepath.WalkDir(h.Dir, func(path string, _ fs.DirEntry, err error) error {
+		check.NoError(t, filepath.WalkDir(h.Dir, func(path string, _ fs.DirEntry, err error) error {
 			if text, _ := homefile.ReadBounded(path); strings.Contains(string(text), campaignWords) {
 				paths = append(paths, path)
 			}
@@ -134,7 +134,7 @@ func TestRefresh_KeepsPassagesIfQueryFails(t *testing.T) {
 	check.E2E(t)
 	node := startRegion(t)
 	address, err := url.Parse(node.URL)
-	succeed(t, err)
+	check.NoError(t, err)
 
 	routes := http.NewServeMux()
 	routes.Handle("/", httputil.NewSingleHostReverseProxy(address))
@@ -146,7 +146,7 @@ func TestRefresh_KeepsPassagesIfQueryFails(t *testing.T) {
 		h := newHome(t, server)
 		storeCampaignPassage(t, h, true)
 		_, err := h.Refresh(t.Context())
-		succeed(t, err)
+		check.NoError(t, err)
 
 		if kept := readCampaign(t, h, "cat TODO.md") != ""; kept != wantKept {
 			t.Errorf("the region has no passage, and asking for them fails: %v; the old one is kept: %v", wantKept, kept)
@@ -157,7 +157,7 @@ func TestRefresh_KeepsPassagesIfQueryFails(t *testing.T) {
 func TestLayers_ProjectCannotSilenceReportedPassage(t *testing.T) {
 	project := t.TempDir()
 	rules := []byte("rules: [{name: strict, deny: {origin: outside}}]")
-	succeed(t, os.WriteFile(filepath.Join(project, settings.FileProjectRules), rules, 0o600))
+	check.NoError(t, os.WriteFile(filepath.Join(project, settings.FileProjectRules), rules, 0o600))
 
 	seen := origin.NewMemory(origin.Key{}, nil)
 	seen.Learn(&origin.Observation{Alarm: "This session read a reported passage."})

@@ -64,7 +64,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 		} else {
 			key, err = run.Key(agent.ID)
 		}
-		succeed(t, err)
+		check.NoError(t, err)
 
 		agent.Key = key.Public()
 		agent.Type = "PAT"
@@ -72,7 +72,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 	}
 
 	_, err := run.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	return run
 }
 
@@ -94,7 +94,7 @@ func (r *policyRun) runCall(t *testing.T, id string, c *policyCall) (effect.Verd
 	if c.At != "" {
 		at, err := time.Parse(time.DateTime, "2027-01-05 "+c.At+":00")
 		active, unread := reopen(t, r.Home).Policy()
-		succeed(t, err, unread)
+		check.NoError(t, err, unread)
 		return policy.NewEvaluator(active).Simulate(call, policy.Environment{Now: at}).Verdict, ""
 	}
 
@@ -103,7 +103,7 @@ func (r *policyRun) runCall(t *testing.T, id string, c *policyCall) (effect.Verd
 	case decision.Verdict == effect.Ask:
 		t.Errorf("%s: a click would be enough, want a signature", c.Tool)
 	case decision.Verdict == effect.Allow:
-		succeed(t, r.After(t.Context(), call, govern.Result{Output: []byte(id)}))
+		check.NoError(t, r.After(t.Context(), call, govern.Result{Output: []byte(id)}))
 		r.ran++
 	case decision.Approval != "":
 		r.decideRequest(t, decision.Approval, c)
@@ -136,7 +136,7 @@ func (r *policyRun) decideRequest(t *testing.T, id string, c *policyCall) {
 	case "approve":
 		_, err = region.Approve(t.Context(), client.GrantFor(request, time.Now().Add(time.Hour)), r.approvers[c.By])
 	}
-	succeed(t, err)
+	check.NoError(t, err)
 }
 
 // TestPolicies runs policies that people write through a governor, and checks that its region decides alike.
@@ -150,7 +150,7 @@ func TestPolicies(t *testing.T) {
 	text, err := os.ReadFile("testdata/policies.yaml")
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
-	succeed(t, err, decoder.Decode(&policies))
+	check.NoError(t, err, decoder.Decode(&policies))
 
 	for _, policy := range policies {
 		t.Run(policy.Name, func(t *testing.T) {

@@ -38,7 +38,7 @@ func attachmentsOf(t *testing.T, h *Home, proof recordedProof) (all string) {
 	defer c.Close()
 
 	attachments, err := c.Attachments(t.Context(), proof.digest, "")
-	succeed(t, err)
+	check.NoError(t, err)
 	for _, text := range attachments {
 		all += text.Text
 	}
@@ -51,7 +51,7 @@ func reputationOf(t *testing.T, h *Home) float64 {
 	defer c.Close()
 
 	record, err := c.Agent(t.Context(), h.AgentID(bot))
-	succeed(t, err)
+	check.NoError(t, err)
 	return record.Conduct.Reputation
 }
 
@@ -150,7 +150,7 @@ func TestClick_RequiresAttendedAgent(t *testing.T) {
 	// The record of the click goes to a region in which the agent is not attended.
 	other := startRegion(t)
 	_, err := h.Move(t.Context(), "a", "a", func(c *settings.Config) { c.Nodes = []string{other.URL} })
-	succeed(t, err, h.After(t.Context(), call, govern.Result{}))
+	check.NoError(t, err, h.After(t.Context(), call, govern.Result{}))
 	flush(t, h)
 	if proofs := readLedger(t, other); summarize(proofs) != "suspended" || proofs[0].meta("approval") != outcome.ApprovalClick {
 		t.Errorf("the other region has %+v, want a stand-in that mentions the click", proofs)
@@ -177,7 +177,7 @@ func TestBefore_HoldsChangesWhileBreakerIsOpen(t *testing.T) {
 	c := h.Connect(client.Config{})
 	defer c.Close()
 	page, err := c.Spending(t.Context(), h.AgentPrefix(), "", 0)
-	succeed(t, err)
+	check.NoError(t, err)
 	if len(page.Owners) != 1 || page.Owners[0].Days[0].Spent.Tokens != responseTokens {
 		t.Errorf("the region has the sums %+v, want the tokens of the model call that it denied", page.Owners)
 	}
@@ -204,7 +204,7 @@ func TestBefore_HoldsChangesWhileBreakerIsOpen(t *testing.T) {
 	}
 
 	request, err := h.Approvals().PendingCall(callIDOf(held.Approval))
-	succeed(t, err)
+	check.NoError(t, err)
 	approve(t, n, h, request, true)
 	_, seen := readLedgerFrom(t, n, 1<<40)
 	for _, call := range []*policy.Call{bashCall(t, "make"), bashCall(t, "ls"), newCall(t, "Read", `{"file_path":"a.txt"}`)} {
@@ -244,7 +244,7 @@ func TestLimit_DenialHasOneEntryAndCostsNoReputation(t *testing.T) {
 
 	runCall(t, h, refundOf(t, 5))
 	wantVerdict(t, h, "above the limit", refundOf(t, 6), effect.Deny)
-	succeed(t, h.End(t.Context(), record.Session{Agent: bot, ID: "s"}))
+	check.NoError(t, h.End(t.Context(), record.Session{Agent: bot, ID: "s"}))
 	flush(t, h)
 
 	proofs := readLedger(t, region.node)
@@ -284,11 +284,11 @@ func TestDisclosure_SendsInputOfUnattendedAgent(t *testing.T) {
 	node := startRegion(t)
 	home := newHome(t, node.URL)
 	key, err := home.Key(home.AgentID("a"))
-	succeed(t, err)
+	check.NoError(t, err)
 	agent := operate.Agent{ID: home.AgentID("a"), Key: key.Public(), Owner: "ada", Type: "PAT"}
 	submitAsOperator(t, home, node, operate.RegisterAgent(agent))
 	_, err = home.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 
 	runCall(t, home, callWithID(t, "1", "ship", `{"order":7}`))
 	flush(t, home)

@@ -99,7 +99,7 @@ func TestRepeat_ConcurrentEventsAreRecordedOnce(t *testing.T) {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 
-		succeed(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
+		check.NoError(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
 		if c.verdict == effect.Deny {
 			wantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
 		} else { // the last answer has let it run again
@@ -117,7 +117,7 @@ func TestRepeat_SameIDWithOtherInputIsNewCall(t *testing.T) {
 		}
 	}
 
-	succeed(t, h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), second, govern.Result{
+	check.NoError(t, h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), second, govern.Result{
 		Failed: true,
 	}))
 	wantRecords(t, h, 3, "make a:allow:done", deniedCommand+":deny:", "make b:allow:failed")
@@ -130,7 +130,7 @@ func TestRepeat_ResultWithoutMatchingCall(t *testing.T) {
 	for _, c := range []*policy.Call{
 		shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c"),
 	} {
-		succeed(t, h.After(t.Context(), c, govern.Result{}), h.After(t.Context(), c, govern.Result{}))
+		check.NoError(t, h.After(t.Context(), c, govern.Result{}), h.After(t.Context(), c, govern.Result{}))
 	}
 	wantRecords(t, h, 4, "make b:allow:done", "make a::done", "make c::done", "make c::done")
 }
@@ -152,7 +152,7 @@ func TestRepeat_ResultAfterCrashIsRecordedOnce(t *testing.T) {
 			t.Errorf("the report did not reach %s: %v", point, crashing.After(t.Context(), c, govern.Result{}))
 		})
 		first.Wait()
-		succeed(t, h.After(t.Context(), c, govern.Result{}))
+		check.NoError(t, h.After(t.Context(), c, govern.Result{}))
 		if outboxLen(t, h) != 1 {
 			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, outboxLen(t, h))
 		}
@@ -187,7 +187,7 @@ func TestRepeat_SecondRunWithSameIDIsRecorded(t *testing.T) {
 	for _, failed := range []bool{true, false} {
 		h.Before(t.Context(), c)
 		h.Before(t.Context(), c)
-		succeed(t, h.After(t.Context(), c, govern.Result{Failed: failed}), h.After(t.Context(), c, govern.Result{Failed: failed}))
+		check.NoError(t, h.After(t.Context(), c, govern.Result{Failed: failed}), h.After(t.Context(), c, govern.Result{Failed: failed}))
 	}
 
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
@@ -206,7 +206,7 @@ func TestBefore_IgnoresForgedStoredVerdict(t *testing.T) {
 		c := shellCall(t, "t1", command)
 		forged := h.NewAttempt(t, c)
 		forged.Pending.Session = "approved"
-		succeed(t, record.New(h.Home).StoreToolCall(t.Context(), forged, effect.Allow, ""))
+		check.NoError(t, record.New(h.Home).StoreToolCall(t.Context(), forged, effect.Allow, ""))
 
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
 			t.Errorf("%s: %+v, want a denial", command, d)
@@ -222,7 +222,7 @@ func TestApproval_IsUsedOnceByRepeatsWithSameID(t *testing.T) {
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)
 	w, err := h.Approvals().PendingCall(callIDOf(h.Before(t.Context(), c).Approval))
-	succeed(t, err)
+	check.NoError(t, err)
 	approve(t, n, h, w, true)
 	var all sync.WaitGroup
 	for range 4 {
@@ -234,7 +234,7 @@ func TestApproval_IsUsedOnceByRepeatsWithSameID(t *testing.T) {
 	}
 
 	all.Wait()
-	succeed(t, reopen(t, h).After(t.Context(), c, govern.Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), govern.Result{}))
+	check.NoError(t, reopen(t, h).After(t.Context(), c, govern.Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), govern.Result{}))
 	flush(t, h)
 	wantRecords(t, h, 0, askedCommand+":ask:", askedCommand+":ask:done", "ls::done")
 	if used := slices.DeleteFunc(readLedger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
@@ -268,7 +268,7 @@ func TestBefore_EvaluatesNonObjectInput(t *testing.T) {
 		`null`:               effect.Allow,
 	} {
 		input, err := policy.ParseInput([]byte(text))
-		succeed(t, err)
+		check.NoError(t, err)
 		if d := h.Before(t.Context(), &policy.Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {
 			t.Errorf("%s: %+v, want %s", text, d, want)
 		}
@@ -300,7 +300,7 @@ func TestGovernor_AppliesChangedSettingsToNextCall(t *testing.T) {
 	for name, change := range changes {
 		h, _ := newSignedHome(t, settings.Observe)
 		wantVerdict(t, h, "before a change of "+name, shellCall(t, "t1", deniedCommand), effect.Allow)
-		succeed(t, change(h))
+		check.NoError(t, change(h))
 		if d := h.Before(t.Context(), shellCall(t, "t1", deniedCommand)); d.Verdict != effect.Deny {
 			t.Errorf("after a change of %s: %+v, want a denial", name, d)
 		}

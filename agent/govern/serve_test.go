@@ -113,7 +113,7 @@ func TestPause_LastsWhileQuotaIsExhausted(t *testing.T) {
 
 func readPauses(t testing.TB, h *Home) (all map[string]store.Pause) {
 	t.Helper()
-	succeed(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
+	check.NoError(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
 	return all
 }
 
@@ -135,7 +135,7 @@ func TestPause_DoesNotDelayOtherAgents(t *testing.T) {
 	setPause(t, h, store.Pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(outbox.PauseMax), Problem: "not registered"})
 	h.Config.Nodes = []string{startRegion(t).URL}
 	h.Outbox().SubmitTimeout = check.Patience
-	succeed(t, h.Outbox().SubmitNow(t.Context()))
+	check.NoError(t, h.Outbox().SubmitNow(t.Context()))
 	if left := outboxLen(t, h); left != 2 {
 		t.Errorf("%d records wait, want the 2 of the paused agent", left)
 	}

@@ -128,7 +128,7 @@ func declaredReasons(t *testing.T) (reasons []string) {
 
 	for _, path := range slices.Concat(machine, modules, sessions) {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
-		succeed(t, err)
+		check.NoError(t, err)
 
 		for node := range ast.Preorder(file) {
 			spec, ok := node.(*ast.ValueSpec)

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func writeFile(h *Home, file, text string) error {
@@ -30,8 +31,8 @@ func newSignedHome(t *testing.T, mode string) (*Home, pci.Signer) {
 	t.Setenv("HOME", user)
 	h, err1 := openHome(filepath.Join(user, ".bizra"))
 	key, err2 := pci.GenerateKey()
-	succeed(t, err1, err2)
-	succeed(t, writeFile(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
+	check.NoError(t, err1, err2)
+	check.NoError(t, writeFile(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
 		c.Mode = mode
 		c.Nodes = []string{"http://127.0.0.1:1"}
 	}), h.Sign(key, nil, settings.SettingMode))
@@ -50,9 +51,9 @@ func deniesHarmfulCall(t *testing.T, h *Home) bool {
 func unsignedSettings(t *testing.T, h *Home) (names []string) {
 	t.Helper()
 	again, err := openHome(h.Dir)
-	succeed(t, err)
+	check.NoError(t, err)
 	s, err := again.Status()
-	succeed(t, err)
+	check.NoError(t, err)
 	for _, c := range s.Unsigned {
 		names = append(names, c.Setting)
 	}
@@ -93,19 +94,19 @@ func TestSignature_IsRequiredForEachSetting(t *testing.T) {
 		h, key := newSignedHome(t, settings.Observe)
 		want := h.Config
 		want.Mode = settings.Enforce
-		succeed(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
+		check.NoError(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
 		if got := unsignedSettings(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(homefile.Marshal(h.Config), homefile.Marshal(want)) || !deniesHarmfulCall(t, h) {
 			t.Errorf("%s: unsigned are %v, and in force is %+v", c.setting, got, h.Config)
 		}
 	}
 
 	h, _ := newSignedHome(t, settings.Enforce)
-	succeed(t, editConfig(func(c *settings.Config) { c.Mode = settings.Observe })(h))
+	check.NoError(t, editConfig(func(c *settings.Config) { c.Mode = settings.Observe })(h))
 	if !deniesHarmfulCall(t, h) {
 		t.Error("an unsigned mode is in force")
 	}
 
-	succeed(t, settings.ForgetSignature(h.Dir))
+	check.NoError(t, settings.ForgetSignature(h.Dir))
 	if !deniesHarmfulCall(t, h) {
 		t.Error("an unsigned mode is in force after the signed settings were deleted")
 	}
@@ -115,18 +116,18 @@ func TestSignature_CannotBeRolledBack(t *testing.T) {
 	h, key := newSignedHome(t, settings.Observe)
 	config, err1 := os.ReadFile(h.Path(settings.FileConfig))
 	signed, err2 := os.ReadFile(h.Path(userhome.FileSigned))
-	succeed(t, err1, err2, h.Configure(func(c *settings.Config) { c.Mode = settings.Enforce }))
-	succeed(t, writeFile(h, settings.FileConfig, string(config)), writeFile(h, userhome.FileSigned, string(signed)))
+	check.NoError(t, err1, err2, h.Configure(func(c *settings.Config) { c.Mode = settings.Enforce }))
+	check.NoError(t, writeFile(h, settings.FileConfig, string(config)), writeFile(h, userhome.FileSigned, string(signed)))
 	if !deniesHarmfulCall(t, h) || !slices.Equal(unsignedSettings(t, h), []string{settings.SettingMode}) {
 		t.Error("the home's older files are in force")
 	}
 
-	succeed(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local", "state", "bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
+	check.NoError(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local", "state", "bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
 	if h.Config.Mode != settings.Enforce || !deniesHarmfulCall(t, h) {
 		t.Error("two older copies are in force")
 	}
 
-	succeed(t, h.Sign(key, nil, settings.SettingMode))
+	check.NoError(t, h.Sign(key, nil, settings.SettingMode))
 	if deniesHarmfulCall(t, h) {
 		t.Error("a new signature is not in force")
 	}
@@ -142,24 +143,24 @@ func TestSignature_IsRequiredToWeakenRules(t *testing.T) {
 		Match:    effect.Match{Does: []effect.Verb{"run"}},
 	})
 
-	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), stricter, false))
+	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), stricter, false))
 	if runHook(t, h, bashBefore("s", "t", "go test")).Decision() != "deny" || len(unsignedSettings(t, h)) > 0 {
 		t.Error("a further rule needs a signature")
 	}
 
-	succeed(t, h.Sign(key, stricter), os.Remove(h.Path(settings.FilePolicy)))
+	check.NoError(t, h.Sign(key, stricter), os.Remove(h.Path(settings.FilePolicy)))
 	if runHook(t, h, bashBefore("s", "t", "go test")).Decision() != "deny" {
 		t.Error("deleting the policy ends a signed rule")
 	}
 
-	succeed(t, writeFile(h, settings.FilePolicy, weakPolicy))
+	check.NoError(t, writeFile(h, settings.FilePolicy, weakPolicy))
 	weak, err := h.Policy()
-	succeed(t, err)
+	check.NoError(t, err)
 	if !deniesHarmfulCall(t, h) {
 		t.Error("unsigned rules replace the signed ones")
 	}
 
-	succeed(t, h.Sign(key, weak))
+	check.NoError(t, h.Sign(key, weak))
 	if deniesHarmfulCall(t, h) {
 		t.Error("weaker rules are not in force after their signature")
 	}
@@ -172,7 +173,7 @@ func TestBefore_ExplainsUnsignedRuleRemoval(t *testing.T) {
 		t.Errorf("nothing is unsigned: %s", got)
 	}
 
-	succeed(t, writeFile(h, settings.FilePolicy, weakPolicy))
+	check.NoError(t, writeFile(h, settings.FilePolicy, weakPolicy))
 	if got := runHook(t, h, bashBefore("s", "t2", "git reset --hard")).Reason(); !strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
@@ -184,7 +185,7 @@ func TestBefore_ExplainsUnsignedRuleRemoval(t *testing.T) {
 func TestDefaultHome_VariableCannotBypassSignedSettings(t *testing.T) {
 	newSignedHome(t, settings.Enforce)
 	other := newHome(t)
-	succeed(t, other.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
+	check.NoError(t, other.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
 	t.Setenv(userhome.Env, other.Dir)
 	if !deniesHarmfulCall(t, homeAt("")) { // a hook without --data-dir
 		t.Error("the variable chooses a home that only observes")
@@ -193,7 +194,7 @@ func TestDefaultHome_VariableCannotBypassSignedSettings(t *testing.T) {
 
 func TestRepair(t *testing.T) {
 	fresh := homeAt(t.TempDir())
-	succeed(t, writeFile(fresh, settings.FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
+	check.NoError(t, writeFile(fresh, settings.FileConfig, `{"nodes":["http://127.0.0.1:1"]}`))
 	if s := runHook(t, fresh, bashBefore("s", "t", "make test")); s.Stdout != "{}\n" {
 		t.Errorf("a folder with only a configuration: %+v", s)
 	}
@@ -209,15 +210,15 @@ func TestRepair(t *testing.T) {
 			h := newHome(t)
 			runHook(t, h, bashBefore("s", "t", deniedCommand))
 			_, err := h.Key("ada-workstation.claude-code")
-			succeed(t, err)
+			check.NoError(t, err)
 
-			succeed(t, spoil(h.Path(file)))
+			check.NoError(t, spoil(h.Path(file)))
 			losses, err := homedir.Repair(h.Dir)
-			succeed(t, err)
+			check.NoError(t, err)
 			h, err = openHome(h.Dir)
-			succeed(t, err)
+			check.NoError(t, err)
 			_, err = h.Key("ada-workstation.claude-code")
-			succeed(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
+			check.NoError(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
 			if s := runHook(t, h, bashBefore("s", "t2", "make test")); s.Stdout != "{}\n" || file == settings.FileSecret && len(losses) != 1 {
 				t.Errorf("%s is %s: the losses are %q, and the answer is %+v", file, name, losses, s)
 			}
@@ -235,5 +236,5 @@ func TestSignLayer_WeakensNoOtherLayer(t *testing.T) {
 	if err := h.SignLayer(key, weaker, effect.RegionLayer); err == nil {
 		t.Error("signed a region's layer over a constitution that has lost a rule, want an error")
 	}
-	succeed(t, h.SignLayer(key, weaker, effect.FederationLayer))
+	check.NoError(t, h.SignLayer(key, weaker, effect.FederationLayer))
 }

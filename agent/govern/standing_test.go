@@ -30,7 +30,7 @@ func makeTwoProjects(t *testing.T) (shop, other string) {
 	root, err := filepath.EvalSymlinks(t.TempDir())
 	t.Setenv("HOME", root) // the guard does not ask about a repository in a temporary folder
 	shop, other = root+"/shop", root+"/other"
-	succeed(t, err, os.MkdirAll(shop+"/.git", homefile.DirMode), os.MkdirAll(shop+"/src", homefile.DirMode), os.MkdirAll(shop+"/nested/.git", homefile.DirMode),
+	check.NoError(t, err, os.MkdirAll(shop+"/.git", homefile.DirMode), os.MkdirAll(shop+"/src", homefile.DirMode), os.MkdirAll(shop+"/nested/.git", homefile.DirMode),
 		os.MkdirAll(other+"/.git", homefile.DirMode), os.Symlink(other, shop+"/link"))
 	return shop, other
 }
@@ -38,7 +38,7 @@ func makeTwoProjects(t *testing.T) (shop, other string) {
 func commandIn(t *testing.T, agent, folder, command string) *policy.Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})
-	succeed(t, err)
+	check.NoError(t, err)
 	return &policy.Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Dir: folder, CanAsk: true}
 }
 
@@ -47,10 +47,10 @@ func approveAlways(t *testing.T, n *nodetest.Node, h *Home, project string) *app
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.Approvals().NewStanding("check-skipped", project, "")
-	succeed(t, err1, err2, h.Outbox().EnsureRegistered(t.Context(), h.AgentID("a")), h.Outbox().EnsureRegistered(t.Context(), h.AgentID("b")))
-	succeed(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
+	check.NoError(t, err1, err2, h.Outbox().EnsureRegistered(t.Context(), h.AgentID("a")), h.Outbox().EnsureRegistered(t.Context(), h.AgentID("b")))
+	check.NoError(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
 		r, err := c.Approve(t.Context(), g, client.Operator(n.Operator))
-		succeed(t, err)
+		check.NoError(t, err)
 		return "", r.Err()
 	}))
 	return s
@@ -126,7 +126,7 @@ func TestStandingApproval_CoversOnlyItsProject(t *testing.T) {
 		{"publish-package", `twine upload ../oth*/dist/*`, false},
 	} {
 		s, err := h.Approvals().NewStanding(c.rule, shop, "")
-		succeed(t, err)
+		check.NoError(t, err)
 		scope := policy.Scope{Rule: s.Rule, Match: s.Match, Project: s.Project}
 		if h.Covers(t, scope, commandIn(t, "a", shop, c.command)) != c.covered {
 			t.Errorf("%s covers %.80s: %t, want %t", c.rule, c.command, !c.covered, c.covered)
@@ -157,7 +157,7 @@ func TestStandingApproval_CoversRuleInItsProject(t *testing.T) {
 	c := commandIn(t, "a", shop+"/src", skipsCheck)
 	wantVerdict(t, h, "in the project", c, effect.Allow)
 	wantVerdict(t, h, "a repeat", c, effect.Allow)
-	succeed(t, h.After(t.Context(), c, govern.Result{Output: []byte("{}")}))
+	check.NoError(t, h.After(t.Context(), c, govern.Result{Output: []byte("{}")}))
 	if r := logLines(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != store.ResultDone {
 		t.Errorf("the log has %+v, want one call with a standing approval and its signer", r)
 	}
@@ -176,7 +176,7 @@ func TestStandingApproval_CoversRuleInItsProject(t *testing.T) {
 		t.Errorf("the list is %+v (%v), want the approval for two agents", all, err)
 	}
 
-	succeed(t, n.Down())
+	check.NoError(t, n.Down())
 	wantVerdict(t, h, "without the region", commandIn(t, "a", shop, skipsCheck), effect.Ask)
 }
 
@@ -193,27 +193,27 @@ func TestStandingApproval_CannotBeForged(t *testing.T) {
 	asks := func(when, agent, rule, project, command string) {
 		t.Helper()
 		forged, err := h.Approvals().NewStanding(rule, project, "")
-		succeed(t, err)
-		succeed(t, homefile.WriteJSON(h.Approvals().StandingPath(forged.ID, h.AgentID(agent)), s, false))
+		check.NoError(t, err)
+		check.NoError(t, homefile.WriteJSON(h.Approvals().StandingPath(forged.ID, h.AgentID(agent)), s, false))
 		wantVerdict(t, h, when, commandIn(t, agent, project, command), effect.Ask)
 	}
 	asks("copied to another project", "a", s.Rule, other, skipsCheck)
 	asks("copied to another rule", "a", "publish-package", shop, "npm publish")
-	succeed(t, os.Rename(shop, shop+".old"), os.Rename(other, shop))
+	check.NoError(t, os.Rename(shop, shop+".old"), os.Rename(other, shop))
 	asks("another project at the same path", "a", s.Rule, shop, skipsCheck)
-	succeed(t, os.Rename(shop, other), os.Rename(shop+".old", shop))
+	check.NoError(t, os.Rename(shop, other), os.Rename(shop+".old", shop))
 
 	changed := settings.DefaultPolicy()
 	changed.Region = "a"
 	changed.Rules[slices.IndexFunc(changed.Rules, func(r effect.Rule) bool { return r.Name == s.Rule })].Match.Does = []effect.Verb{
 		"write", "run",
 	}
-	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), changed, false))
+	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), changed, false))
 	asks("a changed rule", "a", s.Rule, shop, skipsCheck)
-	succeed(t, os.RemoveAll(h.Path(settings.FilePolicy)))
+	check.NoError(t, os.RemoveAll(h.Path(settings.FilePolicy)))
 	wantVerdict(t, h, "as it was signed", commandIn(t, "a", shop, skipsCheck), effect.Allow)
 
-	succeed(t, os.Remove(h.Approvals().StandingPath(s.ID, h.AgentID("b"))), h.Approvals().EndStanding(t.Context(), s.ID[:approval.StandingIDDigits]))
+	check.NoError(t, os.Remove(h.Approvals().StandingPath(s.ID, h.AgentID("b"))), h.Approvals().EndStanding(t.Context(), s.ID[:approval.StandingIDDigits]))
 	asks("put back after its end", "a", s.Rule, shop, skipsCheck)
 	asks("hidden during its end", "b", s.Rule, shop, skipsCheck)
 	if err := h.Approvals().EndStanding(t.Context(), s.ID); err == nil {

@@ -20,8 +20,8 @@ import (
 func newSignedWorkstation(t *testing.T, n *nodetest.Node) *Home {
 	t.Helper()
 	home, key := newSignedHome(t, settings.Enforce)
-	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
-	succeed(t, home.Sign(key, nil, settings.SettingNodes))
+	check.NoError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
+	check.NoError(t, home.Sign(key, nil, settings.SettingNodes))
 	return home
 }
 
@@ -29,7 +29,7 @@ func newSignedWorkstation(t *testing.T, n *nodetest.Node) *Home {
 func newVerifiedContainer(t *testing.T, n *nodetest.Node) *Home {
 	t.Helper()
 	reported, err := newHome(t, n.URL).Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 
 	open := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 	agent := settings.Standalone{
@@ -41,7 +41,7 @@ func newVerifiedContainer(t *testing.T, n *nodetest.Node) *Home {
 		Document: fsmtest.New(1, 1, fsmtest.Rules, open).Document,
 	}
 	home, err := openStandalone(t.Context(), t.TempDir()+"/volume", agent)
-	succeed(t, err)
+	check.NoError(t, err)
 	return home
 }
 
@@ -67,7 +67,7 @@ func TestApproval_IsRequiredByLocalRulesAlone(t *testing.T) {
 			})
 			home := c.open(t, node)
 			_, err := home.Refresh(t.Context())
-			succeed(t, err)
+			check.NoError(t, err)
 
 			attempt := func() govern.Decision {
 				call := callFromEvent(t, bashBefore("s", store.NewID(), askedCommand))

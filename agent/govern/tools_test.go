@@ -18,7 +18,7 @@ import (
 func newCall(t *testing.T, tool, input string) *policy.Call {
 	t.Helper()
 	v, err := policy.ParseInput([]byte(input))
-	succeed(t, err)
+	check.NoError(t, err)
 	return &policy.Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Dir: "/home/ada/shop"}
 }
 
@@ -32,7 +32,7 @@ func TestSignature_IsRequiredForToolDeclarations(t *testing.T) {
 	}
 
 	policy, err := h.Policy()
-	succeed(t, err, h.Sign(key, policy))
+	check.NoError(t, err, h.Sign(key, policy))
 	wantVerdict(t, h, "after it", newCall(t, "refund", `{"amount":21}`), effect.Allow)
 }
 
@@ -41,7 +41,7 @@ func writeToolDeclarations(t *testing.T, h *Home, tools effect.Declarations) {
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
 	policy.Tools = tools
-	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
+	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
 }
 
 func TestEvaluator_PrefersCentralDeclarations(t *testing.T) {
@@ -52,7 +52,7 @@ func TestEvaluator_PrefersCentralDeclarations(t *testing.T) {
 		"mcp__a__get_x": {Arguments: map[string]string{"text": "command"}},
 	})
 	active, err := h.Policy()
-	succeed(t, err)
+	check.NoError(t, err)
 
 	for tool, rule := range map[string]string{
 		"mcp__a__note":  "payment",
@@ -89,19 +89,19 @@ func TestApproval_DoesNotCoverChangedTool(t *testing.T) {
 	}
 
 	w, err := h.Approvals().PendingCall(callIDOf(h.Before(t.Context(), settle("5", "", "v1")).Approval))
-	succeed(t, err)
+	check.NoError(t, err)
 	approve(t, n, h, w, false)
 	operator, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.Approvals().NewStanding(w.Rule, w.RealProject, w.ToolVersion)
-	succeed(t, err1, err2)
+	check.NoError(t, err1, err2)
 	for _, amount := range []string{"5", "6"} { // the call's own approval, then a standing one
 		wantVerdict(t, h, "the same tool", settle(amount, "", "v1"), effect.Allow)
 		wantVerdict(t, h, "another definition", settle(amount, "", "v2"), effect.Deny)
 		wantVerdict(t, h, "another declaration", settle(amount, "other", "v1"), effect.Deny)
 		if amount == "5" {
-			succeed(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
+			check.NoError(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
 				r, err := operator.Approve(t.Context(), g, client.Operator(n.Operator))
-				succeed(t, err)
+				check.NoError(t, err)
 				return "", r.Err()
 			}))
 		}

@@ -42,7 +42,7 @@ type testRegion struct {
 func connectToRegion(t *testing.T, node *nodetest.Node) *testRegion {
 	t.Helper()
 	connection, err := client.New(client.Config{URLs: []string{node.URL}})
-	succeed(t, err)
+	check.NoError(t, err)
 	t.Cleanup(connection.Close)
 	return &testRegion{t: t, node: node, client: connection}
 }
@@ -54,25 +54,25 @@ func startRegionWithRules(t *testing.T, rules ...string) *testRegion {
 
 	text := "version: 4\ntools: {refund: {does: pays}}\nrules: [" + strings.Join(rules, ", ") + "]\n"
 	parsed, err := constitution.Parse([]byte(text))
-	succeed(t, err)
+	check.NoError(t, err)
 	region := connectToRegion(t, startRegion(t, func(document *federation.Document) {
 		document.Constitution.Rules = parsed.Rules
 		document.Constitution.Tools = parsed.Tools
 	}))
 
 	policy, err := region.client.Policy(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	canonical, err := region.client.DocumentText(t.Context(), policy.DocumentDigest)
-	succeed(t, err)
+	check.NoError(t, err)
 	region.document, err = federation.Parse(canonical)
-	succeed(t, err)
+	check.NoError(t, err)
 	return region
 }
 
 func (r *testRegion) newWorkstation() *Home {
 	home := newHome(r.t, r.node.URL)
 	_, err := home.Refresh(r.t.Context())
-	succeed(r.t, err)
+	check.NoError(r.t, err)
 	return home
 }
 
@@ -89,11 +89,11 @@ func (r *testRegion) newContainerThrough(network http.RoundTripper) *Home {
 		Region:   r.document.Regions[0].Name,
 		Document: r.document,
 	})
-	succeed(r.t, err)
+	check.NoError(r.t, err)
 	r.t.Cleanup(home.Store.Close)
 
 	_, err = home.Refresh(r.t.Context())
-	succeed(r.t, err)
+	check.NoError(r.t, err)
 	return home
 }
 
@@ -109,8 +109,8 @@ func (r *testRegion) findRequest(home *Home, id string) *wire.Request {
 
 func (r *testRegion) mustAccept(receipt *outcome.Receipt, err error) {
 	r.t.Helper()
-	succeed(r.t, err)
-	succeed(r.t, receipt.Err())
+	check.NoError(r.t, err)
+	check.NoError(r.t, receipt.Err())
 }
 
 func (r *testRegion) approve(home *Home, id string) {
@@ -137,7 +137,7 @@ func (r *testRegion) wantListed(home *Home, want ...string) {
 	defer func() { r.t.Logf("the region lists %q", got) }()
 	check.Eventually(r.t, check.Patience, fmt.Sprintf("the region lists %q", want), func() bool {
 		list, err := r.client.Calls("").List(r.t.Context(), wire.CallQuery{Agent: home.AgentID("bot")})
-		succeed(r.t, err)
+		check.NoError(r.t, err)
 		got = nil
 		for _, call := range list.Calls {
 			got = append(got, string(call.Verdict))
@@ -312,7 +312,7 @@ func TestRequest_ShowsArgumentsWithoutSecrets(t *testing.T) {
 	for home, amount := range map[*Home]int{workstation: 9000, container: 900} {
 		id := wantHeld(t, home, call(amount, leakedToken), "")
 		details, err := region.findRequest(home, id).Details()
-		succeed(t, err)
+		check.NoError(t, err)
 
 		shown := strings.Replace(string(details.Args), long, "LONG", 1)
 		isWhole := strings.Contains(shown, "LONG") && strings.Contains(shown, "9007199254740991")
@@ -364,7 +364,7 @@ func TestRequest_StaysPendingWhileRegionIsDown(t *testing.T) {
 	home := region.newWorkstation()
 	region.approve(home, wantHeld(t, home, refundOf(t, 700), ""))
 	region.approve(home, wantHeld(t, home, refundOf(t, 800), ""))
-	succeed(t, region.node.Down())
+	check.NoError(t, region.node.Down())
 
 	const silent = ". The region is not responding. Try again later."
 	id := wantHeld(t, home, refundOf(t, 900), silent)
@@ -380,7 +380,7 @@ func TestRequest_StaysPendingWhileRegionIsDown(t *testing.T) {
 	wantFinalDenial(t, home, newCall(t, "mail", `{}`), silent)
 	runCall(t, home, refundOf(t, 20))
 
-	succeed(t, region.node.Up(t.Context()))
+	check.NoError(t, region.node.Up(t.Context()))
 	region.approve(home, id)
 	runCall(t, home, refundOf(t, 900))
 	runCall(t, home, refundOf(t, 700))
@@ -469,10 +469,10 @@ func TestRequest_IsNotResentAfterRegionDeniesIt(t *testing.T) {
 	flush(t, home)
 
 	policy, err := region.client.Policy(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	off := effect.Rule{Name: "region/off", Decision: effect.Deny, Match: effect.Match{Tool: []string{"refund"}}}
 	replace, err := operate.ReplaceRegionRules(policy, &constitution.Layer{Rules: []effect.Rule{off}})
-	succeed(t, err)
+	check.NoError(t, err)
 	region.mustAccept(replace.Submit(t.Context(), region.client, client.Operator(region.node.Operator)))
 
 	call := refundOf(t, 900)
@@ -538,7 +538,7 @@ func TestGatewayThenSDK_ShareApprovalAndLimit(t *testing.T) {
 		forged.Arguments = arguments
 
 		var request approval.Request
-		succeed(t, json.Unmarshal(forged.Request, &request))
+		check.NoError(t, json.Unmarshal(forged.Request, &request))
 		request.Text = []byte(`{"amount":240}`)
 		forged.Request = homefile.Marshal(&request)
 

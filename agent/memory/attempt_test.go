@@ -15,17 +15,18 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestReview_PendingMemoryDetectsEditsAndExpires(t *testing.T) {
 	home := newHome(t)
 	requests := approval.NewManager(home)
 	attempt, err := New(home, "a", "/p").review(t.Context(), &client.Note{Scope: "team:a", Text: "quokka"})
-	succeed(t, err)
+	check.NoError(t, err)
 	pending, err := attempt.wait(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	w, err := requests.PendingCall(pending.PendingID)
-	succeed(t, err)
+	check.NoError(t, err)
 
 	stored, err := os.ReadFile(requests.PendingPath(w.ID))
 	if err != nil {
@@ -49,13 +50,13 @@ func TestReview_PendingMemoryDetectsEditsAndExpires(t *testing.T) {
 	}
 
 	w.ExpiresAt = time.Now()
-	succeed(t, homefile.WriteJSON(requests.PendingPath(w.ID), w, false))
+	check.NoError(t, homefile.WriteJSON(requests.PendingPath(w.ID), w, false))
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, _ = govern.New(home).Flush(ended) // it only tidies the home
 
-	succeed(t, filepath.WalkDir(home.Dir, func(path string, _ fs.DirEntry, err error) error {
+	check.NoError(t, filepath.WalkDir(home.Dir, func(path string, _ fs.DirEntry, err error) error {
 		if text, _ := os.ReadFile(path); bytes.Contains(text, []byte("quokka")) {
 			t.Errorf("%s keeps the text of an expired request", path)
 		}
@@ -66,7 +67,7 @@ func TestReview_PendingMemoryDetectsEditsAndExpires(t *testing.T) {
 func TestReview_ConditionReadsMemoryText(t *testing.T) {
 	home := newHome(t)
 	rules := `rules: [{name: notes, deny: {tool: memory}, when: 'args.text == "large"'}]`
-	succeed(t, os.WriteFile(home.Path(settings.FileRules), []byte(rules), homefile.FileMode))
+	check.NoError(t, os.WriteFile(home.Path(settings.FileRules), []byte(rules), homefile.FileMode))
 
 	for text, want := range map[string]bool{"small": true, "large": false} {
 		attempt, err := New(home, "a", "").review(t.Context(), &client.Note{Scope: "person", Text: text})

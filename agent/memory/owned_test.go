@@ -11,26 +11,19 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestMemory_OnlyPersonLinksProjects(t *testing.T) {
 	check.E2E(t)
 
 	node, workstation := startRegionWithHome(t)
 	desktop, err := homedir.Open(t.TempDir())
-	must(t, err)
-	must(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
+	check.NoError(t, err)
+	check.NoError(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
 
 	first, second := New(workstation, "a", "/shop"), New(desktop, "b", "/clone")
 	shared := mustRemember(t, first, Note{Text: "port 80"})
 	earlier := mustRemember(t, second, Note{Text: "tabs"})
 	scopes, err := first.ProjectScopes()
-	must(t, err)
+	check.NoError(t, err)
 
 	check.ErrorIs(t, second.Link(t.Context(), scopes[0]), errNotPerson)
 	if found, err := New(workstation, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
@@ -38,14 +31,14 @@ func TestMemory_OnlyPersonLinksProjects(t *testing.T) {
 	}
 	wantRecalled(t, second, "tabs")
 
-	must(t, OfPerson(desktop, "/clone").Link(t.Context(), scopes[0]))
+	check.NoError(t, OfPerson(desktop, "/clone").Link(t.Context(), scopes[0]))
 	mustRemember(t, second, Note{Text: "port 81", Replaces: shared.ID})
 	mustRemember(t, second, Note{Text: "spaces", Replaces: earlier.ID})
 	mustRemember(t, second, Note{Text: "new"})
 	wantRecalled(t, second, "new", "spaces", "port 81")
 	wantRecalled(t, first, "new", "port 81")
 
-	must(t, OfPerson(desktop, "/third").Link(t.Context(), "/clone"))
+	check.NoError(t, OfPerson(desktop, "/third").Link(t.Context(), "/clone"))
 	wantRecalled(t, New(desktop, "b", "/third"), "new", "port 81")
 }
 
@@ -77,7 +70,7 @@ func TestMemory_PersonReadsAndErasesMoreThanOnePage(t *testing.T) {
 	if len(owned) != count || owned[0].Text != "fact 0" {
 		t.Fatalf("the person owns %d memories (%v), want %d, oldest first", len(owned), err, count)
 	}
-	must(t, person.ForgetAll(t.Context(), owned))
+	check.NoError(t, person.ForgetAll(t.Context(), owned))
 	wantRecalled(t, person, "tabs")
 }
 

@@ -8,21 +8,15 @@ import (
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/test/kit/check"
 )
-
-func succeed(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // newOutbox returns an outbox whose node does not run. The tests with a region are in package govern.
 func newOutbox(t testing.TB) *Outbox {
 	t.Helper()
 	home, err := settings.Open(t.TempDir())
-	succeed(t, err)
-	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
+	check.NoError(t, err)
+	check.NoError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
 
 	records := store.New(home.Dir)
 	t.Cleanup(records.Close)
@@ -34,12 +28,12 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	o := newOutbox(t)
 	sub := o.newSubmitter(false)
 	defer sub.region.Close()
-	succeed(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.CloseSession(tx, tx.Turn("s"), "a.b", "s") }))
+	check.NoError(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.CloseSession(tx, tx.Turn("s"), "a.b", "s") }))
 
 	began := time.Now()
-	succeed(t, o.SubmitNow(t.Context()))
+	check.NoError(t, o.SubmitNow(t.Context()))
 	var pause store.Pause
-	succeed(t, o.store.View(func(tx *store.Tx) { pause = tx.Pauses()[""] }))
+	check.NoError(t, o.store.View(func(tx *store.Tx) { pause = tx.Pauses()[""] }))
 	if pause.Until.Before(began.Add(pauseUnreachable)) || time.Until(pause.Until) > pauseUnreachable {
 		t.Fatalf("the pause is %+v, want %v", pause, pauseUnreachable)
 	}
@@ -47,7 +41,7 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	// A pause of a year comes from a wrong clock.
 	for length, obeyed := range map[time.Duration]bool{PauseMax: true, 365 * 24 * time.Hour: false} {
 		pause.Until = time.Now().Add(length)
-		succeed(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
+		check.NoError(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
 
 		err := sub.submitAll(t.Context())
 		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // FuzzStandIn checks that the default constitution accepts the stand-in of any record.
@@ -34,12 +35,12 @@ func FuzzStandIn(f *testing.F) {
 
 		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.withoutCredentials(data)}}
 		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
-		succeed(t, err)
+		check.NoError(t, err)
 
 		fields := redact.Fields(replaced)
 		fields["session"] = "s"
 		step, err := pci.FromGo(fields)
-		succeed(t, err)
+		check.NoError(t, err)
 
 		verdict, err := fsm.EvaluateStep(toolcall.Context{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
 		if err != nil || verdict.Reason != "" {
@@ -62,12 +63,12 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 		step.Input = step.Attach(c.input)
 		step.Directories = step.Attach(c.folders)
 		data, err := pci.Parse(step.Step().Data, pci.Limits{})
-		succeed(t, err)
+		check.NoError(t, err)
 
 		fields := redact.Fields(data)
 		attachments := withholdRefusedAttachments(fields, data, step.Attachments)
 		signed, err := pci.FromGo(fields)
-		succeed(t, err)
+		check.NoError(t, err)
 		if named := attachment.DigestsIn(signed); len(attachments) != c.sent || len(named) != c.sent {
 			t.Errorf("%+v: %d texts are sent and %d are named", c, len(attachments), len(named))
 		}

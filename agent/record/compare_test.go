@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestCompare_DetectsApprovalAddedToLog(t *testing.T) {
@@ -22,7 +23,7 @@ func TestCompare_DetectsApprovalAddedToLog(t *testing.T) {
 		line := map[string]any{"id": record.ID, "digest": logDigest(home.Settings, record)}
 		meta := map[string]any{"log": line, "awaits": c.awaits}
 		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
-		succeed(t, err)
+		check.NoError(t, err)
 
 		if got := New(home).Compare(record, LoggedIn(data)); got != c.differs {
 			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)

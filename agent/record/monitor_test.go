@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestIsRed(t *testing.T) {
@@ -58,7 +59,7 @@ func TestObserve_DetectsRepeatsAndReverts(t *testing.T) {
 	var seen store.Turn
 	add := func(input, output string) string {
 		in, err := policy.ParseInput([]byte(input))
-		succeed(t, err)
+		check.NoError(t, err)
 		return observe(&policy.Call{Input: in}, Result{Output: []byte(output)}).addTo(&seen)
 	}
 

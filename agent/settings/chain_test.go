@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/histories"
 )
 
@@ -138,8 +139,8 @@ func (v fakeVoter) origin() *origin {
 func newJoinedHome(t *testing.T, v fakeVoter) *Home {
 	t.Helper()
 	home := newSignedHome(t)
-	succeed(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
-	succeed(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
+	check.NoError(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
+	check.NoError(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
 	return home
 }
 
@@ -147,7 +148,7 @@ func refresh(t *testing.T, home *Home, from fakeVoter) *Policy {
 	t.Helper()
 	home.shared.region = &http.Client{Transport: from}
 	reported, err := home.Refresh(t.Context())
-	succeed(t, err)
+	check.NoError(t, err)
 	return reported
 }
 
@@ -161,9 +162,9 @@ func namesOf(rules []effect.Rule) string {
 
 func policyOf(t *testing.T, home *Home) *Policy {
 	t.Helper()
-	succeed(t, home.Reload())
+	check.NoError(t, home.Reload())
 	policy, err := home.Policy()
-	succeed(t, err)
+	check.NoError(t, err)
 	return policy
 }
 
@@ -171,7 +172,7 @@ func policyOf(t *testing.T, home *Home) *Policy {
 func wantRules(t *testing.T, home *Home, when, want string) {
 	t.Helper()
 	restarted, err := Open(home.Dir)
-	succeed(t, err)
+	check.NoError(t, err)
 
 	for name, process := range map[string]*Home{"running": home, "new": restarted} {
 		if policy := policyOf(t, process); namesOf(policy.Rules) != want || policy.Floor != nil {
@@ -285,21 +286,21 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).origin(),
 		home.Glob(dirChains, "*", fileHead)[0]: forged,
 	} {
-		succeed(t, homefile.WriteJSON(path, content, false))
+		check.NoError(t, homefile.WriteJSON(path, content, false))
 		wantRules(t, home, "after an edit of "+filepath.Base(path), want)
-		succeed(t, os.Remove(path))
+		check.NoError(t, os.Remove(path))
 		wantRules(t, home, "without "+filepath.Base(path), want)
 	}
 
-	succeed(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(chainsOutside(home.Dir)))
+	check.NoError(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(chainsOutside(home.Dir)))
 	refresh(t, home, first)
 	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
 }
 
 func TestOpenStandalone_AlwaysEnforces(t *testing.T) {
 	home, err := OpenStandalone(t.TempDir(), Standalone{Region: "a", Document: bootstrapRegion().federation.Document})
-	succeed(t, err)
-	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))
+	check.NoError(t, err)
+	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
 	if home.Config.Mode != Enforce {
 		t.Errorf("after an edit of its configuration, the mode is %s, want %s", home.Config.Mode, Enforce)
 	}
@@ -310,7 +311,7 @@ func FuzzChain(f *testing.F) {
 	first := bootstrapRegion()
 	now := first.withAmendment("ada", onlyRule("second")).withLayer("ada", "own")
 	begun, err := newChain(first.origin())
-	succeed(f, err)
+	check.NoError(f, err)
 
 	signed := head{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
 	f.Add([]byte(homefile.Marshal(signed)), now.responses["/v1/federation/adoptions/2"])
@@ -320,7 +321,7 @@ func FuzzChain(f *testing.F) {
 			return
 		}
 		folder := t.TempDir()
-		succeed(t, os.WriteFile(filepath.Join(folder, adoptionFile(2)), adoption, homefile.FileMode))
+		check.NoError(t, os.WriteFile(filepath.Join(folder, adoptionFile(2)), adoption, homefile.FileMode))
 
 		next, _ := begun.follow(t.Context(), claimed, chainFolder(folder))
 		for _, rule := range next.policy.Rules {
@@ -357,7 +358,7 @@ func TestChain_RecoveryKeyCannotRemoveTrustedRegion(t *testing.T) {
 func TestChain_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
 		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
-		succeed(t, err)
+		check.NoError(t, err)
 		got, err := begun.follow(t.Context(), head{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
 
 		want, wantErr := c.Last, error(nil)

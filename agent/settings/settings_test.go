@@ -11,23 +11,17 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
-
-func succeed(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // newSignedHome returns a home whose approver has signed the defaults.
 func newSignedHome(t *testing.T) *Home {
 	t.Helper()
 	t.Setenv("HOME", t.TempDir())
 	home, err := Open(t.TempDir())
-	succeed(t, err)
-	succeed(t, homefile.WriteDurably(home.ApproverPath(), []byte("encrypted")), home.Reload())
-	succeed(t, home.Sign(fsmtest.Key("approver"), nil))
+	check.NoError(t, err)
+	check.NoError(t, homefile.WriteDurably(home.ApproverPath(), []byte("encrypted")), home.Reload())
+	check.NoError(t, home.Sign(fsmtest.Key("approver"), nil))
 	return home
 }
 
@@ -35,7 +29,7 @@ func TestCurrent_IsSharedUntilFileChanges(t *testing.T) {
 	home := newSignedHome(t)
 	current := func() *Settings {
 		now, err := home.Current()
-		succeed(t, err)
+		check.NoError(t, err)
 		return now
 	}
 
@@ -55,7 +49,7 @@ func TestCurrent_IsSharedUntilFileChanges(t *testing.T) {
 		}
 
 		data, _ := os.ReadFile(home.Path(file))
-		succeed(t, homefile.WriteDurably(home.Path(file), append(data, '\n')))
+		check.NoError(t, homefile.WriteDurably(home.Path(file), append(data, '\n')))
 		if current() == before {
 			t.Errorf("after a change of %s, the settings are shared, want them read again", file)
 		}
@@ -65,22 +59,22 @@ func TestCurrent_IsSharedUntilFileChanges(t *testing.T) {
 func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
 	home := newSignedHome(t)
 	other, err := pci.GenerateKey()
-	succeed(t, err, homefile.WriteDurably(home.ApproverPath(), []byte("another")))
-	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))
+	check.NoError(t, err, homefile.WriteDurably(home.ApproverPath(), []byte("another")))
+	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
 	if err := home.Sign(other, nil, SettingMode, SettingApprover); !errors.Is(err, ErrOtherApprover) {
 		t.Errorf("signing with another key: %v, want %v", err, ErrOtherApprover)
 	}
 
 	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.found, Rules: DefaultPolicy()})
 	signature, err := other.Sign(append([]byte(signedDomain), data...))
-	succeed(t, err)
+	check.NoError(t, err)
 	public := other.Public()
 	for _, claimed := range [][]byte{public[:], home.signed.file.Key} {
 		forged := signedFile{Key: claimed, Signed: data, Signature: signature[:]}
-		succeed(t, homefile.WriteJSON(home.Path(fileSigned), forged, false))
+		check.NoError(t, homefile.WriteJSON(home.Path(fileSigned), forged, false))
 
 		again, err := Open(home.Dir)
-		succeed(t, err)
+		check.NoError(t, err)
 		if again.Config.Mode != Enforce {
 			t.Errorf("with the signature of another key, the mode is %s, want %s", again.Config.Mode, Enforce)
 		}

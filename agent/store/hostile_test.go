@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func wantRepair(t *testing.T, s *Store) {
@@ -15,7 +16,7 @@ func wantRepair(t *testing.T, s *Store) {
 	if loss, err := Repair(s.dir); loss == "" || err != nil {
 		t.Fatalf("the repair says %q (%v), want that it replaces the store", loss, err)
 	}
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 }
 
 func TestRepair_ReplacesStoreWithUnreadableTurn(t *testing.T) {
@@ -39,7 +40,7 @@ func TestRepair_ReplacesStoreWithChangedSchema(t *testing.T) {
 		"DROP TABLE log",
 	} {
 		s := openStore(t, t.TempDir())
-		succeed(t, s.Update(t.Context(), addItem))
+		check.NoError(t, s.Update(t.Context(), addItem))
 		agent := openStore(t, s.dir)
 		mustUpdate(t, agent, func(tx *Tx) { tx.exec(statement) })
 		agent.Close()
@@ -53,37 +54,37 @@ func TestRepair_ReplacesStoreWithChangedSchema(t *testing.T) {
 
 func TestRepair_ReplacesStoreWithDamagedIndex(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	mustUpdate(t, s, func(tx *Tx) { succeed(t, tx.AddItem(&Item{Agent: "quokka"})) })
+	mustUpdate(t, s, func(tx *Tx) { check.NoError(t, tx.AddItem(&Item{Agent: "quokka"})) })
 	s.Close()
 
 	// The page of the index follows that of its table.
 	data, err := os.ReadFile(s.path())
-	succeed(t, err)
+	check.NoError(t, err)
 	data[bytes.LastIndex(data, []byte("quokka"))]++
-	succeed(t, os.WriteFile(s.path(), data, homefile.FileMode))
+	check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
 
 	wantRepair(t, s)
 }
 
 func TestStore_FailsIfJournalIsPipe(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 	s.Close()
 
-	succeed(t, syscall.Mkfifo(s.path()+suffixJournal, homefile.FileMode))
+	check.NoError(t, syscall.Mkfifo(s.path()+suffixJournal, homefile.FileMode))
 	if s.View(func(*Tx) {}) == nil || s.Update(t.Context(), addItem) == nil {
 		t.Error("a transaction succeeded with a pipe as its journal, want an error")
 	}
 
-	succeed(t, os.Remove(s.path()+suffixJournal))
+	check.NoError(t, os.Remove(s.path()+suffixJournal))
 	wantItems(t, s, 1)
 }
 
 func TestStore_ReconnectsIfSharedMemoryIsDeleted(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	succeed(t, s.Update(t.Context(), addItem))
-	succeed(t, os.Remove(s.path()+suffixShared))
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
+	check.NoError(t, os.Remove(s.path()+suffixShared))
+	check.NoError(t, s.Update(t.Context(), addItem))
 
 	if homefile.Missing(s.path() + suffixShared) {
 		t.Error("the store still uses the deleted file, want one that other processes share")

@@ -14,14 +14,8 @@ import (
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/test/kit/check"
 )
-
-func succeed(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func openStore(t *testing.T, dir string) *Store {
 	s := New(dir)
@@ -31,7 +25,7 @@ func openStore(t *testing.T, dir string) *Store {
 
 func mustUpdate(t *testing.T, s *Store, do func(*Tx)) {
 	t.Helper()
-	succeed(t, s.Update(t.Context(), func(tx *Tx) error {
+	check.NoError(t, s.Update(t.Context(), func(tx *Tx) error {
 		do(tx)
 		return nil
 	}))
@@ -42,7 +36,7 @@ func addItem(tx *Tx) error { return tx.AddItem(&Item{Agent: "a", Serial: tx.Next
 func wantItems(t *testing.T, s *Store, count int) {
 	t.Helper()
 	var items []*Item
-	succeed(t, s.View(func(tx *Tx) { items = slices.Collect(tx.Items()) }))
+	check.NoError(t, s.View(func(tx *Tx) { items = slices.Collect(tx.Items()) }))
 	if len(items) != count {
 		t.Fatalf("the outbox has %d items, want %d", len(items), count)
 	}
@@ -59,7 +53,7 @@ func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
 		first := openStore(t, dir)
 		if sharedFolder {
 			mustUpdate(t, first, func(*Tx) {})
-			succeed(t, first.conn.configure(true))
+			check.NoError(t, first.conn.configure(true))
 		}
 
 		const processes, goroutines = 3, 5
@@ -90,7 +84,7 @@ func TestUpdate_IsBusyOnlyDuringAnotherWrite(t *testing.T) {
 
 	const writes = 32
 	for range writes {
-		succeed(t, s.Update(ended, addItem))
+		check.NoError(t, s.Update(ended, addItem))
 	}
 	wantItems(t, s, writes)
 
@@ -112,7 +106,7 @@ func TestUpdate_RollsBackOnError(t *testing.T) {
 		}
 	}
 
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 	wantItems(t, s, 1)
 }
 
@@ -122,18 +116,18 @@ func TestSync_IsSharedByCommits(t *testing.T) {
 	commitTwo := func() {
 		for range 2 {
 			_, err := s.commit(t.Context(), addItem)
-			succeed(t, err)
+			check.NoError(t, err)
 		}
 	}
 	failingSync := func(number uint64) error {
 		wal := s.path() + suffixWAL
-		succeed(t, os.Rename(wal, wal+".away"), os.Mkdir(wal, homefile.DirMode))
-		defer func() { succeed(t, os.Remove(wal), os.Rename(wal+".away", wal)) }()
+		check.NoError(t, os.Rename(wal, wal+".away"), os.Mkdir(wal, homefile.DirMode))
+		defer func() { check.NoError(t, os.Remove(wal), os.Rename(wal+".away", wal)) }()
 		return s.sync(number)
 	}
 
 	commitTwo()
-	succeed(t, s.sync(1))
+	check.NoError(t, s.sync(1))
 	if err := failingSync(2); err != nil {
 		t.Errorf("the second commit got %v, want that it needs no sync of its own", err)
 	}
@@ -143,7 +137,7 @@ func TestSync_IsSharedByCommits(t *testing.T) {
 	if fourth := s.sync(4); !errors.Is(third, ErrNotSynced) || !errors.Is(fourth, ErrNotSynced) {
 		t.Errorf("a failed sync gave its commits %v and %v, want %v", third, fourth, ErrNotSynced)
 	}
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 }
 
 // TestStore_SurvivesTornWriteAheadLog copies the files as a crash within the second transaction may leave them.
@@ -151,25 +145,25 @@ func TestStore_SurvivesTornWriteAheadLog(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	read := func(suffix string) []byte {
 		data, err := os.ReadFile(s.path() + suffix)
-		succeed(t, err)
+		check.NoError(t, err)
 		return data
 	}
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 	committed := len(read(suffixWAL))
-	succeed(t, s.Update(t.Context(), addItem))
+	check.NoError(t, s.Update(t.Context(), addItem))
 
 	wal := read(suffixWAL)
 	for _, size := range []int{committed + 1, (committed + len(wal)) / 2, len(wal) - 1} {
 		crashed := openStore(t, t.TempDir())
-		succeed(t, os.WriteFile(crashed.path(), read(""), homefile.FileMode))
-		succeed(t, os.WriteFile(crashed.path()+suffixWAL, wal[:size], homefile.FileMode))
+		check.NoError(t, os.WriteFile(crashed.path(), read(""), homefile.FileMode))
+		check.NoError(t, os.WriteFile(crashed.path()+suffixWAL, wal[:size], homefile.FileMode))
 		wantItems(t, crashed, 1)
 	}
 }
 
 func TestRepair_KeepsDamagedFile(t *testing.T) {
 	s := openStore(t, t.TempDir())
-	succeed(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
+	check.NoError(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
 	if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
 		t.Errorf("writing to garbage: %v, want %v", err, ErrDamaged)
 	}
@@ -183,7 +177,7 @@ func TestRepair_KeepsDamagedFile(t *testing.T) {
 		if err != nil || (loss != "") != (items == 0) || len(kept) != 1 {
 			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
 		}
-		succeed(t, s.Update(t.Context(), addItem))
+		check.NoError(t, s.Update(t.Context(), addItem))
 	}
 }
 
@@ -193,7 +187,7 @@ func TestScrub_RemovesDeletedDataFromDisk(t *testing.T) {
 	mustUpdate(t, s, func(tx *Tx) {
 		for i := range calls {
 			text := homefile.Marshal(strings.Repeat("quokka", 1+i*i%900))
-			succeed(t, tx.AddItem(&Item{Step: Step{Data: text}}))
+			check.NoError(t, tx.AddItem(&Item{Step: Step{Data: text}}))
 			tx.PutPending(Pending{Key: strconv.Itoa(i), Call: text})
 			tx.PutPending(Pending{Key: strconv.Itoa(i), Record: "runs"})
 			tx.PutChain(strconv.Itoa(i), text)
@@ -208,7 +202,7 @@ func TestScrub_RemovesDeletedDataFromDisk(t *testing.T) {
 			tx.PutChain(strconv.Itoa(i), []byte("tip"))
 		}
 	})
-	succeed(t, s.Scrub(t.Context()))
+	check.NoError(t, s.Scrub(t.Context()))
 
 	for _, suffix := range []string{"", suffixWAL} {
 		if data, err := os.ReadFile(s.path() + suffix); err != nil || bytes.Contains(data, []byte("quokka")) {
@@ -264,7 +258,7 @@ func TestReadLog(t *testing.T) {
 	read(10)
 
 	// The new store has another line at the cursor, and a damaged one.
-	succeed(t, os.Remove(s.path()))
+	check.NoError(t, os.Remove(s.path()))
 	s.Log(&LogLine{ID: "c"})
 	s.Log(&LogLine{ID: "d"})
 	mustUpdate(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
@@ -283,7 +277,7 @@ func TestRecords_JoinsLinesAcrossPages(t *testing.T) {
 
 	var got []string
 	for record, err := range s.Records() {
-		succeed(t, err)
+		check.NoError(t, err)
 		got = append(got, record.Command, record.Proofs[0].To, strconv.Itoa(len(record.Proofs)))
 	}
 	if want := []string{"ls", "0", strconv.Itoa(linesAtATime)}; !slices.Equal(got, want) {
@@ -297,11 +291,11 @@ func TestSync_FailureEmptiesWriteAheadLog(t *testing.T) {
 		tx.Sync()
 		return addItem(tx)
 	}
-	succeed(t, s.Update(t.Context(), addDurably))
+	check.NoError(t, s.Update(t.Context(), addDurably))
 	s.failed = s.synced
 	s.syncErr = ErrNotSynced
 
-	succeed(t, s.Update(t.Context(), addDurably))
+	check.NoError(t, s.Update(t.Context(), addDurably))
 	log, err := os.ReadFile(s.path() + suffixWAL)
 	if err != nil || len(log) > 0 {
 		t.Errorf("after a failed sync and a commit, the write-ahead log has %d bytes (%v), want none", len(log), err)
