@@ -307,7 +307,7 @@ func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
 	check.NoError(t, err)
 
 	for i := range approval.PendingMax + 2 {
-		request := h.Approvals().NewRequest(h.NewAttempt(t, newCall(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
+		request := h.Approvals().NewRequest(newAttempt(t, h, newCall(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
 		request.AgentID = h.AgentID("bot")
 		request.ExpiresAt = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)

@@ -102,7 +102,7 @@ func TestGatewayThenSDK_ForgedPendingCallMovesNoApproval(t *testing.T) {
 		refundInConversation(t, "alice", "eve"):   false,
 		refundInConversation(t, "eve", "alice"):   false,
 	} {
-		att := home.NewAttempt(t, call)
+		att, inquiry := newInquiry(t, home, call)
 		updateStore(t, home, func(tx *store.Tx) {
 			forged := decodePendingCalls(t, tx.PendingOffered("refund"))[0]
 			forged.Record = store.NewID()
@@ -111,7 +111,7 @@ func TestGatewayThenSDK_ForgedPendingCallMovesNoApproval(t *testing.T) {
 			forgePendingCall(tx, forged)
 		})
 
-		if got := sharesApproval(t, home, att); got != want {
+		if got := sharesApproval(t, att, inquiry); got != want {
 			t.Errorf("%s with %s shares the approval: %v, want %v", call.Conversation, call.Context.Canonical(), got, want)
 		}
 	}

@@ -4,17 +4,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 )
 
 // These give the external tests single steps of a decision. They need an integration, which imports this package.
 
-const (
-	ReportHint   = reportHint
-	UnsignedHint = unsignedHint
-)
+const UnsignedHint = unsignedHint
 
 func DecideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decision {
 	return decideOnFault(call, ruled, fault)
@@ -38,15 +34,4 @@ func (g *Governor) NewAttempt(t testing.TB, call *policy.Call) *record.Attempt {
 func (g *Governor) AfterFault(t testing.TB, att *record.Attempt, fault error) Decision {
 	t.Helper()
 	return g.mustCurrent(t).afterFault(t.Context(), att, fault)
-}
-
-func (g *Governor) Covers(t testing.TB, scope policy.Scope, call *policy.Call) bool {
-	t.Helper()
-	p := g.mustCurrent(t)
-	return p.evaluator.Covers(scope, call, p.factsOf(call))
-}
-
-func (g *Governor) Gate(t testing.TB) *approval.Gate {
-	t.Helper()
-	return g.mustCurrent(t).gate
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -414,9 +415,46 @@ func forgePendingCall(tx *store.Tx, call *record.Pending) {
 }
 
 // sharesApproval reports whether an attempt may use the approval of another integration's call.
-func sharesApproval(t testing.TB, h *Home, att *record.Attempt) bool {
+func sharesApproval(t testing.TB, att *record.Attempt, inquiry *approval.Inquiry) bool {
 	t.Helper()
-	response, err := h.Gate(t).Inquiry(att).Resolve(t.Context())
+	response, err := inquiry.Resolve(t.Context())
 	check.NoError(t, err)
 	return response.Verdict == effect.Allow || att.Shares != ""
+}
+
+// newAttempt evaluates a tool call and returns its attempt, but neither decides nor stores it. A test forges rows of
+// the store from it, as an agent could. The evaluation knows nothing of the conversation's earlier calls and results.
+func newAttempt(t testing.TB, h *Home, call *policy.Call) *record.Attempt {
+	t.Helper()
+	att, _ := newInquiry(t, h, call)
+	return att
+}
+
+// newInquiry is [NewAttempt] that also returns the attempt's inquiry at the gate of the home's governor.
+func newInquiry(t testing.TB, h *Home, call *policy.Call) (*record.Attempt, *approval.Inquiry) {
+	t.Helper()
+	active, err := h.Settings.Current()
+	check.NoError(t, err)
+	rules, err := active.Policy()
+	check.NoError(t, err)
+
+	evaluator := policy.NewEvaluator(rules)
+	call = evaluator.Declare(call)
+	ruled := evaluator.Evaluate(call, factsOf(h, call))
+
+	review, err := h.Review(t.Context(), call)
+	check.NoError(t, err)
+	att := review.Attempt(ruled, func(line *store.LogLine) { *line = *record.NewToolLine(call, ruled, time.Now()) })
+	att.DigestInput()
+	return att, review.Inquiry()
+}
+
+// factsOf returns the facts of a call in a conversation without a history.
+func factsOf(h *Home, call *policy.Call) *policy.Facts {
+	return &policy.Facts{
+		Own:     h.Dir,
+		Project: settings.ProjectOf(call.Dir),
+		Who:     h.Outbox().Who(h.AgentID(call.Agent)),
+		Now:     time.Now(),
+	}
 }

@@ -213,7 +213,10 @@ func TestEarlier_FailsClosed(t *testing.T) {
 			t.Errorf("%s: %+v, want the reason %q", name, got, c.says)
 		}
 	}
+}
 
+func TestFault_DeniesReadThatLaterRulesMustSee(t *testing.T) {
+	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
 	current := newOfflineHomeWithRules(t, rule)
 	read := current.NewAttempt(t, callWithID(t, "1", "Read", `{"file_path":"inbox.txt"}`))
 	if got := current.AfterFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {

@@ -259,7 +259,7 @@ func TestLayers_OnlyConstitutionMakesViolation(t *testing.T) {
 	h := newOfflineHomeWithRules(t, "  - {name: mine, deny: {tool: Bash}}")
 
 	for text, want := range map[string]bool{"ls": false, deniedCommand: true} {
-		got := h.NewAttempt(t, bashCall(t, text)).Ruling
+		got := newAttempt(t, h, bashCall(t, text)).Ruling
 		if got.Verdict != effect.Deny || got.Forbidden != want {
 			t.Errorf("%s gets %s by %s, a violation: %v; want %v", text, got.Verdict, got.Rule, got.Forbidden, want)
 		}

@@ -204,7 +204,7 @@ func TestBefore_IgnoresForgedStoredVerdict(t *testing.T) {
 	h := newOfflineHome(t)
 	for _, command := range []string{deniedCommand, askedCommand} {
 		c := shellCall(t, "t1", command)
-		forged := h.NewAttempt(t, c)
+		forged := newAttempt(t, h, c)
 		forged.Pending.Session = "approved"
 		check.NoError(t, record.New(h.Home).StoreToolCall(t.Context(), forged, effect.Allow, ""))
 

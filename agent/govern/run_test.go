@@ -370,7 +370,9 @@ func TestOnlyReads(t *testing.T) {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
 		}
 	}
+}
 
+func TestFault_AdvisesFreeingDiskSpace(t *testing.T) {
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	e := callFromEvent(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)

@@ -66,6 +66,7 @@ func wantVerdict(t *testing.T, h *Home, when string, c *policy.Call, want effect
 func TestStandingApproval_CoversOnlyItsProject(t *testing.T) {
 	h := newHome(t)
 	shop, _ := makeTwoProjects(t)
+	evaluator := policy.NewEvaluator(settings.DefaultPolicy())
 	for _, c := range []struct {
 		rule, command string
 		covered       bool
@@ -128,7 +129,8 @@ func TestStandingApproval_CoversOnlyItsProject(t *testing.T) {
 		s, err := h.Approvals().NewStanding(c.rule, shop, "")
 		check.NoError(t, err)
 		scope := policy.Scope{Rule: s.Rule, Match: s.Match, Project: s.Project}
-		if h.Covers(t, scope, commandIn(t, "a", shop, c.command)) != c.covered {
+		call := commandIn(t, "a", shop, c.command)
+		if evaluator.Covers(scope, call, factsOf(h, call)) != c.covered {
 			t.Errorf("%s covers %.80s: %t, want %t", c.rule, c.command, !c.covered, c.covered)
 		}
 	}

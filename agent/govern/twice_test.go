@@ -114,7 +114,7 @@ func TestTwoIntegrations_SecondIgnoresForgedPendingCall(t *testing.T) {
 	wantVerdict(t, h, "a signed approval needs no click", hook, effect.Allow)
 	hook.CanAsk = false
 	wantVerdict(t, reopen(t, h), "the same integration after a restart", hook, effect.Deny)
-	first, err := record.New(h.Home).FirstIntegration(h.NewAttempt(t, second))
+	first, err := record.New(h.Home).FirstIntegration(newAttempt(t, h, second))
 	check.NoError(t, err)
 	for name, edit := range map[string]func(*policy.Call){
 		"id":    func(c *policy.Call) { c.ID = "other" },
@@ -123,7 +123,7 @@ func TestTwoIntegrations_SecondIgnoresForgedPendingCall(t *testing.T) {
 	} {
 		c, forged := *second, *first
 		edit(&c)
-		own := h.NewAttempt(t, &c).Pending
+		own := newAttempt(t, h, &c).Pending
 		forged.Input, forged.Tool, forged.Key = own.Input, own.Tool, own.Key
 		forged.Record = "forged"
 		updateStore(t, h, func(tx *store.Tx) { forgePendingCall(tx, &forged) })

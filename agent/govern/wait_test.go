@@ -531,7 +531,7 @@ func TestGatewayThenSDK_ShareApprovalAndLimit(t *testing.T) {
 	// An agent writes that the gateway has passed another amount.
 	larger := *refundOf(t, 240)
 	larger.Event = policy.EventGateway
-	arguments := service.NewAttempt(t, &larger).Pending.Arguments
+	arguments := newAttempt(t, service, &larger).Pending.Arguments
 	updateStore(t, service, func(tx *store.Tx) {
 		forged := decodePendingCalls(t, tx.PendingOffered("refund"))[0]
 		forged.Record = "forged"
@@ -545,8 +545,8 @@ func TestGatewayThenSDK_ShareApprovalAndLimit(t *testing.T) {
 		forged.Data.Amounts["amount"] = 240 * effect.AmountUnit
 		forgePendingCall(tx, forged)
 	})
-	forgedFor := program.NewAttempt(t, typed("refund", 240))
-	if sharesApproval(t, program, forgedFor) {
+	forgedFor, inquiry := newInquiry(t, program, typed("refund", 240))
+	if sharesApproval(t, forgedFor, inquiry) {
 		t.Error("a forged pending call lets another amount share the approval")
 	}
 

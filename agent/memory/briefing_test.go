@@ -77,6 +77,7 @@ func TestBriefing_QuotesLastDenials(t *testing.T) {
 func TestMemory_BriefingHasLatestNotes(t *testing.T) {
 	check.E2E(t)
 
+	const notesMax, noteTextBytesMax = 5, 400 // as in package memory
 	_, home := startRegionWithHome(t)
 	shop, other := t.TempDir(), t.TempDir()
 	remember := func(folder, scope, text string) string {
@@ -93,7 +94,16 @@ func TestMemory_BriefingHasLatestNotes(t *testing.T) {
 
 	wantNotes := func(has, lacks []string) {
 		t.Helper()
-		notes := New(home, "claude-code", shop).latestNotes(t.Context())
+
+		// On a slow machine, a briefing does not wait for its notes.
+		var notes []string
+		check.Eventually(t, check.Patience, "a briefing with notes", func() bool {
+			briefing, err := New(home, "claude-code", shop).Brief(t.Context())
+			check.NoError(t, err)
+			notes = strings.Split(briefing.ForAgent, "\n- ")[1:] // the heading comes first
+			return len(notes) > 0
+		})
+
 		text := fmt.Sprint(notes)
 		for i, part := range append(has, lacks...) {
 			if len(notes) != notesMax || strings.Contains(text, part) != (i < len(has)) {

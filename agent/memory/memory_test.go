@@ -54,7 +54,7 @@ func wantRecalled(t *testing.T, s *Store, want ...string) {
 		got = append(got, m.Text)
 	}
 	if err != nil || strings.Join(got, "|") != strings.Join(want, "|") {
-		t.Errorf("recall in %s: %q, %v; want %q", s.folder, got, err, want)
+		t.Errorf("recall: %q, %v; want %q", got, err, want)
 	}
 }
 
@@ -83,7 +83,9 @@ func TestMemory_IsolatesProjects(t *testing.T) {
 
 	wantRecalled(t, work, "port 81", "tabs")
 	wantRecalled(t, private, "tabs")
-	_, recalled := private.Recall(t.Context(), "port", 0, "project:"+OfPerson(home, "").projectName(work.folder))
+	workScopes, err := work.ProjectScopes()
+	check.NoError(t, err)
+	_, recalled := private.Recall(t.Context(), "port", 0, workScopes[0])
 	_, replaced := private.Remember(t.Context(), Note{Text: "x", Replaces: next.ID})
 	if forgot := private.Forget(t.Context(), next.ID); recalled == nil || replaced == nil || forgot == nil {
 		t.Errorf("from another project: recall %v, replace %v, forget %v; want three errors",
@@ -189,11 +191,11 @@ func TestMemory_TeamScopeRequiresApproval(t *testing.T) {
 
 	s, colleague := New(home, "a", "/p"), New(home, "b", "/q")
 	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
-	for _, store := range []*Store{s, colleague} {
+	for agent, store := range map[string]*Store{"a": s, "b": colleague} {
 		if _, err := store.Remember(t.Context(), note); err == nil || !strings.Contains(err.Error(), "bizra agent teams") {
 			t.Fatalf("outside of the team: %v, want how to get into it", err)
 		}
-		accepted(operate.SetTeams(home.AgentID(store.agent), []string{"other", "shop"}).Submit(t.Context(), region, operator))
+		accepted(operate.SetTeams(home.AgentID(agent), []string{"other", "shop"}).Submit(t.Context(), region, operator))
 	}
 
 	request := func(note Note) *wire.Request {
@@ -240,8 +242,6 @@ func TestMemory_TeamScopeRequiresApproval(t *testing.T) {
 }
 
 func TestQuote(t *testing.T) {
-	check.E2E(t)
-
 	got := Quote(wire.Memory{
 		ID:     strings.Repeat("0", 64),
 		Scope:  "project:x",

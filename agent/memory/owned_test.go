@@ -25,7 +25,9 @@ func TestMemory_OnlyPersonLinksProjects(t *testing.T) {
 	scopes, err := first.ProjectScopes()
 	check.NoError(t, err)
 
-	check.ErrorIs(t, second.Link(t.Context(), scopes[0]), errNotPerson)
+	if err := second.Link(t.Context(), scopes[0]); err == nil || !strings.Contains(err.Error(), "only the user can") {
+		t.Fatalf("an agent that links its project gets %v, want that only the user can", err)
+	}
 	if found, err := New(workstation, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
 		t.Errorf("an agent that names another folder gets %+v, want an error", found)
 	}
