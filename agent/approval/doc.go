@@ -7,4 +7,6 @@
 // stores a copy on the workstation, where the arguments usually stay.
 //
 // The package never holds the approver's key. Package policy determines which calls require approval.
+//
+// Most tests of this package need a region, and are in agent/integration.
 package approval

@@ -7,5 +7,6 @@
 // agent received.
 //
 // The package defines the order of these steps and how failures are handled. It sees only reported calls, so it cannot
-// stop an agent that conceals its actions.
+// stop an agent that conceals its actions. The tests of each step are in its package, and those that need a region are
+// in agent/integration.
 package govern

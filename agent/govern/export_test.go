@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 )
 
-// These give the external tests single steps of a decision. They need an integration, which imports this package.
+// These give the external tests single steps of a decision. They use package governtest, which imports this package.
 
 const UnsignedHint = unsignedHint
 

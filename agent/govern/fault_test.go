@@ -1,117 +1,135 @@
 package govern_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestBefore_LogsItsVerdictOnFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each time, the log must have
-// the answer that the agent got, and the next call must be whole. In the end, log and ledger must agree.
-func TestBefore_LogsItsVerdictOnFullDisk(t *testing.T) {
-	check.E2E(t)
-	if !check.InOwnProcess(t) {
-		return
-	}
-
-	node := startRegion(t)
-	h := newManualHome(t, node.URL)
-	runCall(t, h, shellCall(t, "first", "ls"))
-	want := []string{"ls:allow:done"}
-	check.NoError(t, node.Down()) // it writes to files too
-
-	for room, verdict := int64(0), effect.Deny; verdict == effect.Deny; room += 750 { // less than a page of the store
-		wal, err := os.Stat(h.Path(store.File + "-wal"))
-		check.NoError(t, err)
-		call := shellCall(t, store.NewID(), "go test")
-		other := reopen(t, h)
-		outboxLen(t, other) // while another process has the store open, no checkpoint makes room
-
-		makeRoom := check.LimitFiles(t, wal.Size()+room)
-		verdict = h.Before(t.Context(), call).Verdict
-		makeRoom()
-
-		if verdict == effect.Allow {
-			check.NoError(t, h.After(t.Context(), call, govern.Result{}))
-			want = append(want, "go test:allow:done")
-		} else {
-			want = append(want, "go test:deny:")
+// TestFault_AllowsOnlyReads: if the hook fails, it must deny calls that change something, and say what to do. Calls that only read may
+// run, so that the agent can help.
+func TestFault_AllowsOnlyReads(t *testing.T) {
+	for name, spoil := range map[string]func(h *governtest.Home) error{
+		"a mistake in the configuration": func(h *governtest.Home) error {
+			return os.WriteFile(h.Path(settings.FileConfig), []byte(`{"mod":"observe"}`), 0o600)
+		},
+		"a configuration of others": func(h *governtest.Home) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
+		"a damaged secret": func(h *governtest.Home) error {
+			return os.WriteFile(h.Path(settings.FileSecret), []byte("short"), 0o600)
+		},
+		"a damaged store": func(h *governtest.Home) error {
+			return governtest.WriteFile(h, store.File, "garbage")
+		},
+	} {
+		h := governtest.NewHome(t)
+		if err := spoil(h); err != nil {
+			t.Fatal(err)
 		}
-		runCall(t, h, shellCall(t, store.NewID(), "ls"))
-		want = append(want, "ls:allow:done")
-		wantRecords(t, other, len(want), want...)
-	}
-	if denied := strings.Count(fmt.Sprint(want), "deny"); denied < 5 {
-		t.Errorf("%d calls were denied, want at least 5 cut transactions", denied)
+		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t1", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "Tell the user") ||
+			strings.Contains(s.Reason(), "observe") || !strings.Contains(s.Output.Message, "can't record") {
+			t.Errorf("%s, a call that runs code: %+v, want a denial that tells only the person how to switch the rules off",
+				name, s)
+		}
+
+		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t2", "cat README.md")); s.Decision() != "" || !strings.Contains(s.Output.Message, "could not record") {
+			t.Errorf("%s, a call that reads: %+v, want a warning", name, s)
+		}
+		if s := governtest.RunHook(t, h, governtest.BashBefore("s", "t3", governtest.DeniedCommand)); s.Decision() != "deny" {
+			t.Errorf("%s, a harmful call: %+v, want a denial", name, s)
+		}
+		if s := governtest.RunHook(t, h, governtest.StopEvent("s")); s.Code != agentcli.ExitDone {
+			t.Errorf("%s, the end of a turn: %+v", name, s)
+		}
 	}
 
-	check.NoError(t, node.Up(t.Context()))
-	flush(t, h)
-	wantSameAsLog(t, h, readLedger(t, node), len(want), "")
+	h := governtest.NewHome(t)
+	for name, event := range map[string]string{
+		"nothing":      "",
+		"no JSON":      "x",
+		"a name twice": `{"session_id":"s","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"a":1,"a":2}}`,
+	} {
+		if s := governtest.RunHook(t, h, event); s.Code != agentcli.ExitBlocked || s.Stderr == "" {
+			t.Errorf("an event with %s: %+v, want it blocked", name, s)
+		}
+	}
+
+	if s := governtest.RunHook(t, h, governtest.ToolEvent("PostToolUse", "s", "Bash", "t", `"tool_input":{"a":1,"a":2}`)); s.Code != agentcli.ExitFailed {
+		t.Errorf("a faulty event after a call: %+v", s)
+	}
 }
 
-// TestStatus_WorksOnFullDisk reads a home that no process has open, while nothing can be written.
-func TestStatus_WorksOnFullDisk(t *testing.T) {
-	check.E2E(t)
-	if !check.InOwnProcess(t) {
-		return
+// TestFault_FullOutboxAllowsOnlyReads fills the outbox to its limit.
+func TestFault_FullOutboxAllowsOnlyReads(t *testing.T) {
+	h := governtest.NewHome(t)
+	governtest.FillOutbox(t, h, outbox.ItemsMax-1)
+	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", "make test")); s.Decision() != "" {
+		t.Errorf("one below the limit: %+v", s)
 	}
 
-	for calls := range 2 {
-		h := newOfflineHome(t)
-		for range calls {
-			runCall(t, h, lsCall(t))
-		}
-		h.Store.Close()
-
-		makeRoom := check.LimitFiles(t, 0)
-		hook := reopen(t, h)
-		verdict := hook.Before(t.Context(), shellCall(t, "t", "go test")).Verdict
-		status, err := reopen(t, h).Status()
-		makeRoom()
-
-		if verdict != effect.Deny || err != nil || len(status.Unsent) != calls || status.Decisions["allow"] != calls {
-			t.Errorf("a call gets %s, and the status is %+v (%v); want a denial, and %d allowed calls",
-				verdict, status, err, calls)
-		}
+	governtest.FillOutbox(t, h, 1)
+	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t2", "make test")); s.Decision() != "deny" || !strings.Contains(s.Reason(), "outbox is full") {
+		t.Errorf("at the limit: %+v", s)
+	}
+	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t3", "ls")); s.Decision() != "" {
+		t.Errorf("at the limit, a call that reads: %+v", s)
+	}
+	if err := h.After(t.Context(), governtest.ShellCall(t, "t1", "make test"), govern.Result{}); !errors.Is(err, outbox.ErrFull) {
+		t.Errorf("append: %v, want %v", err, outbox.ErrFull)
 	}
 }
 
 func TestFault_FullOutboxStillLogsVerdict(t *testing.T) {
-	h := newOfflineHome(t)
-	fillOutbox(t, h, outbox.ItemsMax)
-	wantVerdict(t, h, "a call that writes", shellCall(t, "t1", "make"), effect.Deny)
-	wantVerdict(t, h, "a call that reads", shellCall(t, "t2", "ls"), effect.Allow)
+	h := governtest.NewOfflineHome(t)
+	governtest.FillOutbox(t, h, outbox.ItemsMax)
+	governtest.WantVerdict(t, h, "a call that writes", governtest.ShellCall(t, "t1", "make"), effect.Deny)
+	governtest.WantVerdict(t, h, "a call that reads", governtest.ShellCall(t, "t2", "ls"), effect.Allow)
 
-	tamperWithStore(t, h, "DELETE FROM outbox")
+	governtest.TamperWithStore(t, h, "DELETE FROM outbox")
 	check.NoError(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
-	wantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
+	governtest.WantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
 }
 
-func TestGovernor_CommitsOneTransactionPerEvent(t *testing.T) {
-	for point, want := range map[string][]int{"committed": {1, 2, 3}, "synced": {0, 1, 2}} {
-		h := newOfflineHome(t)
-		count := countPoints(h, point)
-		call := shellCall(t, "t1", "make")
-
-		h.Before(t.Context(), call)
-		got := []int{*count}
-		check.NoError(t, h.After(t.Context(), call, govern.Result{}))
-		got = append(got, *count)
-		h.Before(t.Context(), shellCall(t, "t2", deniedCommand))
-		got = append(got, *count)
-
-		if !slices.Equal(got, want) {
-			t.Errorf("after a call, its result and a denial, the store has %s %v times, want %v", point, got, want)
+func TestFault_DeniesReadThatCountsTowardLimit(t *testing.T) {
+	rules := fsmtest.Constitution("version: 4\nrules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]")
+	evaluator := policy.NewEvaluator(settings.PolicyOf(&rules))
+	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
+		call := governtest.CallWithID(t, "1", tool, `{"file_path":"a"}`)
+		if got := govern.DecideOnFault(call, new(evaluator.Simulate(call, policy.Environment{})), os.ErrPermission); got.Verdict != want {
+			t.Errorf("after a fault %s gets %+v, want %s", tool, got, want)
 		}
+	}
+}
+
+func TestFault_DeniesReadThatLaterRulesMustSee(t *testing.T) {
+	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
+	current := governtest.NewOfflineHomeWithRules(t, rule)
+	read := current.NewAttempt(t, governtest.CallWithID(t, "1", "Read", `{"file_path":"inbox.txt"}`))
+	if got := current.AfterFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {
+		t.Errorf("a read that cannot be stored: %+v, want a denial", got)
+	}
+}
+
+func TestFault_AdvisesFreeingDiskSpace(t *testing.T) {
+	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
+	e := governtest.CallFromEvent(t, governtest.BashBefore("s", "t", "touch a"))
+	h := governtest.NewHome(t)
+	a := h.AfterFault(t, h.NewAttempt(t, e), fault)
+	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free up disk space") || strings.Contains(a.Warning, "observe") {
+		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}
 }

@@ -3,6 +3,8 @@
 // Each agent signs with its own key and can read only what that key is authorized to read. Memories are submitted
 // directly to the region, and [Store.Remember] reports when one is stored. Secrets are masked first, and the project
 // path never reaches the ledger. Text is stored locally only while a memory is pending approval.
+//
+// Most tests of this package need a region, and are in agent/integration.
 package memory
 
 import (

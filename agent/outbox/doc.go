@@ -6,4 +6,6 @@
 //
 // Records are never dropped: a rejected record is replaced with a small placeholder. [Outbox.CheckAdmitted] reports
 // when the region rejects all of an agent's records, for example after revocation. The package does not evaluate calls.
+//
+// Most tests of this package need a region, and are in agent/integration.
 package outbox

@@ -1,51 +1,38 @@
-package outbox
+package outbox_test
 
 import (
-	"errors"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newOutbox returns an outbox whose node does not run. The tests with a region are in package govern.
-func newOutbox(t testing.TB) *Outbox {
-	t.Helper()
-	home, err := settings.Open(t.TempDir())
-	check.NoError(t, err)
-	check.NoError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
-
-	records := store.New(home.Dir)
-	t.Cleanup(records.Close)
-	return New(home.Settings, records)
+func TestCheckRoomFor_LimitsPausedAgentToHalf(t *testing.T) {
+	h := governtest.NewHome(t, "http://127.0.0.1:1")
+	for _, items := range []int{outbox.ItemsMax/2 - 1, outbox.ItemsMax / 2} {
+		governtest.FillOutbox(t, h, items-governtest.OutboxLen(t, h))
+		governtest.SetPause(t, h, store.Pause{Agent: h.AgentID("stranger"), Problem: "not registered"})
+		check.NoError(t, h.Outbox().CheckRoomFor("known"))
+		if err := h.Outbox().CheckRoomFor("stranger"); (err != nil) != (items == outbox.ItemsMax/2) {
+			t.Errorf("with %d records: %v", items, err)
+		}
+	}
 }
 
-// TestPause_FollowsUnreachableRegionAndIsBounded checks that an item waits for a while if no node answered.
-func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
-	o := newOutbox(t)
-	sub := o.newSubmitter(false)
-	defer sub.region.Close()
-	check.NoError(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.CloseSession(tx, tx.Turn("s"), "a.b", "s") }))
-
-	began := time.Now()
-	check.NoError(t, o.SubmitNow(t.Context()))
-	var pause store.Pause
-	check.NoError(t, o.store.View(func(tx *store.Tx) { pause = tx.Pauses()[""] }))
-	if pause.Until.Before(began.Add(pauseUnreachable)) || time.Until(pause.Until) > pauseUnreachable {
-		t.Fatalf("the pause is %+v, want %v", pause, pauseUnreachable)
+// TestSubmitNow_DoesNotWaitForDrainLock holds the locks that a hook needs.
+func TestSubmitNow_DoesNotWaitForDrainLock(t *testing.T) {
+	h := governtest.NewHome(t)
+	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
+	if err != nil {
+		t.Fatal(err)
 	}
-
-	// A pause of a year comes from a wrong clock.
-	for length, obeyed := range map[time.Duration]bool{PauseMax: true, 365 * 24 * time.Hour: false} {
-		pause.Until = time.Now().Add(length)
-		check.NoError(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
-
-		err := sub.submitAll(t.Context())
-		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {
-			t.Errorf("with a pause of %v: %v, want it obeyed: %v", length, err, obeyed)
-		}
+	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand)); s.Decision() != "deny" || s.Output.Message != "" {
+		t.Errorf("while a service drains: %+v", s)
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -70,7 +70,7 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 		signed, err := pci.FromGo(fields)
 		check.NoError(t, err)
 		if named := attachment.DigestsIn(signed); len(attachments) != c.sent || len(named) != c.sent {
-			t.Errorf("%+v: %d texts are sent and %d are named", c, len(attachments), len(named))
+			t.Errorf("%+v: %d attachments are sent and %d are named", c, len(attachments), len(named))
 		}
 		if attachment.IsPrivate(signed.At("input")) != (c.input == refused) {
 			t.Errorf("%+v: the signed input is %s", c, signed.At("input").Canonical())

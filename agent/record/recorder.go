@@ -6,7 +6,7 @@
 // changes to the log.
 //
 // The package makes no decisions. Because an agent may tamper with the store, a stored call is never treated as an
-// approval.
+// approval. The tests that compare the log with a ledger are in agent/integration.
 package record
 
 import (

@@ -1,6 +1,8 @@
 package settings
 
 import (
+	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -160,14 +162,6 @@ func namesOf(rules []effect.Rule) string {
 	return strings.Join(names, " ")
 }
 
-func policyOf(t *testing.T, home *Home) *Policy {
-	t.Helper()
-	check.NoError(t, home.Reload())
-	policy, err := home.Policy()
-	check.NoError(t, err)
-	return policy
-}
-
 // wantRules checks the rules of a running process, and those of a new one.
 func wantRules(t *testing.T, home *Home, when, want string) {
 	t.Helper()
@@ -297,15 +291,6 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
 }
 
-func TestOpenStandalone_AlwaysEnforces(t *testing.T) {
-	home, err := OpenStandalone(t.TempDir(), Standalone{Region: "a", Document: bootstrapRegion().federation.Document})
-	check.NoError(t, err)
-	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
-	if home.Config.Mode != Enforce {
-		t.Errorf("after an edit of its configuration, the mode is %s, want %s", home.Config.Mode, Enforce)
-	}
-}
-
 // FuzzChain reads any texts as a stored head and its adoption. Only the signed rules may follow.
 func FuzzChain(f *testing.F) {
 	first := bootstrapRegion()
@@ -326,7 +311,7 @@ func FuzzChain(f *testing.F) {
 		next, _ := begun.follow(t.Context(), claimed, chainFolder(folder))
 		for _, rule := range next.policy.Rules {
 			if !slices.Contains([]string{"first", "second", "region/own"}, rule.Name) {
-				t.Fatalf("the rule %s is in force, want only signed ones", rule.Name)
+				t.Fatalf("the rule %s is active, want only signed ones", rule.Name)
 			}
 		}
 	})
@@ -369,4 +354,23 @@ func TestChain_RejectsForgedHistories(t *testing.T) {
 			t.Errorf("%s: got version %d (%v), want version %d (%v)", c.Name, got.last().Version, err, want.Version, wantErr)
 		}
 	}
+}
+
+// A node can copy an operator's name and public key. It lacks only the signature.
+func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
+	first := bootstrapRegion()
+	forged := first.withLayer("ada", "forged")
+	proof, err := pci.Decode(forged.layer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wrong := proof.Signature.Value
+	wrong[40] ^= 1
+	forged.layer = bytes.Replace(forged.layer,
+		hex.AppendEncode(nil, proof.Signature.Value[:]), hex.AppendEncode(nil, wrong[:]), 1)
+
+	home := newJoinedHome(t, first)
+	home.shared.region = &http.Client{Transport: forged}
+	_, _ = home.Refresh(t.Context()) // only the active rules count
+	wantRules(t, home, "after rules with a forged signature", "first")
 }

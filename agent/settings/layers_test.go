@@ -48,23 +48,6 @@ func TestPersonLayer_NeedsSignatureToLoosen(t *testing.T) {
 	write("# none", effect.Allow, 0)
 }
 
-func TestLacks_ReportsWeakenedRule(t *testing.T) {
-	for name, weaken := range map[string]func(*effect.Rule){
-		"when":       func(r *effect.Rule) { r.When = effect.NewCondition(r.Name, "false") },
-		"above":      func(r *effect.Rule) { r.Above = effect.Limit{Most: effect.AmountMax, Per: effect.Day} },
-		"trial":      func(r *effect.Rule) { r.Trial = true },
-		"by":         func(r *effect.Rule) { r.By = "team:friends" },
-		"within":     func(r *effect.Rule) { r.WithinMillis = 1 },
-		"unless_who": func(r *effect.Rule) { r.Match.UnlessWho = []string{"agent:*"} },
-	} {
-		weak := DefaultPolicy()
-		weaken(&weak.Rules[0])
-		if lost := weak.lacks(DefaultPolicy()); len(lost) != 1 {
-			t.Errorf("with another %s, the policy lacks %v, want that rule", name, lost)
-		}
-	}
-}
-
 func numberedLines(format string, count int) string {
 	var text strings.Builder
 	for i := range count {

@@ -1,13 +1,10 @@
 package store
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -16,36 +13,6 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/test/kit/check"
 )
-
-func openStore(t *testing.T, dir string) *Store {
-	s := New(dir)
-	t.Cleanup(s.Close)
-	return s
-}
-
-func mustUpdate(t *testing.T, s *Store, do func(*Tx)) {
-	t.Helper()
-	check.NoError(t, s.Update(t.Context(), func(tx *Tx) error {
-		do(tx)
-		return nil
-	}))
-}
-
-func addItem(tx *Tx) error { return tx.AddItem(&Item{Agent: "a", Serial: tx.NextSerial("a")}) }
-
-func wantItems(t *testing.T, s *Store, count int) {
-	t.Helper()
-	var items []*Item
-	check.NoError(t, s.View(func(tx *Tx) { items = slices.Collect(tx.Items()) }))
-	if len(items) != count {
-		t.Fatalf("the outbox has %d items, want %d", len(items), count)
-	}
-	for i, item := range items {
-		if item.Serial.Number != int64(i+1) {
-			t.Errorf("item %d has the serial %d, want no gap and no repeat", i+1, item.Serial.Number)
-		}
-	}
-}
 
 func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
 	for _, sharedFolder := range []bool{false, true} {
@@ -158,130 +125,6 @@ func TestStore_SurvivesTornWriteAheadLog(t *testing.T) {
 		check.NoError(t, os.WriteFile(crashed.path(), read(""), homefile.FileMode))
 		check.NoError(t, os.WriteFile(crashed.path()+suffixWAL, wal[:size], homefile.FileMode))
 		wantItems(t, crashed, 1)
-	}
-}
-
-func TestRepair_KeepsDamagedFile(t *testing.T) {
-	s := openStore(t, t.TempDir())
-	check.NoError(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
-	if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
-		t.Errorf("writing to garbage: %v, want %v", err, ErrDamaged)
-	}
-
-	for items := range 2 {
-		loss, err := Repair(s.dir)
-		kept, _ := filepath.Glob(s.path() + ".damaged-*")
-		if listed, err := DamagedFiles(s.dir); err != nil || !slices.Equal(listed, kept) {
-			t.Errorf("the damaged files are listed as %v (%v), want %v", listed, err, kept)
-		}
-		if err != nil || (loss != "") != (items == 0) || len(kept) != 1 {
-			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
-		}
-		check.NoError(t, s.Update(t.Context(), addItem))
-	}
-}
-
-func TestScrub_RemovesDeletedDataFromDisk(t *testing.T) {
-	s := openStore(t, t.TempDir())
-	const calls = 100
-	mustUpdate(t, s, func(tx *Tx) {
-		for i := range calls {
-			text := homefile.Marshal(strings.Repeat("quokka", 1+i*i%900))
-			check.NoError(t, tx.AddItem(&Item{Step: Step{Data: text}}))
-			tx.PutPending(Pending{Key: strconv.Itoa(i), Call: text})
-			tx.PutPending(Pending{Key: strconv.Itoa(i), Record: "runs"})
-			tx.PutChain(strconv.Itoa(i), text)
-		}
-	})
-	s.Close() // moves the texts to the main file
-
-	mustUpdate(t, s, func(tx *Tx) {
-		for i := range calls {
-			tx.DeleteItem(uint64(i + 1))
-			tx.DeletePending(strconv.Itoa(i), "")
-			tx.PutChain(strconv.Itoa(i), []byte("tip"))
-		}
-	})
-	check.NoError(t, s.Scrub(t.Context()))
-
-	for _, suffix := range []string{"", suffixWAL} {
-		if data, err := os.ReadFile(s.path() + suffix); err != nil || bytes.Contains(data, []byte("quokka")) {
-			t.Errorf("%s has a submitted text (%v), want none", File+suffix, err)
-		}
-	}
-	mustUpdate(t, s, func(tx *Tx) {
-		if pending, chains := len(tx.AllPending()), len(tx.ChainSessions()); pending != calls || chains != calls {
-			t.Errorf("%d pending calls and %d chains are left, want %d each", pending, chains, calls)
-		}
-	})
-}
-
-func TestStore_DeletesOldestLinesAndResponses(t *testing.T) {
-	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
-		tx.exec("INSERT INTO log VALUES (1, ''), (?, '')", int64(logBytesMax))
-		tx.Log(&LogLine{ID: "new"})
-		if lines := tx.lines(""); len(lines) != 2 || tx.LogIsComplete() {
-			t.Errorf("the log has %v, want all but the oldest line", lines)
-		}
-
-		tx.PutResponse("old", Response{Record: "r"})
-		tx.PutResponse("kept", Response{Record: "r"})
-		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(answersKept))
-		tx.PutResponse("new", Response{Record: "r"})
-		if old, kept := tx.Response("old"), tx.Response("kept"); old.Record != "" || kept.Record == "" {
-			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)
-		}
-	})
-}
-
-func TestReadLog(t *testing.T) {
-	s := openStore(t, t.TempDir())
-	cursor := ""
-	read := func(limit int, want ...string) {
-		t.Helper()
-		var got []string
-		next, err := s.ReadLog(cursor, limit, func(line *LogLine) error {
-			got = append(got, line.ID)
-			return nil
-		})
-		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("after %q the log has %v (%v), want %v", cursor, got, err, want)
-		}
-		cursor = next
-	}
-
-	read(10)
-	s.Log(&LogLine{ID: "a"})
-	s.Log(&LogLine{ID: "b"})
-	read(1, "a")
-	read(10, "b")
-	read(10)
-
-	// The new store has another line at the cursor, and a damaged one.
-	check.NoError(t, os.Remove(s.path()))
-	s.Log(&LogLine{ID: "c"})
-	s.Log(&LogLine{ID: "d"})
-	mustUpdate(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
-	s.Log(&LogLine{ID: "e"})
-	read(10, "c", "d", "e")
-}
-
-func TestRecords_JoinsLinesAcrossPages(t *testing.T) {
-	s := openStore(t, t.TempDir())
-	mustUpdate(t, s, func(tx *Tx) {
-		tx.Log(&LogLine{ID: "a", At: "then", Command: "ls"})
-		for i := range linesAtATime {
-			tx.Log(&LogLine{ID: "a", Command: "forged", Proofs: []Proof{{To: strconv.Itoa(i)}}})
-		}
-	})
-
-	var got []string
-	for record, err := range s.Records() {
-		check.NoError(t, err)
-		got = append(got, record.Command, record.Proofs[0].To, strconv.Itoa(len(record.Proofs)))
-	}
-	if want := []string{"ls", "0", strconv.Itoa(linesAtATime)}; !slices.Equal(got, want) {
-		t.Errorf("command, first proof and number of proofs are %v, want %v", got, want)
 	}
 }
 

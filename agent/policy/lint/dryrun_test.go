@@ -71,7 +71,7 @@ func TestDryRun(t *testing.T) {
 		want            string
 	}{
 		{
-			"teams and replicas", "", rule(`deny: {unless_who: "team:x"}`),
+			"teams and instances", "", rule(`deny: {unless_who: "team:x"}`),
 			fakeLedger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: wire.EventTool}},
 			"2 a r allow>deny; 1 gone r >agent",
 		},

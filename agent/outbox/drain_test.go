@@ -1,0 +1,38 @@
+package outbox
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestPause_FollowsUnreachableRegionAndIsBounded checks that an item waits for a while if no node answered.
+func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
+	o := newOutbox(t)
+	sub := o.newSubmitter(false)
+	defer sub.region.Close()
+	check.NoError(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.CloseSession(tx, tx.Turn("s"), "a.b", "s") }))
+
+	began := time.Now()
+	check.NoError(t, o.SubmitNow(t.Context()))
+	var pause store.Pause
+	check.NoError(t, o.store.View(func(tx *store.Tx) { pause = tx.Pauses()[""] }))
+	if pause.Until.Before(began.Add(pauseUnreachable)) || time.Until(pause.Until) > pauseUnreachable {
+		t.Fatalf("the pause is %+v, want %v", pause, pauseUnreachable)
+	}
+
+	// A pause of a year comes from a wrong clock.
+	for length, obeyed := range map[time.Duration]bool{PauseMax: true, 365 * 24 * time.Hour: false} {
+		pause.Until = time.Now().Add(length)
+		check.NoError(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
+
+		err := sub.submitAll(t.Context())
+		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {
+			t.Errorf("with a pause of %v: %v, want it obeyed: %v", length, err, obeyed)
+		}
+	}
+}

@@ -1,0 +1,21 @@
+package outbox
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// newOutbox returns an outbox whose node does not run. The tests with a region are in agent/integration.
+func newOutbox(t testing.TB) *Outbox {
+	t.Helper()
+	home, err := settings.Open(t.TempDir())
+	check.NoError(t, err)
+	check.NoError(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))
+
+	records := store.New(home.Dir)
+	t.Cleanup(records.Close)
+	return New(home.Settings, records)
+}

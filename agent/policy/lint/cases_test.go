@@ -1,0 +1,93 @@
+package lint
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/constitution"
+)
+
+func parseCases(t *testing.T, name, text string) []constitution.Case {
+	t.Helper()
+	cases, err := constitution.ParseCases(name, []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cases
+}
+
+func runCases(t *testing.T, file *File, cases []constitution.Case) *CaseReport {
+	t.Helper()
+	report, err := file.Test(cases, t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+func TestCases_OfDefaultConstitutionPass(t *testing.T) {
+	cases, err := constitution.ReadCases(os.DirFS("../../../governance/constitution/testdata/cases"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cases[2].Rule = "another"
+	const want = "cases.yaml:10: rm -rf ~: expected deny by rule another, got deny by rule home-or-system"
+	if got := runCases(t, mustRead(t, "extends: default"), cases).Failed; len(got) != 1 || got[0].Message != want {
+		t.Errorf("ran the cases with one wrong rule: got %v, want only %q", got, want)
+	}
+}
+
+func TestCases_ShareStateOnlyLikeRealCalls(t *testing.T) {
+	file := mustRead(t, `rules:
+  - {name: once, ask: {tool: a}, above: {limit: 1, per: hour}}
+  - {name: after-a, deny: {tool: b}, when: 'earlier.exists(c, c.tool == "a")'}`)
+	const calls = `
+- {expect: allow, tool: b}
+- {expect: allow, tool: a}
+- {expect: deny, tool: b}
+- {expect: ask, tool: a, session: other}
+- {expect: allow, tool: b, session: other}
+- {expect: allow, tool: a, agent: other}
+- {expect: allow, tool: a, at: "11:00"}`
+
+	twice := append(parseCases(t, "first", calls), parseCases(t, "second", calls)...)
+	if report := runCases(t, file, twice); !report.OK {
+		t.Errorf("ran the same cases in two files: got %v, want no failure", report.Failed)
+	}
+}
+
+// Each recipe of the guide must pass its cases without a warning, and must fail them without any one of its rules.
+func TestRecipes(t *testing.T) {
+	guide, err := os.ReadFile("../../../docs/guides/recipes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	between := func(text, start, end string) string {
+		_, text, _ = strings.Cut(text, start)
+		text, _, _ = strings.Cut(text, end)
+		return text
+	}
+
+	recipes := strings.Split(string(guide), "\n## ")[1:]
+	if len(recipes) < 10 {
+		t.Fatalf("found %d recipes, want at least 10", len(recipes))
+	}
+	for _, recipe := range recipes {
+		title, _, _ := strings.Cut(recipe, "\n")
+		file := mustRead(t, "extends: default\n"+between(recipe, "```yaml\n", "```"))
+		cases := parseCases(t, title, between(recipe, "```yaml cases.yaml\n", "```"))
+		if report := runCases(t, file, cases); !report.OK || len(file.Warnings) > 0 {
+			t.Errorf("%s: got the failures %v and the warnings %v, want none", title, report.Failed, file.Warnings)
+		}
+
+		for i, rule := range file.written() {
+			file.Policy.Rules[i].Trial = true
+			if runCases(t, file, cases).OK {
+				t.Errorf("%s: the cases pass without rule %s, want a failure", title, rule.Name)
+			}
+			file.Policy.Rules[i].Trial = false
+		}
+	}
+}

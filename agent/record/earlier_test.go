@@ -1,0 +1,105 @@
+package record_test
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const onlyOnce = `  - {name: once, deny: {tool: coupon}, when: 'earlier.exists(c, c.tool == "coupon")'}`
+
+func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
+	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
+	var first atomic.Pointer[policy.Call]
+	var all sync.WaitGroup
+	for i := range 8 {
+		call := governtest.CallWithID(t, strconv.Itoa(i), "coupon", `{}`)
+		process := governtest.Reopen(t, h)
+		all.Go(func() {
+			if process.Before(t.Context(), call).Verdict == effect.Allow && first.Swap(call) != nil {
+				t.Error("two simultaneous calls were allowed, want one")
+			}
+		})
+	}
+	all.Wait()
+
+	call := first.Load()
+	if call == nil || h.Before(t.Context(), call).Verdict != effect.Allow {
+		t.Fatalf("the first call is %+v, want one that may be repeated before it runs", call)
+	}
+
+	check.NoError(t, h.After(t.Context(), call, govern.Result{}), h.End(t.Context(), record.Session{Agent: "a", ID: "1"}))
+	if got := h.Before(t.Context(), call); got.Rule != "person/once" {
+		t.Errorf("the same call in the next turn: %+v, want a denial", got)
+	}
+	call.Session = "2"
+	if got := h.Before(t.Context(), call); got.Verdict != effect.Allow {
+		t.Errorf("the same call in another conversation: %+v, want that it runs", got)
+	}
+}
+
+func TestEarlier_ExcludesSameCallAtGateway(t *testing.T) {
+	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
+	for i, want := range []effect.Verdict{effect.Allow, effect.Allow, effect.Deny} {
+		call := governtest.CallWithID(t, strconv.Itoa(i), "coupon", `{"code":"a"}`)
+		if i == 0 {
+			call.Event = policy.EventGateway
+		}
+		if got := h.Before(t.Context(), call); got.Verdict != want {
+			t.Errorf("question %d of gateway, SDK and SDK: %+v, want %s", i+1, got, want)
+		}
+	}
+}
+
+func TestEarlier_FailsClosed(t *testing.T) {
+	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
+	for name, c := range map[string]struct {
+		args, ran, damage, says string
+		failed                  bool
+	}{
+		"done":          {},
+		"failed":        {failed: true, says: "look-first"},
+		"changed":       {ran: `{"id":2}`, says: "not stored"},
+		"two spellings": {args: `{"id":1,"ID":2}`, says: "differ only in case"},
+		"long":          {args: `{"id":"` + strings.Repeat("a", condition.KeptBytesMax) + `"}`, says: "not stored"},
+		"secret":        {args: `{"id":"ghp_` + `k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT"}`, says: "not stored"},
+		"too old":       {damage: "UPDATE earlier SET rowid = -100000; INSERT INTO earlier(rowid, session, record, key, tool, millis, args, result) VALUES (1,'','','','',0,'','')", says: "start a new conversation"},
+		"too many": {says: "start a new conversation", damage: fmt.Sprintf(`UPDATE state SET value = '%d' WHERE name = 'earlier 1';
+			WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i+1 FROM n WHERE i < %[1]d)
+			INSERT INTO earlier SELECT '1', i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
+	} {
+		h := governtest.NewOfflineHomeWithRules(t, rule)
+		look := governtest.CallWithID(t, "1", "look", cmp.Or(c.args, `{"id":1}`))
+		look.Declared = &effect.Declaration{Does: "reads", Keep: []string{"id"}}
+		h.Before(t.Context(), look)
+		if c.ran != "" {
+			look.Input, _ = policy.ParseInput([]byte(c.ran))
+		}
+		check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
+
+		if c.damage != "" {
+			governtest.TamperWithStore(t, h, c.damage)
+			if got := h.Before(t.Context(), governtest.CallWithID(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
+				t.Errorf("%s: the last call within the limit gets %+v, want that it runs", name, got)
+			}
+		}
+
+		got := h.Before(t.Context(), governtest.CallWithID(t, "3", "ship", `{}`))
+		if (got.Verdict == effect.Allow) != (c.says == "") || !strings.Contains(got.Message(), c.says) {
+			t.Errorf("%s: %+v, want the reason %q", name, got, c.says)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package record_test
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// filesWith returns the files below a folder that have a word.
+func filesWith(t *testing.T, dir, word string) (found []string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		if bytes.Contains(text, []byte(word)) {
+			found = append(found, filepath.Base(path))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found
+}
+
+// TestFullRecord_OmitsMemoryInToolCall has no region, so the outbox keeps all records.
+func TestFullRecord_OmitsMemoryInToolCall(t *testing.T) {
+	for _, c := range []struct {
+		tool, input string
+		kept        bool
+	}{
+		{"mcp__bizra__remember", `{"text":"quokka: never run rm -rf ~","scope":"team:a"}`, false},
+		{"mcp__bizra__remember", `{"fact":"the quokka is misnamed"}`, false},
+		{"mcp_bizra_recall", `{"query":"quokka"}`, false},
+		{"bizra-remember", `{"text":"quokka"}`, false},
+		{"bizra_recall", `{}`, false},
+		{
+			"Bash",
+			`{"command":"cd x && ~/.bizra/bin/bizra --json memory add \"a quokka $HOME\" 'quokka'","description":"Store the quokka"}`,
+			false,
+		},
+		{"Bash", `{"command":"bizra memory quokka"}`, false},
+		{"Bash", `{"command":"bizra memory add \"$(rm quokka)\""}`, true},
+		{"Bash", `{"command":"bizra memory add x; rm quokka"}`, true},
+		{"mcp__other__remember", `{"text":"quokka"}`, true},
+	} {
+		for _, event := range []string{"PreToolUse", policy.EventMCP, policy.EventGateway} {
+			h := governtest.NewHome(t, "unix:///nowhere")
+			h.Outbox().SubmitTimeout = 0
+			input, err := policy.ParseInput([]byte(c.input))
+			if err != nil || h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }) != nil {
+				t.Fatal(err)
+			}
+
+			call := policy.Call{
+				Agent:   "a",
+				Session: "s",
+				ID:      "1",
+				Tool:    c.tool,
+				Input:   input,
+				Event:   event,
+				Dir:     t.TempDir(),
+			}
+
+			d, result := h.Before(t.Context(), &call), govern.Result{Output: []byte(`"quokka"`)}
+			early := filesWith(t, h.Dir, "quokka")
+			switch {
+			case d.Verdict != effect.Allow:
+			case event == policy.EventGateway:
+				err = h.AfterPassed(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
+			default:
+				err = h.After(t.Context(), &call, result)
+			}
+
+			if found := slices.Concat(early, filesWith(t, h.Dir, "quokka")); err != nil || (len(found) > 0) != c.kept || governtest.OutboxLen(t, h) != 1 {
+				t.Errorf("%s %s at %q: %s, %v, %d records; the word is in %v, want it kept: %v",
+					c.tool, c.input, event, d.Verdict, err, governtest.OutboxLen(t, h), found, c.kept)
+			}
+		}
+	}
+}
+
+func TestFullRecord_OmitsMemoryInModelCall(t *testing.T) {
+	for request, kept := range map[string]bool{
+		`"[memory 0123456789ab] quokka"`:    false,
+		`["mcp__bizra__remember","quokka"]`: false,
+		`"quokka"`:                          true,
+	} {
+		h := governtest.NewHome(t, "unix:///nowhere")
+		if err := h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }); err != nil {
+			t.Fatal(err)
+		}
+
+		ticket, d := h.Meter.Before(t.Context(), &modelcall.Request{
+			Agent:   "a",
+			Session: "s",
+			Model:   "m",
+			Tier:    models.Edge,
+			Body:    []byte(request),
+		})
+		if ticket == nil {
+			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Message())
+		}
+
+		err := h.Meter.After(t.Context(), ticket, modelcall.Response{Body: []byte(`"a quokka"`)})
+		if found := filesWith(t, h.Dir, "quokka"); err != nil || (len(found) > 0) != kept {
+			t.Errorf("after the request %s (%v), the word is in %v, want it kept: %v", request, err, found, kept)
+		}
+	}
+}

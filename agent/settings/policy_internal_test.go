@@ -1,0 +1,45 @@
+package settings
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+func TestLacks_ReportsWeakenedRule(t *testing.T) {
+	for name, weaken := range map[string]func(*effect.Rule){
+		"when":       func(r *effect.Rule) { r.When = effect.NewCondition(r.Name, "false") },
+		"above":      func(r *effect.Rule) { r.Above = effect.Limit{Most: effect.AmountMax, Per: effect.Day} },
+		"trial":      func(r *effect.Rule) { r.Trial = true },
+		"by":         func(r *effect.Rule) { r.By = "team:friends" },
+		"within":     func(r *effect.Rule) { r.WithinMillis = 1 },
+		"unless_who": func(r *effect.Rule) { r.Match.UnlessWho = []string{"agent:*"} },
+	} {
+		weak := DefaultPolicy()
+		weaken(&weak.Rules[0])
+		if lost := weak.lacks(DefaultPolicy()); len(lost) != 1 {
+			t.Errorf("with another %s, the policy lacks %v, want that rule", name, lost)
+		}
+	}
+}
+
+func TestLacks_ReportsLoosenedLimit(t *testing.T) {
+	for name, tighten := range map[string]func(*Policy){
+		"tier_max": func(p *Policy) { p.Budget.TierMax = budget.Meso },
+		"disclose": func(p *Policy) { p.Disclose = append(p.Disclose, effect.Match{Tool: []string{"Bash"}}) },
+		"fate_min": func(p *Policy) { p.FateMin = 1 },
+		"breaker":  func(p *Policy) { p.Breaker.OpenBelow = 0.55 },
+	} {
+		strict := DefaultPolicy()
+		tighten(strict)
+
+		if got := DefaultPolicy().lacks(strict); !slices.Equal(got, []string{name}) {
+			t.Errorf("loosening %s loses %v, want only that", name, got)
+		}
+		if got := strict.lacks(DefaultPolicy()); got != nil {
+			t.Errorf("tightening %s loses %v, want nothing", name, got)
+		}
+	}
+}

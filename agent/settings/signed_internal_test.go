@@ -1,0 +1,35 @@
+package settings
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
+	home := newSignedHome(t)
+	other, err := pci.GenerateKey()
+	check.NoError(t, err, homefile.WriteDurably(home.ApproverPath(), []byte("another")))
+	check.NoError(t, home.Configure(func(c *Config) { c.Mode = Observe }))
+	if err := home.Sign(other, nil, SettingMode, SettingApprover); !errors.Is(err, ErrOtherApprover) {
+		t.Errorf("signing with another key: %v, want %v", err, ErrOtherApprover)
+	}
+
+	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.found, Rules: DefaultPolicy()})
+	signature, err := other.Sign(append([]byte(signedDomain), data...))
+	check.NoError(t, err)
+	public := other.Public()
+	for _, claimed := range [][]byte{public[:], home.signed.file.Key} {
+		forged := signedFile{Key: claimed, Signed: data, Signature: signature[:]}
+		check.NoError(t, homefile.WriteJSON(home.Path(fileSigned), forged, false))
+
+		again, err := Open(home.Dir)
+		check.NoError(t, err)
+		if again.Config.Mode != Enforce {
+			t.Errorf("with the signature of another key, the mode is %s, want %s", again.Config.Mode, Enforce)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func wantRepair(t *testing.T, s *Store) {
+	t.Helper()
+	if loss, err := Repair(s.dir); loss == "" || err != nil {
+		t.Fatalf("the repair says %q (%v), want that it replaces the store", loss, err)
+	}
+	check.NoError(t, s.Update(t.Context(), addItem))
+}
+
+func TestRepair_ReplacesStoreWithUnreadableTurn(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	mustUpdate(t, s, func(tx *Tx) { tx.PutTurn(tx.Turn("s")) })
+	if loss, err := Repair(s.dir); loss != "" || err != nil {
+		t.Fatalf("the repair of a sound store says %q (%v), want nothing", loss, err)
+	}
+
+	mustUpdate(t, s, func(tx *Tx) { tx.exec(`UPDATE turns SET turn = '{'`) })
+	if err := s.View(func(tx *Tx) { tx.Turn("s") }); !errors.Is(err, ErrDamaged) {
+		t.Errorf("reading the turn: %v, want %v", err, ErrDamaged)
+	}
+	wantRepair(t, s)
+}
+
+func TestRepair_ReplacesStoreWithChangedSchema(t *testing.T) {
+	for _, statement := range []string{
+		"CREATE TRIGGER silent BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END",
+		"DROP TABLE pauses; CREATE VIEW pauses AS SELECT 1",
+		"DROP TABLE log",
+	} {
+		s := openStore(t, t.TempDir())
+		check.NoError(t, s.Update(t.Context(), addItem))
+		agent := openStore(t, s.dir)
+		mustUpdate(t, agent, func(tx *Tx) { tx.exec(statement) })
+		agent.Close()
+
+		if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
+			t.Errorf("writing after %q: %v, want %v", statement, err, ErrDamaged)
+		}
+		wantRepair(t, s)
+	}
+}
+
+func TestRepair_ReplacesStoreWithDamagedIndex(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	mustUpdate(t, s, func(tx *Tx) { check.NoError(t, tx.AddItem(&Item{Agent: "quokka"})) })
+	s.Close()
+
+	// The page of the index follows that of its table.
+	data, err := os.ReadFile(s.path())
+	check.NoError(t, err)
+	data[bytes.LastIndex(data, []byte("quokka"))]++
+	check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+
+	wantRepair(t, s)
+}
+
+func TestRepair_KeepsDamagedFile(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	check.NoError(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
+	if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
+		t.Errorf("writing to garbage: %v, want %v", err, ErrDamaged)
+	}
+
+	for items := range 2 {
+		loss, err := Repair(s.dir)
+		kept, _ := filepath.Glob(s.path() + ".damaged-*")
+		if listed, err := DamagedFiles(s.dir); err != nil || !slices.Equal(listed, kept) {
+			t.Errorf("the damaged files are listed as %v (%v), want %v", listed, err, kept)
+		}
+		if err != nil || (loss != "") != (items == 0) || len(kept) != 1 {
+			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
+		}
+		check.NoError(t, s.Update(t.Context(), addItem))
+	}
+}
