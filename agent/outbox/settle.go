@@ -27,7 +27,8 @@ import (
 //   - If that is refused too, the queue tries a new session.
 //   - If nothing helps, the record stays in the outbox, and the agent's calls are denied; see admission.go.
 //
-// A reason that this program does not know goes down the same list. TestEveryRefusal has a row for each known one.
+// A reason that this program does not know goes down the same list. TestRefusal_NeverLosesRecord in
+// agent/integration has a row for each known one.
 
 // settle takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
 // needed.
