@@ -40,9 +40,9 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
-	cfg.DataDir = o.home
-	makesHome := o.init != "" || len(cfg.Join) > 0
-	if cfg.DataDir == "" && !makesHome {
+	cfg.DataDir = o.dataDir
+	createsDataDir := o.init != "" || len(cfg.Join) > 0
+	if cfg.DataDir == "" && !createsDataDir {
 		return cfg, usage.Errorf(
 			"--data-dir is required unless you create a region with --init acme/eu or join one with --join" +
 				"; to resume a node, rerun the command that first started it")

@@ -87,7 +87,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	}
 
 	if options.init != "" {
-		err = daemon.foundAndStart(ctx, cfg, program)
+		err = daemon.bootstrapAndStart(ctx, cfg, program)
 	} else {
 		err = daemon.joinAndStart(ctx, cfg, program.DataDirs)
 	}
@@ -226,7 +226,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 			uninvited := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
 			if uninvited && !h.Votes() {
 				d.Enrolled = dir
-				d.memberDefaults(&cfg)
+				d.setReadReplicaDefaults(&cfg)
 			}
 		}
 
@@ -249,12 +249,12 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	return setup.InDefaultDataDir(ctx, dir, asked, start)
 }
 
-// memberDefaults sets what the options leave open for a read replica that has joined without an invitation. It needs no
-// known port, so it takes a free one if the usual one is in use.
+// setReadReplicaDefaults sets what the options leave open for a read replica that has joined without an invitation. It
+// needs no known port, so it takes a free one if the usual one is in use.
 //
 // A read replica of a region on loopback is a trial beside that region. It stays on loopback, leaves the usual ports to
 // the region, and logs little.
-func (d *Daemon) memberDefaults(cfg *node.Config) {
+func (d *Daemon) setReadReplicaDefaults(cfg *node.Config) {
 	isTrial := p2p.OnLoopback(cfg.Join)
 
 	switch {

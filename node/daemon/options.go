@@ -33,7 +33,7 @@ type Options struct {
 	flags   *pflag.FlagSet
 	partial bool // only one setting is being checked, and others may be missing
 
-	file, home             string
+	file, dataDir          string
 	init                   string
 	listen, announce, join []string
 	pin                    string
@@ -78,7 +78,8 @@ func NewOptions() *Options {
 	flags.StringVar(&opts.init, "init", "",
 		"create `FEDERATION/REGION` as its first voter, or add REGION to a federation with --join; resumes "+
 			"if data exists")
-	flags.StringVar(&opts.home, "data-dir", "", "path to the data directory (default: a directory in ~/.bizra/nodes)")
+	flags.StringVar(&opts.dataDir, "data-dir", "",
+		"path to the data directory (default: a directory in ~/.bizra/nodes)")
 	flags.StringArrayVar(&opts.listen, "listen", nil,
 		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; can be repeated (default: "+
 			"port 4420 on all addresses, TCP and QUIC)")

@@ -225,8 +225,8 @@ func (s setting) check() error {
 // Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing data directory, and
 // then sets it to ".".
 func (o *Options) Check() error {
-	home := setting{name: "data-dir", values: []string{"."}}
-	if err := home.put(o.flags); err != nil {
+	dataDir := setting{name: "data-dir", values: []string{"."}}
+	if err := dataDir.put(o.flags); err != nil {
 		return err
 	}
 

@@ -74,7 +74,7 @@ func TestSettle(t *testing.T) {
 	if err := errors.Join(os.WriteFile(path, []byte("data-dir: h\nmin-free: 3\nlog-level: error\n"), 0o600), given.Flags().Parse([]string{"--config", path, "--log-level", "debug"})); err != nil {
 		t.Fatal(err)
 	}
-	if o, err := given.Resolve(); err != nil || o.home != "h" || o.minFree != 2 || o.log != "debug" {
+	if o, err := given.Resolve(); err != nil || o.dataDir != "h" || o.minFree != 2 || o.log != "debug" {
 		t.Errorf("got %+v and %v, want the home of the file, min-free of the environment and the log of the command line",
 			o, err)
 	}

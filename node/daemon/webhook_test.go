@@ -27,7 +27,7 @@ func TestOptionsOfTheWebhook(t *testing.T) {
 		{strings.Repeat("a=http://b ", webhooksMax+1), "good", "at most 64"},
 	} {
 		o := NewOptions()
-		o.home = dir
+		o.dataDir = dir
 		o.webhooks = strings.Fields(c.receivers)
 		if c.secret != "" {
 			o.webhookSecret = filepath.Join(dir, c.secret)

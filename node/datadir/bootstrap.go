@@ -23,59 +23,59 @@ Do not copy, back up or restore this file. If a voter loses its disk, run "bizra
 
 // Reset gives an unfinished data directory a new node key. It refuses a directory with a region's keys, which may be
 // the last copy.
-func (h *DataDir) Reset() (err error) {
-	if err := checkUnused(h.Dir, nil); err != nil {
+func (d *DataDir) Reset() (err error) {
+	if err := checkUnused(d.Dir, nil); err != nil {
 		return err
 	}
-	if h.NodeKey, err = pci.GenerateKey(); err != nil {
+	if d.NodeKey, err = pci.GenerateKey(); err != nil {
 		return err
 	}
-	return h.replaceKey(FileNodeKey, h.NodeKey)
+	return d.replaceKey(FileNodeKey, d.NodeKey)
 }
 
 // replaceKey writes a key file, all or nothing.
-func (h *DataDir) replaceKey(name string, key *pci.PrivateKey) error {
-	temporary := h.Path(name + ".new")
+func (d *DataDir) replaceKey(name string, key *pci.PrivateKey) error {
+	temporary := d.Path(name + ".new")
 	if err := durable.RemoveIfExists(temporary); err != nil {
 		return err
 	}
 	if err := key.Save(temporary); err != nil {
 		return err
 	}
-	if err := os.Rename(temporary, h.Path(name)); err != nil {
+	if err := os.Rename(temporary, d.Path(name)); err != nil {
 		return err
 	}
-	return durable.SyncDirs(h.Dir)
+	return durable.SyncDirs(d.Dir)
 }
 
 // SaveInitialVoter completes the result of [LockNew] as the data directory of a new region's only voter. If it is
 // interrupted, the data directory is not set up yet, and the call can be repeated.
-func (h *DataDir) SaveInitialVoter(d *federation.Document, region string, log, cosign *pci.PrivateKey) error {
-	h.Identity = Identity{Version: homeVersion, Region: region, Role: RoleVoter}
-	listed, err := h.Region(d)
+func (d *DataDir) SaveInitialVoter(doc *federation.Document, region string, log, cosign *pci.PrivateKey) error {
+	d.Identity = Identity{Version: identityVersion, Region: region, Role: RoleVoter}
+	listed, err := d.Region(doc)
 	if err != nil {
 		return err
 	}
-	h.Identity.Name = listed.Voters[0].Name
+	d.Identity.Name = listed.Voters[0].Name
 
-	identity, err := json.Marshal(h.Identity)
+	identity, err := json.Marshal(d.Identity)
 	if err != nil {
 		return err
 	}
 
-	if err := h.replaceKey(KeyFile(FileLogKey, listed.KeysSince()), log); err != nil {
+	if err := d.replaceKey(KeyFile(FileLogKey, listed.KeysSince()), log); err != nil {
 		return err
 	}
-	if err := h.replaceKey(KeyFile(FileCosignKey, listed.KeysSince()), cosign); err != nil {
+	if err := d.replaceKey(KeyFile(FileCosignKey, listed.KeysSince()), cosign); err != nil {
 		return err
 	}
-	if err := h.SaveDocument(d); err != nil {
+	if err := d.SaveDocument(doc); err != nil {
 		return err
 	}
-	if err := durable.Replace(h.Path(FileBootstrap), []byte(BootstrapText)); err != nil {
+	if err := durable.Replace(d.Path(FileBootstrap), []byte(BootstrapText)); err != nil {
 		return err
 	}
 
 	// This file comes last, because it makes the directory a data directory.
-	return durable.Replace(h.Path(FileNode), append(identity, '\n'))
+	return durable.Replace(d.Path(FileNode), append(identity, '\n'))
 }

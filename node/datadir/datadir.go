@@ -57,7 +57,7 @@ const (
 	DirSetAside      = "set-aside"          // stores that the node no longer follows
 )
 
-const homeVersion = 1
+const identityVersion = 1
 
 // Identity describes the node of a data directory.
 type Identity struct {
@@ -100,26 +100,26 @@ var ErrInUse = errors.New("a node is already running in this data directory: sto
 
 // Lock opens a data directory and locks it, so that no other process can run a node with it.
 func Lock(dir string) (*DataDir, error) {
-	h, err := Open(dir)
+	d, err := Open(dir)
 	if err == nil {
 		err = CheckOwner(dir)
 	}
 	if err == nil {
-		err = h.takeLock()
+		err = d.takeLock()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return h, nil
+	return d, nil
 }
 
-func (h *DataDir) takeLock() (err error) {
-	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
+func (d *DataDir) takeLock() (err error) {
+	d.lock, err = vfs.Default.Lock(d.Path(fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
 		return fmt.Errorf("open data directory: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("open data directory %s: %w (%w)", h.Dir, ErrInUse, err)
+		return fmt.Errorf("open data directory %s: %w (%w)", d.Dir, ErrInUse, err)
 	}
 	return nil
 }
@@ -137,12 +137,12 @@ func InUse(dir string) (bool, error) {
 }
 
 // Unlock releases the file lock of [Lock].
-func (h *DataDir) Unlock() error {
-	if h.lock == nil {
+func (d *DataDir) Unlock() error {
+	if d.lock == nil {
 		return nil
 	}
-	err := h.lock.Close()
-	h.lock = nil
+	err := d.lock.Close()
+	d.lock = nil
 	return err
 }
 
@@ -150,7 +150,7 @@ func (h *DataDir) Unlock() error {
 var ErrNotDataDir = errors.New("not a node's data directory")
 
 // Path returns the path of a file or directory in the data directory.
-func (h *DataDir) Path(name string) string { return filepath.Join(h.Dir, name) }
+func (d *DataDir) Path(name string) string { return filepath.Join(d.Dir, name) }
 
 // Open reads a data directory and checks that its files are consistent.
 func Open(dir string) (*DataDir, error) {
@@ -194,13 +194,13 @@ func Open(dir string) (*DataDir, error) {
 }
 
 // checkNotEmptied looks for empty files, which a power failure can leave shortly after the data directory was copied.
-func (h *DataDir) checkNotEmptied() error {
+func (d *DataDir) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
-		b, err := readFile(h.Path(name))
+		b, err := readFile(d.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
 			return fmt.Errorf("open data directory: %s is empty, probably because of a power failure: "+
 				"restore it from a copy of this directory, or replace a voter with `bizra invite voter --replace NAME`",
-				h.Path(name))
+				d.Path(name))
 		}
 	}
 	return nil
@@ -210,43 +210,43 @@ func parseIdentity(data []byte) (id Identity, err error) {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return Identity{}, fmt.Errorf("file is damaged: %w", err)
 	}
-	if id.Version != homeVersion {
+	if id.Version != identityVersion {
 		return Identity{}, fmt.Errorf("file has version %d, but this binary supports version %d: upgrade bizra",
-			id.Version, homeVersion)
+			id.Version, identityVersion)
 	}
 	return id, nil
 }
 
-func (h *DataDir) loadOptional() error {
-	b, err := readFile(h.Path(FileDocument))
+func (d *DataDir) loadOptional() error {
+	b, err := readFile(d.Path(FileDocument))
 	if err == nil {
-		h.Document, err = federation.Parse(b)
+		d.Document, err = federation.Parse(b)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: %w", h.Path(FileDocument), err)
+		return fmt.Errorf("%s: %w", d.Path(FileDocument), err)
 	}
 	return nil
 }
 
-func (h *DataDir) check() error {
-	if h.Document == nil {
-		if h.Identity.Role == RoleVoter {
+func (d *DataDir) check() error {
+	if d.Document == nil {
+		if d.Identity.Role == RoleVoter {
 			return fmt.Errorf(
 				"open data directory: %s is missing, but a voter requires it: copy it from another node in "+
 					"the federation",
-				h.Path(FileDocument))
+				d.Path(FileDocument))
 		}
 		return nil
 	}
 
-	r, ok := h.Document.Region(h.Identity.Region)
+	r, ok := d.Document.Region(d.Identity.Region)
 	if !ok {
-		return fmt.Errorf("open data directory: the federation document has no region %q (see %s)", h.Identity.Region,
+		return fmt.Errorf("open data directory: the federation document has no region %q (see %s)", d.Identity.Region,
 			FileNode)
 	}
 
-	_, err := h.RegionKeys(h.Document)
-	needsNoKeys := h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist)
+	_, err := d.RegionKeys(d.Document)
+	needsNoKeys := d.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist)
 	if err == nil || r.KeysSince() > 0 || needsNoKeys {
 		return nil // such a voter does everything except sign; its status says why
 	}
@@ -254,44 +254,44 @@ func (h *DataDir) check() error {
 }
 
 // Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.
-func (h *DataDir) Votes() bool {
-	if h.Identity.Role == RoleVoter {
+func (d *DataDir) Votes() bool {
+	if d.Identity.Role == RoleVoter {
 		return true
 	}
 
 	// A disk error must not turn a voter into a read replica, which prunes.
-	_, err := os.Stat(h.Path(DirRaft))
+	_, err := os.Stat(d.Path(DirRaft))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
-func (h *DataDir) SaveDocument(d *federation.Document) error {
-	if err := h.installRecoveryKeys(d); err != nil {
+func (d *DataDir) SaveDocument(doc *federation.Document) error {
+	if err := d.installRecoveryKeys(doc); err != nil {
 		return err
 	}
 
-	if was := h.Document; was != nil && was.Version != d.Version {
-		pastPath := h.Path(fmt.Sprintf(filePastDocument, was.Version))
+	if was := d.Document; was != nil && was.Version != doc.Version {
+		pastPath := d.Path(fmt.Sprintf(filePastDocument, was.Version))
 		if err := durable.Replace(pastPath, append(was.Canonical(), '\n')); err != nil {
 			return err
 		}
 	}
-	if err := durable.Replace(h.Path(FileDocument), append(d.Canonical(), '\n')); err != nil {
+	if err := durable.Replace(d.Path(FileDocument), append(doc.Canonical(), '\n')); err != nil {
 		return err
 	}
-	h.Document = d
-	return h.check()
+	d.Document = doc
+	return d.check()
 }
 
 // HasDocument reports whether the data directory's current or an earlier document has this digest. Every document
 // matches nil.
-func (h *DataDir) HasDocument(digest *[32]byte) (bool, error) {
-	if digest == nil || h.Document.Digest() == *digest {
+func (d *DataDir) HasDocument(digest *[32]byte) (bool, error) {
+	if digest == nil || d.Document.Digest() == *digest {
 		return true, nil
 	}
 
-	for version := h.Document.Version - 1; version > 0; version-- {
-		b, err := readFile(h.Path(fmt.Sprintf(filePastDocument, version)))
+	for version := d.Document.Version - 1; version > 0; version-- {
+		b, err := readFile(d.Path(fmt.Sprintf(filePastDocument, version)))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil
 		}
@@ -306,15 +306,15 @@ func (h *DataDir) HasDocument(digest *[32]byte) (bool, error) {
 	return false, nil
 }
 
-const homeFileBytesMax = federation.DocumentBytesMax + 1
+const fileBytesMax = federation.DocumentBytesMax + 1
 
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
 	}
-	if info.Size() > homeFileBytesMax {
-		return nil, fmt.Errorf("%s is %d bytes, which exceeds the limit of %d", path, info.Size(), homeFileBytesMax)
+	if info.Size() > fileBytesMax {
+		return nil, fmt.Errorf("%s is %d bytes, which exceeds the limit of %d", path, info.Size(), fileBytesMax)
 	}
 	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
 }
@@ -353,9 +353,9 @@ func checkUser(uid int, owner uint32, dir string) error {
 }
 
 // WithAdvice adds advice to an error about a file in the data directory. It returns other errors unchanged.
-func WithAdvice(home string, err error) error {
+func WithAdvice(dir string, err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)
-	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(home)+string(filepath.Separator)) {
+	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(dir)+string(filepath.Separator)) {
 		return err
 	}
 
@@ -385,7 +385,7 @@ func WithAdvice(home string, err error) error {
 		{
 			fs.ErrPermission,
 			"all files in the data directory must belong to the user who runs the node: " +
-				"change their owner with `chown -R USER " + home + "`",
+				"change their owner with `chown -R USER " + dir + "`",
 		},
 	} {
 		if errors.Is(file.Err, known.cause) {
@@ -397,8 +397,8 @@ func WithAdvice(home string, err error) error {
 }
 
 // MirrorDir returns the directory of a region's mirror. Each generation has its own, because it has another ledger.
-func MirrorDir(d *federation.Document, region string) string {
-	if r, ok := d.Region(region); ok && r.Generation > 0 {
+func MirrorDir(doc *federation.Document, region string) string {
+	if r, ok := doc.Region(region); ok && r.Generation > 0 {
 		return filepath.Join(DirMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
 	}
 	return filepath.Join(DirMirrors, region+".mirror") // the suffix makes a name of only dots safe

@@ -80,7 +80,7 @@ func write(dir, name, text string) error {
 func TestHomeKeepsPastDocuments(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.DataDir(t, "a", 0)
-	h, err := Open(dir)
+	d, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,14 +88,14 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 	first := fed.Document.Digest()
 	second := fed.Next(fsmtest.Stricter)
 	third := second.Next(func(*federation.Document) {})
-	for _, d := range []*federation.Document{second.Document, third.Document, third.Document} {
-		if err := h.SaveDocument(d); err != nil {
+	for _, doc := range []*federation.Document{second.Document, third.Document, third.Document} {
+		if err := d.SaveDocument(doc); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if h, err = Open(dir); err != nil || h.Document.Version != 3 {
-		t.Fatalf("the home holds %+v, %v", h, err)
+	if d, err = Open(dir); err != nil || d.Document.Version != 3 {
+		t.Fatalf("the home holds %+v, %v", d, err)
 	}
 
 	secondDigest := second.Document.Digest()
@@ -108,7 +108,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 		"the second": {&secondDigest, true},
 		"none":       {&[32]byte{1}, false},
 	} {
-		if got, err := h.HasDocument(c.digest); got != c.want || err != nil {
+		if got, err := d.HasDocument(c.digest); got != c.want || err != nil {
 			t.Errorf("HasDocument of %s: %v, %v; want %v", name, got, err, c.want)
 		}
 	}

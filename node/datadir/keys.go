@@ -24,46 +24,46 @@ func KeyFile(name string, since int64) string {
 
 // RegionKeys returns the keys that a federation document lists for the data directory's region. The error matches
 // [fs.ErrNotExist] if the data directory does not have them.
-func (h *DataDir) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
-	region, err := h.Region(d)
+func (d *DataDir) RegionKeys(doc *federation.Document) (voters.RegionKeys, error) {
+	region, err := d.Region(doc)
 	if err != nil {
 		return voters.RegionKeys{}, err
 	}
 
-	h.keysMu.Lock()
-	defer h.keysMu.Unlock()
+	d.keysMu.Lock()
+	defer d.keysMu.Unlock()
 
 	for _, k := range []struct {
 		key  *pci.Signer
 		name string
 		want federation.Key
-	}{{&h.Keys.Log, FileLogKey, region.LogKey}, {&h.Keys.Cosign, FileCosignKey, region.CosignKey}} {
+	}{{&d.Keys.Log, FileLogKey, region.LogKey}, {&d.Keys.Cosign, FileCosignKey, region.CosignKey}} {
 		if *k.key != nil && (*k.key).Public() == k.want {
 			continue
 		}
 
-		path := h.Path(KeyFile(k.name, region.KeysSince()))
+		path := d.Path(KeyFile(k.name, region.KeysSince()))
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
-			return h.Keys, fmt.Errorf("a voter requires %s (%w): copy it from another voter's data directory, "+
+			return d.Keys, fmt.Errorf("a voter requires %s (%w): copy it from another voter's data directory, "+
 				"or from the directory that `bizra federation propose --new-keys` wrote it to",
 				path, fs.ErrNotExist)
 		}
 		if err != nil {
-			return h.Keys, err
+			return d.Keys, err
 		}
 		if key.Public() != k.want {
-			return h.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, region.Name)
+			return d.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, region.Name)
 		}
 		*k.key = key
 	}
 
-	return h.Keys, nil
+	return d.Keys, nil
 }
 
 // KeysInAgent reports whether an SSH agent holds a key of the region.
-func (h *DataDir) KeysInAgent(d *federation.Document) bool {
-	keys, err := h.RegionKeys(d)
+func (d *DataDir) KeysInAgent(doc *federation.Document) bool {
+	keys, err := d.RegionKeys(doc)
 	if err != nil {
 		return false
 	}
@@ -79,8 +79,8 @@ func CheckAgent(keys voters.RegionKeys) error {
 
 // KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may
 // send them.
-func (h *DataDir) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) {
-	keys, err := h.RegionKeys(d)
+func (d *DataDir) KeysIfPresent(doc *federation.Document) (voters.RegionKeys, error) {
+	keys, err := d.RegionKeys(doc)
 	if errors.Is(err, fs.ErrNotExist) {
 		return voters.RegionKeys{}, nil
 	}
@@ -88,23 +88,23 @@ func (h *DataDir) KeysIfPresent(d *federation.Document) (voters.RegionKeys, erro
 }
 
 // Region returns the data directory's region in a federation document.
-func (h *DataDir) Region(d *federation.Document) (*federation.Region, error) {
-	r, ok := d.Region(h.Identity.Region)
+func (d *DataDir) Region(doc *federation.Document) (*federation.Region, error) {
+	r, ok := doc.Region(d.Identity.Region)
 	if !ok {
-		return nil, fmt.Errorf("the federation document has no region %q", h.Identity.Region)
+		return nil, fmt.Errorf("the federation document has no region %q", d.Identity.Region)
 	}
 	return r, nil
 }
 
 // SaveRegionKeys writes the region's keys that the leader has sent.
-func (h *DataDir) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) error {
-	r, err := h.Region(d)
+func (d *DataDir) SaveRegionKeys(doc *federation.Document, keys voters.RegionKeys) error {
+	r, err := d.Region(doc)
 	if err != nil {
 		return err
 	}
 
 	for name, key := range map[string]pci.Signer{FileLogKey: keys.Log, FileCosignKey: keys.Cosign} {
-		path := h.Path(KeyFile(name, r.KeysSince()))
+		path := d.Path(KeyFile(name, r.KeysSince()))
 		was, err := keyfile.Open(path, nil)
 		if err == nil && was.Public() == key.Public() {
 			continue
@@ -120,6 +120,6 @@ func (h *DataDir) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys)
 		}
 	}
 
-	_, err = h.RegionKeys(d)
+	_, err = d.RegionKeys(doc)
 	return err
 }

@@ -19,7 +19,7 @@ import (
 func TestLostRegionKeys(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	dir := fed.DataDir(t, "a", 0)
-	h, err := Open(dir)
+	d, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,9 +29,9 @@ func TestLostRegionKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	h.Keys = voters.RegionKeys{}
+	d.Keys = voters.RegionKeys{}
 	cosignKey := func() (pci.Signer, error) {
-		keys, err := h.RegionKeys(fed.Document)
+		keys, err := d.RegionKeys(fed.Document)
 		return keys.Cosign, err
 	}
 	f := &amend.Federation{Region: "a", Document: fed.Document}
@@ -44,7 +44,7 @@ func TestLostRegionKeys(t *testing.T) {
 	if err := fsmtest.Key("wrong").Save(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" does not match the region's key") {
+	if err := d.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" does not match the region's key") {
 		t.Errorf("the right keys beside a wrong file: %v", err)
 	}
 }

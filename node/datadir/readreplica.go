@@ -18,34 +18,34 @@ import (
 // LockNew is [Lock] for a directory that may not be a data directory yet. It then creates the directory and the node's
 // key, and returns a data directory without an identity, which [DataDir.SaveReadReplica] completes. fresh is true if
 // this call made the key. unfinished has patterns of further files that the caller may have left in the directory.
-func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err error) {
-	h, err = Lock(dir)
+func LockNew(dir string, unfinished ...string) (d *DataDir, fresh bool, err error) {
+	d, err = Lock(dir)
 	if !errors.Is(err, ErrNotDataDir) {
-		return h, false, err
+		return d, false, err
 	}
 	if err := checkUnused(dir, unfinished); err != nil {
 		return nil, false, err
 	}
 
-	h = &DataDir{Dir: dir}
-	if err := h.takeLock(); err != nil {
+	d = &DataDir{Dir: dir}
+	if err := d.takeLock(); err != nil {
 		return nil, false, err
 	}
 
-	path := h.Path(FileNodeKey)
-	h.NodeKey, err = pci.LoadKey(path)
+	path := d.Path(FileNodeKey)
+	d.NodeKey, err = pci.LoadKey(path)
 	fresh = errors.Is(err, fs.ErrNotExist)
 	if fresh {
-		h.NodeKey, err = pci.GenerateKey()
+		d.NodeKey, err = pci.GenerateKey()
 		if err == nil {
-			err = errors.Join(h.replaceKey(FileNodeKey, h.NodeKey), durable.SyncDirs(h.Path("..")))
+			err = errors.Join(d.replaceKey(FileNodeKey, d.NodeKey), durable.SyncDirs(d.Path("..")))
 		}
 	}
 
 	if err != nil {
-		return nil, false, errors.Join(fmt.Errorf("create data directory in %s: %w", dir, err), h.Unlock())
+		return nil, false, errors.Join(fmt.Errorf("create data directory in %s: %w", dir, err), d.Unlock())
 	}
-	return h, fresh, nil
+	return d, fresh, nil
 }
 
 // Applicant returns the public key of a node that runs with a directory, and has not been accepted by a region yet.
@@ -101,22 +101,22 @@ func checkUnused(dir string, further []string) error {
 }
 
 // SaveReadReplica writes the files of an invited read replica.
-func (h *DataDir) SaveReadReplica(who Identity, d *federation.Document) error {
-	h.Identity = who
+func (d *DataDir) SaveReadReplica(who Identity, doc *federation.Document) error {
+	d.Identity = who
 	identity, err := json.Marshal(who)
 	if err == nil {
-		err = h.SaveDocument(d)
+		err = d.SaveDocument(doc)
 	}
 	if err == nil { // last, because it makes the folder a home
-		err = durable.Replace(h.Path(FileNode), append(identity, '\n'))
+		err = durable.Replace(d.Path(FileNode), append(identity, '\n'))
 	}
-	return WithAdvice(h.Dir, err)
+	return WithAdvice(d.Dir, err)
 }
 
 // Discard removes the key that [LockNew] made, and the directory if it has nothing else.
-func (h *DataDir) Discard() error {
-	err := errors.Join(os.Remove(h.Path(FileNodeKey)), os.Remove(h.Path(fileLock)))
-	_ = os.Remove(h.Dir) // fails for a mount point
+func (d *DataDir) Discard() error {
+	err := errors.Join(os.Remove(d.Path(FileNodeKey)), os.Remove(d.Path(fileLock)))
+	_ = os.Remove(d.Dir) // fails for a mount point
 	return err
 }
 

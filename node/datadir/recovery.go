@@ -25,20 +25,20 @@ func recoveryKeyFile(name, number string) string {
 
 // RecoveryKeys returns the region's new keys after a recovery, and creates them at the first call. number counts the
 // recoveries in the ledger, including this one. So a resumed recovery gets the same keys, and a later one other keys.
-func (h *DataDir) RecoveryKeys(number int) (log, cosign federation.Key, err error) {
-	log, err = h.recoveryKey(recoveryKeyFile(FileLogKey, fmt.Sprint(number)))
+func (d *DataDir) RecoveryKeys(number int) (log, cosign federation.Key, err error) {
+	log, err = d.recoveryKey(recoveryKeyFile(FileLogKey, fmt.Sprint(number)))
 	if err != nil {
 		return log, cosign, err
 	}
-	cosign, err = h.recoveryKey(recoveryKeyFile(FileCosignKey, fmt.Sprint(number)))
+	cosign, err = d.recoveryKey(recoveryKeyFile(FileCosignKey, fmt.Sprint(number)))
 	return log, cosign, err
 }
 
-func (h *DataDir) recoveryKey(file string) (federation.Key, error) {
-	key, err := pci.LoadKey(h.Path(file))
+func (d *DataDir) recoveryKey(file string) (federation.Key, error) {
+	key, err := pci.LoadKey(d.Path(file))
 	if errors.Is(err, fs.ErrNotExist) {
 		if key, err = pci.GenerateKey(); err == nil {
-			err = h.replaceKey(file, key)
+			err = d.replaceKey(file, key)
 		}
 	}
 	if err != nil {
@@ -49,21 +49,21 @@ func (h *DataDir) recoveryKey(file string) (federation.Key, error) {
 
 // installRecoveryKeys copies the keys of a recovery to their usual names, if a document lists them. The originals stay,
 // because an interrupted recovery may need them again.
-func (h *DataDir) installRecoveryKeys(d *federation.Document) error {
-	region, listed := d.Region(h.Identity.Region)
+func (d *DataDir) installRecoveryKeys(doc *federation.Document) error {
+	region, listed := doc.Region(d.Identity.Region)
 	if !listed || region.Generation == 0 {
 		return nil
 	}
 
 	for name, wanted := range map[string]federation.Key{FileLogKey: region.LogKey, FileCosignKey: region.CosignKey} {
-		key, err := h.findRecoveryKey(name, wanted)
+		key, err := d.findRecoveryKey(name, wanted)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // the key is not from a recovery on this node
 		}
 		if err != nil {
 			return err
 		}
-		if err := h.replaceKey(KeyFile(name, region.KeysSince()), key); err != nil {
+		if err := d.replaceKey(KeyFile(name, region.KeysSince()), key); err != nil {
 			return err
 		}
 	}
@@ -71,14 +71,14 @@ func (h *DataDir) installRecoveryKeys(d *federation.Document) error {
 }
 
 // findRecoveryKey returns the private key for a public one, or [fs.ErrNotExist].
-func (h *DataDir) findRecoveryKey(name string, wanted federation.Key) (*pci.PrivateKey, error) {
-	files, err := fs.Glob(os.DirFS(h.Dir), recoveryKeyFile(name, "*"))
+func (d *DataDir) findRecoveryKey(name string, wanted federation.Key) (*pci.PrivateKey, error) {
+	files, err := fs.Glob(os.DirFS(d.Dir), recoveryKeyFile(name, "*"))
 	if err != nil {
 		return nil, err
 	}
 
 	for _, file := range files {
-		key, err := pci.LoadKey(h.Path(file))
+		key, err := pci.LoadKey(d.Path(file))
 		if err != nil || key.Public() == wanted {
 			return key, err
 		}
@@ -87,28 +87,28 @@ func (h *DataDir) findRecoveryKey(name string, wanted federation.Key) (*pci.Priv
 }
 
 // Readmission returns the request in [FileReadmission]. The error matches [fs.ErrNotExist] if there is none.
-func (h *DataDir) Readmission() (*federation.Readmission, error) {
-	text, err := readFile(h.Path(FileReadmission))
+func (d *DataDir) Readmission() (*federation.Readmission, error) {
+	text, err := readFile(d.Path(FileReadmission))
 	if err != nil {
 		return nil, err
 	}
 
 	request, err := federation.ParseReadmission(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: run `bizra region recover` again: %w", h.Path(FileReadmission), err)
+		return nil, fmt.Errorf("%s is damaged: run `bizra region recover` again: %w", d.Path(FileReadmission), err)
 	}
 	return request, nil
 }
 
 // SaveReadmission replaces [FileReadmission].
-func (h *DataDir) SaveReadmission(request *federation.Readmission) error {
-	return durable.Replace(h.Path(FileReadmission), request.Canonical())
+func (d *DataDir) SaveReadmission(request *federation.Readmission) error {
+	return durable.Replace(d.Path(FileReadmission), request.Canonical())
 }
 
 // RemoveReadmission removes [FileReadmission] durably, if it exists.
-func (h *DataDir) RemoveReadmission() error {
-	if err := durable.RemoveIfExists(h.Path(FileReadmission)); err != nil {
+func (d *DataDir) RemoveReadmission() error {
+	if err := durable.RemoveIfExists(d.Path(FileReadmission)); err != nil {
 		return err
 	}
-	return durable.SyncDirs(h.Dir)
+	return durable.SyncDirs(d.Dir)
 }

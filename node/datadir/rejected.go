@@ -39,9 +39,9 @@ func (e *RejectionError) Unwrap() error { return ErrRejected }
 // the error with which the node must stop, which matches both [ErrRejected] and reason.
 //
 // claimant is the peer ID of the voter on whose word the reason rests, or "" if the node has found it out by itself.
-func (h *DataDir) Reject(reason error, claimant string) error {
+func (d *DataDir) Reject(reason error, claimant string) error {
 	rejected := fmt.Errorf("%w: %w", ErrRejected, reason)
-	if errors.Is(Rejection(h.Dir), ErrRejected) {
+	if errors.Is(Rejection(d.Dir), ErrRejected) {
 		return rejected
 	}
 
@@ -50,15 +50,15 @@ func (h *DataDir) Reject(reason error, claimant string) error {
 		text = claimantPrefix + claimant + "\n" + text
 	}
 
-	writeErr := durable.Replace(h.Path(FileRejected), []byte(text))
+	writeErr := durable.Replace(d.Path(FileRejected), []byte(text))
 	if writeErr == nil {
 		return rejected
 	}
 
 	// The disk may be full. A second name for the empty lock file needs neither a block nor an inode.
-	err := os.Link(h.Path(fileLock), h.Path(FileRejected))
+	err := os.Link(d.Path(fileLock), d.Path(FileRejected))
 	if err == nil || errors.Is(err, fs.ErrExist) {
-		err = durable.SyncDirs(h.Dir)
+		err = durable.SyncDirs(d.Dir)
 	}
 	if err != nil {
 		return fmt.Errorf("%w. Do not start this node again, because the rejection could not be recorded: %w",

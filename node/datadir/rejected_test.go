@@ -16,27 +16,27 @@ func TestARejectionLasts(t *testing.T) {
 		"if no file can be made": {true, reasonUnrecorded},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := &DataDir{Dir: t.TempDir()}
-			if err := errors.Join(h.takeLock(), Rejection(h.Dir)); err != nil {
+			d := &DataDir{Dir: t.TempDir()}
+			if err := errors.Join(d.takeLock(), Rejection(d.Dir)); err != nil {
 				t.Fatal(err)
 			}
 			if c.unwritable {
 				// A directory in place of the temporary file fails the write, as a full disk does.
-				if err := os.Mkdir(h.Path(FileRejected+".new"), 0o700); err != nil {
+				if err := os.Mkdir(d.Path(FileRejected+".new"), 0o700); err != nil {
 					t.Fatal(err)
 				}
 			}
 
 			reason := errors.New("an older copy")
-			if err := h.Reject(reason, ""); !errors.Is(err, ErrRejected) || !errors.Is(err, reason) {
+			if err := d.Reject(reason, ""); !errors.Is(err, ErrRejected) || !errors.Is(err, reason) {
 				t.Errorf("Reject returned %v, want ErrRejected with the reason", err)
 			}
-			_ = h.Reject(errors.New("a consequence"), "a-2")
-			if err := Rejection(h.Dir); !errors.Is(err, ErrRejected) || !strings.HasSuffix(err.Error(), c.want) {
+			_ = d.Reject(errors.New("a consequence"), "a-2")
+			if err := Rejection(d.Dir); !errors.Is(err, ErrRejected) || !strings.HasSuffix(err.Error(), c.want) {
 				t.Errorf("the rejection is %v, want %q", err, c.want)
 			}
 
-			if err := errors.Join(ClearRejection(h.Dir), ClearRejection(h.Dir), Rejection(h.Dir), h.Unlock()); err != nil {
+			if err := errors.Join(ClearRejection(d.Dir), ClearRejection(d.Dir), Rejection(d.Dir), d.Unlock()); err != nil {
 				t.Errorf("after it was cleared twice: %v", err)
 			}
 		})
@@ -44,8 +44,8 @@ func TestARejectionLasts(t *testing.T) {
 }
 
 func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
-	h := &DataDir{Dir: t.TempDir() + "/unmounted"}
-	err := h.Reject(errors.New("an older copy"), "")
+	d := &DataDir{Dir: t.TempDir() + "/unmounted"}
+	err := d.Reject(errors.New("an older copy"), "")
 	if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "Do not start this node again") {
 		t.Errorf("got %v, want ErrRejected and a warning", err)
 	}
@@ -53,10 +53,10 @@ func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
 
 func TestRejection_NamesItsClaimant(t *testing.T) {
 	for _, claimant := range []string{"", "12D3KooW"} {
-		h := &DataDir{Dir: t.TempDir()}
-		_ = h.Reject(errors.New("an older copy\nof a disk"), claimant)
+		d := &DataDir{Dir: t.TempDir()}
+		_ = d.Reject(errors.New("an older copy\nof a disk"), claimant)
 
-		got, ok := errors.AsType[*RejectionError](Rejection(h.Dir))
+		got, ok := errors.AsType[*RejectionError](Rejection(d.Dir))
 		if !ok || got.Claimant != claimant || !strings.HasSuffix(got.Error(), "): an older copy\nof a disk") {
 			t.Errorf("the rejection is %#v, want the claimant %q and the whole reason", got, claimant)
 		}

@@ -36,10 +36,10 @@ import (
 
 // Files that this package adds to the federation's directory.
 const (
-	FileAgentKey  = "agent.key" // key of the user's agent in the first region
-	FileMultiaddr = "multiaddr" // address of the first node
-	filePorts     = "ports.json"
-	dirMember     = "example-replica" // home of the member that joins with the example agents
+	FileAgentKey   = "agent.key" // key of the user's agent in the first region
+	FileMultiaddr  = "multiaddr" // address of the first node
+	filePorts      = "ports.json"
+	dirReadReplica = "example-replica" // home of the member that joins with the example agents
 )
 
 const (

@@ -61,7 +61,7 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration, say fu
 	})
 
 	if (node.Config{HTTP: f.HTTP}).OnLoopback() { // otherwise membership is closed
-		all.Go(func() error { return f.keepMember(working, pause) })
+		all.Go(func() error { return f.keepReadReplicaRunning(working, pause) })
 	}
 	if err := all.Wait(); ctx.Err() == nil {
 		return err
@@ -84,10 +84,11 @@ func RunExamples(ctx context.Context, dir string, regions map[string]*client.Cli
 	return agents.Wait()
 }
 
-// keepMember runs a member until the context ends. A join can time out on a busy machine, so it tries again.
-func (f *Federation) keepMember(ctx context.Context, pause time.Duration) error {
+// keepReadReplicaRunning runs a member until the context ends. A join can time out on a busy machine, so it tries
+// again.
+func (f *Federation) keepReadReplicaRunning(ctx context.Context, pause time.Duration) error {
 	for attempt := 1; ; attempt++ {
-		err := f.runMember(ctx, periodic.Backoff(pause, time.Minute, attempt))
+		err := f.runReadReplica(ctx, periodic.Backoff(pause, time.Minute, attempt))
 		if ctx.Err() != nil {
 			return err
 		}
@@ -95,11 +96,11 @@ func (f *Federation) keepMember(ctx context.Context, pause time.Duration) error 
 	}
 }
 
-// runMember joins the first region after a delay, as `bizra node --join` does, and runs the member until the context
-// ends.
-func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
+// runReadReplica joins the first region after a delay, as `bizra node --join` does, and runs the member until the
+// context ends.
+func (f *Federation) runReadReplica(ctx context.Context, delay time.Duration) error {
 	cfg := node.Config{
-		DataDir: filepath.Join(f.Dir, dirMember),
+		DataDir: filepath.Join(f.Dir, dirReadReplica),
 		Listen:  []string{"/ip4/" + loopback + "/tcp/0"},
 		Join:    f.Nodes[0].Addresses(),
 		Version: f.Version,

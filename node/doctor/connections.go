@@ -79,8 +79,8 @@ func (c *checker) connections(found *facts) {
 		return
 	}
 
-	isMember := own.Role == wire.RoleReadReplica
-	if isMember && len(reached) > 0 {
+	isReadReplica := own.Role == wire.RoleReadReplica
+	if isReadReplica && len(reached) > 0 {
 		text := own.Node + " can reach " + strings.Join(reached,
 			", ") + "; a read replica requires only one voter and no open port"
 		c.pass("connections", text)
@@ -90,8 +90,8 @@ func (c *checker) connections(found *facts) {
 		state := linkOf(own, &v)
 		text, advice := describeLink(own, &v, state)
 		switch {
-		case isMember && state.works():
-		case isMember && found.readErr == nil:
+		case isReadReplica && state.works():
+		case isReadReplica && found.readErr == nil:
 			// A firewall may hide voters from a read replica on purpose, but a closed port is news for the operator.
 			if state == linkClosed {
 				c.warn("connections", string(state), text, advice)

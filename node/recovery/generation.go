@@ -50,7 +50,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	}
 
 	// This needs the ledger as it was before the recovery entry.
-	if err := keepSnapshots(ctx, r.home, r.machine); err != nil {
+	if err := keepSnapshots(ctx, r.dataDir, r.machine); err != nil {
 		return err
 	}
 
@@ -111,13 +111,13 @@ func (r *Recovery) nextGeneration() (*federation.Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	logKey, cosignKey, err := r.home.RecoveryKeys(len(earlier) + 1)
+	logKey, cosignKey, err := r.dataDir.RecoveryKeys(len(earlier) + 1)
 	if err != nil {
 		return nil, err
 	}
 
 	next := active.Next()
-	next.BeginGeneration(r.home.Identity.Region, logKey, cosignKey)
+	next.BeginGeneration(r.dataDir.Identity.Region, logKey, cosignKey)
 	if err := next.Check(); err != nil {
 		return nil, err
 	}
@@ -132,8 +132,8 @@ func (r *Recovery) newRequest() (*federation.Readmission, error) {
 	}
 
 	// The other regions verify the request with their document, which the ledger may have lost.
-	if r.home.Document.Version > doc.Version {
-		doc = r.home.Document
+	if r.dataDir.Document.Version > doc.Version {
+		doc = r.dataDir.Document
 	}
 
 	recoveries, err := r.recoveries()
@@ -141,11 +141,11 @@ func (r *Recovery) newRequest() (*federation.Readmission, error) {
 		return nil, err
 	}
 
-	request := &federation.Readmission{Region: r.home.Identity.Region, Voter: r.listedVoter(doc)}
+	request := &federation.Readmission{Region: r.dataDir.Identity.Region, Voter: r.listedVoter(doc)}
 	if request.Keeps, err = r.keptEntries(recoveries[len(recoveries)-1]); err != nil {
 		return nil, err
 	}
-	if request.LogKey, request.CosignKey, err = r.home.RecoveryKeys(len(recoveries)); err != nil {
+	if request.LogKey, request.CosignKey, err = r.dataDir.RecoveryKeys(len(recoveries)); err != nil {
 		return nil, err
 	}
 
@@ -183,7 +183,7 @@ func (r *Recovery) keptEntries(recovery documents.Recovery) (federation.LedgerPr
 // listedVoter returns the survivor as the next version of a document lists it. It needs no address there, because it
 // dials the other regions.
 func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
-	self := federation.Voter{Name: r.Report.Survivor, NodeKey: r.home.NodeKey.Public()}
+	self := federation.Voter{Name: r.Report.Survivor, NodeKey: r.dataDir.NodeKey.Public()}
 	isUsableName := federation.IsName(self.Name)
 
 	for i := range doc.Regions {
@@ -192,7 +192,7 @@ func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
 			if voter.NodeKey == self.NodeKey {
 				self.Addresses = slices.Clone(voter.Addresses)
 			}
-			if voter.Name == self.Name && region.Name != r.home.Identity.Region {
+			if voter.Name == self.Name && region.Name != r.dataDir.Identity.Region {
 				isUsableName = false
 			}
 		}
@@ -200,7 +200,7 @@ func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
 
 	// A ledger allows more names than a document, where they must also differ from those in other regions.
 	if !isUsableName {
-		self.Name = setup.RestoredName(r.home.Identity.Region)
+		self.Name = setup.RestoredName(r.dataDir.Identity.Region)
 	}
 	return self
 }
@@ -229,20 +229,20 @@ func (r *Recovery) install(ctx context.Context, applied uint64, next *federation
 
 	checking := func(_ string, done, total int64) { r.cfg.Progress("checking", done, total) }
 	if err := fsm.Check(ctx, r.store, r.stateConfig(), checking); err != nil {
-		return fmt.Errorf("check the ledger in %s: %w", r.home.Dir, err)
+		return fmt.Errorf("check the ledger in %s: %w", r.dataDir.Dir, err)
 	}
 	if err := r.closeCopy(); err != nil {
 		return err
 	}
 
 	// A request of an earlier recovery has other keys.
-	if err := r.home.RemoveReadmission(); err != nil {
+	if err := r.dataDir.RemoveReadmission(); err != nil {
 		return err
 	}
 
 	// A read replica has no keys for the document before.
-	if next != nil && !r.home.Votes() {
-		if err := r.home.SaveDocument(next); err != nil {
+	if next != nil && !r.dataDir.Votes() {
+		if err := r.dataDir.SaveDocument(next); err != nil {
 			return err
 		}
 	}
@@ -258,34 +258,34 @@ func (r *Recovery) install(ctx context.Context, applied uint64, next *federation
 // finish saves the readmission request, if there is one, and removes the state that the node had as a read replica.
 func (r *Recovery) finish(request *federation.Readmission) error {
 	if request != nil {
-		if err := r.home.SaveReadmission(request); err != nil {
+		if err := r.dataDir.SaveReadmission(request); err != nil {
 			return err
 		}
 	}
 
 	// The node may start again, because the new state is verified, and the new generation has no votes to forget.
-	if err := durable.RemoveIfExists(r.home.Path(datadir.FileLost)); err != nil {
+	if err := durable.RemoveIfExists(r.dataDir.Path(datadir.FileLost)); err != nil {
 		return err
 	}
-	if err := datadir.ClearRejection(r.home.Dir); err != nil {
+	if err := datadir.ClearRejection(r.dataDir.Dir); err != nil {
 		return err
 	}
 
 	r.cfg.afterStep("requested")
 
 	// The key could still read a mirror, and a later recovery would find its approval expired.
-	if err := durable.RemoveIfExists(r.home.Path(datadir.FileRecoveryKey)); err != nil {
+	if err := durable.RemoveIfExists(r.dataDir.Path(datadir.FileRecoveryKey)); err != nil {
 		return err
 	}
 
-	followed := r.home.Path(datadir.DirFollow)
+	followed := r.dataDir.Path(datadir.DirFollow)
 	return errors.Join(os.RemoveAll(snapshot.PathOf(followed)), os.RemoveAll(followed))
 }
 
 // begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
 // root, so begin signs it again if the state machine appends due entries first.
 func (r *Recovery) begin(next *federation.Document) (applied uint64, err error) {
-	survivor := federation.Key(r.home.NodeKey.Public())
+	survivor := federation.Key(r.dataDir.NodeKey.Public())
 	var last fsm.Receipt
 	for range recoveryTriesMax {
 		if err := errors.Join(r.replaceLostVoter(survivor), r.updateReport()); err != nil {
@@ -353,10 +353,10 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key) error {
 // sign returns the canonical form of an operator's proof.
 func (r *Recovery) sign(action string, data map[string]any) ([]byte, error) {
 	doc := r.machine.ActiveDocument()
-	data["region"] = r.home.Identity.Region
+	data["region"] = r.dataDir.Identity.Region
 	if len(r.cfg.Cosigners) > 0 {
 		signed := &federation.Cosigners{AtMillis: r.cfg.Env.Wall().UnixMilli()}
-		if err := doc.Cosign(r.home.Identity.Region, action, data, signed, r.cfg.Cosigners...); err != nil {
+		if err := doc.Cosign(r.dataDir.Identity.Region, action, data, signed, r.cfg.Cosigners...); err != nil {
 			return nil, err
 		}
 	}

@@ -73,7 +73,7 @@ func (r *Recovery) askIfVotersChanged(ctx context.Context) error {
 func (r *Recovery) askNodes(ctx context.Context) error {
 	asker := voters.StatusClient{
 		Host:     r.host,
-		Region:   r.home.Identity.Region,
+		Region:   r.dataDir.Identity.Region,
 		Timeout:  recoveryAskTimeout,
 		OnStatus: func(peer.ID, *voters.NodeStatus) {},
 	}
@@ -145,8 +145,8 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 	}
 
 	// Either document can be the later one.
-	saved, _ := r.home.Document.Region(r.home.Identity.Region)
-	adopted, err := r.home.Region(r.machine.ActiveDocument())
+	saved, _ := r.dataDir.Document.Region(r.dataDir.Identity.Region)
+	adopted, err := r.dataDir.Region(r.machine.ActiveDocument())
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 		add(id, voter.Name, true)
 	}
 
-	book := p2p.OpenAddressBook(r.home.Path(datadir.FilePeers), r.cfg.Log)
+	book := p2p.OpenAddressBook(r.dataDir.Path(datadir.FilePeers), r.cfg.Log)
 	foreign := r.foreignVoters()
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
@@ -203,17 +203,17 @@ func (r *Recovery) nameOf(id peer.ID) string {
 
 // foreignVoters returns the voters of the other regions, as far as the data directory or the ledger knows them.
 func (r *Recovery) foreignVoters() (voters []peer.ID) {
-	for _, region := range slices.Concat(r.home.Document.Regions, r.machine.ActiveDocument().Regions) {
+	for _, region := range slices.Concat(r.dataDir.Document.Regions, r.machine.ActiveDocument().Regions) {
 		for _, voter := range region.Voters {
-			if region.Name != r.home.Identity.Region {
+			if region.Name != r.dataDir.Identity.Region {
 				voters = append(voters, p2p.PeerID(voter.NodeKey))
 			}
 		}
 	}
 
 	// Without the file, the report only lists some of them as nodes that do not know this one.
-	changes, _ := discover.ReadChanges(r.home.Path(datadir.FileVoters))
-	delete(changes, r.home.Identity.Region)
+	changes, _ := discover.ReadChanges(r.dataDir.Path(datadir.FileVoters))
+	delete(changes, r.dataDir.Identity.Region)
 	for _, region := range changes {
 		voters = slices.AppendSeq(voters, maps.Keys(region.Voters))
 		voters = append(voters, region.Retired...)

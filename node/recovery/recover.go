@@ -89,7 +89,7 @@ func (c Config) withDefaults() Config {
 // [Recovery.Commit], nothing is deleted or changed in the data directory's ledger, in its snapshots or in the backup.
 type Recovery struct {
 	cfg     Config
-	home    *datadir.DataDir
+	dataDir *datadir.DataDir
 	raft    *region.Recovery
 	closers closers.List
 	host    host.Host // while the region's nodes are asked
@@ -161,12 +161,12 @@ func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 		return nil, err
 	}
 
-	home, err := datadir.Lock(cfg.DataDir)
+	dataDir, err := datadir.Lock(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
 
-	r = &Recovery{cfg: cfg, home: home, closers: closers.List{home.Unlock}}
+	r = &Recovery{cfg: cfg, dataDir: dataDir, closers: closers.List{dataDir.Unlock}}
 	if err := r.prepare(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
 	}
@@ -178,12 +178,12 @@ func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 // restoreIfEmpty gives a data directory the ledger of the backup, unless it has one. It creates the data directory if
 // necessary.
 func restoreIfEmpty(ctx context.Context, cfg Config) error {
-	home, err := datadir.Open(cfg.DataDir)
+	dataDir, err := datadir.Open(cfg.DataDir)
 	isNew := errors.Is(err, datadir.ErrNotDataDir)
 	if err != nil && !isNew {
 		return err
 	}
-	if !isNew && hasLedger(home) {
+	if !isNew && hasLedger(dataDir) {
 		return nil
 	}
 	if cfg.Backup == "" {
@@ -231,9 +231,9 @@ func restoreAndReport(ctx context.Context, cfg Config, trusted []*federation.Doc
 	return err
 }
 
-func hasLedger(home *datadir.DataDir) bool {
-	_, err := os.Stat(home.Path(datadir.DirFollow))
-	return home.Votes() || !errors.Is(err, fs.ErrNotExist)
+func hasLedger(dataDir *datadir.DataDir) bool {
+	_, err := os.Stat(dataDir.Path(datadir.DirFollow))
+	return dataDir.Votes() || !errors.Is(err, fs.ErrNotExist)
 }
 
 func createDataDir(ctx context.Context, cfg Config) (err error) {
@@ -250,8 +250,8 @@ func createDataDir(ctx context.Context, cfg Config) (err error) {
 
 // prepare makes the working copy, and brings it to the last entry that can be found.
 func (r *Recovery) prepare(ctx context.Context) error {
-	if r.home.Document == nil {
-		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.home.Dir)
+	if r.dataDir.Document == nil {
+		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.dataDir.Dir)
 	}
 	if err := r.copyState(); err != nil {
 		return err
@@ -276,12 +276,12 @@ func (r *Recovery) prepare(ctx context.Context) error {
 }
 
 func (r *Recovery) copyState() (err error) {
-	id := raft.ServerID(p2p.PeerID(r.home.NodeKey.Public()).String())
-	if r.home.Votes() {
-		r.raft, err = region.OpenRecovery(r.home.Dir, id, r.copyStore, r.cfg.Log)
+	id := raft.ServerID(p2p.PeerID(r.dataDir.NodeKey.Public()).String())
+	if r.dataDir.Votes() {
+		r.raft, err = region.OpenRecovery(r.dataDir.Dir, id, r.copyStore, r.cfg.Log)
 	} else {
-		followed := r.home.Path(datadir.DirFollow)
-		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, followed, id, r.copyStore, r.cfg.Log)
+		followed := r.dataDir.Path(datadir.DirFollow)
+		r.raft, err = region.OpenReadReplicaRecovery(r.dataDir.Dir, followed, id, r.copyStore, r.cfg.Log)
 	}
 	if err != nil {
 		return err
@@ -306,7 +306,7 @@ func (r *Recovery) copyStore(from, to string) error {
 }
 
 func (r *Recovery) stateConfig() fsm.Config {
-	return fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document}
+	return fsm.Config{Region: r.dataDir.Identity.Region, Own: r.dataDir.Document}
 }
 
 func (r *Recovery) openCopy() error {
@@ -346,12 +346,12 @@ func (r *Recovery) replayLog() error {
 // assess finds out whether the disk is stale, and whether an earlier run has recovered the region on it.
 func (r *Recovery) assess() error {
 	if r.machine.Size() == 0 {
-		return fmt.Errorf("%s has no ledger to recover from", r.home.Dir)
+		return fmt.Errorf("%s has no ledger to recover from", r.dataDir.Dir)
 	}
 
-	_, statErr := os.Stat(r.home.Path(datadir.FileLost))
+	_, statErr := os.Stat(r.dataDir.Path(datadir.FileLost))
 	hasLostEntries := statErr == nil
-	r.stale = datadir.Rejection(r.home.Dir) != nil || hasLostEntries || r.raft.Damage != nil
+	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || r.raft.Damage != nil
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
 		recovered, err1 := v.Documents().Recovery()
@@ -373,7 +373,7 @@ func (r *Recovery) assess() error {
 
 // collect adds the certified entries of other regions, and the rest of Raft's log.
 func (r *Recovery) collect(ctx context.Context) (err error) {
-	if r.host, err = r.cfg.Env.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
+	if r.host, err = r.cfg.Env.NewHost(p2p.Config{Key: r.dataDir.NodeKey}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.host.Close()) }()
@@ -414,14 +414,14 @@ func (r *Recovery) collect(ctx context.Context) (err error) {
 		return err
 	}
 
-	r.Report.NoSnapshot, err = lacksSnapshot(r.home, r.machine)
+	r.Report.NoSnapshot, err = lacksSnapshot(r.dataDir, r.machine)
 	return err
 }
 
 // checkLostCertificate reports the attested entries that this voter knows of, and that nobody has served. Otherwise
 // regions that are unreachable or silent would make a certain loss look like a possible one.
 func (r *Recovery) checkLostCertificate() error {
-	note, err := os.ReadFile(r.home.Path(datadir.FileLost))
+	note, err := os.ReadFile(r.dataDir.Path(datadir.FileLost))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -432,7 +432,7 @@ func (r *Recovery) checkLostCertificate() error {
 	// The voter has verified it before it wrote the file.
 	point, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		r.cfg.Notef("WARNING: %s is damaged, so it cannot show what was lost.", r.home.Path(datadir.FileLost))
+		r.cfg.Notef("WARNING: %s is damaged, so it cannot show what was lost.", r.dataDir.Path(datadir.FileLost))
 		return nil //nolint:nilerr // the mirrors have the same certificate
 	}
 
@@ -454,7 +454,7 @@ func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
 	}
 
 	r.Report.Mirrors, err = FetchAttested(ctx, FetchConfig{
-		DataDir:  r.home,
+		DataDir:  r.dataDir,
 		StoreDir: r.raft.Dir,
 		Operator: r.cfg.Operator,
 		Join:     r.cfg.Join,
@@ -486,21 +486,21 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 		return fmt.Errorf("backup checkpoint: %w", err)
 	}
 
-	if latest.Federation() != r.machine.ActiveDocument().Name || latest.Region() != r.home.Identity.Region {
-		return fmt.Errorf("the backup does not belong to the ledger in %s, but to %s: omit --backup", r.home.Dir,
+	if latest.Federation() != r.machine.ActiveDocument().Name || latest.Region() != r.dataDir.Identity.Region {
+		return fmt.Errorf("the backup does not belong to the ledger in %s, but to %s: omit --backup", r.dataDir.Dir,
 			latest.Origin)
 	}
 
 	const advice = "to recover from the backup, pass an empty directory as --data-dir"
 	if size := r.machine.Size(); latest.Size > size {
-		return fmt.Errorf("the backup has %d entries, but %s has only %d: %s", latest.Size, r.home.Dir, size, advice)
+		return fmt.Errorf("the backup has %d entries, but %s has only %d: %s", latest.Size, r.dataDir.Dir, size, advice)
 	}
 
 	err = fsm.WithView(r.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(latest)) })
 
 	// A backup that ends among pruned hashes cannot be compared. Each of its attachments still has to match its digest.
 	if err != nil && !errors.Is(err, merkle.ErrPruned) {
-		return fmt.Errorf("the backup does not belong to the ledger in %s (%w): omit --backup; or, %s", r.home.Dir,
+		return fmt.Errorf("the backup does not belong to the ledger in %s (%w): omit --backup; or, %s", r.dataDir.Dir,
 			err, advice)
 	}
 
@@ -521,7 +521,7 @@ func (r *Recovery) checkTrusted() error {
 	}
 
 	active := r.machine.ActiveDocument()
-	err := trusted.CheckRelated(active, r.home.Identity.Region)
+	err := trusted.CheckRelated(active, r.dataDir.Identity.Region)
 	if err == nil && trusted.Version > active.Version {
 		r.Report.LostDocument = trusted.Version
 		return nil
@@ -536,7 +536,7 @@ func (r *Recovery) checkTrusted() error {
 	if err != nil {
 		return fmt.Errorf("the ledger in %s does not contain the federation document from your login or "+
 			"--federation: %w",
-			r.home.Dir, err)
+			r.dataDir.Dir, err)
 	}
 	return nil
 }
@@ -549,7 +549,7 @@ func (r *Recovery) checkSigners() error {
 	}
 
 	doc := r.machine.ActiveDocument()
-	own, err := r.home.Region(doc)
+	own, err := r.dataDir.Region(doc)
 	if err != nil {
 		return err
 	}
@@ -568,7 +568,7 @@ func (r *Recovery) updateReport() error {
 	doc := r.machine.ActiveDocument()
 	report := &r.Report
 	report.Federation = doc.Name
-	report.Region = r.home.Identity.Region
+	report.Region = r.dataDir.Identity.Region
 	report.Regions = len(doc.Regions)
 	report.Entries = r.machine.Size()
 

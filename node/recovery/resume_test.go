@@ -51,19 +51,19 @@ func startRecovered(t *testing.T, dir string) (got recovered) {
 		return err
 	}), n.Close())
 
-	home, err := datadir.Open(dir)
+	dataDir, err := datadir.Open(dir)
 	check.NoError(t, err)
 
 	// The node must have the private keys of the next generation, as soon as a document lists them.
-	doc := home.Document
+	doc := dataDir.Document
 	if got.state.NeedsReadmission {
-		request, err := home.Readmission()
+		request, err := dataDir.Readmission()
 		check.NoError(t, err)
 		doc, err = doc.Next().Readmit(request, request.Signed.AtMillis) // the version does not matter
-		check.NoError(t, err, home.SaveDocument(doc))
+		check.NoError(t, err, dataDir.SaveDocument(doc))
 	}
 
-	keys, err := home.RegionKeys(doc)
+	keys, err := dataDir.RegionKeys(doc)
 	check.NoError(t, err)
 	got.logKey = keys.Log.Public()
 	return got
@@ -132,16 +132,16 @@ func TestARejectedDataDirectoryIsRecovered(t *testing.T) {
 
 	fed := fsmtest.New(4, 1)
 	cfg := Config{DataDir: stoppedVoter(t, fed), Operator: fed.Operators["a"]}
-	home, err := datadir.Open(cfg.DataDir)
+	dataDir, err := datadir.Open(cfg.DataDir)
 	check.NoError(t, err)
-	check.ErrorIs(t, home.Reject(errors.New("this disk was rolled back to an older copy"), ""), datadir.ErrRejected)
+	check.ErrorIs(t, dataDir.Reject(errors.New("this disk was rolled back to an older copy"), ""), datadir.ErrRejected)
 
 	const attested = 36
 	lost, err := checkpoint.Sign(&checkpoint.Checkpoint{
 		Origin: fed.Document.Origin("a"), Size: attested, TimeMillis: 1,
 		Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
-	}, home.Keys.Log)
-	check.NoError(t, err, os.WriteFile(home.Path(datadir.FileLost), lost, 0o600))
+	}, dataDir.Keys.Log)
+	check.NoError(t, err, os.WriteFile(dataDir.Path(datadir.FileLost), lost, 0o600))
 
 	declined, err := Open(t.Context(), cfg)
 	check.NoError(t, err)

@@ -30,7 +30,7 @@ type stoppedNode struct {
 
 // withStoppedNode calls use with the ledger in a data directory, which it does not change.
 func withStoppedNode(dir string, use func(*stoppedNode) error) (err error) {
-	home, stateDir, err := findState(dir)
+	dataDir, stateDir, err := findState(dir)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func withStoppedNode(dir string, use func(*stoppedNode) error) (err error) {
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
 
-	machine, err := fsm.Open(st, fsm.Config{Region: home.Identity.Region, Own: home.Document})
+	machine, err := fsm.Open(st, fsm.Config{Region: dataDir.Identity.Region, Own: dataDir.Document})
 	if err != nil {
 		return err
 	}
@@ -59,8 +59,8 @@ func withStoppedNode(dir string, use func(*stoppedNode) error) (err error) {
 }
 
 // findState returns a data directory, and the directory with the state of its own region.
-func findState(dir string) (home *datadir.DataDir, stateDir string, err error) {
-	home, err = datadir.Open(dir)
+func findState(dir string) (dataDir *datadir.DataDir, stateDir string, err error) {
+	dataDir, err = datadir.Open(dir)
 	if err != nil {
 		return nil, "", err
 	}
@@ -73,11 +73,11 @@ func findState(dir string) (home *datadir.DataDir, stateDir string, err error) {
 			"start its node once to complete it, then check again", dir)
 	}
 
-	stateDir = home.Path(datadir.DirState)
-	if !home.Votes() {
-		stateDir = home.Path(datadir.DirFollow)
+	stateDir = dataDir.Path(datadir.DirState)
+	if !dataDir.Votes() {
+		stateDir = dataDir.Path(datadir.DirFollow)
 	}
-	return home, stateDir, nil
+	return dataDir, stateDir, nil
 }
 
 // openStopped opens a store of a data directory for reading.

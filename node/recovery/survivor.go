@@ -24,7 +24,7 @@ type standing struct {
 }
 
 func (r *Recovery) readStanding() (standing, error) {
-	key := r.home.NodeKey.Public()
+	key := r.dataDir.NodeKey.Public()
 	return fsm.Query(r.machine, func(v *fsm.View) (s standing, err error) {
 		if s.voters, err = v.Voters(); err != nil {
 			return s, err
@@ -46,7 +46,7 @@ func (r *Recovery) readStanding() (standing, error) {
 
 // canStart reports whether it would help the region to start this node as it is.
 func (r *Recovery) canStart(s standing) bool {
-	return r.home.Votes() && s.self != nil && !s.needsKeys && !r.stale
+	return r.dataDir.Votes() && s.self != nil && !s.needsKeys && !r.stale
 }
 
 // checkSurvivor names the survivor in the report. It refuses one that the ledger does not allow to vote, before the
@@ -57,13 +57,13 @@ func (r *Recovery) checkSurvivor() error {
 		return err
 	}
 
-	r.Report.ReadReplica = !r.home.Votes()
-	r.Report.Survivor = r.home.Identity.Name
+	r.Report.ReadReplica = !r.dataDir.Votes()
+	r.Report.Survivor = r.dataDir.Identity.Name
 
 	switch {
 	case standing.self != nil:
 		r.Report.Survivor = standing.self.Name
-	case r.home.Votes():
+	case r.dataDir.Votes():
 		return fmt.Errorf("%s is no longer a voter of its region, and its key can never vote again: %s",
 			r.Report.Survivor, otherSurvivorAdvice)
 	case standing.revoked:
@@ -80,7 +80,7 @@ const entryAheadMax = time.Minute
 // follows other read replicas, and some entries have no signature. Log time never goes back, so one forged entry would
 // misdate all later ones.
 func (r *Recovery) checkEntryTimes() error {
-	if r.home.Votes() {
+	if r.dataDir.Votes() {
 		return nil
 	}
 

@@ -43,7 +43,7 @@ type Topology struct {
 type Federation struct {
 	Document *federation.Document
 	Keys     map[string]*pci.PrivateKey // of operators, their logins and for recovery, by file name
-	homes    []newHome
+	dataDirs []plannedDataDir
 }
 
 // NewFederation bootstraps a federation.
@@ -131,7 +131,7 @@ func (f *Federation) newRegion(shape Topology, name string) federation.Region {
 			datadir.FileCosignKey: cosignKey,
 		}
 
-		f.homes = append(f.homes, newHome{
+		f.dataDirs = append(f.dataDirs, plannedDataDir{
 			datadir.Identity{Version: 1, Name: voter, Region: name, Role: datadir.RoleVoter},
 			keys,
 		})
@@ -151,7 +151,7 @@ func newKey() *pci.PrivateKey {
 
 // Nodes returns the names of the new voters. They are also the names of their data directories.
 func (f *Federation) Nodes() (names []string) {
-	for _, h := range f.homes {
+	for _, h := range f.dataDirs {
 		names = append(names, h.Name)
 	}
 	return names
@@ -160,7 +160,7 @@ func (f *Federation) Nodes() (names []string) {
 // Write fills a new or empty directory with the document, the keys, and a data directory for each new voter.
 func (f *Federation) Write(dir string) error {
 	return fillNewDir(dir, func() error {
-		for _, h := range f.homes {
+		for _, h := range f.dataDirs {
 			if err := h.write(filepath.Join(dir, h.Name), f.Document); err != nil {
 				return err
 			}
@@ -172,15 +172,15 @@ func (f *Federation) Write(dir string) error {
 
 // WriteFirstDataDir writes only the data directory of the first voter. It is for a federation of one node whose
 // operator has a key already.
-func (f *Federation) WriteFirstDataDir(dir string) error { return f.homes[0].write(dir, f.Document) }
+func (f *Federation) WriteFirstDataDir(dir string) error { return f.dataDirs[0].write(dir, f.Document) }
 
-// newHome is the data directory of a node before it is written.
-type newHome struct {
+// plannedDataDir is the data directory of a node before it is written.
+type plannedDataDir struct {
 	datadir.Identity
 	keys map[string]*pci.PrivateKey // by file name
 }
 
-func (h *newHome) write(dir string, doc *federation.Document) error {
+func (h *plannedDataDir) write(dir string, doc *federation.Document) error {
 	identity, err := json.Marshal(h.Identity)
 	err = errors.Join(err, saveKeys(dir, h.keys),
 		durable.Create(filepath.Join(dir, datadir.FileDocument), append(doc.Canonical(), '\n'), fileMode),

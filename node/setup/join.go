@@ -46,13 +46,13 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 	}
 	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
-	a := &applicant{JoinConfig: cfg, home: locked, keepKey: !fresh}
+	a := &applicant{JoinConfig: cfg, dataDir: locked, keepKey: !fresh}
 	if a.isSettled() {
 		return nil
 	}
 
 	err = a.run(ctx)
-	if err != nil && !a.keepKey && !a.hasHome() {
+	if err != nil && !a.keepKey && !a.hasDataDir() {
 		return errors.Join(err, locked.Discard())
 	}
 	return err
@@ -60,12 +60,12 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 
 type applicant struct {
 	JoinConfig
-	home    *datadir.DataDir
+	dataDir *datadir.DataDir
 	host    host.Host
 	keepKey bool // the ledger may give it a role
 }
 
-func (a *applicant) hasHome() bool { return a.home.Identity.Role != "" }
+func (a *applicant) hasDataDir() bool { return a.dataDir.Identity.Role != "" }
 
 // invitation returns the public key of the line.
 func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key().Public()).String() }
@@ -73,18 +73,18 @@ func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key
 // isSettled reports whether the data directory can start without a question to the region.
 func (a *applicant) isSettled() bool {
 	switch {
-	case !a.hasHome():
+	case !a.hasDataDir():
 		return false
 	case a.Invitation != nil:
-		return a.home.Identity.Invitation == a.invitation()
+		return a.dataDir.Identity.Invitation == a.invitation()
 	default:
-		return !a.home.Identity.Enrolled || a.home.Votes()
+		return !a.dataDir.Identity.Enrolled || a.dataDir.Votes()
 	}
 }
 
 func (a *applicant) run(ctx context.Context) (err error) {
 	// A future voter listens now, so that a port in use is an error before the invitation is spent.
-	cfg := p2p.Config{Key: a.home.NodeKey}
+	cfg := p2p.Config{Key: a.dataDir.NodeKey}
 	if a.Invitation != nil && a.Invitation.Role == grant.Voter {
 		cfg.Listen = a.Listen
 		cfg.Announce = a.Announce
@@ -98,11 +98,11 @@ func (a *applicant) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	hasJoined := a.home.Identity.Enrolled || a.home.Votes()
+	hasJoined := a.dataDir.Identity.Enrolled || a.dataDir.Votes()
 	switch {
 	case hasJoined && a.Invitation != nil:
 		a.Log.Warn("this node has already joined, so the new invitation is ignored; "+
-			"to join as a new node, specify an empty directory with --data-dir", "data_dir", a.home.Dir)
+			"to join as a new node, specify an empty directory with --data-dir", "data_dir", a.dataDir.Dir)
 		return nil
 	case hasJoined:
 		return nil
@@ -116,33 +116,34 @@ func (a *applicant) run(ctx context.Context) (err error) {
 // checkFederation refuses a data directory that could never follow the peer, such as one from before `bizra dev` began
 // afresh. If the region refuses the node, it only warns, because the peer may be behind.
 func (a *applicant) checkFederation(ctx context.Context) error {
-	own := a.home.Document
+	own := a.dataDir.Document
 	if own == nil {
 		return nil
 	}
-	if a.Invitation != nil && (a.Invitation.Federation != own.Name || a.Invitation.Region != a.home.Identity.Region) {
+	if a.Invitation != nil &&
+		(a.Invitation.Federation != own.Name || a.Invitation.Region != a.dataDir.Identity.Region) {
 		return fmt.Errorf("%s belongs to %s/%s, but the invitation is for %s/%s: specify a new directory "+
 			"with --data-dir",
-			a.home.Dir, own.Name, a.home.Identity.Region, a.Invitation.Federation, a.Invitation.Region)
+			a.dataDir.Dir, own.Name, a.dataDir.Identity.Region, a.Invitation.Federation, a.Invitation.Region)
 	}
 
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
 		Addresses: a.Addresses,
-		Region:    a.home.Identity.Region,
-		Known:     p2p.KnownFrom(own, a.home.Identity.Region),
+		Region:    a.dataDir.Identity.Region,
+		Known:     p2p.KnownFrom(own, a.dataDir.Identity.Region),
 		Once:      true,
 		Logger:    a.Log,
 	})
 	if isAnotherFederation(own, joined, err) {
 		return fmt.Errorf("%s belongs to %s/%s, but the node at that address belongs to another federation: "+
 			"check the address, or specify a new data directory with --data-dir",
-			a.home.Dir, own.Name, a.home.Identity.Region)
+			a.dataDir.Dir, own.Name, a.dataDir.Identity.Region)
 	}
 
 	// A holder of an invitation joins again after its lease has ended.
 	if err == nil && joined.Refusal != "" && a.Invitation == nil {
 		a.Log.Warn("the region rejected this node; to join with a new key, stop the node and delete its data directory",
-			"reason", joined.Refusal, "data_dir", a.home.Dir)
+			"reason", joined.Refusal, "data_dir", a.dataDir.Dir)
 	}
 	return nil
 }
@@ -164,7 +165,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 
 	a.keepKey = true
 	if !admission.Accepted {
-		a.OnWait(connect.Fingerprint(a.home.NodeKey.Public()))
+		a.OnWait(connect.Fingerprint(a.dataDir.NodeKey.Public()))
 		if err := admission.AwaitAccepted(ctx); err != nil {
 			// A key that was turned down never counts again, so the next invitation needs a new one.
 			a.keepKey = !errors.Is(err, connect.ErrRefused)
@@ -174,28 +175,28 @@ func (a *applicant) useLine(ctx context.Context) error {
 
 	who := newIdentity(admission.AccessStatus, a.Invitation.Region)
 	who.Invitation = a.invitation()
-	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.home.Dir)
+	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.dataDir.Dir)
 
 	// A restored data directory keeps its document, and gets the later ones from the ledger. A new one trusts no
 	// document that a voter alone could have made.
-	return a.home.SaveReadReplica(who, cmp.Or(a.home.Document, admission.Finder.SignedDocument()))
+	return a.dataDir.SaveReadReplica(who, cmp.Or(a.dataDir.Document, admission.Finder.SignedDocument()))
 }
 
 // redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node
 // that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
-	who := grant.Invitee{Key: a.home.NodeKey}
+	who := grant.Invitee{Key: a.dataDir.NodeKey}
 	if a.Invitation.Role == grant.Voter {
 		who.Addresses = reportable(p2p.OwnAddresses(a.host))
 	}
 
-	resumes := a.keepKey && !a.hasHome()
+	resumes := a.keepKey && !a.hasDataDir()
 	for {
 		admission, err := connect.Redeem(ctx, a.host, a.Invitation, who)
 		undecided := errors.Is(err, connect.ErrUndecided)
 		a.keepKey = a.keepKey || undecided
 		if resumes && errors.Is(err, connect.ErrRefused) {
-			return nil, fmt.Errorf("%w (to start over with a new key, delete %s)", err, a.home.Dir)
+			return nil, fmt.Errorf("%w (to start over with a new key, delete %s)", err, a.dataDir.Dir)
 		}
 
 		mayPass := undecided || errors.Is(err, connect.ErrUnreachable)

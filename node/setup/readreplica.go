@@ -28,16 +28,16 @@ func NewReadReplica(d *federation.Document, operator federation.Key, dir string)
 		name = RestoredName(region)
 	}
 
-	home, _, err := datadir.LockNew(dir)
+	dataDir, _, err := datadir.LockNew(dir)
 	if err != nil {
 		return err
 	}
-	if home.Identity.Region != "" {
-		return errors.Join(fmt.Errorf("%s is already a node's data directory", dir), home.Unlock())
+	if dataDir.Identity.Region != "" {
+		return errors.Join(fmt.Errorf("%s is already a node's data directory", dir), dataDir.Unlock())
 	}
 
 	who := datadir.Identity{Version: 1, Name: name, Region: region, Role: datadir.RoleReadReplica}
-	return errors.Join(home.SaveReadReplica(who, d), home.Unlock())
+	return errors.Join(dataDir.SaveReadReplica(who, d), dataDir.Unlock())
 }
 
 // RestoredName names the voter of a recovered region that has no suitable name of its own.

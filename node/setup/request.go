@@ -34,7 +34,7 @@ func (s *server) checkInvitation(ctx context.Context) error {
 	}
 
 	if _, err := s.Invitation.FetchDocument(ctx, connect.Options{Host: s.host}); err != nil {
-		return errors.Join(err, s.forget(), s.home.Discard())
+		return errors.Join(err, s.forget(), s.dataDir.Discard())
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (s *server) adoption(ctx context.Context, own *federation.Region) (doc *fed
 // ask sends the request, which may be there already, and waits until the inviting region has accepted it.
 func (s *server) ask(ctx context.Context, first *claim) error {
 	admission, err := connect.Redeem(ctx, s.host, s.Invitation, grant.Invitee{
-		Key:       s.home.NodeKey,
+		Key:       s.dataDir.NodeKey,
 		Keys:      map[grant.Purpose]pci.Signer{grant.LogKey: first.logKey(), grant.CosignKey: first.cosignKey()},
 		Consents:  first.Consents,
 		Label:     s.Name.Region,
@@ -133,7 +133,7 @@ func (s *server) giveUp(ctx context.Context, refusal error) error {
 		err = fmt.Errorf("%w To try again with a new invitation, first delete %s", err, s.Dir)
 	} else {
 		s.refusal = refuse("%v Then restart the server", err)
-		err = errors.Join(err, s.forget(), s.home.Discard())
+		err = errors.Join(err, s.forget(), s.dataDir.Discard())
 	}
 	s.mu.Unlock()
 

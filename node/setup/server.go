@@ -86,7 +86,7 @@ func (c *claim) cosignKey() *pci.PrivateKey { return pci.NewKeyFromSeed(c.Cosign
 type server struct {
 	BootstrapConfig
 
-	home    *datadir.DataDir
+	dataDir *datadir.DataDir
 	host    host.Host
 	claimed chan struct{} // closed when a login has set record.Claim
 
@@ -112,14 +112,14 @@ func AwaitBootstrap(ctx context.Context, cfg BootstrapConfig) (listen []string, 
 	}
 	defer func() { err = errors.Join(datadir.WithAdvice(cfg.Dir, err), locked.Unlock()) }()
 
-	srv := &server{BootstrapConfig: cfg, home: locked, claimed: make(chan struct{})}
+	srv := &server{BootstrapConfig: cfg, dataDir: locked, claimed: make(chan struct{})}
 	if err := srv.checkName(); err != nil {
 		return nil, err
 	}
 
 	listen = cfg.Host.Listen
 	if locked.Identity.Role == "" {
-		if listen, err = srv.found(ctx); err != nil {
+		if listen, err = srv.bootstrap(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -150,13 +150,13 @@ func (c *BootstrapConfig) completeName() error {
 
 // checkName refuses the data directory of another region.
 func (s *server) checkName() error {
-	if s.home.Identity.Role == "" {
+	if s.dataDir.Identity.Role == "" {
 		return nil
 	}
 
-	own := Name{Federation: s.Name.Federation, Region: s.home.Identity.Region}
-	if s.home.Document != nil {
-		own.Federation = s.home.Document.Name
+	own := Name{Federation: s.Name.Federation, Region: s.dataDir.Identity.Region}
+	if s.dataDir.Document != nil {
+		own.Federation = s.dataDir.Document.Name
 	}
 	if s.Name != own && s.Name != (Name{Region: own.Region}) {
 		return usage.Errorf("--init %s: %s contains a node of %s: use that name or a different --data-dir", s.Name,
@@ -172,12 +172,12 @@ func (s *server) load() error {
 		wanted.Invitation = s.Invitation.Key().Public()
 	}
 
-	text, err := os.ReadFile(s.home.Path(datadir.FileBootstrapProgress))
+	text, err := os.ReadFile(s.dataDir.Path(datadir.FileBootstrapProgress))
 	if err == nil {
 		err = json.Unmarshal(text, &s.record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read %s: %w", s.home.Path(datadir.FileBootstrapProgress), err)
+		return fmt.Errorf("read %s: %w", s.dataDir.Path(datadir.FileBootstrapProgress), err)
 	}
 
 	switch {
@@ -189,7 +189,7 @@ func (s *server) load() error {
 	default:
 		// A node key may have survived a wipe, and its old region would still take this server for a voter.
 		s.record = wanted
-		return s.home.Reset()
+		return s.dataDir.Reset()
 	}
 }
 
@@ -199,7 +199,7 @@ func (s *server) save(next record) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.Replace(s.home.Path(datadir.FileBootstrapProgress), text); err != nil {
+	if err := durable.Replace(s.dataDir.Path(datadir.FileBootstrapProgress), text); err != nil {
 		return err
 	}
 
@@ -209,18 +209,18 @@ func (s *server) save(next record) error {
 
 func (s *server) forget() error {
 	return errors.Join(
-		durable.RemoveIfExists(s.home.Path(datadir.FileFirstLogin)),
-		durable.RemoveIfExists(s.home.Path(datadir.FileBootstrapProgress)),
+		durable.RemoveIfExists(s.dataDir.Path(datadir.FileFirstLogin)),
+		durable.RemoveIfExists(s.dataDir.Path(datadir.FileBootstrapProgress)),
 		durable.SyncDirs(s.Dir))
 }
 
-// found listens until the data directory is complete, and returns where.
-func (s *server) found(ctx context.Context) (listen []string, err error) {
+// bootstrap listens until the data directory is complete, and returns where.
+func (s *server) bootstrap(ctx context.Context) (listen []string, err error) {
 	if err := s.load(); err != nil {
 		return nil, err
 	}
 
-	s.Host.Key = s.home.NodeKey
+	s.Host.Key = s.dataDir.NodeKey
 	if s.host, err = s.NewHost(s.Host); err != nil {
 		return nil, err
 	}
@@ -259,12 +259,12 @@ func (s *server) found(ctx context.Context) (listen []string, err error) {
 	for _, address := range s.host.Network().ListenAddresses() {
 		listen = append(listen, address.String())
 	}
-	return listen, s.home.SaveInitialVoter(doc, s.Name.Region, first.logKey(), first.cosignKey())
+	return listen, s.dataDir.SaveInitialVoter(doc, s.Name.Region, first.logKey(), first.cosignKey())
 }
 
 func (s *server) region(c *claim) *federation.Region {
 	keys := keyringOf(c.Consents, c.logKey().Public(), c.cosignKey().Public())
-	return keys.region(s.Name.Region, s.home.NodeKey.Public(), c.Addresses)
+	return keys.region(s.Name.Region, s.dataDir.NodeKey.Public(), c.Addresses)
 }
 
 // addresses returns where others reach the server. Loopback counts only if there is nothing else.
@@ -340,7 +340,7 @@ func (s *server) offer(now *record) error {
 		line.Addresses = append(line.Addresses, address+"/p2p/"+s.host.ID().String())
 	}
 
-	file := s.home.Path(datadir.FileFirstLogin)
+	file := s.dataDir.Path(datadir.FileFirstLogin)
 	if err := durable.Replace(file, []byte(line.String()+"\n")); err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 		// The fingerprint is shown also while the voters are too busy to respond, because an operator can name it.
 		if !announced && (isPending || round >= firstRounds) {
 			announced = true
-			a.OnWait(connect.Fingerprint(a.home.NodeKey.Public()))
+			a.OnWait(connect.Fingerprint(a.dataDir.NodeKey.Public()))
 		}
 		if !isPending && (round == firstRounds || time.Since(lastWarning) >= silenceLogInterval) {
 			lastWarning = time.Now()
@@ -140,7 +140,7 @@ func (a *applicant) requestFrom(parent context.Context, target peer.AddrInfo) (*
 // explainRefusal adds how to start again, if the ledger has ended the key's access.
 func (a *applicant) explainRefusal(err error) error {
 	if refusal, ok := errors.AsType[*connect.RefusedError](err); ok && refusal.Reason != "" {
-		return fmt.Errorf("%w To try again with a new key, delete %s", err, a.home.Dir)
+		return fmt.Errorf("%w To try again with a new key, delete %s", err, a.dataDir.Dir)
 	}
 	return err
 }
@@ -163,6 +163,6 @@ func (a *applicant) saveAccepted(response *p2p.AccessResponse) error {
 
 	who := newIdentity(response.Status, response.Region)
 	a.Log.Info("joined "+doc.Name+"/"+response.Region,
-		"name", who.Name, "document", fmt.Sprintf("%x", doc.Digest()), "data_dir", a.home.Dir)
-	return a.home.SaveReadReplica(who, doc)
+		"name", who.Name, "document", fmt.Sprintf("%x", doc.Digest()), "data_dir", a.dataDir.Dir)
+	return a.dataDir.SaveReadReplica(who, doc)
 }

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	roomyRegionsMax = 8  // with more regions, the ring has small circles and the matrix is dense
-	tableRegionsMax = 24 // with more, the matrix is a drawing, because a table would have too many cells
-	memberDotsMax   = 24
-	voterDotsMax    = 9
+	roomyRegionsMax    = 8  // with more regions, the ring has small circles and the matrix is dense
+	tableRegionsMax    = 24 // with more, the matrix is a drawing, because a table would have too many cells
+	readReplicaDotsMax = 24
+	voterDotsMax       = 9
 )
 
 // spot is a position in the picture of the federation.
@@ -80,8 +80,8 @@ func (p *networkPage) Ring() (discs []disc) {
 			drawn.Dots = append(drawn.Dots, dot)
 		}
 
-		for m := 0; m < min(row.Members, memberDotsMax) && (i == 0 || p.Roomy()); m++ {
-			drawn.Around = append(drawn.Around, around(float64(m)+0.5, memberDotsMax, drawn.R+7, drawn.R+7))
+		for m := 0; m < min(row.ReadReplicas, readReplicaDotsMax) && (i == 0 || p.Roomy()); m++ {
+			drawn.Around = append(drawn.Around, around(float64(m)+0.5, readReplicaDotsMax, drawn.R+7, drawn.R+7))
 		}
 		discs = append(discs, drawn)
 	}

@@ -144,17 +144,17 @@ func (m tallies) sorted() []*tally {
 
 func (h *Handler) governance(q *request) (*content, error) {
 	page := &governancePage{All: &tally{}}
-	inForce, err := page.readRules(q, h.cfg.Region)
+	activeRules, err := page.readRules(q, h.cfg.Region)
 	if err != nil {
 		h.cfg.Log.Debug("failed to load rules", "error", err)
 	}
 	if h.cfg.OwnRules != nil {
-		inForce = append(inForce, h.cfg.OwnRules()...)
+		activeRules = append(activeRules, h.cfg.OwnRules()...)
 	}
 
 	rules := tallies{}
-	for i := range inForce {
-		rules.of(inForce[i].Name).Rule = &inForce[i]
+	for i := range activeRules {
+		rules.of(activeRules[i].Name).Rule = &activeRules[i]
 	}
 
 	agents := tallies{}

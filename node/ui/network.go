@@ -45,7 +45,7 @@ type regionRow struct {
 	State, Class string             // what is wrong, if anything
 	Convicted    bool
 	Age, RTT     string
-	Members      int
+	ReadReplicas int
 }
 
 // Down returns the number of voters that are not alive.
@@ -99,7 +99,7 @@ func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
 
 	// A member knows only the sum of another region's nodes, and so cannot tell how many of them are members.
 	if region.Voters > 0 {
-		row.Members = max(0, region.Alive-region.VotersAlive)
+		row.ReadReplicas = max(0, region.Alive-region.VotersAlive)
 	}
 	if region.Time != 0 {
 		row.Age = format.Duration(max(0, s.at.Sub(region.Time.Time())))
@@ -131,7 +131,7 @@ func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
 		row.Leader = ""
 		row.Voters = 0
 		row.VotersAlive = 0
-		row.Members = 0
+		row.ReadReplicas = 0
 	case slices.Contains(s.MissingRegions(), region.Region):
 		row.State = "missing"
 		row.Class = "wait"
@@ -152,7 +152,7 @@ func (p *networkPage) addNodes(peers []wire.Peer) {
 	own.Leader = ""
 	own.Voters = 0
 	own.VotersAlive = 0
-	own.Members = p.NodesOmitted
+	own.ReadReplicas = p.NodesOmitted
 
 	for _, node := range p.Status.Nodes {
 		p.Nodes = append(p.Nodes, p.nodeRow(node, peers))
@@ -168,7 +168,7 @@ func (p *networkPage) addNodes(peers []wire.Peer) {
 		case node.Role == wire.RoleVoter:
 			own.VotersAlive++
 		case node.Role == wire.RoleReadReplica:
-			own.Members++
+			own.ReadReplicas++
 		}
 	}
 }

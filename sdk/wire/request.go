@@ -121,9 +121,9 @@ func (r *Request) Verify() error {
 		return nil
 	}
 
-	text := attachment.Attachment{Text: r.Text}
-	hasSalt := pci.DecodeHex(text.Salt[:], r.Salt)
-	sum := text.Sum()
+	attached := attachment.Attachment{Text: r.Text}
+	hasSalt := pci.DecodeHex(attached.Salt[:], r.Salt)
+	sum := attached.Sum()
 	call := hex.EncodeToString(sum[:])
 	if m := r.Memory; m != nil {
 		store := memory.Store{
@@ -191,7 +191,7 @@ func (r *Request) readBound(details *RequestText) error {
 	// Without a bound key, the agent could run a "repeat" under a new one.
 	details.Repeats = ""
 	if key, isBound := bound.Get("key"); isBound {
-		if details.Repeats, err = r.findText(key); err != nil {
+		if details.Repeats, err = r.findAttachment(key); err != nil {
 			return err
 		}
 	}
@@ -210,20 +210,20 @@ func (r *Request) resolve(field pci.Value) (pci.Value, error) {
 		return field, nil
 	}
 
-	text, err := r.findText(field)
+	text, err := r.findAttachment(field)
 	if err != nil {
 		return field, err
 	}
 	return pci.Parse([]byte(text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
 }
 
-// findText returns the attachment whose digest is in a signed field.
-func (r *Request) findText(field pci.Value) (string, error) {
+// findAttachment returns the attachment whose digest is in a signed field.
+func (r *Request) findAttachment(field pci.Value) (string, error) {
 	digest, _ := attachment.ParseDigest(field) // no text has the zero digest
 	for _, attached := range r.Attachments {
-		text := attachment.Attachment{Text: attached.Text}
-		if pci.DecodeHex(text.Salt[:], attached.Salt) && text.Sum() == digest.SHA256 {
-			return text.Text, nil
+		candidate := attachment.Attachment{Text: attached.Text}
+		if pci.DecodeHex(candidate.Salt[:], attached.Salt) && candidate.Sum() == digest.SHA256 {
+			return candidate.Text, nil
 		}
 	}
 	return "", errors.New("an attachment is missing or erased")

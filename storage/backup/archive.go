@@ -43,7 +43,7 @@ type AttachmentReader func(first, last, bytesMax int64) (records []attachmentsto
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
 func (d Dir) Covers(
-	ctx context.Context, state fsm.ViewOpener, texts AttachmentReader, from, to int64,
+	ctx context.Context, state fsm.ViewOpener, attachments AttachmentReader, from, to int64,
 ) (reached int64, why error) {
 	from = ledger.TileStart(from)
 	to = ledger.TileStart(to)
@@ -70,9 +70,9 @@ func (d Dir) Covers(
 	}
 
 	reached, err = d.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
-	if texts != nil {
+	if attachments != nil {
 		var lacking error
-		reached, lacking = d.coversTexts(ctx, texts, from, reached)
+		reached, lacking = d.coversAttachments(ctx, attachments, from, reached)
 		err = cmp.Or(lacking, err)
 	}
 
@@ -176,8 +176,8 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 	return err
 }
 
-// coversTexts checks that the backup has an intact copy of each attachment that the node has.
-func (d Dir) coversTexts(ctx context.Context, texts AttachmentReader, from, to int64) (int64, error) {
+// coversAttachments checks that the backup has an intact copy of each attachment that the node has.
+func (d Dir) coversAttachments(ctx context.Context, attachments AttachmentReader, from, to int64) (int64, error) {
 	files, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
 		return from, err
@@ -188,17 +188,17 @@ func (d Dir) coversTexts(ctx context.Context, texts AttachmentReader, from, to i
 		if err != nil {
 			return ledger.TileStart(from), err
 		}
-		archived := map[textKey]bool{}
+		archived := map[attachmentKey]bool{}
 		for i := range copies {
-			archived[textKey{copies[i].Entry, copies[i].Text.Sum()}] = true
+			archived[attachmentKey{copies[i].Entry, copies[i].Text.Sum()}] = true
 		}
 
-		own, next, err := texts(from, end-1, comparedBytesMax)
+		own, next, err := attachments(from, end-1, comparedBytesMax)
 		if err != nil {
 			return ledger.TileStart(from), err
 		}
 		for i := range own {
-			if entry := own[i].Entry; !archived[textKey{entry, own[i].Text.Sum()}] {
+			if entry := own[i].Entry; !archived[attachmentKey{entry, own[i].Text.Sum()}] {
 				return ledger.TileStart(entry), fmt.Errorf("an attachment of entry %d is damaged or missing", entry)
 			}
 		}
@@ -254,8 +254,8 @@ func (d Dir) PrunedAttachments(
 }
 
 // signs reports whether the proof of an entry has the digest of an attachment.
-func signs(entry *entry.Entry, text *attachment.Attachment) bool {
-	sum := text.Sum()
-	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }
-	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), isOfText)
+func signs(entry *entry.Entry, attached *attachment.Attachment) bool {
+	sum := attached.Sum()
+	matches := func(d attachment.Digest) bool { return d.SHA256 == sum }
+	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), matches)
 }

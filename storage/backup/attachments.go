@@ -22,17 +22,18 @@ import (
 )
 
 const (
-	textsName = "attachments" // in attachmentstore's format, so that each attachment is in one place and can be erased
-	// countsName is the file with the number of attachments in each file of textsName. The ledger cannot show that an
-	// attachment is missing, because an agent may sign a digest without sending its attachment.
+	// attachmentsName is a directory in attachmentstore's format, so each attachment is in one place and can be erased.
+	attachmentsName = "attachments"
+	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger cannot show
+	// that an attachment is missing, because an agent may sign a digest without sending its attachment.
 	countsName = "text-counts.json"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
-	textsSettle = 5 * time.Minute
+	rereadPeriod = 5 * time.Minute
 )
 
 // AttachmentDir is the directory with the attachments of entries.
-func (d Dir) AttachmentDir() string { return d.path(textsName) }
+func (d Dir) AttachmentDir() string { return d.path(attachmentsName) }
 
 // EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged attachments, which [Dir.Check] counts.
 func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
@@ -67,9 +68,10 @@ func AttachmentPage(reader *attachmentstore.Reader, from int64) (*wire.EntryAtta
 	return page, nil
 }
 
-// copyTexts copies the attachments of new entries, and erases those that the region has erased since the last run.
-func (r *run) copyTexts(ctx context.Context) (err error) {
-	from, err := r.textsFrom()
+// copyAttachments copies the attachments of new entries, and erases those that the region has erased since the last
+// run.
+func (r *run) copyAttachments(ctx context.Context) (err error) {
+	from, err := r.firstEntryToCopy()
 	if err != nil {
 		return err
 	}
@@ -79,19 +81,19 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		return err
 	}
 
-	texts, err := attachmentstore.Open(r.Dir.AttachmentDir())
+	store, err := attachmentstore.Open(r.Dir.AttachmentDir())
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, texts.Close()) }()
+	defer func() { err = errors.Join(err, store.Close()) }()
 
-	texts.Forbid(erasures)
-	if err := r.copyKeptTexts(ctx, texts.Add); err != nil {
+	store.Forbid(erasures)
+	if err := r.copyPermanentAttachments(ctx, store.Add); err != nil {
 		return err
 	}
 
 	for next := from; next < r.now.Size && !r.report.NoAttachments; {
-		page, err := r.readTexts(ctx, next)
+		page, err := r.readAttachments(ctx, next)
 		if err != nil {
 			return err
 		}
@@ -100,7 +102,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if err := texts.Add(block); err != nil {
+		if err := store.Add(block); err != nil {
 			return err
 		}
 
@@ -116,12 +118,12 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		next = *page.Next
 	}
 
-	_, err = texts.Erase(erasures, from)
+	_, err = store.Erase(erasures, from)
 	return err
 }
 
-// readTexts returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
-func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments, error) {
+// readAttachments returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
+func (r *run) readAttachments(ctx context.Context, from int64) (*wire.EntryAttachments, error) {
 	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
 	skipped := &wire.EntryAttachments{Next: &r.first}
 
@@ -138,12 +140,12 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments
 }
 
 // blockOf checks and encodes those attachments of a page whose entries the certificate covers.
-func (r *run) blockOf(texts []wire.EntryAttachment) (block []byte, err error) {
-	for i := range texts {
-		if texts[i].Index >= r.now.Size {
+func (r *run) blockOf(attachments []wire.EntryAttachment) (block []byte, err error) {
+	for i := range attachments {
+		if attachments[i].Index >= r.now.Size {
 			break
 		}
-		if block, err = r.appendText(block, &texts[i]); err != nil {
+		if block, err = r.appendAttachment(block, &attachments[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -151,10 +153,10 @@ func (r *run) blockOf(texts []wire.EntryAttachment) (block []byte, err error) {
 	return block, nil
 }
 
-// countTexts adds the new files of attachments to the counts. After a run over all entries, nothing is missing, so it
-// counts all files again, except those with attachments that the node has pruned: their loss must stay visible.
-func (r *run) countTexts() error {
-	counts, err := r.Dir.textCounts()
+// countAttachments adds the new files of attachments to the counts. After a run over all entries, nothing is missing,
+// so it counts all files again, except those with attachments that the node has pruned: their loss must stay visible.
+func (r *run) countAttachments() error {
+	counts, err := r.Dir.attachmentCounts()
 	switch {
 	case r.was == nil, r.All && err != nil:
 		counts = map[string]int64{}
@@ -171,7 +173,7 @@ func (r *run) countTexts() error {
 
 	for _, name := range names {
 		if _, counted := counts[name]; !counted {
-			found, err := attachmentstore.Inspect(nil)(r.Dir.path(textsName, name))
+			found, err := attachmentstore.Inspect(nil)(r.Dir.path(attachmentsName, name))
 			if err != nil {
 				return fmt.Errorf("count attachments: %w", err)
 			}
@@ -186,7 +188,7 @@ func (r *run) countTexts() error {
 	return put(r.Dir.path(countsName), append(text, '\n'))
 }
 
-func (d Dir) textCounts() (map[string]int64, error) {
+func (d Dir) attachmentCounts() (map[string]int64, error) {
 	counts := map[string]int64{}
 	text, err := d.read(countsName)
 	if err == nil && (json.Unmarshal(text, &counts) != nil || counts == nil) {
@@ -195,13 +197,13 @@ func (d Dir) textCounts() (map[string]int64, error) {
 	return counts, err
 }
 
-// textsFrom returns the first entry whose attachments may not be in the backup yet.
-func (r *run) textsFrom() (int64, error) {
+// firstEntryToCopy returns the first entry whose attachments may not be in the backup yet.
+func (r *run) firstEntryToCopy() (int64, error) {
 	if r.readsAll {
 		return r.start.First, nil
 	}
 	for from := ledger.TileStart(r.was.Size - 1); from > r.start.First; from -= torchwood.TileWidth {
-		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-textsSettle.Milliseconds() {
+		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
 			return from, err
 		}
 	}
@@ -273,23 +275,23 @@ func (r *run) readErasures(found erasures, from int64) (erasures, error) {
 	return found, nil
 }
 
-// appendText checks an attachment against its entry, and appends its record to a block.
-func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) {
-	e, err := r.entry(t.Index)
+// appendAttachment checks an attachment against its entry, and appends its record to a block.
+func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) ([]byte, error) {
+	e, err := r.entry(listed.Index)
 	if err != nil {
 		return nil, err
 	}
 
-	text := attachment.Attachment{Text: t.Text}
-	if !pci.DecodeHex(text.Salt[:], t.Salt) {
-		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", t.Index)
+	attached := attachment.Attachment{Text: listed.Text}
+	if !pci.DecodeHex(attached.Salt[:], listed.Salt) {
+		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", listed.Index)
 	}
-	return appendRecord(block, e, &text)
+	return appendRecord(block, e, &attached)
 }
 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.
-func appendRecord(block []byte, e *entry.Entry, text *attachment.Attachment) ([]byte, error) {
-	if !signs(e, text) {
+func appendRecord(block []byte, e *entry.Entry, attached *attachment.Attachment) ([]byte, error) {
+	if !signs(e, attached) {
 		return nil, invalidf("entry %d does not contain the digest of an attachment that the node returned for it",
 			e.Index)
 	}
@@ -298,6 +300,6 @@ func appendRecord(block []byte, e *entry.Entry, text *attachment.Attachment) ([]
 		Entry:   e.Index,
 		Session: e.Outcome.Session,
 		Agent:   e.Envelope.Sender.AgentID,
-		Text:    *text,
+		Text:    *attached,
 	}), nil
 }

@@ -57,16 +57,16 @@ func include(tiles *audit.Tiles, index int64) (*certificate.Included, error) {
 func findEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64, found bool, _ error) {
 	head := []byte(call.Outcome.Head)
 	for number := call.Index / torchwood.TileWidth; number*torchwood.TileWidth < size; number++ {
-		_, texts, err := tiles.Entries(number)
+		_, rawEntries, err := tiles.Entries(number)
 		if err != nil {
 			return 0, false, err
 		}
 
-		for _, text := range texts {
-			if !bytes.Contains(text, head) {
+		for _, raw := range rawEntries {
+			if !bytes.Contains(raw, head) {
 				continue
 			}
-			candidate, err := audit.ParseEntry(text)
+			candidate, err := audit.ParseEntry(raw)
 			if err != nil {
 				return 0, false, err
 			}
@@ -89,9 +89,9 @@ func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
 		return nil, fmt.Errorf("read the attachments of entry %d in %s: %w", index, d, err)
 	}
 
-	var texts []attachment.Attachment
+	var attachments []attachment.Attachment
 	for i := range records {
-		texts = append(texts, records[i].Text)
+		attachments = append(attachments, records[i].Text)
 	}
-	return texts, nil
+	return attachments, nil
 }

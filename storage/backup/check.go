@@ -80,12 +80,12 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
 
-	signed := map[textKey]bool{}
+	signed := map[attachmentKey]bool{}
 	note := func(e *entry.Entry) {
 		erased.add(e)
 		if e.Envelope != nil {
 			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
-				signed[textKey{e.Index, digest.SHA256}] = true
+				signed[attachmentKey{e.Index, digest.SHA256}] = true
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contents, d.checkTexts(contents, newest.Size, signed, erased.list)
+	return contents, d.checkAttachments(contents, newest.Size, signed, erased.list)
 }
 
 // checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.
@@ -155,15 +155,17 @@ func (d Dir) checkActivated(contents *Contents, e *entry.Entry) {
 	}
 }
 
-type textKey struct {
+type attachmentKey struct {
 	entry int64
 	sum   [sha256.Size]byte
 }
 
-// checkTexts adds to contents how many attachments of the first size entries are present, damaged and missing. An
+// checkAttachments adds to contents how many attachments of the first size entries are present, damaged and missing. An
 // attachment that no proof has signed counts as damaged.
-func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []entry.Erasure) error {
-	counts, err := d.textCounts()
+func (d Dir) checkAttachments(
+	contents *Contents, size int64, signed map[attachmentKey]bool, erasures []entry.Erasure,
+) error {
+	counts, err := d.attachmentCounts()
 	if err != nil {
 		contents.Faults = append(contents.Faults, fmt.Sprintf("missing attachments cannot be counted: %v", err))
 	}
@@ -176,9 +178,9 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 	inspect := attachmentstore.Inspect(erasures)
 
 	// A repaired text is in two files, and one intact copy is enough.
-	intact := map[textKey]bool{}
+	intact := map[attachmentKey]bool{}
 	for _, name := range names {
-		found, err := inspect(d.path(textsName, name))
+		found, err := inspect(d.path(attachmentsName, name))
 		if err != nil {
 			contents.Faults = append(contents.Faults, err.Error())
 		}
@@ -187,7 +189,7 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 		delete(counts, name)
 		for _, f := range found {
 			// An interrupted run leaves attachments of later entries.
-			if key := (textKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size {
+			if key := (attachmentKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size {
 				valid := f.Intact && signed[key]
 				intact[key] = intact[key] || valid
 			}

@@ -75,9 +75,9 @@ func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Doc
 
 // documents copies the federation documents and lock reports that certified entries name.
 type documents struct {
-	ctx     context.Context
-	source  *mirror
-	inForce map[[32]byte][]byte // the texts of those that became active, by digest
+	ctx       context.Context
+	source    *mirror
+	activated map[[32]byte][]byte // the texts of those that became active, by digest
 }
 
 func (d *documents) text(digest [32]byte) ([]byte, error) {
@@ -109,7 +109,7 @@ func (d *documents) take(index int64, data []byte) error {
 		return err
 	}
 	if _, adopts := e.Activates(); adopts {
-		d.inForce[digest] = text
+		d.activated[digest] = text
 		return nil
 	}
 	return put(d.source.dir.path(namedName, documentFile(digest)), text)

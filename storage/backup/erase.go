@@ -51,12 +51,12 @@ func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err er
 		return 0, err
 	}
 
-	texts, err := attachmentstore.Open(d.AttachmentDir())
+	store, err := attachmentstore.Open(d.AttachmentDir())
 	if err != nil {
 		return 0, err
 	}
-	count, err = texts.Erase(later, newest.Size)
-	return count, errors.Join(err, texts.Close())
+	count, err = store.Erase(later, newest.Size)
+	return count, errors.Join(err, store.Close())
 }
 
 func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.Erasure, error) {

@@ -20,9 +20,9 @@ type erasures struct {
 func newErasures() erasures { return erasures{memories: map[string]*storedMemory{}} }
 
 type storedMemory struct {
-	text      entry.MemoryAttachment
-	replaces  string
-	forgotten bool
+	attachment entry.MemoryAttachment
+	replaces   string
+	forgotten  bool
 }
 
 // mayErase reports whether [erasures.add] needs an entry. Parsing all entries would be slow.
@@ -36,8 +36,8 @@ func (x *erasures) add(e *entry.Entry) {
 		x.list = append(x.list, erased)
 	} else if s, ok := e.StoredMemory(); ok {
 		x.memories[fmt.Sprintf("%x", e.Envelope.Digest())] = &storedMemory{
-			text:     entry.MemoryAttachment{Author: e.Envelope.Sender.AgentID, Text: s.Text},
-			replaces: s.Replaces,
+			attachment: entry.MemoryAttachment{Author: e.Envelope.Sender.AgentID, Text: s.Text},
+			replaces:   s.Replaces,
 		}
 	} else if id, oldest, ok := e.ForgottenMemory(); ok {
 		if x.memories[oldest] == nil {
@@ -47,7 +47,7 @@ func (x *erasures) add(e *entry.Entry) {
 		erased.Index = e.Index
 		for m := x.memories[id]; m != nil; id, m = m.replaces, x.memories[m.replaces] {
 			if !m.forgotten { // otherwise a later memory may have the same text
-				erased.Memories = append(erased.Memories, m.text)
+				erased.Memories = append(erased.Memories, m.attachment)
 				m.forgotten = true
 			}
 			if id == oldest {

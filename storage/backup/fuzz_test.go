@@ -72,7 +72,7 @@ func FuzzFiles(f *testing.F) {
 		if err := d.eachEntry(t.Context(), 0, 2, func(int64, []byte) error { visited++; return nil }); (err == nil) != (visited == 2) {
 			t.Fatalf("%d of 2 entries were read: %v", visited, err)
 		}
-		if counts, err := d.textCounts(); err == nil && counts == nil {
+		if counts, err := d.attachmentCounts(); err == nil && counts == nil {
 			t.Fatal("the counts cannot be added to")
 		}
 	})

@@ -165,7 +165,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
 	r := &run{Config: cfg, node: &mirror{Source: cfg.Source, dir: cfg.Dir}}
-	r.documents = documents{ctx: ctx, source: r.node, inForce: map[[32]byte][]byte{}}
+	r.documents = documents{ctx: ctx, source: r.node, activated: map[[32]byte][]byte{}}
 	verified, err := r.begin(ctx)
 	if err == nil {
 		err = r.update(ctx, verified)
@@ -195,10 +195,10 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	if err := r.copyEntries(ctx); err != nil {
 		return err
 	}
-	if err := r.copyTexts(ctx); err != nil {
+	if err := r.copyAttachments(ctx); err != nil {
 		return err
 	}
-	if err := r.countTexts(); err != nil {
+	if err := r.countAttachments(); err != nil {
 		return err
 	}
 	if err := r.saveStart(); err != nil {
@@ -419,12 +419,12 @@ func (r *run) finish() error {
 	if err != nil {
 		return err
 	}
-	r.documents.inForce[r.now.DocumentDigest] = current
+	r.documents.activated[r.now.DocumentDigest] = current
 
 	r.report.Entries = r.now.Size
 	r.report.First = r.start.First
 	r.report.LogTime = r.now.TimeMillis
-	for digest, text := range r.documents.inForce {
+	for digest, text := range r.documents.activated {
 		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
 			return err
 		}
@@ -467,7 +467,7 @@ func (r *run) certificatesVerify() bool {
 		if err != nil || c.Size != listed.Size {
 			return true
 		}
-		doc, err := federation.Parse(r.documents.inForce[c.DocumentDigest])
+		doc, err := federation.Parse(r.documents.activated[c.DocumentDigest])
 		if err == nil {
 			_, err = certificate.NewClient(doc).Verify([]byte(listed.Note))
 		}

@@ -53,7 +53,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		return r.Source.SnapshotPart(ctx, size, offset, r.Token)
 	}}
 
-	inForce, err := federation.Parse(r.documents.inForce[r.now.DocumentDigest])
+	inForce, err := federation.Parse(r.documents.activated[r.now.DocumentDigest])
 	if err != nil {
 		return err
 	}

@@ -395,7 +395,7 @@ func (r *run) documentsSince(version int64) (*federation.Document, error) {
 			return nil, err
 		}
 
-		r.documents.inForce[digest] = text
+		r.documents.activated[digest] = text
 		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil || doc.Version <= version {
 			return doc, err
 		}
@@ -403,8 +403,8 @@ func (r *run) documentsSince(version int64) (*federation.Document, error) {
 	}
 }
 
-// copyKeptTexts passes on the attachments that outlive their pruned entries, such as those of memories.
-func (r *run) copyKeptTexts(ctx context.Context, add func(block []byte) error) error {
+// copyPermanentAttachments passes on the attachments that outlive their pruned entries, such as those of memories.
+func (r *run) copyPermanentAttachments(ctx context.Context, add func(block []byte) error) error {
 	if !r.readsAll || r.report.NoAttachments {
 		return nil
 	}
@@ -415,7 +415,7 @@ func (r *run) copyKeptTexts(ctx context.Context, add func(block []byte) error) e
 		}
 
 		// A voter without such an attachment looks for it in its archive.
-		texts, err := r.Source.Attachments(ctx, strconv.FormatInt(e.Index, 10), r.Token)
+		attachments, err := r.Source.Attachments(ctx, strconv.FormatInt(e.Index, 10), r.Token)
 		if IsPruned(err) {
 			return nil
 		}
@@ -424,8 +424,8 @@ func (r *run) copyKeptTexts(ctx context.Context, add func(block []byte) error) e
 		}
 
 		var block []byte
-		for i := range texts {
-			if block, err = appendRecord(block, e, &texts[i]); err != nil {
+		for i := range attachments {
+			if block, err = appendRecord(block, e, &attachments[i]); err != nil {
 				return err
 			}
 		}

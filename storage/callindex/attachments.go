@@ -45,8 +45,8 @@ const isErased = `SELECT EXISTS (SELECT 1 FROM erased WHERE kind = 'sha256' AND 
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'session' AND name = ?2 AND entry > ?4)
 	OR EXISTS (SELECT 1 FROM erased WHERE kind = 'agent' AND name = ?3 AND entry > ?4)`
 
-// textReader returns the reader of this node's attachments.
-func (x *Index) textReader(ctx context.Context) calls.ReadFunc {
+// attachmentReader returns the reader of this node's attachments.
+func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 	return func(ref *calls.Ref) (text string, erased bool, err error) {
 		// This comes first, because a voter overwrites an attachment a moment after the erasure is committed.
 		found := x.db.QueryRowContext(ctx, isErased, hex.EncodeToString(ref.Sum), ref.Session, ref.Agent, ref.Entry)
@@ -59,7 +59,7 @@ func (x *Index) textReader(ctx context.Context) calls.ReadFunc {
 			return "", false, nil
 		}
 
-		texts, _ := (*source)(ref.Entry) // the call is still listed, and says what it lacks
-		return ref.In(texts), false, nil
+		attachments, _ := (*source)(ref.Entry) // the call is still listed, and says what it lacks
+		return ref.In(attachments), false, nil
 	}
 }

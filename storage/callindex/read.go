@@ -243,7 +243,7 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 	if err != nil {
 		return nil, x.explained(err)
 	}
-	return &row.Call, row.ReadAttachments(x.textReader(ctx))
+	return &row.Call, row.ReadAttachments(x.attachmentReader(ctx))
 }
 
 // Limits of a search among candidates, in calls.
@@ -300,7 +300,7 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 		return false, err
 	}
 
-	inSession, missing, err := row.MatchesSession(query.Session, x.textReader(ctx))
+	inSession, missing, err := row.MatchesSession(query.Session, x.attachmentReader(ctx))
 	if missing == wire.ArgumentsUnavailable {
 		result.unsearched++
 	}
@@ -312,7 +312,7 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 	if len(words) == 0 {
 		return true, nil
 	}
-	if err := row.ReadArguments(x.textReader(ctx)); err != nil {
+	if err := row.ReadArguments(x.attachmentReader(ctx)); err != nil {
 		return false, err
 	}
 
@@ -343,7 +343,7 @@ func (x *Index) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, err
 	}
 
 	for _, row := range rows {
-		if err := row.ReadAttachments(x.textReader(ctx)); err != nil {
+		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
 			return nil, err
 		}
 		calls.Shorten(&row.Call)

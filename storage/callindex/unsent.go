@@ -106,7 +106,7 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 		if err != nil {
 			return nil, x.explained(err)
 		}
-		if err := row.ReadAttachments(x.textReader(ctx)); err != nil {
+		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
 			return nil, err
 		}
 

@@ -126,12 +126,12 @@ func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *
 
 	reason := ""
 	if followup.ReasonSum != nil || followup.OutputSum != nil {
-		texts, err := source.Of(ctx, recorded)
+		attached, err := source.Of(ctx, recorded)
 		if err != nil {
 			return err
 		}
-		reason = (&calls.Ref{Sum: followup.ReasonSum}).In(texts)
-		followup.Output = (&calls.Ref{Sum: followup.OutputSum}).In(texts)
+		reason = (&calls.Ref{Sum: followup.ReasonSum}).In(attached)
+		followup.Output = (&calls.Ref{Sum: followup.OutputSum}).In(attached)
 	}
 
 	text, err := json.Marshal(followup)
@@ -164,8 +164,8 @@ func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) err
 	return err
 }
 
-// textReader returns a function that reads a row's attachments. texts are the attachments of the row's own entry.
-func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachment.Attachment) calls.ReadFunc {
+// attachmentReader returns a function that reads a row's attachments. texts are the attachments of the row's own entry.
+func (n *notes) attachmentReader(ctx context.Context, row *calls.Row, attached []attachment.Attachment) calls.ReadFunc {
 	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
 
 	return func(ref *calls.Ref) (text string, isErased bool, err error) {
@@ -182,7 +182,7 @@ func (n *notes) textReader(ctx context.Context, row *calls.Row, texts []attachme
 		case ref.Entry == row.ResultEntry:
 			return row.Output, false, nil // likewise
 		default:
-			return ref.In(texts), false, nil
+			return ref.In(attached), false, nil
 		}
 	}
 }

@@ -168,12 +168,12 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return nil
 		}
 
-		texts, err := attachments.Of(ctx, recorded)
+		attached, err := attachments.Of(ctx, recorded)
 		if err != nil {
 			return err
 		}
 
-		read := l.notes.textReader(ctx, row, texts)
+		read := l.notes.attachmentReader(ctx, row, attached)
 		if inSession, err := l.searchSession(row, read); !inSession || err != nil {
 			return err
 		}

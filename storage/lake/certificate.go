@@ -106,7 +106,7 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 type chain struct {
 	trusted *federation.Document // the user's, or nil
 	light   *certificate.Client
-	inForce *federation.Document // the last one
+	active  *federation.Document // the last one
 	lines   []byte               // the value of propertyDocuments
 }
 
@@ -152,7 +152,7 @@ func (c *chain) add(a *entry.Adoption) error {
 	next, err := a.Parse()
 	switch {
 	case err != nil:
-	case c.inForce == nil:
+	case c.active == nil:
 		err = c.light.Begin(next)
 	default:
 		err = c.light.Adopt(a)
@@ -161,7 +161,7 @@ func (c *chain) add(a *entry.Adoption) error {
 		return fmt.Errorf("version %d of the federation document: %w", a.Version, err)
 	}
 
-	c.inForce = next
+	c.active = next
 	c.lines = append(a.AppendCanonical(c.lines), '\n')
 	return nil
 }
@@ -191,17 +191,17 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) e
 
 // verify verifies a certificate under the active document.
 func (c *chain) verify(s signed) error {
-	if c.inForce == nil {
+	if c.active == nil {
 		return errors.New("no federation document is active")
 	}
-	if err := certificate.CheckDocument(&s.Checkpoint, c.inForce); err != nil {
+	if err := certificate.CheckDocument(&s.Checkpoint, c.active); err != nil {
 		return err
 	}
 
 	// Before the user's document, a certificate only shows that the table is consistent: see [chain.vouched].
 	light := c.light
 	if !light.Reached() {
-		light = certificate.NewClient(c.inForce)
+		light = certificate.NewClient(c.active)
 	}
 	_, err := light.Verify(s.note)
 	return err
@@ -214,5 +214,5 @@ func (c *chain) vouched() error {
 	}
 	return fmt.Errorf("your federation document (version %d, digest %x) was never active in these entries, which "+
 		"end at version %d with digest %x: pass a version that was active",
-		c.trusted.Version, c.trusted.Digest(), c.inForce.Version, c.inForce.Digest())
+		c.trusted.Version, c.trusted.Digest(), c.active.Version, c.active.Digest())
 }

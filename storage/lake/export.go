@@ -307,10 +307,10 @@ func (x *export) bundles(size int64) jobs[bundle] {
 		for next := x.has.Size; next < size; {
 			from := next
 			base := next - next%torchwood.TileWidth
-			_, texts, err := tiles.Entries(base / torchwood.TileWidth)
+			_, rawEntries, err := tiles.Entries(base / torchwood.TileWidth)
 			next = min(base+torchwood.TileWidth, size)
 			end := next
-			build := func() (bundle, error) { return newBundle(from, texts[from-base:end-base]) }
+			build := func() (bundle, error) { return newBundle(from, rawEntries[from-base:end-base]) }
 			if err != nil || !start(build) {
 				return err
 			}
@@ -320,14 +320,14 @@ func (x *export) bundles(size int64) jobs[bundle] {
 	}
 }
 
-func newBundle(from int64, texts [][]byte) (bundle, error) {
+func newBundle(from int64, rawEntries [][]byte) (bundle, error) {
 	built := bundle{end: from}
 	schema := Schema()
 	rows := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	defer rows.Release()
 
-	rows.Reserve(len(texts))
-	for _, text := range texts {
+	rows.Reserve(len(rawEntries))
+	for _, text := range rawEntries {
 		e, err := entry.Parse(text)
 		if err == nil && e.Index != built.end {
 			err = fmt.Errorf("unexpected index %d", e.Index)

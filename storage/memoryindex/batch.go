@@ -19,13 +19,13 @@ type batch struct {
 	tx     *Tx
 	source Attachments
 
-	from, to int64              // the entries whose texts are in texts
-	texts    map[textKey]string // of those entries
+	from, to int64                    // the entries whose texts are in texts
+	texts    map[attachmentKey]string // of those entries
 
 	authors map[string]int64 // of the memories that it has added: the entry of each one's first
 }
 
-type textKey struct {
+type attachmentKey struct {
 	entry int64
 	sum   [32]byte
 }
@@ -101,17 +101,17 @@ func (b *batch) record(id string, index, count int64) (*memories.Memory, string,
 	if index < b.from || index >= b.to {
 		b.from = index
 		b.to = index + count
-		b.texts = map[textKey]string{}
+		b.texts = map[attachmentKey]string{}
 		records, _, err := b.source.AttachmentsFrom(b.from, b.to-1, math.MaxInt64)
 		if err != nil {
 			return nil, "", err
 		}
 		for _, r := range records {
-			b.texts[textKey{r.Entry, r.Text.Sum()}] = r.Text.Text
+			b.texts[attachmentKey{r.Entry, r.Text.Sum()}] = r.Text.Text
 		}
 	}
 
-	return rec, b.texts[textKey{index, rec.Text}], nil
+	return rec, b.texts[attachmentKey{index, rec.Text}], nil
 }
 
 func (b *batch) entry(e *entry.Entry) error {

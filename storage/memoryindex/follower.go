@@ -43,10 +43,10 @@ type Attachments interface {
 
 // Follower feeds an index. It is safe for concurrent use.
 type Follower struct {
-	path    string
-	options Options
-	ledger  Ledger
-	texts   func() Attachments
+	path        string
+	options     Options
+	ledger      Ledger
+	attachments func() Attachments
 
 	bound atomic.Pointer[boundIndex] // for a search that has given up waiting for its turn
 
@@ -61,13 +61,13 @@ type Follower struct {
 
 // NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options
 // need a log.
-func NewFollower(path string, options Options, ledger Ledger, texts func() Attachments) *Follower {
+func NewFollower(path string, options Options, ledger Ledger, attachments func() Attachments) *Follower {
 	return &Follower{
-		path:    path,
-		options: options,
-		ledger:  ledger,
-		texts:   texts,
-		turn:    make(chan struct{}, 1),
+		path:        path,
+		options:     options,
+		ledger:      ledger,
+		attachments: attachments,
+		turn:        make(chan struct{}, 1),
 	}
 }
 
@@ -137,8 +137,8 @@ func (f *Follower) catchUp(ctx context.Context, size int64) (*Index, error) {
 // step adds the next entries, and the texts that came late. It returns how many entries the index has, and whether the
 // ledger has more.
 func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
-	texts := f.texts()
-	if texts == nil {
+	attachments := f.attachments()
+	if attachments == nil {
 		return 0, false, ErrNoVoter
 	}
 
@@ -167,13 +167,13 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	}
 
 	to = max(from, min(size, first+entriesAtATime)) // after a crash, the state may be behind the index
-	f.arrived = min(f.arrived, texts.AttachmentsArrived())
+	f.arrived = min(f.arrived, attachments.AttachmentsArrived())
 	upToDate := to == from && f.arrived == math.MaxInt64
 	if upToDate || from > size {
 		return min(to, size), false, nil
 	}
 	if err := f.index.Update(ctx, from, to, func(tx *Tx) error {
-		next := &batch{Follower: f, view: view, tx: tx, source: texts, authors: map[string]int64{}}
+		next := &batch{Follower: f, view: view, tx: tx, source: attachments, authors: map[string]int64{}}
 		return next.apply(first, to)
 	}); err != nil {
 		return 0, false, fmt.Errorf("add entries from %d onward: %w", first, err)

@@ -27,8 +27,8 @@ func ParseError(path string, text []byte, wanted string, err error) error {
 
 // fileKind guesses what a file contains, from a few fields that only this kind has. It returns "" if it does not know.
 func fileKind(text []byte) string {
-	var members map[string]json.RawMessage
-	if json.NewDecoder(bytes.NewReader(text)).Decode(&members) == nil { // only the first line of many
+	var fields map[string]json.RawMessage
+	if json.NewDecoder(bytes.NewReader(text)).Decode(&fields) == nil { // only the first line of many
 		for _, k := range []struct{ one, other, kind string }{
 			{"constitution", "regions", Document},
 			{"certificate", "entry", Bundle},
@@ -37,7 +37,7 @@ func fileKind(text []byte) string {
 			{"action", "data", Proof},
 			{"hook_event_name", "session_id", Events},
 		} {
-			if members[k.one] != nil && members[k.other] != nil {
+			if fields[k.one] != nil && fields[k.other] != nil {
 				return k.kind
 			}
 		}

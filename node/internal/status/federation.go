@@ -336,7 +336,7 @@ func (rp *Reporter) Peers() *wire.Peers {
 // peers joins what connections and gossip say about peers.
 func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.Peer {
 	names := nodeNames(rp.Roster.ByID())
-	claimed := names.ofMembers(heard, rp.DataDir.Identity.Name)
+	claimed := names.claimedNames(heard, rp.DataDir.Identity.Name)
 	byID := map[string]*wire.Peer{}
 	of := func(id string) *wire.Peer {
 		if byID[id] == nil {
@@ -389,9 +389,9 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 
 var plainName = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)
 
-// ofMembers returns the names that peers give themselves, by peer ID. A name gets the end of the ID if another node has
-// it too, or if it has characters with which it could look like another.
-func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string {
+// claimedNames returns the names that peers give themselves, by peer ID. A name gets the end of the ID if another node
+// has it too, or if it has characters with which it could look like another.
+func (d nodeNames) claimedNames(heard []members.Peer, own string) map[string]string {
 	const idTail = 6
 	names := map[string]string{}
 	users := map[string]int{own: 1}

@@ -28,7 +28,7 @@ func TestNoMemberPassesForAnotherNode(t *testing.T) {
 		heard, want[id] = append(heard, members.Peer{ID: id, Name: name[0]}), name[1]
 	}
 
-	if got := (nodeNames{"voter": {Name: "eu-1"}}).ofMembers(heard, "own"); !maps.Equal(got, want) {
+	if got := (nodeNames{"voter": {Name: "eu-1"}}).claimedNames(heard, "own"); !maps.Equal(got, want) {
 		t.Errorf("the names are %q, want %q", got, want)
 	}
 }

@@ -124,7 +124,7 @@ func (rp *Reporter) RegisterGauges(
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
 	set.GaugeFunc("federation_document_version", "Version of the federation document active on this node.",
 		func() float64 {
-			return float64(rp.inForce().Version)
+			return float64(rp.activeDocument().Version)
 		})
 	set.GaugeFunc("federation_regions_pending",
 		"Number of regions that receive no votes until their locks are handed over, reported by the leader.",

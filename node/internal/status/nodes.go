@@ -115,7 +115,7 @@ func (rp *Reporter) readReplicaNodes(status *wire.Status) ([]wire.NodeStatus, er
 	heard := slices.DeleteFunc(rp.Liveness.Neighbors(), func(p members.Peer) bool {
 		return p.Role != p2p.ReadReplica.String() || stateOf(&p) == wire.NodeUnknown
 	})
-	for text, claimed := range nodeNames(rp.Roster.ByID()).ofMembers(heard, status.Node) {
+	for text, claimed := range nodeNames(rp.Roster.ByID()).claimedNames(heard, status.Node) {
 		id, err := peer.Decode(text)
 		if err != nil {
 			return nil, err

@@ -38,8 +38,9 @@ const (
 
 const noLedgerYet = "the ledger has no entries yet"
 
-// memberAgeMax is how old a ready read replica's knowledge of its region may be. An idle region confirms it every 5 s.
-const memberAgeMax = 30 * time.Second
+// readReplicaAgeMax is how old a ready read replica's knowledge of its region may be. An idle region confirms it every
+// 5 s.
+const readReplicaAgeMax = 30 * time.Second
 
 // NotReady returns why the node cannot serve, as a code and for people. Both are "" if it can.
 func (rp *Reporter) NotReady() (code, reason string) {
@@ -72,7 +73,7 @@ func (rp *Reporter) NotReady() (code, reason string) {
 		return codeCatchingUp, fmt.Sprintf(
 			"this read replica is still catching up: it has applied %d of %d entries",
 			s.Size, s.Size+s.LagEntries)
-	case s.Age > memberAgeMax:
+	case s.Age > readReplicaAgeMax:
 		return codeOutOfDate, "this read replica is out of date: the node it follows has no leader, " +
 			"or the connection is too slow"
 	}

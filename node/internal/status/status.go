@@ -145,7 +145,7 @@ func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
 
 // Status returns the node's status as it sees it.
 func (rp *Reporter) Status() (*wire.Status, error) {
-	doc := rp.inForce()
+	doc := rp.activeDocument()
 	digest := doc.Digest()
 	key := federation.Key(rp.DataDir.NodeKey.Public())
 	status := &wire.Status{
@@ -286,9 +286,9 @@ func (rp *Reporter) readIfOpen(fn func(*fsm.View) error) error {
 	return err
 }
 
-// inForce returns the federation document in force in this node's state or, before the first entry, the data
+// activeDocument returns the federation document in force in this node's state or, before the first entry, the data
 // directory's.
-func (rp *Reporter) inForce() *federation.Document {
+func (rp *Reporter) activeDocument() *federation.Document {
 	d, err := fsm.Query(rp.State, (*fsm.View).Document)
 	if err != nil {
 		return rp.Roster.Document()

@@ -71,7 +71,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile, seed: seed, recovery: recovery}
 
 	// The read replicas come after the voters, so that their line names three of these.
-	steps := []func(context.Context) error{a.addVoters, a.inviteMembers, a.offerLogin, a.addTokens, a.addTestAgent}
+	steps := []func(context.Context) error{a.addVoters, a.inviteReadReplicas, a.offerLogin, a.addTokens, a.addTestAgent}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
@@ -149,14 +149,15 @@ func (a *admitter) addVoters(ctx context.Context) error {
 	return a.Secrets.Change(ctx, secretInvitations, used)
 }
 
-// inviteMembers runs even if the release has no read replicas, because the operator's key is offline when it gets some.
-func (a *admitter) inviteMembers(ctx context.Context) error {
+// inviteReadReplicas runs even if the release has no read replicas, because the operator's key is offline when it gets
+// some.
+func (a *admitter) inviteReadReplicas(ctx context.Context) error {
 	_, err := a.invite(ctx, grant.Invite{
 		Name:        "helm-read-replicas",
 		Role:        grant.ReadReplica,
 		Reusable:    true,
 		ValidMillis: grant.DurationMillisMax,
-	}, keyMembers)
+	}, keyReadReplicas)
 	return err
 }
 

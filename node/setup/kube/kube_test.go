@@ -194,10 +194,10 @@ func TestAReleaseFoundsOnce(t *testing.T) {
 	}
 
 	lines := slices.Collect(maps.Keys(secrets.stored[secretInvitations]))
-	if !slices.Equal(lines, []string{keyMembers}) {
+	if !slices.Equal(lines, []string{keyReadReplicas}) {
 		t.Fatalf("the invitations after the founding are %q, want only that of the members", lines)
 	}
-	if err := newPod(t, prepared, 0).makeHome(t.Context()); !errors.Is(err, errNoLine) {
+	if err := newPod(t, prepared, 0).createDataDir(t.Context()); !errors.Is(err, errNoLine) {
 		t.Errorf("the first pod with a new volume ends with %v, want it to wait for an invitation", err)
 	}
 }

@@ -41,30 +41,30 @@ func (p *Pod) Prepare(ctx context.Context) error {
 	own, err := datadir.Open(p.Dir)
 	switch {
 	case errors.Is(err, datadir.ErrNotDataDir):
-		return retry(ctx, p.Log, p.makeHome)
+		return retry(ctx, p.Log, p.createDataDir)
 	case err == nil && own.Identity.Role == datadir.RoleVoter:
 		// With a data directory, this only deletes what an interrupted founding has left.
-		return p.found(ctx)
+		return p.bootstrap(ctx)
 	default:
 		return err
 	}
 }
 
-func (p *Pod) makeHome(ctx context.Context) error {
+func (p *Pod) createDataDir(ctx context.Context) error {
 	lines, err := p.Secrets.Get(ctx, secretInvitations)
 	switch {
 	case err != nil:
 		return err
 	case len(lines[p.Name]) > 0:
 		return p.join(ctx, string(lines[p.Name]))
-	case string(lines[keyFounder]) == p.Name:
-		return p.found(ctx)
+	case string(lines[keyBootstrapPod]) == p.Name:
+		return p.bootstrap(ctx)
 	default:
 		return errNoLine
 	}
 }
 
-func (p *Pod) found(ctx context.Context) error {
+func (p *Pod) bootstrap(ctx context.Context) error {
 	publish := func(notice setup.BootstrapNotice) {
 		if notice.Invitation == "" {
 			return

@@ -32,16 +32,16 @@ const (
 
 // Keys in these Secrets.
 const (
-	keyOperator   = "operator.key"
-	keySeed       = "seed"          // of the operator's keys; see [setup.FirstKeys]
-	keyLogin      = "login"         // the line with which a person takes these over
-	keyRecovery   = "recovery.key"  // a copy, under a name that the chart knows
-	keyFounder    = "bootstrap-pod" // names the pod that may wait for a first login; it goes after that login
-	keyFirstLogin = "first-login"   // that pod's line
-	keyMembers    = "read-replicas"
-	keyDocument   = "federation.json" // marks the region as founded
-	keyComplete   = "complete"        // marks the setup as finished
-	keyTestAgent  = "test-agent"
+	keyOperator     = "operator.key"
+	keySeed         = "seed"          // of the operator's keys; see [setup.FirstKeys]
+	keyLogin        = "login"         // the line with which a person takes these over
+	keyRecovery     = "recovery.key"  // a copy, under a name that the chart knows
+	keyBootstrapPod = "bootstrap-pod" // names the pod that may wait for a first login; it goes after that login
+	keyFirstLogin   = "first-login"   // that pod's line
+	keyReadReplicas = "read-replicas"
+	keyDocument     = "federation.json" // marks the region as founded
+	keyComplete     = "complete"        // marks the setup as finished
+	keyTestAgent    = "test-agent"
 )
 
 const (

@@ -55,12 +55,12 @@ func (s *Setup) attempt(ctx context.Context) error {
 			return fmt.Errorf("%w: the region exists, but Secret %s-%s does not contain its login: restore the Secret",
 				errFinal, s.Release, secretOperator)
 		}
-		if own, err = s.found(ctx); err != nil {
+		if own, err = s.bootstrap(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := s.endFounding(ctx, own); err != nil {
+	if err := s.finishBootstrap(ctx, own); err != nil {
 		return err
 	}
 	return s.admitAll(ctx, own)
@@ -108,8 +108,8 @@ func storeLogin(ctx context.Context, own *login.Context, write func(context.Cont
 	return write(ctx, secretOperator, files)
 }
 
-// found lets the first pod wait for a login, and logs in there.
-func (s *Setup) found(ctx context.Context) (*login.Context, error) {
+// bootstrap lets the first pod wait for a login, and logs in there.
+func (s *Setup) bootstrap(ctx context.Context) (*login.Context, error) {
 	line, err := s.firstLine(ctx)
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 	var seed [32]byte
 	_, _ = rand.Read(seed[:]) // it never fails
 
-	founder := &setup.Bootstrapper{
+	bootstrapper := &setup.Bootstrapper{
 		Invitation: line,
 		Store:      login.Store(s.Dir),
 		Begin:      func(req login.Request) (*login.Context, error) { return s.beginLogin(req, seed) },
@@ -131,7 +131,7 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 		},
 	}
 
-	own, err := founder.Login(ctx)
+	own, err := bootstrapper.Login(ctx)
 	if errors.Is(err, setup.ErrKnown) {
 		return nil, fmt.Errorf("%w: %s lost its volume or was rejected during bootstrap: "+
 			"uninstall the release, delete its Secrets and volumes, and reinstall it", errFinal, s.pod(0))
@@ -144,8 +144,8 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 
 func (s *Setup) firstLine(ctx context.Context) (*connect.Invitation, error) {
 	lines, err := s.Secrets.Get(ctx, secretInvitations)
-	if err == nil && lines[keyFounder] == nil {
-		err = s.Secrets.Add(ctx, secretInvitations, Data{keyFounder: []byte(s.pod(0))})
+	if err == nil && lines[keyBootstrapPod] == nil {
+		err = s.Secrets.Add(ctx, secretInvitations, Data{keyBootstrapPod: []byte(s.pod(0))})
 	}
 	if err != nil {
 		return nil, err
@@ -171,8 +171,8 @@ func (s *Setup) beginLogin(req login.Request, seed [32]byte) (*login.Context, er
 	return own, errors.Join(keys.Operator.Save(req.OperatorKey), os.WriteFile(own.Path(keySeed), seed[:], 0o600))
 }
 
-// endFounding records that the region exists, and takes back the first pod's permission.
-func (s *Setup) endFounding(ctx context.Context, own *login.Context) error {
+// finishBootstrap records that the region exists, and takes back the first pod's permission.
+func (s *Setup) finishBootstrap(ctx context.Context, own *login.Context) error {
 	document, err := own.Document()
 	if err != nil {
 		return err
@@ -181,5 +181,5 @@ func (s *Setup) endFounding(ctx context.Context, own *login.Context) error {
 	if err := s.Secrets.Add(ctx, secretRegion, Data{keyDocument: document.Canonical()}); err != nil {
 		return err
 	}
-	return s.Secrets.Change(ctx, secretInvitations, Data{keyFounder: nil, keyFirstLogin: nil})
+	return s.Secrets.Change(ctx, secretInvitations, Data{keyBootstrapPod: nil, keyFirstLogin: nil})
 }

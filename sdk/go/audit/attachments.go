@@ -37,7 +37,7 @@ func NewAttachments(source Source, token string) *Attachments {
 
 // Of returns the source's attachments for entry, limited to those whose digests are signed by the entry's proof.
 // Entries must be requested in order.
-func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attachment.Attachment, err error) {
+func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments []attachment.Attachment, err error) {
 	if a.source == nil || entry.Envelope == nil {
 		return nil, nil
 	}
@@ -56,18 +56,18 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (texts []attac
 		listed := a.page[0]
 		a.page = a.page[1:]
 
-		text := attachment.Attachment{Text: listed.Text}
-		if listed.Index != entry.Index || !pci.DecodeHex(text.Salt[:], listed.Salt) {
+		candidate := attachment.Attachment{Text: listed.Text}
+		if listed.Index != entry.Index || !pci.DecodeHex(candidate.Salt[:], listed.Salt) {
 			continue
 		}
 
-		sum := text.Sum()
+		sum := candidate.Sum()
 		if at := slices.IndexFunc(signed, func(d attachment.Digest) bool { return d.SHA256 == sum }); at >= 0 {
-			texts = append(texts, text)
+			attachments = append(attachments, candidate)
 			signed = slices.Delete(signed, at, at+1)
 		}
 	}
-	return texts, nil
+	return attachments, nil
 }
 
 // readPage reads the page that begins at an entry. A refusal is no error, because the callers report each attachment

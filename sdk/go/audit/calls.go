@@ -16,7 +16,7 @@ import (
 // Analyzer replays the leader's analysis of a tool call. It is implemented by Engine in package guard/leaderanalysis.
 type Analyzer interface {
 	Replay(
-		policy *constitution.Policy, data pci.Value, texts []attachment.Attachment, signedMicros int64,
+		policy *constitution.Policy, data pci.Value, attachments []attachment.Attachment, signedMicros int64,
 		recorded *outcome.Analysis,
 	) (result string, err error)
 }
@@ -42,13 +42,14 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 			return max(i, 1), nil
 		}
 
-		texts, err := a.attachments.Of(ctx, entry)
+		attachments, err := a.attachments.Of(ctx, entry)
 		if err != nil {
 			return 0, fmt.Errorf("audit: %w", err)
 		}
 
 		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Envelope.TimestampMicros(), entry.Analysis)
+		result, err := a.cfg.Analyzer.Replay(policy, data, attachments, entry.Envelope.TimestampMicros(),
+			entry.Analysis)
 		if err != nil {
 			return 0, notValid("entry %d: %w", entry.Index, err)
 		}

@@ -150,14 +150,14 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		bundles := (t.tree.N + torchwood.TileWidth - 1) / torchwood.TileWidth
 		for number := bundles - 1; number >= 0; number-- {
-			_, texts, err := t.Entries(number)
+			_, rawEntries, err := t.Entries(number)
 			if err = cmp.Or(err, context.Cause(t.ctx)); err != nil {
 				yield(Entry{}, err)
 				return
 			}
-			for _, text := range slices.Backward(texts) {
-				entry, err := ParseEntry(text)
-				more := yield(Entry{entry, text}, err)
+			for _, raw := range slices.Backward(rawEntries) {
+				entry, err := ParseEntry(raw)
+				more := yield(Entry{entry, raw}, err)
 				if !more || err != nil {
 					return
 				}

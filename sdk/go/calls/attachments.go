@@ -31,15 +31,15 @@ type Ref struct {
 }
 
 // In returns the text that the reference names, or "" if it is not among the texts.
-func (ref *Ref) In(texts []attachment.Attachment) string {
-	at := slices.IndexFunc(texts, func(text attachment.Attachment) bool {
-		sum := text.Sum()
+func (ref *Ref) In(attachments []attachment.Attachment) string {
+	at := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
+		sum := candidate.Sum()
 		return bytes.Equal(sum[:], ref.Sum)
 	})
 	if at < 0 {
 		return ""
 	}
-	return texts[at].Text
+	return attachments[at].Text
 }
 
 // ReadFunc returns the text of an attachment, or "" if the source does not have it or it is erased.

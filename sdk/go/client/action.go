@@ -84,7 +84,7 @@ func (a Action) data() map[string]any {
 		data["meta"] = meta
 	}
 	if a.Effects != nil {
-		data["effects"] = membersOf(effect.Normalize(a.Effects))
+		data["effects"] = effectFields(effect.Normalize(a.Effects))
 	}
 	if a.Targets.Rated() {
 		data["targets"] = a.Targets.Fields()

@@ -50,7 +50,7 @@ func (g Grant) Payload() (*Payload, error) {
 	case g.Until.IsZero():
 		return nil, errors.New("approve call: Until is required")
 	default:
-		fields["effects"] = membersOf(effect.Normalize(g.Effects))
+		fields["effects"] = effectFields(effect.Normalize(g.Effects))
 		fields["until"] = g.Until.UnixMilli()
 		fields["once"] = g.Once
 		if g.Binding != [32]byte{} {
@@ -68,7 +68,7 @@ func (g Grant) Payload() (*Payload, error) {
 	return &Payload{Action: action.ApprovalGrant, Data: data}, nil
 }
 
-func membersOf(effects []effect.Effect) []any {
+func effectFields(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
 	for _, e := range effects {
 		list = append(list, e.Fields())

@@ -58,13 +58,13 @@ func (p *Payload) detach(mode string) (*Payload, []attachment.Attachment, error)
 			mode, AttachmentsBeside, AttachmentsNone, AttachmentsPlain)
 	}
 
-	p, texts, err := p.Detach(freeTexts(p.Action)...)
+	p, attachments, err := p.Detach(freeTextFields(p.Action)...)
 	if err != nil || mode != AttachmentsNone {
-		return p, texts, err
+		return p, attachments, err
 	}
 
 	// A region requires the attachment of an input's digest, so a private input has a form of its own.
-	input := attachment.Find(texts, p.Data.At("input"))
+	input := attachment.Find(attachments, p.Data.At("input"))
 	if input == nil {
 		return p, nil, nil
 	}
@@ -80,8 +80,8 @@ func (p *Payload) detach(mode string) (*Payload, []attachment.Attachment, error)
 	return &private, nil, err
 }
 
-// freeTexts returns the fields of payload.data that may have a digest instead of a text.
-func freeTexts(actionName string) []string {
+// freeTextFields returns the fields of payload.data that may have a digest instead of a text.
+func freeTextFields(actionName string) []string {
 	if actionName == action.SessionTransition {
 		return []string{"reason", "input", "folders", "meta.description", "meta.rationale"}
 	}
@@ -97,7 +97,7 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, e
 	if err != nil {
 		return nil, nil, fmt.Errorf("hash payload attachments: %w", err)
 	}
-	if len(d.texts) == 0 {
+	if len(d.attachments) == 0 {
 		return p, nil, nil
 	}
 
@@ -106,16 +106,16 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, e
 	if err != nil {
 		return nil, nil, fmt.Errorf("hash payload attachments: %w", err)
 	}
-	return &changed, d.texts, nil
+	return &changed, d.attachments, nil
 }
 
 const dataUsualBytes = 1536
 
 // detacher copies payload.data, with digests instead of the texts.
 type detacher struct {
-	data  []byte // the copy so far, in canonical form
-	texts []attachment.Attachment
-	seed  [32]byte // see [Action.Seed]
+	data        []byte // the copy so far, in canonical form
+	attachments []attachment.Attachment
+	seed        [32]byte // see [Action.Seed]
 }
 
 // object copies the object at a path. The names of the fields to detach are relative to it.
@@ -185,7 +185,7 @@ func (d *detacher) digest(name string, v pci.Value) error {
 		return fmt.Errorf("data.%s: %w", name, err)
 	}
 
-	d.texts = append(d.texts, t)
+	d.attachments = append(d.attachments, t)
 	d.data = digest.AppendCanonical(d.data)
 	return nil
 }
@@ -237,9 +237,9 @@ func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachmen
 	if err != nil {
 		return nil, err
 	}
-	texts, err := attachment.ParseList(*body)
+	attachments, err := attachment.ParseList(*body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: decode response: %w", what, err)
 	}
-	return texts, nil
+	return attachments, nil
 }

@@ -26,11 +26,11 @@ func TestSigningTexts(t *testing.T) {
 		return proof
 	}
 
-	for mode, texts := range map[string]int{"": 3, client.AttachmentsBeside: 3, client.AttachmentsNone: 0, client.AttachmentsPlain: 0} {
+	for mode, attachments := range map[string]int{"": 3, client.AttachmentsBeside: 3, client.AttachmentsNone: 0, client.AttachmentsPlain: 0} {
 		proof := sign(payload, client.Sender{Attachments: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-		if plain != (mode == client.AttachmentsPlain) || len(proof.Attachments) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
+		if plain != (mode == client.AttachmentsPlain) || len(proof.Attachments) != attachments || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
 			t.Errorf("%q: %d texts beside %s", mode, len(proof.Attachments), data)
 		}
 	}

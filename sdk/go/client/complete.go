@@ -131,7 +131,7 @@ func (p *Payload) IsCall() bool {
 
 // With returns a copy of the payload with a field added to its data. An existing field is not overwritten.
 func (p *Payload) With(name string, value any) (*Payload, error) {
-	data, err := withMember(p.Data, name, value)
+	data, err := withField(p.Data, name, value)
 	if err != nil {
 		return nil, fmt.Errorf("add data.%s: %w", name, err)
 	}
@@ -168,12 +168,12 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		return nil, err
 	}
 
-	payload, texts, err := payload.detach(sender.Attachments)
+	payload, attachments, err := payload.detach(sender.Attachments)
 	if err != nil {
 		return nil, err
 	}
 	if payload.request != nil {
-		texts = append(texts, *payload.request)
+		attachments = append(attachments, *payload.request)
 	}
 	if sender.AgentID == "" && action.NeedsOperator(payload.Action) {
 		sender.AgentID = Operator(sender.Key).AgentID
@@ -200,7 +200,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		draft.StateHash = known.Document
 	}
 	if (opens || !payload.BuildsOnHead()) && known.Region != "" && !payload.has("region") {
-		if draft.Data, err = withMember(payload.Data, "region", known.Region); err != nil {
+		if draft.Data, err = withField(payload.Data, "region", known.Region); err != nil {
 			return nil, fmt.Errorf("complete payload: %w", err)
 		}
 	}
@@ -209,21 +209,21 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Proof{env, texts}, nil
+	return &Proof{env, attachments}, nil
 }
 
-func (p *Payload) has(member string) bool {
-	_, has := p.Data.Get(member)
+func (p *Payload) has(field string) bool {
+	_, has := p.Data.Get(field)
 	return has
 }
 
-// withMember adds a field to an object that does not have it.
-func withMember(object pci.Value, name string, value any) (pci.Value, error) {
-	members := map[string]any{name: value}
-	for _, m := range object.Fields() {
-		members[m.Name] = m.Value
+// withField adds a field to an object that does not have it.
+func withField(object pci.Value, name string, value any) (pci.Value, error) {
+	fields := map[string]any{name: value}
+	for _, field := range object.Fields() {
+		fields[field.Name] = field.Value
 	}
-	return pci.FromGo(members)
+	return pci.FromGo(fields)
 }
 
 // Complete fetches the policy_hash from the region and calls the [Complete] function. An action that builds on a
@@ -379,5 +379,5 @@ func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	if isPrivate && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
 		effects = effect.Union(effects, []effect.Effect{declared})
 	}
-	return p.With("effects", membersOf(effects))
+	return p.With("effects", effectFields(effects))
 }

@@ -112,8 +112,8 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 		_, _ = rand.Read(note.Salt[:]) // it never fails
 	}
 
-	text := attachment.Attachment{Salt: note.Salt, Text: note.Text}
-	digest, err := text.Digest()
+	attached := attachment.Attachment{Salt: note.Salt, Text: note.Text}
+	digest, err := attached.Digest()
 	if err != nil {
 		return "", err
 	}
@@ -137,7 +137,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 		data["until"] = stored.Until
 	}
 
-	receipt, err := c.submitWithTexts(ctx, action.MemoryStore, data, sender, text)
+	receipt, err := c.submitWithAttachments(ctx, action.MemoryStore, data, sender, attached)
 	if err != nil {
 		return "", err
 	}
@@ -152,8 +152,8 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 	return "", receipt.Err()
 }
 
-func (c *Client) submitWithTexts(
-	ctx context.Context, action string, data map[string]any, s Sender, texts ...attachment.Attachment,
+func (c *Client) submitWithAttachments(
+	ctx context.Context, action string, data map[string]any, s Sender, attachments ...attachment.Attachment,
 ) (*outcome.Receipt, error) {
 	p, err := payloadOf(action, data)
 	if err != nil {
@@ -163,7 +163,7 @@ func (c *Client) submitWithTexts(
 	if err != nil {
 		return nil, err
 	}
-	proof.Attachments = texts
+	proof.Attachments = attachments
 	return c.Submit(ctx, proof.Submission())
 }
 
@@ -171,7 +171,7 @@ func (c *Client) submitWithTexts(
 // [Operator]. Once Forget returns nil, no voter serves the text. The error is a [*pci.Reject] if the region denies the
 // action.
 func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
-	r, err := c.submitWithTexts(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
+	r, err := c.submitWithAttachments(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
 	if err != nil {
 		return err
 	}

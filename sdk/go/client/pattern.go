@@ -36,7 +36,7 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 
 	sum := sha256.Sum256([]byte(conversation))
 	data := map[string]any{"conversation": hex.EncodeToString(sum[:pattern.ConversationBytes]), "text": digest}
-	receipt, err := c.submitWithTexts(ctx, action.PatternReport, data, sender, beside)
+	receipt, err := c.submitWithAttachments(ctx, action.PatternReport, data, sender, beside)
 	if err != nil {
 		return nil, err
 	}

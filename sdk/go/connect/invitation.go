@@ -73,7 +73,7 @@ type encoded struct {
 	Federation, Region        string
 	Secret, Document, History []byte // a zero digest is empty
 	Addresses                 [][]byte
-	Founding                  bool
+	Bootstrap                 bool
 }
 
 // ID returns the invitation's identifier, which is not secret.
@@ -92,7 +92,7 @@ func (inv *Invitation) String() string {
 		Document:   bytes.TrimRight(inv.Document[:], "\x00"),
 		History:    bytes.TrimRight(inv.History[:], "\x00"),
 		Addresses:  packAddresses(inv.Addresses),
-		Founding:   inv.Bootstrap,
+		Bootstrap:  inv.Bootstrap,
 	}
 
 	body, _ := cbor.Marshal(fields) // it has only bytes and texts
@@ -171,7 +171,7 @@ func ParseInvitation(text string) (*Invitation, error) {
 		Federation: fields.Federation,
 		Region:     fields.Region,
 		Addresses:  unpackAddresses(fields.Addresses),
-		Bootstrap:  fields.Founding,
+		Bootstrap:  fields.Bootstrap,
 	}
 	copy(inv.Secret[:], fields.Secret)
 	copy(inv.Document[:], fields.Document)

@@ -72,9 +72,9 @@ func (a Action) leaves() (key string) {
 }
 
 // with adds a field to the data, unless it is empty.
-func (a Action) with(member, text string) Action {
+func (a Action) with(field, text string) Action {
 	if text != "" {
-		a.Data[member] = text
+		a.Data[field] = text
 	}
 	return a
 }

@@ -35,10 +35,10 @@ func BundleWithArguments(ctx context.Context, region *client.Client, encoded []b
 // Only voters store attachments, and only readers can fetch them. Otherwise the error matches [certificate.ErrLeftOut].
 func AttachmentsForBundle(ctx context.Context, region *client.Client) certificate.AttachmentsFunc {
 	return func(index int64) ([]attachment.Attachment, error) {
-		texts, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
+		attachments, err := region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		problem, answered := errors.AsType[*wire.Problem](err)
 		if !answered {
-			return texts, err
+			return attachments, err
 		}
 
 		switch problem.Status {

@@ -287,7 +287,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.RequestState == outcome.RequestApproved {
 		attempts.approved[call.RequestEntry] = true
 	}
-	return s.addTexts(ctx, call)
+	return s.addAttachments(ctx, call)
 }
 
 // addAttempts adds the attachments of the other attempts of all added calls.
@@ -304,7 +304,7 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 				if !attempts.includes(call) {
 					return nil
 				}
-				return s.addTexts(ctx, call)
+				return s.addAttachments(ctx, call)
 			})
 			if err != nil {
 				return err
@@ -314,9 +314,9 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 	return nil
 }
 
-// addTexts adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the call's
-// request for [copySearch.addDecisions].
-func (s *copySearch) addTexts(ctx context.Context, call *wire.Call) error {
+// addAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes the
+// call's request for [copySearch.addDecisions].
+func (s *copySearch) addAttachments(ctx context.Context, call *wire.Call) error {
 	if call.RequestEntry != 0 {
 		s.requests[call.RequestEntry] = true
 	}
@@ -369,12 +369,12 @@ func (s *copySearch) addDecisions(ctx context.Context, name string) error {
 
 func (s *copySearch) addEntries(ctx context.Context, entries ...int64) error {
 	for _, index := range entries {
-		texts, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")
+		attachments, err := s.region.Attachments(ctx, strconv.FormatInt(index, 10), "")
 		if err != nil && !errors.Is(err, merkle.ErrPruned) {
 			return err
 		}
-		for i := range texts {
-			s.found[fmt.Sprintf("%x", texts[i].Sum())] = true
+		for i := range attachments {
+			s.found[fmt.Sprintf("%x", attachments[i].Sum())] = true
 		}
 	}
 	return nil

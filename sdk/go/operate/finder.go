@@ -119,8 +119,8 @@ func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 	if entry.Sent == nil {
 		return "", ErrNoReader
 	}
-	texts, err := f.Region.Attachments(ctx, entry.Receipt.Digest, "")
-	return fmt.Sprint(entry.Receipt.Digest, "/", len(texts)), err
+	attachments, err := f.Region.Attachments(ctx, entry.Receipt.Digest, "")
+	return fmt.Sprint(entry.Receipt.Digest, "/", len(attachments)), err
 }
 
 // readReports returns the latest reports that still count.
@@ -165,15 +165,15 @@ func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
 	}
 	r.counts[owner]++
 
-	texts, err := r.region.Attachments(ctx, entry.Receipt.Digest, "")
-	if err != nil || len(texts) == 0 {
+	attachments, err := r.region.Attachments(ctx, entry.Receipt.Digest, "")
+	if err != nil || len(attachments) == 0 {
 		return err
 	}
 
 	r.reports = append(r.reports, pattern.Report{
 		Session:    entry.Sent.Name,
 		Owner:      owner,
-		Text:       texts[0].Text,
+		Text:       attachments[0].Text,
 		TimeMillis: int64(entry.RecordedAt()),
 	})
 	return nil

@@ -81,7 +81,7 @@ const regionLayerBytesMax = pci.EnvelopeBytesMax - 8<<10
 
 // ReplaceRegionRules replaces the region's own layer of rules. The region denies the action if its active policy no
 // longer matches the given one.
-func ReplaceRegionRules(inForce *client.Policy, layer *constitution.Layer) (Action, error) {
+func ReplaceRegionRules(active *client.Policy, layer *constitution.Layer) (Action, error) {
 	canonical := layer.Canonical()
 	value, err := pci.Parse(canonical, pci.Limits{BytesMax: regionLayerBytesMax})
 	if err != nil {
@@ -90,12 +90,12 @@ func ReplaceRegionRules(inForce *client.Policy, layer *constitution.Layer) (Acti
 	}
 
 	var previous *entry.RegionRules
-	if len(inForce.RegionRules) > 0 {
-		if previous, err = entry.ParseRegionRules(inForce.RegionRules, inForce.Region); err != nil {
+	if len(active.RegionRules) > 0 {
+		if previous, err = entry.ParseRegionRules(active.RegionRules, active.Region); err != nil {
 			return Action{}, fmt.Errorf("read region rules: %w", err)
 		}
 	}
 
-	data := map[string]any{"document": inForce.DocumentDigest, "previous": previous.ID(), "layer": value}
+	data := map[string]any{"document": active.DocumentDigest, "previous": previous.ID(), "layer": value}
 	return Action{Name: action.RegionRules, Data: data}, nil
 }

@@ -131,13 +131,13 @@ func request(report *certificate.BundleReport) string {
 
 // step says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
 // is not a call.
-func step(data pci.Value, texts []attachment.Attachment, call *certificate.Call) string {
+func step(data pci.Value, attachments []attachment.Attachment, call *certificate.Call) string {
 	says := "a step"
 	if call != nil {
 		says = toolCall(data, call)
 	}
 
-	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)
+	description, descriptionWithheld := textOf(data.At("meta", "description"), attachments)
 	if description != "" {
 		says += fmt.Sprintf(", described as %q", format.Truncate(description, action.ValueBytesMax))
 	}
@@ -172,15 +172,15 @@ func toolCall(data pci.Value, call *certificate.Call) string {
 }
 
 // textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
-func textOf(field pci.Value, texts []attachment.Attachment) (text string, withheld bool) {
+func textOf(field pci.Value, attachments []attachment.Attachment) (text string, withheld bool) {
 	digest, isDigest := attachment.ParseDigest(field)
 	if !isDigest {
 		return field.String(), false
 	}
 
-	for i := range texts {
-		if texts[i].Sum() == digest.SHA256 {
-			return texts[i].Text, false
+	for i := range attachments {
+		if attachments[i].Sum() == digest.SHA256 {
+			return attachments[i].Text, false
 		}
 	}
 	return "", true

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// foundAndStart waits until the region of the option init exists, and starts its voter.
-func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Program) error {
+// bootstrapAndStart waits until the region of the option init exists, and starts its voter.
+func (d *Daemon) bootstrapAndStart(ctx context.Context, cfg node.Config, program Program) error {
 	name, err := setup.ParseName(d.started.init)
 	if err != nil {
 		return err
