@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Files of a server that waits to found a region; see package founding.
+// Files of a server that waits to bootstrap a region; see package setup.
 const (
 	FileBootstrapProgress = "bootstrap-progress.json"
 	FileFirstLogin        = "first-login" // the line for `bizra login`

@@ -38,7 +38,7 @@ const (
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FileCertificates = "certificates.json"  // the latest certificates of the other regions, on voters
-	FileDisk         = "disk.json"          // the size of the home in the past week
+	FileDisk         = "disk.json"          // the data directory's size in the past week
 	FileLost         = "lost.certificate"   // shows that the region has lost attested entries
 	FilePeers        = "peers.json"         // address book
 	FileRejected     = "rejected"           // why no node may start with this directory; see Reject
@@ -49,7 +49,7 @@ const (
 	FileWebhook      = "webhook-%s.posted"  // the waiting calls that a receiver was told of
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
-	DirFollow        = "follow"             // a member's state
+	DirFollow        = "follow"             // a read replica's state
 	DirRestoring     = "restoring"          // the same, while a backup is being restored
 	DirState         = "state"              // a voter's state
 	DirRaft          = "raft"               // a voter's Raft log and votes
@@ -64,7 +64,7 @@ type Identity struct {
 	Version int    `json:"v"`
 	Name    string `json:"name"`
 	Region  string `json:"region"`
-	Role    string `json:"role"` // RoleVoter or RoleReadReplica, when the home was created
+	Role    string `json:"role"` // RoleVoter or RoleReadReplica, when the directory was created
 	// Enrolled is true if the node has made the data directory itself, with `bizra node --join`.
 	Enrolled bool `json:"enrolled,omitempty"`
 	// Invitation is the public key of the invitation that the node has used, if any.
@@ -316,7 +316,7 @@ func readFile(path string) ([]byte, error) {
 	if info.Size() > fileBytesMax {
 		return nil, fmt.Errorf("%s is %d bytes, which exceeds the limit of %d", path, info.Size(), fileBytesMax)
 	}
-	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
+	return os.ReadFile(path) //nolint:gosec // a path in the operator's data directory
 }
 
 // ErrWrongOwner is returned if root uses the data directory of another user.
@@ -341,7 +341,7 @@ func CheckOwner(dir string) error {
 
 func checkUser(uid int, owner uint32, dir string) error {
 	if uid != 0 || owner == 0 {
-		return nil // file permissions protect the home from other users
+		return nil // file permissions protect the data directory from other users
 	}
 	name := fmt.Sprintf("#%d", owner) // the form that sudo accepts
 	if u, err := user.LookupId(fmt.Sprint(owner)); err == nil {

@@ -107,7 +107,7 @@ func (d *DataDir) SaveReadReplica(who Identity, doc *federation.Document) error 
 	if err == nil {
 		err = d.SaveDocument(doc)
 	}
-	if err == nil { // last, because it makes the folder a home
+	if err == nil { // last, because it makes the directory a data directory
 		err = durable.Replace(d.Path(FileNode), append(identity, '\n'))
 	}
 	return WithAdvice(d.Dir, err)

@@ -39,7 +39,7 @@ const (
 	FileAgentKey   = "agent.key" // key of the user's agent in the first region
 	FileMultiaddr  = "multiaddr" // address of the first node
 	filePorts      = "ports.json"
-	dirReadReplica = "example-replica" // home of the member that joins with the example agents
+	dirReadReplica = "example-replica" // data directory of the read replica that joins with the example agents
 )
 
 const (

@@ -35,7 +35,7 @@ rules:
     message: Coupons will come from marketing.
 `
 
-// addExampleRules puts the example rules in force, unless the region has had rules of its own.
+// addExampleRules activates the example rules, unless the region has had rules of its own.
 func (f *Federation) addExampleRules(ctx context.Context, region string) error {
 	c := f.clients[region]
 	policy, err := c.Policy(ctx)

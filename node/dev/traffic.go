@@ -42,7 +42,7 @@ const sessionsPerReset = 10
 // tokenMicrodollars is the price of a token of the example models.
 const tokenMicrodollars = 5
 
-// RunTraffic calls [RunExamples] for the federation and its children, and lets a member join after one pause.
+// RunTraffic calls [RunExamples] for the federation and its children, and lets a read replica join after one pause.
 // It also lets a pattern spread, and calls say with a sentence about each step of that. It returns early only if an
 // agent cannot work.
 func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration, say func(string)) error {
@@ -84,7 +84,7 @@ func RunExamples(ctx context.Context, dir string, regions map[string]*client.Cli
 	return agents.Wait()
 }
 
-// keepReadReplicaRunning runs a member until the context ends. A join can time out on a busy machine, so it tries
+// keepReadReplicaRunning runs a read replica until the context ends. A join can time out on a busy machine, so it tries
 // again.
 func (f *Federation) keepReadReplicaRunning(ctx context.Context, pause time.Duration) error {
 	for attempt := 1; ; attempt++ {
@@ -96,7 +96,7 @@ func (f *Federation) keepReadReplicaRunning(ctx context.Context, pause time.Dura
 	}
 }
 
-// runReadReplica joins the first region after a delay, as `bizra node --join` does, and runs the member until the
+// runReadReplica joins the first region after a delay, as `bizra node --join` does, and runs the replica until the
 // context ends.
 func (f *Federation) runReadReplica(ctx context.Context, delay time.Duration) error {
 	cfg := node.Config{

@@ -18,7 +18,7 @@ import (
 type FsckReport struct {
 	DataDir string
 	Dir     string // the folder that was checked
-	Applied uint64 // last Raft index; 0 on a member
+	Applied uint64 // last Raft index; 0 on a read replica
 	fsm.Rederived
 }
 

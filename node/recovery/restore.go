@@ -36,14 +36,14 @@ type RestoreOptions struct {
 // Restored is the result of [Restore].
 type Restored struct {
 	audit.Report
-	First int64 // the first entry that the home has; earlier ones are only in the backup
+	First int64 // the first entry that the data directory has; earlier ones are only in the backup
 }
 
 // Restore makes a backup the state of a new read replica. It starts from the newest snapshot, if there is one, and
 // executes the entries after it. The read replica can then follow its region, or the region can continue with it
 // ([Open]). If Restore is interrupted, the next call continues.
 //
-// The document of the data directory, and each trusted one, must have been in force in the ledger. But if the former
+// The document of the data directory, and each trusted one, must have been active in the ledger. But if the former
 // has several regions and is later than the backup, Restore trusts the backup for now, and [FetchAttested] verifies it.
 func Restore(
 	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,

@@ -25,7 +25,7 @@ type importer struct {
 	Backup
 	dir     string // of the store
 	region  string
-	trusted []*federation.Document // the last one is the home's
+	trusted []*federation.Document // the last one is the data directory's
 }
 
 // begin imports the snapshot from which the restore executes entries, if it needs one.
@@ -82,7 +82,7 @@ func (im *importer) importNewest(ctx context.Context) error {
 }
 
 func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
-	// A forged state can claim that any document was once in force. So signatures must lead from each trusted one.
+	// A forged state can claim that any document was once active. So signatures must lead from each trusted one.
 	for _, doc := range im.trusted {
 		if err := im.Dir.Snapshots().Verify(ctx, info.Size, certificate.NewClient(doc)); err != nil {
 			return err

@@ -15,7 +15,7 @@ type holding struct {
 }
 
 // deletable returns the index before which the entries of a store may be deleted. It decides every deletion of
-// certified data, except those that an operator orders: pruning, the texts of pruned entries, and whole stores.
+// certified data, except those that an operator orders: pruning, the attachments of pruned entries, and whole stores.
 //
 // An entry may go if the node has had it for the retention period by its own clock, or still has it in another store.
 // Nothing that a peer says is an input. The callers may keep more, for example what the archive lacks, but never less.

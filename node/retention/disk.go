@@ -45,7 +45,7 @@ type sample struct {
 // OpenDiskMeter returns the meter of a data directory. If the earlier samples cannot be read, it starts without them.
 func OpenDiskMeter(dir string) *DiskMeter {
 	meter := &DiskMeter{dir: dir}
-	text, err := os.ReadFile(filepath.Join(dir, datadir.FileDisk)) //nolint:gosec // in the node's home
+	text, err := os.ReadFile(filepath.Join(dir, datadir.FileDisk)) //nolint:gosec // in the data directory
 	if err != nil || json.Unmarshal(text, &meter.samples) != nil {
 		meter.samples = nil
 	}

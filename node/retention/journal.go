@@ -44,7 +44,7 @@ type arrival struct {
 func readJournal(path string) (*journal, error) {
 	empty := func() *journal { return &journal{Ledgers: map[string][]arrival{}, SetAside: map[string]int64{}} }
 
-	text, err := os.ReadFile(path) //nolint:gosec // in the node's home
+	text, err := os.ReadFile(path) //nolint:gosec // in the data directory
 	if errors.Is(err, fs.ErrNotExist) {
 		return empty(), nil
 	}

@@ -267,7 +267,7 @@ func (l *Ledger) cut(ctx context.Context, before, deletable int64) error {
 		return err
 	}
 
-	// A snapshot from the leader can move the first entry beyond what this node may delete. The texts then stay.
+	// A snapshot from the leader can move the first entry beyond what this node may delete. Attachments then stay.
 	gone := min(first, before)
 	return errors.Join(l.TrimIndex(ctx, gone), l.TrimAttachments(ctx, min(gone, deletable)))
 }

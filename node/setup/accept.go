@@ -109,7 +109,7 @@ type newcomer struct {
 	note     func(format string, args ...any)
 }
 
-// Accept proposes a region, and returns the document in force once that lists it and has a certificate. It waits for
+// Accept proposes a region, and returns the active document once that lists it and has a certificate. It waits for
 // the newcomer, for other regions' operators and for certificates until the context ends. It has the errors of
 // [operate.Operator.Do], and fails if the request ends or its name is taken.
 func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*federation.Document, error) {

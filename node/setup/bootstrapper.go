@@ -28,7 +28,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
-// Files of a context while its region is being founded.
+// Files of a context while its region is being bootstrapped.
 const (
 	fileSent = "bootstrap-sent.json"
 	fileLine = "line" // an adoption can take days, and the operator may have lost the line by then
@@ -92,7 +92,7 @@ func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
-	// A finished login never sends its keys again: the server may be an image from before the founding.
+	// A finished login never sends its keys again: the server may be an image from before the bootstrap.
 	if own != nil && !own.Pending() {
 		return own, f.Store.Use(own.Name)
 	}

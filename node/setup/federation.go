@@ -185,7 +185,7 @@ func (h *plannedDataDir) write(dir string, doc *federation.Document) error {
 	err = errors.Join(err, saveKeys(dir, h.keys),
 		durable.Create(filepath.Join(dir, datadir.FileDocument), append(doc.Canonical(), '\n'), fileMode),
 		durable.Create(filepath.Join(dir, datadir.FileNode), append(identity, '\n'), fileMode))
-	if err == nil && h.Role == datadir.RoleVoter { // an unfinished home must not found a region
+	if err == nil && h.Role == datadir.RoleVoter { // an unfinished directory must not bootstrap a region
 		err = durable.Create(filepath.Join(dir, datadir.FileBootstrap), []byte(datadir.BootstrapText), fileMode)
 	}
 	if err != nil {

@@ -389,7 +389,7 @@ func (q *request) credentials() string { return q.token + "\n" + q.Header.Get("C
 
 const badgeValid = 5 * time.Second
 
-// badgeOf returns the badge of a page. An inbox comes with its texts, which is too much to read for every page.
+// badgeOf returns the badge of a page. An inbox includes its attachments, which is too much to read for every page.
 func (h *Handler) badgeOf(q *request, page string) badge {
 	last := h.badge.Load()
 	if page == "approvals" || last == nil || last.user != q.credentials() || time.Since(last.at) > badgeValid {

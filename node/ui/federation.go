@@ -36,7 +36,7 @@ type disc struct {
 	R, Dot  float64 // radius of the disc, and of a voter in it
 	Turn    float64 // of its name, in degrees
 	Dots    []spot  // voters
-	Around  []spot  // members
+	Around  []spot  // read replicas
 	Halfway spot    // on the link from the own region
 }
 

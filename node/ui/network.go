@@ -97,7 +97,7 @@ func (h *Handler) network(req *request) (*content, error) {
 func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
 	row := &regionRow{NetworkRegion: region, RTT: millis(region.RTTMillis)}
 
-	// A member knows only the sum of another region's nodes, and so cannot tell how many of them are members.
+	// A read replica knows only the total number of another region's nodes, not how many are read replicas.
 	if region.Voters > 0 {
 		row.ReadReplicas = max(0, region.Alive-region.VotersAlive)
 	}

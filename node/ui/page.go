@@ -246,7 +246,7 @@ type request struct {
 	*http.Request
 	logFlags string // options for `bizra log`
 	calls    Calls
-	token    string      // for the region's texts
+	token    string      // for the region's attachments
 	now      time.Time   // in the user's time zone
 	state    *regionView // of the region
 

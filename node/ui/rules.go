@@ -22,7 +22,7 @@ type layerView struct {
 // unfoldedRulesMax is the size up to which a layer also shows its rules without calls at once.
 const unfoldedRulesMax = 12
 
-// layersOf sorts rules into their layers, and returns the names that are no rules in force. The layers of persons and
+// layersOf sorts rules into their layers, and returns the names that match no active rule. The layers of persons and
 // projects are files on their machines, so their rules may be known only from the calls that they have decided.
 func layersOf(rules []*tally) (layers []*layerView, others []*tally) {
 	layers = []*layerView{
@@ -41,7 +41,7 @@ func layersOf(rules []*tally) (layers []*layerView, others []*tally) {
 		of, _ := effect.SplitName(rule.Name)
 		at := slices.IndexFunc(layers, func(l *layerView) bool { return l.Layer == of })
 
-		// An agent can make up any number of names, so only the rules in force have no limit.
+		// An agent can make up any number of names, so only the active rules have no limit.
 		switch {
 		case rule.Rule != nil, rule.isLocal() && len(layers[at].Rules) < rowsMax:
 			layers[at].Rules = append(layers[at].Rules, rule)

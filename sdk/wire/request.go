@@ -217,9 +217,9 @@ func (r *Request) resolve(field pci.Value) (pci.Value, error) {
 	return pci.Parse([]byte(text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
 }
 
-// findAttachment returns the attachment whose digest is in a signed field.
+// findAttachment returns the text of the attachment whose digest is in a signed field.
 func (r *Request) findAttachment(field pci.Value) (string, error) {
-	digest, _ := attachment.ParseDigest(field) // no text has the zero digest
+	digest, _ := attachment.ParseDigest(field) // no attachment has the zero digest
 	for _, attached := range r.Attachments {
 		candidate := attachment.Attachment{Text: attached.Text}
 		if pci.DecodeHex(candidate.Salt[:], attached.Salt) && candidate.Sum() == digest.SHA256 {

@@ -38,8 +38,8 @@ type AttachmentReader func(first, last, bytesMax int64) (records []attachmentsto
 // on: the entries, their hashes, documents and attachments, and a certificate of the node's ledger. It reads each of
 // them.
 //
-// The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. texts is
-// nil for a node that has none.
+// The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. attachments
+// is nil for a node that has none.
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
 func (d Dir) Covers(

@@ -163,7 +163,7 @@ func (r *run) countAttachments() error {
 	case r.All:
 		maps.DeleteFunc(counts, func(name string, _ int64) bool { return attachmentstore.FirstEntry(name) >= r.first })
 	case err != nil:
-		return nil //nolint:nilerr // new counts would hide missing texts; the audit reports the file
+		return nil //nolint:nilerr // new counts would hide missing attachments; the audit reports the file
 	}
 
 	names, err := attachmentstore.Files(r.Dir.AttachmentDir())

@@ -177,7 +177,7 @@ func (d Dir) checkAttachments(
 
 	inspect := attachmentstore.Inspect(erasures)
 
-	// A repaired text is in two files, and one intact copy is enough.
+	// A repaired attachment is in two files, and one intact copy is enough.
 	intact := map[attachmentKey]bool{}
 	for _, name := range names {
 		found, err := inspect(d.path(attachmentsName, name))

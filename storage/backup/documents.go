@@ -77,7 +77,7 @@ func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Doc
 type documents struct {
 	ctx       context.Context
 	source    *mirror
-	activated map[[32]byte][]byte // the texts of those that became active, by digest
+	activated map[[32]byte][]byte // the documents that became active, by digest
 }
 
 func (d *documents) text(digest [32]byte) ([]byte, error) {

@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The tables for all entries of the ledger. They have no texts, so an erasure does not concern them: a search gives
-// indexes, and the caller reads those entries from the ledger.
+// The tables for all entries of the ledger. They have no attachments, so an erasure does not concern them: a search
+// gives indexes, and the caller reads those entries from the ledger.
 //
 // An entry is in up to four scopes: that of all entries, of its agent, of its session, and of both. There are few
 // classes, because only known actions make entries. So every combination of filters reads at most one page from each

@@ -164,7 +164,7 @@ func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) err
 	return err
 }
 
-// attachmentReader returns a function that reads a row's attachments. texts are the attachments of the row's own entry.
+// attachmentReader returns a function that reads a row's attachments. attached holds those of the row's own entry.
 func (n *notes) attachmentReader(ctx context.Context, row *calls.Row, attached []attachment.Attachment) calls.ReadFunc {
 	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
 

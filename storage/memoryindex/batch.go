@@ -19,8 +19,8 @@ type batch struct {
 	tx     *Tx
 	source Attachments
 
-	from, to int64                    // the entries whose texts are in texts
-	texts    map[attachmentKey]string // of those entries
+	from, to int64                    // the range of entries that texts covers
+	texts    map[attachmentKey]string // the text of each of their attachments
 
 	authors map[string]int64 // of the memories that it has added: the entry of each one's first
 }
@@ -30,7 +30,7 @@ type attachmentKey struct {
 	sum   [32]byte
 }
 
-// apply adds the texts that came late, and then the entries.
+// apply adds the attachments that arrived late, and then the entries.
 func (b *batch) apply(from, to int64) error {
 	late, err := b.tx.Missing(b.arrived)
 	for i := 0; err == nil && i < len(late); i++ {
@@ -92,7 +92,8 @@ func revokedBefore(author *registry.Agent) int64 {
 }
 
 // record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
-// texts of count entries at once. For a late text, count is 1: otherwise each would make a voter read old texts again.
+// attachments of count entries at once. For a late attachment, count is 1: otherwise each would make a voter read old
+// attachments again.
 func (b *batch) record(id string, index, count int64) (*memories.Memory, string, error) {
 	rec, err := b.view.Memories().Get(id)
 	if err != nil || rec.Forgotten != 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// searchPatience is how long a search waits for the index. It is longer than textGrace.
+// searchPatience is how long a search waits for the index.
 const searchPatience = 3 * time.Second
 
 // boundIndex is an index with the generation of the ledger that its entries come from.

@@ -24,7 +24,7 @@ const (
 	ledgerPoll     = 5 * time.Millisecond // while a read waits for entries
 )
 
-// ErrNoVoter is the error of a read on a node that has no texts.
+// ErrNoVoter is the error of a read on a node that has no attachments.
 var ErrNoVoter = errors.New(
 	"memories are stored only on voters, and this node is not a voter: run `bizra status` to find one")
 
@@ -54,13 +54,13 @@ type Follower struct {
 	index      *Index        // nil until the region has a memory
 	generation string
 	first      int64 // no entry before it has a memory
-	arrived    int64 // a Raft snapshot may have brought missing texts for the entries from this one on
+	arrived    int64 // a Raft snapshot may have brought missing attachments for the entries from this one on
 
 	revocations int64 // [fsm.View.Revocations] when all authors were last checked
 }
 
-// NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options
-// need a log.
+// NewFollower returns a follower for the index in a file. attachments returns nil while the node is not a voter. The
+// options need a log.
 func NewFollower(path string, options Options, ledger Ledger, attachments func() Attachments) *Follower {
 	return &Follower{
 		path:        path,
@@ -134,8 +134,8 @@ func (f *Follower) catchUp(ctx context.Context, size int64) (*Index, error) {
 	}
 }
 
-// step adds the next entries, and the texts that came late. It returns how many entries the index has, and whether the
-// ledger has more.
+// step adds the next entries, and the attachments that arrived late. It returns how many entries the index has, and
+// whether the ledger has more.
 func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	attachments := f.attachments()
 	if attachments == nil {

@@ -20,7 +20,7 @@ func (x *Index) Bind(ctx context.Context, ledger string) error {
 	})
 }
 
-// Missing returns the memories that wait for their texts, from an entry on.
+// Missing returns the memories that wait for their attachments, from an entry on.
 func (tx *Tx) Missing(from int64) (all []Memory, err error) {
 	err = tx.x.read(context.Background(), `WHERE missing >= ? ORDER BY missing`, []any{from},
 		func(_ int64, m Memory, _ string) error {

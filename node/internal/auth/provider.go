@@ -75,7 +75,7 @@ func ParseRule(text string) (r Rule, err error) {
 
 type provider struct {
 	Provider
-	rules  atomic.Pointer[[]Rule] // in force; Provider.Rules are those at the start
+	rules  atomic.Pointer[[]Rule] // the active rules; Provider.Rules are the initial ones
 	sealer sealer
 	client *http.Client
 	keys   *http.Client // the same with a rate limit

@@ -134,7 +134,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	attestation := &status.Attestation
 	attestation.Needed = st.NeededEach
 
-	// Members never sign, so only a voter can lack its keys.
+	// Read replicas never sign, so only a voter can lack its keys.
 	isVoter := rp.Roster.Raft() != nil
 	if _, err := rp.DataDir.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
 		attestation.Unsigned = err.Error()

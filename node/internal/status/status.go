@@ -61,8 +61,8 @@ type Reporter struct {
 	Chooser      *amend.Driver
 	Router       *gossip.Router
 	Liveness     *members.Service
-	Voters       func() *voters.Voters  // nil on a member
-	Mirrors      func() *follow.Mirrors // nil on a member, and if there are no other regions
+	Voters       func() *voters.Voters  // nil on a read replica
+	Mirrors      func() *follow.Mirrors // nil on a read replica, and if there are no other regions
 	Attest       func() attest.MachineStatus
 	WordsOnly    func() bool
 	DirMissing   func() bool // the data directory is gone
@@ -286,7 +286,7 @@ func (rp *Reporter) readIfOpen(fn func(*fsm.View) error) error {
 	return err
 }
 
-// activeDocument returns the federation document in force in this node's state or, before the first entry, the data
+// activeDocument returns the active federation document in this node's state or, before the first entry, the data
 // directory's.
 func (rp *Reporter) activeDocument() *federation.Document {
 	d, err := fsm.Query(rp.State, (*fsm.View).Document)

@@ -40,7 +40,7 @@ type admitter struct {
 	recovery []byte // the recovery key's file
 }
 
-// admitAll does all that follows the founding, and marks the setup as finished.
+// admitAll does all that follows the bootstrap, and marks the setup as finished.
 func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	key, keyErr := pci.LoadKey(own.Path(keyOperator))
 	keyFile, fileErr := os.ReadFile(own.Path(keyOperator))

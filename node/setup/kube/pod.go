@@ -43,7 +43,7 @@ func (p *Pod) Prepare(ctx context.Context) error {
 	case errors.Is(err, datadir.ErrNotDataDir):
 		return retry(ctx, p.Log, p.createDataDir)
 	case err == nil && own.Identity.Role == datadir.RoleVoter:
-		// With a data directory, this only deletes what an interrupted founding has left.
+		// With a data directory, this only deletes what an interrupted bootstrap has left.
 		return p.bootstrap(ctx)
 	default:
 		return err

@@ -39,7 +39,7 @@ const (
 	keyBootstrapPod = "bootstrap-pod" // names the pod that may wait for a first login; it goes after that login
 	keyFirstLogin   = "first-login"   // that pod's line
 	keyReadReplicas = "read-replicas"
-	keyDocument     = "federation.json" // marks the region as founded
+	keyDocument     = "federation.json" // marks the region as bootstrapped
 	keyComplete     = "complete"        // marks the setup as finished
 	keyTestAgent    = "test-agent"
 )
@@ -105,7 +105,7 @@ func (c *Cluster) Get(ctx context.Context, name string) (Data, error) {
 // Add implements [Secrets]. It uses server-side apply, because a Role cannot limit a POST to some names.
 func (c *Cluster) Add(ctx context.Context, name string, data Data) error {
 	labels := map[string]string{"app.kubernetes.io/instance": c.release}
-	body, _ := json.Marshal(map[string]any{ // it has only texts and bytes
+	body, _ := json.Marshal(map[string]any{ // it has only strings and bytes
 		"apiVersion": "v1",
 		"kind":       "Secret",
 		"metadata":   map[string]any{"name": c.release + "-" + name, "labels": labels},
@@ -120,7 +120,7 @@ func (c *Cluster) Add(ctx context.Context, name string, data Data) error {
 
 // Change implements [Secrets].
 func (c *Cluster) Change(ctx context.Context, name string, data Data) error {
-	body, _ := json.Marshal(map[string]Data{"data": data}) // it has only texts and bytes
+	body, _ := json.Marshal(map[string]Data{"data": data}) // it has only strings and bytes
 	_, err := c.call(ctx, http.MethodPatch, name, "application/merge-patch+json", body)
 	return err
 }

@@ -28,7 +28,7 @@ type Setup struct {
 	Log     *slog.Logger
 }
 
-// Run founds the region, adds its voters, and stores the credentials of the chart's other pods. It continues an
+// Run bootstraps the region, adds its voters, and stores the credentials of the chart's other pods. It continues an
 // interrupted run, and does nothing after a finished one. It retries until the context ends, unless the region exists
 // and the operator's keys are gone.
 func (s *Setup) Run(ctx context.Context) error { return retry(ctx, s.Log, s.attempt) }

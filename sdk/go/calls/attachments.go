@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Limits of the texts of a call, in bytes.
+// Limits of a call's text fields, in bytes.
 const (
 	listedArgumentsMax = 4 << 10 // in a list
 	listedValueMax     = 200     // of each argument, if all of them do not fit
@@ -30,7 +30,7 @@ type Ref struct {
 	Agent   string
 }
 
-// In returns the text that the reference names, or "" if it is not among the texts.
+// In returns the text of the referenced attachment, or "" if it is not among the attachments.
 func (ref *Ref) In(attachments []attachment.Attachment) string {
 	at := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
 		sum := candidate.Sum()

@@ -111,7 +111,7 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, e
 
 const dataUsualBytes = 1536
 
-// detacher copies payload.data, with digests instead of the texts.
+// detacher copies payload.data, with digests in place of free text.
 type detacher struct {
 	data        []byte // the copy so far, in canonical form
 	attachments []attachment.Attachment
@@ -162,7 +162,8 @@ func namesInside(m pci.Field, names []string) (inner []string) {
 	return inner
 }
 
-// digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or is a digest.
+// digest appends the salted digest of a value, and collects its attachment. It copies a value that is empty or is a
+// digest.
 func (d *detacher) digest(name string, v pci.Value) error {
 	t := attachment.Attachment{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {

@@ -84,7 +84,7 @@ type Payload struct {
 	PolicyHash *string // omitted if nil
 	StateHash  *string // omitted if nil
 
-	request *attachment.Attachment // the text of data.request, if an [Action] has made it
+	request *attachment.Attachment // the attachment for data.request, if an [Action] has made it
 	seed    [32]byte               // see [Action.Seed]
 }
 

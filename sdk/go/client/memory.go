@@ -106,7 +106,7 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	return r, nil
 }
 
-// store submits a masked note and returns its id. The proof has only a salted digest; the text travels beside it.
+// store submits a masked note and returns its id. The proof has only a salted digest; the text is an attachment.
 func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string, err error) {
 	if note.Salt == [attachment.SaltBytes]byte{} {
 		_, _ = rand.Read(note.Salt[:]) // it never fails

@@ -171,7 +171,7 @@ func (c *Conn) accessEnded(request *http.Request, refusal *RefusedError) *http.R
 		problem.Detail = c.opts.Explain(refusal)
 	}
 
-	body, _ := json.Marshal(problem) // it has only texts and numbers
+	body, _ := json.Marshal(problem) // it has only strings and numbers
 	return &http.Response{
 		StatusCode:    status,
 		Header:        http.Header{"Content-Type": {wire.MediaProblem}},

@@ -95,7 +95,7 @@ func (inv *Invitation) String() string {
 		Bootstrap:  inv.Bootstrap,
 	}
 
-	body, _ := cbor.Marshal(fields) // it has only bytes and texts
+	body, _ := cbor.Marshal(fields) // it has only bytes and strings
 	sum := sha256.Sum256(body)
 	number := new(big.Int).SetBytes(append(body, sum[:checksumBytes]...)) // a CBOR array never begins with 0
 	return InvitationPrefix + number.Text(base)

@@ -185,7 +185,7 @@ func (d *Approver) read(ctx context.Context, wanted client.InboxQuery, countMax 
 	return list, nil
 }
 
-// reveal reads the texts of a call, and those of the page's other calls, which then need no passphrase.
+// reveal reads the attachments of a call, and those of the page's other calls, which then need no passphrase.
 func (d *Approver) reveal(ctx context.Context, call *PendingCall, signer *ApprovalSigner) error {
 	var revealed []wire.Request
 	for _, wanted := range []client.InboxQuery{{Call: call.Call}, {State: outcome.RequestPending}} {

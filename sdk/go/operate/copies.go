@@ -213,7 +213,7 @@ func (s *copySearch) addConversation(ctx context.Context, name, agent string) er
 	})
 }
 
-// addByArguments adds the calls whose arguments or request the erasure names. Other texts have no copies.
+// addByArguments adds the calls whose arguments or request the erasure names. Other attachments have no copies.
 func (s *copySearch) addByArguments(ctx context.Context) error {
 	for _, digest := range s.erasure.Attachments {
 		count, err := s.region.CountAttachments(ctx, []string{digest}, "", "", "")

@@ -114,7 +114,7 @@ func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	// The number of texts is part of the result, so that erasing the report causes another round.
+	// The number of attachments is part of the result, so that erasing the report causes another round.
 	entry := &page.Entries[0]
 	if entry.Sent == nil {
 		return "", ErrNoReader

@@ -61,7 +61,7 @@ func reportNewcomers(
 		return err
 	}
 
-	// Whoever came first is accepted first. The times are in UTC, so they sort as texts.
+	// Whoever came first is accepted first. The times are in UTC, so they sort as strings.
 	slices.SortStableFunc(all, func(a, b wire.Grant) int { return strings.Compare(a.Created, b.Created) })
 	for i := range all {
 		if all[i].Via != via || seen[all[i].Key] {

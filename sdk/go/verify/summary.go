@@ -171,7 +171,7 @@ func toolCall(data pci.Value, call *certificate.Call) string {
 	return says
 }
 
-// textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
+// textOf returns the text of a field. withheld is true if the field is a digest whose attachment the bundle lacks.
 func textOf(field pci.Value, attachments []attachment.Attachment) (text string, withheld bool) {
 	digest, isDigest := attachment.ParseDigest(field)
 	if !isDigest {
