@@ -14,7 +14,7 @@ import (
 
 // The tests with running nodes are in sim/anchor_test.go.
 
-func TestLimitsOfAParent(t *testing.T) {
+func TestParent_Validate(t *testing.T) {
 	urls := slices.Repeat([]string{"https://parent.example"}, URLsMax+1)
 	for _, c := range []struct {
 		parent Parent
@@ -36,7 +36,7 @@ func TestLimitsOfAParent(t *testing.T) {
 	}
 }
 
-func TestPrunedAnchorIsNoFork(t *testing.T) {
+func TestCheckLast_PrunedAnchorIsNotFork(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	seal := r.CertifiedDay(2)
 	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}

@@ -27,7 +27,7 @@ func TestGCPercent(t *testing.T) {
 	}
 }
 
-func TestGOGCReplacesTheTuning(t *testing.T) {
+func TestTuneCollector_YieldsToGOGC(t *testing.T) {
 	const given = 77
 	defer debug.SetGCPercent(debug.SetGCPercent(given))
 	runtime.GC()

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestOptionsForOutsideServices: each option reaches the configuration, or its error says what is wrong.
-func TestOptionsForOutsideServices(t *testing.T) {
+// TestConfig_WitnessAndOTLPOptions: each option reaches the configuration, or its error says what is wrong.
+func TestConfig_WitnessAndOTLPOptions(t *testing.T) {
 	for line, want := range map[string]string{
 		"--witness w+01+AQ===https://w.example/a=b":       "[{w+01+AQ== https://w.example/a=b}]",
 		"--witness https://w.example":                     "must be KEY=URL",

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestEmbeddingOptions(t *testing.T) {
+func TestConfig_EmbeddingOptions(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte("sesame\n"), 0o600); err != nil {
 		t.Fatal(err)

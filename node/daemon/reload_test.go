@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAFailedReloadKeepsNoDeletedRule(t *testing.T) {
+func TestReload_DropsDeletedRuleIfFileIsInvalid(t *testing.T) {
 	d := &Daemon{given: NewOptions()}
 	d.given.file = filepath.Join(t.TempDir(), "node.yaml")
 	const notYAML = "oidc-role:\n  - reader=groups=developers\n#  - operator=groups=sre\n\t[\n"

@@ -10,9 +10,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestComposeOptions checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart
+// TestOptions_AcceptComposeFile checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart
 // checks the file's form.
-func TestComposeOptions(t *testing.T) {
+func TestOptions_AcceptComposeFile(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/compose.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -65,8 +65,8 @@ func FuzzSettings(f *testing.F) {
 	})
 }
 
-// TestSettle checks the order of the sources, and what is suggested for an unknown option.
-func TestSettle(t *testing.T) {
+// TestOptions_SourcePrecedenceAndSuggestions checks the order of the sources, and what is suggested for an unknown option.
+func TestOptions_SourcePrecedenceAndSuggestions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.yaml")
 	given := NewOptions()
 	t.Setenv("BIZRA_NODE_MIN_FREE", "2")

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestOptionsOfTheWebhook(t *testing.T) {
+func TestConfig_WebhookOptions(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{
 		"good": strings.Repeat("A", 32) + "\n", "short": "AAAA", "url": "https://chat.example/secret\n",

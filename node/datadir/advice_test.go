@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestRootKeepsOutOfHomes(t *testing.T) {
+func TestCheckUser_RejectsRootInOtherUsersDataDir(t *testing.T) {
 	for _, c := range []struct {
 		uid     int
 		owner   uint32
@@ -23,7 +23,7 @@ func TestRootKeepsOutOfHomes(t *testing.T) {
 	}
 }
 
-func TestAdvice(t *testing.T) {
+func TestWithAdvice(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		says string // "": nothing is added

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testagent"
 )
 
-// TestHomesThatAreRefused damages one thing in a home at a time.
-func TestHomesThatAreRefused(t *testing.T) {
+// TestLock_RejectsDamagedDataDir damages one thing in a home at a time.
+func TestLock_RejectsDamagedDataDir(t *testing.T) {
 	for name, c := range map[string]struct {
 		damage func(dir string) error
 		says   string
@@ -22,7 +22,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --init",
 		},
 		"newer home": {
-			func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "upgrade bizra",
+			func(dir string) error { return writeFile(dir, FileNode, `{"v":2}`) }, "upgrade bizra",
 		},
 		"no node key": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey,
@@ -31,25 +31,27 @@ func TestHomesThatAreRefused(t *testing.T) {
 			func(dir string) error { return os.Chmod(filepath.Join(dir, FileNodeKey), 0o644) }, "chmod 600",
 		},
 		"node key in an agent": {
-			func(dir string) error { return write(dir, FileNodeKey, testagent.PublicLine(fsmtest.Key("a-0"))) },
+			func(dir string) error { return writeFile(dir, FileNodeKey, testagent.PublicLine(fsmtest.Key("a-0"))) },
 			"must be a private key",
 		},
 		"another log key in an agent": {
-			func(dir string) error { return write(dir, FileLogKey, testagent.PublicLine(fsmtest.Key("other"))) },
+			func(dir string) error { return writeFile(dir, FileLogKey, testagent.PublicLine(fsmtest.Key("other"))) },
 			"is not the key of region",
 		},
 		"empty node key": {
-			func(dir string) error { return write(dir, FileNodeKey, "") }, "restore it from a copy",
+			func(dir string) error { return writeFile(dir, FileNodeKey, "") }, "restore it from a copy",
 		},
 		"document of zeros": {
-			func(dir string) error { return write(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy",
+			func(dir string) error { return writeFile(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy",
 		},
 		"no document": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node",
 		},
-		"broken document": {func(dir string) error { return write(dir, FileDocument, `{`) }, FileDocument},
+		"broken document": {func(dir string) error { return writeFile(dir, FileDocument, `{`) }, FileDocument},
 		"another region": {
-			func(dir string) error { return write(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`) },
+			func(dir string) error {
+				return writeFile(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`)
+			},
 			`no region "zz"`,
 		},
 		"another log key": {func(dir string) error {
@@ -72,12 +74,12 @@ func TestHomesThatAreRefused(t *testing.T) {
 	}
 }
 
-func write(dir, name, text string) error {
+func writeFile(dir, name, text string) error {
 	return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)
 }
 
 // A home stores the earlier documents, and finds them by their digests.
-func TestHomeKeepsPastDocuments(t *testing.T) {
+func TestSaveDocument_KeepsPastDocuments(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.DataDir(t, "a", 0)
 	d, err := Open(dir)
@@ -121,7 +123,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 }
 
 // The name of a region must not work as a path, even with dots.
-func TestMirrorsStayInTheirFolder(t *testing.T) {
+func TestMirrorDir_PreventsPathTraversal(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
 		if got := filepath.Dir(MirrorDir(fsmtest.New(1, 1).Document, region)); got != DirMirrors {
 			t.Errorf("the copy of %q is in %q", region, got)

@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
+// TestRegionKeys_MissingOrWrongKeyFile: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
 // is not replaced, and the error names it.
-func TestLostRegionKeys(t *testing.T) {
+func TestRegionKeys_MissingOrWrongKeyFile(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	dir := fed.DataDir(t, "a", 0)
 	d, err := Open(dir)

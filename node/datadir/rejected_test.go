@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestARejectionLasts(t *testing.T) {
+func TestRejection_PersistsUntilCleared(t *testing.T) {
 	for name, c := range map[string]struct {
 		unwritable bool
 		want       string
@@ -43,7 +43,7 @@ func TestARejectionLasts(t *testing.T) {
 	}
 }
 
-func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
+func TestRejection_WarnsIfNotRecorded(t *testing.T) {
 	d := &DataDir{Dir: t.TempDir() + "/unmounted"}
 	err := d.Reject(errors.New("an older copy"), "")
 	if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "Do not start this node again") {
@@ -51,7 +51,7 @@ func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
 	}
 }
 
-func TestRejection_NamesItsClaimant(t *testing.T) {
+func TestRejection_NamesClaimant(t *testing.T) {
 	for _, claimant := range []string{"", "12D3KooW"} {
 		d := &DataDir{Dir: t.TempDir()}
 		_ = d.Reject(errors.New("an older copy\nof a disk"), claimant)

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestPatternIsFoundInOneRegionAndUsedInAnother(t *testing.T) {
+func TestCampaign_SpreadsPatternToOtherRegion(t *testing.T) {
 	check.E2E(t)
 	dir := t.TempDir()
 	doc, err := Open(dir, 2, 1)

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestExamples runs one session of each example agent. The region must refuse the steps that expect it, and no others.
-func TestExamples(t *testing.T) {
+// TestExamples_GetExpectedVerdicts runs one session of each example agent. The region must refuse the steps that expect it, and no others.
+func TestExamples_GetExpectedVerdicts(t *testing.T) {
 	check.E2E(t)
 
 	n, err := nodetest.Start(t.Context(), func(d *federation.Document) { d.Regions[0].Market = marketRules() })

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestOnlyTheDemoLetsAVisitorDecide sends the same forms to a node with example agents and to one without.
-func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
+// TestVisitor_ApprovesOnlyInDemo sends the same forms to a node with example agents and to one without.
+func TestVisitor_ApprovesOnlyInDemo(t *testing.T) {
 	check.E2E(t)
 	must := func(err error) {
 		t.Helper()

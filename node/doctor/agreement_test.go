@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	allIsWell = "Everything is healthy."
-	now       = "Needs attention now."
-	today     = "Needs attention today."
-	notKnown  = "Health could not be fully determined."
+	headlineHealthy = "Everything is healthy."
+	headlineNow     = "Needs attention now."
+	headlineToday   = "Needs attention today."
+	headlineUnknown = "Health could not be fully determined."
 )
 
 // federatedFacts returns the healthy facts of a node in region a, one of four.
@@ -48,8 +48,8 @@ func federatedFacts(node string) *facts {
 	return f
 }
 
-// await lets a checkpoint wait for the votes of all other regions.
-func (f *facts) await(age time.Duration) {
+// addUnattestedCheckpoint lets a checkpoint wait for the votes of all other regions.
+func (f *facts) addUnattestedCheckpoint(age time.Duration) {
 	f.status.Ledger.Size++
 	f.status.Attestation.WaitingMillis = age.Milliseconds()
 	if f.status.Role == wire.RoleVoter {
@@ -110,71 +110,71 @@ func (o observer) page(path string) string {
 }
 
 type condition struct {
-	name, asked string
-	change      func(*facts)
-	headline    string
-	says        string // in all three views
-	signing     string // in status and on the page
+	name, node string
+	change     func(*facts)
+	headline   string
+	says       string // in all three views
+	signing    string // in status and on the page
 }
 
 func conditions() []condition {
 	const all, unknown = "4 of 4 regions are signing", "The number of signing regions is unknown"
 	return []condition{
-		{"healthy", "a-1", func(*facts) {}, allIsWell, "", all},
-		{"a new checkpoint", "a-1", func(f *facts) { f.await(time.Second) }, allIsWell, "", all},
+		{"healthy", "a-1", func(*facts) {}, headlineHealthy, "", all},
+		{"a new checkpoint", "a-1", func(f *facts) { f.addUnattestedCheckpoint(time.Second) }, headlineHealthy, "", all},
 		{
-			"votes are slow", "a-1", func(f *facts) { f.await(7 * time.Second) },
-			today, "Votes from regions b, c and d are missing", "1 of 4 regions are signing",
+			"votes are slow", "a-1", func(f *facts) { f.addUnattestedCheckpoint(7 * time.Second) },
+			headlineToday, "Votes from regions b, c and d are missing", "1 of 4 regions are signing",
 		},
 		{
-			"three of four regions are dead", "a-1", func(f *facts) { f.await(25 * time.Second) },
-			now, "25 s old. Votes from regions b, c and d are missing", "1 of 4 regions are signing",
+			"three of four regions are dead", "a-1", func(f *facts) { f.addUnattestedCheckpoint(25 * time.Second) },
+			headlineNow, "25 s old. Votes from regions b, c and d are missing", "1 of 4 regions are signing",
 		},
 		{
-			"the same on a read replica", "m", func(f *facts) { f.await(25 * time.Second) },
-			now, "m cannot tell which signatures are missing", "Too few regions are signing; a certificate requires 3",
+			"the same on a read replica", "m", func(f *facts) { f.addUnattestedCheckpoint(25 * time.Second) },
+			headlineNow, "m cannot tell which signatures are missing", "Too few regions are signing; a certificate requires 3",
 		},
 		{"isolated for over 90 s", "a-1", func(f *facts) {
-			f.await(100 * time.Second)
+			f.addUnattestedCheckpoint(100 * time.Second)
 			f.status.Local = &wire.LocalEvent{Local: true, Since: "noon"}
-		}, now, "no contact with any other region since noon", "1 of 4 regions are signing"},
+		}, headlineNow, "no contact with any other region since noon", "1 of 4 regions are signing"},
 		{"own region in EVIDENCE", "a-1", func(f *facts) {
 			f.status.Attestation.Evidence = true
 			f.status.Attestation.Unsigned = "it needs new keys"
-		}, now, "docs/guides/backup.md#a-region-signed-conflicting-statements", "0 of 4 regions are signing"},
+		}, headlineNow, "docs/guides/backup.md#a-region-signed-conflicting-statements", "0 of 4 regions are signing"},
 		{
 			"another region in EVIDENCE", "a-1", func(f *facts) { f.status.Regions[1].Evidence = true },
-			now, "Region c is in EVIDENCE", "3 of 4 regions are signing",
+			headlineNow, "Region c is in EVIDENCE", "3 of 4 regions are signing",
 		},
 		{"no leader", "a-1", func(f *facts) {
-			f.lose(2, "refused", wire.ProbePortClosed)
-			f.stall("no leader")
-		}, now, "Region a has no leader", unknown},
+			f.disconnectVoters(2, "refused", wire.ProbePortClosed)
+			f.loseLeader("no leader")
+		}, headlineNow, "Region a has no leader", unknown},
 		{
-			"a voter is down", "a-1", func(f *facts) { f.lose(1, "refused", wire.ProbePortClosed) },
-			now, "a-3 is not responding", all,
+			"a voter is down", "a-1", func(f *facts) { f.disconnectVoters(1, "refused", wire.ProbePortClosed) },
+			headlineNow, "a-3 is not responding", all,
 		},
 		{"retention differs", "a-1", func(f *facts) {
 			f.status.Voters[0].Retention = "--keep 90d --archive /a"
 			f.status.Voters[2].Retention = "--keep all"
-		}, today, "--keep 90d --archive /a on a-1; --keep all on a-3", all},
+		}, headlineToday, "--keep 90d --archive /a on a-1; --keep all on a-3", all},
 		{
 			"a voter is unknown", "m", func(f *facts) { f.status.Nodes[2].State = wire.NodeUnknown },
-			notKnown, "m cannot determine the state of a-3", all,
+			headlineUnknown, "m cannot determine the state of a-3", all,
 		},
 		{
 			"a region is unknown", "a-1", func(f *facts) { f.status.Regions[0].Unheard = true },
-			notKnown, "a-1 has not heard from region b yet", unknown,
+			headlineUnknown, "a-1 has not heard from region b yet", unknown,
 		},
 		{
 			"the node may be behind", "m", func(f *facts) { f.status.Unconfirmed = "a read took too long" },
-			notKnown, "m cannot confirm that it is up to date", unknown,
+			headlineUnknown, "m cannot confirm that it is up to date", unknown,
 		},
 	}
 }
 
-// TestStatusDoctorAndPageAgree shows each condition in `bizra status`, `bizra doctor` and on the Network page.
-func TestStatusDoctorAndPageAgree(t *testing.T) {
+// TestFindings_AgreeInStatusDoctorAndPage shows each condition in `bizra status`, `bizra doctor` and on the Network page.
+func TestFindings_AgreeInStatusDoctorAndPage(t *testing.T) {
 	check.E2E(t)
 
 	dir := t.TempDir()
@@ -188,7 +188,7 @@ func TestStatusDoctorAndPageAgree(t *testing.T) {
 
 	for _, c := range conditions() {
 		t.Run(c.name, func(t *testing.T) {
-			f := federatedFacts(c.asked)
+			f := federatedFacts(c.node)
 			c.change(f)
 			o, _ := observe(t, f)
 			checkAgreement(t, o, c, f.status)
@@ -200,12 +200,12 @@ func TestStatusDoctorAndPageAgree(t *testing.T) {
 		node.Close()
 
 		for _, command := range []string{"status", "doctor", "log"} {
-			if text, code := o.run(command); code != 1 || strings.Contains(text, allIsWell) {
+			if text, code := o.run(command); code != 1 || strings.Contains(text, headlineHealthy) {
 				t.Errorf("%s exits with %d, want 1, and prints\n%s", command, code, text)
 			}
 		}
-		if text := o.page("/network"); !strings.Contains(text, now) {
-			t.Errorf("the page lacks %q:\n%s", now, text)
+		if text := o.page("/network"); !strings.Contains(text, headlineNow) {
+			t.Errorf("the page lacks %q:\n%s", headlineNow, text)
 		}
 	})
 
@@ -236,7 +236,7 @@ func checkAgreement(t *testing.T, o observer, c condition, s *wire.Status) {
 	ofDoctor, code := o.run("doctor")
 	page := o.page("/network")
 
-	if fails := c.headline == now || c.headline == notKnown; fails != (code == 1) {
+	if fails := c.headline == headlineNow || c.headline == headlineUnknown; fails != (code == 1) {
 		t.Errorf("doctor exits with %d:\n%s", code, ofDoctor)
 	}
 
@@ -250,7 +250,7 @@ func checkAgreement(t *testing.T, o observer, c condition, s *wire.Status) {
 				t.Errorf("%s lacks %q:\n%s", view, want, text)
 			}
 		}
-		if c.headline != allIsWell && strings.Contains(text, allIsWell) || strings.Contains(text, "Make the key") {
+		if c.headline != headlineHealthy && strings.Contains(text, headlineHealthy) || strings.Contains(text, "Make the key") {
 			t.Errorf("%s misleads:\n%s", view, text)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestAStoppedVoterThatKnowsOfLostEntriesNeedsARecovery(t *testing.T) {
+func TestChecker_AdvisesRecoveryAfterLostEntries(t *testing.T) {
 	dir := fsmtest.New(4, 1).DataDir(t, "a", 0)
 	wantAdvice := func(want string) {
 		t.Helper()
@@ -34,8 +34,8 @@ func TestAStoppedVoterThatKnowsOfLostEntriesNeedsARecovery(t *testing.T) {
 	wantAdvice("bizra region recover")
 }
 
-// TestDoctorOfACertificate checks certificates that have expired or will expire soon.
-func TestDoctorOfACertificate(t *testing.T) {
+// TestChecker_ReportsTLSCertificateValidity checks certificates that have expired or will expire soon.
+func TestChecker_ReportsTLSCertificateValidity(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Now()
 	for name, c := range map[string]struct {

@@ -37,8 +37,8 @@ func healthyFacts(node string) *facts {
 	return f
 }
 
-// lose makes the last voters silent, and gives new connections to them a fault with a cause.
-func (f *facts) lose(count int, fault, cause string) {
+// disconnectVoters makes the last voters silent, and gives new connections to them a fault with a cause.
+func (f *facts) disconnectVoters(count int, fault, cause string) {
 	for i := 1; i <= count; i++ {
 		v := &f.voters[len(f.voters)-i]
 		v.To = wire.ProbeResult{Fault: fault, Cause: cause}
@@ -47,14 +47,14 @@ func (f *facts) lose(count int, fault, cause string) {
 	}
 }
 
-func (f *facts) stall(reason string) {
+func (f *facts) loseLeader(reason string) {
 	f.readErr = errors.New("no leader")
 	f.status.Ready = false
 	f.status.Reason = reason
 	f.status.Raft.Leader = ""
 }
 
-func TestVerdicts(t *testing.T) {
+func TestChecker_DiagnosesRunningNode(t *testing.T) {
 	for _, c := range []struct {
 		name, asked string
 		change      func(*facts)
@@ -67,14 +67,14 @@ func TestVerdicts(t *testing.T) {
 				f.voters[i].From.Fault = timedOut
 			}
 		}, wire.SeverityOK, "m can reach a-1, a-2, a-3;", "Open the port"},
-		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut, "") }, wire.SeverityOK, "m can reach a-1;", ""},
+		{"member with one voter", "m", func(f *facts) { f.disconnectVoters(2, timedOut, "") }, wire.SeverityOK, "m can reach a-1;", ""},
 		{"member whose voter has no leader", "m", func(f *facts) {
-			f.lose(2, timedOut, "")
+			f.disconnectVoters(2, timedOut, "")
 			f.readErr = errors.New("no leader")
 		}, wire.SeverityFault, "m is serving only stale reads", "is ready"},
-		{"member sees a stopped voter", "m", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
+		{"member sees a stopped voter", "m", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
 		{"member revoked", "m", func(f *facts) {
-			f.stall("any wording")
+			f.loseLeader("any wording")
 			f.status.ReasonCode = "access-refused"
 			for i := range f.voters {
 				f.voters[i].From = wire.ProbeResult{Fault: "any wording", Cause: wire.ProbeDenied}
@@ -82,28 +82,28 @@ func TestVerdicts(t *testing.T) {
 		}, wire.SeverityFault, "m has no access.*bizra invite read-replica", "Wait|firewall|bandwidth"},
 		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, wire.SeverityWarning, "Open the port on a-3", "Start"},
 		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, wire.SeverityWarning, "Open the port on a-1", "Start"},
-		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityFault, "nothing is listening.*Start a-3", "network"},
-		{"address taken", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeWrongPeer) }, wire.SeverityFault, "another node is using the address of a-3", "network"},
-		{"no address", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeNoAddress) }, wire.SeverityFault, "Start a-3 with --join", "network"},
-		{"partition", "a-1", func(f *facts) { f.lose(1, timedOut, "") }, wire.SeverityFault, "from a-3.*both directions", "Start|cut off"},
-		{"full link", "a-1", func(f *facts) { f.lose(1, "", "") }, wire.SeverityFault, "a-3 is running.*bandwidth", "Start"},
+		{"voter stopped", "a-1", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbePortClosed) }, wire.SeverityFault, "nothing is listening.*Start a-3", "network"},
+		{"address taken", "a-1", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbeWrongPeer) }, wire.SeverityFault, "another node is using the address of a-3", "network"},
+		{"no address", "a-1", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbeNoAddress) }, wire.SeverityFault, "Start a-3 with --join", "network"},
+		{"partition", "a-1", func(f *facts) { f.disconnectVoters(1, timedOut, "") }, wire.SeverityFault, "from a-3.*both directions", "Start|cut off"},
+		{"full link", "a-1", func(f *facts) { f.disconnectVoters(1, "", "") }, wire.SeverityFault, "a-3 is running.*bandwidth", "Start"},
 		{"cut off", "a-1", func(f *facts) {
-			f.lose(2, timedOut, "")
-			f.stall("no leader")
+			f.disconnectVoters(2, timedOut, "")
+			f.loseLeader("no leader")
 		}, wire.SeverityFault, "a-1 is cut off.*firewall rules of a-1", "Start"},
 		{"majority stopped", "a-1", func(f *facts) {
-			f.lose(2, "any wording", wire.ProbePortClosed)
-			f.stall("no leader")
+			f.disconnectVoters(2, "any wording", wire.ProbePortClosed)
+			f.loseLeader("no leader")
 		}, wire.SeverityFault, "Start a-2.*\n.*Start a-3", "cut off"},
 		{"all servers moved", "a-1", func(f *facts) {
-			f.lose(2, timedOut, "")
-			f.stall("no leader")
+			f.disconnectVoters(2, timedOut, "")
+			f.loseLeader("no leader")
 		}, wire.SeverityFault, "cut off.*restart a-1 with `--join MULTIADDR`", ""},
 		{"other nodes have the addresses", "m", func(f *facts) {
-			f.lose(3, "any wording", wire.ProbeWrongPeer)
-			f.stall("no leader")
+			f.disconnectVoters(3, "any wording", wire.ProbeWrongPeer)
+			f.loseLeader("no leader")
 		}, wire.SeverityFault, "restart m with `--join MULTIADDR`", ""},
-		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, wire.SeverityFault, "a-1 cannot reach a leader.*connection to the leader", "Start"},
+		{"late heartbeats", "a-1", func(f *facts) { f.loseLeader("no leader") }, wire.SeverityFault, "a-1 cannot reach a leader.*connection to the leader", "Start"},
 		{"voter behind", "a-1", func(f *facts) {
 			f.status.Voters[2].Entries = 40
 			f.status.Voters[2].BehindMillis = 60_000
@@ -119,10 +119,10 @@ func TestVerdicts(t *testing.T) {
 		{"cycle", "m", func(f *facts) {
 			f.status.Parent = &wire.ParentStatus{Error: "this region is its own ancestor"}
 		}, wire.SeverityWarning, "cannot anchor.*its own ancestor", ""},
-		{"mirror in step", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), wire.SeverityOK, "is ready", ""},
-		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), wire.SeverityWarning, "9 entries behind.*the connection", ""},
-		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), wire.SeverityWarning, "not following region b.*no room", ""},
-		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), wire.SeverityWarning, "clock of region b is ahead", "connection to that region"},
+		{"mirror in step", "a-1", withMirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), wire.SeverityOK, "is ready", ""},
+		{"mirror behind", "a-1", withMirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), wire.SeverityWarning, "9 entries behind.*the connection", ""},
+		{"mirror paused", "a-1", withMirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), wire.SeverityWarning, "not following region b.*no room", ""},
+		{"mirror early", "a-1", withMirror(wire.RegionStatus{EarlyUntil: "noon"}), wire.SeverityWarning, "clock of region b is ahead", "connection to that region"},
 	} {
 		f := healthyFacts(c.asked)
 		c.change(f)
@@ -149,20 +149,20 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func mirror(r wire.RegionStatus) func(*facts) {
+func withMirror(r wire.RegionStatus) func(*facts) {
 	r.Region = "b"
 	return func(f *facts) { f.status.Regions = []wire.RegionStatus{r} }
 }
 
-// inTurn answers as a-1, but gives the status of a-2 for a number of times.
-type inTurn struct{ mixed int }
+// alternatingTransport answers as a-1, but gives the status of a-2 for a number of times.
+type alternatingTransport struct{ otherNodeResponses int }
 
-func (n *inTurn) RoundTrip(r *http.Request) (*http.Response, error) {
+func (n *alternatingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var answer any = wire.Reachability{Voters: healthyFacts("a-1").voters}
 	if r.URL.Path == "/v1/status" {
 		answer = wire.Status{PeerID: "a-1"}
-		if n.mixed > 0 {
-			n.mixed--
+		if n.otherNodeResponses > 0 {
+			n.otherNodeResponses--
 			answer = wire.Status{PeerID: "a-2"}
 		}
 	}
@@ -173,9 +173,9 @@ func (n *inTurn) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), err
 }
 
-func TestFactsAreOfOneNode(t *testing.T) {
+func TestExamine_CollectsFactsFromOneNode(t *testing.T) {
 	for mixed, want := range map[int]error{attemptsMax - 1: nil, attemptsMax: errSeveralNodes} {
-		to, err := client.New(client.Config{URLs: []string{"http://a"}, HTTPClient: &http.Client{Transport: &inTurn{mixed}}})
+		to, err := client.New(client.Config{URLs: []string{"http://a"}, HTTPClient: &http.Client{Transport: &alternatingTransport{mixed}}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestAListOfCallsStatesWhatIsPruned(t *testing.T) {
+func TestCallAudit_ReportsPrunedRange(t *testing.T) {
 	check.E2E(t)
 
-	voter, archive := prunedVoter(t)
+	voter, archive := newPrunedVoter(t)
 	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
 	scratch := t.TempDir()
 

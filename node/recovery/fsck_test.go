@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its
+// TestFsck_LeavesDataDirUnchanged: operators often run fsck as root. The node could not read files that root creates in its
 // home.
-func TestFsckChangesNothing(t *testing.T) {
+func TestFsck_LeavesDataDirUnchanged(t *testing.T) {
 	check.E2E(t)
 
 	dir := fsmtest.New(1, 1).DataDir(t, "a", 0)
@@ -34,18 +34,18 @@ func TestFsckChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	before := contents(t, dir)
+	before := fileDigests(t, dir)
 	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries == 0 {
 		t.Fatalf("%d entries were checked: %v", report.Entries, err)
 	}
-	if after := contents(t, dir); !maps.Equal(before, after) {
+	if after := fileDigests(t, dir); !maps.Equal(before, after) {
 		t.Errorf("before it the home held\n%v\nand now\n%v", before, after)
 	}
 }
 
-// contents returns the contents of each file in a directory.
-func contents(t *testing.T, dir string) map[string]string {
+// fileDigests returns the contents of each file in a directory.
+func fileDigests(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -63,7 +63,7 @@ func contents(t *testing.T, dir string) map[string]string {
 }
 
 // A member that never joined has no document that could name another region.
-func TestFsckOfAMirrorBeforeJoining(t *testing.T) {
+func TestFsckMirror_AdvisesJoinWithoutDocument(t *testing.T) {
 	dir := t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"read-replica"}`), 0o600),
 		fsmtest.Key("member").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {

@@ -41,8 +41,8 @@ const (
 	erasedText = "Ada lives in Example Street"
 )
 
-// agedFederation has four regions of one voter. Region a has pruned, and archives its ledger.
-type agedFederation struct {
+// prunedFederation has four regions of one voter. Region a has pruned, and archives its ledger.
+type prunedFederation struct {
 	t       *testing.T
 	fed     *fsmtest.Federation
 	clock   *nodetest.Clock
@@ -54,10 +54,10 @@ type agedFederation struct {
 	proofs  int
 }
 
-// newAgedFederation returns a federation whose clock is behind by the time that the test lets pass. A recovery
+// newPrunedFederation returns a federation whose clock is behind by the time that the test lets pass. A recovery
 // signs with the real time.
-func newAgedFederation(t *testing.T, timeLeft time.Duration) *agedFederation {
-	f := &agedFederation{
+func newPrunedFederation(t *testing.T, timeLeft time.Duration) *prunedFederation {
+	f := &prunedFederation{
 		t:       t,
 		fed:     fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory),
 		clock:   &nodetest.Clock{Env: node.OSEnv()},
@@ -104,7 +104,7 @@ func newAgedFederation(t *testing.T, timeLeft time.Duration) *agedFederation {
 	return f
 }
 
-func (f *agedFederation) start(name string) {
+func (f *prunedFederation) start(name string) {
 	cfg := node.Config{
 		DataDir: f.dirs[name],
 		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
@@ -132,31 +132,33 @@ func (f *agedFederation) start(name string) {
 	check.NoError(f.t, node.AwaitReady(f.t.Context(), started))
 }
 
-func (f *agedFederation) stop(name string) {
+func (f *prunedFederation) stop(name string) {
 	check.NoError(f.t, f.nodes[name].Close())
 	delete(f.nodes, name)
 }
 
-func (f *agedFederation) addresses() (all []string) {
+func (f *prunedFederation) addresses() (all []string) {
 	for _, running := range f.nodes {
 		all = append(all, running.Addresses()[0])
 	}
 	return all
 }
 
-func (f *agedFederation) agent() *fsmtest.Sender { return f.current(f.senders["alice"]) }
+func (f *prunedFederation) agent() *fsmtest.Sender { return f.refreshSender(f.senders["alice"]) }
 
-func (f *agedFederation) operator(region string) *fsmtest.Sender { return f.current(f.senders[region]) }
+func (f *prunedFederation) operator(region string) *fsmtest.Sender {
+	return f.refreshSender(f.senders[region])
+}
 
-// current gives a sender the present time and document. A new sender would repeat its nonces.
-func (f *agedFederation) current(sender *fsmtest.Sender) *fsmtest.Sender {
+// refreshSender gives a sender the present time and document. A new sender would repeat its nonces.
+func (f *prunedFederation) refreshSender(sender *fsmtest.Sender) *fsmtest.Sender {
 	sender.NowMillis = f.clock.Wall().UnixMilli()
 	sender.Follow(f.fed.Document)
 	return sender
 }
 
 // submit signs a proof again until it is accepted, because a leader refuses proofs just after its clock has leaped.
-func (f *agedFederation) submit(region string, sign func() []byte) (index int64) {
+func (f *prunedFederation) submit(region string, sign func() []byte) (index int64) {
 	f.t.Helper()
 	var last any
 	accepted := check.Within(check.Patience, func() bool {
@@ -174,7 +176,7 @@ func (f *agedFederation) submit(region string, sign func() []byte) (index int64)
 	return index
 }
 
-func (f *agedFederation) operate(region, name string, data map[string]any) (index int64) {
+func (f *prunedFederation) submitAsOperator(region, name string, data map[string]any) (index int64) {
 	f.t.Helper()
 	return f.submit(region, func() []byte {
 		return f.operator(region).Sign(name, data, "").Canonical()
@@ -182,7 +184,7 @@ func (f *agedFederation) operate(region, name string, data map[string]any) (inde
 }
 
 // openSessions appends entries to the ledger of a, waits until they are attested, and returns its size.
-func (f *agedFederation) openSessions(count int) (size int64) {
+func (f *prunedFederation) openSessions(count int) (size int64) {
 	f.t.Helper()
 	for range count {
 		size = 1 + f.submit("a", func() []byte {
@@ -207,21 +209,21 @@ func (f *agedFederation) openSessions(count int) (size int64) {
 	return size
 }
 
-func (f *agedFederation) client() *client.Client {
+func (f *prunedFederation) client() *client.Client {
 	source, err := client.New(client.Config{URLs: []string{f.nodes["a"].HTTPAddress()}})
 	check.NoError(f.t, err)
 	f.t.Cleanup(source.Close)
 	return source
 }
 
-func (f *agedFederation) backUp() {
+func (f *prunedFederation) backUp() {
 	f.t.Helper()
 	_, err := backup.Run(f.t.Context(), backup.Config{Source: f.client(), Dir: f.archive})
 	check.NoError(f.t, err)
 }
 
 // restore replaces the data directory of a with one from the archive.
-func (f *agedFederation) restore() {
+func (f *prunedFederation) restore() {
 	f.dirs["a"] = filepath.Join(f.t.TempDir(), "a-2")
 	check.NoError(f.t, setup.NewReadReplica(f.fed.Document, f.fed.Operators["a"].Public(), f.dirs["a"]))
 
@@ -233,7 +235,7 @@ func (f *agedFederation) restore() {
 }
 
 // fetch runs [FetchAttested]. If approver is not "", an operator of that region approves when it is asked to.
-func (f *agedFederation) fetch(approver string) (FetchReport, error) {
+func (f *prunedFederation) fetch(approver string) (FetchReport, error) {
 	dir, err := datadir.Lock(f.dirs["a"])
 	check.NoError(f.t, err)
 	defer func() { check.NoError(f.t, dir.Unlock()) }()
@@ -246,13 +248,13 @@ func (f *agedFederation) fetch(approver string) (FetchReport, error) {
 	}
 	if approver != "" {
 		cfg.Wait = check.Patience
-		cfg.Notef = f.approving(approver)
+		cfg.Notef = f.approveWhenPrompted(approver)
 	}
 	return FetchAttested(f.t.Context(), cfg)
 }
 
-// approving returns a Notef with which an operator of a region approves when the recovery first asks for that.
-func (f *agedFederation) approving(region string) func(string, ...any) {
+// approveWhenPrompted returns a Notef with which an operator of a region approves when the recovery first asks for that.
+func (f *prunedFederation) approveWhenPrompted(region string) func(string, ...any) {
 	approved := false
 	return func(format string, args ...any) {
 		if note := fmt.Sprintf(format, args...); strings.Contains(note, "bizra access accept") && !approved {
@@ -263,7 +265,7 @@ func (f *agedFederation) approving(region string) func(string, ...any) {
 }
 
 // approve accepts the pending request whose fingerprint a note of the recovery names.
-func (f *agedFederation) approve(region, note string) {
+func (f *prunedFederation) approve(region, note string) {
 	requests := f.nodes[region].AccessRequests(f.t.Context(), "").Requests
 	if len(requests) != 1 || !strings.Contains(note, requests[0].Fingerprint) {
 		f.t.Fatalf("region %s has the pending requests %+v, want the one in %q", region, requests, note)
@@ -275,11 +277,11 @@ func (f *agedFederation) approve(region, note string) {
 		Owner:       requests[0].Owner,
 		ValidMillis: grant.RecoveryMillis,
 	}
-	f.operate(region, action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(f.fed.Document, region))
+	f.submitAsOperator(region, action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(f.fed.Document, region))
 }
 
 // adopt lets the operators of some regions approve a document, and waits until all running nodes have it.
-func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
+func (f *prunedFederation) adopt(next *federation.Document, regions ...string) {
 	f.t.Helper()
 	for _, name := range regions {
 		data := map[string]any{"region": name, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
@@ -299,7 +301,7 @@ func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
 	f.fed.Document = next
 }
 
-func (f *agedFederation) config() Config {
+func (f *prunedFederation) config() Config {
 	return Config{DataDir: f.dirs["a"], Backup: f.archive, Operator: f.fed.Operators["a"], Join: f.addresses()}
 }
 
@@ -313,7 +315,7 @@ func listFiles(t *testing.T, dir string) []string {
 }
 
 // recoverAndReadmit continues region a from its data directory, as its next generation.
-func (f *agedFederation) recoverAndReadmit() {
+func (f *prunedFederation) recoverAndReadmit() {
 	recovery, err := Open(f.t.Context(), f.config())
 	check.NoError(f.t, err)
 	check.NoError(f.t, recovery.Commit(f.t.Context()), recovery.Close())
@@ -331,7 +333,7 @@ func (f *agedFederation) recoverAndReadmit() {
 		return err == nil
 	})
 	f.adopt(next, "b", "c", "d")
-	f.operate("a", action.RegionReopen, map[string]any{"region": "a", "generation": generation})
+	f.submitAsOperator("a", action.RegionReopen, map[string]any{"region": "a", "generation": generation})
 	f.openSessions(1)
 
 	snapshots := snapshot.NewDir(snapshot.PathOf(filepath.Join(f.dirs["a"], datadir.DirState)))
@@ -346,7 +348,7 @@ func (f *agedFederation) recoverAndReadmit() {
 }
 
 // wantWorking checks that all regions attest a new entry, that a pruned one has a bundle, and that backups continue.
-func (f *agedFederation) wantWorking() {
+func (f *prunedFederation) wantWorking() {
 	f.t.Helper()
 	f.openSessions(1)
 
@@ -374,14 +376,14 @@ func (f *agedFederation) wantWorking() {
 	}
 }
 
-func (f *agedFederation) wantValidArchive() {
+func (f *prunedFederation) wantValidArchive() {
 	f.t.Helper()
 	_, _, err := Audit(f.t.Context(), "", audit.Config{Source: f.archive})
 	check.NoError(f.t, err)
 }
 
-// hasText reports whether a file below a directory contains [erasedText].
-func hasText(t *testing.T, dir string) (found bool) {
+// containsErasedText reports whether a file below a directory contains [erasedText].
+func containsErasedText(t *testing.T, dir string) (found bool) {
 	t.Helper()
 	check.NoError(t, filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
 		if err == nil && file.Type().IsRegular() {
@@ -395,11 +397,11 @@ func hasText(t *testing.T, dir string) (found bool) {
 
 // After the backup, the document changes, and a erases a text. Region d misses the last entries, so what a keeps ends
 // after the mirror of d, and with those of b and c.
-func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
+func TestRecovery_FetchesAttestedEntriesAndIsReadmitted(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t, 0)
+	f := newPrunedFederation(t, 0)
 	next := f.fed.Document.Next()
 	next.Regions[1].Operators = append(next.Regions[1].Operators, fsmtest.Key("bob").Public())
 	slices.SortFunc(next.Regions[1].Operators, federation.Key.Compare)
@@ -407,7 +409,7 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	f.openSessions(1)
 
 	f.stop("d")
-	f.operate("a", action.AttachmentErase, map[string]any{"region": "a", "session": "private"})
+	f.submitAsOperator("a", action.AttachmentErase, map[string]any{"region": "a", "session": "private"})
 	attested := f.openSessions(10)
 	f.stop("a")
 
@@ -420,7 +422,7 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	f.restore()
 
 	// Nothing but the mirrors can verify a backup from before the trusted document.
-	if _, err := f.fetch(""); !strings.Contains(fmt.Sprint(err), "cannot be verified") || !hasText(t, string(f.archive)) {
+	if _, err := f.fetch(""); !strings.Contains(fmt.Sprint(err), "cannot be verified") || !containsErasedText(t, string(f.archive)) {
 		t.Fatalf("a fetch without an approval gives %v, want a refusal and an unchanged backup", err)
 	}
 
@@ -434,7 +436,7 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	declined, err := Open(t.Context(), f.config())
 	check.NoError(t, err)
 	check.NoError(t, declined.Close())
-	if declined.Report.BackupErasures != 1 || declined.Report.NoSnapshot || !hasText(t, string(f.archive)) {
+	if declined.Report.BackupErasures != 1 || declined.Report.NoSnapshot || !containsErasedText(t, string(f.archive)) {
 		t.Errorf("the report is %+v; want a snapshot, and one erasure that is not applied yet", declined.Report)
 	}
 	if after := listFiles(t, f.dirs["a"]); !slices.Equal(after, before) {
@@ -446,24 +448,24 @@ func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
 	refused, err := Open(t.Context(), f.config())
 	check.NoError(t, err)
 	refused.cfg.Operator = fsmtest.Key("stranger")
-	if err := refused.Commit(t.Context()); err == nil || !hasText(t, string(f.archive)) {
+	if err := refused.Commit(t.Context()); err == nil || !containsErasedText(t, string(f.archive)) {
 		t.Errorf("a recovery with a stranger's key gives %v, want a refusal and an unchanged backup", err)
 	}
 	check.NoError(t, refused.Close())
 
 	f.recoverAndReadmit()
-	if hasText(t, f.dirs["a"]) || hasText(t, string(f.archive)) {
+	if containsErasedText(t, f.dirs["a"]) || containsErasedText(t, string(f.archive)) {
 		t.Error("the erased text is on the recovered node, or in the backup")
 	}
 	f.wantWorking()
 }
 
 // After the backup, a first recovery replaces the only voter. Only the fetched entries show that.
-func TestARecoveryUsesTheVotersOfTheFetchedEntries(t *testing.T) {
+func TestRecovery_UsesVotersFromFetchedEntries(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t, 0)
+	f := newPrunedFederation(t, 0)
 	f.stop("a")
 	replaced := f.dirs["a"]
 	f.restore()
@@ -474,7 +476,7 @@ func TestARecoveryUsesTheVotersOfTheFetchedEntries(t *testing.T) {
 		cfg.DataDir = dir
 		cfg.Trusted = f.fed.Document
 		cfg.Wait = check.Patience
-		cfg.Notef = f.approving("b")
+		cfg.Notef = f.approveWhenPrompted("b")
 		return cfg
 	}
 
@@ -501,11 +503,11 @@ func TestARecoveryUsesTheVotersOfTheFetchedEntries(t *testing.T) {
 }
 
 // No operator approves, so what a keeps ends before all mirrors.
-func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
+func TestRecovery_IsReadmittedWithoutMirrorAccess(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t, 0)
+	f := newPrunedFederation(t, 0)
 	f.openSessions(10)
 	f.stop("a")
 	f.restore()
@@ -520,11 +522,11 @@ func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
 	f.wantWorking()
 }
 
-func TestARestoreSkipsSnapshotsUnderRetiredKeys(t *testing.T) {
+func TestRestore_SkipsSnapshotsUnderRetiredKeys(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t, 0)
+	f := newPrunedFederation(t, 0)
 	f.stop("a")
 	f.restore()
 	f.recoverAndReadmit()
@@ -555,11 +557,11 @@ func TestARestoreSkipsSnapshotsUnderRetiredKeys(t *testing.T) {
 }
 
 // A read replica has entries after the backup, and the mirrors have pruned the next one.
-func TestAReplacedStoreIsSetAside(t *testing.T) {
+func TestRecovery_SetsAsideReplacedStore(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	f := newAgedFederation(t, agedDays*nodetest.Day)
+	f := newPrunedFederation(t, agedDays*nodetest.Day)
 	old := backup.Dir(filepath.Join(t.TempDir(), "old"))
 	check.NoError(t, os.CopyFS(string(old), os.DirFS(string(f.archive))))
 	survived := f.openSessions(3)
@@ -591,7 +593,7 @@ func TestAReplacedStoreIsSetAside(t *testing.T) {
 	defer cancel()
 
 	// The first run gets the approval. It would then wait for the regions that are down.
-	approving := f.approving("b")
+	approving := f.approveWhenPrompted("b")
 	cfg.Notef = func(format string, args ...any) {
 		approving(format, args...)
 		if strings.Contains(format, "bizra access accept") {

@@ -20,8 +20,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// prunedVoter returns a stopped voter that has pruned one tile, and its archive with two snapshots.
-func prunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
+// newPrunedVoter returns a stopped voter that has pruned one tile, and its archive with two snapshots.
+func newPrunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
 	archive := backup.Dir(t.TempDir())
 	n, err := nodetest.StartWith(t.Context(), nodetest.Options{DaysAgo: 6, Configure: func(cfg *node.Config) {
 		cfg.Keep = 2
@@ -44,7 +44,7 @@ func prunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
 	return n, archive
 }
 
-func fsck(t *testing.T, dir string) FsckReport {
+func mustFsck(t *testing.T, dir string) FsckReport {
 	t.Helper()
 	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
 	check.NoError(t, err)
@@ -61,19 +61,19 @@ func recoverAndRun(t *testing.T, dir string, operator pci.Signer) {
 	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	check.NoError(t, err)
 	check.NoError(t, node.AwaitReady(t.Context(), n), n.Close())
-	fsck(t, dir)
+	mustFsck(t, dir)
 }
 
-func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
+func TestRestore_RecoversPrunedRegion(t *testing.T) {
 	check.E2E(t)
 
-	voter, archive := prunedVoter(t)
-	want := fsck(t, voter.DataDir())
+	voter, archive := newPrunedVoter(t)
+	want := mustFsck(t, voter.DataDir())
 	if want.From <= ledger.TileWidth || want.From >= want.Entries {
 		t.Fatalf("the check began at entry %d of %d, want the older snapshot", want.From, want.Entries)
 	}
 
-	newHome := func() string {
+	newDataDir := func() string {
 		dir := filepath.Join(t.TempDir(), "a-2")
 		check.NoError(t, setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
 		return dir
@@ -93,14 +93,14 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 			t.Errorf("restored from entry %d: the first entry is %d, want a tile left out only with a snapshot",
 				wantFrom, report.First)
 		}
-		if state := fsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
+		if state := mustFsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
 			t.Fatalf("restored state %x from entry %d, with %d damaged snapshots; want %x, %d and %d",
 				state, report.Resumed, damaged, want.State, wantFrom, wantDamaged)
 		}
 	}
 
 	// An interrupted restore continues.
-	dir := newHome()
+	dir := newDataDir()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	_, err := RestoreOrSalvage(ctx, dir, archive, RestoreOptions{Progress: func(int64, int64) { interrupt() }})
@@ -109,13 +109,13 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	recoverAndRun(t, dir, voter.Operator)
 
 	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
-	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)
+	_, err = RestoreOrSalvage(t.Context(), newDataDir(), archive, quiet, foreign)
 	if err == nil {
 		t.Error("restored a backup that the trusted document does not vouch for")
 	}
 
 	_, err = Open(t.Context(), Config{
-		DataDir: newHome(), Backup: archive, All: true, Trusted: foreign, Operator: voter.Operator,
+		DataDir: newDataDir(), Backup: archive, All: true, Trusted: foreign, Operator: voter.Operator,
 		Notef: func(format string, args ...any) {
 			t.Errorf("another federation's backup counts as damaged: "+format, args...)
 		},
@@ -129,17 +129,17 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	intact := quiet
 	intact.All = true
 	intact.Damaged = func(err error) { t.Errorf("an old backup counts as damaged: %v", err) }
-	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, intact, &newer)
+	_, err = RestoreOrSalvage(t.Context(), newDataDir(), archive, intact, &newer)
 	if err == nil || !strings.Contains(err.Error(), "use a newer backup") {
 		t.Errorf("a backup from before the trusted document: got %v, want advice", err)
 	}
 
 	whole := quiet
 	whole.All = true
-	dir = newHome()
+	dir = newDataDir()
 	_, err = RestoreOrSalvage(t.Context(), dir, archive, whole)
 	check.NoError(t, err)
-	if got := fsck(t, dir); got.From != 0 || got.State != want.State {
+	if got := mustFsck(t, dir); got.From != 0 || got.State != want.State {
 		t.Errorf("a restore of all entries begins at %d with state %x, want 0 and %x", got.From, got.State, want.State)
 	}
 
@@ -148,14 +148,14 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 		file, err := archive.Snapshots().Open(sizes[0])
 		check.NoError(t, err)
 		check.NoError(t, os.Truncate(file.Name(), 2000), file.Close())
-		restore(newHome(), sizes[1], i+1)
+		restore(newDataDir(), sizes[1], i+1)
 	}
 }
 
-func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
+func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
 	check.E2E(t)
 
-	voter, archive := prunedVoter(t)
+	voter, archive := newPrunedVoter(t)
 	check.NoError(t, os.RemoveAll(string(archive)), voter.Up(t.Context()))
 	source, err := client.New(client.Config{URLs: []string{voter.URL}})
 	check.NoError(t, err)
@@ -163,7 +163,7 @@ func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
 
 	made, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
 	check.NoError(t, err, voter.Down())
-	want := fsck(t, voter.DataDir())
+	want := mustFsck(t, voter.DataDir())
 
 	cfg := audit.Config{Source: archive, Document: voter.Document}
 	progressDir := t.TempDir()
@@ -187,7 +187,7 @@ func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
 		options := RestoreOptions{All: all, Progress: func(int64, int64) {}, Damaged: func(err error) { t.Error(err) }}
 		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
 		check.NoError(t, err)
-		if got := fsck(t, dir).State; got != want.State {
+		if got := mustFsck(t, dir).State; got != want.State {
 			t.Errorf("a restore with All = %t has the state %x, want %x", all, got, want.State)
 		}
 	}
@@ -203,7 +203,7 @@ func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
 		options := RestoreOptions{All: i == 1, Progress: func(int64, int64) {}, Damaged: func(error) {}}
 		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
 		check.NoError(t, err)
-		if got := fsck(t, dir).State; got != want.State {
+		if got := mustFsck(t, dir).State; got != want.State {
 			t.Errorf("a restore after damage %d to start.json has the state %x, want %x", i, got, want.State)
 		}
 	}

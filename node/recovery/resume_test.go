@@ -26,8 +26,8 @@ func runRecovery(ctx context.Context, cfg Config) (*Report, error) {
 	return &recovery.Report, errors.Join(recovery.Commit(ctx), recovery.Close())
 }
 
-// stoppedVoter returns the data directory of the only voter of region a, after it has bootstrapped the region.
-func stoppedVoter(t *testing.T, fed *fsmtest.Federation) string {
+// newStoppedVoter returns the data directory of the only voter of region a, after it has bootstrapped the region.
+func newStoppedVoter(t *testing.T, fed *fsmtest.Federation) string {
 	dir := fed.DataDir(t, "a", 0)
 	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	check.NoError(t, err)
@@ -35,13 +35,13 @@ func stoppedVoter(t *testing.T, fed *fsmtest.Federation) string {
 	return dir
 }
 
-// recovered is what a node makes of a recovered data directory.
-type recovered struct {
+// recoveredState is what a node makes of a recovered data directory.
+type recoveredState struct {
 	state  documents.RecoveryState
 	logKey federation.Key // of the next generation
 }
 
-func startRecovered(t *testing.T, dir string) (got recovered) {
+func startRecovered(t *testing.T, dir string) (got recoveredState) {
 	t.Helper()
 	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	check.NoError(t, err)
@@ -70,10 +70,10 @@ func startRecovered(t *testing.T, dir string) (got recovered) {
 }
 
 // Each copy of the data directory is what a crash after one step would leave.
-func TestRecoveryResumesAfterEachStep(t *testing.T) {
+func TestRecovery_ResumesAfterCrashAtEachStep(t *testing.T) {
 	check.E2E(t)
 
-	pruned, archive := prunedVoter(t)
+	pruned, archive := newPrunedVoter(t)
 	federated := fsmtest.New(4, 1)
 	for name, c := range map[string]struct {
 		cfg   Config
@@ -83,7 +83,7 @@ func TestRecoveryResumesAfterEachStep(t *testing.T) {
 			Config{DataDir: t.TempDir(), Backup: archive, Trusted: pruned.Document, Operator: pruned.Operator}, 7,
 		},
 		"from a voter of a federation": {
-			Config{DataDir: stoppedVoter(t, federated), Operator: federated.Operators["a"]}, 5,
+			Config{DataDir: newStoppedVoter(t, federated), Operator: federated.Operators["a"]}, 5,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -127,11 +127,11 @@ func TestRecoveryResumesAfterEachStep(t *testing.T) {
 }
 
 // The only voter was rejected as stale, and knows a certificate whose entries no other region serves.
-func TestARejectedDataDirectoryIsRecovered(t *testing.T) {
+func TestRecovery_ClearsRejectionOfDataDir(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(4, 1)
-	cfg := Config{DataDir: stoppedVoter(t, fed), Operator: fed.Operators["a"]}
+	cfg := Config{DataDir: newStoppedVoter(t, fed), Operator: fed.Operators["a"]}
 	dataDir, err := datadir.Open(cfg.DataDir)
 	check.NoError(t, err)
 	check.ErrorIs(t, dataDir.Reject(errors.New("this disk was rolled back to an older copy"), ""), datadir.ErrRejected)

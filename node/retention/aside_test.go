@@ -18,10 +18,10 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestVisitLatestVisitsThreeStoresOfARegionLatestFirst(t *testing.T) {
+func TestAside_VisitsThreeLatestStoresOfRegion(t *testing.T) {
 	rig := newAsideRig(t, All)
 	for _, region := range []string{"a", "a", "b", "a", "a-b", "a", "b"} {
-		rig.add(region, nil)
+		rig.setAside(region, nil)
 		rig.now = rig.now.Add(time.Second)
 	}
 
@@ -56,9 +56,9 @@ func emptyMachine(t *testing.T) *fsm.Machine {
 	return m
 }
 
-func TestOnlyAStoreWithUniqueEntriesWaitsForTheArchive(t *testing.T) {
+func TestExpireAside_WaitsForArchiveOnlyForUniqueEntries(t *testing.T) {
 	renamed := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
-	live := withSessions(t, 1, "s1")
+	live := newLedgerWithSessions(t, 1, "s1")
 
 	for name, c := range map[string]struct {
 		old  *fsm.Machine
@@ -66,23 +66,23 @@ func TestOnlyAStoreWithUniqueEntriesWaitsForTheArchive(t *testing.T) {
 	}{
 		"an empty store":                        {emptyMachine(t), 0},
 		"a copy of the live ledger":             {live, 0},
-		"an unattested store":                   {withSessions(t, 0, "other"), 0},
+		"an unattested store":                   {newLedgerWithSessions(t, 0, "other"), 0},
 		"an unattested store of another origin": {testregion.New(t, renamed, "a").Machine, 1},
 	} {
 		rig := newAsideRig(t, All)
-		rig.follow(live).Archived = func(_ context.Context, from, _ int64) (int64, error) {
+		rig.setLiveLedger(live).Archived = func(_ context.Context, from, _ int64) (int64, error) {
 			return from, errors.New("the archive is behind")
 		}
-		rig.add("a", c.old)
-		rig.expect(name, 0, c.want)
+		rig.setAside("a", c.old)
+		rig.runAndExpectStores(name, 0, c.want)
 	}
 }
 
-func TestACanceledRoundDeletesNoFurtherStore(t *testing.T) {
+func TestExpireAside_StopsWhenCanceled(t *testing.T) {
 	rig := newAsideRig(t, All)
-	rig.expect("at first", 0, 0)
-	rig.add("a", emptyMachine(t))
-	rig.add("b", emptyMachine(t))
+	rig.runAndExpectStores("at first", 0, 0)
+	rig.setAside("a", emptyMachine(t))
+	rig.setAside("b", emptyMachine(t))
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -97,7 +97,7 @@ func TestACanceledRoundDeletesNoFurtherStore(t *testing.T) {
 	}
 }
 
-func TestTheJournalRefusesIncompleteFilesAndEmptyLedgers(t *testing.T) {
+func TestJournal_RejectsIncompleteFileAndEmptyLedger(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	incomplete := &journal{Ledgers: map[string][]arrival{}, Today: 99, unsaved: true}
 	check.NoError(t, incomplete.save(path))

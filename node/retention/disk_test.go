@@ -14,7 +14,7 @@ import (
 
 func newYear() time.Time { return time.Date(2027, time.January, 1, 12, 0, 0, 0, time.UTC) }
 
-func TestGrowthSurvivesARestart(t *testing.T) {
+func TestDiskMeter_GrowthSurvivesRestart(t *testing.T) {
 	const size = 1 << 20
 	dir := t.TempDir()
 	data := make([]byte, size)
@@ -39,7 +39,7 @@ func TestGrowthSurvivesARestart(t *testing.T) {
 	}
 }
 
-func TestGrowthIsThatOfAWeek(t *testing.T) {
+func TestDiskMeter_MeasuresGrowthOverOneWeek(t *testing.T) {
 	meter := OpenDiskMeter(t.TempDir())
 	var growth *int64
 	for half := range int64(40) {
@@ -55,7 +55,7 @@ func TestGrowthIsThatOfAWeek(t *testing.T) {
 	}
 }
 
-func TestForecast(t *testing.T) {
+func TestDiskMeter_Forecast(t *testing.T) {
 	for name, c := range map[string]struct {
 		growth      int64
 		growingDays int

@@ -64,8 +64,8 @@ func (r *asideRig) readStore(_, dir string, read func(*fsm.View) error) error {
 	return errors.New("the store is damaged")
 }
 
-// add sets a store aside. It is unreadable if state is nil.
-func (r *asideRig) add(region string, state fsm.ViewOpener) {
+// setAside sets a store aside. It is unreadable if state is nil.
+func (r *asideRig) setAside(region string, state fsm.ViewOpener) {
 	name := fmt.Sprint(len(r.stores))
 	r.stores[name] = state
 
@@ -75,14 +75,14 @@ func (r *asideRig) add(region string, state fsm.ViewOpener) {
 	check.NoError(r.t, r.pruner.Aside.Add(region, dir, r.now))
 }
 
-func (r *asideRig) follow(state fsm.ViewOpener) *Ledger {
+func (r *asideRig) setLiveLedger(state fsm.ViewOpener) *Ledger {
 	snapshots := snapshot.NewDir(r.t.TempDir())
-	r.ledgers = []Ledger{{Region: "a", State: &cutRecorder{ViewOpener: state}, Snapshots: snapshots}}
+	r.ledgers = []Ledger{{Region: "a", State: &pruneRecorder{ViewOpener: state}, Snapshots: snapshots}}
 	return &r.ledgers[0]
 }
 
-// expect runs a round today and on each of the next days, with a restart before each. It then counts the stores.
-func (r *asideRig) expect(what string, days, want int) {
+// runAndExpectStores runs a round today and on each of the next days, with a restart before each. It then counts the stores.
+func (r *asideRig) runAndExpectStores(what string, days, want int) {
 	r.t.Helper()
 	r.pruner.Run(r.t.Context(), true, r.ledgers)
 	for range days {
@@ -102,8 +102,8 @@ func (r *asideRig) expect(what string, days, want int) {
 	}
 }
 
-// withSessions returns a ledger of region a. The first sessions are certified.
-func withSessions(t *testing.T, certified int, sessions ...string) *fsm.Machine {
+// newLedgerWithSessions returns a ledger of region a. The first sessions are certified.
+func newLedgerWithSessions(t *testing.T, certified int, sessions ...string) *fsm.Machine {
 	t.Helper()
 	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	for i, session := range sessions {
@@ -116,58 +116,58 @@ func withSessions(t *testing.T, certified int, sessions ...string) *fsm.Machine 
 	return region.Machine
 }
 
-func TestAStoreThatIsSetAsideExpiresByTheOwnClock(t *testing.T) {
+func TestExpireAside_CountsDaysOnLocalClock(t *testing.T) {
 	rig := newAsideRig(t, 3)
-	rig.add("a", withSessions(t, 1, "s1"))
-	rig.add("a", nil)
-	rig.expect("at once", 0, 2)
+	rig.setAside("a", newLedgerWithSessions(t, 1, "s1"))
+	rig.setAside("a", nil)
+	rig.runAndExpectStores("at once", 0, 2)
 
 	rig.now = rig.now.Add(365 * day)
-	rig.expect("a year ahead, and two days later", 2, 2)
-	rig.expect("after the period", 1, 0)
+	rig.runAndExpectStores("a year ahead, and two days later", 2, 2)
+	rig.runAndExpectStores("after the period", 1, 0)
 }
 
-func TestAStoreGoesEarlyOnlyIfTheNodeHasItsEntriesAgain(t *testing.T) {
-	old := withSessions(t, 1, "s1", "s2")
+func TestExpireAside_DeletesEarlyOnlyIfLiveLedgerHasEntries(t *testing.T) {
+	old := newLedgerWithSessions(t, 1, "s1", "s2")
 	for name, c := range map[string]struct {
 		live  *fsm.Machine
 		voted int64
 		want  int
 	}{
-		"the same entries":             {withSessions(t, 2, "s1", "s2"), old.Size(), 0},
-		"another uncertified entry":    {withSessions(t, 2, "s1", "other"), 0, 0},
-		"another entry that got votes": {withSessions(t, 2, "s1", "other"), old.Size(), 1},
-		"another certified entry":      {withSessions(t, 2, "other", "s2"), 0, 1},
-		"no certificate yet":           {withSessions(t, 0, "s1", "s2"), 0, 1},
+		"the same entries":             {newLedgerWithSessions(t, 2, "s1", "s2"), old.Size(), 0},
+		"another uncertified entry":    {newLedgerWithSessions(t, 2, "s1", "other"), 0, 0},
+		"another entry that got votes": {newLedgerWithSessions(t, 2, "s1", "other"), old.Size(), 1},
+		"another certified entry":      {newLedgerWithSessions(t, 2, "other", "s2"), 0, 1},
+		"no certificate yet":           {newLedgerWithSessions(t, 0, "s1", "s2"), 0, 1},
 	} {
 		rig := newAsideRig(t, All)
 		rig.voted = c.voted
-		rig.add("a", old)
-		rig.expect("without a live ledger", 0, 1)
+		rig.setAside("a", old)
+		rig.runAndExpectStores("without a live ledger", 0, 1)
 
-		rig.follow(c.live)
-		rig.expect("the live ledger has "+name, 5, c.want)
+		rig.setLiveLedger(c.live)
+		rig.runAndExpectStores("the live ledger has "+name, 5, c.want)
 	}
 }
 
 // After a readmission, every region imports a snapshot, and only the old mirrors can vouch for it.
-func TestAnOldMirrorStaysUntilTheImportedOneIsVerified(t *testing.T) {
-	old := withSessions(t, 1, "s1")
+func TestExpireAside_KeepsOldMirrorUntilImportIsVerified(t *testing.T) {
+	old := newLedgerWithSessions(t, 1, "s1")
 	imported := testregion.Imported(t, "a", old)
 	doc, err := fsm.Query(old, (*fsm.View).Document)
 	check.NoError(t, err)
 
 	rig := newAsideRig(t, All)
-	rig.add("a", old)
-	rig.follow(imported).Keys = doc
-	rig.expect("before the verification", 2, 1)
+	rig.setAside("a", old)
+	rig.setLiveLedger(imported).Keys = doc
+	rig.runAndExpectStores("before the verification", 2, 1)
 
 	check.NoError(t, imported.RecordVerification(fsm.Verification{Version: doc.Version, Size: old.Size()}))
-	rig.expect("after the verification", 0, 0)
+	rig.runAndExpectStores("after the verification", 0, 0)
 }
 
-// prunedCopy returns two replicas of one ledger. The second has pruned.
-func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
+// newWholeAndPrunedReplicas returns two replicas of one ledger. The second has pruned.
+func newWholeAndPrunedReplicas(t *testing.T) (whole, pruned *fsm.Machine) {
 	t.Helper()
 	replica := func() *fsm.Machine {
 		region := testregion.NewShortHistory(t, "a")
@@ -183,13 +183,13 @@ func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
 	return whole, pruned
 }
 
-func TestWhatPeersHavePrunedStaysUntilItExpiresAndIsArchived(t *testing.T) {
-	whole, pruned := prunedCopy(t)
+func TestExpireAside_KeepsPrunedEntriesUntilExpiredAndArchived(t *testing.T) {
+	whole, pruned := newWholeAndPrunedReplicas(t)
 	lacking := errors.New("the archive is behind")
 	var trimmed []int64
 
 	rig := newAsideRig(t, 2)
-	live := rig.follow(pruned)
+	live := rig.setLiveLedger(pruned)
 	live.Archived = func(_ context.Context, from, _ int64) (int64, error) { return from, lacking }
 	live.TrimIndex = func(context.Context, int64) error { return nil }
 	live.TrimAttachments = func(_ context.Context, first int64) error {
@@ -197,22 +197,22 @@ func TestWhatPeersHavePrunedStaysUntilItExpiresAndIsArchived(t *testing.T) {
 		return nil
 	}
 
-	rig.add("a", whole)
-	rig.expect("within the period", 2, 1)
-	rig.expect("while the archive lacks the entries", 1, 1)
+	rig.setAside("a", whole)
+	rig.runAndExpectStores("within the period", 2, 1)
+	rig.runAndExpectStores("while the archive lacks the entries", 1, 1)
 	if want := []int64{0, 0, 0, 0, ledger.TileWidth}; !slices.Equal(trimmed, want) {
 		t.Errorf("the rounds have deleted the texts before %v, want %v", trimmed, want)
 	}
 
 	lacking = nil
-	rig.add("a", nil)
-	rig.expect("nobody can compare a damaged store with the archive", 5, 1)
+	rig.setAside("a", nil)
+	rig.runAndExpectStores("nobody can compare a damaged store with the archive", 5, 1)
 }
 
-func TestPurgeDeletesTheStoresOfOneRegion(t *testing.T) {
+func TestAside_PurgeDeletesStoresOfOneRegion(t *testing.T) {
 	rig := newAsideRig(t, All)
 	for _, region := range []string{"a", "a-b", "a"} {
-		rig.add(region, nil)
+		rig.setAside(region, nil)
 	}
 	want := wire.SetAside{Region: "a", Stores: 2, Bytes: rig.pruner.Aside.Bytes("a")}
 
@@ -223,5 +223,5 @@ func TestPurgeDeletesTheStoresOfOneRegion(t *testing.T) {
 	if err != nil || got != want || got.Bytes == 0 || rig.pruner.Aside.Bytes("a") != 0 {
 		t.Errorf("Purge returns %+v and %v, want %+v", got, err, want)
 	}
-	rig.expect("after the purge", 0, 1)
+	rig.runAndExpectStores("after the purge", 0, 1)
 }

@@ -27,16 +27,16 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// textVoter keeps two days, and gets proofs with texts.
-type textVoter struct {
+// attachmentVoter keeps two days, and gets proofs with texts.
+type attachmentVoter struct {
 	voter
 	client *client.Client
 }
 
-func startTextVoter(t *testing.T) textVoter {
+func startAttachmentVoter(t *testing.T) attachmentVoter {
 	t.Helper()
 	v := startVoter(t, func(cfg *node.Config) {
-		keeps(2, retention.NoArchive)(cfg)
+		withRetention(2, retention.NoArchive)(cfg)
 
 		// Texts stay while Raft's log names them. A real day has more entries than that log.
 		cfg.Raft.SnapshotEntries = 4
@@ -46,10 +46,10 @@ func startTextVoter(t *testing.T) textVoter {
 	c, err := client.New(client.Config{URLs: []string{v.URL}})
 	v.must(err)
 	t.Cleanup(c.Close)
-	return textVoter{v, c}
+	return attachmentVoter{v, c}
 }
 
-func (v textVoter) accept(submissions ...[]byte) (receipts []*outcome.Receipt) {
+func (v attachmentVoter) mustAccept(submissions ...[]byte) (receipts []*outcome.Receipt) {
 	v.t.Helper()
 	results, err := v.client.SubmitAll(v.t.Context(), submissions)
 	v.must(err)
@@ -63,27 +63,27 @@ func (v textVoter) accept(submissions ...[]byte) (receipts []*outcome.Receipt) {
 	return receipts
 }
 
-func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...attachment.Attachment) string {
+func (v attachmentVoter) mustSubmit(sender *fsmtest.Sender, name string, data map[string]any, attachments ...attachment.Attachment) string {
 	v.t.Helper()
 	data["region"] = "a"
-	return v.accept(attachment.Join(sender.Sign(name, data, "").Canonical(), texts))[0].Digest
+	return v.mustAccept(attachment.Join(sender.Sign(name, data, "").Canonical(), attachments))[0].Digest
 }
 
-func (v textVoter) detach(words string) (attachment.Attachment, map[string]any) {
+func (v attachmentVoter) newAttachment(words string) (attachment.Attachment, map[string]any) {
 	text := attachment.Attachment{Text: words}
 	digest, err := text.Digest()
 	v.must(err)
 	return text, digest.Fields()
 }
 
-func (v textVoter) remember(agent *fsmtest.Sender, words string) (id string) {
+func (v attachmentVoter) storeMemory(agent *fsmtest.Sender, words string) (id string) {
 	v.t.Helper()
-	text, digest := v.detach(words)
-	return v.do(agent, action.MemoryStore, map[string]any{"scope": "person", "text": digest}, text)
+	text, digest := v.newAttachment(words)
+	return v.mustSubmit(agent, action.MemoryStore, map[string]any{"scope": "person", "text": digest}, text)
 }
 
-// call makes calls with a text, each in a session of its own.
-func (v textVoter) call(count int, words string) {
+// submitCalls makes calls with a text, each in a session of its own.
+func (v attachmentVoter) submitCalls(count int, words string) {
 	v.t.Helper()
 	agent := v.Agent()
 	proofs := make([][]byte, count)
@@ -92,19 +92,19 @@ func (v textVoter) call(count int, words string) {
 		proofs[i] = agent.Sign(action.SessionOpen, data, "").Canonical()
 	}
 
-	text, digest := v.detach(words)
-	for i, opened := range v.accept(proofs...) {
+	text, digest := v.newAttachment(words)
+	for i, opened := range v.mustAccept(proofs...) {
 		data := fsmtest.Transition(opened.Session, "computing", "tool", "Bash", "effects", []any{},
 			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index)},
 			"meta", map[string]any{"description": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
 		proofs[i] = attachment.Join(step.Canonical(), []attachment.Attachment{text})
 	}
-	v.accept(proofs...)
+	v.mustAccept(proofs...)
 }
 
-// sizes returns the bytes below each name in the home, and under "" their sum.
-func (v textVoter) sizes() map[string]int64 {
+// measureDataDir returns the bytes below each name in the home, and under "" their sum.
+func (v attachmentVoter) measureDataDir() map[string]int64 {
 	v.t.Helper()
 	v.must(v.Down()) // so that no file is half packed or cut
 
@@ -126,17 +126,17 @@ func (v textVoter) sizes() map[string]int64 {
 	return sizes
 }
 
-func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
-	v := startTextVoter(t)
-	v.remember(v.Agent(), "a fact that outlives all periods")
+func TestRetention_BoundsAttachmentsAndCallIndex(t *testing.T) {
+	v := startAttachmentVoter(t)
+	v.storeMemory(v.Agent(), "a fact that outlives all periods")
 
 	// A period has the two days of history, today, and the day of the older snapshot.
 	const period, calls = 4, 60
 	var second map[string]int64
 	for day := 1; day <= 5*period; day++ {
-		v.pass(tile/2 - 2*calls)
+		v.advanceDays(tileWidth/2 - 2*calls)
 		for range 4 {
-			v.call(calls/4, strings.Repeat("some words ", 400))
+			v.submitCalls(calls/4, strings.Repeat("some words ", 400))
 		}
 
 		check.Eventually(t, check.Patience, "a search finds the day's calls", func() bool {
@@ -144,11 +144,11 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 			return err == nil && found.Behind == nil && len(found.Calls) == calls
 		})
 		if day == 2*period {
-			second = v.sizes()
+			second = v.measureDataDir()
 		}
 	}
 
-	fifth := v.sizes()
+	fifth := v.measureDataDir()
 	t.Logf("after the second period: %v\nafter the fifth: %v", second, fifth)
 	for _, part := range []string{"", "attachments", datadir.FileCallIndex} {
 		if second[part] == 0 || fifth[part] > second[part]*11/10 {
@@ -157,23 +157,23 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 	}
 }
 
-func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
-	v := startTextVoter(t)
+func TestRetention_KeepsPermanentRecords(t *testing.T) {
+	v := startAttachmentVoter(t)
 	ctx := t.Context()
 	fed := &fsmtest.Federation{Document: v.Document}
 	operator := fed.Keyholder(v.Operator, v.Clock.Wall().UnixMilli())
 	operator.AgentID = client.Operator(v.Operator).AgentID
 	ada, revoked, erased := v.Agent(), v.Agent(), v.Agent()
 
-	v.remember(ada, "fact that lasts")
-	v.remember(revoked, "fact of a revoked author")
-	v.remember(erased, "fact that was erased")
-	v.do(ada, action.MemoryForget, map[string]any{"memory": v.remember(ada, "fact that was forgotten")})
-	v.do(operator, action.AgentRevoke, map[string]any{"agent_id": revoked.AgentID})
-	v.do(operator, action.AttachmentErase, map[string]any{"agent_id": erased.AgentID})
-	v.do(operator, action.ApprovalGrant,
+	v.storeMemory(ada, "fact that lasts")
+	v.storeMemory(revoked, "fact of a revoked author")
+	v.storeMemory(erased, "fact that was erased")
+	v.mustSubmit(ada, action.MemoryForget, map[string]any{"memory": v.storeMemory(ada, "fact that was forgotten")})
+	v.mustSubmit(operator, action.AgentRevoke, map[string]any{"agent_id": revoked.AgentID})
+	v.mustSubmit(operator, action.AttachmentErase, map[string]any{"agent_id": erased.AgentID})
+	v.mustSubmit(operator, action.ApprovalGrant,
 		map[string]any{"agent_id": ada.AgentID, "call": strings.Repeat("ab", 32), "rule": "uncommitted-work"})
-	v.call(1, "the text of a step")
+	v.submitCalls(1, "the text of a step")
 
 	next := fed.Next(func(*federation.Document) {})
 	adoption := operator.Sign(action.FederationAdopt, next.Adopts(), "")
@@ -181,9 +181,9 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	v.must(err)
 	v.must(adopted.Err())
 
-	v.pass(tile)
-	v.pass(slices.Repeat([]int{1}, 19)...)
-	v.expect("after 20 days", tile, "")
+	v.advanceDays(tileWidth)
+	v.advanceDays(slices.Repeat([]int{1}, 19)...)
+	v.pruneAndExpect("after 20 days", tileWidth, "")
 
 	v.must(v.Down())
 	if old, _ := filepath.Glob(filepath.Join(v.DataDir(), "attachments", "00000001*")); len(old) > 0 {
@@ -207,7 +207,7 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 		t.Errorf("the approvals are %+v (%v), want the standing one", standing, err)
 	}
 
-	bundle, err := v.client.Bundle(ctx, fmt.Sprint(tile), true)
+	bundle, err := v.client.Bundle(ctx, fmt.Sprint(tileWidth), true)
 	v.must(err)
 	if found := certificate.VerifyBundle(bundle, v.Document); !found.Valid() {
 		t.Errorf("the first document does not verify a bundle: %+v", found)
@@ -218,7 +218,7 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 }
 
 // joinWorkstation uses a line that names the first document.
-func (v textVoter) joinWorkstation() *connect.Enrollment {
+func (v attachmentVoter) joinWorkstation() *connect.Enrollment {
 	v.t.Helper()
 	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Workstation})
 	v.must(err)

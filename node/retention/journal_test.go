@@ -37,7 +37,7 @@ func TestDeletable(t *testing.T) {
 	}
 }
 
-func TestAWrongClockCountsAtMostOneDay(t *testing.T) {
+func TestJournal_CountsClockJumpAsAtMostOneDay(t *testing.T) {
 	var j journal
 	for _, step := range []struct {
 		what        string
@@ -58,7 +58,7 @@ func TestAWrongClockCountsAtMostOneDay(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOperatorShortensThePeriod(t *testing.T) {
+func TestJournal_OnlyOperatorShortensPeriod(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	for _, step := range []struct {
 		keep              Keep
@@ -85,7 +85,7 @@ func TestOnlyTheOperatorShortensThePeriod(t *testing.T) {
 	}
 }
 
-func TestADamagedJournalAllowsNothing(t *testing.T) {
+func TestJournal_DamagedFileReadsAsEmpty(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	for _, text := range []string{"", `{"today":900,"set_aside":{"a@1":1},"ledgers":7}`, `{"today":9,"ledgers":null}`} {
 		check.NoError(t, os.WriteFile(path, []byte(text), 0o600))
@@ -95,7 +95,7 @@ func TestADamagedJournalAllowsNothing(t *testing.T) {
 	}
 }
 
-func TestAnotherLedgerInheritsNoAge(t *testing.T) {
+func TestJournal_ReplacedLedgerInheritsNoAge(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	first := testregion.New(t, fed, "a")
 	first.Session("alice", "s1")

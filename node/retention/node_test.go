@@ -34,7 +34,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const tile = 256
+const tileWidth = 256
 
 // voter is a real node whose days pass quickly. Its history has two days.
 type voter struct {
@@ -42,7 +42,7 @@ type voter struct {
 	t *testing.T
 }
 
-func keeps(keep retention.Keep, archive string) func(*node.Config) {
+func withRetention(keep retention.Keep, archive string) func(*node.Config) {
 	return func(cfg *node.Config) {
 		cfg.Keep = keep
 		cfg.Archive = archive
@@ -68,8 +68,8 @@ func (v voter) must(err error) {
 	}
 }
 
-// pass lets a day pass for each number of entries.
-func (v voter) pass(entries ...int) {
+// advanceDays lets a day pass for each number of entries.
+func (v voter) advanceDays(entries ...int) {
 	v.t.Helper()
 	ctx, cancel := context.WithTimeout(v.t.Context(), check.Patience)
 	defer cancel()
@@ -87,7 +87,7 @@ func (v voter) status() *wire.Status {
 	return status
 }
 
-func (v voter) expect(after string, first int64, waitsFor string) {
+func (v voter) pruneAndExpect(after string, first int64, waitsFor string) {
 	v.t.Helper()
 	kept := v.Running().Prune(v.t.Context())
 	if got := v.status().Ledger.First; got != first || kept.WaitsFor != waitsFor {
@@ -114,11 +114,11 @@ func (v voter) backUp(dir string) {
 	v.must(errors.Join(err, report.Err()))
 }
 
-// step records a step with a text beside it.
-func (v voter) step(text string) {
+// submitCallWithAttachment records a step with a text beside it.
+func (v voter) submitCallWithAttachment(text string) {
 	v.t.Helper()
-	beside := attachment.Attachment{Text: text}
-	digest, err := beside.Digest()
+	attached := attachment.Attachment{Text: text}
+	digest, err := attached.Digest()
 	v.must(err)
 
 	agent := v.Agent()
@@ -128,13 +128,13 @@ func (v voter) step(text string) {
 
 	data := fsmtest.Transition(agent.AgentID, "computing", "tool", "Bash", "input", digest.Fields())
 	step := agent.Sign(action.SessionTransition, data, results[0].Receipt.Public(0).Head)
-	results, err = v.Running().Submit(v.t.Context(), [][]byte{attachment.Join(step.Canonical(), []attachment.Attachment{beside})})
+	results, err = v.Running().Submit(v.t.Context(), [][]byte{attachment.Join(step.Canonical(), []attachment.Attachment{attached})})
 	if err != nil || !results[0].Receipt.HasEntry {
 		v.t.Fatalf("a step with a text: got %+v, %v; want an entry", results, err)
 	}
 }
 
-func (v voter) lateDays(waitsFor string) float64 {
+func (v voter) lateDaysMetric(waitsFor string) float64 {
 	families, err := v.Running().Metrics().(prometheus.Gatherer).Gather()
 	v.must(err)
 	for _, family := range families {
@@ -147,18 +147,18 @@ func (v voter) lateDays(waitsFor string) float64 {
 	return -1
 }
 
-func TestNothingUnarchivedIsDeleted(t *testing.T) {
+func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
-	v := startVoter(t, keeps(2, archive))
-	v.pass(tile)
+	v := startVoter(t, withRetention(2, archive))
+	v.advanceDays(tileWidth)
 	v.backUp(archive)
-	v.pass(tile, tile)
-	v.step("only the voter has this")
-	v.pass(tile, 1, 1, 1, 1)
+	v.advanceDays(tileWidth, tileWidth)
+	v.submitCallWithAttachment("only the voter has this")
+	v.advanceDays(tileWidth, 1, 1, 1, 1)
 
-	v.expect("the backup has stopped", tile, wire.WaitsForArchive)
+	v.pruneAndExpect("the backup has stopped", tileWidth, wire.WaitsForArchive)
 	v.expectProblem("Pruning is 3 days overdue")
-	if got := v.lateDays(wire.WaitsForArchive); got != 3 {
+	if got := v.lateDaysMetric(wire.WaitsForArchive); got != 3 {
 		t.Errorf("the metric says %v days late, want 3", got)
 	}
 
@@ -167,7 +167,7 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	v.must(os.CopyFS(away, os.DirFS(archive)))
 	v.backUp(away)
 	v.must(os.RemoveAll(archive))
-	v.expect("the archive is unmounted", tile, wire.WaitsForArchive)
+	v.pruneAndExpect("the archive is unmounted", tileWidth, wire.WaitsForArchive)
 
 	third := filepath.Join("tile", "entries", "002")
 	intact, err := os.ReadFile(filepath.Join(away, third))
@@ -175,32 +175,32 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	v.must(os.WriteFile(filepath.Join(away, third), intact[:len(intact)/2], 0o600))
 	v.must(os.Rename(filepath.Join(away, "attachments"), archive+".texts"))
 	v.must(os.Rename(away, archive))
-	v.expect("a tile is damaged", 2*tile, wire.WaitsForArchive)
+	v.pruneAndExpect("a tile is damaged", 2*tileWidth, wire.WaitsForArchive)
 
 	v.must(os.WriteFile(filepath.Join(archive, third), intact, 0o600))
-	v.expect("a text is missing", 3*tile, wire.WaitsForArchive)
+	v.pruneAndExpect("a text is missing", 3*tileWidth, wire.WaitsForArchive)
 
 	v.must(os.Rename(archive+".texts", filepath.Join(archive, "attachments")))
-	v.expect("the archive is repaired", 4*tile, "")
-	if got := v.lateDays(wire.WaitsForArchive); got != 0 {
+	v.pruneAndExpect("the archive is repaired", 4*tileWidth, "")
+	if got := v.lateDaysMetric(wire.WaitsForArchive); got != 0 {
 		t.Errorf("after the repair, the metric says %v days late, want 0", got)
 	}
 }
 
-func TestAMissingArchiveShowsBeforeEntriesAreDue(t *testing.T) {
+func TestRetention_ReportsMissingArchiveEarly(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
-	v := startVoter(t, keeps(90, archive))
-	v.pass(1)
-	v.expect("without a backup", 0, wire.WaitsForArchive)
+	v := startVoter(t, withRetention(90, archive))
+	v.advanceDays(1)
+	v.pruneAndExpect("without a backup", 0, wire.WaitsForArchive)
 	v.expectProblem("Pruning is blocked")
 
 	v.backUp(archive)
-	v.expect("after the first backup", 0, "")
+	v.pruneAndExpect("after the first backup", 0, "")
 }
 
-func TestStatusKnowsTheDaysBeforeTheFirstRound(t *testing.T) {
+func TestRetention_ReportsPeriodBeforeFirstRound(t *testing.T) {
 	check.E2E(t)
-	n, err := nodetest.StartWith(t.Context(), nodetest.Options{Configure: keeps(2, retention.NoArchive)})
+	n, err := nodetest.StartWith(t.Context(), nodetest.Options{Configure: withRetention(2, retention.NoArchive)})
 	v := voter{n, t}
 	v.must(err)
 	t.Cleanup(func() { v.must(n.Stop()) })
@@ -211,14 +211,14 @@ func TestStatusKnowsTheDaysBeforeTheFirstRound(t *testing.T) {
 	}
 }
 
-func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
-	const old = 10 * tile
+func TestRetention_FreesSpaceOnIdleVoter(t *testing.T) {
+	const old = 10 * tileWidth
 	v := startVoter(t, nil)
-	v.pass(old, 1, 1, 1, 1)
-	v.expect("without --keep", 0, "")
+	v.advanceDays(old, 1, 1, 1, 1)
+	v.pruneAndExpect("without --keep", 0, "")
 	v.must(v.Down())
 
-	v.Configure = keeps(2, "")
+	v.Configure = withRetention(2, "")
 	check.ErrorIs(t, v.Up(t.Context()), retention.ErrNeedsArchive)
 
 	// Packing shrinks the store too, so look for the files with which the series begin.
@@ -230,7 +230,7 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 		return count
 	}
 
-	v.Configure = keeps(2, retention.NoArchive)
+	v.Configure = withRetention(2, retention.NoArchive)
 	before := oldestFiles()
 	v.must(v.Up(t.Context()))
 	check.Eventually(t, check.Patience, "the node prunes by itself, and removes files", func() bool {
@@ -238,16 +238,16 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 	})
 }
 
-func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
+func TestRetention_DeletesSetAsideCopyOfLiveLedger(t *testing.T) {
 	v := startVoter(t, nil)
-	v.pass(1)
+	v.advanceDays(1)
 	v.must(v.Down())
 
 	aside := filepath.Join(v.DataDir(), datadir.DirSetAside)
 	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.DataDir(), datadir.DirState))))
 	v.must(os.Mkdir(filepath.Join(aside, "a@damaged"), 0o700))
 	v.must(v.Up(t.Context()))
-	v.pass(1)
+	v.advanceDays(1)
 
 	left, err := os.ReadDir(aside)
 	if err != nil || len(left) != 1 || left[0].Name() != "a@damaged" {
@@ -255,39 +255,39 @@ func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
 	}
 }
 
-func TestAYearAheadExpiresOneDay(t *testing.T) {
+func TestRetention_CountsClockJumpAsOneDay(t *testing.T) {
 	const year = 365 * nodetest.Day
-	v := startVoter(t, keeps(4, retention.NoArchive))
-	v.pass(tile, tile, 1, 1, 1)
-	v.expect("four days and today", 0, "")
+	v := startVoter(t, withRetention(4, retention.NoArchive))
+	v.advanceDays(tileWidth, tileWidth, 1, 1, 1)
+	v.pruneAndExpect("four days and today", 0, "")
 
 	v.Clock.Advance(year)
-	v.pass(tile)
-	v.expect("a year ahead", tile, "")
+	v.advanceDays(tileWidth)
+	v.pruneAndExpect("a year ahead", tileWidth, "")
 
 	// Log time now runs at half speed.
 	v.Clock.Advance(-year)
 	for range 8 {
 		v.Clock.Advance(nodetest.Day)
-		v.pass(1)
+		v.advanceDays(1)
 	}
-	v.expect("the clock is right again", 2*tile, wire.WaitsForHorizon)
+	v.pruneAndExpect("the clock is right again", 2*tileWidth, wire.WaitsForHorizon)
 	v.expectProblem("The pruning horizon is paused")
 }
 
-func TestPruningWaitsForTheParent(t *testing.T) {
+func TestRetention_WaitsForParentAnchor(t *testing.T) {
 	parent := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(parent.Close)
 	v := startVoter(t, func(cfg *node.Config) {
-		keeps(2, retention.NoArchive)(cfg)
+		withRetention(2, retention.NoArchive)(cfg)
 		cfg.Parent = anchor.Parent{URLs: []string{parent.URL}, Interval: anchor.IntervalDefault}
 	})
 
-	v.pass(tile, 1, 1, 1, 1)
-	v.expect("nothing is anchored", 0, wire.WaitsForParent)
+	v.advanceDays(tileWidth, 1, 1, 1, 1)
+	v.pruneAndExpect("nothing is anchored", 0, wire.WaitsForParent)
 }
 
-func TestPruningWaitsForTheExport(t *testing.T) {
+func TestRetention_WaitsForExport(t *testing.T) {
 	var works atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if !works.Load() {
@@ -296,22 +296,22 @@ func TestPruningWaitsForTheExport(t *testing.T) {
 	}))
 	t.Cleanup(receiver.Close)
 	v := startVoter(t, func(cfg *node.Config) {
-		keeps(2, retention.NoArchive)(cfg)
+		withRetention(2, retention.NoArchive)(cfg)
 		cfg.Logs.URL = receiver.URL
 	})
 
-	v.pass(1)
-	v.step("the receiver lacks this")
-	v.pass(tile, 1, 1, 1, 1)
-	v.expect("the receiver fails", 0, wire.WaitsForExport)
+	v.advanceDays(1)
+	v.submitCallWithAttachment("the receiver lacks this")
+	v.advanceDays(tileWidth, 1, 1, 1, 1)
+	v.pruneAndExpect("the receiver fails", 0, wire.WaitsForExport)
 
 	works.Store(true)
 	check.Eventually(t, check.Patience, "pruning continues", func() bool {
-		return v.Running().Prune(t.Context()).WaitsFor == "" && v.status().Ledger.First == tile
+		return v.Running().Prune(t.Context()).WaitsFor == "" && v.status().Ledger.First == tileWidth
 	})
 }
 
-func TestKeepCoversMirrors(t *testing.T) {
+func TestRetention_PrunesMirrors(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
@@ -321,7 +321,7 @@ func TestKeepCoversMirrors(t *testing.T) {
 	start := func(region string, keep retention.Keep, join ...string) *node.Node {
 		cfg := node.Config{DataDir: fed.DataDir(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
 		cfg.Raft.SealInterval = 20 * time.Millisecond
-		keeps(keep, retention.NoArchive)(&cfg)
+		withRetention(keep, retention.NoArchive)(&cfg)
 		n, err := node.Start(t.Context(), cfg)
 		must(err)
 		t.Cleanup(func() { must(n.Close()) })
@@ -340,7 +340,7 @@ func TestKeepCoversMirrors(t *testing.T) {
 		return err
 	}
 
-	for day, count := range []int{tile, 1, 1, 1, 1} {
+	for day, count := range []int{tileWidth, 1, 1, 1, 1} {
 		clock.Advance(nodetest.Day)
 		agent.NowMillis = clock.Wall().UnixMilli()
 		proofs := make([][]byte, count)
@@ -354,13 +354,13 @@ func TestKeepCoversMirrors(t *testing.T) {
 			return err == nil
 		})
 		check.Eventually(t, check.Patience, "the mirror has their certificate", func() bool {
-			return other.ReadMirror("a", readMirror) == nil && certified > int64(tile+day)
+			return other.ReadMirror("a", readMirror) == nil && certified > int64(tileWidth+day)
 		})
 		other.Prune(t.Context())
 	}
 
-	if err := other.ReadMirror("a", readMirror); err != nil || first != tile {
-		t.Errorf("after five days, the mirror begins at %d (%v), want %d", first, err, tile)
+	if err := other.ReadMirror("a", readMirror); err != nil || first != tileWidth {
+		t.Errorf("after five days, the mirror begins at %d (%v), want %d", first, err, tileWidth)
 	}
 }
 
@@ -381,46 +381,46 @@ func (v voter) usedBytes(name string) (size int64) {
 }
 
 // The region is too quiet for Raft to cut its log by itself.
-func TestPruningShrinksTheWholeDataDirectory(t *testing.T) {
+func TestRetention_ShrinksRaftLogAndAttachments(t *testing.T) {
 	const segmentBytes = 8 << 20 // of Raft's log, which reserves a whole one
-	v := startVoter(t, keeps(2, retention.NoArchive))
-	v.step("the first day's text")
-	v.pass(64*tile, 1)
+	v := startVoter(t, withRetention(2, retention.NoArchive))
+	v.submitCallWithAttachment("the first day's text")
+	v.advanceDays(64*tileWidth, 1)
 	before := map[string]int64{}
 	for _, name := range []string{".", datadir.DirRaft, datadir.DirState, "attachments"} {
 		before[name] = v.usedBytes(name)
 	}
 
-	v.pass(1, 1, 1, 1)
+	v.advanceDays(1, 1, 1, 1)
 	for name, size := range before {
 		t.Logf("%s: from %d to %d KiB", name, size>>10, v.usedBytes(name)>>10)
 	}
-	if first := v.status().Ledger.First; first != 64*tile {
-		t.Fatalf("the first entry is %d, want %d", first, 64*tile)
+	if first := v.status().Ledger.First; first != 64*tileWidth {
+		t.Fatalf("the first entry is %d, want %d", first, 64*tileWidth)
 	}
 	if log := v.usedBytes(datadir.DirRaft); before[datadir.DirRaft] < 2*segmentBytes || log > segmentBytes+1<<20 {
 		t.Errorf("Raft's log went from %d to %d bytes, want from several segments to one", before[datadir.DirRaft], log)
 	}
-	if texts := v.usedBytes("attachments"); texts >= before["attachments"] {
-		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["attachments"], texts)
+	if attachments := v.usedBytes("attachments"); attachments >= before["attachments"] {
+		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["attachments"], attachments)
 	}
 }
 
 // The archive is unmounted, and a backup begins in its mount point.
-func TestAnArchiveThatBeginsAtASnapshotIsReported(t *testing.T) {
+func TestRetention_ReportsArchiveStartingAtSnapshot(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
-	v := startVoter(t, keeps(2, archive))
-	v.pass(tile, 1, 1, 1, 1)
+	v := startVoter(t, withRetention(2, archive))
+	v.advanceDays(tileWidth, 1, 1, 1, 1)
 	v.backUp(archive)
-	v.expect("with the whole archive", tile, "")
+	v.pruneAndExpect("with the whole archive", tileWidth, "")
 
 	v.must(os.Rename(archive, archive+".unmounted"))
 	v.backUp(archive)
-	v.expect("with the new archive", tile, "")
+	v.pruneAndExpect("with the new archive", tileWidth, "")
 	v.expectProblem("The archive of a-1 is missing the entries before 256")
 
 	v.must(errors.Join(os.RemoveAll(archive), os.Rename(archive+".unmounted", archive)))
-	v.expect("with the whole archive again", tile, "")
+	v.pruneAndExpect("with the whole archive again", tileWidth, "")
 	if first := v.status().Retention.ArchiveFirst; first != 0 {
 		t.Errorf("the whole archive is said to begin at entry %d", first)
 	}

@@ -25,13 +25,13 @@ func TestParseKeep(t *testing.T) {
 	}
 }
 
-type cutRecorder struct {
+type pruneRecorder struct {
 	fsm.ViewOpener
-	cuts []int64
+	prunedAt []int64
 }
 
-func (r *cutRecorder) Prune(_ context.Context, first int64) error {
-	r.cuts = append(r.cuts, first)
+func (r *pruneRecorder) Prune(_ context.Context, first int64) error {
+	r.prunedAt = append(r.prunedAt, first)
 	return nil
 }
 
@@ -44,20 +44,20 @@ func holdAt(name string, end int64) Hold {
 	}}
 }
 
-func TestTheSlowestHoldDecides(t *testing.T) {
-	state := new(cutRecorder)
+func TestPruner_StopsAtSlowestHold(t *testing.T) {
+	state := new(pruneRecorder)
 	own := &Ledger{State: state, Holds: []Hold{
 		holdAt("a", stepEntries+900), holdAt("b", stepEntries+300), holdAt("c", stepEntries+600),
 	}}
 
 	_, waitsFor, why := new(Pruner).advance(t.Context(), own, 0, 3*stepEntries, 3*stepEntries)
 	want := []int64{stepEntries, stepEntries + 256}
-	if !slices.Equal(state.cuts, want) || waitsFor != "b" || why == nil {
-		t.Errorf("cut at %v and waits for %q (%v), want %v and b", state.cuts, waitsFor, why, want)
+	if !slices.Equal(state.prunedAt, want) || waitsFor != "b" || why == nil {
+		t.Errorf("cut at %v and waits for %q (%v), want %v and b", state.prunedAt, waitsFor, why, want)
 	}
 }
 
-func TestAnOldSnapshotIsReported(t *testing.T) {
+func TestCalendar_ReportsStaleSnapshot(t *testing.T) {
 	days := calendar{starts: []int64{6000, 5000, 4000, 3000, 2000, 1000, 0}, keep: 2, history: 2}
 	for size, late := range map[int64]int{6001: 0, 5001: 0, 4001: 2, 3001: 3} {
 		var newest snapshot.Info
@@ -69,7 +69,7 @@ func TestAnOldSnapshotIsReported(t *testing.T) {
 	}
 }
 
-func TestAHungStepIsReported(t *testing.T) {
+func TestPruner_ReportsHungStep(t *testing.T) {
 	var pruner Pruner
 	pruner.noteStep(time.Now().Add(-2 * day))
 	if got := pruner.Progress(); got.WaitsFor != wire.WaitsForStore || got.LateDays != 2 {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFailedBootstrapLeavesNoKeys: the folder is as it was before, so the command can be repeated.
-func TestFailedBootstrapLeavesNoKeys(t *testing.T) {
+// TestFillNewDir_LeavesNoKeysOnFailure: the folder is as it was before, so the command can be repeated.
+func TestFillNewDir_LeavesNoKeysOnFailure(t *testing.T) {
 	errFull := errors.New("the disk is full")
 	for _, existed := range []bool{true, false} {
 		dir := t.TempDir()

@@ -24,19 +24,19 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
+func TestBootstrap_FirstLoginCreatesClosedFederation(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		first, owner := w.machine("acme/eu", nil).start(), w.admin()
-		line := first.line()
+		first, owner := w.newMachine("acme/eu", nil).start(), w.newAdmin()
+		code := first.awaitLoginCode()
 		if info, err := os.Stat(filepath.Join(first.Dir, datadir.FileFirstLogin)); err != nil || info.Mode() != 0o600 {
 			t.Errorf("the file with the line: %v, %v, want a private file", info, err)
 		}
 
-		w.must(owner.login(line))
-		w.must(owner.login(line))
-		owner.operator()
+		w.must(owner.login(code))
+		w.must(owner.login(code))
+		owner.connectAsOperator()
 
-		own, doc := owner.current()
+		own, doc := owner.currentLogin()
 		recovery, err := pci.LoadKey(RecoveryKeyFile(own))
 		w.must(err)
 		if doc.Constitution.Limits.OpenRegistration || !doc.Regions[0].IsRecoveryKey(recovery.Public()) {
@@ -54,25 +54,25 @@ func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
 
 		first.Name.Region = "us"
 		_, err = AwaitBootstrap(t.Context(), first.BootstrapConfig)
-		w.fails("--init with another name", err, "contains a node of acme/eu")
-		w.fails("a second acme", owner.login(w.machine("acme/us", nil).start().line()), "bizra invite region")
+		w.wantError("--init with another name", err, "contains a node of acme/eu")
+		w.wantError("a second acme", owner.login(w.newMachine("acme/us", nil).start().awaitLoginCode()), "bizra invite region")
 	})
 }
 
-func TestFirstLineLastsAnHour(t *testing.T) {
+func TestBootstrap_LoginCodeExpiresAfterOneHour(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		first, owner := w.machine("acme/eu", nil).start(), w.admin()
-		old := first.line()
+		first, owner := w.newMachine("acme/eu", nil).start(), w.newAdmin()
+		old := first.awaitLoginCode()
 
 		<-time.After(59 * time.Minute)
 		first.stop()
-		if again := first.start().line(); again.String() != old.String() {
+		if again := first.start().awaitLoginCode(); again.String() != old.String() {
 			t.Error("a restart within the hour has changed the line")
 		}
 
-		first.line()
-		w.fails("a login after an hour", owner.login(old), "has expired")
-		owner.checkEmpty()
+		first.awaitLoginCode()
+		w.wantError("a login after an hour", owner.login(old), "has expired")
+		owner.wantNoLogin()
 
 		fresh, err := connect.ReadInvitation(filepath.Join(first.Dir, datadir.FileFirstLogin))
 		w.must(err)
@@ -80,19 +80,19 @@ func TestFirstLineLastsAnHour(t *testing.T) {
 	})
 }
 
-func TestFoundingFailsAtEachWrite(t *testing.T) {
+func TestBootstrap_ResumesAfterEachFailedWrite(t *testing.T) {
 	for _, file := range []string{
 		datadir.FileBootstrapProgress, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument, datadir.FileBootstrap, datadir.FileNode,
 	} {
 		t.Run(file, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				first, owner := w.machine("acme/eu", nil).start(), w.admin()
-				line := first.line()
+				first, owner := w.newMachine("acme/eu", nil).start(), w.newAdmin()
+				code := first.awaitLoginCode()
 
 				// A folder in the place of its temporary file makes the write fail.
 				temporary := filepath.Join(first.Dir, file+".new")
 				w.must(os.MkdirAll(filepath.Join(temporary, "obstacle"), 0o700))
-				w.fails("the login", owner.login(line), "did not finish setup")
+				w.wantError("the login", owner.login(code), "did not finish setup")
 				first.stop()
 				_, err := datadir.Open(first.Dir)
 				check.ErrorIs(t, err, datadir.ErrNotDataDir)
@@ -102,30 +102,30 @@ func TestFoundingFailsAtEachWrite(t *testing.T) {
 				<-time.After(2 * lineLifetime)
 				first.start()
 				if file == datadir.FileBootstrapProgress {
-					line = first.line()
+					code = first.awaitLoginCode()
 				}
 
-				w.must(owner.login(line))
-				owner.operator()
+				w.must(owner.login(code))
+				owner.connectAsOperator()
 			})
 		})
 	}
 }
 
-func TestWipedServerWaitsAsAStranger(t *testing.T) {
+func TestBootstrap_WipedServerReusesNoKeys(t *testing.T) {
 	for name, kept := range map[string][]string{"nothing is left": nil, "its node key is left": {datadir.FileNodeKey}} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				first, owner, other := w.machine("acme/eu", nil).start(), w.admin(), w.admin()
-				w.must(owner.login(first.line()))
+				first, owner, other := w.newMachine("acme/eu", nil).start(), w.newAdmin(), w.newAdmin()
+				w.must(owner.login(first.awaitLoginCode()))
 				first.wipe(kept...)
 
-				line := first.start().line()
-				w.fails("the owner's login", owner.login(line), "bizra invite voter --replace eu-1")
-				w.must(other.login(line))
+				code := first.start().awaitLoginCode()
+				w.wantError("the owner's login", owner.login(code), "bizra invite voter --replace eu-1")
+				w.must(other.login(code))
 
-				_, before := owner.current()
-				_, after := other.current()
+				_, before := owner.currentLogin()
+				_, after := other.currentLogin()
 				was := before.Regions[0]
 				for _, key := range append(was.Keys(), was.Voters[0].NodeKey) {
 					if strings.Contains(string(after.Canonical()), key.String()) {
@@ -148,22 +148,22 @@ func (m *machine) wipe(kept ...string) {
 	}
 }
 
-func TestKeysOfAHalfWipedServerFoundNothing(t *testing.T) {
+func TestBootstrap_RejectsPartlyWipedDataDir(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		first := w.machine("acme/eu", nil).start()
-		w.must(w.admin().login(first.line()))
+		first := w.newMachine("acme/eu", nil).start()
+		w.must(w.newAdmin().login(first.awaitLoginCode()))
 		first.wipe(datadir.FileNodeKey, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument)
 		check.ErrorIs(t, receive(w, "the end of the server", first.start().result), datadir.ErrNotDataDir)
 	})
 }
 
-func TestThiefOfTheFirstLine(t *testing.T) {
+func TestBootstrap_LoginCodeWorksOnlyOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		line := w.machine("acme/eu", nil).start().line()
+		code := w.newMachine("acme/eu", nil).start().awaitLoginCode()
 		racers := map[*admin]job{}
 		for range 4 {
-			racer := w.admin()
-			racers[racer] = racer.begin(line)
+			racer := w.newAdmin()
+			racers[racer] = racer.startLogin(code)
 		}
 
 		winners := 0
@@ -171,22 +171,22 @@ func TestThiefOfTheFirstLine(t *testing.T) {
 			if err := receive(w, "a login", login.result); err == nil {
 				winners++
 			} else {
-				w.fails("a login that lost", err, "this login code has already been used")
-				racer.checkEmpty()
+				w.wantError("a login that lost", err, "this login code has already been used")
+				racer.wantNoLogin()
 			}
 		}
 		if winners != 1 {
 			t.Errorf("%d logins have founded the region, want 1", winners)
 		}
 
-		late := w.admin()
-		w.fails("a late login", late.login(line), "this login code has already been used")
-		late.checkEmpty()
+		late := w.newAdmin()
+		w.wantError("a late login", late.login(code), "this login code has already been used")
+		late.wantNoLogin()
 	})
 }
 
 // This test needs real hosts: in memory, nobody can answer at another's address.
-func TestFalseServerGetsNoSecret(t *testing.T) {
+func TestBootstrapper_SendsNoSecretToImpostor(t *testing.T) {
 	check.E2E(t)
 
 	impostor, err := p2p.NewHost(p2p.Config{Key: newTestKey(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
@@ -202,9 +202,9 @@ func TestFalseServerGetsNoSecret(t *testing.T) {
 	defer p2p.Serve(impostor, p2p.NewAccess(p2p.AccessConfig{}), p2p.ProtocolBootstrap, p2p.Limits{}, steal).Close()
 
 	address := fmt.Sprintf("%s/p2p/%v", impostor.Addrs()[0], p2p.PeerID(newTestKey().Public()))
-	founder := Bootstrapper{Invitation: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
-	founder.Store = login.Store(t.TempDir())
-	if _, err := founder.Login(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot reach the server") {
+	bootstrapper := Bootstrapper{Invitation: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
+	bootstrapper.Store = login.Store(t.TempDir())
+	if _, err := bootstrapper.Login(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot reach the server") {
 		t.Errorf("a login at a false server: %v, want that it cannot reach the true one", err)
 	}
 }
@@ -220,7 +220,7 @@ func validRequest(tb testing.TB, login federation.Key) request {
 	}}
 }
 
-func TestLoginRefusesAnotherDocument(t *testing.T) {
+func TestBootstrapper_RejectsAlteredDocument(t *testing.T) {
 	thief := federation.Key{9}
 	for name, change := range map[string]func(*federation.Document, *federation.Region){
 		"nothing":      func(*federation.Document, *federation.Region) {},
@@ -231,10 +231,10 @@ func TestLoginRefusesAnotherDocument(t *testing.T) {
 		"name":         func(d *federation.Document, _ *federation.Region) { d.Name = "other" },
 		"rules":        func(d *federation.Document, _ *federation.Region) { d.Constitution.Limits.OpenRegistration = true },
 	} {
-		founder := Bootstrapper{Invitation: &connect.Invitation{Federation: "acme", Region: "eu"}, serverKey: federation.Key{6}}
+		bootstrapper := Bootstrapper{Invitation: &connect.Invitation{Federation: "acme", Region: "eu"}, serverKey: federation.Key{6}}
 		req := validRequest(t, federation.Key{1})
 		keys := keyringOf(req.Consents, federation.Key{4}, federation.Key{5})
-		doc, err := firstDocument("acme", req.Constitution, keys.region("eu", founder.serverKey, nil))
+		doc, err := firstDocument("acme", req.Constitution, keys.region("eu", bootstrapper.serverKey, nil))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -242,18 +242,18 @@ func TestLoginRefusesAnotherDocument(t *testing.T) {
 
 		for _, joins := range []bool{false, true} {
 			valid := name == "nothing" || (joins && name == "rules")
-			if err := founder.checkDocument(doc, &sent{Request: req, Joins: joins}); (err == nil) != valid {
+			if err := bootstrapper.checkDocument(doc, &sent{Request: req, Joins: joins}); (err == nil) != valid {
 				t.Errorf("the server changes %s, joins = %v: got %v, want valid = %v", name, joins, err, valid)
 			}
 		}
 	}
 }
 
-func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
+func TestBootstrap_InvalidRequestsDoNotConsumeLoginCode(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		line, key := w.machine("acme/eu", nil).start().line(), newTestKey()
-		server, err := p2p.ParseAddress(line.Addresses[0])
-		caller := w.host(key)
+		code, key := w.newMachine("acme/eu", nil).start().awaitLoginCode(), newTestKey()
+		server, err := p2p.ParseAddress(code.Addresses[0])
+		caller := w.newHost(key)
 		w.must(errors.Join(err, p2p.Connect(t.Context(), caller, server)))
 		call := func(req *request) error {
 			return p2p.Call(t.Context(), caller, server.ID, p2p.ProtocolBootstrap, req, &response{})
@@ -268,7 +268,7 @@ func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
 			"too many bytes":  func(r *request) { *r = request{Secret: r.Secret, Constitution: make([]byte, requestBytesMax)} },
 		} {
 			req := validRequest(t, key.Public())
-			req.Secret = line.Secret
+			req.Secret = code.Secret
 			spoil(&req)
 			if call(&req) == nil {
 				t.Errorf("a request with %s was answered, want an error", name)
@@ -286,7 +286,7 @@ func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
 		}
 
 		<-time.After(time.Second)
-		w.must(w.admin().login(line))
+		w.must(w.newAdmin().login(code))
 	})
 }
 

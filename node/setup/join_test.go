@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-func TestInDefaultHome(t *testing.T) {
+func TestInDefaultDataDir_SkipsDirectoriesInUse(t *testing.T) {
 	address := "/ip4/127.0.0.1/tcp/1/p2p/" + p2p.PeerID(fsmtest.Key("peer").Public()).String()
 	for _, running := range []int{0, 1, localDirsMax - 1, localDirsMax} {
 		tried := map[string]bool{}
@@ -28,7 +28,7 @@ func TestInDefaultHome(t *testing.T) {
 }
 
 // The directory must not depend on the address, or a node would become a stranger when its region moves.
-func TestANodeOfAnotherMachineUsesTheServersDirectory(t *testing.T) {
+func TestInDefaultDataDir_UsesOneDirectoryForRemoteRegion(t *testing.T) {
 	for _, place := range []string{"/ip4/192.0.2.1/tcp/1", "/dns4/eu.example.org/tcp/4420"} {
 		cfg := JoinConfig{Addresses: []string{place + "/p2p/" + p2p.PeerID(fsmtest.Key(place).Public()).String()}}
 		var tried []string
@@ -42,7 +42,7 @@ func TestANodeOfAnotherMachineUsesTheServersDirectory(t *testing.T) {
 	}
 }
 
-func TestAFolderWithOtherFilesIsLeftAlone(t *testing.T) {
+func TestJoin_RejectsDirectoryWithOtherFiles(t *testing.T) {
 	for _, name := range []string{"notes.txt", datadir.FileDocument, datadir.DirRaft} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("x"), 0o600); err != nil {

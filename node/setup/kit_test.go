@@ -73,8 +73,8 @@ func (w *world) must(err error) {
 	}
 }
 
-// fails checks the text of an error.
-func (w *world) fails(what string, err error, want string) {
+// wantError checks the text of an error.
+func (w *world) wantError(what string, err error, want string) {
 	w.t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
 		w.t.Fatalf("%s: got %v, want an error with %q", what, err, want)
@@ -91,7 +91,7 @@ func receive[T any](w *world, what string, from <-chan T) (value T) {
 	return value
 }
 
-func (w *world) host(key *pci.PrivateKey) host.Host {
+func (w *world) newHost(key *pci.PrivateKey) host.Host {
 	h, err := w.NewHost(p2p.Config{Key: key})
 	w.must(err)
 	w.t.Cleanup(func() { _ = h.Close() })
@@ -106,7 +106,7 @@ type job struct {
 	stop   func()
 }
 
-func (w *world) run(do func(context.Context) error) job {
+func (w *world) startJob(do func(context.Context) error) job {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	j := job{result: make(chan error, 1), stop: func() { cancel(); running.Wait() }}
@@ -124,7 +124,7 @@ type machine struct {
 	notices chan BootstrapNotice
 }
 
-func (w *world) machine(name string, invited *connect.Invitation) *machine {
+func (w *world) newMachine(name string, invited *connect.Invitation) *machine {
 	parsed, err := ParseName(name)
 	w.must(err)
 	cfg := BootstrapConfig{Name: parsed, Invitation: invited, NewHost: w.NewHost, Log: slog.New(slog.DiscardHandler)}
@@ -135,7 +135,7 @@ func (w *world) machine(name string, invited *connect.Invitation) *machine {
 func (m *machine) start() *machine {
 	m.notices = make(chan BootstrapNotice, 16)
 	m.Notify = func(n BootstrapNotice) { m.notices <- n }
-	m.job = m.w.run(func(ctx context.Context) error {
+	m.job = m.w.startJob(func(ctx context.Context) error {
 		if _, err := AwaitBootstrap(ctx, m.BootstrapConfig); err != nil {
 			return err
 		}
@@ -155,11 +155,11 @@ func (m *machine) start() *machine {
 	return m
 }
 
-func (m *machine) line() *connect.Invitation {
+func (m *machine) awaitLoginCode() *connect.Invitation {
 	m.w.t.Helper()
-	line, err := connect.ParseInvitation(receive(m.w, "a line", m.notices).Invitation)
+	code, err := connect.ParseInvitation(receive(m.w, "a line", m.notices).Invitation)
 	m.w.must(err)
-	return line
+	return code
 }
 
 // admin is the machine of an operator. Its operator key has no passphrase, because that takes long to check.
@@ -170,15 +170,15 @@ type admin struct {
 	fingerprints chan string
 }
 
-func (w *world) admin() *admin {
+func (w *world) newAdmin() *admin {
 	a := &admin{w, login.Store(w.t.TempDir()), filepath.Join(w.t.TempDir(), "key"), make(chan string, 16)}
 	w.must(newTestKey().Save(a.keyFile))
 	return a
 }
 
-func (a *admin) begin(line *connect.Invitation) job {
-	founder := &Bootstrapper{
-		Invitation: line,
+func (a *admin) startLogin(code *connect.Invitation) job {
+	bootstrapper := &Bootstrapper{
+		Invitation: code,
 		Store:      a.store,
 		NewHost:    a.w.NewHost,
 		OnWait:     func(fingerprint, _ string) { a.fingerprints <- fingerprint },
@@ -187,25 +187,25 @@ func (a *admin) begin(line *connect.Invitation) job {
 			return a.store.Begin(req)
 		},
 	}
-	return a.w.run(func(ctx context.Context) error {
-		_, err := founder.Login(ctx)
+	return a.w.startJob(func(ctx context.Context) error {
+		_, err := bootstrapper.Login(ctx)
 		return err
 	})
 }
 
-func (a *admin) login(line *connect.Invitation) error {
+func (a *admin) login(code *connect.Invitation) error {
 	a.w.t.Helper()
-	return receive(a.w, "a login", a.begin(line).result)
+	return receive(a.w, "a login", a.startLogin(code).result)
 }
 
-func (a *admin) checkEmpty() {
+func (a *admin) wantNoLogin() {
 	a.w.t.Helper()
 	if left, _ := os.ReadDir(string(a.store)); len(left) > 0 {
 		a.w.t.Errorf("a failed login has left %v, want nothing", left)
 	}
 }
 
-func (a *admin) current() (*login.Context, *federation.Document) {
+func (a *admin) currentLogin() (*login.Context, *federation.Document) {
 	a.w.t.Helper()
 	own, err := a.store.Open(a.store.Current())
 	a.w.must(err)
@@ -214,15 +214,15 @@ func (a *admin) current() (*login.Context, *federation.Document) {
 	return own, doc
 }
 
-// operator connects with the login key, and waits until the region answers.
-func (a *admin) operator() *operate.Operator {
+// connectAsOperator connects with the login key, and waits until the region answers.
+func (a *admin) connectAsOperator() *operate.Operator {
 	a.w.t.Helper()
-	own, _ := a.current()
+	own, _ := a.currentLogin()
 	profile, err1 := own.Profile()
 	key, err2 := own.OperatorKey(nil)
 	a.w.must(cmp.Or(err1, err2))
 
-	conn, err := profile.Connect(connect.Options{Host: a.w.host(profile.Key)})
+	conn, err := profile.Connect(connect.Options{Host: a.w.newHost(profile.Key)})
 	a.w.must(err)
 	a.w.t.Cleanup(func() { a.w.must(conn.Close()) })
 
@@ -236,22 +236,22 @@ func (a *admin) operator() *operate.Operator {
 	return &operate.Operator{Client: c, Key: key}
 }
 
-// federation founds acme/eu, and returns its operator and an invitation for some regions.
-func (w *world) federation(uses int64) (*operate.Operator, *connect.Invitation) {
-	first := w.admin()
-	w.must(first.login(w.machine("acme/eu", nil).start().line()))
-	own, doc := first.current()
+// bootstrapFederation founds acme/eu, and returns its operator and an invitation for some regions.
+func (w *world) bootstrapFederation(uses int64) (*operate.Operator, *connect.Invitation) {
+	first := w.newAdmin()
+	w.must(first.login(w.newMachine("acme/eu", nil).start().awaitLoginCode()))
+	own, doc := first.currentLogin()
 	profile, err := own.Profile()
 	w.must(err)
 
-	line := &connect.Invitation{
+	invitation := &connect.Invitation{
 		Role: grant.Region, Federation: "acme", Region: "eu", Secret: newSeed(),
 		Addresses: profile.Addresses, Document: doc.Digest(),
 	}
 
-	operator := first.operator()
-	invite := grant.Invite{Role: grant.Region, Key: line.Key().Public(), Max: uses, ValidMillis: 60_000}
+	operator := first.connectAsOperator()
+	invite := grant.Invite{Role: grant.Region, Key: invitation.Key().Public(), Max: uses, ValidMillis: 60_000}
 	_, err = operator.Invite(w.t.Context(), invite)
 	w.must(err)
-	return operator, line
+	return operator, invitation
 }

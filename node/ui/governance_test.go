@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// regionSite starts a region, and serves its pages.
-func regionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nodetest.Node, *client.Client) {
+// newRegionSite starts a region, and serves its pages.
+func newRegionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nodetest.Node, *client.Client) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context(), change...)
 	if err != nil {
@@ -62,11 +62,11 @@ func expectWords(t *testing.T, text string, wants ...string) {
 	}
 }
 
-// TestHarmfulAgentGetsNoGoodRating: the averages include denied calls, and leave out what was not measured.
-func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
+// TestGovernancePage_DoesNotPresentScoresAsRating: the averages include denied calls, and leave out what was not measured.
+func TestGovernancePage_DoesNotPresentScoresAsRating(t *testing.T) {
 	check.E2E(t)
 
-	s, _, c := regionSite(t)
+	s, _, c := newRegionSite(t)
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 		}, func(context.Context) error { return nil })
 		return err
 	}
-	if err := do("go test", runs()); err != nil {
+	if err := do("go test", runEffect()); err != nil {
 		t.Fatal(err)
 	}
 	if do("rm -rf ~/Documents", effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}) == nil {
@@ -106,7 +106,7 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	}
 }
 
-func TestGovernanceCountsEachCallOnce(t *testing.T) {
+func TestGovernancePage_CountsEachCallOnce(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -143,7 +143,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	expectWords(t, text, "7 calls were denied , 1 was held for approval, and 23 were allowed", "Allowed 23 9 in the previous week",
 		"Requires approval 6 3 with approval", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A removed rule")
 	if daily := newSite(t, func(c *ui.Config) {
-		c.Calls = busyCalls{
+		c.Calls = overflowingCalls{
 			s.index,
 		}
 	}).get("/governance", http.StatusOK); daily != text {
@@ -155,7 +155,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	}
 }
 
-func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
+func TestCallsPage_HeadlineIgnoresModelCalls(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -176,10 +176,10 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 	expectWords(t, s.get("/calls?since=7d", http.StatusOK), "1 involved production")
 }
 
-// busyCalls has more counts in two days than fit in one answer.
-type busyCalls struct{ *callindex.Index }
+// overflowingCalls has more counts in two days than fit in one answer.
+type overflowingCalls struct{ *callindex.Index }
 
-func (b busyCalls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
+func (b overflowingCalls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	if until.Sub(since) > step {
 		return nil, callindex.ErrTooMany
 	}

@@ -19,14 +19,14 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// readable returns the text of a page without its tags.
-func readable(text string) string {
+// visibleText returns the text of a page without its tags.
+func visibleText(text string) string {
 	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(strings.ReplaceAll(text, "</b><", "</b> <"), ""))), " ")
 }
 
-// ledgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is
+// newLedgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is
 // accepted.
-func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
+func newLedgerSite(t *testing.T) (*site, *nodetest.Node) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
@@ -49,17 +49,17 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 		cfg.Calls = nil
 		cfg.Approvals = nil
 	})
-	if text := readable(s.get("/", http.StatusOK)); !strings.Contains(text, "No agent has made a call today") || !strings.Contains(text, "bizra dev --traffic") {
+	if text := visibleText(s.get("/", http.StatusOK)); !strings.Contains(text, "No agent has made a call today") || !strings.Contains(text, "bizra dev --traffic") {
 		t.Errorf("an empty ledger does not say what to run: %s", text)
 	}
 
-	a := &author{TB: t, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada", 0), region: c, session: "s1", refused: 2}
+	a := &sessionWriter{TB: t, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada", 0), region: c, session: "s1", wantDenied: 2}
 	wipe := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}
-	head := a.step("open", "", map[string]any{"region": "a"})
-	a.to(head, "computing", "tool", "Bash", "input", map[string]any{"command": "echo hi > notes.txt"}, "effects", []any{})
-	a.to(head, "computing", "tool", "wipe", "effects", []any{wipe.Fields()})
-	a.to(a.to(head, "computing", "tool", hostile, "meta", map[string]any{"description": hostile}), "validated")
-	a.send()
+	head := a.signStep("open", "", map[string]any{"region": "a"})
+	a.signTransition(head, "computing", "tool", "Bash", "input", map[string]any{"command": "echo hi > notes.txt"}, "effects", []any{})
+	a.signTransition(head, "computing", "tool", "wipe", "effects", []any{wipe.Fields()})
+	a.signTransition(a.signTransition(head, "computing", "tool", hostileText, "meta", map[string]any{"description": hostileText}), "validated")
+	a.submitSigned()
 
 	check.Eventually(t, check.Patience, "the index and a certificate cover the steps", func() bool {
 		ids, _ := rowsOf(s.get("/ledger", http.StatusOK))
@@ -68,10 +68,10 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 	return s, n
 }
 
-func TestLedger(t *testing.T) {
+func TestLedgerPage(t *testing.T) {
 	check.E2E(t)
 
-	s, n := ledgerSite(t)
+	s, n := newLedgerSite(t)
 	for path, want := range map[string][]string{
 		"/ledger?since=2h": {
 			"in the past 2 hours. 2 were denied or held.", "FATE 2 refused", "FATE: Fidelity is 0", "Would delete all data",
@@ -92,8 +92,8 @@ func TestLedger(t *testing.T) {
 	} {
 		text := s.get(path, http.StatusOK)
 		for _, w := range want {
-			if !strings.Contains(readable(text), w) {
-				t.Errorf("%s does not say %q: %s", path, w, readable(text))
+			if !strings.Contains(visibleText(text), w) {
+				t.Errorf("%s does not say %q: %s", path, w, visibleText(text))
 			}
 		}
 		if strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "<script>") {
@@ -102,7 +102,7 @@ func TestLedger(t *testing.T) {
 	}
 
 	if text := s.get("/ledger", http.StatusOK); strings.Contains(text, ">Attested<") || !strings.Contains(text, ">Committed<") {
-		t.Errorf("the entries of a region that is alone are not just committed: %s", readable(text))
+		t.Errorf("the entries of a region that is alone are not just committed: %s", visibleText(text))
 	}
 
 	for query, want := range map[string][]string{
@@ -122,11 +122,11 @@ func TestLedger(t *testing.T) {
 	if text := s.get("/calls/3", http.StatusOK); !strings.Contains(text, `href="/sessions/s1"`) {
 		t.Errorf("a call does not link to its session:\n%s", text)
 	}
-	if text := readable(s.get("/calls", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
+	if text := visibleText(s.get("/calls", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
 		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)
 	}
 	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "This entry was not found.") {
-		t.Errorf("a missing entry: %s", readable(text))
+		t.Errorf("a missing entry: %s", visibleText(text))
 	}
 
 	s.get("/ledger?gate=garden", http.StatusBadRequest)
@@ -140,12 +140,12 @@ func TestLedger(t *testing.T) {
 	}
 }
 
-// TestDenyIsSuggestedIfNothingUndoesACall checks which button of an approval is the primary one.
-func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
+// TestApprovalsPage_SuggestsDenyForIrreversibleCall checks which button of an approval is the primary one.
+func TestApprovalsPage_SuggestsDenyForIrreversibleCall(t *testing.T) {
 	check.E2E(t)
 
 	for lost, want := range map[bool]string{false: "once", true: "deny"} {
-		waiting := waitingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
+		waiting := newPendingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
 		text := newSite(t, func(c *ui.Config) {
 			c.Approvals = &fakeApprovals{
 				calls: []operate.PendingCall{waiting},

@@ -25,7 +25,7 @@ func TestMarketPage(t *testing.T) {
 
 	expectWords(t, newSite(t, nil).get("/market", http.StatusOK), "This region has no market", "bizra federation propose")
 
-	s, n, c := regionSite(t, func(d *federation.Document) {
+	s, n, c := newRegionSite(t, func(d *federation.Document) {
 		r := &market.Rules{Supply: 1_000_000 * market.Credit}
 		r.Capacity[market.GPU], r.UnitPrice[market.GPU] = 64, 2*market.Credit
 		d.Regions[0].Market = r
@@ -84,7 +84,7 @@ func TestMarketPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	const hour = 3_600_000
-	text = changedSite(t, n.URL, map[string]any{
+	text = newSiteWithResponses(t, n.URL, map[string]any{
 		"/v1/market/holders": wire.Holders{Holders: []wire.Holder{{Owner: "<script>", Declared: 100 * market.Credit, Taxed: m.LogTime - hour/2}}},
 		"/v1/network":        wire.Network{Samples: []wire.Sample{{Time: m.LogTime - hour, Gini: new(0.7)}}},
 		"/v1/market/epochs": wire.Epochs{Next: new(int64(2)), Epochs: []outcome.Epoch{
@@ -102,8 +102,8 @@ func TestMarketPage(t *testing.T) {
 	}
 }
 
-// changedSite serves the pages of a node whose answers to some paths are replaced.
-func changedSite(t *testing.T, node string, answers map[string]any) *site {
+// newSiteWithResponses serves the pages of a node whose answers to some paths are replaced.
+func newSiteWithResponses(t *testing.T, node string, responses map[string]any) *site {
 	t.Helper()
 	target, err := url.Parse(node)
 	if err != nil {
@@ -112,7 +112,7 @@ func changedSite(t *testing.T, node string, answers map[string]any) *site {
 
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(target))
-	for path, v := range answers {
+	for path, v := range responses {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", wire.MediaJSON)
 			if err := json.NewEncoder(w).Encode(v); err != nil {

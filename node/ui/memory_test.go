@@ -36,9 +36,9 @@ func (m agentMemories) Forget(ctx context.Context, id string) error {
 	return m.region.Forget(ctx, id, m.me)
 }
 
-type unforgettable struct{ agentMemories }
+type forgetDenied struct{ agentMemories }
 
-func (unforgettable) Forget(context.Context, string) error {
+func (forgetDenied) Forget(context.Context, string) error {
 	return errors.New("another owner stored it")
 }
 
@@ -61,7 +61,7 @@ func (s *site) post(path, from, search string, status int) string {
 func TestMemoryPage(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t)
+	a := newSessionWriter(t)
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestMemoryPage(t *testing.T) {
 	workstation.get(forget, http.StatusNotFound)
 	expectWords(t, node.get("/memory/"+id, http.StatusOK), "Postgres 17", "bizra memory forget "+id[:12])
 	expectWords(t, workstation.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everyone")
-	other := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, unforgettable{m} })
+	other := newSite(t, func(c *ui.Config) { c.Region, c.Memories = a.region, forgetDenied{m} })
 	expectWords(t, other.post(forget, "same-origin", "", http.StatusUnprocessableEntity), "Another owner stored it", "Postgres 17")
 	workstation.post(forget, "same-origin", "", http.StatusSeeOther)
 	for _, s := range []*site{workstation, node} {

@@ -14,22 +14,22 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// ask signs the steps of a model call, as a gateway does. They lead from the state active back to it.
-func (a *author) ask(on, tier, backend, model, end string, facts map[string]any) string {
+// signModelCall signs the steps of a model call, as a gateway does. They lead from the state active back to it.
+func (a *sessionWriter) signModelCall(on, tier, backend, model, end string, facts map[string]any) string {
 	meta := func(more map[string]any) map[string]any {
 		inference := map[string]any{"api": "chat", "model": model, "backend": backend, "tier": tier}
 		maps.Copy(inference, more)
 		return map[string]any{"description": "A call of a model.", "inference": inference}
 	}
-	on = a.to(on, "computing", "tool", "model", "input", map[string]any{"digest": "ab", "ref": "cd"}, "meta", meta(nil))
-	on = a.to(on, end, "meta", meta(facts), "spent", map[string]any{"tokens": 1000, "cost": 25_000})
-	return a.to(on, "active")
+	on = a.signTransition(on, "computing", "tool", "model", "input", map[string]any{"digest": "ab", "ref": "cd"}, "meta", meta(nil))
+	on = a.signTransition(on, end, "meta", meta(facts), "spent", map[string]any{"tokens": 1000, "cost": 25_000})
+	return a.signTransition(on, "active")
 }
 
 func TestModelsPage(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t, func(d *federation.Document) {
+	a := newSessionWriter(t, func(d *federation.Document) {
 		d.Constitution.Budget.Day = budget.Amount{Tokens: 50_000, Cost: 2 * budget.Dollar}
 	})
 	s := newSite(t, func(c *ui.Config) {
@@ -46,9 +46,9 @@ func TestModelsPage(t *testing.T) {
 	expectWords(t, s.get("/models", http.StatusOK), "No model calls have gone through bizra yet", "bizra models list", "llama up No calls yet",
 		"Pool a provider or another node: no backend", "No spending yet", "No responses have been audited")
 
-	head := a.open("chat")
+	head := a.openSession("chat")
 	for i := 1; i <= 20; i++ {
-		head = a.ask(head, "edge", "llama", "smol", "validated", map[string]any{
+		head = a.signModelCall(head, "edge", "llama", "smol", "validated", map[string]any{
 			"input_tokens":   800,
 			"cached_tokens":  100,
 			"output_tokens":  100,
@@ -56,8 +56,8 @@ func TestModelsPage(t *testing.T) {
 			"took_ms":        100 * i,
 		})
 	}
-	head = a.ask(head, "edge", "llama", "smol", "failed", map[string]any{"first_token_ms": 90_000, "took_ms": 90_000})
-	head = a.ask(head, "pool", "cloud", "<b>large", "validated", map[string]any{
+	head = a.signModelCall(head, "edge", "llama", "smol", "failed", map[string]any{"first_token_ms": 90_000, "took_ms": 90_000})
+	head = a.signModelCall(head, "pool", "cloud", "<b>large", "validated", map[string]any{
 		"input_tokens":   1000,
 		"cost":           25_000,
 		"first_token_ms": 400,
@@ -71,9 +71,9 @@ func TestModelsPage(t *testing.T) {
 			"difference": 0.41,
 			"threshold":  0.2,
 		}
-		head = a.to(head, "computing", "tool", "audit", "meta", map[string]any{"audit": audit})
+		head = a.signTransition(head, "computing", "tool", "audit", "meta", map[string]any{"audit": audit})
 	}
-	a.send()
+	a.submitSigned()
 	text := s.get("/models", http.StatusOK)
 	expectWords(t, text, "22 model calls used 21,000 tokens and cost $0.03. 1 failed. 1 audit found a difference.", "21 had no price",
 		"llama up smol weights unknown 21 1 failed 100 ms p95 190 ms 1 s 20,000 no price", "gpu down: connection refused",
@@ -84,14 +84,14 @@ func TestModelsPage(t *testing.T) {
 	expectWords(t, s.get("/sessions/chat", http.StatusOK), "smol at llama “A call of a model.” 2 s claimed, done edge 1,000 tokens", `"<b>large" at cloud`+" “A call of a model.” 2.5 s claimed, done pool 1,000 tokens", "22,000 total")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
-		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{
+		head = a.signModelCall(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{
 			"input_tokens":  int64(1)<<53 - 1,
 			"output_tokens": -5,
 			"cost":          math.Pi,
 			"took_ms":       "long",
 		})
 	}
-	a.send()
+	a.submitSigned()
 	got, err := a.region.Calls("").Models(t.Context())
 	if err != nil || len(got.Used) != 3 {
 		t.Fatalf("the sums are %+v (%v), want those of three models", got, err)

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// troubledSite serves the pages of a federation in which the first regions and nodes each have a problem.
-func troubledSite(t *testing.T, regions, members int) *site {
+// newUnhealthySite serves the pages of a federation in which the first regions and nodes each have a problem.
+func newUnhealthySite(t *testing.T, regions, readReplicas int) *site {
 	t.Helper()
 	s := &wire.Status{
 		Federation: "acme",
@@ -97,7 +97,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 		n.Regions = append(n.Regions, r)
 	}
 
-	for i := range members {
+	for i := range readReplicas {
 		name := fmt.Sprint("m", i)
 		s.Nodes = append(s.Nodes, wire.NodeStatus{Name: name, NodeKey: name, Role: "read-replica", State: "up"})
 		n.Nodes = append(n.Nodes, wire.Peer{NodeKey: name, RTTMillis: 11, ClockMillis: new(int64(3))})
@@ -117,7 +117,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			v := v
 			if v == nil {
-				v = treeOf283(r)
+				v = largeTreeResponse(r)
 			}
 			w.Header().Set("Content-Type", wire.MediaJSON)
 			if err := json.NewEncoder(w).Encode(v); err != nil {
@@ -145,11 +145,11 @@ func wordsByRow(text string) map[string]string {
 	return rows
 }
 
-// TestNetworkOfAFederation: the page shows the state of each region and node beside its name.
-func TestNetworkOfAFederation(t *testing.T) {
+// TestNetworkPage_ShowsRegionAndNodeStates: the page shows the state of each region and node beside its name.
+func TestNetworkPage_ShowsRegionAndNodeStates(t *testing.T) {
 	check.E2E(t)
 
-	s := troubledSite(t, 6, 1)
+	s := newUnhealthySite(t, 6, 1)
 	text := s.get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{
@@ -189,12 +189,12 @@ func TestNetworkOfAFederation(t *testing.T) {
 	s.get("/network/evidence/good", http.StatusNotFound)
 }
 
-// TestNetworkOfAHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number
+// TestNetworkPage_ScalesToHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number
 // of members.
-func TestNetworkOfAHundredRegions(t *testing.T) {
+func TestNetworkPage_ScalesToHundredRegions(t *testing.T) {
 	check.E2E(t)
 
-	text := troubledSite(t, 100, 100).get("/network", http.StatusOK)
+	text := newUnhealthySite(t, 100, 100).get("/network", http.StatusOK)
 	for part, want := range map[string]int{
 		`<tr id="region-`:  100,
 		" 0h0":             2 + 99*66,

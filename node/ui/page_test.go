@@ -28,17 +28,17 @@ import (
 )
 
 var (
-	region *nodetest.Node
-	sample *callindex.Index // two weeks of calls; read-only
+	sharedNode  *nodetest.Node
+	sampleIndex *callindex.Index // two weeks of calls; read-only
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(run(m)) //nolint:forbidigo // TestMain has nobody to return an error to
+	os.Exit(runWithSharedNode(m)) //nolint:forbidigo // TestMain has nobody to return an error to
 }
 
-func run(m *testing.M) int {
+func runWithSharedNode(m *testing.M) int {
 	var err error
-	if region, err = nodetest.Start(context.Background()); err != nil {
+	if sharedNode, err = nodetest.Start(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -46,18 +46,18 @@ func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "page")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		sample, err = callindex.Open(context.Background(), filepath.Join(dir, "callindex.db"))
+		sampleIndex, err = callindex.Open(context.Background(), filepath.Join(dir, "callindex.db"))
 	}
 	if err == nil {
-		err = fillSample(context.Background(), sample, time.Now())
+		err = fillSample(context.Background(), sampleIndex, time.Now())
 	}
 
 	code := 1
 	if err == nil {
 		code = m.Run()
-		err = sample.Close()
+		err = sampleIndex.Close()
 	}
-	if err = errors.Join(err, region.Stop()); err != nil {
+	if err = errors.Join(err, sharedNode.Stop()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -78,7 +78,7 @@ func newSite(t *testing.T, change func(*ui.Config)) *site {
 		t.Fatal(err)
 	}
 
-	c, err := client.New(client.Config{URLs: []string{region.URL}, RetriesMax: -1, Stale: true})
+	c, err := client.New(client.Config{URLs: []string{sharedNode.URL}, RetriesMax: -1, Stale: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,10 +105,10 @@ func newSite(t *testing.T, change func(*ui.Config)) *site {
 	return &site{t, server.URL, x}
 }
 
-// filled returns a site with two weeks of calls.
-func filled(t *testing.T) *site {
+// newSampleSite returns a site with two weeks of calls.
+func newSampleSite(t *testing.T) *site {
 	t.Helper()
-	return newSite(t, func(c *ui.Config) { c.Calls = sample })
+	return newSite(t, func(c *ui.Config) { c.Calls = sampleIndex })
 }
 
 func (s *site) do(r *http.Request) (text string, res *http.Response) {
@@ -148,8 +148,8 @@ func rowsOf(text string) (ids, classes []string) {
 	return ids, classes
 }
 
-// TestPagesWithoutCalls: on the first day there is nothing to show, and each page says so.
-func TestPagesWithoutCalls(t *testing.T) {
+// TestPages_ShowEmptyState: on the first day there is nothing to show, and each page says so.
+func TestPages_ShowEmptyState(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, func(c *ui.Config) { c.Approvals = &fakeApprovals{} })
@@ -170,10 +170,10 @@ func TestPagesWithoutCalls(t *testing.T) {
 	}
 }
 
-func TestFiltersOfThePage(t *testing.T) {
+func TestCallsPage_Filters(t *testing.T) {
 	check.E2E(t)
 
-	s := filled(t)
+	s := newSampleSite(t)
 	start := s.get("/calls", http.StatusOK)
 	all, _ := rowsOf(start)
 	if len(all) != 100 {
@@ -225,11 +225,11 @@ func TestFiltersOfThePage(t *testing.T) {
 	}
 }
 
-// TestOlder goes through all pages of the log.
-func TestOlder(t *testing.T) {
+// TestCallsPage_Paginates goes through all pages of the log.
+func TestCallsPage_Paginates(t *testing.T) {
 	check.E2E(t)
 
-	s := filled(t)
+	s := newSampleSite(t)
 	seen := map[string]bool{}
 	for path := "/calls?since=7d"; path != ""; {
 		text := s.get(path, http.StatusOK)
@@ -247,7 +247,7 @@ func TestOlder(t *testing.T) {
 		}
 	}
 
-	agents, err := sample.Agents(t.Context(), wire.CallQuery{Since: time.Now().AddDate(0, 0, -7)})
+	agents, err := sampleIndex.Agents(t.Context(), wire.CallQuery{Since: time.Now().AddDate(0, 0, -7)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,29 +262,29 @@ func TestOlder(t *testing.T) {
 	}
 }
 
-// hostile is a malicious name of an agent, a folder or a command.
-const hostile = "<script>alert(1)</script>\x1b[8m\u202e\" onclick=\"x"
+// hostileText is a malicious name of an agent, a folder or a command.
+const hostileText = "<script>alert(1)</script>\x1b[8m\u202e\" onclick=\"x"
 
-// TestHostileText checks that malicious text in a call is escaped.
-func TestHostileText(t *testing.T) {
+// TestPages_EscapeUntrustedText checks that malicious text in a call is escaped.
+func TestPages_EscapeUntrustedText(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
 	err := s.index.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Add(time.Now(), &callindex.Row{Record: "bad", Row: calls.Row{Call: wire.Call{
 			At:       time.Now().UTC().Format(time.RFC3339),
-			AgentID:  hostile,
-			Agent:    hostile,
-			Subagent: hostile,
-			Person:   hostile,
-			Host:     hostile,
-			Session:  hostile,
-			Dir:      hostile,
-			Tool:     hostile,
-			Command:  hostile,
+			AgentID:  hostileText,
+			Agent:    hostileText,
+			Subagent: hostileText,
+			Person:   hostileText,
+			Host:     hostileText,
+			Session:  hostileText,
+			Dir:      hostileText,
+			Tool:     hostileText,
+			Command:  hostileText,
 			Verdict:  outcome.Denied,
-			Rule:     hostile,
-			Message:  hostile,
+			Rule:     hostileText,
+			Message:  hostileText,
 			Part:     "alert",
 			Effects:  []effect.Effect{},
 		}}})
@@ -294,8 +294,8 @@ func TestHostileText(t *testing.T) {
 	}
 
 	for _, path := range []string{
-		"/calls", "/calls/bad", "/governance", "/calls?text=" + url.QueryEscape(hostile),
-		"/calls?session=" + url.QueryEscape(hostile),
+		"/calls", "/calls/bad", "/governance", "/calls?text=" + url.QueryEscape(hostileText),
+		"/calls?session=" + url.QueryEscape(hostileText),
 	} {
 		text := s.get(path, http.StatusOK)
 		if strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "<script>") || strings.Contains(text, `" onclick="`) {
@@ -307,10 +307,10 @@ func TestHostileText(t *testing.T) {
 	}
 }
 
-func TestOneCall(t *testing.T) {
+func TestCallsPage_ShowsCallDetails(t *testing.T) {
 	check.E2E(t)
 
-	s := filled(t)
+	s := newSampleSite(t)
 	ids, _ := rowsOf(s.get("/calls?text=terraform+destroy", http.StatusOK))
 	text := s.get("/calls/"+ids[0]+"?verdict=denied", http.StatusOK)
 	for _, want := range []string{
@@ -333,8 +333,8 @@ func TestOneCall(t *testing.T) {
 	s.get("/nothing", http.StatusNotFound)
 }
 
-// TestHeaders: the browser must load nothing from other origins and run no inline scripts.
-func TestHeaders(t *testing.T) {
+// TestPages_SetContentSecurityPolicy: the browser must load nothing from other origins and run no inline scripts.
+func TestPages_SetContentSecurityPolicy(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -357,7 +357,7 @@ func TestHeaders(t *testing.T) {
 }
 
 // The link at the bottom also works with `bizra ui`, which serves no HTTP API.
-func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
+func TestPages_LinkToAPIDocs(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -388,7 +388,7 @@ func (s *site) decide(id, step, passphrase string, header http.Header) (string, 
 	return s.do(r)
 }
 
-func TestApprove(t *testing.T) {
+func TestApprovalsPage_ApprovesAndDenies(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -400,7 +400,7 @@ func TestApprove(t *testing.T) {
 		"another site":   {"Sec-Fetch-Site": {"cross-site"}},
 		"an old browser": {"Sec-Fetch-Site": nil, "Origin": {"http://evil.example"}},
 	} {
-		if _, res := s.decide("k7f2", "once", rightPassphrase, header); res.StatusCode != http.StatusForbidden {
+		if _, res := s.decide("k7f2", "once", correctPassphrase, header); res.StatusCode != http.StatusForbidden {
 			t.Errorf("a request from %s is answered %s, want 403", name, res.Status)
 		}
 	}
@@ -408,35 +408,35 @@ func TestApprove(t *testing.T) {
 	if text, res := s.decide("k7f2", "once", "wrong", nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Incorrect passphrase.") || strings.Contains(text, `value="wrong"`) {
 		t.Errorf("a wrong passphrase is answered %s:\n%s", res.Status, text)
 	}
-	if _, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusSeeOther {
+	if _, res := s.decide("k7f2", "once", correctPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("the right passphrase is answered %s", res.Status)
 	}
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "1 call is pending") {
 		t.Errorf("the approval is not shown:\n%s", text)
 	}
-	if _, res := s.decide("m3xk", "deny", rightPassphrase, nil); res.StatusCode != http.StatusSeeOther {
+	if _, res := s.decide("m3xk", "deny", correctPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("a denial is answered %s", res.Status)
 	}
-	if text, res := s.decide("m3xk", "for", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "No pending approvals") {
+	if text, res := s.decide("m3xk", "for", correctPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "No pending approvals") {
 		t.Errorf("approving a call that was denied is answered %s:\n%s", res.Status, text)
 	}
 }
 
-// TestPassphraseCannotBeGuessed checks that after several wrong passphrases, the page rejects even the correct one.
-func TestPassphraseCannotBeGuessed(t *testing.T) {
+// TestApprovalsPage_LimitsPassphraseAttempts checks that after several wrong passphrases, the page rejects even the correct one.
+func TestApprovalsPage_LimitsPassphraseAttempts(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
 	for range 5 {
 		s.decide("k7f2", "once", "guess", nil)
 	}
-	if text, res := s.decide("k7f2", "once", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Too many incorrect passphrases") {
+	if text, res := s.decide("k7f2", "once", correctPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Too many incorrect passphrases") {
 		t.Errorf("after five guesses the next one is answered %s", res.Status)
 	}
 }
 
-// TestStream checks that an open page receives a new call.
-func TestStream(t *testing.T) {
+// TestCallsPage_StreamsNewCalls checks that an open page receives a new call.
+func TestCallsPage_StreamsNewCalls(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
@@ -478,8 +478,8 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// TestRegionDoesNotAnswer: the page still shows the calls of this machine.
-func TestRegionDoesNotAnswer(t *testing.T) {
+// TestPages_ShowLocalCallsIfRegionIsDown: the page still shows the calls of this machine.
+func TestPages_ShowLocalCallsIfRegionIsDown(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, func(c *ui.Config) {
@@ -487,7 +487,7 @@ func TestRegionDoesNotAnswer(t *testing.T) {
 		if c.Region, err = client.New(client.Config{URLs: []string{"http://127.0.0.1:1"}, RetriesMax: -1}); err != nil {
 			t.Fatal(err)
 		}
-		c.Unreachable, c.Calls = "Run it.", sample
+		c.Unreachable, c.Calls = "Run it.", sampleIndex
 	})
 	if ids, _ := rowsOf(s.get("/calls", http.StatusOK)); len(ids) != 100 {
 		t.Errorf("the log has %d calls", len(ids))

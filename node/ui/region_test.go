@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestProofOfACall downloads the proof of a call from its page, and verifies it offline.
-func TestProofOfACall(t *testing.T) {
+// TestCallsPage_ServesVerifiableBundle downloads the proof of a call from its page, and verifies it offline.
+func TestCallsPage_ServesVerifiableBundle(t *testing.T) {
 	check.E2E(t)
 
 	n, err := nodetest.Start(t.Context())

@@ -28,7 +28,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const shopRules = `
+const sampleRules = `
 rules:
   - {name: no-export, deny: {who: "team:support", tool: export}}
   - {name: refunds, ask: {tool: goodwill}, when: args.amount > 100, by: "team:finance", within: 4h}
@@ -37,55 +37,55 @@ rules:
   - {name: guided, deny: {tool: guided}, message: See docs/reference/protocol.md first.}
 `
 
-// shop is a region with rules of its own, a support agent, and an approver in finance.
-type shop struct {
+// rulesRig is a region with rules of its own, a support agent, and an approver in finance.
+type rulesRig struct {
 	*site
 	region             *client.Client
 	operator, bot, fay client.Sender
 	sessions           int
 }
 
-func newShop(t *testing.T) *shop {
+func newRulesRig(t *testing.T) *rulesRig {
 	t.Helper()
-	pages, n, c := regionSite(t)
-	s := &shop{site: pages, region: c, operator: client.Operator(n.Operator)}
+	pages, n, c := newRegionSite(t)
+	s := &rulesRig{site: pages, region: c, operator: client.Operator(n.Operator)}
 	s.bot = s.register(operate.Agent{ID: "bot", Owner: "acme", Teams: []string{"support"}})
 	s.fay = s.register(operate.Agent{ID: "fay-key", Owner: "fay", Teams: []string{"finance"}, Approver: true})
 
-	layer, err := constitution.ParseLayer([]byte(shopRules), effect.RegionLayer, nil)
+	layer, err := constitution.ParseLayer([]byte(sampleRules), effect.RegionLayer, nil)
 	s.must(err)
 	policy, err := c.Policy(t.Context())
 	s.must(err)
 	replace, err := operate.ReplaceRegionRules(policy, layer)
 	s.must(err)
-	s.accepted(replace.Submit(t.Context(), c, s.operator))
+	s.mustAccept(replace.Submit(t.Context(), c, s.operator))
 	return s
 }
 
-func (s *shop) must(err error) {
+func (s *rulesRig) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) accepted(receipt *outcome.Receipt, err error) {
+func (s *rulesRig) mustAccept(receipt *outcome.Receipt, err error) {
 	s.t.Helper()
 	s.must(err)
 	s.must(receipt.Err())
 }
 
-func (s *shop) register(agent operate.Agent) client.Sender {
+func (s *rulesRig) register(agent operate.Agent) client.Sender {
 	s.t.Helper()
 	key := fsmtest.Key("shop " + agent.ID)
 	agent.Key = key.Public()
 	agent.Type = pci.AgentPAT
-	s.accepted(operate.RegisterAgent(agent).Submit(s.t.Context(), s.region, s.operator))
+	s.mustAccept(operate.RegisterAgent(agent).Submit(s.t.Context(), s.region, s.operator))
 	return client.Sender{Key: key, AgentID: agent.ID}
 }
 
-// call submits a call without effects, and returns the index of its entry.
-func (s *shop) call(tool string, more map[string]any, texts ...attachment.Attachment) string {
+// submitCall submits a call without effects, and returns the index of its entry.
+func (s *rulesRig) submitCall(tool string, more map[string]any, attachments ...attachment.Attachment) string {
 	s.t.Helper()
 	s.sessions++
 	session := fmt.Sprint("s", s.sessions)
@@ -93,7 +93,7 @@ func (s *shop) call(tool string, more map[string]any, texts ...attachment.Attach
 	s.must(err)
 	opened, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionOpen, Data: opening}, s.bot)
 	s.must(err)
-	s.accepted(s.region.Submit(s.t.Context(), opened.Submission()))
+	s.mustAccept(s.region.Submit(s.t.Context(), opened.Submission()))
 
 	fields := map[string]any{
 		"session": session, "tool": tool, "effects": []any{},
@@ -105,7 +105,7 @@ func (s *shop) call(tool string, more map[string]any, texts ...attachment.Attach
 	proof, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionTransition, Data: data}, s.bot)
 	s.must(err)
 
-	proof.Attachments = append(proof.Attachments, texts...)
+	proof.Attachments = append(proof.Attachments, attachments...)
 	receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
 	s.must(err)
 	if receipt.Index == nil {
@@ -114,47 +114,47 @@ func (s *shop) call(tool string, more map[string]any, texts ...attachment.Attach
 	return strconv.FormatInt(*receipt.Index, 10)
 }
 
-// refund submits a call whose input has the same digest each time.
-func (s *shop) refund(amount int, more map[string]any, texts ...attachment.Attachment) {
+// submitRefund submits a call whose input has the same digest each time.
+func (s *rulesRig) submitRefund(amount int, more map[string]any, attachments ...attachment.Attachment) {
 	s.t.Helper()
 	input := attachment.Attachment{Text: fmt.Sprintf(`{"amount":%d}`, amount)}
 	digest, err := input.Digest()
 	s.must(err)
 
 	more["input"] = digest.Fields()
-	s.call("goodwill", more, append(texts, input)...)
+	s.submitCall("goodwill", more, append(attachments, input)...)
 }
 
-func (s *shop) askRefund(amount int) *wire.Request {
+func (s *rulesRig) requestRefundApproval(amount int) *wire.Request {
 	s.t.Helper()
 	text := attachment.Attachment{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
 	digest, err := text.Digest()
 	s.must(err)
 
-	s.refund(amount, map[string]any{"request": digest.Fields()}, text)
+	s.submitRefund(amount, map[string]any{"request": digest.Fields()}, text)
 	request, err := s.region.Request(s.t.Context(), "bot", hex.EncodeToString(digest.SHA256[:]), nil)
 	s.must(err)
 	return request
 }
 
-func TestRulesAndTheirCalls(t *testing.T) {
+func TestPages_ShowRulesAndTheirCalls(t *testing.T) {
 	check.E2E(t)
 
-	s := newShop(t)
-	export := s.call("export", nil)
-	coupon := s.call("coupon", nil)
-	small := s.call("goodwill", map[string]any{
+	s := newRulesRig(t)
+	export := s.submitCall("export", nil)
+	coupon := s.submitCall("coupon", nil)
+	small := s.submitCall("goodwill", map[string]any{
 		"cleared": []any{effect.NewCondition("region/refunds", "args.amount > 100").ID},
 		"input":   map[string]any{"amount": 20.5},
 		"amounts": map[string]any{"amount": 20_500_000},
 	})
 
-	waiting := s.askRefund(700)
-	rejected := s.askRefund(800)
-	s.accepted(s.region.Reject(t.Context(), rejected, "It was paid twice.", s.fay))
-	approved := s.askRefund(900)
-	s.accepted(s.region.Approve(t.Context(), client.GrantFor(approved, time.Now().Add(time.Hour)), s.fay))
-	s.refund(900, map[string]any{"approval": approved.Call})
+	waiting := s.requestRefundApproval(700)
+	rejected := s.requestRefundApproval(800)
+	s.mustAccept(s.region.Reject(t.Context(), rejected, "It was paid twice.", s.fay))
+	approved := s.requestRefundApproval(900)
+	s.mustAccept(s.region.Approve(t.Context(), client.GrantFor(approved, time.Now().Add(time.Hour)), s.fay))
+	s.submitRefund(900, map[string]any{"approval": approved.Call})
 
 	for path, wants := range map[string][]string{
 		"/governance": {
@@ -189,15 +189,15 @@ func TestRulesAndTheirCalls(t *testing.T) {
 		t.Errorf("the waiting call is %+v (%v), want that it expires at %v", listed, err, waiting.Until)
 	}
 
-	s.askRefund(900)
+	s.requestRefundApproval(900)
 	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An identical call ran ")
 }
 
-func TestListsShowOnlyTheBeginningOfArguments(t *testing.T) {
+func TestCallsPage_TruncatesArgumentsInList(t *testing.T) {
 	check.E2E(t)
 
-	s := newShop(t)
-	long := s.call("write", map[string]any{"input": strings.Repeat("word ", 1000)})
+	s := newRulesRig(t)
+	long := s.submitCall("write", map[string]any{"input": strings.Repeat("word ", 1000)})
 	if strings.Contains(s.get("/ledger", http.StatusOK), "Helps a customer.") {
 		t.Error("the list shows the description of a call")
 	}
@@ -209,7 +209,7 @@ func TestListsShowOnlyTheBeginningOfArguments(t *testing.T) {
 	}
 }
 
-func TestLayersOfMachines(t *testing.T) {
+func TestGovernancePage_ShowsLocalRuleLayers(t *testing.T) {
 	check.E2E(t)
 
 	mine := effect.Rule{Name: "person/no-web", Decision: effect.Deny, Match: effect.Match{Tool: []string{"Web*"}}}
@@ -235,10 +235,10 @@ func TestLayersOfMachines(t *testing.T) {
 func TestAgentsPage(t *testing.T) {
 	check.E2E(t)
 
-	s := newShop(t)
+	s := newRulesRig(t)
 	var last string
 	for _, number := range []int{1, 5} {
-		last = s.call("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
+		last = s.submitCall("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
 	}
 
 	text := s.get("/agents", http.StatusOK)
@@ -249,7 +249,7 @@ func TestAgentsPage(t *testing.T) {
 	}
 
 	for range 40 {
-		s.call("export", nil)
+		s.submitCall("export", nil)
 	}
 	expectWords(t, s.get("/agents", http.StatusOK), "open until")
 
@@ -260,11 +260,11 @@ func TestAgentsPage(t *testing.T) {
 	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 1 agent.", "fay-key")
 }
 
-func TestMessagesNameDocuments(t *testing.T) {
+func TestLedgerPage_FormatsDocPathsAsCode(t *testing.T) {
 	check.E2E(t)
 
-	s := newShop(t)
-	entry := s.call("guided", nil)
+	s := newRulesRig(t)
+	entry := s.submitCall("guided", nil)
 	const document = `<code>docs/reference/protocol.md</code>`
 	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
 		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))

@@ -19,8 +19,8 @@ import (
 func TestScreenshots(t *testing.T) {
 	program.Watch(t)
 
-	s := newSite(t, func(c *ui.Config) { c.Calls = scoredCalls{Index: sample} })
-	stopped, err := sample.List(t.Context(), wire.CallQuery{Text: "terraform destroy", Limit: 1})
+	s := newSite(t, func(c *ui.Config) { c.Calls = scoredCalls{Index: sampleIndex} })
+	stopped, err := sampleIndex.List(t.Context(), wire.CallQuery{Text: "terraform destroy", Limit: 1})
 	if err != nil || len(stopped.Calls) != 1 {
 		t.Fatalf("the sample has the calls %+v (%v), want one", stopped, err)
 	}

@@ -22,18 +22,18 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// author signs the steps of a session ahead, and sends them to a node of its own.
-type author struct {
+// sessionWriter signs the steps of a session ahead, and sends them to a node of its own.
+type sessionWriter struct {
 	testing.TB
 	*fsmtest.Sender
-	node    *nodetest.Node
-	region  *client.Client
-	session string
-	signed  [][]byte
-	refused int // steps in signed that the region must refuse
+	node       *nodetest.Node
+	region     *client.Client
+	session    string
+	signed     [][]byte
+	wantDenied int // steps in signed that the region must refuse
 }
 
-func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
+func newSessionWriter(tb testing.TB, change ...func(*federation.Document)) *sessionWriter {
 	tb.Helper()
 	n, err := nodetest.Start(tb.Context(), append(change, fsmtest.Unlimited)...)
 	if err != nil {
@@ -52,7 +52,7 @@ func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
 		}
 	})
 
-	return &author{
+	return &sessionWriter{
 		TB:     tb,
 		Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada.builder", 0),
 		node:   n,
@@ -60,51 +60,51 @@ func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
 	}
 }
 
-// step signs a step that builds on a head, and returns its own head.
-func (a *author) step(action, on string, data map[string]any) string {
+// signStep signs a step that builds on a head, and returns its own head.
+func (a *sessionWriter) signStep(action, on string, data map[string]any) string {
 	a.NowMillis, data["session"] = time.Now().UnixMilli(), a.session
 	proof := a.Sign("session."+action, data, on)
 	if a.signed = append(a.signed, proof.Canonical()); len(a.signed) == 200 {
-		a.send()
+		a.submitSigned()
 	}
 	return fmt.Sprintf("%x", proof.Digest())
 }
 
-func (a *author) open(id string) string {
+func (a *sessionWriter) openSession(id string) string {
 	a.session = id
-	return a.to(a.step("open", "", map[string]any{"region": a.node.Document.Regions[0].Name}), "active")
+	return a.signTransition(a.signStep("open", "", map[string]any{"region": a.node.Document.Regions[0].Name}), "active")
 }
 
-func (a *author) to(on, state string, more ...any) string {
-	return a.step("transition", on, fsmtest.Transition(a.session, state, more...))
+func (a *sessionWriter) signTransition(on, state string, more ...any) string {
+	return a.signStep("transition", on, fsmtest.Transition(a.session, state, more...))
 }
 
-// call signs four steps that lead from the state active back to it.
-func (a *author) call(on string) string {
-	return a.to(a.to(a.to(a.to(on, "computing"), "validated", "spent", map[string]any{"tokens": 10}), "committed"), "active")
+// signCall signs four steps that lead from the state active back to it.
+func (a *sessionWriter) signCall(on string) string {
+	return a.signTransition(a.signTransition(a.signTransition(a.signTransition(on, "computing"), "validated", "spent", map[string]any{"tokens": 10}), "committed"), "active")
 }
 
-func (a *author) refuse(on string) {
-	a.refused++
-	a.to(on, "computing", "effects", []any{
+func (a *sessionWriter) signDeniedCall(on string) {
+	a.wantDenied++
+	a.signTransition(on, "computing", "effects", []any{
 		map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true, "lost": true},
 	})
 }
 
-func (a *author) send() {
+func (a *sessionWriter) submitSigned() {
 	a.Helper()
 	results, err := a.region.SubmitAll(a.Context(), a.signed)
 	results = slices.DeleteFunc(results, func(r wire.ProofResult) bool { return r.Err() == nil })
-	if err != nil || len(results) != a.refused {
+	if err != nil || len(results) != a.wantDenied {
 		for _, r := range results[:min(len(results), 3)] {
 			a.Log(r.Err())
 		}
-		a.Fatalf("the region denied %d steps (%v), want %d", len(results), err, a.refused)
+		a.Fatalf("the region denied %d steps (%v), want %d", len(results), err, a.wantDenied)
 	}
-	a.signed, a.refused = nil, 0
+	a.signed, a.wantDenied = nil, 0
 }
 
-func (a *author) site(t *testing.T) *site {
+func (a *sessionWriter) newSite(t *testing.T) *site {
 	t.Helper()
 	return newSite(t, func(cfg *ui.Config) {
 		cfg.Region = a.region
@@ -113,7 +113,7 @@ func (a *author) site(t *testing.T) *site {
 	})
 }
 
-func matches(pattern, text string) (found []string) {
+func submatches(pattern, text string) (found []string) {
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		found = append(found, html.UnescapeString(m[1]))
 	}
@@ -122,7 +122,7 @@ func matches(pattern, text string) (found []string) {
 
 // lanesOf returns a digit for each row of a session's page: the rank of its lane among those with a row.
 func lanesOf(text string) (lanes string) {
-	xs := matches(`<circle class="[^"]*" cx="([0-9.]+)%" cy="[0-9.]+%" r="4"`, text)
+	xs := submatches(`<circle class="[^"]*" cx="([0-9.]+)%" cy="[0-9.]+%" r="4"`, text)
 	sorted := slices.Compact(slices.Sorted(slices.Values(xs)))
 	for _, x := range xs {
 		lanes += fmt.Sprint(slices.Index(sorted, x))
@@ -130,7 +130,7 @@ func lanesOf(text string) (lanes string) {
 	return lanes
 }
 
-func wantTexts(t *testing.T, text string, wanted ...string) {
+func expectSubstrings(t *testing.T, text string, wanted ...string) {
 	t.Helper()
 	for _, want := range wanted {
 		if !strings.Contains(text, want) {
@@ -143,31 +143,31 @@ func wantTexts(t *testing.T, text string, wanted ...string) {
 func TestSessionPage(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t)
-	s := a.site(t)
-	wantTexts(t, s.get("/sessions", http.StatusOK), "No agent has opened a session", "bizra dev --traffic")
-	a.open("--node")
-	a.open("other")
-	main := a.call(a.open(".."))
-	side := a.step("branch", main, map[string]any{"name": "<tests>"})
-	side, main = a.to(side, "computing"), a.call(main) // the result of the first call comes after the second call
-	side = a.to(a.to(a.to(side, "validated", "meta", map[string]any{"took_ms": 7_200_000}), "committed"), "active")
-	merged := a.step("merge", side, map[string]any{"heads": []any{main, side}})
-	failed := a.to(a.to(a.to(a.to(merged, "computing"), "failed", "observation", 0), "recovered"), "active")
-	a.refuse(failed)
-	a.to(a.step("rollback", failed, map[string]any{"ancestor": merged, "reason": "It rounds twice."}), "terminated")
-	a.send()
+	a := newSessionWriter(t)
+	s := a.newSite(t)
+	expectSubstrings(t, s.get("/sessions", http.StatusOK), "No agent has opened a session", "bizra dev --traffic")
+	a.openSession("--node")
+	a.openSession("other")
+	main := a.signCall(a.openSession(".."))
+	side := a.signStep("branch", main, map[string]any{"name": "<tests>"})
+	side, main = a.signTransition(side, "computing"), a.signCall(main) // the result of the first call comes after the second call
+	side = a.signTransition(a.signTransition(a.signTransition(side, "validated", "meta", map[string]any{"took_ms": 7_200_000}), "committed"), "active")
+	merged := a.signStep("merge", side, map[string]any{"heads": []any{main, side}})
+	failed := a.signTransition(a.signTransition(a.signTransition(a.signTransition(merged, "computing"), "failed", "observation", 0), "recovered"), "active")
+	a.signDeniedCall(failed)
+	a.signTransition(a.signStep("rollback", failed, map[string]any{"ancestor": merged, "reason": "It rounds twice."}), "terminated")
+	a.submitSigned()
 
 	list := s.get("/sessions", http.StatusOK)
-	if got := matches(`class="cmd"><a href="([^"]*)"`, list); !slices.Equal(got, []string{"/sessions/~..", "/sessions/other", "/sessions/--node"}) {
+	if got := submatches(`class="cmd"><a href="([^"]*)"`, list); !slices.Equal(got, []string{"/sessions/~..", "/sessions/other", "/sessions/--node"}) {
 		t.Errorf("the list has %q, want the most recently active session first", got)
 	}
-	if got := matches(`id="row-([^"]*)"`, s.get("/sessions?text=ot", http.StatusOK)); !slices.Equal(got, []string{"other"}) {
+	if got := submatches(`id="row-([^"]*)"`, s.get("/sessions?text=ot", http.StatusOK)); !slices.Equal(got, []string{"other"}) {
 		t.Errorf("a search for the beginning of an id finds %q", got)
 	}
-	wantTexts(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
+	expectSubstrings(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	wantTexts(t, text, "ended after", "1 step failed", "1 rollback occurred", "1 step was denied", "22 steps. Calls: 4 of 1,134 (macro)", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
+	expectSubstrings(t, text, "ended after", "1 step failed", "1 rollback occurred", "1 step was denied", "22 steps. Calls: 4 of 1,134 (macro)", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
 		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", "failed</text>", ": would delete", ">3 of 1,134", " claimed, done<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)
@@ -193,61 +193,61 @@ func TestSessionPage(t *testing.T) {
 	}
 }
 
-func TestSessionPageWithOneProofForEachCall(t *testing.T) {
+func TestSessionPage_OneProofPerCall(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t)
+	a := newSessionWriter(t)
 	a.session = "s1"
-	s := a.site(t)
-	head := a.to(fmt.Sprintf("%x", a.node.Document.Digest()), "computing", "region", "a")
-	head = a.to(head, "computing")
-	a.send()
+	s := a.newSite(t)
+	head := a.signTransition(fmt.Sprintf("%x", a.node.Document.Digest()), "computing", "region", "a")
+	head = a.signTransition(head, "computing")
+	a.submitSigned()
 	if text := s.get("/sessions/s1", http.StatusOK); strings.Contains(text, "NTU belief") {
 		t.Error("the page shows a belief, although no result was reported")
 	}
 
-	a.to(head, "computing", "previous", "failed", "meta", map[string]any{"result": "done", "took_ms": 40})
-	a.send()
+	a.signTransition(head, "computing", "previous", "failed", "meta", map[string]any{"result": "done", "took_ms": 40})
+	a.submitSigned()
 	text := s.get("/sessions/s1", http.StatusOK)
-	wantTexts(t, text, "NTU belief", "Opened by ada.builder", "40 ms claimed, done")
-	if got, want := matches(`(?:>|, )([a-z ]+)</text>`, text), []string{"not reported", "failed", "done"}; !slices.Equal(got, want) {
+	expectSubstrings(t, text, "NTU belief", "Opened by ada.builder", "40 ms claimed, done")
+	if got, want := submatches(`(?:>|, )([a-z ]+)</text>`, text), []string{"not reported", "failed", "done"}; !slices.Equal(got, want) {
 		t.Errorf("the results are %q, want %q", got, want)
 	}
 }
 
-// TestMissedTip: a step on an old head has a good signature.
-func TestMissedTip(t *testing.T) {
+// TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials: a step on an old head has a good signature.
+func TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t)
-	old := a.open("s1")
-	a.to(old, "computing")
-	a.to(old, "computing")
-	a.refused++
-	a.send()
-	wantTexts(t, readable(a.site(t).get("/ledger", http.StatusOK)), "Envelope 0 refused", "1 out of date")
+	a := newSessionWriter(t)
+	old := a.openSession("s1")
+	a.signTransition(old, "computing")
+	a.signTransition(old, "computing")
+	a.wantDenied++
+	a.submitSigned()
+	expectSubstrings(t, visibleText(a.newSite(t).get("/ledger", http.StatusOK)), "Envelope 0 refused", "1 out of date")
 }
 
-// TestPagesOfALongSession: a later page knows the lanes of branches that began on an earlier one.
-func TestPagesOfALongSession(t *testing.T) {
+// TestSessionPage_KeepsLanesAcrossPages: a later page knows the lanes of branches that began on an earlier one.
+func TestSessionPage_KeepsLanesAcrossPages(t *testing.T) {
 	check.E2E(t)
 
-	a := newAuthor(t)
-	first := a.open("long")
-	second := a.step("branch", first, map[string]any{"name": "second"})
-	third := a.step("branch", first, map[string]any{"name": "third"})
+	a := newSessionWriter(t)
+	first := a.openSession("long")
+	second := a.signStep("branch", first, map[string]any{"name": "second"})
+	third := a.signStep("branch", first, map[string]any{"name": "third"})
 	for range 29 {
-		second = a.call(second)
+		second = a.signCall(second)
 	}
 
-	a.call(third) // the first call of the second page
-	a.call(first)
-	a.refuse(a.call(second))
-	a.send()
-	s := a.site(t)
+	a.signCall(third) // the first call of the second page
+	a.signCall(first)
+	a.signDeniedCall(a.signCall(second))
+	a.submitSigned()
+	s := a.newSite(t)
 	follow := func(text, link string) string {
 		t.Helper()
-		to := matches(`href="([^"]*)">`+link+`<`, text)
+		to := submatches(`href="([^"]*)">`+link+`<`, text)
 		if len(to) == 0 {
 			t.Fatalf("the page has no link %q", link)
 		}
@@ -256,8 +256,8 @@ func TestPagesOfALongSession(t *testing.T) {
 
 	start := s.get("/sessions/long", http.StatusOK)
 	later := follow(start, "Later")
-	wantTexts(t, start, "0 entries before this page, 13 after it")
-	wantTexts(t, later, "120 entries before this page, 0 after it", `"claim">320<`, "with 3 branches")
+	expectSubstrings(t, start, "0 entries before this page, 13 after it")
+	expectSubstrings(t, later, "120 entries before this page, 0 after it", `"claim">320<`, "with 3 branches")
 	if got := lanesOf(later); got != "2013" {
 		t.Errorf("the rows of the second page are in the lanes %s, want 2013", got)
 	}
@@ -265,23 +265,23 @@ func TestPagesOfALongSession(t *testing.T) {
 		t.Errorf("the page before the second has the lanes %s, want %s", got, want)
 	}
 
-	wantTexts(t, follow(start, "Next denial"), "132 entries before", ": would delete")
-	wantTexts(t, follow(start, "End"), "13 entries before this page, 0 after it")
+	expectSubstrings(t, follow(start, "Next denial"), "132 entries before", ": would delete")
+	expectSubstrings(t, follow(start, "End"), "13 entries before this page, 0 after it")
 }
 
 // BenchmarkLongSession renders the last page of a session with 10,000 steps in 64 branches.
 func BenchmarkLongSession(b *testing.B) {
-	a := newAuthor(b)
-	tips := []string{a.open("long")}
+	a := newSessionWriter(b)
+	tips := []string{a.openSession("long")}
 	for len(tips) < 64 {
-		tips = append(tips, a.step("branch", tips[0], map[string]any{"name": "worker"}))
+		tips = append(tips, a.signStep("branch", tips[0], map[string]any{"name": "worker"}))
 	}
 
 	for i := range 2500 {
-		tips[i%64] = a.call(tips[i%64])
+		tips[i%64] = a.signCall(tips[i%64])
 	}
 
-	a.send()
+	a.submitSigned()
 	h, err := ui.New(ui.Config{Region: a.region})
 	if err != nil {
 		b.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// treeOf283 answers for a region that has a parent and 283 children, in two pages. The last children have problems.
-func treeOf283(r *http.Request) any {
+// largeTreeResponse answers for a region that has a parent and 283 children, in two pages. The last children have problems.
+func largeTreeResponse(r *http.Request) any {
 	at := outcome.Time(time.Now().Add(-3 * time.Hour).UnixMilli())
 	if r.URL.Path == "/v1/entries" {
 		refusal := func(index int64, child, reason string) wire.Entry {
@@ -64,11 +64,11 @@ func treeOf283(r *http.Request) any {
 	return tree
 }
 
-// TestNetworkOfATree: the page shows the parent, and of many children first those that need attention.
-func TestNetworkOfATree(t *testing.T) {
+// TestNetworkPage_ShowsParentAndChildren: the page shows the parent, and of many children first those that need attention.
+func TestNetworkPage_ShowsParentAndChildren(t *testing.T) {
 	check.E2E(t)
 
-	text := troubledSite(t, 6, 1).get("/network", http.StatusOK)
+	text := newUnhealthySite(t, 6, 1).get("/network", http.StatusOK)
 	rows := wordsByRow(text)
 	for id, want := range map[string]string{
 		"the-parent": "world/a The parent does not answer acme-2 90 of 100 80 parent entry 7 3 h",

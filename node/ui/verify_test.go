@@ -15,7 +15,7 @@ import (
 func TestVerifyPage(t *testing.T) {
 	check.E2E(t)
 
-	s := filled(t)
+	s := newSampleSite(t)
 	for _, path := range []string{
 		"/ledger/2/proof", "/calls/a1/proof", "/sessions/~../proof", "/sessions/.a.b/proof",
 	} {

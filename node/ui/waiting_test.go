@@ -21,8 +21,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// rightPassphrase is the correct passphrase for [fakeApprovals].
-const rightPassphrase = "correct horse"
+// correctPassphrase is the correct passphrase for [fakeApprovals].
+const correctPassphrase = "correct horse"
 
 // fakeApprovals keeps waiting calls in memory.
 type fakeApprovals struct {
@@ -30,8 +30,8 @@ type fakeApprovals struct {
 	calls []operate.PendingCall
 }
 
-// waitingCall returns a call of this machine that has asked at some time.
-func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) operate.PendingCall {
+// newPendingCall returns a call of this machine that has asked at some time.
+func newPendingCall(id, agent string, asked time.Time, effects ...effect.Effect) operate.PendingCall {
 	return operate.PendingCall{ID: id, Local: true, Request: wire.Request{
 		Call:    id,
 		State:   outcome.RequestPending,
@@ -45,7 +45,7 @@ func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) op
 
 // newApprovals returns two waiting calls.
 func newApprovals(now time.Time) *fakeApprovals {
-	update := waitingCall("m3xk", "copilot-cli", now.Add(-18*time.Hour),
+	update := newPendingCall("m3xk", "copilot-cli", now.Add(-18*time.Hour),
 		effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"})
 	update.Dir = "~/shop/orders-db"
 	update.Rules = []string{"production-change"}
@@ -58,7 +58,7 @@ func newApprovals(now time.Time) *fakeApprovals {
 		{Name: "timeout", Text: "60000"},
 	}
 
-	reset := waitingCall("k7f2", "claude-code", now.Add(-8*time.Minute),
+	reset := newPendingCall("k7f2", "claude-code", now.Add(-8*time.Minute),
 		effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
 		effect.Effect{Does: "read", What: "code", Where: "remote"})
 	reset.Dir = "~/shop/checkout"
@@ -82,7 +82,7 @@ func (a *fakeApprovals) Pending(_ context.Context, id string, countMax int) (ope
 
 // Decide implements [ui.Approvals].
 func (a *fakeApprovals) Decide(_ context.Context, call *operate.PendingCall, d operate.Decision, ask operate.Passphrase) error {
-	if passphrase, err := ask(); string(passphrase) != rightPassphrase {
+	if passphrase, err := ask(); string(passphrase) != correctPassphrase {
 		return cmp.Or(err, keyfile.ErrPassphrase)
 	}
 
@@ -99,7 +99,7 @@ func (a *fakeApprovals) Decide(_ context.Context, call *operate.PendingCall, d o
 }
 
 // The person has read one call. Another one has its ID when the person follows a link, or sends the form.
-func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
+func TestApprovalsPage_RejectsDecisionOnChangedCall(t *testing.T) {
 	check.E2E(t)
 
 	swapped := newApprovals(time.Now())
@@ -112,13 +112,13 @@ func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
 		if !strings.Contains(text, "changed after the page loaded") || strings.Contains(text, `name="step"`) {
 			t.Errorf("the link for %s leads to a form for another call:\n%s", step, text)
 		}
-		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "changed after the page loaded") {
+		if text, _ := s.decide("k7f2", step, correctPassphrase, nil); !strings.Contains(text, "changed after the page loaded") {
 			t.Errorf("the form for %s decided about another call:\n%s", step, text)
 		}
 	}
 }
 
-func TestTheNoticeOfARepeatIsAboveTheSendersText(t *testing.T) {
+func TestApprovalsPage_ShowsRepeatNoticeAboveSenderText(t *testing.T) {
 	check.E2E(t)
 
 	waiting := newApprovals(time.Now())
@@ -133,12 +133,12 @@ func TestTheNoticeOfARepeatIsAboveTheSendersText(t *testing.T) {
 	}
 }
 
-func TestAFloodOfCallsFillsOnePage(t *testing.T) {
+func TestApprovalsPage_LimitsListedCalls(t *testing.T) {
 	check.E2E(t)
 
 	flood := &fakeApprovals{}
 	for i := range 60 {
-		flood.calls = append(flood.calls, waitingCall(fmt.Sprint("call", i), "bot", time.Now()))
+		flood.calls = append(flood.calls, newPendingCall(fmt.Sprint("call", i), "bot", time.Now()))
 	}
 
 	s := newSite(t, func(c *ui.Config) { c.Approvals = flood })

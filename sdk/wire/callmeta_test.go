@@ -20,8 +20,8 @@ func readMeta(t *testing.T, meta string) CallMeta {
 	return ReadCallMeta(data)
 }
 
-// TestEachFieldOfCallMeta gives each field a value of each type.
-func TestEachFieldOfCallMeta(t *testing.T) {
+// TestCallMeta_EachFieldIsReadAndDocumented gives each field a value of each type.
+func TestCallMeta_EachFieldIsReadAndDocumented(t *testing.T) {
 	reference, err := os.ReadFile("../../docs/reference/protocol.md")
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestEachFieldOfCallMeta(t *testing.T) {
 	}
 }
 
-func TestAWrongFieldOfCallMetaSpoilsNoOther(t *testing.T) {
+func TestCallMeta_InvalidFieldAffectsNoOther(t *testing.T) {
 	got := readMeta(t, `{"cli":7,"rule":"r","inference":{"model":[],"tier":"edge","took_ms":5}}`)
 	if got.Rule != "r" || got.Inference.Tier != "edge" || got.Inference.TookMillis != 5 {
 		t.Errorf("got %+v, want the rule, the tier and the time", got)

@@ -58,8 +58,8 @@ func TestKeyToken(t *testing.T) {
 	}
 }
 
-// TestKeyTokenOfOpenSSL checks a token that was made with OpenSSL, as docs/reference/http.md describes.
-func TestKeyTokenOfOpenSSL(t *testing.T) {
+// TestKeyToken_AcceptsOpenSSLSignature checks a token that was made with OpenSSL, as docs/reference/http.md describes.
+func TestKeyToken_AcceptsOpenSSLSignature(t *testing.T) {
 	const key, expiry = "974f1424bfe97e12fe2803c2d699c7803d47d22ee7f13ceb830cb50ecfb1ee87", 1795566632
 	token := fmt.Sprintf("%s.%d.%s", key, expiry, "02ab1d9019b4cd308ad70817f456b146b76dde2efe8b739361ff097c588ff50e"+
 		"cfa0a3c0b142f62270a0acf2a2bacd0a8c4c1688cff55a19a42a1a203d611f0a")

@@ -10,17 +10,17 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// fill gives every field a value, so that a new field fails the tests until it is packed.
-func fill(v reflect.Value, count *int) {
+// fillAllFields gives every field a value, so that a new field fails the tests until it is packed.
+func fillAllFields(v reflect.Value, count *int) {
 	*count++
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fill(v.Elem(), count)
+		fillAllFields(v.Elem(), count)
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {
-				fill(v.Field(i), count)
+				fillAllFields(v.Field(i), count)
 			}
 		}
 	case reflect.Bool:
@@ -29,7 +29,7 @@ func fill(v reflect.Value, count *int) {
 		v.SetUint(1)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(v.Index(0), count)
+		fillAllFields(v.Index(0), count)
 	default:
 		v.Set(reflect.ValueOf(*count).Convert(v.Type()))
 	}
@@ -38,9 +38,9 @@ func fill(v reflect.Value, count *int) {
 // fullReceipt has every field that can be packed, and the one that is named.
 func fullReceipt(with string) *outcome.Receipt {
 	r := &outcome.Receipt{}
-	fill(reflect.ValueOf(r).Elem(), new(int))
+	fillAllFields(reflect.ValueOf(r).Elem(), new(int))
 
-	for name, remove := range unpackable(r) {
+	for name, remove := range unpackableFields(r) {
 		if name != with {
 			remove()
 		}
@@ -48,7 +48,7 @@ func fullReceipt(with string) *outcome.Receipt {
 	return r
 }
 
-func unpackable(r *outcome.Receipt) map[string]func() {
+func unpackableFields(r *outcome.Receipt) map[string]func() {
 	return map[string]func(){
 		"code":       func() { r.Code = 0 },
 		"clock time": func() { r.ClockTime = 0 },
@@ -62,7 +62,7 @@ func unpackable(r *outcome.Receipt) map[string]func() {
 	}
 }
 
-func TestAPackedReceiptLosesNothing(t *testing.T) {
+func TestPackedReceipt_RoundTrips(t *testing.T) {
 	for _, want := range []*outcome.Receipt{fullReceipt(""), {Finality: outcome.FinalityCommitted}} {
 		var got ProofResult
 		err := json.Unmarshal(AppendPacked(nil, want), &got)
@@ -71,14 +71,14 @@ func TestAPackedReceiptLosesNothing(t *testing.T) {
 		}
 	}
 
-	for name := range unpackable(nil) {
+	for name := range unpackableFields(nil) {
 		if CanPack(fullReceipt(name)) {
 			t.Errorf("a receipt would lose its %s", name)
 		}
 	}
 }
 
-func TestDamagedPackedReceipts(t *testing.T) {
+func TestPackedReceipt_RejectsDamage(t *testing.T) {
 	damaged := [][]byte{
 		AppendPacked(nil, &outcome.Receipt{}),
 		AppendPacked(nil, &outcome.Receipt{Finality: "\xff"}),

@@ -14,7 +14,7 @@ func refundWith(text string) wire.Request {
 	return wire.Request{Tool: "refund", Call: fmt.Sprintf("%x", salted.Sum()), Salt: fmt.Sprintf("%x", salted.Salt), Text: text}
 }
 
-func TestDetailsAreThoseThatTheIDCovers(t *testing.T) {
+func TestRequest_DetailsMatchCallID(t *testing.T) {
 	shownIn := func(scope string) wire.Request {
 		r := refundWith("x")
 		r.Call = (&memory.Store{Scope: "team:a", Text: (&attachment.Attachment{Text: "x"}).Sum()}).Call()

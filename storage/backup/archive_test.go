@@ -37,54 +37,54 @@ const (
 	oldText        = "Ada asked for it long ago"
 )
 
-// agedRig is a region that has run for some days, and may prune its first tile.
-type agedRig struct {
-	*rig
-	old    *outcome.Receipt // of the only step of the session "old", on the first day
-	memory *outcome.Receipt // with the same text, from the same day
-	author *fsmtest.Sender
-	before []byte // its bundle from that day
+// archiveRig is a region that has run for some days, and may prune its first tile.
+type archiveRig struct {
+	*backupRig
+	oldStep             *outcome.Receipt // of the only step of the session "old", on the first day
+	memory              *outcome.Receipt // with the same text, from the same day
+	author              *fsmtest.Sender
+	bundleBeforePruning []byte // its bundle from that day
 }
 
-// newAgedRig starts a node with an archive, which may be "none". It runs no backup after the first day,
+// newArchiveRig starts a node with an archive, which may be "none". It runs no backup after the first day,
 // so a node with an archive has not pruned yet. The session "long" has a step on each day.
-func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
+func newArchiveRig(t *testing.T, dir backup.Dir, archive string) *archiveRig {
 	t.Helper()
 	configure := nodetest.WithRetention(2, archive)
-	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
+	r := &archiveRig{backupRig: newBackupRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
 	r.dir = dir
 
 	text := attachment.Attachment{Text: oldText}
 	digest, err := text.Digest()
 	r.must(err)
 	agent := r.node.Agent()
-	r.old = r.accept(agent.Sign("session.open", map[string]any{"region": "a", "session": "old", "reason": digest.Fields()}, ""), text)
-	r.memory = r.accept(agent.Sign("memory.store", map[string]any{"region": "a", "scope": "person", "text": digest.Fields()}, ""), text)
+	r.oldStep = r.mustAccept(agent.Sign("session.open", map[string]any{"region": "a", "session": "old", "reason": digest.Fields()}, ""), text)
+	r.memory = r.mustAccept(agent.Sign("memory.store", map[string]any{"region": "a", "scope": "person", "text": digest.Fields()}, ""), text)
 	r.author = agent
-	long := r.accept(agent.Sign("session.open", map[string]any{"region": "a", "session": "long"}, ""))
-	r.before, err = r.Bundle(t.Context(), r.old.Digest, true)
+	long := r.mustAccept(agent.Sign("session.open", map[string]any{"region": "a", "session": "long"}, ""))
+	r.bundleBeforePruning, err = r.Bundle(t.Context(), r.oldStep.Digest, true)
 	r.must(err)
-	r.run()
+	r.runBackup()
 
 	for day := range agedDays {
 		_, err := r.node.PassDay(t.Context(), sessionsPerDay)
 		r.must(err)
 		agent.NowMillis = r.node.Clock.Wall().UnixMilli()
-		long = r.accept(agent.Sign("session.branch", map[string]any{"session": "long", "name": fmt.Sprint("b", day)}, long.Head))
+		long = r.mustAccept(agent.Sign("session.branch", map[string]any{"session": "long", "name": fmt.Sprint("b", day)}, long.Head))
 	}
 	return r
 }
 
-func (r *rig) must(err error) {
+func (r *backupRig) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Attachment) *outcome.Receipt {
+func (r *backupRig) mustAccept(envelope *pci.Envelope, attachments ...attachment.Attachment) *outcome.Receipt {
 	r.t.Helper()
-	proof := client.Proof{Envelope: envelope, Attachments: texts}
+	proof := client.Proof{Envelope: envelope, Attachments: attachments}
 	receipt, err := r.Submit(r.t.Context(), proof.Submission())
 	r.must(err)
 	r.must(receipt.Err())
@@ -92,7 +92,7 @@ func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Attachment) *ou
 }
 
 // prune lets the node prune. It returns the first entry, and the rest of the status for messages.
-func (r *rig) prune() (first int64, why string) {
+func (r *backupRig) prune() (first int64, progressText string) {
 	r.t.Helper()
 	progress, err := r.node.Prune(r.t.Context())
 	r.must(err)
@@ -101,7 +101,7 @@ func (r *rig) prune() (first int64, why string) {
 	return status.Ledger.First, fmt.Sprintf("%+v", progress)
 }
 
-func (r *rig) get(path string, header http.Header) (int, string) {
+func (r *backupRig) get(path string, header http.Header) (int, string) {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, r.node.URL+path, http.NoBody)
 	r.must(err)
@@ -118,17 +118,17 @@ func (r *rig) get(path string, header http.Header) (int, string) {
 	return res.StatusCode, string(body)
 }
 
-func (r *rig) wantAnswer(path string, status int, says string) {
+func (r *backupRig) wantResponse(path string, status int, says string) {
 	r.t.Helper()
 	if got, body := r.get(path, nil); got != status || !strings.Contains(body, says) {
 		r.t.Errorf("GET %s: %d %.400q, want %d with %q", path, got, body, status, says)
 	}
 }
 
-func (r *agedRig) oldIndex() string { return fmt.Sprint(*r.old.Index) }
+func (r *archiveRig) oldIndex() string { return fmt.Sprint(*r.oldStep.Index) }
 
-// bundles returns all kinds of bundles after pruning, by name. It checks them with the verifier of Go.
-func (r *agedRig) bundles() map[string][]byte {
+// verifiedBundles returns all kinds of bundles after pruning, by name. It checks them with the verifier of Go.
+func (r *archiveRig) verifiedBundles() map[string][]byte {
 	r.t.Helper()
 	ctx := r.t.Context()
 	trust, err := verify.NewTrust(r.node.Document.Canonical(), "")
@@ -151,10 +151,10 @@ func (r *agedRig) bundles() map[string][]byte {
 		}
 	}
 
-	add("before-pruning", "old", false)(r.before, nil)
+	add("before-pruning", "old", false)(r.bundleBeforePruning, nil)
 	add("node-by-index", "old", false)(r.Bundle(ctx, r.oldIndex(), true))
 	add("archive-by-index", "old", false)(r.dir.Bundle(ctx, r.oldIndex()))
-	add("archive-by-digest", "old", false)(r.dir.Bundle(ctx, r.old.Digest))
+	add("archive-by-digest", "old", false)(r.dir.Bundle(ctx, r.oldStep.Digest))
 	add("archive-by-session", "old", false)(r.dir.SessionBundle(ctx, "old"))
 	add("live-session", "long", true)(r.SessionBundle(ctx, "long", true))
 	expired := r.expiredSession()
@@ -163,7 +163,7 @@ func (r *agedRig) bundles() map[string][]byte {
 }
 
 // expiredSession returns a session that has expired, and whose entry the node has not pruned.
-func (r *agedRig) expiredSession() string {
+func (r *archiveRig) expiredSession() string {
 	r.t.Helper()
 	first, _ := r.prune()
 	list, err := r.ActiveSessions(r.t.Context(), "", first+10, 1)
@@ -173,9 +173,9 @@ func (r *agedRig) expiredSession() string {
 	return list.Sessions[0].ID
 }
 
-// visitAll asks for every route and page with old and new arguments. None may fail with a fault of the node, or with a
+// requestAllRoutes asks for every route and page with old and new arguments. None may fail with a fault of the node, or with a
 // status that openapi.json does not list.
-func (r *agedRig) visitAll() {
+func (r *archiveRig) requestAllRoutes() {
 	r.t.Helper()
 	type operation struct {
 		Parameters []struct{ Name string }
@@ -191,7 +191,7 @@ func (r *agedRig) visitAll() {
 		"since": time.Now().Add(-agedDays * nodetest.Day).UTC().Format(time.RFC3339), "until": "2020-01-01T00:00:00Z",
 	}
 	ids := []string{
-		"0", r.oldIndex(), "700", r.old.Digest, r.memory.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
+		"0", r.oldIndex(), "700", r.oldStep.Digest, r.memory.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
 	}
 	placeholder := regexp.MustCompile(`\{\w+\}`)
 	visited := map[string]bool{}
@@ -238,16 +238,16 @@ func (r *agedRig) visitAll() {
 	}
 }
 
-// TestPrunedNodeWithoutAnArchive: every answer says what is gone, and no reader takes that for damage.
-func TestPrunedNodeWithoutAnArchive(t *testing.T) {
+// TestPrunedNode_ReportsPrunedEntriesAsGone: every answer says what is gone, and no reader takes that for damage.
+func TestPrunedNode_ReportsPrunedEntriesAsGone(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newAgedRig(t, backup.Dir(t.TempDir()), "none")
+	r := newArchiveRig(t, backup.Dir(t.TempDir()), "none")
 	first, why := r.prune()
 	if first == 0 {
 		t.Fatalf("the node has not pruned: %s", why)
 	}
-	r.visitAll()
+	r.requestAllRoutes()
 
 	begins := fmt.Sprintf(`"first_entry":%d`, first)
 	proof := "/v1/proofs/" + r.oldIndex()
@@ -256,21 +256,21 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 			proof, proof + "/bundle", proof + "/attachments", "/v1/entries/" + r.oldIndex(), "/v1/attachments",
 			"/v1/events?from=0", "/tile/entries/000",
 		},
-		http.StatusNotFound: {"/v1/proofs/" + r.old.Digest, "/v1/sessions/old", "/v1/sessions/old/bundle"},
+		http.StatusNotFound: {"/v1/proofs/" + r.oldStep.Digest, "/v1/sessions/old", "/v1/sessions/old/bundle"},
 		http.StatusOK: {
 			"/v1/entries?order=oldest", "/v1/entries?since=2020-01-01T00:00:00Z", "/v1/entries/sessions",
 			"/v1/calls", "/v1/certificates", "/v1/sessions/long/history",
 		},
 	} {
 		for _, path := range paths {
-			r.wantAnswer(path, status, begins)
+			r.wantResponse(path, status, begins)
 		}
 	}
-	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "session expired")
-	r.wantAnswer("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
-	r.wantAnswer("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
-	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned entries before")
-	r.wantAnswer("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
+	r.wantResponse("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "session expired")
+	r.wantResponse("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
+	r.wantResponse("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
+	r.wantResponse("/sessions/long", http.StatusOK, "has pruned entries before")
+	r.wantResponse("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
 
 	_, audited := audit.Run(t.Context(), audit.Config{Source: r, Store: store.NewMemory()})
 	_, continued := backup.Run(t.Context(), r.config())
@@ -282,68 +282,68 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	}
 }
 
-// TestArchive: a node prunes only what its archive has, and then answers from there.
-func TestArchive(t *testing.T) {
+// TestArchive_GatesPruningAndServesPrunedEntries: a node prunes only what its archive has, and then answers from there.
+func TestArchive_GatesPruningAndServesPrunedEntries(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "archive")
-	r := newAgedRig(t, backup.Dir(dir), dir)
+	r := newArchiveRig(t, backup.Dir(dir), dir)
 	r.wantNoPruning("a stopped backup", "has only")
-	r.run()
+	r.runBackup()
 	r.damageEachNeededFile()
 	if first, why := r.prune(); first == 0 {
 		t.Fatalf("the node has not pruned after the repair: %s", why)
 	}
 
-	r.visitAll()
-	r.bundles()
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
-	r.wantAnswer("/ledger/"+r.oldIndex()+"/proof", http.StatusOK, "certificate")
-	for event, err := range r.Events(t.Context(), client.EventsFrom{Index: r.old.Index}) {
-		if err != nil || event.Receipt == nil || event.Receipt.Digest != r.old.Digest {
+	r.requestAllRoutes()
+	r.verifiedBundles()
+	r.wantResponse("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
+	r.wantResponse("/ledger/"+r.oldIndex()+"/proof", http.StatusOK, "certificate")
+	for event, err := range r.Events(t.Context(), client.EventsFrom{Index: r.oldStep.Index}) {
+		if err != nil || event.Receipt == nil || event.Receipt.Digest != r.oldStep.Digest {
 			t.Errorf("the first event from a pruned entry on: %+v, %v; want its receipt", event, err)
 		}
 		break
 	}
 
 	// A first backup gets everything through the node.
-	second := *r.rig
+	second := *r.backupRig
 	second.dir = backup.Dir(t.TempDir())
-	second.run()
-	if contents, err := second.check(); err != nil || contents.Present != 2 {
+	second.runBackup()
+	if contents, err := second.auditAndCheck(); err != nil || contents.Present != 2 {
 		t.Errorf("a new backup of a pruned node: %v, %v; want a valid one with both texts", contents, err)
 	}
 	second.wantSnapshotRepaired()
 
 	r.must(os.Rename(dir, dir+".away"))
 	for _, path := range []string{"/v1/attachments", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
-		r.wantAnswer(path, http.StatusServiceUnavailable, "cannot read this one from its archive")
+		r.wantResponse(path, http.StatusServiceUnavailable, "cannot read this one from its archive")
 	}
 	r.must(os.Rename(dir+".away", dir))
 
 	// The archive has an erased text until the next backup.
-	r.eraseOld()
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, `{"attachments":[]}`)
-	r.run()
+	r.eraseOldAttachments()
+	r.wantResponse("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, `{"attachments":[]}`)
+	r.runBackup()
 	r.wantErased()
 }
 
-func (r *agedRig) eraseOld() {
+func (r *archiveRig) eraseOldAttachments() {
 	r.author.NowMillis = time.Now().UnixMilli()
-	r.accept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
-	r.doWith("attachment.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
+	r.mustAccept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
+	r.mustSubmitFields("attachment.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
 }
 
-func (r *agedRig) wantErased() {
+func (r *archiveRig) wantErased() {
 	r.t.Helper()
-	for path, content := range r.files() {
+	for path, content := range r.readFiles() {
 		if bytes.Contains(content, []byte(oldText)) {
 			r.t.Errorf("%s of the archive still has the erased text", path)
 		}
 	}
 }
 
-func (r *agedRig) wantNoPruning(after, says string) {
+func (r *archiveRig) wantNoPruning(after, says string) {
 	r.t.Helper()
 	if first, why := r.prune(); first != 0 || !strings.Contains(why, says) {
 		r.t.Fatalf("after %s, the first entry is %d: %s; want 0, and %q", after, first, why, says)
@@ -351,39 +351,39 @@ func (r *agedRig) wantNoPruning(after, says string) {
 }
 
 // damageEachNeededFile changes and removes each file on which the first tile depends, and puts it back.
-func (r *agedRig) damageEachNeededFile() {
+func (r *archiveRig) damageEachNeededFile() {
 	r.t.Helper()
 	needed := regexp.MustCompile(`^(checkpoint|documents/|attachments/0|tile/(entries|0|1)/000)`)
 	damaged := 0
-	for path, sound := range r.files() {
+	for path, intact := range r.readFiles() {
 		if !needed.MatchString(path) {
 			continue
 		}
 		damaged++
 
-		changed := bytes.Clone(sound)
+		changed := bytes.Clone(intact)
 		changed[len(changed)-10] ^= 1
 		r.must(os.WriteFile(r.path(path), changed, 0o600))
 		r.wantNoPruning("a change of "+path, "bizra ledger backup")
 		r.must(os.Remove(r.path(path)))
 		r.wantNoPruning("the removal of "+path, "bizra ledger backup")
-		r.must(os.WriteFile(r.path(path), sound, 0o600))
+		r.must(os.WriteFile(r.path(path), intact, 0o600))
 	}
 	if damaged != 6 {
 		r.t.Errorf("damaged %d files, want 6", damaged)
 	}
 }
 
-func (r *rig) wantSnapshotRepaired() {
+func (r *backupRig) wantSnapshotRepaired() {
 	r.t.Helper()
 	files, err := filepath.Glob(r.path("snapshots/*"))
 	if err != nil || len(files) != 1 {
 		r.t.Fatalf("the backup has the snapshots %v, %v; want one", files, err)
 	}
-	sound, err := os.ReadFile(files[0])
+	intact, err := os.ReadFile(files[0])
 	r.must(err)
 
-	r.must(os.Truncate(files[0], int64(len(sound)-1)))
+	r.must(os.Truncate(files[0], int64(len(intact)-1)))
 	if contents, err := r.dir.Check(r.t.Context()); err != nil || contents.Err() == nil {
 		r.t.Errorf("check a backup with a short snapshot: %v, %v; want a fault", contents, err)
 	}
@@ -391,17 +391,17 @@ func (r *rig) wantSnapshotRepaired() {
 	all := r.config()
 	all.All = true
 	_, err = backup.Run(r.t.Context(), all)
-	if repaired, _ := os.ReadFile(files[0]); err != nil || !bytes.Equal(repaired, sound) {
-		r.t.Errorf("repair the snapshot: %v, and it has %d of %d bytes", err, len(repaired), len(sound))
+	if repaired, _ := os.ReadFile(files[0]); err != nil || !bytes.Equal(repaired, intact) {
+		r.t.Errorf("repair the snapshot: %v, and it has %d of %d bytes", err, len(repaired), len(intact))
 	}
 }
 
-// TestCompressedTiles: a node compresses entries for those who ask, and a file cannot expand without a limit.
-func TestCompressedTiles(t *testing.T) {
+// TestTiles_CompressionIsNegotiatedAndBounded: a node compresses entries for those who ask, and a file cannot expand without a limit.
+func TestTiles_CompressionIsNegotiatedAndBounded(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(20)
+	r := newBackupRig(t)
+	r.appendEntries(20)
 
 	const path = "tile/entries/000.p/20"
 	for accepted, want := range map[string]bool{"gzip": true, "br, GZIP;q=0.5": true, "gzip;q=0.0": false, "br": false} {

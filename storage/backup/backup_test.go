@@ -32,30 +32,30 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// rig is a region with a backup.
-type rig struct {
+// backupRig is a region with a backup.
+type backupRig struct {
 	*client.Client
 	t     *testing.T
 	node  *nodetest.Node
 	agent workload.Agent
 	dir   backup.Dir
 
-	tiles  int                                   // number of tiles requested
-	failAt int                                   // request for a tile that fails; 0: none
-	alter  func(t tlog.Tile, data []byte) []byte // changes a tile, as a dishonest node would; nil: no change
-	text   string                                // what a dishonest node gives as each text; "": the text
-	note   func(note []byte) []byte              // the same for the checkpoint
-	stuck  bool                                  // a dishonest node's list of texts never ends
+	tileRequests    int                                   // number of tiles requested
+	failAtTile      int                                   // request for a tile that fails; 0: none
+	alterTile       func(t tlog.Tile, data []byte) []byte // changes a tile, as a dishonest node would; nil: no change
+	forgedText      string                                // what a dishonest node gives as each text; "": the text
+	alterCheckpoint func(note []byte) []byte              // the same for the checkpoint
+	cursorStuck     bool                                  // a dishonest node's list of texts never ends
 }
 
-var errCut = errors.New("the connection was cut")
+var errConnectionLost = errors.New("the connection was cut")
 
-func newRig(t *testing.T) *rig {
+func newBackupRig(t *testing.T) *backupRig {
 	t.Helper()
-	return newRigWith(t, nodetest.Options{})
+	return newBackupRigWith(t, nodetest.Options{})
 }
 
-func newRigWith(t *testing.T, opts nodetest.Options, change ...func(*federation.Document)) *rig {
+func newBackupRigWith(t *testing.T, opts nodetest.Options, change ...func(*federation.Document)) *backupRig {
 	t.Helper()
 	node, err := nodetest.StartWith(t.Context(), opts, change...)
 	if err != nil {
@@ -67,7 +67,7 @@ func newRigWith(t *testing.T, opts nodetest.Options, change ...func(*federation.
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	r := &rig{Client: c, t: t, node: node, dir: backup.Dir(filepath.Join(t.TempDir(), "backup"))}
+	r := &backupRig{Client: c, t: t, node: node, dir: backup.Dir(filepath.Join(t.TempDir(), "backup"))}
 	r.agent = workload.Agent{
 		Client: c,
 		Signer: client.Sender{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "alice"},
@@ -82,8 +82,8 @@ func newRigWith(t *testing.T, opts nodetest.Options, change ...func(*federation.
 	return r
 }
 
-// submit adds entries to the ledger.
-func (r *rig) submit(count int) {
+// appendEntries adds entries to the ledger.
+func (r *backupRig) appendEntries(count int) {
 	r.t.Helper()
 	for from := r.agent.Record.Len(); count > 0; {
 		var steps []workload.Step
@@ -97,49 +97,49 @@ func (r *rig) submit(count int) {
 	}
 }
 
-func (r *rig) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
-	r.tiles++
-	if r.tiles == r.failAt {
-		return nil, errCut
+func (r *backupRig) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
+	r.tileRequests++
+	if r.tileRequests == r.failAtTile {
+		return nil, errConnectionLost
 	}
 	data, err := r.Client.Tile(ctx, t, token)
-	if err == nil && r.alter != nil {
-		data = r.alter(t, data)
+	if err == nil && r.alterTile != nil {
+		data = r.alterTile(t, data)
 	}
 	return data, err
 }
 
-func (r *rig) Checkpoint(ctx context.Context) ([]byte, error) {
+func (r *backupRig) Checkpoint(ctx context.Context) ([]byte, error) {
 	note, err := r.Client.Checkpoint(ctx)
-	if err == nil && r.note != nil {
-		note = r.note(note)
+	if err == nil && r.alterCheckpoint != nil {
+		note = r.alterCheckpoint(note)
 	}
 	return note, err
 }
 
-func (r *rig) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
+func (r *backupRig) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
 	page, err := r.Client.EntryAttachments(ctx, from, token)
 	if err != nil {
 		return nil, err
 	}
 	for i := range page.Attachments {
-		page.Attachments[i].Text = cmp.Or(r.text, page.Attachments[i].Text)
+		page.Attachments[i].Text = cmp.Or(r.forgedText, page.Attachments[i].Text)
 	}
 
 	if i := slices.IndexFunc(page.Attachments, func(t wire.EntryAttachment) bool { return t.Index > page.Attachments[0].Index }); i > 0 {
 		page.Attachments, page.Next = page.Attachments[:i], &page.Attachments[i].Index // as if each entry's texts filled a page
 	}
-	if r.stuck {
+	if r.cursorStuck {
 		page.Next = &from
 	}
 	return page, err
 }
 
-func (r *rig) config() backup.Config {
+func (r *backupRig) config() backup.Config {
 	return backup.Config{Source: r, Dir: r.dir, Document: r.node.Document}
 }
 
-func (r *rig) run() backup.Report {
+func (r *backupRig) runBackup() backup.Report {
 	r.t.Helper()
 	report, err := backup.Run(r.t.Context(), r.config())
 	if err != nil {
@@ -148,15 +148,15 @@ func (r *rig) run() backup.Report {
 	return report
 }
 
-func (r *rig) fails(cfg backup.Config, want error, says string) {
+func (r *backupRig) wantBackupError(cfg backup.Config, want error, says string) {
 	r.t.Helper()
 	if _, err := backup.Run(r.t.Context(), cfg); !errors.Is(err, want) || !strings.Contains(err.Error(), says) {
 		r.t.Errorf("the backup ended with %v, want %v: %q", err, want, says)
 	}
 }
 
-// audited executes the backup again and returns how many entries it has.
-func (r *rig) audited() int64 {
+// auditedSize executes the backup again and returns how many entries it has.
+func (r *backupRig) auditedSize() int64 {
 	r.t.Helper()
 	report, err := audit.Run(r.t.Context(), audit.Config{
 		Source:   r.dir,
@@ -169,8 +169,8 @@ func (r *rig) audited() int64 {
 	return report.Entries
 }
 
-// files reads the backup, without its lock.
-func (r *rig) files() map[string][]byte {
+// readFiles reads the backup, without its lock.
+func (r *backupRig) readFiles() map[string][]byte {
 	r.t.Helper()
 	files := map[string][]byte{}
 	err := fs.WalkDir(os.DirFS(string(r.dir)), ".", func(path string, d fs.DirEntry, err error) error {
@@ -185,26 +185,26 @@ func (r *rig) files() map[string][]byte {
 	return files
 }
 
-// TestBackup copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves
+// TestBackup_CopiesGrowingLedger copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves
 // them.
-func TestBackup(t *testing.T) {
+func TestBackup_CopiesGrowingLedger(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
+	r := newBackupRig(t)
 	total := int64(0)
 	for i, more := range []int{3, 600, 0, 1, 170, 255, 1} {
-		r.submit(more)
-		was := r.tiles
-		report := r.run()
+		r.appendEntries(more)
+		was := r.tileRequests
+		report := r.runBackup()
 		if report.New < int64(more) || report.Entries != total+report.New || report.Missing != 0 {
 			t.Errorf("run %d after %d proofs: %+v, %d entries were there", i, more, report, total)
 		}
 
 		total = report.Entries
-		if r.tiles-was > 12 {
-			t.Errorf("run %d asked for %d tiles", i, r.tiles-was)
+		if r.tileRequests-was > 12 {
+			t.Errorf("run %d asked for %d tiles", i, r.tileRequests-was)
 		}
-		if got := r.audited(); got != total {
+		if got := r.auditedSize(); got != total {
 			t.Errorf("run %d: the audit found %d entries of %d", i, got, total)
 		}
 		r.wantTiles(total)
@@ -225,9 +225,9 @@ func TestBackup(t *testing.T) {
 	}
 }
 
-func (r *rig) wantTiles(size int64) {
+func (r *backupRig) wantTiles(size int64) {
 	r.t.Helper()
-	there := r.files()
+	there := r.readFiles()
 	want := 0
 	for level := -1; size>>(8*max(level, 0)) > 0; level++ {
 		n := size >> (8 * max(level, 0))
@@ -258,35 +258,35 @@ func (r *rig) wantTiles(size int64) {
 	}
 }
 
-// TestInterruptedBackup ends runs at each request. What was there stays valid, and each run continues where the last
+// TestBackup_ResumesAfterInterruption ends runs at each request. What was there stays valid, and each run continues where the last
 // one ended.
-func TestInterruptedBackup(t *testing.T) {
+func TestBackup_ResumesAfterInterruption(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(300)
-	before := r.run().Entries
-	r.submit(900)
+	r := newBackupRig(t)
+	r.appendEntries(300)
+	before := r.runBackup().Entries
+	r.appendEntries(900)
 	cuts := 0
 	for ; ; cuts++ {
-		r.tiles, r.failAt = 0, cuts+1
+		r.tileRequests, r.failAtTile = 0, cuts+1
 		_, err := backup.Run(t.Context(), r.config())
 		if err == nil {
 			break
 		}
-		if !errors.Is(err, errCut) {
+		if !errors.Is(err, errConnectionLost) {
 			t.Fatal(err)
 		}
-		if got := r.audited(); got != before {
+		if got := r.auditedSize(); got != before {
 			t.Fatalf("after %d cuts the backup has %d entries, %d were there", cuts, got, before)
 		}
 	}
 
-	if got := r.audited(); got < before+900 || cuts < 4 {
+	if got := r.auditedSize(); got < before+900 || cuts < 4 {
 		t.Errorf("%d entries after %d cuts", got, cuts)
 	}
 
-	r.wantTiles(r.audited())
+	r.wantTiles(r.auditedSize())
 
 	// A tool that copies the directory may end before it copies the new checkpoint.
 	old, err := r.dir.Checkpoint(t.Context())
@@ -294,14 +294,14 @@ func TestInterruptedBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	before = r.audited()
-	r.failAt = 0
-	r.submit(20)
-	r.run()
+	before = r.auditedSize()
+	r.failAtTile = 0
+	r.appendEntries(20)
+	r.runBackup()
 	if err := os.WriteFile(r.path("checkpoint"), old, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := r.audited(); got != before {
+	if got := r.auditedSize(); got != before {
 		t.Errorf("with the old checkpoint the backup has %d entries, want %d", got, before)
 	}
 
@@ -312,17 +312,17 @@ func TestInterruptedBackup(t *testing.T) {
 	}
 }
 
-// TestDamagedBackup changes or removes each file. An audit finds it, and a run with All repairs it.
-func TestDamagedBackup(t *testing.T) {
+// TestBackup_RepairsDamagedTilesAndDocuments changes or removes each file. An audit finds it, and a run with All repairs it.
+func TestBackup_RepairsDamagedTilesAndDocuments(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(600)
-	r.run()
+	r := newBackupRig(t)
+	r.appendEntries(600)
+	r.runBackup()
 	cfg := r.config()
 	cfg.All = true
-	sound := r.files()
-	for path, text := range sound {
+	intact := r.readFiles()
+	for path, text := range intact {
 		if !strings.HasPrefix(path, "tile/") && !strings.HasPrefix(path, "documents/") {
 			continue
 		}
@@ -344,48 +344,48 @@ func TestDamagedBackup(t *testing.T) {
 			if _, err := backup.Run(t.Context(), cfg); err != nil {
 				t.Errorf("%s: %s was not repaired: %v", path, name, err)
 			}
-			if !bytes.Equal(r.files()[path], text) {
+			if !bytes.Equal(r.readFiles()[path], text) {
 				t.Errorf("%s: %s was not repaired", path, name)
 			}
 		}
 	}
 
-	if len(sound) < 8 {
-		t.Errorf("the backup has %d files", len(sound))
+	if len(intact) < 8 {
+		t.Errorf("the backup has %d files", len(intact))
 	}
 }
 
-func (r *rig) path(path string) string { return filepath.Join(string(r.dir), path) }
+func (r *backupRig) path(path string) string { return filepath.Join(string(r.dir), path) }
 
-// TestBackupKeepsToItsLedger runs backups from nodes with another ledger. The backup must stay as it was.
-func TestBackupKeepsToItsLedger(t *testing.T) {
+// TestBackup_RejectsOtherLedger runs backups from nodes with another ledger. The backup must stay as it was.
+func TestBackup_RejectsOtherLedger(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r, other := newRig(t), newRig(t)
-	r.submit(300)
-	r.run()
-	before := r.files()
-	other.submit(100) // same federation, region and keys: as after the region was restored without some entries
+	r, other := newBackupRig(t), newBackupRig(t)
+	r.appendEntries(300)
+	r.runBackup()
+	before := r.readFiles()
+	other.appendEntries(100) // same federation, region and keys: as after the region was restored without some entries
 	cfg := r.config()
 	cfg.Source = other
-	r.fails(cfg, backup.ErrOlder, " entries")
-	other.submit(300)
-	r.fails(cfg, audit.ErrInvalid, "does not extend the backup")
-	r.submit(300)
-	r.note = func(note []byte) []byte { return bytes.Replace(note, []byte("test/a"), []byte("test/b"), 1) }
-	r.fails(r.config(), audit.ErrInvalid, "test/b")
-	r.note = func(note []byte) []byte { return append(note[:len(note)-8], "AAAAAA=\n"...) }
-	r.fails(r.config(), audit.ErrInvalid, "certificate")
-	r.note = nil
-	r.alter = func(t tlog.Tile, data []byte) []byte {
+	r.wantBackupError(cfg, backup.ErrOlder, " entries")
+	other.appendEntries(300)
+	r.wantBackupError(cfg, audit.ErrInvalid, "does not extend the backup")
+	r.appendEntries(300)
+	r.alterCheckpoint = func(note []byte) []byte { return bytes.Replace(note, []byte("test/a"), []byte("test/b"), 1) }
+	r.wantBackupError(r.config(), audit.ErrInvalid, "test/b")
+	r.alterCheckpoint = func(note []byte) []byte { return append(note[:len(note)-8], "AAAAAA=\n"...) }
+	r.wantBackupError(r.config(), audit.ErrInvalid, "certificate")
+	r.alterCheckpoint = nil
+	r.alterTile = func(t tlog.Tile, data []byte) []byte {
 		if t.L == -1 {
 			data[100] ^= 1
 		}
 		return data
 	}
 
-	r.fails(r.config(), audit.ErrInvalid, "entry 256")
-	r.alter = nil
+	r.wantBackupError(r.config(), audit.ErrInvalid, "entry 256")
+	r.alterTile = nil
 	cfg = r.config()
 	cfg.Document = &federation.Document{
 		Version:      1,
@@ -394,27 +394,27 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		Regions:      r.node.Document.Regions[:0],
 	}
 
-	r.fails(cfg, audit.ErrInvalid, "issued under a different federation document")
-	for path, text := range r.files() {
+	r.wantBackupError(cfg, audit.ErrInvalid, "issued under a different federation document")
+	for path, text := range r.readFiles() {
 		if was, there := before[path]; there && !bytes.Equal(text, was) {
 			t.Errorf("%s was changed", path)
 		}
 	}
 
-	if got := r.audited(); got < 300 || got > 310 {
+	if got := r.auditedSize(); got < 300 || got > 310 {
 		t.Errorf("the backup has %d entries", got)
 	}
 
-	r.run()
-	r.wantTiles(r.audited())
+	r.runBackup()
+	r.wantTiles(r.auditedSize())
 }
 
-// TestOnlyABackupIsContinued: a run writes nothing into a directory with other files.
-func TestOnlyABackupIsContinued(t *testing.T) {
+// TestBackup_RejectsDirectoryWithOtherFiles: a run writes nothing into a directory with other files.
+func TestBackup_RejectsDirectoryWithOtherFiles(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(10)
+	r := newBackupRig(t)
+	r.appendEntries(10)
 	add := func(names ...string) {
 		t.Helper()
 		for _, name := range names {
@@ -427,7 +427,7 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 	for _, names := range [][]string{{"notes.txt"}, {"documents/letter"}, {"checkpoint"}, {"lock", "node.json"}} {
 		r.dir = backup.Dir(t.TempDir())
 		add(names...)
-		r.fails(r.config(), backup.ErrNotBackup, "Choose an empty or new directory")
+		r.wantBackupError(r.config(), backup.ErrNotBackup, "Choose an empty or new directory")
 		if files, err := os.ReadDir(string(r.dir)); err != nil || len(files) != len(names) {
 			t.Errorf("a directory with %v now has %v, %v", names, files, err)
 		}
@@ -436,88 +436,88 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 	for _, names := range [][]string{{}, {"lost+found/1"}, {"lock", "checkpoint.new"}} {
 		r.dir = backup.Dir(t.TempDir())
 		add(names...)
-		r.run()
+		r.runBackup()
 	}
 
 	add("README") // a finished backup may have other files
-	r.run()
+	r.runBackup()
 }
 
-// TestFullDisk makes writing fail for one file after another.
-func TestFullDisk(t *testing.T) {
+// TestBackup_StaysValidOnFullDisk makes writing fail for one file after another.
+func TestBackup_StaysValidOnFullDisk(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(100)
-	before := r.run().Entries
-	r.submit(300)
+	r := newBackupRig(t)
+	r.appendEntries(100)
+	before := r.runBackup().Entries
+	r.appendEntries(300)
 	for _, path := range []string{"tile/0/000", "tile/entries/000", "certificates/0.json", "checkpoint"} {
 		file := r.path(path) + ".new"
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.Symlink("/dev/full", file)); err != nil {
 			t.Fatal(err)
 		}
-		r.fails(r.config(), syscall.ENOSPC, path)
-		if got := r.audited(); got != before {
+		r.wantBackupError(r.config(), syscall.ENOSPC, path)
+		if got := r.auditedSize(); got != before {
 			t.Errorf("%s: the backup has %d entries, %d were there", path, got, before)
 		}
 	}
 
-	if got := r.run(); got.Entries < 400 || r.audited() != got.Entries {
+	if got := r.runBackup(); got.Entries < 400 || r.auditedSize() != got.Entries {
 		t.Errorf("back up with space again: got %+v, want at least 400 entries, all audited", got)
 	}
 }
 
-// TestTwoBackupsAtOnce runs a second backup into the same directory while the first one reads.
-func TestTwoBackupsAtOnce(t *testing.T) {
+// TestBackup_RejectsConcurrentRun runs a second backup into the same directory while the first one reads.
+func TestBackup_RejectsConcurrentRun(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(10)
+	r := newBackupRig(t)
+	r.appendEntries(10)
 	second := r.config()
 	second.Source = r.Client
-	r.alter = func(_ tlog.Tile, data []byte) []byte {
-		r.fails(second, backup.ErrBusy, string(r.dir))
+	r.alterTile = func(_ tlog.Tile, data []byte) []byte {
+		r.wantBackupError(second, backup.ErrBusy, string(r.dir))
 		return data
 	}
-	r.run()
-	if r.tiles == 0 || r.audited() < 10 {
-		t.Errorf("%d tiles were read", r.tiles)
+	r.runBackup()
+	if r.tileRequests == 0 || r.auditedSize() < 10 {
+		t.Errorf("%d tiles were read", r.tileRequests)
 	}
 }
 
-// TestTextsInABackup: a text is in the backup until the region has erased it.
-func TestTextsInABackup(t *testing.T) {
+// TestBackup_KeepsAttachmentsUntilErased: a text is in the backup until the region has erased it.
+func TestBackup_KeepsAttachmentsUntilErased(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	say := func(session, text string) *outcome.Receipt {
+	r := newBackupRig(t)
+	openSession := func(session, text string) *outcome.Receipt {
 		t.Helper()
 		data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": text})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.do("session.open", data, r.agent.Signer)
+		return r.mustSubmit("session.open", data, r.agent.Signer)
 	}
 
-	has := func(text string) (found bool) {
+	backupContains := func(text string) (found bool) {
 		t.Helper()
-		for path, content := range r.files() {
+		for path, content := range r.readFiles() {
 			found = found || strings.HasPrefix(path, "attachments/") && bytes.Contains(content, []byte(text))
 		}
 		return found
 	}
 
-	say("first", "Ada asked for it")
-	r.text = "Eva asked for it"
-	r.fails(r.config(), audit.ErrInvalid, "does not contain the digest")
-	r.text, r.stuck = "", true
-	r.fails(r.config(), audit.ErrInvalid, "listed attachments starting at entry 0")
-	r.stuck = false
-	r.run()
-	say("second", "Bob asked for it")
-	r.run()
-	r.run()
-	if !has("Ada asked") || !has("Bob asked") {
+	openSession("first", "Ada asked for it")
+	r.forgedText = "Eva asked for it"
+	r.wantBackupError(r.config(), audit.ErrInvalid, "does not contain the digest")
+	r.forgedText, r.cursorStuck = "", true
+	r.wantBackupError(r.config(), audit.ErrInvalid, "listed attachments starting at entry 0")
+	r.cursorStuck = false
+	r.runBackup()
+	openSession("second", "Bob asked for it")
+	r.runBackup()
+	r.runBackup()
+	if !backupContains("Ada asked") || !backupContains("Bob asked") {
 		t.Fatal("a text is missing")
 	}
 
@@ -526,30 +526,30 @@ func TestTextsInABackup(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.do("attachment.erase", erase, client.Sender{Key: r.node.Operator})
-	r.run()
-	if has("Ada asked") || !has("Bob asked") {
-		t.Errorf("the erased text is there: %v, the other one: %v", has("Ada asked"), has("Bob asked"))
+	r.mustSubmit("attachment.erase", erase, client.Sender{Key: r.node.Operator})
+	r.runBackup()
+	if backupContains("Ada asked") || !backupContains("Bob asked") {
+		t.Errorf("the erased text is there: %v, the other one: %v", backupContains("Ada asked"), backupContains("Bob asked"))
 	}
 
 	cfg := r.config()
 	cfg.All = true
-	if _, err := backup.Run(t.Context(), cfg); err != nil || has("Ada asked") || !has("Bob asked") {
-		t.Errorf("after a run over all: %v, the erased text is there: %v", err, has("Ada asked"))
+	if _, err := backup.Run(t.Context(), cfg); err != nil || backupContains("Ada asked") || !backupContains("Bob asked") {
+		t.Errorf("after a run over all: %v, the erased text is there: %v", err, backupContains("Ada asked"))
 	}
 }
 
-// TestForgottenMemoriesLeaveABackup: a run erases the forgotten versions of a memory, and no other text with the same
+// TestBackup_ErasesForgottenMemories: a run erases the forgotten versions of a memory, and no other text with the same
 // digest.
-func TestForgottenMemoriesLeaveABackup(t *testing.T) {
+func TestBackup_ErasesForgottenMemories(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	say := func(action, member, words string, data map[string]any) string {
+	r := newBackupRig(t)
+	submitWithAttachment := func(action, field, words string, data map[string]any) string {
 		t.Helper()
 		text := attachment.Attachment{Text: words}
 		digest, err := text.Digest()
-		data["region"], data[member] = "a", digest.Fields()
+		data["region"], data[field] = "a", digest.Fields()
 		value, verr := pci.FromGo(data)
 		proof, perr := r.Complete(t.Context(), &client.Payload{Action: action, Data: value}, r.agent.Signer)
 		if err := errors.Join(err, verr, perr); err != nil {
@@ -564,34 +564,34 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 		return receipt.Digest
 	}
 
-	copies := func(want ...int) {
+	wantCopies := func(want ...int) {
 		t.Helper()
-		r.run()
+		r.runBackup()
 		got := make([]int, len(want))
-		for _, content := range r.files() {
+		for _, content := range r.readFiles() {
 			for i := range got {
 				got[i] += bytes.Count(content, fmt.Appendf(nil, "version %d of the fact", i))
 			}
 		}
 
-		if contents, err := r.check(); err != nil || !slices.Equal(got, want) {
+		if contents, err := r.auditAndCheck(); err != nil || !slices.Equal(got, want) {
 			t.Errorf("the backup has %v copies of the versions, want %v: %+v, %v", got, want, contents, err)
 		}
 	}
 
-	say("session.open", "reason", "version 0 of the fact", map[string]any{"session": "s"})
-	first := say("memory.store", "text", "version 0 of the fact", map[string]any{"scope": "person"})
-	second := say("memory.store", "text", "version 1 of the fact", map[string]any{"scope": "person", "replaces": first})
-	third := say("memory.store", "text", "version 2 of the fact", map[string]any{"scope": "person", "replaces": second})
-	copies(2, 1, 1)
-	r.doWith("memory.forget", map[string]any{"region": "a", "memory": second}, r.agent.Signer)
-	copies(1, 0, 1)
-	say("memory.store", "text", "version 1 of the fact", map[string]any{"scope": "person"})
-	r.doWith("memory.forget", map[string]any{"region": "a", "memory": third}, r.agent.Signer)
-	copies(1, 1, 0)
+	submitWithAttachment("session.open", "reason", "version 0 of the fact", map[string]any{"session": "s"})
+	first := submitWithAttachment("memory.store", "text", "version 0 of the fact", map[string]any{"scope": "person"})
+	second := submitWithAttachment("memory.store", "text", "version 1 of the fact", map[string]any{"scope": "person", "replaces": first})
+	third := submitWithAttachment("memory.store", "text", "version 2 of the fact", map[string]any{"scope": "person", "replaces": second})
+	wantCopies(2, 1, 1)
+	r.mustSubmitFields("memory.forget", map[string]any{"region": "a", "memory": second}, r.agent.Signer)
+	wantCopies(1, 0, 1)
+	submitWithAttachment("memory.store", "text", "version 1 of the fact", map[string]any{"scope": "person"})
+	r.mustSubmitFields("memory.forget", map[string]any{"region": "a", "memory": third}, r.agent.Signer)
+	wantCopies(1, 1, 0)
 }
 
-func (r *rig) do(action string, data pci.Value, signer client.Sender) *outcome.Receipt {
+func (r *backupRig) mustSubmit(action string, data pci.Value, signer client.Sender) *outcome.Receipt {
 	r.t.Helper()
 	proof, err := r.Complete(r.t.Context(), &client.Payload{Action: action, Data: data, StateHash: new(string)}, signer)
 	if err != nil {
@@ -604,13 +604,13 @@ func (r *rig) do(action string, data pci.Value, signer client.Sender) *outcome.R
 	return receipt
 }
 
-// TestBundleFromABackup creates bundles without a node.
-func TestBundleFromABackup(t *testing.T) {
+// TestBackup_ServesBundlesWithoutNode creates bundles without a node.
+func TestBackup_ServesBundlesWithoutNode(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(600)
-	r.run()
+	r := newBackupRig(t)
+	r.appendEntries(600)
+	r.runBackup()
 	trust, err := verify.NewTrust(r.node.Document.Canonical(), "")
 	if err != nil {
 		t.Fatal(err)

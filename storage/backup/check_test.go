@@ -18,17 +18,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func (r *rig) doWith(action string, members map[string]any, signer client.Sender) {
+func (r *backupRig) mustSubmitFields(action string, fields map[string]any, signer client.Sender) {
 	r.t.Helper()
-	data, err := pci.FromGo(members)
+	data, err := pci.FromGo(fields)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.do(action, data, signer)
+	r.mustSubmit(action, data, signer)
 }
 
-// check does what `bizra ledger audit` does with a backup.
-func (r *rig) check() (*backup.Contents, error) {
+// auditAndCheck does what `bizra ledger audit` does with a backup.
+func (r *backupRig) auditAndCheck() (*backup.Contents, error) {
 	if _, err := audit.Run(r.t.Context(), audit.Config{Source: r.dir, Store: store.NewMemory(), Document: r.node.Document}); err != nil {
 		return nil, err
 	}
@@ -40,30 +40,30 @@ func (r *rig) check() (*backup.Contents, error) {
 	return contents, err
 }
 
-// TestEveryFileOfABackupIsChecked damages each file. The check finds it, a restore can do without most, and a run with
+// TestBackupCheck_DetectsDamageToEveryFile damages each file. The check finds it, a restore can do without most, and a run with
 // All repairs it.
-func TestEveryFileOfABackupIsChecked(t *testing.T) {
+func TestBackupCheck_DetectsDamageToEveryFile(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
+	r := newBackupRig(t)
 	for _, name := range []string{"erased", "kept"} {
-		r.doWith("session.open", map[string]any{"region": "a", "session": name, "reason": "the text that is " + name}, r.agent.Signer)
+		r.mustSubmitFields("session.open", map[string]any{"region": "a", "session": name, "reason": "the text that is " + name}, r.agent.Signer)
 	}
 
-	r.run()
-	r.doWith("attachment.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
-	entries := r.run().Entries
-	if contents, err := r.check(); err != nil || contents.Present != 1 {
+	r.runBackup()
+	r.mustSubmitFields("attachment.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
+	entries := r.runBackup().Entries
+	if contents, err := r.auditAndCheck(); err != nil || contents.Present != 1 {
 		t.Fatalf("the sound backup: %v, %v", contents, err)
 	}
 
-	all, sound := r.config(), r.files()
+	all, intact := r.config(), r.readFiles()
 	all.All = true
-	for path, text := range sound {
+	for path, text := range intact {
 		if path == "attachments/erased" { // only says how far the erasures were carried out
 			continue
 		}
-		if strings.HasPrefix(path, "snapshots/") { // a backup needs none; TestArchive damages one
+		if strings.HasPrefix(path, "snapshots/") { // a backup needs none; TestArchive_GatesPruningAndServesPrunedEntries damages one
 			continue
 		}
 		for how, damaged := range map[string][]byte{
@@ -72,7 +72,7 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 			"removed": nil,
 		} {
 			err := os.RemoveAll(string(r.dir))
-			for name, content := range sound {
+			for name, content := range intact {
 				if name == path {
 					content = damaged
 				}
@@ -85,30 +85,30 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			contents, err := r.check()
+			contents, err := r.auditAndCheck()
 			if err == nil || strings.HasPrefix(path, "attachments/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
 				t.Errorf("%s was %s, and the check found %v, %v", path, how, contents, err)
 			}
 			if path == "checkpoint" {
 				continue
 			}
-			if got, err := r.salvaged(); (err == nil && got == entries) == strings.HasPrefix(path, "tile/entries/") {
+			if got, err := r.salvagedSize(); (err == nil && got == entries) == strings.HasPrefix(path, "tile/entries/") {
 				t.Errorf("%s was %s, and a restore has %d of %d entries: %v", path, how, got, entries, err)
 			}
 
 			_, err = backup.Run(t.Context(), all)
-			if contents, checked := r.check(); err != nil || checked != nil || contents.Present != 1 {
+			if contents, checked := r.auditAndCheck(); err != nil || checked != nil || contents.Present != 1 {
 				t.Errorf("%s was %s and not repaired: %v, %v, %v", path, how, err, contents, checked)
 			}
 		}
 	}
 
-	if len(sound) < 7 {
-		t.Errorf("the backup has %d files", len(sound))
+	if len(intact) < 7 {
+		t.Errorf("the backup has %d files", len(intact))
 	}
 }
 
-func (r *rig) salvaged() (entries int64, err error) {
+func (r *backupRig) salvagedSize() (entries int64, err error) {
 	source, err := r.dir.Salvage(r.t.Context())
 	if err != nil {
 		return 0, err
@@ -121,20 +121,20 @@ func (r *rig) salvaged() (entries int64, err error) {
 	return report.Entries, err
 }
 
-// leaderless is a node that cannot make linearizable reads.
-type leaderless struct{ backup.Source }
+// leaderlessSource is a node that cannot make linearizable reads.
+type leaderlessSource struct{ backup.Source }
 
-func (leaderless) Federation(context.Context) (*wire.Federation, error) {
+func (leaderlessSource) Federation(context.Context) (*wire.Federation, error) {
 	return nil, &wire.Problem{Status: 503}
 }
 
-func TestBackupWithoutALeader(t *testing.T) {
+func TestBackup_ReportsIncompleteWithoutLeader(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newRig(t)
-	r.submit(3)
-	complete := r.run()
-	cfg := backup.Config{Source: leaderless{}, Stale: r.Stale(), Dir: backup.Dir(t.TempDir())}
+	r := newBackupRig(t)
+	r.appendEntries(3)
+	complete := r.runBackup()
+	cfg := backup.Config{Source: leaderlessSource{}, Stale: r.Stale(), Dir: backup.Dir(t.TempDir())}
 	report, err := backup.Run(t.Context(), cfg)
 	if err != nil || report.Entries != complete.Entries || !errors.Is(report.Err(), backup.ErrIncomplete) || complete.Err() != nil {
 		t.Errorf("without a leader: %+v, %v; with one: %+v", report, err, complete)
@@ -144,7 +144,7 @@ func TestBackupWithoutALeader(t *testing.T) {
 	}
 }
 
-func TestLastingFailures(t *testing.T) {
+func TestIsPermanent(t *testing.T) {
 	check.E2E(t)
 
 	for err, want := range map[error]bool{
@@ -156,7 +156,7 @@ func TestLastingFailures(t *testing.T) {
 		&wire.Problem{Status: 503}: false,
 		backup.ErrBusy:             false,
 		backup.ErrIncomplete:       false,
-		errCut:                     false,
+		errConnectionLost:          false,
 	} {
 		if got := backup.IsPermanent(fmt.Errorf("a run: %w", err)); got != want {
 			t.Errorf("%v lasts: %v, want %v", err, got, want)

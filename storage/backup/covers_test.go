@@ -25,8 +25,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// archiveOf seals a region, and writes the files that [Dir.Covers] reads.
-func archiveOf(t *testing.T, r *testregion.Region) Dir {
+// writeArchive seals a region, and writes the files that [Dir.Covers] reads.
+func writeArchive(t *testing.T, r *testregion.Region) Dir {
 	t.Helper()
 	dir := Dir(t.TempDir())
 	seal := r.Seal()
@@ -65,10 +65,10 @@ func fillTile(r *testregion.Region, agentID string) *testregion.Region {
 }
 
 // Both ledgers have the same origin, size, document and keys. Only their roots differ.
-func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
+func TestCovers_RejectsForkedLedger(t *testing.T) {
 	archived := fillTile(testregion.NewShortHistory(t, "a"), "alice")
 	fork := fillTile(testregion.NewShortHistory(t, "a"), "bob")
-	dir := archiveOf(t, archived)
+	dir := writeArchive(t, archived)
 
 	if reached, err := dir.Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
 		t.Errorf("the archive covers %d entries of its own ledger (%v), want %d", reached, err, ledger.TileWidth)
@@ -80,7 +80,7 @@ func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
+func TestCovers_RequiresReferencedDocuments(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	first := r.Document()
 	r.Adopt(fsmtest.Stricter)
@@ -89,7 +89,7 @@ func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
 	r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), proposed.Document.Canonical()))
 
 	// This agent's entries mention an action, but name no document.
-	dir := archiveOf(t, fillTile(r, action.FederationAdopt))
+	dir := writeArchive(t, fillTile(r, action.FederationAdopt))
 
 	for name, c := range map[string]struct {
 		first, proposed []byte
@@ -108,9 +108,9 @@ func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
 }
 
 // The archive began with another voter, which had pruned the first tile.
-func TestANodeKeepsWhatLiesBeforeTheStartOfItsArchive(t *testing.T) {
+func TestCovers_ExcludesEntriesBeforeArchiveStart(t *testing.T) {
 	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
-	dir := archiveOf(t, r)
+	dir := writeArchive(t, r)
 	check.NoError(t, put(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
 
 	reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
@@ -119,9 +119,9 @@ func TestANodeKeepsWhatLiesBeforeTheStartOfItsArchive(t *testing.T) {
 	}
 }
 
-func TestACanceledComparisonCoversNothing(t *testing.T) {
+func TestCovers_ReportsNothingWhenCanceled(t *testing.T) {
 	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
-	dir := archiveOf(t, r)
+	dir := writeArchive(t, r)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
@@ -137,13 +137,13 @@ func TestACanceledComparisonCoversNothing(t *testing.T) {
 	}
 }
 
-func TestLessThanATileNeedsNoArchive(t *testing.T) {
+func TestCovers_IgnoresPartialTile(t *testing.T) {
 	if reached, err := Dir(t.TempDir()).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
 		t.Errorf("Covers with an empty directory returns %d and %v, want 0 and no error", reached, err)
 	}
 }
 
-func TestAnEntryWithoutAProofSignsNoAttachment(t *testing.T) {
+func TestSigns_RequiresProof(t *testing.T) {
 	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Attachment{Text: "planted"}) {
 		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Two ledgers have the same names. Only the hashes tell them apart, and only as long as they are not pruned.
-func TestOnlyABackupOfTheSameLedgerIsErased(t *testing.T) {
+func TestErase_RequiresSameLedger(t *testing.T) {
 	backUp := func(region *testregion.Region, sessions int) backup.Dir {
 		dir := t.TempDir()
 		note := region.Certify(region.CertifiedDay(sessions))

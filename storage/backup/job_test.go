@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// TestRepeat checks which failures end a series of backups.
-func TestRepeat(t *testing.T) {
-	passing := errors.New("the node is down")
+// TestRepeat_StopsOnInitialOrPermanentFailure checks which failures end a series of backups.
+func TestRepeat_StopsOnInitialOrPermanentFailure(t *testing.T) {
+	transient := errors.New("the node is down")
 	for name, c := range map[string]struct {
 		results  []error // of the runs; the context ends after the last one
 		want     error
 		reported int
 	}{
-		"the first fails":         {[]error{passing}, passing, 0},
+		"the first fails":         {[]error{transient}, transient, 0},
 		"the first is incomplete": {[]error{ErrIncomplete, nil}, nil, 0},
-		"later ones fail":         {[]error{nil, passing, ErrIncomplete, nil}, nil, 2},
+		"later ones fail":         {[]error{nil, transient, ErrIncomplete, nil}, nil, 2},
 		"the backup is damaged":   {[]error{nil, ErrDamaged}, ErrDamaged, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {

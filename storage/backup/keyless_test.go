@@ -20,18 +20,20 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
-// keyless is a source that has the ledger, as every member does, and no key of the region.
-type keyless struct {
+// keylessSource is a source that has the ledger, as every member does, and no key of the region.
+type keylessSource struct {
 	backup.Source
 	log  ledger.View
 	note []byte
 }
 
-func (k keyless) Checkpoint(context.Context) ([]byte, error) { return k.note, nil }
+func (k keylessSource) Checkpoint(context.Context) ([]byte, error) { return k.note, nil }
 
-func (k keyless) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return k.log.Tile(t) }
+func (k keylessSource) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) {
+	return k.log.Tile(t)
+}
 
-func (k keyless) Status(ctx context.Context) (*wire.Status, error) {
+func (k keylessSource) Status(ctx context.Context) (*wire.Status, error) {
 	status, err := k.Source.Status(ctx)
 	if err == nil {
 		status.Role = "read-replica"
@@ -39,8 +41,8 @@ func (k keyless) Status(ctx context.Context) (*wire.Status, error) {
 	return status, err
 }
 
-// extended returns a source whose ledger is that of the backup, and one invented entry.
-func (r *rig) extended(action string, data map[string]any, change func(*checkpoint.Checkpoint)) keyless {
+// sourceWithForgedEntry returns a source whose ledger is that of the backup, and one invented entry.
+func (r *backupRig) sourceWithForgedEntry(action string, data map[string]any, change func(*checkpoint.Checkpoint)) keylessSource {
 	note, err := r.dir.Checkpoint(r.t.Context())
 	r.must(err)
 	point, err := checkpoint.ParseUnverified(note)
@@ -74,21 +76,21 @@ func (r *rig) extended(action string, data map[string]any, change func(*checkpoi
 	change(point)
 	note, err = checkpoint.Sign(point, stranger.Key)
 	r.must(err)
-	return keyless{r, ledger.View{Reader: st}, note}
+	return keylessSource{r, ledger.View{Reader: st}, note}
 }
 
-func TestAnUncertifiedEntryChangesNothing(t *testing.T) {
+func TestBackup_UncertifiedErasureChangesNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "archive")
-	r := newAgedRig(t, backup.Dir(dir), dir)
-	r.run()
-	before := r.files()
+	r := newArchiveRig(t, backup.Dir(dir), dir)
+	r.runBackup()
+	before := r.readFiles()
 
 	for names, change := range map[string]func(*checkpoint.Checkpoint){
 		"the document in force": func(*checkpoint.Checkpoint) {},
 		"an unknown document":   func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ },
 		"a later version":       func(c *checkpoint.Checkpoint) { c.Document++ },
 	} {
-		source := r.extended("attachment.erase", map[string]any{"region": "a", "agent_id": r.author.AgentID}, change)
+		source := r.sourceWithForgedEntry("attachment.erase", map[string]any{"region": "a", "agent_id": r.author.AgentID}, change)
 		trusting, withoutDocument, repairing := r.config(), r.config(), r.config()
 		withoutDocument.Document = nil
 		repairing.All = true
@@ -98,7 +100,7 @@ func TestAnUncertifiedEntryChangesNothing(t *testing.T) {
 			if _, err := backup.Run(t.Context(), cfg); !errors.Is(err, audit.ErrInvalid) {
 				t.Errorf("the checkpoint names %s: got %v, want ErrNotValid", names, err)
 			}
-			if !maps.EqualFunc(before, r.files(), bytes.Equal) {
+			if !maps.EqualFunc(before, r.readFiles(), bytes.Equal) {
 				t.Fatalf("the checkpoint names %s, and the run has changed the archive", names)
 			}
 		}

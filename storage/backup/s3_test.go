@@ -34,19 +34,19 @@ func TestArchiveOnS3(t *testing.T) {
 	written := backup.Dir(filepath.Join(mounts, "backup/eu"))
 	bucket := backup.Dir(filepath.Join(mounts, "archive/eu"))
 
-	r := newAgedRig(t, written, string(bucket))
+	r := newArchiveRig(t, written, string(bucket))
 	r.wantNoPruning("a stopped backup", "bizra ledger backup")
-	r.run()
+	r.runBackup()
 	eventually(t, "the node prunes", func() (bool, any) {
 		first, why := r.prune()
 		return first > 0, why
 	})
 
 	r.dir = bucket
-	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
+	r.wantResponse("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
 	document := filepath.Join(t.TempDir(), "federation.json")
 	r.must(os.WriteFile(document, r.node.Document.Canonical(), 0o600))
-	for name, text := range r.bundles() {
+	for name, text := range r.verifiedBundles() {
 		file := filepath.Join(t.TempDir(), name+".json")
 		r.must(os.WriteFile(file, text, 0o600))
 		for _, verifier := range [][]string{
@@ -59,12 +59,12 @@ func TestArchiveOnS3(t *testing.T) {
 		}
 	}
 
-	r.eraseOld()
+	r.eraseOldAttachments()
 	r.dir = written
-	r.run()
+	r.runBackup()
 	r.dir = bucket
 	eventually(t, "the bucket passes an audit, and has the erasure", func() (bool, any) {
-		contents, err := r.check()
+		contents, err := r.auditAndCheck()
 		return err == nil && contents.Present == 0, err
 	})
 	r.wantErased()

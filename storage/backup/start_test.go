@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func (r *rig) wantContents(first, present int64) {
+func (r *backupRig) wantContents(first, present int64) {
 	r.t.Helper()
 	contents, err := r.dir.Check(r.t.Context())
 	if err != nil || contents.Err() != nil || contents.First != first || contents.Present != present {
@@ -24,12 +24,12 @@ func (r *rig) wantContents(first, present int64) {
 }
 
 // The archive is lost after pruning, a new one takes its place, and at last the old one is found again.
-func TestABackupBeginsAtASnapshot(t *testing.T) {
+func TestBackup_StartsFromSnapshotOfPrunedNode(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "archive")
-	r := newAgedRig(t, backup.Dir(dir), dir)
-	r.run()
+	r := newArchiveRig(t, backup.Dir(dir), dir)
+	r.runBackup()
 	pruned, why := r.prune()
 	if pruned == 0 {
 		t.Fatalf("the node has not pruned: %s", why)
@@ -41,7 +41,7 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	if _, err := backup.Run(t.Context(), unattended); !errors.Is(err, backup.ErrPartial) {
 		t.Fatalf("an unattended run into the empty archive: %v, want ErrPartial", err)
 	}
-	if report := r.run(); report.First != pruned || report.New != report.Entries-pruned || !report.BeganAtSnapshot {
+	if report := r.runBackup(); report.First != pruned || report.New != report.Entries-pruned || !report.BeganAtSnapshot {
 		t.Fatalf("a new backup reports %+v, want the entries from %d on", report, pruned)
 	}
 	if report, err := backup.Run(t.Context(), unattended); err != nil || report.BeganAtSnapshot {
@@ -50,7 +50,7 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 
 	// It has the old memory, although it lacks its entry.
 	r.wantContents(pruned, 1)
-	r.wantAnswer("/tile/entries/000", http.StatusGone, "pruned")
+	r.wantResponse("/tile/entries/000", http.StatusGone, "pruned")
 	if _, err := r.dir.Bundle(t.Context(), r.oldIndex()); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("the bundle of an entry before the start: %v, want ErrPruned", err)
 	}
@@ -58,7 +58,7 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	for range 3 {
 		_, err := r.node.PassDay(t.Context(), sessionsPerDay)
 		r.must(err)
-		r.run()
+		r.runBackup()
 	}
 	if first, why := r.prune(); first <= pruned {
 		t.Fatalf("the node has not pruned beyond entry %d with the new archive: %s", pruned, why)
@@ -67,8 +67,8 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	r.must(err)
 
 	r.author.NowMillis = r.node.Clock.Wall().UnixMilli()
-	r.accept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
-	r.run()
+	r.mustAccept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
+	r.runBackup()
 	r.wantErased()
 	r.wantContents(pruned, 0)
 	r.wantBaseKept(pruned)
@@ -78,29 +78,29 @@ func TestABackupBeginsAtASnapshot(t *testing.T) {
 	r.dir = backup.Dir(dir + ".new")
 	r.must(os.Rename(dir, string(r.dir)))
 	r.must(os.Rename(dir+".lost", dir))
-	if report := r.run(); report.First != 0 || r.audited() != report.Entries {
+	if report := r.runBackup(); report.First != 0 || r.auditedSize() != report.Entries {
 		t.Errorf("the backup reports %+v, want all entries", report)
 	}
 	r.wantContents(0, 1)
 }
 
-// cutSnapshots is a node that sends each snapshot without its end.
-type cutSnapshots struct{ backup.Source }
+// truncatingSource is a node that sends each snapshot without its end.
+type truncatingSource struct{ backup.Source }
 
-func (s cutSnapshots) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
+func (s truncatingSource) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
 	if offset > 0 {
-		return nil, errCut
+		return nil, errConnectionLost
 	}
 	part, err := s.Source.SnapshotPart(ctx, size, offset, token)
 	return part[:max(0, len(part)-1)], err
 }
 
 // wantBaseKept gives a run two reasons to look at the base snapshot, and a node that cannot send another one.
-func (r *rig) wantBaseKept(first int64) {
+func (r *backupRig) wantBaseKept(first int64) {
 	r.t.Helper()
 	base := check.Must(filepath.Glob(r.path("base/*")))[0]
 	cfg := r.config()
-	cfg.Source = cutSnapshots{r}
+	cfg.Source = truncatingSource{r}
 	cfg.All = true
 
 	for name, damage := range map[string]func() error{
@@ -117,7 +117,7 @@ func (r *rig) wantBaseKept(first int64) {
 }
 
 // wantStartRepaired damages each kind of file that only a backup from a snapshot has.
-func (r *rig) wantStartRepaired(first int64) {
+func (r *backupRig) wantStartRepaired(first int64) {
 	r.t.Helper()
 	base, err := filepath.Glob(r.path("base/*"))
 	if err != nil || len(base) != 1 {

@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// addAttached adds calls whose inputs are attachments, as the entries from 1 on.
-func (x testIndex) addAttached(count int, input func(entry int64) attachment.Attachment) {
+// addCallsWithAttachments adds calls whose inputs are attachments, as the entries from 1 on.
+func (x testIndex) addCallsWithAttachments(count int, input func(entry int64) attachment.Attachment) {
 	x.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return []attachment.Attachment{input(entry)}, nil })
-	x.do(func(w *Writer) error {
+	x.mustWrite(func(w *Writer) error {
 		for i := range int64(count) {
 			sum := new(input(i + 1)).Sum()
 			call := wire.Call{Entry: new(i + 1), AgentID: "bot", Tool: "refund", Verdict: "allowed"}
@@ -29,7 +29,7 @@ func (x testIndex) addAttached(count int, input func(entry int64) attachment.Att
 	})
 }
 
-func (x testIndex) page(query wire.CallQuery) *wire.CallPage {
+func (x testIndex) mustList(query wire.CallQuery) *wire.CallPage {
 	x.t.Helper()
 	page, err := x.List(x.t.Context(), query)
 	if err != nil {
@@ -38,44 +38,44 @@ func (x testIndex) page(query wire.CallQuery) *wire.CallPage {
 	return page
 }
 
-func orderOf(entry int64) attachment.Attachment {
+func orderAttachment(entry int64) attachment.Attachment {
 	return attachment.Attachment{Text: fmt.Sprintf(`{"note":"line\norder%d"}`, entry)}
 }
 
-func TestASearchForArgumentsContinuesOnTheNextPage(t *testing.T) {
+func TestList_ArgumentSearchContinuesOnNextPage(t *testing.T) {
 	check.E2E(t) // it needs seconds of CPU time
 
 	withIndex(t, func(x testIndex) {
-		x.addAttached(scannedMax+1, orderOf)
+		x.addCallsWithAttachments(scannedMax+1, orderAttachment)
 
 		query := wire.CallQuery{Text: "order1", Limit: scanBatch - 1}
-		first := x.page(query)
+		first := x.mustList(query)
 		if len(first.Calls) != 0 || first.Next == 0 {
 			x.t.Fatalf("the first page is %+v, want no call, and a next page", first)
 		}
 
 		query.Before = first.Next
-		if second := x.page(query); len(second.Calls) != 1 || second.Calls[0].ID != "1" || second.Next != 0 {
+		if second := x.mustList(query); len(second.Calls) != 1 || second.Calls[0].ID != "1" || second.Next != 0 {
 			x.t.Errorf("the second page is %+v, want only the oldest call", second)
 		}
 	})
 }
 
-func TestANodeWithoutAttachmentsSaysSo(t *testing.T) {
+func TestList_ReportsUnavailableAttachments(t *testing.T) {
 	withIndex(t, func(x testIndex) {
-		x.addAttached(2, orderOf)
+		x.addCallsWithAttachments(2, orderAttachment)
 		x.UseAttachments(func(int64) ([]attachment.Attachment, error) { return nil, errors.New("not a voter") })
 
-		if page := x.page(wire.CallQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
+		if page := x.mustList(wire.CallQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
 			x.t.Errorf("the search gives %+v, want two calls that were not searched", page)
 		}
-		if got := x.page(wire.CallQuery{}).Calls[0].ArgumentsState; got != wire.ArgumentsUnavailable {
+		if got := x.mustList(wire.CallQuery{}).Calls[0].ArgumentsState; got != wire.ArgumentsUnavailable {
 			x.t.Errorf("the arguments are %q, want %q", got, wire.ArgumentsUnavailable)
 		}
 	})
 }
 
-func TestOnlyAListCutsArguments(t *testing.T) {
+func TestList_TruncatesArgumentsUnlikeGet(t *testing.T) {
 	withIndex(t, func(x testIndex) {
 		const listedArgumentsMax = 4 << 10
 
@@ -84,9 +84,9 @@ func TestOnlyAListCutsArguments(t *testing.T) {
 			padding := strings.Repeat("x", listedArgumentsMax-len(`{"a":"","z":"end"}`)+int(entry)-1)
 			return attachment.Attachment{Text: `{"a":"` + padding + `","z":"end"}`}
 		}
-		x.addAttached(2, input)
+		x.addCallsWithAttachments(2, input)
 
-		found := x.page(wire.CallQuery{Text: "end", After: 1}).Calls
+		found := x.mustList(wire.CallQuery{Text: "end", After: 1}).Calls
 		if len(found) != 2 || found[0].ArgumentsCut || !found[1].ArgumentsCut {
 			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(found))
 		}
@@ -96,9 +96,9 @@ func TestOnlyAListCutsArguments(t *testing.T) {
 	})
 }
 
-func TestAnAmbiguousPrefixNamesItsCalls(t *testing.T) {
+func TestGet_AmbiguousPrefixListsCandidates(t *testing.T) {
 	withIndex(t, func(x testIndex) {
-		x.do(func(w *Writer) error {
+		x.mustWrite(func(w *Writer) error {
 			add := func(entry int64, digest string) error {
 				call := wire.Call{Entry: &entry, Digest: digest, AgentID: "bot", Verdict: "allowed"}
 				return w.Add(time.Now(), RowOf(call))

@@ -49,7 +49,7 @@ func BenchmarkFollow(b *testing.B) {
 
 	_, err = r.Flush(ctx)
 	must(err)
-	began := processorTime(b)
+	began := cpuTime(b)
 	for b.Loop() {
 		files, _ := filepath.Glob(filepath.Join(n.DataDir(), datadir.FileCallIndex+"*"))
 		for _, f := range files {
@@ -61,10 +61,10 @@ func BenchmarkFollow(b *testing.B) {
 		}
 	}
 
-	b.ReportMetric(float64((processorTime(b)-began).Microseconds())/float64(b.N*calls), "cpu-µs/call")
+	b.ReportMetric(float64((cpuTime(b)-began).Microseconds())/float64(b.N*calls), "cpu-µs/call")
 }
 
-func processorTime(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

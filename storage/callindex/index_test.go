@@ -19,7 +19,7 @@ import (
 
 var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 
-func open(t testing.TB, path string) *callindex.Index {
+func openIndex(t testing.TB, path string) *callindex.Index {
 	t.Helper()
 	x, err := callindex.Open(t.Context(), path)
 	if err != nil {
@@ -34,10 +34,10 @@ func open(t testing.TB, path string) *callindex.Index {
 	return x
 }
 
-func digest(i int) string { return fmt.Sprintf("%016x%048x", uint64(i)*0x9e3779b97f4a7c15, i) }
+func sampleDigest(i int) string { return fmt.Sprintf("%016x%048x", uint64(i)*0x9e3779b97f4a7c15, i) }
 
-// fill adds calls, one a second. Every tenth is stopped, and every hundredth changes production.
-func fill(t testing.TB, x *callindex.Index, from, to int) {
+// addSampleCalls adds calls, one a second. Every tenth is stopped, and every hundredth changes production.
+func addSampleCalls(t testing.TB, x *callindex.Index, from, to int) {
 	t.Helper()
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := from; i < to; i++ {
@@ -45,7 +45,7 @@ func fill(t testing.TB, x *callindex.Index, from, to int) {
 			r := callindex.RowOf(wire.Call{
 				At:      outcome.Time(noon.UnixMilli() + 1000*entry).String(),
 				Entry:   &entry,
-				Digest:  digest(i),
+				Digest:  sampleDigest(i),
 				AgentID: fmt.Sprintf("ada.agent-%d", i%7),
 				Person:  "ada@workstation",
 				Command: fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
@@ -74,9 +74,9 @@ func fill(t testing.TB, x *callindex.Index, from, to int) {
 	}
 }
 
-func TestFilters(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "a#b?.db"))
-	fill(t, x, 0, 1000)
+func TestList_Filters(t *testing.T) {
+	x := openIndex(t, filepath.Join(t.TempDir(), "a#b?.db"))
+	addSampleCalls(t, x, 0, 1000)
 	for _, c := range []struct {
 		name  string
 		query wire.CallQuery
@@ -121,9 +121,9 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-func TestPagesHaveEveryCallOnce(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
-	fill(t, x, 0, 1000)
+func TestList_PaginatesWithoutGapsOrDuplicates(t *testing.T) {
+	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
+	addSampleCalls(t, x, 0, 1000)
 	seen := 0
 	q := wire.CallQuery{Verdict: "denied", Limit: 7}
 	for {
@@ -150,9 +150,9 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 	}
 }
 
-func TestChangesAreFoundAndCounted(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
-	fill(t, x, 0, 20)
+func TestWriter_ChangeUpdatesSearchAndCounts(t *testing.T) {
+	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
+	addSampleCalls(t, x, 0, 20)
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		return w.Change(w.FindRecord("13"), func(r *callindex.Row) { r.Verdict = outcome.Held })
 	})
@@ -185,10 +185,10 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	}
 }
 
-// TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
+// TestWriter_AddsManyCallsWithSameTimestamp: after a leader's clock was set back, all entries have the same time until the clock has caught
 // up.
-func TestCallsOfOneMoment(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+func TestWriter_AddsManyCallsWithSameTimestamp(t *testing.T) {
+	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
 	const calls = 5000 // more than there are numbers for a millisecond
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := range int64(calls) {
@@ -206,16 +206,16 @@ func TestCallsOfOneMoment(t *testing.T) {
 	}
 }
 
-// TestAnIndexThatIsDamagedWhileItIsOpen damages the index. It must be deleted and rebuilt, with the list of calls to
+// TestIndex_RecreatedIfDamagedWhileOpen damages the index. It must be deleted and rebuilt, with the list of calls to
 // send.
-func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
+func TestIndex_RecreatedIfDamagedWhileOpen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
-	x, other := open(t, path), open(t, path)
+	x, other := openIndex(t, path), openIndex(t, path)
 	if err := x.TrackUnsent(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	fill(t, x, 0, 2000)
+	addSampleCalls(t, x, 0, 2000)
 	for _, suffix := range []string{"", "-wal"} {
 		info, err := os.Stat(path + suffix)
 		if err != nil {
@@ -243,7 +243,7 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 		}
 	}
 
-	fill(t, x, 0, 10)
+	addSampleCalls(t, x, 0, 10)
 	if a, err := other.List(t.Context(), wire.CallQuery{}); err != nil || len(a.Calls) != 10 {
 		t.Errorf("the new index, filled by the other process: %v, want 10 calls", err)
 	}
@@ -252,14 +252,14 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 }
 
-func TestADamagedIndexIsMadeAgain(t *testing.T) {
+func TestOpen_RecreatesDamagedIndex(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
 	if err := os.WriteFile(path, []byte("this is no database, and it is longer than the header of one would be, which has a hundred bytes"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	x := open(t, path)
-	fill(t, x, 0, 1)
+	x := openIndex(t, path)
+	addSampleCalls(t, x, 0, 1)
 	if _, err := x.Get(t.Context(), "0"); err != nil {
 		t.Error(err)
 	}
@@ -273,11 +273,11 @@ func TestADamagedIndexIsMadeAgain(t *testing.T) {
 
 // BenchmarkMillionCalls measures reading a page from a million calls with several filters, and adding a call.
 func BenchmarkMillionCalls(b *testing.B) {
-	x := open(b, filepath.Join(b.TempDir(), "x.db"))
+	x := openIndex(b, filepath.Join(b.TempDir(), "x.db"))
 	began := time.Now()
 	const calls = 1_000_000
 	for i := 0; i < calls; i += 1000 {
-		fill(b, x, i, i+1000)
+		addSampleCalls(b, x, i, i+1000)
 	}
 
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
@@ -301,15 +301,15 @@ func BenchmarkMillionCalls(b *testing.B) {
 	}
 }
 
-// TestUnsentCallsThatAreGone checks that a call that was removed from the index does not wait to be sent.
-func TestUnsentCallsThatAreGone(t *testing.T) {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
-	fill(t, x, 0, 5)
+// TestCountUnsent_ExcludesClearedCalls checks that a call that was removed from the index does not wait to be sent.
+func TestCountUnsent_ExcludesClearedCalls(t *testing.T) {
+	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
+	addSampleCalls(t, x, 0, 5)
 	if err := x.TrackUnsent(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	fill(t, x, 5, 10)
+	addSampleCalls(t, x, 5, 10)
 	if n, err := x.CountUnsent(t.Context()); n != 10 || err != nil {
 		t.Errorf("%d calls are to be sent, %v; want 10", n, err)
 	}
@@ -321,9 +321,9 @@ func TestUnsentCallsThatAreGone(t *testing.T) {
 	}
 }
 
-func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
+func TestWriter_DoesNotInflateCommand(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
-	x := open(t, path)
+	x := openIndex(t, path)
 	command := strings.Repeat("<&>", 1<<18)
 
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {

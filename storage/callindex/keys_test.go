@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestAHeldStepIsListedUnderFATE(t *testing.T) {
+func TestKeys_ListsHeldStepUnderFATE(t *testing.T) {
 	held := &entry.Entry{Envelope: &pci.Envelope{}}
 	held.Outcome.Code = pci.RejectFateViolation
 	held.Outcome.Reason = outcome.ReasonApprovalNeeded

@@ -69,7 +69,7 @@ func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
 	next := int64(-1)
 	var shrinkDue <-chan time.Time // nil while nothing was written since the last time
 	for ctx.Err() == nil {
-		grown := source.Changed()
+		onGrowth := source.Changed()
 		changed := x.Changed()
 		pause := followPause
 
@@ -82,7 +82,7 @@ func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
 
 		if err == nil {
 			select {
-			case <-grown:
+			case <-onGrowth:
 			case <-changed: // the index may have been replaced
 			case <-shrinkDue:
 				shrinkDue = nil

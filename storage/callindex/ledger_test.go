@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestCallsOfALedger records calls at a real node and finds them in its index.
-func TestCallsOfALedger(t *testing.T) {
+// TestCallIndex_FollowsLedgerAcrossRestartAndRebuild records calls at a real node and finds them in its index.
+func TestCallIndex_FollowsLedgerAcrossRestartAndRebuild(t *testing.T) {
 	check.E2E(t)
 
 	n, c := startNode(t)
@@ -68,7 +68,7 @@ func TestCallsOfALedger(t *testing.T) {
 
 	// The steps after "make" were denied, so its result has not arrived yet.
 	want := []string{"held uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
-	expect(t, c, want)
+	waitForCalls(t, c, want)
 	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
 	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite == nil || scores[0].Transparency != nil {
 		t.Errorf("the averages are %+v (%v), want a product, four calls and no transparency", scores, err)
@@ -78,7 +78,7 @@ func TestCallsOfALedger(t *testing.T) {
 	check.Must(c.Approve(t.Context(), client.GrantFor(request, time.Now().Add(time.Hour)), operator))
 
 	// An approval changes no verdict.
-	expect(t, c, want)
+	waitForCalls(t, c, want)
 	a, err := c.Calls("").List(t.Context(), wire.CallQuery{By: operator.AgentID})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].RequestState != outcome.RequestApproved {
 		t.Fatalf("the calls that the operator approved: %+v, %v; want the held one", a, err)
@@ -103,7 +103,7 @@ func TestCallsOfALedger(t *testing.T) {
 	}
 	want[2] = "allowed  failed"
 	want = append([]string{"allowed  done"}, want...)
-	expect(t, c, want)
+	waitForCalls(t, c, want)
 
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
@@ -112,14 +112,14 @@ func TestCallsOfALedger(t *testing.T) {
 		}
 	}
 
-	expect(t, c, want)
+	waitForCalls(t, c, want)
 	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileCallIndex)); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestResultsOfAChain: each result directly follows its call in the ledger, and the index reads both at once.
-func TestResultsOfAChain(t *testing.T) {
+// TestCallIndex_MatchesResultsOfChainedCalls: each result directly follows its call in the ledger, and the index reads both at once.
+func TestCallIndex_MatchesResultsOfChainedCalls(t *testing.T) {
 	check.E2E(t)
 
 	_, c := startNode(t, fsmtest.Lenient)
@@ -163,8 +163,8 @@ func TestResultsOfAChain(t *testing.T) {
 	}
 }
 
-// TestNobodyPassesForAnother: an agent claims in its proof that another person is responsible for it.
-func TestNobodyPassesForAnother(t *testing.T) {
+// TestCallIndex_IgnoresClaimedPerson: an agent claims in its proof that another person is responsible for it.
+func TestCallIndex_IgnoresClaimedPerson(t *testing.T) {
 	check.E2E(t)
 
 	n, c := startNode(t)
@@ -208,7 +208,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 		"meta":    map[string]any{"description": "A call of a test.", "person": "ada"},
 	})
 
-	expect(t, c, []string{"denied home-or-system"})
+	waitForCalls(t, c, []string{"denied home-or-system"})
 	if a, err := c.Calls("").List(t.Context(), wire.CallQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
@@ -235,8 +235,8 @@ func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.No
 	return n, c
 }
 
-// expect waits until the index has calls with these decisions, rules and results, the newest first.
-func expect(t *testing.T, c *client.Client, want []string) {
+// waitForCalls waits until the index has calls with these decisions, rules and results, the newest first.
+func waitForCalls(t *testing.T, c *client.Client, want []string) {
 	t.Helper()
 	var got []string
 	tick := time.NewTicker(20 * time.Millisecond)

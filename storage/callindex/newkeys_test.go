@@ -26,7 +26,7 @@ func expectWarning(t *testing.T, p *testregion.Pods, when string, instance *fsmt
 	}
 }
 
-func TestCallsFromBeforeNewKeysCannotBeCompared(t *testing.T) {
+func TestUncompared_WarnsAboutCallsAcrossKeyChange(t *testing.T) {
 	p := testregion.NewPods(t, testregion.Start)
 	old := p.Join("old")
 	before := p.RunApproved(old, "refund")

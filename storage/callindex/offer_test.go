@@ -27,7 +27,7 @@ type busyLedger struct {
 func (*busyLedger) Changed() <-chan struct{} { return nil }
 
 // newBusyLedger calls grown whenever all sessions have taken a step.
-func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *busyLedger {
+func newBusyLedger(t testing.TB, sessions, calls int, onGrowth func(*busyLedger)) *busyLedger {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
 	l := &busyLedger{Machine: r.Machine}
@@ -46,13 +46,13 @@ func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *
 				l.analyses = append(l.analyses, leaderanalysis.New(l.Policy()).Analyze(proof.Payload.Data, nil, 0))
 				l.receipts = append(l.receipts, last[i])
 			}
-			grown(l)
+			onGrowth(l)
 		}
 	}
 	return l
 }
 
-func wantedIndex(t testing.TB) *Index {
+func newActiveIndex(t testing.TB) *Index {
 	t.Helper()
 	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
 	if err != nil {
@@ -63,7 +63,7 @@ func wantedIndex(t testing.TB) *Index {
 	return x
 }
 
-func readAll(t testing.TB, x *Index, l Ledger) {
+func indexLedger(t testing.TB, x *Index, l Ledger) {
 	t.Helper()
 	for {
 		_, more, err := x.readOn(t.Context(), l, -1)
@@ -76,10 +76,10 @@ func readAll(t testing.TB, x *Index, l Ledger) {
 	}
 }
 
-// TestShortcutsChangeNoAnswer compares with an index that reads calls and results in separate transactions.
-func TestShortcutsChangeNoAnswer(t *testing.T) {
-	stepwise := wantedIndex(t)
-	l := newBusyLedger(t, 3, 2, func(l *busyLedger) { readAll(t, stepwise, l) })
+// TestOffer_DoesNotChangeResults compares with an index that reads calls and results in separate transactions.
+func TestOffer_DoesNotChangeResults(t *testing.T) {
+	stepwise := newActiveIndex(t)
+	l := newBusyLedger(t, 3, 2, func(l *busyLedger) { indexLedger(t, stepwise, l) })
 	want, err := stepwise.List(t.Context(), wire.CallQuery{Result: "done"})
 	if err != nil || len(want.Calls) != 6 {
 		t.Fatalf("the calls are %+v (%v), want 6 with a result", want, err)
@@ -90,11 +90,11 @@ func TestShortcutsChangeNoAnswer(t *testing.T) {
 		"true offers":  func(x *Index, i int) { x.Offer(l.proofs[i], l.analyses[i], &l.receipts[i]) },
 		"false offers": func(x *Index, i int) { x.Offer(l.proofs[0], l.analyses[i], &l.receipts[i]) },
 	} {
-		x := wantedIndex(t)
+		x := newActiveIndex(t)
 		for i := range l.proofs {
 			offer(x, i)
 		}
-		readAll(t, x, l)
+		indexLedger(t, x, l)
 
 		got, err := x.List(t.Context(), wire.CallQuery{})
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -106,9 +106,9 @@ func TestShortcutsChangeNoAnswer(t *testing.T) {
 	}
 }
 
-func TestOffersAreUsedAndLimited(t *testing.T) {
+func TestOffer_IsReusedAndBounded(t *testing.T) {
 	l := newBusyLedger(t, 1, 1, func(*busyLedger) {})
-	x := wantedIndex(t)
+	x := newActiveIndex(t)
 	proof, receipt := l.proofs[0], l.receipts[0]
 	fitting := offeredBytesMax / len(proof.Canonical())
 	for range fitting + 1 {
@@ -131,11 +131,11 @@ func TestOffersAreUsedAndLimited(t *testing.T) {
 func BenchmarkBusyLedger(b *testing.B) {
 	l := newBusyLedger(b, 256, 8, func(*busyLedger) {})
 	for b.Loop() {
-		x := wantedIndex(b)
+		x := newActiveIndex(b)
 		for i, proof := range l.proofs {
 			x.Offer(proof, l.analyses[i], &l.receipts[i])
 		}
-		readAll(b, x, l)
+		indexLedger(b, x, l)
 	}
 	b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N)/float64(l.Size()), "µs/entry")
 }

@@ -58,10 +58,10 @@ func BenchmarkPages(b *testing.B) {
 			a.Sign("market.issue", map[string]any{"region": "a", "resource": "cpu", "quantity": 10, "price_micro": 10 * market.Credit}, ""))
 		filling.Go(func() {
 			if i == 0 {
-				walk(b, c, a, "long", longSteps)
+				submitSession(b, c, a, "long", longSteps)
 			}
 			for s := 0; s < (*ledgerSize-longSteps)/agents/steps && !b.Failed(); s++ {
-				walk(b, c, a, fmt.Sprintf("s%d-%d", i, s), steps)
+				submitSession(b, c, a, fmt.Sprintf("s%d-%d", i, s), steps)
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func BenchmarkPages(b *testing.B) {
 	}
 
 	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n",
-		size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))
+		size, time.Since(began).Round(time.Millisecond), describeIndexSize(b, n, size))
 	for _, path := range []string{
 		"/ledger", "/ledger?outcome=denied", "/ledger?agent=agent3&gate=claims",
 		"/ledger?agent=agent3&action=market.issue",
@@ -110,8 +110,8 @@ func BenchmarkPages(b *testing.B) {
 	}
 }
 
-// walk opens a session and takes a multiple of 100 steps in it.
-func walk(b *testing.B, c *client.Client, a *fsmtest.Sender, id string, steps int) {
+// submitSession opens a session and takes a multiple of 100 steps in it.
+func submitSession(b *testing.B, c *client.Client, a *fsmtest.Sender, id string, steps int) {
 	b.Helper()
 	a.NowMillis = time.Now().UnixMilli()
 	last := a.Sign("session.open", map[string]any{"region": "a", "session": id}, "")
@@ -158,8 +158,8 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 	}
 }
 
-// indexBytes says how much disk the index needs for each entry.
-func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
+// describeIndexSize says how much disk the index needs for each entry.
+func describeIndexSize(b *testing.B, n *nodetest.Node, entries int64) string {
 	b.Helper()
 	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.DataDir(), datadir.FileCallIndex)+"?mode=ro")
 	if err != nil {

@@ -27,8 +27,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// shop is a real node at which agents refund orders. Each step has a session of its own, as in a container.
-type shop struct {
+// refundRig is a real node at which agents refund orders. Each step has a session of its own, as in a container.
+type refundRig struct {
 	t        *testing.T
 	node     *nodetest.Node
 	region   *client.Client
@@ -50,22 +50,22 @@ func (r refund) request() attachment.Attachment {
 
 func (r refund) id() string { return fmt.Sprintf("%x", new(r.request()).Sum()) }
 
-func newShop(t *testing.T) *shop {
+func newRefundRig(t *testing.T) *refundRig {
 	t.Helper()
 	check.E2E(t)
 	node, region := startNode(t, fsmtest.Lenient)
-	return &shop{t: t, node: node, region: region}
+	return &refundRig{t: t, node: node, region: region}
 }
 
-func (s *shop) must(err error) {
+func (s *refundRig) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) submit(
-	sender client.Sender, name string, fields map[string]any, texts ...attachment.Attachment,
+func (s *refundRig) submit(
+	sender client.Sender, name string, fields map[string]any, attachments ...attachment.Attachment,
 ) *outcome.Receipt {
 	s.t.Helper()
 	data, err := pci.FromGo(fields)
@@ -73,7 +73,7 @@ func (s *shop) submit(
 	proof, err := s.region.Complete(s.t.Context(), &client.Payload{Action: name, Data: data}, sender)
 	s.must(err)
 
-	proof.Attachments = append(proof.Attachments, texts...)
+	proof.Attachments = append(proof.Attachments, attachments...)
 	receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
 	s.must(err)
 	if receipt.Index == nil {
@@ -82,16 +82,16 @@ func (s *shop) submit(
 	return receipt
 }
 
-func sender(agent string) client.Sender {
+func senderOf(agent string) client.Sender {
 	return client.Sender{Key: fsmtest.Key(agent), AgentID: agent}
 }
 
-// step submits a refund with one further field.
-func (s *shop) step(call refund, field string, value any, texts ...attachment.Attachment) *outcome.Receipt {
+// submitRefund submits a refund with one further field.
+func (s *refundRig) submitRefund(call refund, field string, value any, attachments ...attachment.Attachment) *outcome.Receipt {
 	s.t.Helper()
 	s.sessions++
 	session := fmt.Sprint("s", s.sessions)
-	_, err := s.region.OpenSession(s.t.Context(), session, sender(call.agent))
+	_, err := s.region.OpenSession(s.t.Context(), session, senderOf(call.agent))
 	s.must(err)
 
 	input, err := new(call.input()).Digest()
@@ -99,18 +99,18 @@ func (s *shop) step(call refund, field string, value any, texts ...attachment.At
 	meta := map[string]any{"cli_session": "ticket-7", "host": "pod"}
 
 	pays := effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
-	return s.submit(sender(call.agent), action.SessionTransition, map[string]any{
+	return s.submit(senderOf(call.agent), action.SessionTransition, map[string]any{
 		"session": session, "to": "computing", "tool": "refund", "input": input.Fields(),
 		"effects": []any{pays.Fields()}, "meta": meta, field: value,
-	}, append(texts, call.input())...)
+	}, append(attachments, call.input())...)
 }
 
-// ask files a request, and returns it as an approver sees it.
-func (s *shop) ask(call refund) *wire.Request {
+// requestApproval files a request, and returns it as an approver sees it.
+func (s *refundRig) requestApproval(call refund) *wire.Request {
 	s.t.Helper()
 	digest, err := new(call.request()).Digest()
 	s.must(err)
-	receipt := s.step(call, "request", digest.Fields(), call.request())
+	receipt := s.submitRefund(call, "request", digest.Fields(), call.request())
 
 	inbox, err := s.region.Inbox(s.t.Context(), client.InboxQuery{Call: call.id()})
 	s.must(err)
@@ -121,7 +121,7 @@ func (s *shop) ask(call refund) *wire.Request {
 	return &inbox[at]
 }
 
-func (s *shop) approve(request *wire.Request, once bool) int64 {
+func (s *refundRig) approve(request *wire.Request, once bool) int64 {
 	s.t.Helper()
 	grant := client.GrantFor(request, time.Now().Add(time.Hour+time.Duration(s.sessions)*time.Second))
 	grant.Once = once
@@ -131,24 +131,24 @@ func (s *shop) approve(request *wire.Request, once bool) int64 {
 	return *receipt.Index
 }
 
-func (s *shop) run(call refund) *outcome.Receipt {
+func (s *refundRig) runApproved(call refund) *outcome.Receipt {
 	s.t.Helper()
-	receipt := s.step(call, "approval", call.id())
+	receipt := s.submitRefund(call, "approval", call.id())
 	s.must(receipt.Err())
 	return receipt
 }
 
-func (s *shop) end(call refund, ran *outcome.Receipt, result string) *outcome.Receipt {
+func (s *refundRig) reportResult(call refund, ran *outcome.Receipt, result string) *outcome.Receipt {
 	s.t.Helper()
-	receipt := s.submit(sender(call.agent), action.SessionTransition, map[string]any{
+	receipt := s.submit(senderOf(call.agent), action.SessionTransition, map[string]any{
 		"session": ran.Session, "to": "terminated", "meta": map[string]any{"result": result},
 	})
 	s.must(receipt.Err())
 	return receipt
 }
 
-// expect compares the rows that a query selects, the oldest first. It waits for the index.
-func (s *shop) expect(query wire.CallQuery, want ...string) []wire.Call {
+// expectCalls compares the rows that a query selects, the oldest first. It waits for the index.
+func (s *refundRig) expectCalls(query wire.CallQuery, want ...string) []wire.Call {
 	s.t.Helper()
 	query.After = 1
 	page, err := s.region.Calls("").List(client.AwaitIndex(s.t.Context(), func(wire.IndexLag) {}), query)
@@ -166,7 +166,7 @@ func (s *shop) expect(query wire.CallQuery, want ...string) []wire.Call {
 	return page.Calls
 }
 
-func (s *shop) expectFound(name string, want *outcome.Receipt) {
+func (s *refundRig) expectFound(name string, want *outcome.Receipt) {
 	s.t.Helper()
 	call, err := s.region.Calls("").Get(s.t.Context(), name)
 	if err != nil || call.Digest != want.Digest {
@@ -176,49 +176,49 @@ func (s *shop) expectFound(name string, want *outcome.Receipt) {
 
 const refunded = "refund amount=900 order=A-1042: "
 
-func TestACallNamesItsStandingApproval(t *testing.T) {
-	s := newShop(t)
+func TestCallIndex_LinksStandingApproval(t *testing.T) {
+	s := newRefundRig(t)
 	call := refund{agent: "bot", order: "A-1042"}
-	standing := client.Grant{AgentID: call.agent, Call: strings.Repeat("5a", 32), Rule: s.ask(call).Rules[0]}
+	standing := client.Grant{AgentID: call.agent, Call: strings.Repeat("5a", 32), Rule: s.requestApproval(call).Rules[0]}
 	granted, err := s.region.Approve(t.Context(), standing, client.Operator(s.node.Operator))
 	s.must(err)
 	s.must(granted.Err())
-	s.must(s.step(call, "approval", standing.Call).Err())
+	s.must(s.submitRefund(call, "approval", standing.Call).Err())
 
-	row := s.expect(wire.CallQuery{Verdict: "allowed"}, refunded+"allowed, not reported")[0]
+	row := s.expectCalls(wire.CallQuery{Verdict: "allowed"}, refunded+"allowed, not reported")[0]
 	if !row.Standing || row.Grant != *granted.Index {
 		t.Errorf("the call has standing %t and names entry %d, want true and %d", row.Standing, row.Grant, *granted.Index)
 	}
 }
 
-func TestReport_HasRowsForRequestAndCall(t *testing.T) {
-	s := newShop(t)
+func TestCallIndex_ListsRequestAndApprovedCall(t *testing.T) {
+	s := newRefundRig(t)
 	all := wire.CallQuery{}
 	approved := wire.CallQuery{Verdict: "allowed"}
 	call := refund{agent: "bot", order: "A-1042"}
 
-	request := s.ask(call)
+	request := s.requestApproval(call)
 	if request.Equal != nil {
 		t.Errorf("the first request has the equal calls %+v, want none", request.Equal)
 	}
-	s.expect(all, refunded+"held, waiting")
+	s.expectCalls(all, refunded+"held, waiting")
 
 	grant := s.approve(request, true)
-	s.expect(all, refunded+"held, approved")
-	s.expect(approved)
+	s.expectCalls(all, refunded+"held, approved")
+	s.expectCalls(approved)
 
-	ran := s.run(call)
-	s.expect(approved, refunded+"allowed, not reported")
-	ended := s.end(call, ran, wire.ResultDone)
+	ran := s.runApproved(call)
+	s.expectCalls(approved, refunded+"allowed, not reported")
+	ended := s.reportResult(call, ran, wire.ResultDone)
 
 	for _, query := range []wire.CallQuery{
 		{Text: "A-1042"}, {Text: "refund a-10*"}, {Text: wire.ShortID(call.id())}, {Session: "ticket-7"},
 	} {
-		s.expect(query, refunded+"held, approved", refunded+"allowed, done")
+		s.expectCalls(query, refunded+"held, approved", refunded+"allowed, done")
 	}
-	s.expect(wire.CallQuery{Text: "A-1043"})
+	s.expectCalls(wire.CallQuery{Text: "A-1043"})
 
-	row := s.expect(approved, refunded+"allowed, done")[0]
+	row := s.expectCalls(approved, refunded+"allowed, done")[0]
 	entries := []int64{request.Entry, grant, *ran.Index, *ended.Index}
 	if !slices.Equal(row.Entries, entries) || row.Grant != grant || row.Approver == "" || row.PolicyVersion != 1 {
 		t.Errorf("the row is %+v, want the entries %v, an approver and version 1 of the policy", row, entries)
@@ -235,76 +235,76 @@ func TestReport_HasRowsForRequestAndCall(t *testing.T) {
 	}
 }
 
-func TestWithdrawal_DoesNotHideApproval(t *testing.T) {
-	s := newShop(t)
+func TestCallIndex_KeepsApprovalAfterWithdrawal(t *testing.T) {
+	s := newRefundRig(t)
 	call := refund{agent: "bot", order: "A-1042"}
-	s.approve(s.ask(call), true)
-	s.must(s.submit(sender("bot"), action.ApprovalEnd, map[string]any{"agent_id": "bot", "call": call.id()}).Err())
-	s.expect(wire.CallQuery{By: client.Operator(s.node.Operator).AgentID}, refunded+"held, approved")
+	s.approve(s.requestApproval(call), true)
+	s.must(s.submit(senderOf("bot"), action.ApprovalEnd, map[string]any{"agent_id": "bot", "call": call.id()}).Err())
+	s.expectCalls(wire.CallQuery{By: client.Operator(s.node.Operator).AgentID}, refunded+"held, approved")
 }
 
-func TestAnEqualCallIsAnotherRow(t *testing.T) {
-	s := newShop(t)
+func TestCallIndex_ListsIdenticalCallsSeparately(t *testing.T) {
+	s := newRefundRig(t)
 	call := refund{agent: "bot", order: "A-1042"}
-	s.approve(s.ask(call), true)
-	first := s.run(call)
+	s.approve(s.requestApproval(call), true)
+	first := s.runApproved(call)
 
-	again := s.ask(call)
+	again := s.requestApproval(call)
 	if again.Equal == nil || again.Equal.Count != 1 || again.Equal.Entry != *first.Index {
 		t.Errorf("the approver is told %+v, want that entry %d ran", again.Equal, *first.Index)
 	}
 	s.expectFound(wire.ShortID(call.id()), first)
 
 	// Another agent asks under the same id.
-	if copied := s.ask(refund{agent: "eve", order: "A-1042"}); copied.Equal != nil {
+	if copied := s.requestApproval(refund{agent: "eve", order: "A-1042"}); copied.Equal != nil {
 		t.Errorf("the request of another agent has the equal calls %+v, want none", copied.Equal)
 	}
 	s.expectFound(wire.ShortID(call.id()), first)
 
 	// This approval is for any number of calls. The last of them does not run.
 	grant := s.approve(again, false)
-	s.run(call)
-	third := s.run(call)
-	s.end(call, s.run(call), wire.ResultBlocked)
+	s.runApproved(call)
+	third := s.runApproved(call)
+	s.reportResult(call, s.runApproved(call), wire.ResultBlocked)
 
 	paid := refunded + "allowed, not reported"
-	rows := s.expect(wire.CallQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
+	rows := s.expectCalls(wire.CallQuery{Verdict: "allowed"}, paid, paid, paid, refunded+"allowed, blocked")
 	if rows[2].Grant != grant {
 		t.Errorf("the second use of an approval names entry %d, want %d", rows[2].Grant, grant)
 	}
 	s.expectFound(wire.ShortID(call.id()), third)
 }
 
-// TestErasedArgumentsLeaveTheDataDirectory searches the bytes of all files, among them the index and its log.
-func TestErasedArgumentsLeaveTheDataDirectory(t *testing.T) {
+// TestCallIndex_ErasureLeavesNoArgumentsOnDisk searches the bytes of all files, among them the index and its log.
+func TestCallIndex_ErasureLeavesNoArgumentsOnDisk(t *testing.T) {
 	const order = "zqxjkvwpmhgf" // one word, which would be whole in a full-text index too
-	s := newShop(t)
+	s := newRefundRig(t)
 	call := refund{agent: "bot", order: order}
-	s.approve(s.ask(call), true)
-	s.run(call)
-	s.ask(refund{agent: "other", order: "A-1042"})
+	s.approve(s.requestApproval(call), true)
+	s.runApproved(call)
+	s.requestApproval(refund{agent: "other", order: "A-1042"})
 
-	s.expect(wire.CallQuery{Text: order}, "refund amount=900 order="+order+": held, approved",
+	s.expectCalls(wire.CallQuery{Text: order}, "refund amount=900 order="+order+": held, approved",
 		"refund amount=900 order="+order+": allowed, not reported")
-	if len(filesWith(t, s.node.DataDir(), order)) == 0 {
+	if len(filesContaining(t, s.node.DataDir(), order)) == 0 {
 		t.Fatal("no file has the order before the erasure, so this test cannot fail")
 	}
 
 	s.must(s.submit(client.Operator(s.node.Operator), action.AttachmentErase, map[string]any{"agent_id": "bot"}).Err())
-	s.expect(wire.CallQuery{}, "refund (arguments erased): held, approved",
+	s.expectCalls(wire.CallQuery{}, "refund (arguments erased): held, approved",
 		"refund (arguments erased): allowed, not reported", refunded+"held, waiting")
-	s.expect(wire.CallQuery{Text: order})
+	s.expectCalls(wire.CallQuery{Text: order})
 
-	if !check.Within(check.Patience, func() bool { return len(filesWith(t, s.node.DataDir(), order)) == 0 }) {
-		t.Errorf("these files still have the order: %v", filesWith(t, s.node.DataDir(), order))
+	if !check.Within(check.Patience, func() bool { return len(filesContaining(t, s.node.DataDir(), order)) == 0 }) {
+		t.Errorf("these files still have the order: %v", filesContaining(t, s.node.DataDir(), order))
 	}
 
 	// The erasure of an agent does not cover its later calls.
-	s.ask(refund{agent: "bot", order: "C-3"})
-	s.expect(wire.CallQuery{Text: "C-3"}, "refund amount=900 order=C-3: held, waiting")
+	s.requestApproval(refund{agent: "bot", order: "C-3"})
+	s.expectCalls(wire.CallQuery{Text: "C-3"}, "refund amount=900 order=C-3: held, waiting")
 }
 
-func filesWith(t *testing.T, dir, text string) (found []string) {
+func filesContaining(t *testing.T, dir, text string) (found []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
 		var content []byte

@@ -37,45 +37,45 @@ func newAgingLedger(t *testing.T) *agingLedger {
 	return &agingLedger{busyLedger{Machine: r.Machine}, r, r.Enroll("ada.builder", "ada"), map[string]string{}}
 }
 
-func (l *agingLedger) open(session string) {
+func (l *agingLedger) openSession(session string) {
 	data := map[string]any{"region": "a", "session": session}
 	l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionOpen, data, "")).Head
 }
 
-// call makes four entries, which spend a token each.
-func (l *agingLedger) call(session string) {
+// appendCall makes four entries, which spend a token each.
+func (l *agingLedger) appendCall(session string) {
 	for _, to := range []string{"active", "computing", "validated", "committed"} {
 		data := fsmtest.Transition(session, to, "spent", map[string]any{"tokens": 1})
 		l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionTransition, data, l.heads[session])).Head
 	}
 }
 
-// age fills the first tile with calls in the session "long", and moves the horizon past it.
-func (l *agingLedger) age() {
-	l.open("long")
+// fillAndExpireFirstTile fills the first tile with calls in the session "long", and moves the horizon past it.
+func (l *agingLedger) fillAndExpireFirstTile() {
+	l.openSession("long")
 	for range 70 {
-		l.call("long")
+		l.appendCall("long")
 	}
 
 	for range 3 {
 		l.region.Now += fsmtest.DayMillis
 		l.agent.NowMillis = l.region.Now
-		l.call("long")
+		l.appendCall("long")
 	}
 }
 
-const cut = 256
+const pruneIndex = 256
 
 func (l *agingLedger) prune(t *testing.T) {
 	t.Helper()
 	check.Must(l.ApplyCertificate(l.region.Certify(l.region.Seal())))
-	check.NoError(t, l.Prune(t.Context(), cut))
-	if first := check.Must(l.region.View().Ledger().First()); first != cut {
-		t.Fatalf("the ledger begins at %d, want %d", first, cut)
+	check.NoError(t, l.Prune(t.Context(), pruneIndex))
+	if first := check.Must(l.region.View().Ledger().First()); first != pruneIndex {
+		t.Fatalf("the ledger begins at %d, want %d", first, pruneIndex)
 	}
 }
 
-func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
+func addLocalCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 	t.Helper()
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		row := RowOf(wire.Call{Command: "logged", Entry: entry, Verdict: outcome.Allowed})
@@ -84,7 +84,7 @@ func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 	}))
 }
 
-func idsOf(t *testing.T, x *Index, text string) (ids []string) {
+func searchIDs(t *testing.T, x *Index, text string) (ids []string) {
 	t.Helper()
 	for _, call := range check.Must(x.List(t.Context(), wire.CallQuery{Text: text})).Calls {
 		ids = append(ids, call.ID)
@@ -92,8 +92,8 @@ func idsOf(t *testing.T, x *Index, text string) (ids []string) {
 	return ids
 }
 
-// storedAfterCut counts the entries from the cut on in all runs. Each run must have one.
-func storedAfterCut(t *testing.T, x *Index) (count int) {
+// countEntriesAfterPruneIndex counts the entries from the cut on in all runs. Each run must have one.
+func countEntriesAfterPruneIndex(t *testing.T, x *Index) (count int) {
 	t.Helper()
 	var runs [][]int64
 	for _, text := range check.Must(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
@@ -108,7 +108,7 @@ func storedAfterCut(t *testing.T, x *Index) (count int) {
 	}
 
 	for _, run := range runs {
-		pruned, _ := slices.BinarySearch(run, cut)
+		pruned, _ := slices.BinarySearch(run, pruneIndex)
 		if pruned == len(run) {
 			t.Errorf("the run %d is left, want it deleted", run)
 		}
@@ -117,23 +117,23 @@ func storedAfterCut(t *testing.T, x *Index) (count int) {
 	return count
 }
 
-func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
+func TestPruneBefore_MatchesRebuiltIndex(t *testing.T) {
 	l := newAgingLedger(t)
-	pruned, overtaken, rebuilt := wantedIndex(t), wantedIndex(t), wantedIndex(t)
-	l.open("short")
-	l.call("short")
-	readAll(t, overtaken, l)
-	l.age()
-	readAll(t, pruned, l)
+	pruned, overtaken, rebuilt := newActiveIndex(t), newActiveIndex(t), newActiveIndex(t)
+	l.openSession("short")
+	l.appendCall("short")
+	indexLedger(t, overtaken, l)
+	l.fillAndExpireFirstTile()
+	indexLedger(t, pruned, l)
 	l.prune(t)
 
 	answers := func(x *Index) []any {
-		readAll(t, x, l)
-		check.NoError(t, x.PruneBefore(t.Context(), cut))
+		indexLedger(t, x, l)
+		check.NoError(t, x.PruneBefore(t.Context(), pruneIndex))
 
-		trace := check.Must(x.Trace(t.Context(), "long", check.Must(l.region.View().Entry(cut+1))))
-		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-cut {
-			t.Errorf("the trace is %+v, want it to count the %d entries that are left", trace, l.Size()-cut)
+		trace := check.Must(x.Trace(t.Context(), "long", check.Must(l.region.View().Entry(pruneIndex+1))))
+		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-pruneIndex {
+			t.Errorf("the trace is %+v, want it to count the %d entries that are left", trace, l.Size()-pruneIndex)
 		}
 		if _, err := x.Trace(t.Context(), "short", &entry.Entry{}); !errors.Is(err, ErrNotFound) {
 			t.Errorf("the trace of a pruned session: %v, want ErrNotFound", err)
@@ -141,10 +141,10 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 
 		return []any{
 			check.Must(x.First(t.Context())),
-			idsOf(t, x, "ada"),
+			searchIDs(t, x, "ada"),
 			check.Must(x.Sessions(t.Context(), "", math.MaxInt64, 10)),
 			check.Must(x.Entries(t.Context(), wire.EntryQuery{Before: math.MaxInt64, Limit: 1000})),
-			storedAfterCut(t, x),
+			countEntriesAfterPruneIndex(t, x),
 		}
 	}
 
@@ -156,27 +156,27 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 	}
 }
 
-func TestPruningSparesUnsentCallsAndNewerCommands(t *testing.T) {
+func TestPruneBefore_KeepsUnsentAndNewerLocalCalls(t *testing.T) {
 	l := newAgingLedger(t)
-	x := wantedIndex(t)
-	logCall(t, x, "old", l.region.Now-fsmtest.DayMillis, nil)
-	l.age()
+	x := newActiveIndex(t)
+	addLocalCall(t, x, "old", l.region.Now-fsmtest.DayMillis, nil)
+	l.fillAndExpireFirstTile()
 	check.NoError(t, x.TrackUnsent(t.Context()))
 	if needed := check.Must(x.NeededFrom(t.Context())); needed != 0 {
 		t.Errorf("an index that has read nothing needs the entries from %d on, want all", needed)
 	}
 
-	readAll(t, x, l)
-	logCall(t, x, "of-a-team", l.region.Now, new(int64(7)))
-	all := idsOf(t, x, "")
-	check.NoError(t, x.PruneBefore(t.Context(), cut))
-	if left, needed := idsOf(t, x, ""), check.Must(x.NeededFrom(t.Context())); len(left) != len(all) || needed >= cut {
+	indexLedger(t, x, l)
+	addLocalCall(t, x, "of-a-team", l.region.Now, new(int64(7)))
+	all := searchIDs(t, x, "")
+	check.NoError(t, x.PruneBefore(t.Context(), pruneIndex))
+	if left, needed := searchIDs(t, x, ""), check.Must(x.NeededFrom(t.Context())); len(left) != len(all) || needed >= pruneIndex {
 		t.Errorf("%d unsent calls are left, from entry %d on; want all %d", len(left), needed, len(all))
 	}
 
 	check.NoError(t, x.MarkSent(t.Context(), check.Must(x.ListUnsent(t.Context(), false, -time.Hour, len(all)))))
-	check.NoError(t, x.PruneBefore(t.Context(), cut))
-	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[of-a-team]" {
+	check.NoError(t, x.PruneBefore(t.Context(), pruneIndex))
+	if got := fmt.Sprint(searchIDs(t, x, "logged")); got != "[of-a-team]" {
 		t.Errorf("the logged calls are %s, want the new one from another ledger", got)
 	}
 	if needed := check.Must(x.NeededFrom(t.Context())); needed != l.Size() {
@@ -184,31 +184,31 @@ func TestPruningSparesUnsentCallsAndNewerCommands(t *testing.T) {
 	}
 }
 
-func TestOnlyDaysWithCallsCount(t *testing.T) {
-	x := wantedIndex(t)
+func TestKeepDays_CountsOnlyDaysWithCalls(t *testing.T) {
+	x := newActiveIndex(t)
 	check.NoError(t, x.KeepDays(t.Context(), 2))
 	for _, day := range []int64{0, 1, 9, 400} {
-		logCall(t, x, fmt.Sprint(day), testregion.Start+day*fsmtest.DayMillis, nil)
+		addLocalCall(t, x, fmt.Sprint(day), testregion.Start+day*fsmtest.DayMillis, nil)
 		check.NoError(t, x.KeepDays(t.Context(), 2))
 	}
 
-	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[400 9 1]" {
+	if got := fmt.Sprint(searchIDs(t, x, "logged")); got != "[400 9 1]" {
 		t.Errorf("the calls of the days %s are left, want the newest and two more", got)
 	}
 }
 
-func TestAReopenedIDShowsNoEarlierSpending(t *testing.T) {
+func TestTrace_ExcludesEarlierSessionWithSameID(t *testing.T) {
 	l := newAgingLedger(t)
-	l.open("twice")
-	l.call("twice")
-	l.call("twice")
-	l.age()
-	l.open("twice")
+	l.openSession("twice")
+	l.appendCall("twice")
+	l.appendCall("twice")
+	l.fillAndExpireFirstTile()
+	l.openSession("twice")
 	opening := check.Must(l.region.View().Entry(l.Size() - 1))
-	l.call("twice")
+	l.appendCall("twice")
 
-	x := wantedIndex(t)
-	readAll(t, x, l)
+	x := newActiveIndex(t)
+	indexLedger(t, x, l)
 	trace := check.Must(x.Trace(t.Context(), "twice", opening))
 	if total := trace.Total; total.Calls != 1 || total.Tokens != 4 || total.Entries != 14 {
 		t.Errorf("the sums are %+v, want the second session's call and 4 tokens, and the 14 entries of both", total)
@@ -248,9 +248,9 @@ func addDay(w *Writer, day, calls int64) error {
 	return nil
 }
 
-func TestTheIndexStopsGrowingAndShrinks(t *testing.T) {
+func TestPruneBefore_BoundsFileSize(t *testing.T) {
 	const calls, period, bytesPerCallMax = 600, 2, 1000
-	x := wantedIndex(t)
+	x := newActiveIndex(t)
 	sizeAfterCut := func(day int64) int64 {
 		check.NoError(t, x.PruneBefore(t.Context(), 2*calls*day))
 		return check.Must(os.Stat(x.path)).Size() + check.Must(os.Stat(x.path+"-wal")).Size()
@@ -272,8 +272,8 @@ func TestTheIndexStopsGrowingAndShrinks(t *testing.T) {
 	t.Log("bytes after each day:", sizes)
 }
 
-// TestSQLiteSplitsNoWord: the table has no positions, so a word that SQLite took for two would make a search fail.
-func TestSQLiteSplitsNoWord(t *testing.T) {
+// TestList_TokenizerSplitsNoSearchWord: the table has no positions, so a word that SQLite took for two would make a search fail.
+func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
 	var all strings.Builder
 	for r := range unicode.MaxRune {
 		if len(calls.SearchWords(string(r))) == 1 {
@@ -281,14 +281,14 @@ func TestSQLiteSplitsNoWord(t *testing.T) {
 		}
 	}
 
-	x := wantedIndex(t)
+	x := newActiveIndex(t)
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		command := "cat Résumé_v2.txt " + facet(facetVerdict, "denied") + " " + all.String()
 		return w.Add(time.Now(), RowOf(wire.Call{Command: command}))
 	}))
 
 	for _, text := range []string{"RÉSUMÉ v2", "r*", all.String()} {
-		if found := idsOf(t, x, text); len(found) != 1 {
+		if found := searchIDs(t, x, text); len(found) != 1 {
 			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
 		}
 	}

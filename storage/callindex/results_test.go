@@ -14,20 +14,20 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// script submits the steps of session "s". Each returns its head.
-type script struct {
-	region *testregion.Region
-	agent  *fsmtest.Sender
-	grown  func()
+// sessionScript submits the steps of session "s". Each returns its head.
+type sessionScript struct {
+	region   *testregion.Region
+	agent    *fsmtest.Sender
+	onGrowth func()
 }
 
-func (s script) submit(actionName, on string, data object) string {
-	defer s.grown()
+func (s sessionScript) submit(actionName, on string, data object) string {
+	defer s.onGrowth()
 	data["session"] = "s"
 	return s.region.Submit(s.agent.Sign(actionName, data, on))[0].Head
 }
 
-func (s script) step(on, to string, more ...any) string {
+func (s sessionScript) step(on, to string, more ...any) string {
 	if on == "" {
 		on = fmt.Sprintf("%x", s.region.Document().Digest())
 		more = append(more, "region", "a")
@@ -35,48 +35,48 @@ func (s script) step(on, to string, more ...any) string {
 	return s.submit(action.SessionTransition, on, fsmtest.Transition("s", to, more...))
 }
 
-func (s script) call(on string, more ...any) string { return s.step(on, "computing", more...) }
+func (s sessionScript) call(on string, more ...any) string { return s.step(on, "computing", more...) }
 
-func TestResultsOfCalls(t *testing.T) {
+func TestIndex_AssignsResultsToCalls(t *testing.T) {
 	harmful := []any{object{"does": "delete", "what": "files", "where": "home", "whole": true}}
 	answer := object{"inference": object{"model": "small", "tier": "edge", "took_ms": 9}}
 
 	for _, c := range []struct {
 		name          string
-		run           func(s script)
+		run           func(s sessionScript)
 		want          []string // decision, result, duration and model of each call
 		calls, wasted int64
 	}{
-		{"previous ends the call before", func(s script) {
+		{"previous ends the call before", func(s sessionScript) {
 			s.call(s.call(s.call(s.call(""), "previous", "done"), "previous", "failed"))
 		}, []string{"allowed done 0", "allowed failed 0", "allowed  0", "allowed  0"}, 4, 1},
-		{"a denied step reports nothing", func(s script) {
+		{"a denied step reports nothing", func(s sessionScript) {
 			head := s.call("")
 			s.call(head, "previous", "done", "effects", harmful)
 			s.step(head, "terminated")
 		}, []string{"allowed  0", "denied  0"}, 1, 0},
-		{"a call's meta is its own, and counts once", func(s script) {
+		{"a call's meta is its own, and counts once", func(s sessionScript) {
 			head := s.call(s.call(""), "previous", "done", "meta", object{"result": "failed", "took_ms": 7})
 			s.step(head, "terminated", "previous", "failed")
 		}, []string{"allowed done 0", "allowed failed 7"}, 2, 1},
-		{"a branch does not end its parent", func(s script) {
+		{"a branch does not end its parent", func(s sessionScript) {
 			head := s.call("")
 			s.call(s.submit(action.SessionBranch, head, object{"name": "b"}), "previous", "failed")
 			s.step(head, "validated")
 		}, []string{"allowed done 0", "allowed  0"}, 2, 0},
-		{"a merge and a rollback end calls without results", func(s script) {
+		{"a merge and a rollback end calls without results", func(s sessionScript) {
 			root := s.step("", "active")
 			side := s.call(s.submit(action.SessionBranch, root, object{"name": "b"}))
 			merged := s.submit(action.SessionMerge, side, object{"heads": []any{side, s.call(root)}})
 			s.submit(action.SessionRollback, s.call(merged), object{"ancestor": root, "reason": "retry"})
 		}, []string{"allowed  0", "allowed  0", "allowed  0"}, 3, 0},
-		{"the closing step has a model's answer", func(s script) {
+		{"the closing step has a model's answer", func(s sessionScript) {
 			s.step(s.call("", "tool", effect.ModelTool, "meta", answer), "terminated", "previous", "failed", "meta", answer)
 		}, []string{"allowed failed 9 small"}, 0, 0},
-		{"a tool cannot pass for a model", func(s script) {
+		{"a tool cannot pass for a model", func(s sessionScript) {
 			s.call("", "meta", answer)
 		}, []string{"allowed  0"}, 1, 0},
-		{"meta hides neither a call nor a denial", func(s script) {
+		{"meta hides neither a call nor a denial", func(s sessionScript) {
 			head := s.call("", "meta", object{"verdict": "denied"})
 			s.call(head, "approval", "click", "meta", object{"stand_in": true})
 			s.step(head, "terminated", "previous", "done")
@@ -104,7 +104,7 @@ func TestResultsOfCalls(t *testing.T) {
 	}
 }
 
-func indexScript(t *testing.T, stepwise bool, run func(script)) *Index {
+func indexScript(t *testing.T, stepwise bool, run func(sessionScript)) *Index {
 	t.Helper()
 	x, err := OpenInMemory(t.Context())
 	if err != nil {
@@ -119,9 +119,9 @@ func indexScript(t *testing.T, stepwise bool, run func(script)) *Index {
 		}
 	}
 
-	s := script{region, region.Enroll("ada.builder", "ada"), func() {}}
+	s := sessionScript{region, region.Enroll("ada.builder", "ada"), func() {}}
 	if stepwise {
-		s.grown = read
+		s.onGrowth = read
 	}
 	run(s)
 	read()

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func expectSameAnswers(t *testing.T, when string, got, want []string) {
+func expectSameResults(t *testing.T, when string, got, want []string) {
 	t.Helper()
 	for i := range want {
 		if got[i] != want[i] {
@@ -20,28 +20,28 @@ func expectSameAnswers(t *testing.T, when string, got, want []string) {
 	}
 }
 
-// TestRunsChangeNoAnswer compares the longest runs with those of an index that reads each step by itself.
-func TestRunsChangeNoAnswer(t *testing.T) {
+// TestRuns_DoNotChangeResults compares the longest runs with those of an index that reads each step by itself.
+func TestRuns_DoNotChangeResults(t *testing.T) {
 	const stride = 47
-	stepwise, atOnce := wantedIndex(t), wantedIndex(t)
-	l := newVariedLedger(t, 1, func(l Ledger) { readAll(t, stepwise, l) })
-	readAll(t, stepwise, l)
-	readAll(t, atOnce, l)
-	expectSameAnswers(t, "before pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
+	stepwise, atOnce := newActiveIndex(t), newActiveIndex(t)
+	l := newVariedLedger(t, 1, func(l Ledger) { indexLedger(t, stepwise, l) })
+	indexLedger(t, stepwise, l)
+	indexLedger(t, atOnce, l)
+	expectSameResults(t, "before pruning", runAllQueries(t, atOnce, l, stride), runAllQueries(t, stepwise, l, stride))
 
 	l.prune(t)
-	check.NoError(t, stepwise.PruneBefore(t.Context(), cut))
-	check.NoError(t, atOnce.PruneBefore(t.Context(), cut))
-	if check.Must(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, cut)) == 0 {
+	check.NoError(t, stepwise.PruneBefore(t.Context(), pruneIndex))
+	check.NoError(t, atOnce.PruneBefore(t.Context(), pruneIndex))
+	if check.Must(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, pruneIndex)) == 0 {
 		t.Fatal("the cut divides no run")
 	}
-	expectSameAnswers(t, "after pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
+	expectSameResults(t, "after pruning", runAllQueries(t, atOnce, l, stride), runAllQueries(t, stepwise, l, stride))
 }
 
-func TestEntriesAgreeWithAScan(t *testing.T) {
+func TestEntries_MatchesFullScan(t *testing.T) {
 	l := newVariedLedger(t, 2, func(Ledger) {})
-	x := wantedIndex(t)
-	readAll(t, x, l)
+	x := newActiveIndex(t)
+	indexLedger(t, x, l)
 
 	var all []wire.Entry
 	for _, entry := range allEntries(l.region, 0) {
@@ -73,10 +73,10 @@ func TestEntriesAgreeWithAScan(t *testing.T) {
 	}
 }
 
-// TestACurveHasTheLatestPointOfEachSample uses a session with one entry in each millisecond.
-func TestACurveHasTheLatestPointOfEachSample(t *testing.T) {
+// TestCurve_HasLatestPointOfEachSample uses a session with one entry in each millisecond.
+func TestCurve_HasLatestPointOfEachSample(t *testing.T) {
 	const entries = 5000
-	x := wantedIndex(t)
+	x := newActiveIndex(t)
 	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		session := w.progressOf("s", &entry.Entry{})
 		for range entries {

@@ -38,8 +38,8 @@ func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *entry.Entry) {
 		}
 	}
 
-	x = wantedIndex(b)
-	readAll(b, x, &busyLedger{Machine: r.Machine})
+	x = newActiveIndex(b)
+	indexLedger(b, x, &busyLedger{Machine: r.Machine})
 
 	view := r.View()
 	next := r.Machine.Size()

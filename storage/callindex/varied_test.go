@@ -25,44 +25,44 @@ type variedLedger struct {
 	random   *rand.Rand
 	other    *fsmtest.Sender
 	approver *fsmtest.Sender
-	grown    func(Ledger)
+	onGrowth func(Ledger)
 }
 
 // newVariedLedger calls grown between its steps.
-func newVariedLedger(t *testing.T, seed uint64, grown func(Ledger)) *variedLedger {
+func newVariedLedger(t *testing.T, seed uint64, onGrowth func(Ledger)) *variedLedger {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Lenient, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
 	l := &variedLedger{
 		agingLedger: agingLedger{busyLedger{Machine: r.Machine}, r, r.Enroll("ada.builder", "ada"), map[string]string{}},
 		random:      rand.New(rand.NewPCG(seed, 0)),
 		other:       r.Enroll("ada.tester", "ada"),
 		approver:    r.Enroll("boss", "ada", "ops"),
-		grown:       grown,
+		onGrowth:    onGrowth,
 	}
 
 	for _, session := range []string{"twice", "short", "long", "side"} {
-		l.open(session)
+		l.openSession(session)
 		l.step(session, "active")
 	}
-	for l.Size() < cut+60 {
-		l.anyCall([]string{"long", "long", "side"}[l.random.IntN(3)])
+	for l.Size() < pruneIndex+60 {
+		l.appendRandomCall([]string{"long", "long", "side"}[l.random.IntN(3)])
 	}
 	l.submit("side", action.SessionBranch, object{"session": "side", "name": "b"})
 
 	for range 3 {
-		l.pass(fsmtest.DayMillis)
+		l.advanceClock(fsmtest.DayMillis)
 		l.step("long", "computing")
-		l.finish("long")
+		l.finishCall("long")
 	}
-	l.open("twice")
+	l.openSession("twice")
 	l.step("twice", "active")
 	for range 10 {
-		l.anyCall("twice")
+		l.appendRandomCall("twice")
 	}
 	return l
 }
 
-func (l *variedLedger) pass(millis int64) {
-	l.grown(l)
+func (l *variedLedger) advanceClock(millis int64) {
+	l.onGrowth(l)
 	l.region.Now += millis
 	for _, sender := range []*fsmtest.Sender{l.agent, l.other, l.approver} {
 		sender.NowMillis = l.region.Now
@@ -70,7 +70,7 @@ func (l *variedLedger) pass(millis int64) {
 }
 
 func (l *variedLedger) submit(session, actionName string, data object) {
-	l.pass([]int64{0, 0, 1, 40, 3000}[l.random.IntN(5)])
+	l.advanceClock([]int64{0, 0, 1, 40, 3000}[l.random.IntN(5)])
 	if receipt := l.region.Submit(l.agent.Sign(actionName, data, l.heads[session]))[0]; receipt.Accepted() {
 		l.heads[session] = receipt.Head
 	}
@@ -80,13 +80,13 @@ func (l *variedLedger) step(session, to string, more ...any) {
 	l.submit(session, action.SessionTransition, fsmtest.Transition(session, to, more...))
 }
 
-func (l *variedLedger) finish(session string, more ...any) {
+func (l *variedLedger) finishCall(session string, more ...any) {
 	l.step(session, "validated", more...)
 	l.step(session, "committed")
 	l.step(session, "active")
 }
 
-func (l *variedLedger) anyCall(session string) {
+func (l *variedLedger) appendRandomCall(session string) {
 	input := object{"command": []string{"echo done", "go test ./shop", "make docs"}[l.random.IntN(3)]}
 
 	switch l.random.IntN(8) {
@@ -95,7 +95,7 @@ func (l *variedLedger) anyCall(session string) {
 	case 1: // unfinished
 		l.region.Call(l.other, "Read", "input", input)
 	case 2:
-		l.approval()
+		l.appendApprovedCall()
 	case 3:
 		ancestor := l.heads[session]
 		l.step(session, "computing", "tool", "Bash", "input", input)
@@ -107,17 +107,17 @@ func (l *variedLedger) anyCall(session string) {
 		meta := object{"description": "A call of a model.", "inference": model}
 		l.step(session, "computing", "tool", "model", "meta", meta)
 		model["took_ms"] = l.random.IntN(900)
-		l.finish(session, "meta", meta, "spent", object{"tokens": 70})
+		l.finishCall(session, "meta", meta, "spent", object{"tokens": 70})
 	default:
 		l.step(session, "computing", "tool", "Bash", "input", input)
-		l.finish(session, "spent", object{"tokens": 1})
+		l.finishCall(session, "spent", object{"tokens": 1})
 	}
 }
 
-func (l *variedLedger) approval() {
+func (l *variedLedger) appendApprovedCall() {
 	edits := []any{object{"does": "delete", "what": "edits", "where": "project"}}
 	call, _ := l.region.Ask(l.other, "discard", fmt.Sprint("git reset ", l.Size()), "effects", edits)
-	l.pass(1)
+	l.advanceClock(1)
 
 	l.region.Accept(l.approver.Sign(action.ApprovalGrant, object{
 		"region": "a", "agent_id": l.other.AgentID, "call": call, "effects": edits, "until": l.region.Now + 60_000, "once": true,
@@ -150,8 +150,8 @@ func entryQueries(size, stride int64) (queries []wire.EntryQuery) {
 	return queries
 }
 
-// answersOf runs searches of all kinds, and returns a line for each. It looks at one of stride entries.
-func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []string) {
+// runAllQueries runs searches of all kinds, and returns a line for each. It looks at one of stride entries.
+func runAllQueries(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []string) {
 	ctx := t.Context()
 	add := func(search, answer any) {
 		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(answer))))

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestEntriesAreNotScanned: with a range of the primary key for each class, the work does not grow with the ledger.
-func TestEntriesAreNotScanned(t *testing.T) {
+// TestEntries_UsesPrimaryKeyRange: with a range of the primary key for each class, the work does not grow with the ledger.
+func TestEntries_UsesPrimaryKeyRange(t *testing.T) {
 	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
 	if err != nil {
 		t.Fatal(err)
@@ -25,7 +25,7 @@ func TestEntriesAreNotScanned(t *testing.T) {
 	}
 }
 
-func TestASearchWaitsOnlyBriefly(t *testing.T) {
+func TestAwait_WaitsOnlyForSmallLag(t *testing.T) {
 	const has = 500
 	for missing, want := range map[int64]time.Duration{
 		0:              0,
@@ -51,8 +51,8 @@ func TestASearchWaitsOnlyBriefly(t *testing.T) {
 	}
 }
 
-// TestATraceOnlySeeks: the cost of a trace does not grow with its session.
-func TestATraceOnlySeeks(t *testing.T) {
+// TestTrace_UsesPrimaryKeySeeks: the cost of a trace does not grow with its session.
+func TestTrace_UsesPrimaryKeySeeks(t *testing.T) {
 	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "callindex.db"))
 	if err != nil {
 		t.Fatal(err)
@@ -74,9 +74,9 @@ func TestATraceOnlySeeks(t *testing.T) {
 	}
 }
 
-// TestScopesOfAnEntryDifferWhateverTheHash: two equal rows would stop the index for ever, and 2³² hashes find an agent
+// TestScopeOf_KindsNeverCollide: two equal rows would stop the index for ever, and 2³² hashes find an agent
 // and a session that collide.
-func TestScopesOfAnEntryDifferWhateverTheHash(t *testing.T) {
+func TestScopeOf_KindsNeverCollide(t *testing.T) {
 	for name := range strings.SplitSeq("abcdefgh", "") {
 		for kind, scope := range []int64{scopeOf("", ""), scopeOf("", name), scopeOf(name, ""), scopeOf(name, name)} {
 			if scope&3 != int64(kind) {

@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// shop is a region with one agent, and the source of its attachments, which a test can make dishonest.
-type shop struct {
+// reportRig is a region with one agent, and the source of its attachments, which a test can make dishonest.
+type reportRig struct {
 	audit.Source // a report reads only attachments
 
 	t           *testing.T
@@ -33,23 +33,23 @@ type shop struct {
 	attachments []wire.EntryAttachment
 }
 
-func newShop(t *testing.T) *shop {
+func newReportRig(t *testing.T) *reportRig {
 	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
-	return &shop{t: t, region: region, agent: region.Enroll("bot", "shop")}
+	return &reportRig{t: t, region: region, agent: region.Enroll("bot", "shop")}
 }
 
 // EntryAttachments serves one attachment on each page.
-func (s *shop) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
-	for i, text := range s.attachments {
-		if text.Index >= from {
-			return &wire.EntryAttachments{Attachments: s.attachments[i : i+1], Next: new(text.Index + 1)}, nil
+func (s *reportRig) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
+	for i, listed := range s.attachments {
+		if listed.Index >= from {
+			return &wire.EntryAttachments{Attachments: s.attachments[i : i+1], Next: new(listed.Index + 1)}, nil
 		}
 	}
 	return &wire.EntryAttachments{}, nil
 }
 
-// call records a call in a session of its own, with its input as an attachment. more has further fields of its data.
-func (s *shop) call(session, order string, more map[string]any) {
+// recordCall records a call in a session of its own, with its input as an attachment. more has further fields of its data.
+func (s *reportRig) recordCall(session, order string, more map[string]any) {
 	s.t.Helper()
 	text := attachment.Attachment{Text: fmt.Sprintf(`{"order":%q}`, order)}
 	data := map[string]any{"region": "a", "session": session, "tool": "ship", "input": check.Must(text.Digest()).Fields()}
@@ -69,21 +69,21 @@ func (s *shop) call(session, order string, more map[string]any) {
 	})
 }
 
-func (s *shop) erase(session string) int64 {
+func (s *reportRig) eraseSession(session string) int64 {
 	s.region.Now += 10 * time.Minute.Milliseconds() // a new sender repeats its nonces
 	operator := s.region.Fed.Operator("a", s.region.Now)
 	data := map[string]any{"region": "a", "session": session}
 	return s.region.Accept(operator.Sign(action.AttachmentErase, data, "")).Index
 }
 
-func (s *shop) config(query wire.CallQuery) callreport.Config {
+func (s *reportRig) config(query wire.CallQuery) callreport.Config {
 	return callreport.Config{
 		Ledger: s.region.Machine, Source: s, Dir: s.t.TempDir(),
 		Query: query, Progress: func(int64, int64) {},
 	}
 }
 
-func (s *shop) list(cfg callreport.Config) (calls []wire.Call, _ *callreport.Coverage) {
+func (s *reportRig) list(cfg callreport.Config) (calls []wire.Call, _ *callreport.Coverage) {
 	s.t.Helper()
 	coverage, err := callreport.List(s.t.Context(), cfg, func(call *wire.Call) error {
 		calls = append(calls, *call)
@@ -103,15 +103,15 @@ func wantStatement(t *testing.T, coverage *callreport.Coverage, parts ...string)
 	}
 }
 
-func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
+func TestReport_ListsEveryCallWithFullArguments(t *testing.T) {
 	const count = wire.PageItemsMax + 1
-	s := newShop(t)
+	s := newReportRig(t)
 	orders := []string{strings.Repeat("long ", 2000)}
 	for len(orders) < count {
 		orders = append(orders, fmt.Sprint("A-", len(orders)))
 	}
 	for i, order := range orders {
-		s.call(fmt.Sprint("s", i), order, nil)
+		s.recordCall(fmt.Sprint("s", i), order, nil)
 	}
 
 	calls, coverage := s.list(s.config(wire.CallQuery{Tool: "ship"}))
@@ -130,10 +130,10 @@ func TestAReportHasEveryCallWithItsWholeArguments(t *testing.T) {
 }
 
 func TestReport_SelectsByEntryTime(t *testing.T) {
-	s := newShop(t)
+	s := newReportRig(t)
 	now := time.UnixMilli(s.region.Now)
 	for _, claim := range []time.Time{now.Add(-48 * time.Hour), now.Add(90 * time.Second)} {
-		s.call(fmt.Sprint("s", claim.Unix()), "A-1", map[string]any{"meta": map[string]any{"at": claim.Format(time.RFC3339)}})
+		s.recordCall(fmt.Sprint("s", claim.Unix()), "A-1", map[string]any{"meta": map[string]any{"at": claim.Format(time.RFC3339)}})
 	}
 
 	_, coverage := s.list(s.config(wire.CallQuery{Since: now.Add(-time.Minute), Until: now.Add(time.Minute)}))
@@ -142,9 +142,9 @@ func TestReport_SelectsByEntryTime(t *testing.T) {
 }
 
 func TestReport_RejectsUnknownNames(t *testing.T) {
-	s := newShop(t)
+	s := newReportRig(t)
 	s.region.Enroll("idle", "shop")
-	s.call("s", "A-1", nil)
+	s.recordCall("s", "A-1", nil)
 
 	for want, query := range map[string]wire.CallQuery{
 		`did you mean "ship"?`:   {Tool: "shp"},
@@ -162,20 +162,20 @@ func TestReport_RejectsUnknownNames(t *testing.T) {
 }
 
 func TestReport_IgnoresClaimedEffects(t *testing.T) {
-	s := newShop(t)
+	s := newReportRig(t)
 	reads := []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
 	s.region.Call(s.agent, "refund", "input", map[string]any{"digest": "ab", "ref": "cd"}, "effects", reads)
 
-	s.call("disclosed", "A-1", map[string]any{"effects": reads})
+	s.recordCall("disclosed", "A-1", map[string]any{"effects": reads})
 
 	_, coverage := s.list(s.config(wire.CallQuery{Effect: "money"}))
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "2 with effects that only their sender reported")
 }
 
 func TestReport_ShowsClaimedConditions(t *testing.T) {
-	s := newShop(t)
-	s.call("plain", "A-1", nil)
-	s.call("claimed", "A-2", map[string]any{"cleared": []any{"own-data#01234567"}})
+	s := newReportRig(t)
+	s.recordCall("plain", "A-1", nil)
+	s.recordCall("claimed", "A-2", map[string]any{"cleared": []any{"own-data#01234567"}})
 
 	listed, coverage := s.list(s.config(wire.CallQuery{}))
 	wantStatement(t, coverage, "only the agent claims is false: 1 call")
@@ -185,7 +185,7 @@ func TestReport_ShowsClaimedConditions(t *testing.T) {
 }
 
 func TestReport_KeepsUnparsableInput(t *testing.T) {
-	s := newShop(t)
+	s := newReportRig(t)
 	text := attachment.Attachment{Text: `{"x":1,"x":1,"to":"\u006dallory"}`}
 	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "pay", "input": check.Must(text.Digest()).Fields()}
 	receipt := s.region.Accept(s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest())))
@@ -195,11 +195,11 @@ func TestReport_KeepsUnparsableInput(t *testing.T) {
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "1 whose input is not strictly valid JSON")
 }
 
-func TestAReportAttributesACallToItsSender(t *testing.T) {
-	s := newShop(t)
+func TestReport_AttributesCallToSender(t *testing.T) {
+	s := newReportRig(t)
 	s.region.Enroll("victim", "shop")
 	s.agent = s.region.Enroll("claude", "shop")
-	s.call("s", "A-1", map[string]any{"meta": map[string]any{"cli": "victim"}})
+	s.recordCall("s", "A-1", map[string]any{"meta": map[string]any{"cli": "victim"}})
 
 	// The command line turns --agent claude into claude-code.
 	for agent, want := range map[string]int{"claude": 1, "claude-code": 1, "victim": 0} {
@@ -209,12 +209,12 @@ func TestAReportAttributesACallToItsSender(t *testing.T) {
 	}
 }
 
-func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
-	s := newShop(t)
+func TestReport_DistinguishesErasedFromWithheldArguments(t *testing.T) {
+	s := newReportRig(t)
 	for _, name := range []string{"kept", "erased", "withheld", "forged"} {
-		s.call(name, name, nil)
+		s.recordCall(name, name, nil)
 	}
-	erasure := s.erase("erased") // the source still has that attachment
+	erasure := s.eraseSession("erased") // the source still has that attachment
 	s.attachments[3].Text = `{"order":"kept"}`
 	s.attachments = slices.Delete(s.attachments, 2, 3)
 
@@ -246,12 +246,12 @@ func TestAReportTellsErasedArgumentsFromWithheldOnes(t *testing.T) {
 	wantStatement(t, coverage, "1 call matches: the list is complete")
 }
 
-func TestAReportStatesGaps(t *testing.T) {
-	s := newShop(t)
+func TestReport_StatesGaps(t *testing.T) {
+	s := newReportRig(t)
 	record := func(machine, series string, numbers ...int) {
 		for _, number := range numbers {
 			serial := map[string]any{"machine": machine, "series": series, "number": number}
-			s.call(fmt.Sprint("s", s.region.Machine.Size()), "A", map[string]any{"serial": serial})
+			s.recordCall(fmt.Sprint("s", s.region.Machine.Size()), "A", map[string]any{"serial": serial})
 		}
 	}
 	record("reordered", "x", 2, 1, 3, 3)
@@ -274,18 +274,18 @@ func TestAReportStatesGaps(t *testing.T) {
 		record(fmt.Sprint("m", i), "x", 2)
 	}
 	for range callreport.ListedMax + 1 {
-		s.erase("s")
+		s.eraseSession("s")
 	}
 	_, coverage = s.list(s.config(wire.CallQuery{Session: "other"}))
 	wantStatement(t, coverage, "GAP: and 1 more before these", ", and 1 more")
 }
 
 // The test region's clock is months behind the real one.
-func TestAReportShowsCallsAsTheyWereAtItsEnd(t *testing.T) {
-	s := newShop(t)
+func TestReport_EvaluatesExpiryAtLogTime(t *testing.T) {
+	s := newReportRig(t)
 	money := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
 	request := check.Must((&attachment.Attachment{Text: "request"}).Digest()).Fields()
-	s.call("s", "A", map[string]any{"effects": money, "request": request})
+	s.recordCall("s", "A", map[string]any{"effects": money, "request": request})
 
 	for _, want := range []outcome.RequestState{outcome.RequestPending, outcome.RequestExpired} {
 		if calls, _ := s.list(s.config(wire.CallQuery{Tool: "ship"})); len(calls) != 1 || calls[0].RequestState != want {
@@ -293,6 +293,6 @@ func TestAReportShowsCallsAsTheyWereAtItsEnd(t *testing.T) {
 		}
 
 		s.region.Now += 2 * fsmtest.DayMillis
-		s.erase("other")
+		s.eraseSession("other")
 	}
 }

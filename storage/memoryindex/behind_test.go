@@ -13,16 +13,16 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// textlessVoter has a ledger without texts.
-type textlessVoter struct {
+// voterWithoutAttachments has a ledger without texts.
+type voterWithoutAttachments struct {
 	*fsm.Machine
 	Attachments
 }
 
-func (textlessVoter) Changed() <-chan struct{}  { return nil }
-func (textlessVoter) AttachmentsArrived() int64 { return math.MaxInt64 }
+func (voterWithoutAttachments) Changed() <-chan struct{}  { return nil }
+func (voterWithoutAttachments) AttachmentsArrived() int64 { return math.MaxInt64 }
 
-func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
+func TestFollower_ReadDoesNotWaitForLaterEntries(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
 	for i := 0; r.Machine.Size() <= entriesAtATime; i++ {
 		r.Session(fmt.Sprint("agent", i), fmt.Sprint("s", i))
@@ -32,7 +32,7 @@ func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
 	if err := os.WriteFile(path, nil, 0o600); err != nil { // otherwise a region without memories has no index
 		t.Fatal(err)
 	}
-	voter := textlessVoter{Machine: r.Machine}
+	voter := voterWithoutAttachments{Machine: r.Machine}
 	f := NewFollower(path, Options{Log: slog.New(slog.DiscardHandler)}, voter, func() Attachments { return voter })
 
 	x, err := f.catchUp(t.Context(), 1)

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// prose returns the words of the project's guides, in their order.
-var prose = sync.OnceValue(func() (words []string) {
+// guideWords returns the words of the project's guides, in their order.
+var guideWords = sync.OnceValue(func() (words []string) {
 	paths, _ := filepath.Glob("../../docs/guides/*.md")
 	for _, path := range paths {
 		b, _ := os.ReadFile(path)
@@ -29,28 +29,28 @@ var prose = sync.OnceValue(func() (words []string) {
 	return words
 })
 
-func passage(random *rand.Rand, words int) string {
-	at := random.IntN(len(prose()) - words)
-	return strings.Join(prose()[at:at+words], " ")
+func randomPassage(random *rand.Rand, words int) string {
+	at := random.IntN(len(guideWords()) - words)
+	return strings.Join(guideWords()[at:at+words], " ")
 }
 
-// note returns two passages of the guides, with 20 to 58 words in all.
-func note(random *rand.Rand) string {
-	return passage(random, 10+random.IntN(20)) + " " + passage(random, 10+random.IntN(20))
+// randomNote returns two passages of the guides, with 20 to 58 words in all.
+func randomNote(random *rand.Rand) string {
+	return randomPassage(random, 10+random.IntN(20)) + " " + randomPassage(random, 10+random.IntN(20))
 }
 
-func notes(random *rand.Rand, n int) (memories []Memory) {
+func randomNotes(random *rand.Rand, n int) (memories []Memory) {
 	for i := range n {
 		memories = append(memories, Memory{
 			Author: fmt.Sprint("agent", i/10%5),
-			Time:   start.Add(time.Duration(i) * time.Minute).UnixMilli(),
-			Text:   note(random),
+			Time:   startTime.Add(time.Duration(i) * time.Minute).UnixMilli(),
+			Text:   randomNote(random),
 		})
 	}
 	return memories
 }
 
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var r syscall.Rusage
 	syscall.Getrusage(syscall.RUSAGE_SELF, &r)
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
@@ -60,35 +60,35 @@ func processorTime() time.Duration {
 func BenchmarkSearch(b *testing.B) {
 	for _, n := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			f, random := open(b, Options{}), rand.New(rand.NewPCG(1, 1))
-			began := processorTime()
-			for batch := range slices.Chunk(notes(random, n), 1000) {
+			f, random := newFixture(b, Options{}), rand.New(rand.NewPCG(1, 1))
+			began := cpuTime()
+			for batch := range slices.Chunk(randomNotes(random, n), 1000) {
 				f.add(batch...)
 			}
 
-			built := processorTime()
+			built := cpuTime()
 			f.ledger = slices.Repeat([]func(*Tx) error{nil}, n) // frees the texts
 			f.reopen(Options{})
-			opened := processorTime()
+			opened := cpuTime()
 			var times []time.Duration
 			for b.Loop() {
-				before := processorTime()
-				f.search(everything, passage(random, 8), 10)
-				times = append(times, processorTime()-before)
+				before := cpuTime()
+				f.search(allScopes, randomPassage(random, 8), 10)
+				times = append(times, cpuTime()-before)
 			}
 
 			slices.Sort(times)
-			searched := processorTime()
+			searched := cpuTime()
 			for i := range 10 {
 				f.forget(fmt.Sprint(i * n / 10))
 			}
 
-			b.ReportMetric((processorTime()-searched).Seconds()*100, "cpu-ms/forget")
+			b.ReportMetric((cpuTime()-searched).Seconds()*100, "cpu-ms/forget")
 			b.ReportMetric(times[len(times)/2].Seconds()*1000, "cpu-ms-p50")
 			b.ReportMetric(times[len(times)*99/100].Seconds()*1000, "cpu-ms-p99")
 			b.ReportMetric((built - began).Seconds(), "cpu-s/build")
 			b.ReportMetric((opened - built).Seconds(), "cpu-s/open")
-			b.ReportMetric(float64(len(f.files())/n), "B/memory")
+			b.ReportMetric(float64(len(f.readFiles())/n), "B/memory")
 		})
 	}
 }
@@ -173,14 +173,14 @@ func BenchmarkRecall(b *testing.B) {
 		options.Embed = &Endpoint{URL: url, Model: cmp.Or(os.Getenv("BIZRA_EMBED_MODEL"), "all-MiniLM-L6-v2")}
 	}
 
-	b.Run("notes", func(b *testing.B) { b.ReportMetric(recallOfNotes(open(b, options), 3), "%@3") })
+	b.Run("notes", func(b *testing.B) { b.ReportMetric(recallOfNotes(newFixture(b, options), 3), "%@3") })
 	if os.Getenv("BIZRA_LOCOMO") == "" {
 		return
 	}
 
 	for _, half := range []string{"tuning", "kept-back"} {
 		b.Run(half, func(b *testing.B) {
-			f := open(b, options)
+			f := newFixture(b, options)
 			sum := 0.0
 			questions := 0.0
 			for _, c := range readLoCoMo(f, os.Getenv("BIZRA_LOCOMO")) {
@@ -203,7 +203,7 @@ func BenchmarkRecall(b *testing.B) {
 					}
 
 					questions++
-					for _, m := range f.search(only(c.Name), q.Question, 10) {
+					for _, m := range f.search(onlyScope(c.Name), q.Question, 10) {
 						if evidence[m.ID] {
 							sum += 1 / float64(len(evidence))
 						}

@@ -17,11 +17,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-var start = time.Date(2026, 3, 9, 12, 0, 0, 0, time.UTC)
+var startTime = time.Date(2026, 3, 9, 12, 0, 0, 0, time.UTC)
 
-func everything(string) bool { return true }
+func allScopes(string) bool { return true }
 
-func only(key string) func(string) bool { return func(k string) bool { return k == key } }
+func onlyScope(key string) func(string) bool { return func(k string) bool { return k == key } }
 
 // A fixture is an index and the ledger that feeds it.
 type fixture struct {
@@ -30,7 +30,7 @@ type fixture struct {
 	ledger []func(*Tx) error
 }
 
-func open(t testing.TB, options Options) *fixture {
+func newFixture(t testing.TB, options Options) *fixture {
 	f := &fixture{t: t}
 	f.open(filepath.Join(t.TempDir(), "memory.db"), options)
 	t.Cleanup(func() { f.Close() })
@@ -55,8 +55,8 @@ func (f *fixture) reopen(options Options) {
 	f.open(f.path, options)
 }
 
-// follow adds entries to the ledger, and applies all that the index lacks.
-func (f *fixture) follow(entries ...func(*Tx) error) {
+// applyEntries adds entries to the ledger, and applies all that the index lacks.
+func (f *fixture) applyEntries(entries ...func(*Tx) error) {
 	f.t.Helper()
 	f.ledger = append(f.ledger, entries...)
 	from, err := f.Position(f.t.Context())
@@ -78,19 +78,19 @@ func (f *fixture) add(memories ...Memory) {
 			m.ID = fmt.Sprint(m.Index)
 		}
 		if m.Time == 0 {
-			m.Time = start.Add(time.Duration(m.Index) * time.Hour).UnixMilli()
+			m.Time = startTime.Add(time.Duration(m.Index) * time.Hour).UnixMilli()
 		}
 		f.ledger = append(f.ledger, func(tx *Tx) error { return tx.Add(m) })
 	}
 
-	f.follow()
+	f.applyEntries()
 }
 
-func (f *fixture) forget(id string) { f.follow(func(tx *Tx) error { return tx.Forget(id) }) }
+func (f *fixture) forget(id string) { f.applyEntries(func(tx *Tx) error { return tx.Forget(id) }) }
 
 func (f *fixture) search(allowed func(string) bool, query string, limit int) []Memory {
 	f.t.Helper()
-	found, err := f.Search(f.t.Context(), allowed, Query{Text: query, Limit: limit}, start)
+	found, err := f.Search(f.t.Context(), allowed, Query{Text: query, Limit: limit}, startTime)
 	f.must(err)
 	return found
 }
@@ -102,15 +102,15 @@ func ids(memories []Memory) (list []string) {
 	return list
 }
 
-func (f *fixture) expect(query string, want ...string) {
+func (f *fixture) expectResults(query string, want ...string) {
 	f.t.Helper()
-	if got := ids(f.search(everything, query, 10)); !slices.Equal(got, want) {
+	if got := ids(f.search(allScopes, query, 10)); !slices.Equal(got, want) {
 		f.t.Errorf("the search for %.50q found %q, want %q", query, got, want)
 	}
 }
 
-// files returns the bytes of all files of the index.
-func (f *fixture) files() (all []byte) {
+// readFiles returns the bytes of all files of the index.
+func (f *fixture) readFiles() (all []byte) {
 	paths, _ := filepath.Glob(f.path + "*")
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
@@ -120,64 +120,64 @@ func (f *fixture) files() (all []byte) {
 	return all
 }
 
-func TestOnlyLiveMemoriesAreFound(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_FindsOnlyLiveMemories(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{ID: "old", Text: "port 80"}, Memory{ID: "newer", Text: "port 81", Replaces: "old"}, Memory{ID: "newest", Text: "port 82", Replaces: "newer"},
-		Memory{ID: "expired", Text: "port 83", Until: start.UnixMilli()}, Memory{ID: "lasting", Text: "port 84", Until: start.UnixMilli() + 1},
+		Memory{ID: "expired", Text: "port 83", Until: startTime.UnixMilli()}, Memory{ID: "lasting", Text: "port 84", Until: startTime.UnixMilli() + 1},
 		Memory{ID: "forgotten", Text: "port 85"}, Memory{ID: "revoked", Text: "port 86", Author: "eve"}, Memory{ID: "erased"},
 		Memory{ID: "foreign", Key: "other", Replaces: "lasting"})
 	f.forget("forgotten")
 	f.forget("forgotten")
 	f.forget("erased")
 	f.forget("unknown")
-	f.follow(func(tx *Tx) error { return tx.Hide("eve", math.MaxInt64) })
+	f.applyEntries(func(tx *Tx) error { return tx.Hide("eve", math.MaxInt64) })
 	for range 2 {
-		f.expect("port", "lasting", "newest")
-		f.expect("", "lasting", "newest")
-		f.expect("85")
+		f.expectResults("port", "lasting", "newest")
+		f.expectResults("", "lasting", "newest")
+		f.expectResults("85")
 		for id, want := range map[string][]string{
 			"old":   {"old", "newer", "newest"},
 			"newer": {"old", "newer", "newest"},
 			"newes": {"old", "newer", "newest"},
 			"fore":  {"foreign"},
 		} {
-			if _, history, err := f.Get(t.Context(), everything, id); err != nil || !slices.Equal(ids(history), want) {
+			if _, history, err := f.Get(t.Context(), allScopes, id); err != nil || !slices.Equal(ids(history), want) {
 				t.Errorf("the history of %s is %v (%v), want %v", id, ids(history), err, want)
 			}
 		}
 
-		if m, _, err := f.Get(t.Context(), only(""), "for"); err != nil || !m.Forgotten || m.Text != "" {
+		if m, _, err := f.Get(t.Context(), onlyScope(""), "for"); err != nil || !m.Forgotten || m.Text != "" {
 			t.Errorf("the forgotten memory is %+v (%v)", m, err)
 		}
 		f.reopen(Options{})
 	}
 
-	_, _, err := f.Get(t.Context(), everything, "new")
+	_, _, err := f.Get(t.Context(), allScopes, "new")
 	check.ErrorIs(t, err, ErrAmbiguous)
-	_, _, err = f.Get(t.Context(), only("other"), "new")
+	_, _, err = f.Get(t.Context(), onlyScope("other"), "new")
 	check.ErrorIs(t, err, ErrNotFound)
 }
 
-func TestAFailedUpdateChangesNothing(t *testing.T) {
-	f := open(t, Options{})
+func TestUpdate_RollsBackOnError(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{ID: "old", Text: "port 80"})
 	check.ErrorIs(t, f.Update(t.Context(), 1, 2, func(tx *Tx) error {
 		f.must(tx.Add(Memory{ID: "new", Index: 1, Text: "port 81", Replaces: "old"}))
 		return os.ErrInvalid
 	}), os.ErrInvalid)
-	f.expect("port", "old")
+	f.expectResults("port", "old")
 	check.ErrorIs(t, f.Update(t.Context(), 2, 3, nil), ErrRestarted)
 }
 
-func TestWords(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_TokenizesScriptsAndIdentifiers(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{ID: "zh", Text: "部署之前必须运行数据库迁移"}, Memory{ID: "ja", Text: "テストはサーバーで実行します"}, Memory{ID: "ko", Text: "배포는 금요일에 하지 않습니다"},
 		Memory{ID: "ar", Text: "اِحْفَظ الإعدادات وبالمكتبة للخادم"}, Memory{ID: "de", Text: "Die Größe im Café"}, Memory{ID: "camel", Text: "call parseHTTPHeader first"},
 		Memory{ID: "snake", Text: "set max_retry_count"}, Memory{
 			ID:     "stem",
 			Text:   "the linter was running",
 			Author: "codex",
-			Time:   start.AddDate(0, 4, 0).UnixMilli(),
+			Time:   startTime.AddDate(0, 4, 0).UnixMilli(),
 		})
 
 	for id, queries := range map[string][]string{
@@ -191,22 +191,22 @@ func TestWords(t *testing.T) {
 		"stem":  {"runs", "codex", "July", "the"},
 	} {
 		for _, query := range queries {
-			f.expect(query, id)
+			f.expectResults(query, id)
 		}
 	}
 
-	f.expect("what was the header", "camel")
+	f.expectResults("what was the header", "camel")
 }
 
-func TestTheSameTextComesFirst(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_RanksExactMatchFirst(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{Text: "tabs, not spaces"}, Memory{Text: "spaces, not tabs"}, Memory{Text: ":-)"})
-	f.expect("tabs, not spaces", "0", "1")
-	f.expect(":-)", "2")
+	f.expectResults("tabs, not spaces", "0", "1")
+	f.expectResults(":-)", "2")
 }
 
-func TestNeighbors(t *testing.T) {
-	at := start.UnixMilli()
+func TestSearch_BoostsNeighborsOfMatch(t *testing.T) {
+	at := startTime.UnixMilli()
 	for name, c := range map[string]struct {
 		second Memory
 		want   []string
@@ -217,18 +217,18 @@ func TestNeighbors(t *testing.T) {
 		"another scope":  {Memory{Time: at, Key: "b"}, []string{"0", "3", "1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := open(t, Options{})
+			f := newFixture(t, Options{})
 			c.second.Text = "deploy early"
 			f.add(Memory{Text: "deploy staging", Time: at}, c.second, Memory{Text: "no match", Time: at}, Memory{
 				Text: "deploy late",
 			})
-			f.expect("deploy staging", c.want...)
+			f.expectResults("deploy staging", c.want...)
 		})
 	}
 }
 
-func TestOtherScopesChangeNoScore(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_ScoresIgnoreOtherScopes(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{Key: "a", Text: "merger with acme"}, Memory{Key: "b", Text: "lunch"}, Memory{Key: "c", Text: "a long note about a merger"}, Memory{
 		Key:  "a",
 		Text: "acme",
@@ -241,8 +241,8 @@ func TestOtherScopesChangeNoScore(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_Limits(t *testing.T) {
+	f := newFixture(t, Options{})
 	var versions []Memory
 	var words []string
 	for i := range ResultsMax + 2 {
@@ -250,17 +250,17 @@ func TestLimits(t *testing.T) {
 	}
 
 	f.add(slices.Concat(versions, slices.Repeat([]Memory{{Text: "same"}}, ResultsMax+1))...)
-	if n := len(f.search(everything, "Same", ResultsMax+1)); n != ResultsMax {
+	if n := len(f.search(allScopes, "Same", ResultsMax+1)); n != ResultsMax {
 		t.Errorf("a search found %d memories, want %d", n, ResultsMax)
 	}
-	if _, history, err := f.Get(t.Context(), everything, "v101"); len(history) != ResultsMax+1 {
+	if _, history, err := f.Get(t.Context(), allScopes, "v101"); len(history) != ResultsMax+1 {
 		t.Errorf("a history has %d versions (%v), want %d", len(history), err, ResultsMax+1)
 	}
 
-	f.expect(strings.Join(words[:termsMax-1], " ")+" last", "v101")
-	f.expect(strings.Join(words[:termsMax], " ") + " last")
-	f.expect(strings.Repeat("x", QueryBytesMax))
-	_, err := f.Search(t.Context(), everything, Query{Text: strings.Repeat("x", QueryBytesMax+1)}, start)
+	f.expectResults(strings.Join(words[:termsMax-1], " ")+" last", "v101")
+	f.expectResults(strings.Join(words[:termsMax], " ") + " last")
+	f.expectResults(strings.Repeat("x", QueryBytesMax))
+	_, err := f.Search(t.Context(), allScopes, Query{Text: strings.Repeat("x", QueryBytesMax+1)}, startTime)
 	check.ErrorIs(t, err, ErrQueryTooLong)
 }
 
@@ -277,22 +277,22 @@ func FuzzSearch(f *testing.F) {
 			return
 		}
 
-		x := open(t, Options{})
+		x := newFixture(t, Options{})
 		x.add(Memory{Key: "theirs", Text: "secret " + text}, Memory{Key: "mine", Text: text})
-		if found := x.search(only("mine"), text, 10); len(found) != 1 || found[0].Text != text {
+		if found := x.search(onlyScope("mine"), text, 10); len(found) != 1 || found[0].Text != text {
 			t.Errorf("the search for %q found %+v", text, found)
 		}
 
 		x.forget("1")
-		if found := x.search(only("mine"), text, 10); found != nil {
+		if found := x.search(onlyScope("mine"), text, 10); found != nil {
 			t.Errorf("after forgetting, the search for %q found %+v", text, found)
 		}
 	})
 }
 
-// TestForgettingLeavesNoWord forgets between writes to several scopes, so that pages split and segments merge.
-func TestForgettingLeavesNoWord(t *testing.T) {
-	f, random := open(t, Options{}), rand.New(rand.NewPCG(check.Seed(t), 0))
+// TestForget_LeavesNoWordOnDisk forgets between writes to several scopes, so that pages split and segments merge.
+func TestForget_LeavesNoWordOnDisk(t *testing.T) {
+	f, random := newFixture(t, Options{}), rand.New(rand.NewPCG(check.Seed(t), 0))
 	var words []string
 	for range 20 {
 		var batch []Memory
@@ -302,7 +302,7 @@ func TestForgettingLeavesNoWord(t *testing.T) {
 			batch = append(batch, Memory{
 				ID:   word[:6] + fmt.Sprint(len(words)),
 				Key:  fmt.Sprint(random.IntN(3)),
-				Text: note(random) + " " + word,
+				Text: randomNote(random) + " " + word,
 			})
 			words = append(words, word)
 		}
@@ -315,12 +315,12 @@ func TestForgettingLeavesNoWord(t *testing.T) {
 			}
 
 			end := []byte(words[i][6:])
-			if !bytes.Contains(f.files(), end) {
+			if !bytes.Contains(f.readFiles(), end) {
 				t.Fatalf("the files lack %s before it is forgotten", words[i])
 			}
 
 			f.forget(words[i][:6] + fmt.Sprint(i))
-			if bytes.Contains(f.files(), end) {
+			if bytes.Contains(f.readFiles(), end) {
 				t.Errorf("the files have %s after it was forgotten", words[i])
 			}
 			words[i] = ""
@@ -328,7 +328,7 @@ func TestForgettingLeavesNoWord(t *testing.T) {
 	}
 }
 
-func TestADamagedIndexStartsAgain(t *testing.T) {
+func TestIndex_RecreatedIfDamaged(t *testing.T) {
 	overwrite := func(offset int64) func(string) error {
 		return func(path string) error {
 			b, err := os.ReadFile(path)
@@ -344,16 +344,16 @@ func TestADamagedIndexStartsAgain(t *testing.T) {
 	} {
 		for _, running := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " while running ", running), func(t *testing.T) {
-				f := open(t, Options{})
+				f := newFixture(t, Options{})
 				f.add(Memory{Text: "port 80"}, Memory{Text: "port 81", Replaces: "0"}, Memory{Text: "a port is open"}, Memory{
 					Text: "port 82",
 				})
 				f.forget("3")
-				want := f.search(everything, "port", 10)
+				want := f.search(allScopes, "port", 10)
 				if running {
 					f.must(f.exec(t.Context(), `PRAGMA shrink_memory`)) // empties the cache of pages
 					f.must(damage(f.path))
-					f.Search(t.Context(), everything, Query{Text: "port"}, start)
+					f.Search(t.Context(), allScopes, Query{Text: "port"}, startTime)
 				} else {
 					f.must(errors.Join(f.Close(), damage(f.path)))
 					f.open(f.path, Options{})
@@ -363,8 +363,8 @@ func TestADamagedIndexStartsAgain(t *testing.T) {
 					t.Fatalf("the position is %d (%v), want 0", position, err)
 				}
 
-				f.follow()
-				if got := f.search(everything, "port", 10); len(got) != 2 || !reflect.DeepEqual(got, want) {
+				f.applyEntries()
+				if got := f.search(allScopes, "port", 10); len(got) != 2 || !reflect.DeepEqual(got, want) {
 					t.Errorf("the new index found %+v, want %+v", got, want)
 				}
 			})
@@ -372,23 +372,23 @@ func TestADamagedIndexStartsAgain(t *testing.T) {
 	}
 }
 
-func TestSizeIsLinear(t *testing.T) {
-	f, random := open(t, Options{}), rand.New(rand.NewPCG(1, 1))
+func TestIndex_SizeGrowsLinearly(t *testing.T) {
+	f, random := newFixture(t, Options{}), rand.New(rand.NewPCG(1, 1))
 	var sizes []int
 	for range 3 {
-		f.add(notes(random, 300)...)
+		f.add(randomNotes(random, 300)...)
 		f.reopen(Options{})
-		sizes = append(sizes, len(f.files()))
+		sizes = append(sizes, len(f.readFiles()))
 	}
 	if sizes[2] > 3*sizes[0] {
 		t.Errorf("300, 600 and 900 memories take %v bytes", sizes)
 	}
 }
 
-// TestForgettingLeavesNoKeyOfAPage forgets the words by which FTS5 finds its pages. Its option secure-delete leaves
+// TestForget_LeavesNoPageKeyOnDisk forgets the words by which FTS5 finds its pages. Its option secure-delete leaves
 // those.
-func TestForgettingLeavesNoKeyOfAPage(t *testing.T) {
-	f := open(t, Options{})
+func TestForget_LeavesNoPageKeyOnDisk(t *testing.T) {
+	f := newFixture(t, Options{})
 	var memories []Memory
 	for i := range 1500 {
 		word := fmt.Sprintf("zebracorn%04d", i)
@@ -399,19 +399,19 @@ func TestForgettingLeavesNoKeyOfAPage(t *testing.T) {
 	for range 3 {
 		var word string
 		f.must(f.db.QueryRowContext(t.Context(), `SELECT substr(term, 2) FROM words_idx WHERE length(term) = 14`).Scan(&word))
-		f.expect(word, word[5:])
+		f.expectResults(word, word[5:])
 		f.forget(word[5:])
-		if bytes.Contains(f.files(), []byte(word)) {
+		if bytes.Contains(f.readFiles(), []byte(word)) {
 			t.Fatalf("the files have %s after it was forgotten", word)
 		}
-		f.expect(word)
-		f.expect("zebracorn0000", "corn0000")
+		f.expectResults(word)
+		f.expectResults("zebracorn0000", "corn0000")
 	}
 }
 
-func TestManyForgetsRebuildTheWordsOnce(t *testing.T) {
+func TestForget_RebuildsWordsOncePerTransaction(t *testing.T) {
 	const count = 4000
-	f := open(t, Options{})
+	f := newFixture(t, Options{})
 	var memories []Memory
 	for i := range count {
 		memories = append(memories, Memory{ID: fmt.Sprintf("corn%04d", i), Text: fmt.Sprintf("zebracorn%04d", i)})
@@ -423,7 +423,7 @@ func TestManyForgetsRebuildTheWordsOnce(t *testing.T) {
 		return n
 	}
 	before, words := changes(), make([]string, 3)
-	f.follow(func(tx *Tx) (err error) {
+	f.applyEntries(func(tx *Tx) (err error) {
 		for i := range words {
 			err = errors.Join(err, f.db.QueryRowContext(t.Context(), `SELECT substr(term, 2) FROM words_idx WHERE length(term) = 14 LIMIT 1 OFFSET ?`, i).Scan(&words[i]))
 			err = errors.Join(err, tx.Forget(strings.TrimPrefix(words[i], "zebra")))
@@ -436,13 +436,13 @@ func TestManyForgetsRebuildTheWordsOnce(t *testing.T) {
 	}
 
 	for _, word := range words {
-		if bytes.Contains(f.files(), []byte(word)) {
+		if bytes.Contains(f.readFiles(), []byte(word)) {
 			t.Errorf("the files have %s after it was forgotten", word)
 		}
 	}
 }
 
-func TestAnotherLedgerEmptiesTheIndex(t *testing.T) {
+func TestBind_ClearsIndexOfOtherLedger(t *testing.T) {
 	ctx := t.Context()
 	x, err := Open(ctx, filepath.Join(t.TempDir(), "memory.db"), Options{})
 	if err != nil {

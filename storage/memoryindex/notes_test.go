@@ -21,7 +21,7 @@ func recallOfNotes(f *fixture, k int) float64 {
 		} else if line[0] != '#' {
 			memories = append(memories, Memory{
 				Text: strings.TrimSpace(line),
-				Time: start.Add(time.Duration(len(memories)) * 5 * time.Minute).UnixMilli(),
+				Time: startTime.Add(time.Duration(len(memories)) * 5 * time.Minute).UnixMilli(),
 			})
 		}
 	}
@@ -30,7 +30,7 @@ func recallOfNotes(f *fixture, k int) float64 {
 	f.awaitVectors()
 	right := 0.0
 	for question, answer := range answers {
-		if slices.ContainsFunc(f.search(everything, question, k), func(m Memory) bool { return m.Text == answer }) {
+		if slices.ContainsFunc(f.search(allScopes, question, k), func(m Memory) bool { return m.Text == answer }) {
 			right++
 		}
 	}
@@ -38,9 +38,9 @@ func recallOfNotes(f *fixture, k int) float64 {
 	return 100 * right / float64(len(answers))
 }
 
-func TestRecallOfCodingNotes(t *testing.T) {
+func TestSearch_RecallOnCodingNotes(t *testing.T) {
 	for k, floor := range map[int]float64{1: 70, 3: 85} {
-		if got := recallOfNotes(open(t, Options{}), k); !(got >= floor) {
+		if got := recallOfNotes(newFixture(t, Options{}), k); !(got >= floor) {
 			t.Errorf("%.1f %% of the questions have their note among the first %d results, want at least %.0f %%",
 				got, k, floor)
 		}

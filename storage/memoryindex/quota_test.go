@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/memory"
 )
 
-func TestTheQuotaBoundsTheIndex(t *testing.T) {
+func TestIndex_SizeStaysWithinQuota(t *testing.T) {
 	const memories = 8
 	random := rand.New(rand.NewPCG(1, 1))
 	anyOf := func(first, count rune) string { return string(first + random.Int32N(count)) }
@@ -23,7 +23,7 @@ func TestTheQuotaBoundsTheIndex(t *testing.T) {
 		"camel case":               func() string { return anyOf('A', 26) + anyOf('a', 26) },
 		"Arabic prefixes":          func() string { return " وبال" + fmt.Sprint(random.Uint64()) },
 	} {
-		f := open(t, Options{})
+		f := newFixture(t, Options{})
 		size := func() (bytes int64) {
 			f.must(f.db.QueryRow(`SELECT page_count * page_size FROM pragma_page_count, pragma_page_size`).Scan(&bytes))
 			return bytes
@@ -37,7 +37,7 @@ func TestTheQuotaBoundsTheIndex(t *testing.T) {
 				text += more
 			}
 
-			f.follow(func(tx *Tx) error { return tx.Add(Memory{ID: fmt.Sprint(i), Index: i, Text: text}) })
+			f.applyEntries(func(tx *Tx) error { return tx.Add(Memory{ID: fmt.Sprint(i), Index: i, Text: text}) })
 			stored += int64(len(text)) // beside the ledger
 			counted += memory.StoredBytes(attachment.Digest{Length: int64(utf8.RuneCountInString(text))})
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestSpellingTellsWordsApart stores all texts in one run, so that wrong matches raise each other as neighbors.
-func TestSpellingTellsWordsApart(t *testing.T) {
+// TestSearch_DistinguishesSpellings stores all texts in one run, so that wrong matches raise each other as neighbors.
+func TestSearch_DistinguishesSpellings(t *testing.T) {
 	words := []string{
 		"C++", "C#", "C", "F#", "-f", "-F", ".NET", "net", ".env", "env", "$HOME", "home", "@types", "types",
 		"--force", "--force-with-lease", "force", "3.11", "11.3", "3.1", "10.0.0.1", "10.0.1.0", "src/test", "test/src",
@@ -18,31 +18,31 @@ func TestSpellingTellsWordsApart(t *testing.T) {
 		"Java", "JavaScript", "#12", "12%", "12", "A*", "g++", "*.go", "Go",
 	}
 
-	f := open(t, Options{})
+	f := newFixture(t, Options{})
 	for _, word := range words {
-		f.add(Memory{ID: word, Text: fmt.Sprintf("It is a note on (%s).", word), Time: start.UnixMilli()})
+		f.add(Memory{ID: word, Text: fmt.Sprintf("It is a note on (%s).", word), Time: startTime.UnixMilli()})
 	}
 	for _, word := range words {
 		for _, query := range []string{word, "What do we know about `" + word + "`?"} {
-			if got := ids(f.search(everything, query, 3)); len(got) == 0 || got[0] != word {
+			if got := ids(f.search(allScopes, query, 3)); len(got) == 0 || got[0] != word {
 				t.Errorf("the search for %q found %q, want %q first", query, got, word)
 			}
 		}
 	}
 }
 
-func TestARareSpellingIsFoundInACrowd(t *testing.T) {
+func TestSearch_FindsRareSpellingAmongManyMatches(t *testing.T) {
 	for _, text := range []string{"The old engine of the game is in C++.", "Use C/C++17 here.", "引擎用C++编写"} {
-		f := open(t, Options{})
+		f := newFixture(t, Options{})
 		f.add(Memory{ID: "rare", Text: text})
-		f.add(slices.Repeat([]Memory{{Text: "In C.", Time: start.UnixMilli()}}, 2*candidates)...)
-		if got := ids(f.search(everything, "c++", 1)); !slices.Equal(got, []string{"rare"}) {
+		f.add(slices.Repeat([]Memory{{Text: "In C.", Time: startTime.UnixMilli()}}, 2*candidates)...)
+		if got := ids(f.search(allScopes, "c++", 1)); !slices.Equal(got, []string{"rare"}) {
 			t.Errorf("the search for c++ found %q, want %q", got, text)
 		}
 	}
 }
 
-func TestPartsOfWords(t *testing.T) {
+func TestSearch_MatchesPartsOfWords(t *testing.T) {
 	cases := map[string][]string{
 		"Authentication goes through Keycloak.": {"auth", "authentica", "how does auth work?", "cloak"},
 		"We run postgresql.":                    {"postgres", "sql"},
@@ -55,27 +55,27 @@ func TestPartsOfWords(t *testing.T) {
 		"Fixed in 98ea4886c1 on 8080.":          {"98ea48"},
 	}
 
-	f := open(t, Options{})
+	f := newFixture(t, Options{})
 	for text := range cases {
 		f.add(Memory{ID: text, Text: text})
 	}
 	for text, queries := range cases {
 		for _, query := range queries {
-			f.expect(query, text)
+			f.expectResults(query, text)
 		}
 	}
 
 	for _, query := range []string{"808", "au", "cloak dagger spy"} {
-		f.expect(query)
+		f.expectResults(query)
 	}
-	if got := f.search(only("other"), "cloak", 1); got != nil {
+	if got := f.search(onlyScope("other"), "cloak", 1); got != nil {
 		t.Errorf("a search in another scope found %+v", got)
 	}
 }
 
-func TestPagesHaveEachMemoryOnce(t *testing.T) {
+func TestSearch_PaginatesWithoutGapsOrDuplicates(t *testing.T) {
 	const count = 2*ResultsMax + 50
-	f := open(t, Options{})
+	f := newFixture(t, Options{})
 	var memories []Memory
 	for i := range count + 1 {
 		memories = append(memories, Memory{Key: fmt.Sprint(i % 3), Text: "port a b c d e f"[:4+i%7*2]})
@@ -86,7 +86,7 @@ func TestPagesHaveEachMemoryOnce(t *testing.T) {
 	for _, query := range []Query{{}, {Text: "port"}} {
 		var got []string
 		for range 4 {
-			page, err := f.Search(t.Context(), everything, query, start)
+			page, err := f.Search(t.Context(), allScopes, query, startTime)
 			f.must(err)
 			for _, m := range page {
 				got = append(got, m.ID)
@@ -100,22 +100,22 @@ func TestPagesHaveEachMemoryOnce(t *testing.T) {
 	}
 
 	f.forget("3")
-	page, err := f.Search(t.Context(), everything, Query{After: 3}, start)
+	page, err := f.Search(t.Context(), allScopes, Query{After: 3}, startTime)
 	if err != nil || !slices.Equal(ids(page), []string{"2", "1"}) {
 		t.Errorf("the listing after a forgotten memory is %q (%v), want 2 and 1", ids(page), err)
 	}
-	_, err = f.Search(t.Context(), everything, Query{Text: "port", After: 3}, start)
+	_, err = f.Search(t.Context(), allScopes, Query{Text: "port", After: 3}, startTime)
 	check.ErrorIs(t, err, ErrPageGone)
 }
 
-func TestAnOwnersListHasAllThatIsNotForgotten(t *testing.T) {
-	f := open(t, Options{})
+func TestSearch_OwnerListOmitsOnlyForgotten(t *testing.T) {
+	f := newFixture(t, Options{})
 	f.add(Memory{ID: "replaced", Text: "a"}, Memory{ID: "expired", Text: "b", Replaces: "replaced", Until: 1},
 		Memory{ID: "forgotten", Text: "c"}, Memory{ID: "foreign", Text: "d", Owner: "eve"})
 	f.forget("forgotten")
 
 	for range 2 {
-		got, err := f.Search(t.Context(), everything, Query{Owners: only("")}, start)
+		got, err := f.Search(t.Context(), allScopes, Query{Owners: onlyScope("")}, startTime)
 		if want := []string{"expired", "replaced"}; err != nil || !slices.Equal(ids(got), want) {
 			t.Errorf("the owner has %q (%v), want %q", ids(got), err, want)
 		}

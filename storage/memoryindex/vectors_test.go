@@ -19,15 +19,15 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A model is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long
+// A fakeEmbedder is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long
 // texts.
-type model struct {
-	down  atomic.Bool
-	delay atomic.Int64
-	texts atomic.Int64 // how many it has embedded
+type fakeEmbedder struct {
+	down     atomic.Bool
+	delay    atomic.Int64
+	embedded atomic.Int64 // how many it has embedded
 }
 
-func (m *model) options(name string) Options {
+func (m *fakeEmbedder) options(name string) Options {
 	return Options{
 		Embed: &Endpoint{
 			URL:    "http://model/v1/embeddings",
@@ -38,7 +38,7 @@ func (m *model) options(name string) Options {
 	}
 }
 
-func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
+func (m *fakeEmbedder) RoundTrip(req *http.Request) (*http.Response, error) {
 	var q struct {
 		Model string
 		Input []string
@@ -66,41 +66,41 @@ func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
 		data = append(data, map[string]any{"index": i, "embedding": vector})
 	}
 
-	m.texts.Add(int64(len(data)))
+	m.embedded.Add(int64(len(data)))
 	json.NewEncoder(w).Encode(map[string]any{"data": data})
 	return w.Result(), nil
 }
 
 func (f *fixture) expectFirst(query, want string) {
 	f.t.Helper()
-	if got := ids(f.search(everything, query, 1)); len(got) != 1 || got[0] != want {
+	if got := ids(f.search(allScopes, query, 1)); len(got) != 1 || got[0] != want {
 		f.t.Errorf("the search for %q found %q first, want %q", query, got, want)
 	}
 }
 
-func wait(t *testing.T, d time.Duration) {
+func advanceClock(t *testing.T, d time.Duration) {
 	periodic.Sleep(t.Context(), d)
 	synctest.Wait()
 }
 
-func TestVectors(t *testing.T) {
+func TestVectors_MatchByMeaningAcrossRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var m model
-		f := open(t, m.options("a"))
+		var m fakeEmbedder
+		f := newFixture(t, m.options("a"))
 		f.add(Memory{Text: "refused"}, Memory{ID: "long", Text: strings.Repeat("长", 1000) + " automobile"}, Memory{
 			ID:   "bike",
 			Text: "a bike",
 		})
-		wait(t, time.Hour)
+		advanceClock(t, time.Hour)
 		f.expectFirst("car", "long")
-		if found := f.search(only("other"), "car", 10); found != nil {
+		if found := f.search(onlyScope("other"), "car", 10); found != nil {
 			t.Errorf("vectors found %v in another scope", ids(found))
 		}
 
-		before := m.texts.Load()
+		before := m.embedded.Load()
 		f.reopen(m.options("a"))
-		wait(t, time.Hour)
-		if m.texts.Load() != before {
+		advanceClock(t, time.Hour)
+		if m.embedded.Load() != before {
 			t.Error("a restart made vectors again")
 		}
 		f.expectFirst("car", "long")
@@ -108,24 +108,24 @@ func TestVectors(t *testing.T) {
 		// Another model with equal dimensions answers queries, but has made no vector yet.
 		m.delay.Store(int64(queryTimeout / 2))
 		f.reopen(m.options("b"))
-		f.expect("bikes", "bike")
-		wait(t, time.Hour)
+		f.expectResults("bikes", "bike")
+		advanceClock(t, time.Hour)
 		f.expectFirst("car", "long")
 	})
 }
 
-func TestWordsAnswerWithoutTheModel(t *testing.T) {
-	for name, fail := range map[string]func(*model){
-		"down": func(m *model) { m.down.Store(true) }, "slow": func(m *model) { m.delay.Store(int64(time.Hour)) },
+func TestVectors_FallBackToWordsIfEndpointFails(t *testing.T) {
+	for name, fail := range map[string]func(*fakeEmbedder){
+		"down": func(m *fakeEmbedder) { m.down.Store(true) }, "slow": func(m *fakeEmbedder) { m.delay.Store(int64(time.Hour)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var m model
+				var m fakeEmbedder
 				fail(&m)
-				f, began := open(t, m.options("a")), time.Now()
+				f, began := newFixture(t, m.options("a")), time.Now()
 				f.add(Memory{Text: "an automobile"}, Memory{Text: "a bike"})
 				for range 10 {
-					f.expect("bike", "1")
+					f.expectResults("bike", "1")
 				}
 
 				if took := time.Since(began); took > queryTimeout {
@@ -137,7 +137,7 @@ func TestWordsAnswerWithoutTheModel(t *testing.T) {
 
 				m.down.Store(false)
 				m.delay.Store(0)
-				wait(t, time.Hour)
+				advanceClock(t, time.Hour)
 				f.expectFirst("car", "0")
 				if f.options.Embed.Failing() {
 					t.Error("the endpoint works again, but counts as failing")
@@ -147,14 +147,14 @@ func TestWordsAnswerWithoutTheModel(t *testing.T) {
 	}
 }
 
-func TestForgettingLeavesNoVector(t *testing.T) {
+func TestForget_LeavesNoVectorOnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var m model
-		f := open(t, m.options("a"))
+		var m fakeEmbedder
+		f := newFixture(t, m.options("a"))
 		stored := func(i int) bool {
 			vectors, err := m.options("a").Embed.embed(t.Context(), time.Hour, []string{fmt.Sprint("note ", i)})
 			f.must(err)
-			return bytes.Contains(f.files(), vectors[0][:32]) || bytes.Contains(f.files(), vectors[0][352:])
+			return bytes.Contains(f.readFiles(), vectors[0][:32]) || bytes.Contains(f.readFiles(), vectors[0][352:])
 		}
 
 		for i := range 60 {
@@ -176,14 +176,14 @@ func TestForgettingLeavesNoVector(t *testing.T) {
 		f.add(Memory{ID: "late", Text: "note 99"})
 		synctest.Wait()
 		f.forget("late")
-		wait(t, time.Minute)
+		advanceClock(t, time.Minute)
 		if stored(99) {
 			t.Error("the files have a vector that arrived after its memory was forgotten")
 		}
 	})
 }
 
-func TestLimitsOfAnAnswer(t *testing.T) {
+func TestDecodeVectors_LimitsDimensions(t *testing.T) {
 	for n, ok := range map[int]bool{dimensionsMax: true, dimensionsMax + 1: false} {
 		if _, err := decodeVectors(strings.NewReader(`{"data":[{"embedding":[`+strings.Repeat("1,", n-1)+`1]}]}`), 1); (err == nil) != ok {
 			t.Errorf("a vector of %d numbers gave the error %v", n, err)

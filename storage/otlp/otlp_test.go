@@ -30,31 +30,31 @@ import (
 
 var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 
-// receiver is a strict receiver of OTLP logs. It keeps the records that it accepts.
-type receiver struct {
+// fakeReceiver is a strict receiver of OTLP logs. It keeps the records that it accepts.
+type fakeReceiver struct {
 	*httptest.Server
 	t *testing.T
 
 	mu       sync.Mutex
-	answer   func(records []*logs.LogRecord) (status int, refused int64) // nil: accept everything
+	respond  func(records []*logs.LogRecord) (status int, refused int64) // nil: accept everything
 	header   http.Header                                                 // of answers
 	requests int
 	accepted []*logs.LogRecord
 }
 
-func newReceiver(t *testing.T) *receiver {
-	r := &receiver{t: t, header: http.Header{}}
+func newFakeReceiver(t *testing.T) *fakeReceiver {
+	r := &fakeReceiver{t: t, header: http.Header{}}
 	r.Server = httptest.NewServer(r)
 	t.Cleanup(r.Close)
 	return r
 }
 
-func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+func (r *fakeReceiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	r.requests++
-	records, err := read(req)
+	records, err := decodeRequest(req)
 	if err != nil {
 		r.t.Errorf("request %d: %v", r.requests, err)
 		w.WriteHeader(http.StatusNotImplemented)
@@ -62,8 +62,8 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 
 	status, refused := http.StatusOK, int64(0)
-	if r.answer != nil {
-		status, refused = r.answer(records)
+	if r.respond != nil {
+		status, refused = r.respond(records)
 	}
 
 	for name, values := range r.header {
@@ -90,8 +90,8 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.accepted = append(r.accepted, records[refused:]...)
 }
 
-// read decodes a request and refuses what the protocol does not have.
-func read(req *http.Request) ([]*logs.LogRecord, error) {
+// decodeRequest decodes a request and refuses what the protocol does not have.
+func decodeRequest(req *http.Request) ([]*logs.LogRecord, error) {
 	if req.Method != http.MethodPost || req.URL.Path != "/v1/logs" || req.Header.Get("Content-Type") != "application/x-protobuf" || req.Header.Get("Content-Encoding") != "gzip" {
 		return nil, fmt.Errorf("%s %s with %v is no OTLP/HTTP request with protobuf and gzip",
 			req.Method, req.URL, req.Header)
@@ -149,8 +149,8 @@ func attributesOf(list attributes) map[string]string {
 	return m
 }
 
-// got lists the calls and verdicts of the accepted records, sorted.
-func (r *receiver) got() []string {
+// acceptedCalls lists the calls and verdicts of the accepted records, sorted.
+func (r *fakeReceiver) acceptedCalls() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := []string{}
@@ -161,8 +161,8 @@ func (r *receiver) got() []string {
 	return list
 }
 
-// expect waits until the receiver has accepted these calls, each once.
-func (r *receiver) expect(want ...string) {
+// waitForCalls waits until the receiver has accepted these calls, each once.
+func (r *fakeReceiver) waitForCalls(want ...string) {
 	r.t.Helper()
 	slices.Sort(want)
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -178,19 +178,19 @@ func (r *receiver) expect(want ...string) {
 		<-tick.C
 	}
 
-	got := r.got()
+	got := r.acceptedCalls()
 	if !slices.Equal(got, want) {
 		r.t.Fatalf("the receiver has %d records, %.300q; want %d, %.300q", len(got), got, len(want), want)
 	}
 }
 
-func (r *receiver) set(answer func([]*logs.LogRecord) (int, int64)) {
+func (r *fakeReceiver) setResponder(respond func([]*logs.LogRecord) (int, int64)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.answer = answer
+	r.respond = respond
 }
 
-func open(t *testing.T, path string) *callindex.Index {
+func openIndex(t *testing.T, path string) *callindex.Index {
 	t.Helper()
 	x, err := callindex.Open(t.Context(), path)
 	if err != nil {
@@ -200,7 +200,7 @@ func open(t *testing.T, path string) *callindex.Index {
 }
 
 func newIndex(t *testing.T) *callindex.Index {
-	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
 	t.Cleanup(func() {
 		if err := x.Close(); err != nil {
 			t.Error(err)
@@ -209,8 +209,8 @@ func newIndex(t *testing.T) *callindex.Index {
 	return x
 }
 
-// add adds allowed calls, one a second, and returns the expected records.
-func add(t *testing.T, x *callindex.Index, from, to int) (want []string) {
+// addCalls adds allowed calls, one a second, and returns the expected records.
+func addCalls(t *testing.T, x *callindex.Index, from, to int) (want []string) {
 	t.Helper()
 	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := from; i < to; i++ {
@@ -228,8 +228,8 @@ func add(t *testing.T, x *callindex.Index, from, to int) (want []string) {
 	return want
 }
 
-// start runs an exporter that does not wait long. stop ends it.
-func start(t *testing.T, x *callindex.Index, url string) (e *Exporter, stop func()) {
+// startExporter runs an exporter that does not wait long. stop ends it.
+func startExporter(t *testing.T, x *callindex.Index, url string) (e *Exporter, stop func()) {
 	t.Helper()
 	e, err := New(t.Context(), x, Config{
 		Receiver: Receiver{URL: url},
@@ -250,15 +250,15 @@ func start(t *testing.T, x *callindex.Index, url string) (e *Exporter, stop func
 	return e, stop
 }
 
-// TestReceiversInTrouble checks that every call arrives exactly once, except those that the receiver refuses for good.
-func TestReceiversInTrouble(t *testing.T) {
+// TestExporter_DeliversOnceDespiteReceiverFailures checks that every call arrives exactly once, except those that the receiver refuses for good.
+func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 	has := func(records []*logs.LogRecord, id string) bool {
 		return slices.ContainsFunc(records, func(r *logs.LogRecord) bool {
 			return attributesOf(r.Attributes)["bizra.call.id"] == id
 		})
 	}
 
-	first := func(requests int, status int) func([]*logs.LogRecord) (int, int64) {
+	failFirst := func(requests int, status int) func([]*logs.LogRecord) (int, int64) {
 		return func([]*logs.LogRecord) (int, int64) {
 			requests--
 			if requests >= 0 {
@@ -276,11 +276,11 @@ func TestReceiversInTrouble(t *testing.T) {
 		requests   int      // at least
 	}{
 		{"none", nil, "", nil, 3},
-		{"it is down", first(5, http.StatusServiceUnavailable), "", nil, 8},
-		{"it is busy", first(1, http.StatusTooManyRequests), "1", nil, 4},
-		{"the token was wrong", first(5, http.StatusUnauthorized), "", nil, 8},
-		{"it recovers after it refused a record alone", first(8, http.StatusInternalServerError), "", nil, 12},
-		{"it fails at everything for a while", first(9, http.StatusInternalServerError), "", nil, 12},
+		{"it is down", failFirst(5, http.StatusServiceUnavailable), "", nil, 8},
+		{"it is busy", failFirst(1, http.StatusTooManyRequests), "1", nil, 4},
+		{"the token was wrong", failFirst(5, http.StatusUnauthorized), "", nil, 8},
+		{"it recovers after it refused a record alone", failFirst(8, http.StatusInternalServerError), "", nil, 12},
+		{"it fails at everything for a while", failFirst(9, http.StatusInternalServerError), "", nil, 12},
 		{"it takes a hundred records at a time", func(records []*logs.LogRecord) (int, int64) {
 			if len(records) > 100 {
 				return http.StatusRequestEntityTooLarge, 0
@@ -302,17 +302,17 @@ func TestReceiversInTrouble(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			x, r := newIndex(t), newReceiver(t)
-			r.answer = c.answer
+			x, r := newIndex(t), newFakeReceiver(t)
+			r.respond = c.answer
 			if c.retryAfter != "" {
 				r.header.Set("Retry-After", c.retryAfter)
 			}
 
-			want := slices.DeleteFunc(add(t, x, 0, 1200), func(s string) bool { return slices.Contains(c.refused, s) })
+			want := slices.DeleteFunc(addCalls(t, x, 0, 1200), func(s string) bool { return slices.Contains(c.refused, s) })
 			began := time.Now()
-			e, stop := start(t, x, r.URL)
-			r.expect(want...)
-			await(t, x)
+			e, stop := startExporter(t, x, r.URL)
+			r.waitForCalls(want...)
+			waitUntilAllSent(t, x)
 			stop()
 			if metricstest.Count(t, e.refused) != float64(len(c.refused)) || metricstest.Count(t, e.sent) != float64(len(want)) || r.requests < c.requests {
 				t.Errorf("%v calls were sent and %v refused in %d requests; want %d, %d, and at least %d",
@@ -325,8 +325,8 @@ func TestReceiversInTrouble(t *testing.T) {
 	}
 }
 
-// await waits until there are no calls to send.
-func await(t *testing.T, x *callindex.Index) {
+// waitUntilAllSent waits until there are no calls to send.
+func waitUntilAllSent(t *testing.T, x *callindex.Index) {
 	t.Helper()
 	var n int64
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -346,13 +346,13 @@ func await(t *testing.T, x *callindex.Index) {
 	t.Fatalf("%d calls are still to be sent", n)
 }
 
-// TestRestart stops the exporter and closes the index while the receiver is down after the first batch.
-func TestRestart(t *testing.T) {
-	path, r := filepath.Join(t.TempDir(), "x.db"), newReceiver(t)
-	x := open(t, path)
-	want := add(t, x, 0, 1200)
+// TestExporter_ResumesAfterRestart stops the exporter and closes the index while the receiver is down after the first batch.
+func TestExporter_ResumesAfterRestart(t *testing.T) {
+	path, r := filepath.Join(t.TempDir(), "x.db"), newFakeReceiver(t)
+	x := openIndex(t, path)
+	want := addCalls(t, x, 0, 1200)
 	down := make(chan struct{})
-	r.answer = func([]*logs.LogRecord) (int, int64) {
+	r.respond = func([]*logs.LogRecord) (int, int64) {
 		if r.requests == 1 {
 			return http.StatusOK, 0
 		}
@@ -362,29 +362,29 @@ func TestRestart(t *testing.T) {
 		return http.StatusBadGateway, 0
 	}
 
-	_, stop := start(t, x, r.URL)
+	_, stop := startExporter(t, x, r.URL)
 	<-down
 	stop()
 	if err := x.Close(); err != nil {
 		t.Fatal(err)
 	}
 
-	r.expect(want[:batchMax]...)
-	r.set(nil)
-	x = open(t, path)
-	_, stop = start(t, x, r.URL)
-	r.expect(want...)
+	r.waitForCalls(want[:batchMax]...)
+	r.setResponder(nil)
+	x = openIndex(t, path)
+	_, stop = startExporter(t, x, r.URL)
+	r.waitForCalls(want...)
 	stop()
 	if err := x.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while and after they
+// TestExporter_SendsLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while and after they
 // are sent.
-func TestLateAndChangedCalls(t *testing.T) {
-	x, r := newIndex(t), newReceiver(t)
-	decide := func(entry int64, verdict outcome.Verdict) {
+func TestExporter_SendsLateAndChangedCalls(t *testing.T) {
+	x, r := newIndex(t), newFakeReceiver(t)
+	setVerdict := func(entry int64, verdict outcome.Verdict) {
 		err := x.Write(t.Context(), func(w *callindex.Writer) error {
 			return w.Change(w.FindRecord(fmt.Sprint(entry)), func(row *callindex.Row) { row.Verdict = verdict })
 		})
@@ -393,25 +393,25 @@ func TestLateAndChangedCalls(t *testing.T) {
 		}
 	}
 
-	add(t, x, 10, 12)
-	decide(10, outcome.Held)
-	r.answer = func(records []*logs.LogRecord) (int, int64) {
+	addCalls(t, x, 10, 12)
+	setVerdict(10, outcome.Held)
+	r.respond = func(records []*logs.LogRecord) (int, int64) {
 		if r.requests == 1 {
-			decide(11, outcome.Held)
+			setVerdict(11, outcome.Held)
 		}
 		return http.StatusOK, 0
 	}
 
-	start(t, x, r.URL)
+	startExporter(t, x, r.URL)
 	want := []string{"10 held", "11 allowed", "11 held"}
-	r.expect(want...)
-	decide(10, outcome.Allowed)
+	r.waitForCalls(want...)
+	setVerdict(10, outcome.Allowed)
 	want = append(want, "10 allowed")
-	r.expect(want...)
-	r.expect(append(want, add(t, x, 3, 4)...)...)
+	r.waitForCalls(want...)
+	r.waitForCalls(append(want, addCalls(t, x, 3, 4)...)...)
 }
 
-func TestRecord(t *testing.T) {
+func TestRecordOf(t *testing.T) {
 	entry := int64(48285)
 	c := &wire.Call{
 		ID:       "m3xk7q2a",
@@ -476,7 +476,7 @@ func TestRecord(t *testing.T) {
 	}
 }
 
-func TestExportWithoutCommands(t *testing.T) {
+func TestExporter_OmitsCommandsIfConfigured(t *testing.T) {
 	calls := []callindex.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
 	for _, without := range []bool{false, true} {
 		e := &Exporter{cfg: Config{Receiver: Receiver{WithoutCommands: without}}}
@@ -514,7 +514,7 @@ func TestReceiverOf(t *testing.T) {
 	}
 }
 
-func TestRetryAfter(t *testing.T) {
+func TestRetryAfterOf(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"":                              0,
 		"7":                             7 * time.Second,
@@ -529,8 +529,8 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-// TestRedirect checks that a token does not follow a redirect to another host.
-func TestRedirect(t *testing.T) {
+// TestExporter_DoesNotFollowRedirect checks that a token does not follow a redirect to another host.
+func TestExporter_DoesNotFollowRedirect(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("another host got %v", r.Header)
 	}))
@@ -547,8 +547,8 @@ func TestRedirect(t *testing.T) {
 	defer s.Close()
 
 	x := newIndex(t)
-	add(t, x, 0, 1)
-	_, stop := start(t, x, s.URL)
+	addCalls(t, x, 0, 1)
+	_, stop := startExporter(t, x, s.URL)
 	<-asked
 	<-asked // the first response has been handled
 	stop()

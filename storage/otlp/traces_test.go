@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-// TestTracesWait: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services
+// TestTraceExporter_RetriesIfBusyAndDropsIfRejected: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services
 // has a real receiver.
-func TestTracesWait(t *testing.T) {
+func TestTraceExporter_RetriesIfBusyAndDropsIfRejected(t *testing.T) {
 	status := http.StatusServiceUnavailable
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != tracesPath || r.Header.Get("X-Team") != "a" {
@@ -68,18 +68,18 @@ func TestTracesWait(t *testing.T) {
 	}
 }
 
-// inMemory answers requests without a connection, so that virtual time can pass.
-type inMemory http.HandlerFunc
+// handlerTransport answers requests without a connection, so that virtual time can pass.
+type handlerTransport http.HandlerFunc
 
-func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	h(w, r)
 	return w.Result(), nil
 }
 
-// TestTracesOutlastAnOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that
+// TestTraceExporter_HonorsRetryAfterDuringOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that
 // waited.
-func TestTracesOutlastAnOutage(t *testing.T) {
+func TestTraceExporter_HonorsRetryAfterDuringOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		record := trace.NewRecorder()
@@ -93,7 +93,7 @@ func TestTracesOutlastAnOutage(t *testing.T) {
 
 		var asked []time.Duration
 		began := time.Now()
-		e.to.client.Transport = inMemory(func(w http.ResponseWriter, _ *http.Request) {
+		e.to.client.Transport = handlerTransport(func(w http.ResponseWriter, _ *http.Request) {
 			if asked = append(asked, time.Since(began)); len(asked) < 3 {
 				w.Header().Set("Retry-After", "20")
 				w.WriteHeader(http.StatusServiceUnavailable)

@@ -83,7 +83,7 @@ func TestLimiter(t *testing.T) {
 	})
 }
 
-func TestRoleOfClaims(t *testing.T) {
+func TestRule_ParsesAndMatchesClaims(t *testing.T) {
 	claims := map[string]any{
 		"groups":                   []any{"dev", "sre"},
 		"email":                    "ada@example.org",
@@ -113,8 +113,8 @@ func TestRoleOfClaims(t *testing.T) {
 	}
 }
 
-// TestLoginWithToken: a browser keeps the token in a cookie that no script and no other site can use.
-func TestLoginWithToken(t *testing.T) {
+// TestLoginHandler_StoresTokenInSecureCookie: a browser keeps the token in a cookie that no script and no other site can use.
+func TestLoginHandler_StoresTokenInSecureCookie(t *testing.T) {
 	const secret = "bizra_secret"
 	c := new(SSO)
 	h, err := NewLoginHandler(c, func(token string) (Identity, error) {

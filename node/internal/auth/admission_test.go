@@ -26,8 +26,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// region is a [AdmissionNode] that is only a state machine. Its clock follows the virtual time of the test.
-type region struct {
+// admissionRig is a [AdmissionNode] that is only a state machine. Its clock follows the virtual time of the test.
+type admissionRig struct {
 	*testregion.Region
 	server   *AdmissionServer
 	operator *fsmtest.Sender
@@ -36,15 +36,17 @@ type region struct {
 	submitted int
 }
 
-func (r *region) Read(fn func(*fsm.View) error) error {
+func (r *admissionRig) Read(fn func(*fsm.View) error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return fn(r.View())
 }
 
-func (r *region) ReadCurrent(_ context.Context, fn func(*fsm.View) error) error { return r.Read(fn) }
+func (r *admissionRig) ReadCurrent(_ context.Context, fn func(*fsm.View) error) error {
+	return r.Read(fn)
+}
 
-func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Result, error) {
+func (r *admissionRig) Submit(_ context.Context, raw [][]byte) ([]submit.Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -57,11 +59,11 @@ func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Result, error
 	return []submit.Result{{Receipt: r.Region.Submit(env)[0]}}, nil
 }
 
-// inRegion runs a test with a region that has open registration, and the reusable invitation "pods".
-func inRegion(t *testing.T, test func(*testing.T, *region)) {
+// withAdmissionRig runs a test with a region that has open registration, and the reusable invitation "pods".
+func withAdmissionRig(t *testing.T, test func(*testing.T, *admissionRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
-		r := &region{Region: testregion.New(t, fed, "a")}
+		r := &admissionRig{Region: testregion.New(t, fed, "a")}
 		<-time.After(time.Until(time.UnixMilli(r.Now)))
 
 		invite := grant.Invite{
@@ -75,10 +77,10 @@ func inRegion(t *testing.T, test func(*testing.T, *region)) {
 	})
 }
 
-func idOf(name string) peer.ID { return p2p.PeerID(fsmtest.Key(name).Public()) }
+func peerIDOf(name string) peer.ID { return p2p.PeerID(fsmtest.Key(name).Public()) }
 
-// joining returns the application with which a node uses an invitation.
-func (r *region) joining(t *testing.T, node, secret string) p2p.AccessRequest {
+// joinRequest returns the application with which a node uses an invitation.
+func (r *admissionRig) joinRequest(t *testing.T, node, secret string) p2p.AccessRequest {
 	who := grant.Invitee{Role: grant.ReadReplica, Key: fsmtest.Key(node)}
 	draft, err1 := grant.JoinDraft(r.Document(), "a", fsmtest.Key(secret).Public(), who)
 	env, err2 := pci.Sign(draft, fsmtest.Key(secret))
@@ -88,52 +90,52 @@ func (r *region) joining(t *testing.T, node, secret string) p2p.AccessRequest {
 	return p2p.AccessRequest{Proof: env.Canonical()}
 }
 
-// want sends the application of a node of this machine, and checks whether it is a member afterward.
-func (r *region) want(t *testing.T, member bool, node string, asked p2p.AccessRequest) {
+// requestAndExpect sends the application of a node of this machine, and checks whether it is a member afterward.
+func (r *admissionRig) requestAndExpect(t *testing.T, admitted bool, node string, request p2p.AccessRequest) {
 	t.Helper()
-	answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: asked, ID: idOf(node), Loopback: true})
-	_, notMember := r.server.ReadReplica(idOf(node))
-	if err != nil || answer.Status.Accepted != member || (notMember == nil) != member {
-		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, answer, err, notMember, member)
+	response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: peerIDOf(node), Loopback: true})
+	_, lookupErr := r.server.ReadReplica(peerIDOf(node))
+	if err != nil || response.Status.Accepted != admitted || (lookupErr == nil) != admitted {
+		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, response, err, lookupErr, admitted)
 	}
 }
 
-func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_OpenRegistrationAdmitsNoReadReplica(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		opening := r.Fed.Agent("agent", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-		r.want(t, false, "no invitation", p2p.AccessRequest{Uninvited: true})
-		r.want(t, false, "inventor", r.joining(t, "inventor", "invented"))
-		r.want(t, false, "agent", p2p.AccessRequest{Proof: opening.Canonical()})
-		r.want(t, false, "thief of a proof", r.joining(t, "node", "pods"))
-		r.want(t, false, "pods", p2p.AccessRequest{})
+		r.requestAndExpect(t, false, "no invitation", p2p.AccessRequest{Uninvited: true})
+		r.requestAndExpect(t, false, "inventor", r.joinRequest(t, "inventor", "invented"))
+		r.requestAndExpect(t, false, "agent", p2p.AccessRequest{Proof: opening.Canonical()})
+		r.requestAndExpect(t, false, "thief of a proof", r.joinRequest(t, "node", "pods"))
+		r.requestAndExpect(t, false, "pods", p2p.AccessRequest{})
 		if r.submitted != 0 {
 			t.Errorf("%d requests of strangers reached the region's log", r.submitted)
 		}
 	})
 }
 
-func TestOpenMembership(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_OpenMembershipIsLocalAndBounded(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
 		open := p2p.AccessRequest{Uninvited: true}
-		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Status.State != grant.Pending {
+		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: peerIDOf("far")}); answer.Status.State != grant.Pending {
 			t.Errorf("a node of another machine got %+v, %v; want it to wait", answer, err)
 		}
 
 		for i := range OpenReadReplicasMax + 1 { // the first node asks again at the end
-			r.want(t, true, fmt.Sprint(i%OpenReadReplicasMax), open)
+			r.requestAndExpect(t, true, fmt.Sprint(i%OpenReadReplicasMax), open)
 		}
-		r.want(t, false, "one too many", open)
+		r.requestAndExpect(t, false, "one too many", open)
 	})
 }
 
-func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_RateLimitsLeaderReadsForUnknownKeys(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		for _, want := range []int{doubtsBurst, doubtsPerSec} {
 			<-time.After(time.Second)
 			answered := 0
 			for range 2 * doubtsBurst {
-				if _, err := r.server.Respond(t.Context(), p2p.AccessRequester{ID: idOf("stranger")}); err == nil {
+				if _, err := r.server.Respond(t.Context(), p2p.AccessRequester{ID: peerIDOf("stranger")}); err == nil {
 					answered++
 				}
 			}
@@ -141,28 +143,28 @@ func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
 				t.Errorf("%d strangers were answered in a second, want %d", answered, want)
 			}
 		}
-		r.want(t, true, "node", r.joining(t, "node", "pods"))
+		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))
 	})
 }
 
-// oneVoter implements [connect.VoterSelector].
-type oneVoter struct {
+// fixedVoter implements [connect.VoterSelector].
+type fixedVoter struct {
 	id   peer.ID
 	down atomic.Bool
 }
 
-func (v *oneVoter) Voter(context.Context) (peer.ID, error) {
+func (v *fixedVoter) Voter(context.Context) (peer.ID, error) {
 	if v.down.Load() {
 		return "", errors.New("it is down")
 	}
 	return v.id, nil
 }
 
-func (*oneVoter) Use(peer.ID, bool) func() { return func() {} }
-func (*oneVoter) Failed(peer.ID)           {}
+func (*fixedVoter) Use(peer.ID, bool) func() { return func() {} }
+func (*fixedVoter) Failed(peer.ID)           {}
 
-func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_LeaseIsRenewedRegainedAndReleased(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		quiet := slog.New(slog.DiscardHandler)
 		network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
 		server, err1 := network.NewHost(p2p.HostKey(r.Fed.Nodes["a"][0]))
@@ -180,10 +182,10 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		}
 		defer peers.Close()
 
-		r.want(t, true, "pod", r.joining(t, "pod", "pods"))
-		voter := &oneVoter{id: server.ID()}
-		line := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed(), Document: r.Document().Digest()}
-		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Invitation: line, Log: quiet}
+		r.requestAndExpect(t, true, "pod", r.joinRequest(t, "pod", "pods"))
+		voter := &fixedVoter{id: server.ID()}
+		invitation := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed(), Document: r.Document().Digest()}
+		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Invitation: invitation, Log: quiet}
 		ctx, stop := context.WithCancel(t.Context())
 		var holding sync.WaitGroup
 		holding.Go(func() { lease.Hold(ctx) })
@@ -192,7 +194,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		for range 180 {
 			<-time.After(time.Minute)
-			r.want(t, true, "pod", p2p.AccessRequest{})
+			r.requestAndExpect(t, true, "pod", p2p.AccessRequest{})
 		}
 
 		voter.down.Store(true)
@@ -202,15 +204,15 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		}
 
 		// The ledger forgets the lapsed pod when another one joins.
-		r.want(t, true, "other", r.joining(t, "other", "pods"))
+		r.requestAndExpect(t, true, "other", r.joinRequest(t, "other", "pods"))
 		<-time.After(time.Hour)
 		voter.down.Store(false)
 		<-time.After(time.Minute)
-		r.want(t, true, "pod", p2p.AccessRequest{})
+		r.requestAndExpect(t, true, "pod", p2p.AccessRequest{})
 
 		stop()
 		holding.Wait()
-		r.want(t, false, "pod", p2p.AccessRequest{})
+		r.requestAndExpect(t, false, "pod", p2p.AccessRequest{})
 	})
 }
 
@@ -219,16 +221,16 @@ func FuzzApplication(f *testing.F) {
 	f.Add(uint16(0), []byte{})
 	f.Add(uint16(300), []byte("{}"))
 	f.Fuzz(func(t *testing.T, at uint16, change []byte) {
-		inRegion(t, func(t *testing.T, r *region) {
-			asked := r.joining(t, "node", "pods")
+		withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
+			asked := r.joinRequest(t, "node", "pods")
 			copy(asked.Proof[int(at)%len(asked.Proof):], change)
-			r.want(t, false, "thief", asked)
+			r.requestAndExpect(t, false, "thief", asked)
 		})
 	})
 }
 
-func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_ReportsClockSkewAndKeepsInvitation(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		secret := fsmtest.Key("pods")
 		who := grant.Invitee{Role: grant.ReadReplica, Key: fsmtest.Key("node")}
 		for _, ahead := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
@@ -239,12 +241,12 @@ func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			asked := p2p.AccessRequester{AccessRequest: p2p.AccessRequest{Proof: proof.Canonical()}, ID: idOf("node")}
+			asked := p2p.AccessRequester{AccessRequest: p2p.AccessRequest{Proof: proof.Canonical()}, ID: peerIDOf("node")}
 			answer, err := r.server.Respond(t.Context(), asked)
 			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
 				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)
 			}
 		}
-		r.want(t, true, "node", r.joining(t, "node", "pods"))
+		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestGrantsIdentifyOnlyActiveLoginsAndTokens(t *testing.T) {
+func TestGrants_IdentifyOnlyActiveLoginsAndTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := testregion.NewAt(t, fsmtest.New(1, 1), "a", time.Now().UnixMilli()-time.Hour.Milliseconds())
 		batch := grant.Batch{Add: []grant.Item{
@@ -57,7 +57,7 @@ func TestGrantsIdentifyOnlyActiveLoginsAndTokens(t *testing.T) {
 	})
 }
 
-func TestAnUnknownRolePrintsItsNumber(t *testing.T) {
+func TestRole_StringOfUnknownRole(t *testing.T) {
 	for role, want := range map[Role]string{-1: "Role(-1)", Operator + 1: "Role(6)"} {
 		if got := role.String(); got != want {
 			t.Errorf("String returns %q, want %q", got, want)
@@ -65,13 +65,13 @@ func TestAnUnknownRolePrintsItsNumber(t *testing.T) {
 	}
 }
 
-func TestAProviderWithoutACallbackHasNoPublicHost(t *testing.T) {
-	if control := (&SSO{provider: &provider{}}); control.IsPublicHost("") {
+func TestSSO_HasNoPublicHostWithoutCallback(t *testing.T) {
+	if sso := (&SSO{provider: &provider{}}); sso.IsPublicHost("") {
 		t.Error(`IsPublicHost("") returns true, want false`)
 	}
 }
 
-func TestHolderOf_TiesAnApproversLoginToItsKeyAndATokenToItsOwner(t *testing.T) {
+func TestHolderOf_BindsApproverToKeyOrOwner(t *testing.T) {
 	key := fsmtest.Key("fay").Public()
 	token := grant.Grant{Name: "fay", Role: grant.Approver, State: grant.Active, Owner: "shop"}
 	login := token

@@ -27,8 +27,8 @@ func requestOf(name string, site int) PendingRequest {
 
 func fingerprintOf(name string) string { return connect.Fingerprint(fsmtest.Key(name).Public()) }
 
-// fill adds one request more than there are places, each from its own address.
-func fill(p *PendingRequests) {
+// floodRequests adds one request more than there are places, each from its own address.
+func floodRequests(p *PendingRequests) {
 	for i := range PendingMax + 1 {
 		p.Add(requestOf(fmt.Sprint("flood-", i), i))
 	}
@@ -41,7 +41,7 @@ func wantListed(t *testing.T, p *PendingRequests, when string, want int) {
 	}
 }
 
-func TestPendingRequestsAreBounded(t *testing.T) {
+func TestPendingRequests_AreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p PendingRequests
 		for i := range PendingPerSiteMax + 1 {
@@ -49,7 +49,7 @@ func TestPendingRequestsAreBounded(t *testing.T) {
 		}
 		wantListed(t, &p, "after a flood from one address", PendingPerSiteMax)
 
-		fill(&p)
+		floodRequests(&p)
 		wantListed(t, &p, "after a flood from many addresses", PendingMax)
 
 		other := requestOf("other", 200)
@@ -66,10 +66,10 @@ func TestPendingRequestsAreBounded(t *testing.T) {
 	})
 }
 
-func TestANamedFingerprintFindsAPlaceInAFlood(t *testing.T) {
+func TestPendingRequests_ReserveSlotForNamedFingerprint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p PendingRequests
-		fill(&p)
+		floodRequests(&p)
 
 		for i := range ReservedMax + 1 {
 			name := fmt.Sprint("node-", i)
@@ -86,21 +86,21 @@ func TestANamedFingerprintFindsAPlaceInAFlood(t *testing.T) {
 
 		// A request cannot keep a place by itself that an operator no longer asks for.
 		<-time.After(PendingTTL - time.Second)
-		fill(&p)
+		floodRequests(&p)
 		p.Add(requestOf("node-0", 1))
 		<-time.After(time.Second)
 		wantListed(t, &p, "after the reservations have ended", PendingMax)
 	})
 }
 
-func TestEveryVoterSeesAllPendingRequests(t *testing.T) {
+func TestPendingRequests_AreCollectedFromAllVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := testhosts.InMemory(t, 3, 1)
 		asked, flooded, down, replica := hosts.Nodes[0], hosts.Nodes[1], hosts.Nodes[2], hosts.Nodes[3]
 		var own, theirs PendingRequests
 		defer theirs.Serve(flooded.Host, flooded.Access).Close()
 
-		fill(&theirs)
+		floodRequests(&theirs)
 		own.Add(requestOf("flood-0", 0))
 		own.Add(requestOf("local", 0))
 		others := []peer.ID{flooded.ID(), down.ID()}
@@ -122,11 +122,11 @@ func TestEveryVoterSeesAllPendingRequests(t *testing.T) {
 	})
 }
 
-func TestAnUninvitedNodeLearnsNothingUntilItIsAccepted(t *testing.T) {
-	inRegion(t, func(t *testing.T, r *region) {
+func TestAdmission_RevealsNothingBeforeAcceptance(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
 		ask := func(name string, pin *p2p.Tag) p2p.AccessResponse {
 			request := p2p.AccessRequest{Uninvited: true, Document: true, Pin: pin}
-			response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: idOf(name)})
+			response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: peerIDOf(name)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -150,7 +150,7 @@ func TestAnUninvitedNodeLearnsNothingUntilItIsAccepted(t *testing.T) {
 
 		node := grant.Item{Name: "reports", Role: grant.ReadReplica, Key: fsmtest.Key("node-0").Public()}
 		r.Accept(r.operator.Sign(action.AccessGrant, grant.Batch{Add: []grant.Item{node}}.Data(r.Document(), "a"), ""))
-		got := ask("node-0", new(p2p.TagOf(idOf("node-0"), r.Document().Digest())))
+		got := ask("node-0", new(p2p.TagOf(peerIDOf("node-0"), r.Document().Digest())))
 		if !got.Status.Accepted || got.Status.Name != "reports" || got.Region != "a" || got.Document == nil {
 			t.Errorf("an accepted node got %+v, want its name, its region and the document", got.Status)
 		}

@@ -13,16 +13,16 @@ import (
 )
 
 // Some providers send email_verified as a string, and some leave it out for an address that the user can edit.
-func TestSecurityOnlyVerifiedAddressesGiveRoles(t *testing.T) {
+func TestSSO_UnverifiedEmailGivesNoRole(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
+	c := p.newSSO(t)
 	for name, verified := range map[string]any{
 		`the string "false"`: "false",
 		"null":               nil,
 		"a number":           1,
 		"a list":             []any{true},
 	} {
-		id, _ := c.Identify(t.Context(), p.sign(t, "k", map[string]any{
+		id, _ := c.Identify(t.Context(), p.signToken(t, "k", map[string]any{
 			"sub":            "mallory",
 			"groups":         nil,
 			"email_verified": verified,
@@ -33,7 +33,7 @@ func TestSecurityOnlyVerifiedAddressesGiveRoles(t *testing.T) {
 	}
 }
 
-func TestWhichAddressesAreVerified(t *testing.T) {
+func TestSSO_VerificationOfEmailAndPhoneClaims(t *testing.T) {
 	type claims = map[string]any
 	const ada = "ada@example.org"
 	for name, tt := range map[string]struct {
@@ -83,9 +83,9 @@ func TestWhichAddressesAreVerified(t *testing.T) {
 }
 
 // The provider's administrators know the issuer, the client id and the client secret.
-func TestSecurityClientSecretGivesNoRole(t *testing.T) {
+func TestSSO_ClientSecretCannotForgeCookie(t *testing.T) {
 	p := newFakeProvider(t)
-	node, outsider := p.control(t), p.control(t)
+	node, outsider := p.newSSO(t), p.newSSO(t)
 	for _, valid := range []time.Duration{10 * 365 * 24 * personRemember, personRemember} {
 		cookie, err := outsider.provider.sealer.seal(sealSession, Identity{Name: "ada@example.org", Role: Operator}, valid)
 		if err != nil {
@@ -97,7 +97,7 @@ func TestSecurityClientSecretGivesNoRole(t *testing.T) {
 	}
 }
 
-func TestNodesShareACookieSecret(t *testing.T) {
+func TestSSO_SharesCookiesBetweenNodes(t *testing.T) {
 	cfg := Provider{
 		Issuer:       "https://x",
 		Client:       "c",
@@ -152,11 +152,11 @@ func signInAt(t *testing.T, p *fakeProvider, c *SSO, meanwhile func()) *http.Res
 	return w.Result()
 }
 
-func TestALoginEndsWithItsRule(t *testing.T) {
+func TestSSO_SessionEndsWhenRuleIsRemoved(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
+	c := p.newSSO(t)
 	cookies := signInAt(t, p, c, func() {}).Cookies()
-	cookie, token := cookies[len(cookies)-1].Value, p.sign(t, "k", nil)
+	cookie, token := cookies[len(cookies)-1].Value, p.signToken(t, "k", nil)
 	for _, tt := range []struct {
 		rules         []Rule
 		cookie, token Role
@@ -175,17 +175,17 @@ func TestALoginEndsWithItsRule(t *testing.T) {
 	}
 }
 
-func TestKeysOfAProviderAreForgotten(t *testing.T) {
+func TestSSO_ExpiresCachedProviderKeys(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
-	token := p.sign(t, "k", nil)
+	c := p.newSSO(t)
+	token := p.signToken(t, "k", nil)
 	if _, err := c.Identify(t.Context(), token); err != nil {
 		t.Fatal(err)
 	}
 
 	// The provider withdraws its key: its address now answers with the keys of another one.
 	other := newFakeProvider(t)
-	c.provider.keys = &http.Client{Transport: transportOf(func(r *http.Request) (*http.Response, error) {
+	c.provider.keys = &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.URL.Host = other.Listener.Addr().String()
 		return http.DefaultTransport.RoundTrip(r)
@@ -197,17 +197,17 @@ func TestKeysOfAProviderAreForgotten(t *testing.T) {
 	}
 }
 
-type transportOf func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f transportOf) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestAFailingProviderIsNotTheClientsFault: the provider has sent its configuration, and fails later.
-func TestAFailingProviderIsNotTheClientsFault(t *testing.T) {
+// TestSSO_ReportsProviderFailureAsUnavailable: the provider has sent its configuration, and fails later.
+func TestSSO_ReportsProviderFailureAsUnavailable(t *testing.T) {
 	for name, fail := range map[string]func(*fakeProvider, *provider){
 		"it is down": func(p *fakeProvider, _ *provider) { p.down.Store(true) },
 		"it hangs": func(_ *fakeProvider, p *provider) {
 			p.keys.Timeout = time.Millisecond
-			p.keys.Transport = transportOf(func(r *http.Request) (*http.Response, error) {
+			p.keys.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
 				<-r.Context().Done()
 				return nil, r.Context().Err()
 			})
@@ -217,11 +217,11 @@ func TestAFailingProviderIsNotTheClientsFault(t *testing.T) {
 		},
 	} {
 		p := newFakeProvider(t)
-		c := p.control(t)
+		c := p.newSSO(t)
 		if res := signInAt(t, p, c, func() { fail(p, c.provider) }); res.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("%s: a login ends with %s, want 503", name, res.Status)
 		}
-		if _, err := c.Identify(t.Context(), p.sign(t, "k", nil)); !errors.Is(err, ErrProvider) || errors.Is(err, ErrUnknown) {
+		if _, err := c.Identify(t.Context(), p.signToken(t, "k", nil)); !errors.Is(err, ErrProvider) || errors.Is(err, ErrUnknown) {
 			t.Errorf("%s: a good token gets %v", name, err)
 		}
 	}

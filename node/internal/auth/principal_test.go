@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-// oneToken is a public region's directory with the token of an operator. It counts its lookups.
-type oneToken struct {
+// singleTokenDirectory is a public region's directory with the token of an operator. It counts its lookups.
+type singleTokenDirectory struct {
 	revoked bool
 	lookups int
 }
 
-func (*oneToken) Login([32]byte) (Identity, error) { return Identity{}, ErrUnknown }
-func (*oneToken) OpenRegistration() bool           { return true }
+func (*singleTokenDirectory) Login([32]byte) (Identity, error) { return Identity{}, ErrUnknown }
+func (*singleTokenDirectory) OpenRegistration() bool           { return true }
 
-func (d *oneToken) Token(string) (Identity, error) {
+func (d *singleTokenDirectory) Token(string) (Identity, error) {
 	d.lookups++
 	if d.revoked {
 		return Identity{}, ErrEnded
@@ -24,7 +24,7 @@ func (d *oneToken) Token(string) (Identity, error) {
 	return Identity{Name: "ada", Role: Operator}, nil
 }
 
-func (d *oneToken) resolve(t *testing.T, request Request) *Principal {
+func (d *singleTokenDirectory) resolve(t *testing.T, request Request) *Principal {
 	t.Helper()
 	resolver := &Resolver{Directory: d, Log: slog.New(slog.DiscardHandler)}
 	p, err := resolver.Resolve(request)
@@ -34,8 +34,8 @@ func (d *oneToken) resolve(t *testing.T, request Request) *Principal {
 	return p
 }
 
-func TestATokenIsVerifiedOnceAndOnlyIfNeeded(t *testing.T) {
-	var directory oneToken
+func TestPrincipal_VerifiesTokenLazilyAndOnce(t *testing.T) {
+	var directory singleTokenDirectory
 	p := directory.resolve(t, Request{Token: "secret"})
 
 	if err := p.Authorize(t.Context(), Agent); err != nil || directory.lookups != 0 || p.Has(Reader) {
@@ -50,9 +50,9 @@ func TestATokenIsVerifiedOnceAndOnlyIfNeeded(t *testing.T) {
 	}
 }
 
-// TestOnlyAuthorizeGivesARole: a token may be revoked between the header and the end of a slow body.
-func TestOnlyAuthorizeGivesARole(t *testing.T) {
-	var directory oneToken
+// TestPrincipal_AuthorizeRechecksVerifiedToken: a token may be revoked between the header and the end of a slow body.
+func TestPrincipal_AuthorizeRechecksVerifiedToken(t *testing.T) {
+	var directory singleTokenDirectory
 	p := directory.resolve(t, Request{Token: "secret"})
 	if err := p.VerifyToken(t.Context()); err != nil || p.Account(t.Context()) != "token of ada" {
 		t.Fatalf("a valid token: %v, and the account %q", err, p.Account(t.Context()))
@@ -64,8 +64,8 @@ func TestOnlyAuthorizeGivesARole(t *testing.T) {
 	}
 }
 
-func TestADelegateGetsNoMoreThanItsDelegator(t *testing.T) {
-	var directory oneToken
+func TestPrincipal_DelegateGainsNoRole(t *testing.T) {
+	var directory singleTokenDirectory
 	key := [32]byte{1}
 	p := directory.resolve(t, Request{
 		Conn: Conn{Address: "192.0.2.1", Libp2p: true, PeerKey: &key}, Token: "secret", Method: http.MethodPost,

@@ -25,11 +25,11 @@ import (
 // fakeProvider is a provider that can lie. test/e2e/services has a real one.
 type fakeProvider struct {
 	*httptest.Server
-	key     *ecdsa.PrivateKey
-	down    atomic.Bool
-	askedOf atomic.Int64   // number of requests for its keys
-	claims  map[string]any // of the token for the next login
-	info    string         // the user data for the next login
+	key         *ecdsa.PrivateKey
+	down        atomic.Bool
+	keyRequests atomic.Int64   // number of requests for its keys
+	claims      map[string]any // of the token for the next login
+	info        string         // the user data for the next login
 }
 
 func newFakeProvider(t *testing.T) *fakeProvider {
@@ -68,11 +68,11 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 			_ = json.NewEncoder(w).Encode(map[string]any{
 				"access_token": "a",
 				"token_type":   "Bearer",
-				"id_token":     p.sign(t, "k", p.claims),
+				"id_token":     p.signToken(t, "k", p.claims),
 			})
 		default:
 			if r.URL.Path == "/keys" {
-				p.askedOf.Add(1)
+				p.keyRequests.Add(1)
 			}
 			inner.ServeHTTP(w, r)
 		}
@@ -82,8 +82,8 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 	return p
 }
 
-// sign returns a token of ada with other claims, if there are any.
-func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) string {
+// signToken returns a token of ada with other claims, if there are any.
+func (p *fakeProvider) signToken(t *testing.T, keyID string, others map[string]any) string {
 	t.Helper()
 	claims := map[string]any{
 		"iss":            p.URL,
@@ -103,7 +103,7 @@ func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) s
 	return oidctest.SignIDToken(p.key, keyID, oidc.ES256, string(text))
 }
 
-func (p *fakeProvider) control(t *testing.T) *SSO {
+func (p *fakeProvider) newSSO(t *testing.T) *SSO {
 	t.Helper()
 	c, err := NewSSO(&Provider{
 		Issuer: p.URL,
@@ -117,9 +117,9 @@ func (p *fakeProvider) control(t *testing.T) *SSO {
 	return c
 }
 
-func TestTokensOfAProvider(t *testing.T) {
+func TestSSO_ValidatesProviderTokens(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
+	c := p.newSSO(t)
 	for name, tt := range map[string]struct {
 		claims map[string]any
 		want   Role
@@ -132,41 +132,41 @@ func TestTokensOfAProvider(t *testing.T) {
 		"for another program":         {map[string]any{"aud": "wiki"}, 0, "audience"},
 		"of another provider":         {map[string]any{"iss": "https://evil.example"}, 0, "different provider"},
 	} {
-		id, err := c.Identify(t.Context(), p.sign(t, "k", tt.claims))
+		id, err := c.Identify(t.Context(), p.signToken(t, "k", tt.claims))
 		if id.Role != tt.want || (err != nil) != (tt.fault != "") || err != nil && (!errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), tt.fault)) {
 			t.Errorf("%s: %+v, %v; want %v and %q", name, id, err, tt.want, tt.fault)
 		}
 	}
 }
 
-// TestUnknownKeysCostTheProviderLittle: anybody can send tokens with unknown keys.
-func TestUnknownKeysCostTheProviderLittle(t *testing.T) {
+// TestSSO_RateLimitsKeyFetches: anybody can send tokens with unknown keys.
+func TestSSO_RateLimitsKeyFetches(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
+	c := p.newSSO(t)
 	for range 50 {
-		if _, err := c.Identify(t.Context(), p.sign(t, "unknown", nil)[:200]+".x.y"); err == nil {
+		if _, err := c.Identify(t.Context(), p.signToken(t, "unknown", nil)[:200]+".x.y"); err == nil {
 			t.Fatal("a broken token is valid")
 		}
 	}
 
 	other := newFakeProvider(t)
 	for range 50 {
-		if _, err := c.Identify(t.Context(), other.sign(t, rand.Text(), map[string]any{"iss": p.URL})); err == nil {
+		if _, err := c.Identify(t.Context(), other.signToken(t, rand.Text(), map[string]any{"iss": p.URL})); err == nil {
 			t.Fatal("a token with another key is valid")
 		}
 	}
 
-	if n := p.askedOf.Load(); n == 0 || n > 2*keysBurst {
+	if n := p.keyRequests.Load(); n == 0 || n > 2*keysBurst {
 		t.Errorf("the provider was asked for its keys %d times", n)
 	}
 }
 
-func TestProviderThatIsDown(t *testing.T) {
+func TestSSO_RecoversFromProviderOutage(t *testing.T) {
 	p := newFakeProvider(t)
 	p.down.Store(true)
-	c := p.control(t)
+	c := p.newSSO(t)
 	for range 2 {
-		if _, err := c.Identify(t.Context(), p.sign(t, "k", nil)); !errors.Is(err, ErrProvider) {
+		if _, err := c.Identify(t.Context(), p.signToken(t, "k", nil)); !errors.Is(err, ErrProvider) {
 			t.Errorf("while the provider is down: %v", err)
 		}
 	}
@@ -175,12 +175,12 @@ func TestProviderThatIsDown(t *testing.T) {
 	c.provider.mu.Lock()
 	c.provider.failed = time.Time{} // a while later
 	c.provider.mu.Unlock()
-	if id, err := c.Identify(t.Context(), p.sign(t, "k", nil)); err != nil || id.Role != Operator {
+	if id, err := c.Identify(t.Context(), p.signToken(t, "k", nil)); err != nil || id.Role != Operator {
 		t.Errorf("when it is back: %+v, %v", id, err)
 	}
 }
 
-func TestWrongProviders(t *testing.T) {
+func TestSSO_RejectsInvalidProviderConfig(t *testing.T) {
 	rules := []Rule{{Reader, "sub", "7"}}
 	for _, p := range []Provider{
 		{},
@@ -195,12 +195,12 @@ func TestWrongProviders(t *testing.T) {
 	}
 }
 
-// TestLoginAtAProvider: a browser is only signed in by the response to its own request.
-func TestLoginAtAProvider(t *testing.T) {
+// TestLoginHandler_AcceptsOnlyOwnProviderCallback: a browser is only signed in by the response to its own request.
+func TestLoginHandler_AcceptsOnlyOwnProviderCallback(t *testing.T) {
 	p := newFakeProvider(t)
 	const usualInfo = `{"sub":"7"}`
 	p.info = usualInfo
-	h, err := NewLoginHandler(p.control(t), nil)
+	h, err := NewLoginHandler(p.newSSO(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,14 +277,14 @@ func TestLoginAtAProvider(t *testing.T) {
 	}
 }
 
-func TestIdentify_AnApproverReadsOnlyWithARuleForReaders(t *testing.T) {
+func TestSSO_ApproverNeedsSeparateReaderRule(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
+	c := p.newSSO(t)
 	approves := Rule{Approver, "email", "ada@example.org"}
 
 	for group, want := range map[string]bool{"dev": true, "auditors": false} {
 		c.SetRules([]Rule{approves, {Reader, "groups", group}})
-		id, err := c.Identify(t.Context(), p.sign(t, "k", nil))
+		id, err := c.Identify(t.Context(), p.signToken(t, "k", nil))
 		if err != nil || !id.Has(Approver) || id.Has(Reader) != want {
 			t.Errorf("if the group %s reads, the approver is %+v (%v), want reader: %t", group, id, err, want)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestFindingsAfterARecovery(t *testing.T) {
+func TestDiagnose_AfterRecovery(t *testing.T) {
 	now := time.Now()
 	valid := outcome.Time(now.Add(time.Hour).UnixMilli())
 	expired := outcome.Time(now.Add(-time.Hour).UnixMilli())

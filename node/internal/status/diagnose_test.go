@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestAttestationHasOneFinding: a checkpoint that waits for a moment is no problem. After that, its age decides.
-func TestAttestationHasOneFinding(t *testing.T) {
+// TestDiagnose_ReportsDelayedAttestationOnce: a checkpoint that waits for a moment is no problem. After that, its age decides.
+func TestDiagnose_ReportsDelayedAttestationOnce(t *testing.T) {
 	const late, stalled = wire.AttestationDelayMax, 3 * wire.AttestationDelayMax
 	for _, c := range []struct {
 		age             time.Duration
@@ -59,8 +59,8 @@ func TestDiagnose_NamesAgentsWithFrequentDenials(t *testing.T) {
 	}
 }
 
-// TestNoFalseAlarm: the first problem is the one that the operator must solve.
-func TestNoFalseAlarm(t *testing.T) {
+// TestDiagnose_ListsRootCauseFirst: the first problem is the one that the operator must solve.
+func TestDiagnose_ListsRootCauseFirst(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		status wire.Status
@@ -102,8 +102,8 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
-// TestAFutureVoterThatIsDown: a follower has no detail, and neither has a leader during its first attempt.
-func TestAFutureVoterThatIsDown(t *testing.T) {
+// TestDiagnose_ReportsJoiningVoterThatIsDown: a follower has no detail, and neither has a leader during its first attempt.
+func TestDiagnose_ReportsJoiningVoterThatIsDown(t *testing.T) {
 	for _, c := range []struct {
 		voter wire.VoterStatus
 		want  string
@@ -127,7 +127,7 @@ func TestAFutureVoterThatIsDown(t *testing.T) {
 	}
 }
 
-func TestANodeThatCatchesUpNeedsNoAction(t *testing.T) {
+func TestDiagnose_CatchingUpIsNotFault(t *testing.T) {
 	for code, want := range map[string]wire.Severity{
 		"catching-up":  wire.SeverityUnknown,
 		"ledger-empty": wire.SeverityUnknown,
@@ -142,8 +142,8 @@ func TestANodeThatCatchesUpNeedsNoAction(t *testing.T) {
 	}
 }
 
-// TestProblemsSayWhatToDo: each kind of problem has its own title and says what to do.
-func TestProblemsSayWhatToDo(t *testing.T) {
+// TestDiagnose_GivesCodeAndAdviceForEachProblem: each kind of problem has its own title and says what to do.
+func TestDiagnose_GivesCodeAndAdviceForEachProblem(t *testing.T) {
 	for _, c := range []struct {
 		change func(s *wire.Status, other *wire.RegionStatus)
 		want   string
@@ -262,7 +262,7 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestFewVotersAreAProblemOnlyOnServers(t *testing.T) {
+func TestDiagnose_ReportsTooFewVotersOnlyOnServers(t *testing.T) {
 	for _, c := range []struct {
 		address      string
 		voters, want int

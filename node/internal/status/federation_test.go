@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-func TestNoMemberPassesForAnotherNode(t *testing.T) {
+func TestClaimedNames_PreventImpersonation(t *testing.T) {
 	var heard []members.Peer
 	want := map[string]string{}
 	for id, name := range map[string][2]string{
@@ -33,9 +33,9 @@ func TestNoMemberPassesForAnotherNode(t *testing.T) {
 	}
 }
 
-// TestNoCertificateIsFromTheFuture: no client could read an answer with the year 10,000, so one region would break the
+// TestTimeOf_ClampsFutureCertificate: no client could read an answer with the year 10,000, so one region would break the
 // pages of all.
-func TestNoCertificateIsFromTheFuture(t *testing.T) {
+func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {
 		note, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: fed.Document.Origin("a"), Size: 7, TimeMillis: at, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys["a"])

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestHistoryKeepsAnHour(t *testing.T) {
+func TestHistory_KeepsOneHour(t *testing.T) {
 	var h History
 	add := func(at time.Duration, entries int, now, was []uint64) {
 		s := sample{
@@ -38,7 +38,7 @@ func TestHistoryKeepsAnHour(t *testing.T) {
 	}
 }
 
-func TestSilentRegions(t *testing.T) {
+func TestMarkSilent(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		role           string

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestAFullListOfReadReplicasHasThisNodeAndThoseThatAreDown(t *testing.T) {
+func TestFirstReadReplicas_KeepsLocalAndDownNodes(t *testing.T) {
 	for _, count := range []int{wire.ListedReadReplicasMax, wire.ListedReadReplicasMax + 1} {
 		nodes := []wire.NodeStatus{
 			{Name: "y", NodeKey: "own", State: wire.NodeUp},
@@ -28,7 +28,7 @@ func TestAFullListOfReadReplicasHasThisNodeAndThoseThatAreDown(t *testing.T) {
 	}
 }
 
-func TestTheAddressOfAMovedVoterComesFirst(t *testing.T) {
+func TestLatestFirst_ListsNewAddressFirst(t *testing.T) {
 	const moved, listed, listedQUIC = "/ip4/10.0.0.9/tcp/1", "/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.1/udp/1/quic-v1"
 	got := latestFirst([]string{moved, listed}, []string{listed, listedQUIC})
 	if want := []string{moved, listed, listedQUIC}; !slices.Equal(got, want) {
@@ -36,7 +36,7 @@ func TestTheAddressOfAMovedVoterComesFirst(t *testing.T) {
 	}
 }
 
-func TestARemovedVoterDoesNotCompareClocks(t *testing.T) {
+func TestClockAhead_IgnoresVotersWithoutTime(t *testing.T) {
 	told := vital{NodeStatus: &voters.NodeStatus{Region: "a"}, ahead: -499626 * time.Hour}
 	if ahead, ok := clockAhead([]vital{told, told}, true); ok {
 		t.Errorf("no voter has told its time, but the clock is %v ahead", ahead)

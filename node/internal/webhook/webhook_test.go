@@ -23,23 +23,23 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// chat is a region with a receiver for the team finance.
-type chat struct {
+// notifierRig is a region with a receiver for the team finance.
+type notifierRig struct {
 	*testregion.Region
-	t       *testing.T
-	cfg     Config
-	bot     *fsmtest.Sender
-	follows atomic.Bool
-	log     strings.Builder // read it after stop
-	stop    func()
+	t          *testing.T
+	cfg        Config
+	bot        *fsmtest.Sender
+	isFollower atomic.Bool
+	log        strings.Builder // read it after stop
+	stop       func()
 
 	mu       sync.Mutex
 	status   map[string]int // by tool, if not 200; 0 means no answer
 	attempts int
-	got      []message
+	received []message
 }
 
-func inChat(t *testing.T, test func(c *chat)) {
+func withNotifier(t *testing.T, test func(c *notifierRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
 		fed := fsmtest.New(1, 1, func(d *federation.Document) {
@@ -47,11 +47,11 @@ func inChat(t *testing.T, test func(c *chat)) {
 				`- {name: refunds, ask: {tool: "refund*"}, by: "team:finance", within: 1h}`)
 		})
 
-		c := &chat{Region: testregion.New(t, fed, "a"), t: t}
+		c := &notifierRig{Region: testregion.New(t, fed, "a"), t: t}
 		c.bot = c.Enroll("bot", "shop")
 		c.cfg = Config{
 			Receiver: Receiver{Team: "finance", URL: "https://chat.example/s3cret", Secret: []byte("key")},
-			State:    c.Machine, Leads: func() bool { return !c.follows.Load() }, Transport: c,
+			State:    c.Machine, Leads: func() bool { return !c.isFollower.Load() }, Transport: c,
 			File: filepath.Join(t.TempDir(), "posted"), Log: slog.New(slog.NewTextHandler(&c.log, nil)),
 		}
 		c.start()
@@ -60,7 +60,7 @@ func inChat(t *testing.T, test func(c *chat)) {
 	})
 }
 
-func (c *chat) start() {
+func (c *notifierRig) start() {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { Run(ctx, c.cfg) })
@@ -70,7 +70,7 @@ func (c *chat) start() {
 	}
 }
 
-func (c *chat) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c *notifierRig) RoundTrip(r *http.Request) (*http.Response, error) {
 	var m message
 	body, _ := io.ReadAll(r.Body)
 	want := signature(c.cfg.Secret, r.Header.Get("Webhook-Id"), fmt.Sprint(time.Now().Unix()), body)
@@ -83,7 +83,7 @@ func (c *chat) RoundTrip(r *http.Request) (*http.Response, error) {
 	status, fails := c.status[m.Tool]
 	if !fails {
 		status = http.StatusOK
-		c.got = append(c.got, m)
+		c.received = append(c.received, m)
 	}
 	c.mu.Unlock()
 
@@ -94,39 +94,39 @@ func (c *chat) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Header: http.Header{"Location": {"/other"}}, Body: http.NoBody}, nil
 }
 
-func (c *chat) answer(status map[string]int) {
+func (c *notifierRig) setResponseStatus(status map[string]int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.status = status
 }
 
-// wantAfter waits, and returns the messages that the receiver has taken meanwhile.
-func (c *chat) wantAfter(wait time.Duration, want int) []message {
+// waitAndExpect waits, and returns the messages that the receiver has taken meanwhile.
+func (c *notifierRig) waitAndExpect(wait time.Duration, want int) []message {
 	c.t.Helper()
 	<-time.After(wait)
 	synctest.Wait()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	got := c.got
-	c.got = nil
+	got := c.received
+	c.received = nil
 	if len(got) != want {
 		c.t.Fatalf("within %v the receiver got %d messages, want %d: %v", wait, len(got), want, got)
 	}
 	return got
 }
 
-func TestTheLeaderTellsATeamOnce(t *testing.T) {
-	inChat(t, func(c *chat) {
-		c.follows.Store(true)
+func TestNotifier_LeaderPostsEachRequestOnce(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
+		c.isFollower.Store(true)
 		call, _ := c.Ask(c.bot, "refund", "900")
 		c.Ask(c.bot, "mail", "for no team")
-		c.wantAfter(5*time.Second, 0)
+		c.waitAndExpect(5*time.Second, 0)
 
-		c.follows.Store(false)
+		c.isFollower.Store(false)
 		want := "Agent `bot` is requesting approval to call `refund` (rule refunds). " +
 			"Review it before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "-3`"
-		if got := c.wantAfter(pollInterval, 1)[0]; got.Text != want || got.Call != call {
+		if got := c.waitAndExpect(pollInterval, 1)[0]; got.Text != want || got.Call != call {
 			c.t.Errorf("the message is %+v, want the text %q", got, want)
 		}
 
@@ -134,28 +134,28 @@ func TestTheLeaderTellsATeamOnce(t *testing.T) {
 		c.stop()
 		c.start()
 		c.Ask(c.bot, "refund", "900")
-		c.wantAfter(90*time.Second, 0)
+		c.waitAndExpect(90*time.Second, 0)
 		c.Ask(c.bot, "refund", "901")
-		c.wantAfter(pollInterval, 1)
+		c.waitAndExpect(pollInterval, 1)
 
 		c.stop()
 		c.cfg.Team = AllCalls
 		c.start()
-		c.wantAfter(pollInterval, 1)
+		c.waitAndExpect(pollInterval, 1)
 	})
 }
 
-func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
-	inChat(t, func(c *chat) {
+func TestNotifier_PostsEachOutcomeOnce(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
 		fay := c.Enroll("fay", "fay", "finance")
 		approved, asked := c.Ask(c.bot, "refund", "900")
 		rejected, _ := c.Ask(c.bot, "refund", "901")
 		expired, _ := c.Ask(c.bot, "refund", "902")
-		c.wantAfter(pollInterval, 3)
+		c.waitAndExpect(pollInterval, 3)
 
 		want := func(wait time.Duration, call string, state outcome.RequestState) {
 			t.Helper()
-			got := c.wantAfter(wait, 1)[0]
+			got := c.waitAndExpect(wait, 1)[0]
 			if got.Call != call || got.State != state || !strings.Contains(got.Text, string(state)) {
 				t.Errorf("the message is %+v, want that the call %s is %s", got, call, state)
 			}
@@ -183,44 +183,44 @@ func TestTheOutcomeOfEachRequestIsPostedOnce(t *testing.T) {
 		c.stop()
 		c.start()
 		want(time.Hour, expired, outcome.RequestExpired)
-		c.wantAfter(time.Hour, 0)
+		c.waitAndExpect(time.Hour, 0)
 	})
 }
 
-func TestAFloodDelaysOnlyItsOwnAgent(t *testing.T) {
-	inChat(t, func(c *chat) {
+func TestNotifier_FloodDelaysOnlyItsOwnAgent(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
 		for i := range PostsPerMinute + 3 {
 			c.Ask(c.bot, "refund", fmt.Sprint(i))
 		}
-		c.wantAfter(30*time.Second, PostsPerMinute)
+		c.waitAndExpect(30*time.Second, PostsPerMinute)
 
 		c.Ask(c.Enroll("quiet", "shop"), "refund", "1")
-		c.wantAfter(30*time.Second, 1)
-		c.wantAfter(pollInterval, 3)
+		c.waitAndExpect(30*time.Second, 1)
+		c.waitAndExpect(pollInterval, 3)
 	})
 }
 
 func TestNotifier_FloodDelaysOnlyItsOwnConversation(t *testing.T) {
-	inChat(t, func(c *chat) {
+	withNotifier(t, func(c *notifierRig) {
 		for i := range PostsPerMinute {
 			c.Ask(c.bot, "refund", fmt.Sprint(i), "conversation", strings.Repeat("a", 32))
 		}
-		c.wantAfter(30*time.Second, ConversationPostsPerMinute)
+		c.waitAndExpect(30*time.Second, ConversationPostsPerMinute)
 
 		c.Ask(c.bot, "refund", "another user's", "conversation", strings.Repeat("b", 32))
-		c.wantAfter(30*time.Second, 1)
-		c.wantAfter(pollInterval, ConversationPostsPerMinute)
+		c.waitAndExpect(30*time.Second, 1)
+		c.waitAndExpect(pollInterval, ConversationPostsPerMinute)
 	})
 }
 
-func TestAPostIsRepeatedUntilItArrives(t *testing.T) {
+func TestNotifier_RetriesUntilDelivered(t *testing.T) {
 	for _, status := range []int{0, http.StatusTemporaryRedirect, http.StatusNotFound, http.StatusBadGateway} {
-		inChat(t, func(c *chat) {
-			c.answer(map[string]int{"refund": status})
+		withNotifier(t, func(c *notifierRig) {
+			c.setResponseStatus(map[string]int{"refund": status})
 			c.Ask(c.bot, "refund", "900")
-			c.wantAfter(10*time.Minute, 0)
-			c.answer(nil)
-			c.wantAfter(2*time.Minute, 1)
+			c.waitAndExpect(10*time.Minute, 0)
+			c.setResponseStatus(nil)
+			c.waitAndExpect(2*time.Minute, 1)
 
 			c.stop()
 			if log := c.log.String(); c.attempts > 20 || log == "" || strings.Contains(log, "s3cret") {
@@ -231,16 +231,16 @@ func TestAPostIsRepeatedUntilItArrives(t *testing.T) {
 	}
 }
 
-func TestARefusedMessageHoldsUpNoOtherAndEndsWithItsCall(t *testing.T) {
-	inChat(t, func(c *chat) {
-		c.answer(map[string]int{"refund_x": http.StatusBadRequest})
+func TestNotifier_RejectedMessageBlocksNoOtherAndExpires(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
+		c.setResponseStatus(map[string]int{"refund_x": http.StatusBadRequest})
 		c.Ask(c.bot, "refund_x", "1")
 		c.Ask(c.bot, "refund", "2")
-		c.wantAfter(pollInterval, 1)
+		c.waitAndExpect(pollInterval, 1)
 
-		early := c.wantAfter(time.Hour+2*time.Minute, 1)
-		c.answer(nil)
-		for _, got := range append(early, c.wantAfter(2*time.Minute, 1)...) {
+		early := c.waitAndExpect(time.Hour+2*time.Minute, 1)
+		c.setResponseStatus(nil)
+		for _, got := range append(early, c.waitAndExpect(2*time.Minute, 1)...) {
 			if got.State != outcome.RequestExpired {
 				t.Errorf("after the calls have expired, the receiver got %+v, want only their expiry", got)
 			}
@@ -248,10 +248,10 @@ func TestARefusedMessageHoldsUpNoOtherAndEndsWithItsCall(t *testing.T) {
 	})
 }
 
-func TestANameCannotWriteInTheChat(t *testing.T) {
-	inChat(t, func(c *chat) {
+func TestNotifier_StripsMarkupFromNames(t *testing.T) {
+	withNotifier(t, func(c *notifierRig) {
 		c.Ask(c.Enroll("@all", "shop"), "refund`\n<!channel> [go](https://x.example)"+strings.Repeat("a", 900), "1")
-		got := c.wantAfter(pollInterval, 1)[0]
+		got := c.waitAndExpect(pollInterval, 1)[0]
 		if strings.ContainsAny(got.Text, "@<[\n") || strings.Count(got.Text, "`") != 6 || len(got.Text) > 300 {
 			c.t.Errorf("the text is %q, want a short one without the agent's markup", got.Text)
 		}

@@ -144,12 +144,12 @@ func logIn(ctx context.Context, t *testing.T, prepared *Setup) {
 	t.Helper()
 	stored, err := prepared.Secrets.Get(ctx, secretOperator)
 	check.NoError(t, err)
-	line, err := connect.ParseInvitation(string(stored[keyLogin]))
+	invitation, err := connect.ParseInvitation(string(stored[keyLogin]))
 	check.NoError(t, err)
 
 	store := login.Store(t.TempDir())
 	passphrase := func() ([]byte, error) { return []byte("correct horse battery"), nil }
-	person := &setup.Bootstrapper{Invitation: line, Store: store}
+	person := &setup.Bootstrapper{Invitation: invitation, Store: store}
 	person.Begin = func(req login.Request) (*login.Context, error) {
 		req.Passphrase = passphrase
 		return store.Begin(req)
@@ -176,7 +176,7 @@ func logIn(ctx context.Context, t *testing.T, prepared *Setup) {
 	}
 }
 
-func TestAReleaseFoundsOnce(t *testing.T) {
+func TestSetup_BootstrapsRegionOnlyOnce(t *testing.T) {
 	check.E2E(t)
 
 	secrets := &flakySecrets{stored: map[string]Data{}, tries: map[string]int{}}

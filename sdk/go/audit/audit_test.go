@@ -27,40 +27,40 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// served is a region with a node that serves its ledger. A test can make the node dishonest.
-type served struct {
+// fakeNode is a region with a node that serves its ledger. A test can make the node dishonest.
+type fakeNode struct {
 	region *testregion.Region
 	ledger ledger.View
 	certs  []wire.Certificate
-	newest []byte
+	latest []byte
 	docs   map[string][]byte
 
-	tile    func(t tlog.Tile, data []byte) []byte // changes a tile; nil: no change
-	entries int                                   // number of bundles served
-	failAt  int                                   // fail after this many bundles; 0: never
+	alterTile     func(t tlog.Tile, data []byte) []byte // changes a tile; nil: no change
+	bundlesServed int                                   // number of bundles served
+	failAt        int                                   // fail after this many bundles; 0: never
 }
 
 var errInterrupted = errors.New("interrupted")
 
-func (s *served) Federation(context.Context) (*wire.Federation, error) {
+func (s *fakeNode) Federation(context.Context) (*wire.Federation, error) {
 	return &wire.Federation{Federation: s.region.Document().Name, Region: s.region.Name}, nil
 }
 
-func (s *served) DocumentText(_ context.Context, digest string) ([]byte, error) {
+func (s *fakeNode) DocumentText(_ context.Context, digest string) ([]byte, error) {
 	if text, ok := s.docs[digest]; ok {
 		return text, nil
 	}
 	return nil, wire.ErrNotFound
 }
 
-func (s *served) Checkpoint(context.Context) ([]byte, error) {
-	if s.newest == nil {
+func (s *fakeNode) Checkpoint(context.Context) ([]byte, error) {
+	if s.latest == nil {
 		return nil, wire.ErrNotFound
 	}
-	return s.newest, nil
+	return s.latest, nil
 }
 
-func (s *served) Certificates(_ context.Context, after int64, limit int) (*wire.Certificates, error) {
+func (s *fakeNode) Certificates(_ context.Context, after int64, limit int) (*wire.Certificates, error) {
 	page := &wire.Certificates{}
 	for i, c := range s.certs {
 		if c.Size > after && len(page.Certificates) == limit {
@@ -75,7 +75,7 @@ func (s *served) Certificates(_ context.Context, after int64, limit int) (*wire.
 	return page, nil
 }
 
-func (s *served) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
+func (s *fakeNode) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -83,27 +83,27 @@ func (s *served) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 		if token != "token" {
 			return nil, &wire.Problem{Status: 401}
 		}
-		s.entries++
-		if s.entries == s.failAt {
+		s.bundlesServed++
+		if s.bundlesServed == s.failAt {
 			return nil, errInterrupted
 		}
 	}
 
 	data, err := s.ledger.Tile(t)
-	if err == nil && s.tile != nil {
-		data = s.tile(t, slices.Clone(data))
+	if err == nil && s.alterTile != nil {
+		data = s.alterTile(t, slices.Clone(data))
 	}
 	return data, err
 }
 
-func digestText(d *federation.Document) string { return fmt.Sprintf("%x", d.Digest()) }
+func hexDigest(d *federation.Document) string { return fmt.Sprintf("%x", d.Digest()) }
 
-// newServed returns a region of four with a ledger of a few thousand entries. Certificates cover all but the last ones,
+// newFakeNode returns a region of four with a ledger of a few thousand entries. Certificates cover all but the last ones,
 // in steps of some hundred entries.
-func newServed(t *testing.T, sessions int, change ...func(*federation.Document)) *served {
+func newFakeNode(t *testing.T, sessions int, change ...func(*federation.Document)) *fakeNode {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(4, 1, append([]func(*federation.Document){fsmtest.OpenRegistration}, change...)...), "a")
-	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
+	s := &fakeNode{region: r, docs: map[string][]byte{hexDigest(r.Document()): r.Document().Canonical()}}
 	s.grow(t, "s", sessions)
 	return s
 }
@@ -111,7 +111,7 @@ func newServed(t *testing.T, sessions int, change ...func(*federation.Document))
 // perCertificate is the number of sessions that are opened in one batch between two certificates.
 const perCertificate = 300
 
-func (s *served) grow(t *testing.T, label string, sessions int) {
+func (s *fakeNode) grow(t *testing.T, label string, sessions int) {
 	t.Helper()
 	a := s.region.Fed.Agent("alice-"+label, s.region.Now)
 	for n := 0; n < sessions; {
@@ -134,23 +134,23 @@ func (s *served) grow(t *testing.T, label string, sessions int) {
 	s.ledger = s.region.View().Ledger()
 }
 
-func (s *served) certify(t *testing.T, seal *entry.Seal) {
+func (s *fakeNode) certify(t *testing.T, seal *entry.Seal) {
 	t.Helper()
 	note := s.region.Certify(seal)
 	if res := s.region.Apply(fsm.EncodeCertify(seal.Number, note)); !res.Attested.Accepted() {
 		t.Fatalf("record a certificate: got %+v, want it accepted", res.Attested)
 	}
-	s.newest = note
+	s.latest = note
 	s.certs = append(s.certs, wire.Certificate{Size: seal.Size, Note: string(note)})
 	s.ledger = s.region.View().Ledger()
 }
 
-func (s *served) config(st store.Store) audit.Config {
+func (s *fakeNode) config(st store.Store) audit.Config {
 	return audit.Config{Source: s, Store: st, Document: s.region.Document(), Token: "token"}
 }
 
 // wantInvalid runs an audit that must fail with this text.
-func (s *served) wantInvalid(t *testing.T, st store.Store, says string, change ...func(*audit.Config)) audit.Report {
+func (s *fakeNode) wantInvalid(t *testing.T, st store.Store, says string, change ...func(*audit.Config)) audit.Report {
 	t.Helper()
 	cfg := s.config(st)
 	for _, f := range change {
@@ -172,10 +172,10 @@ func openPebble(t *testing.T, dir string) *pebblestore.Store {
 	return st
 }
 
-// TestAuditInterruptedAndResumed audits a ledger of several thousand entries and interrupts the audit every few
+// TestAudit_ResumesAfterInterruption audits a ledger of several thousand entries and interrupts the audit every few
 // hundred. Then it audits new entries, and then again without any.
-func TestAuditInterruptedAndResumed(t *testing.T) {
-	s := newServed(t, 4000)
+func TestAudit_ResumesAfterInterruption(t *testing.T) {
+	s := newFakeNode(t, 4000)
 	dir := filepath.Join(t.TempDir(), "audit")
 	total := s.certs[len(s.certs)-1].Size
 	size, _ := s.ledger.Size()
@@ -188,7 +188,7 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 	run := func(failAt int) (audit.Report, error) {
 		t.Helper()
 		st := openPebble(t, dir)
-		s.entries, s.failAt = 0, failAt
+		s.bundlesServed, s.failAt = 0, failAt
 		cfg := s.config(st)
 		cfg.Progress = func(done, of int64) {
 			if done < last || done > of || of != s.certs[len(s.certs)-1].Size {
@@ -234,13 +234,13 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 	}
 
 	report, err = run(0)
-	if err != nil || report.Resumed != report.Entries || report.Certificates != 1 || s.entries != 0 {
-		t.Errorf("an audit of nothing new read %d bundles: %+v, %v", s.entries, report, err)
+	if err != nil || report.Resumed != report.Entries || report.Certificates != 1 || s.bundlesServed != 0 {
+		t.Errorf("an audit of nothing new read %d bundles: %+v, %v", s.bundlesServed, report, err)
 	}
 }
 
-func TestAuditEndsWithItsContext(t *testing.T) {
-	s := newServed(t, 1000)
+func TestAudit_StopsWhenCanceled(t *testing.T) {
+	s := newFakeNode(t, 1000)
 	ctx, cancel := context.WithCancel(t.Context())
 	cfg := s.config(store.NewMemory())
 	cfg.Progress = func(done, _ int64) {
@@ -253,8 +253,8 @@ func TestAuditEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// resign makes all regions sign a changed checkpoint, which no single region could do.
-func (s *served) resign(t *testing.T, number int, change func(*checkpoint.Checkpoint)) {
+// resignCertificate makes all regions sign a changed checkpoint, which no single region could do.
+func (s *fakeNode) resignCertificate(t *testing.T, number int, change func(*checkpoint.Checkpoint)) {
 	t.Helper()
 	body, err := checkpoint.UnverifiedBody([]byte(s.certs[number].Note))
 	if err != nil {
@@ -270,12 +270,12 @@ func (s *served) resign(t *testing.T, number int, change func(*checkpoint.Checkp
 	note := testregion.Certify(t, s.region.Fed, c)
 	s.certs[number].Note = string(note)
 	if number == len(s.certs)-1 {
-		s.newest = note
+		s.latest = note
 	}
 }
 
-// forge replaces an entry with all hashes and certificates that depend on it, as if all regions lied.
-func (s *served) forge(t *testing.T, index int64, change func(entry string) string) {
+// forgeEntry replaces an entry with all hashes and certificates that depend on it, as if all regions lied.
+func (s *fakeNode) forgeEntry(t *testing.T, index int64, change func(entry string) string) {
 	t.Helper()
 	total := s.certs[len(s.certs)-1].Size
 	st := store.NewMemory()
@@ -311,7 +311,7 @@ func (s *served) forge(t *testing.T, index int64, change func(entry string) stri
 
 	s.ledger = ledger.View{Reader: st}
 	for i := range s.certs {
-		s.resign(t, i, func(c *checkpoint.Checkpoint) {
+		s.resignCertificate(t, i, func(c *checkpoint.Checkpoint) {
 			root, err := s.ledger.Root(c.Size)
 			if err != nil {
 				t.Fatal(err)
@@ -321,8 +321,8 @@ func (s *served) forge(t *testing.T, index int64, change func(entry string) stri
 	}
 }
 
-// TestAuditNamesWhatIsWrong changes one thing at a time. The audit must name it.
-func TestAuditNamesWhatIsWrong(t *testing.T) {
+// TestAudit_NamesTamperedPart changes one thing at a time. The audit must name it.
+func TestAudit_NamesTamperedPart(t *testing.T) {
 	const sessions = 700
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
@@ -337,93 +337,101 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		tamper func(*testing.T, *served)
+		tamper func(*testing.T, *fakeNode)
 		says   string
 	}{
-		"a hash in a tile": {func(_ *testing.T, s *served) { s.tile = only("tile/0/001", flip(5*32)) }, "tile/0/001"},
-		"a tile too short": {func(_ *testing.T, s *served) {
-			s.tile = only("tile/0/000", func(b []byte) []byte { return b[:len(b)-1] })
+		"a hash in a tile": {func(_ *testing.T, s *fakeNode) { s.alterTile = only("tile/0/001", flip(5*32)) }, "tile/0/001"},
+		"a tile too short": {func(_ *testing.T, s *fakeNode) {
+			s.alterTile = only("tile/0/000", func(b []byte) []byte { return b[:len(b)-1] })
 		}, "tile/0/000: got 8191 bytes"},
 		"an entry in a tile": {
-			func(_ *testing.T, s *served) { s.tile = only("tile/entries/001", flip(2)) }, "entry 256: hash does not match",
+			func(_ *testing.T, s *fakeNode) { s.alterTile = only("tile/entries/001", flip(2)) }, "entry 256: hash does not match",
 		},
-		"entries after the end": {func(_ *testing.T, s *served) {
-			s.tile = only("tile/entries/000", func(b []byte) []byte { return append(b, 0, 1, 'x') })
+		"entries after the end": {func(_ *testing.T, s *fakeNode) {
+			s.alterTile = only("tile/entries/000", func(b []byte) []byte { return append(b, 0, 1, 'x') })
 		}, "tile/entries/000: 3 trailing bytes"},
-		"an entry left out": {func(_ *testing.T, s *served) {
-			s.tile = only("tile/entries/001", func(b []byte) []byte {
+		"an entry left out": {func(_ *testing.T, s *fakeNode) {
+			s.alterTile = only("tile/entries/001", func(b []byte) []byte {
 				_, rest, _ := torchwood.ReadTileEntry(b)
 				return rest
 			})
 		}, "entries, expected"},
-		"an outcome, attested": {func(t *testing.T, s *served) {
-			s.forge(t, 400, func(e string) string {
+		"an outcome, attested": {func(t *testing.T, s *fakeNode) {
+			s.forgeEntry(t, 400, func(e string) string {
 				return strings.Replace(e, `"state":"init"`, `"state":"active"`, 1)
 			})
 		}, "entry 400: recorded"},
-		"a time, attested": {func(t *testing.T, s *served) {
-			s.forge(t, 400, func(e string) string {
+		"a time, attested": {func(t *testing.T, s *fakeNode) {
+			s.forgeEntry(t, 400, func(e string) string {
 				return strings.Replace(e, fmt.Sprint(testregion.Start), fmt.Sprint(testregion.Start-1), 1)
 			})
 		}, "entry 400"},
-		"a payload, attested": {func(t *testing.T, s *served) {
-			s.forge(t, 300, func(e string) string {
+		"a payload, attested": {func(t *testing.T, s *fakeNode) {
+			s.forgeEntry(t, 300, func(e string) string {
 				return strings.Replace(e, `"session":"s299"`, `"session":"other"`, 1)
 			})
 		}, "entry 300: invalid proof signature"},
 		"an invalid entry, attested": {
-			func(t *testing.T, s *served) { s.forge(t, 500, func(string) string { return "{}" }) }, "entry 500",
+			func(t *testing.T, s *fakeNode) { s.forgeEntry(t, 500, func(string) string { return "{}" }) }, "entry 500",
 		},
-		"an invalid genesis entry, attested": {func(t *testing.T, s *served) {
-			s.forge(t, 0, func(e string) string {
-				return strings.Replace(e, digestText(s.region.Document()), strings.Repeat("zz", 32), 1)
+		"an invalid genesis entry, attested": {func(t *testing.T, s *fakeNode) {
+			s.forgeEntry(t, 0, func(e string) string {
+				return strings.Replace(e, hexDigest(s.region.Document()), strings.Repeat("zz", 32), 1)
 			})
 		}, "entry 0"},
-		"a genesis entry with another document": {func(t *testing.T, s *served) {
-			s.forge(t, 0, func(e string) string {
-				return strings.Replace(e, digestText(s.region.Document()), strings.Repeat("ab", 32), 1)
+		"a genesis entry with another document": {func(t *testing.T, s *fakeNode) {
+			s.forgeEntry(t, 0, func(e string) string {
+				return strings.Replace(e, hexDigest(s.region.Document()), strings.Repeat("ab", 32), 1)
 			})
 			s.docs[strings.Repeat("ab", 32)] = []byte("{}")
 		}, "wrong content"},
 		"a state, attested": {
-			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ }) },
+			func(t *testing.T, s *fakeNode) {
+				s.resignCertificate(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ })
+			},
 			"certificate for 301 entries does not match the entries",
 		},
 		"a log time, attested": {
-			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }) },
+			func(t *testing.T, s *fakeNode) {
+				s.resignCertificate(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ })
+			},
 			"certificate for 601 entries does not match",
 		},
 		"a root, attested": {
-			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ }) },
+			func(t *testing.T, s *fakeNode) {
+				s.resignCertificate(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ })
+			},
 			"certificate for 301 entries",
 		},
-		"a signature of an early certificate": {func(_ *testing.T, s *served) {
+		"a signature of an early certificate": {func(_ *testing.T, s *fakeNode) {
 			s.certs[0].Note = strings.Replace(s.certs[0].Note, "— test/b", "— test/x", 1)
 		}, "certificate for 301 entries"},
 		"an early certificate for another size": {
-			func(_ *testing.T, s *served) { s.certs[0].Size-- }, "certificate for 300 entries",
+			func(_ *testing.T, s *fakeNode) { s.certs[0].Size-- }, "certificate for 300 entries",
 		},
-		"certificates out of order": {func(_ *testing.T, s *served) {
+		"certificates out of order": {func(_ *testing.T, s *fakeNode) {
 			s.certs = []wire.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
 		}, "after size 301"},
-		"a cosignature of the newest certificate": {func(_ *testing.T, s *served) {
-			s.newest = []byte(strings.Replace(string(s.newest), "— test/b", "— test/x", 1))
+		"a cosignature of the newest certificate": {func(_ *testing.T, s *fakeNode) {
+			s.latest = []byte(strings.Replace(string(s.latest), "— test/b", "— test/x", 1))
 		}, "latest certificate (601 entries)"},
-		"a certificate without a quorum": {func(_ *testing.T, s *served) {
-			lines := strings.SplitAfter(string(s.newest), "\n")
-			s.newest = []byte(strings.Join(lines[:len(lines)-2], ""))
+		"a certificate without a quorum": {func(_ *testing.T, s *fakeNode) {
+			lines := strings.SplitAfter(string(s.latest), "\n")
+			s.latest = []byte(strings.Join(lines[:len(lines)-2], ""))
 		}, "latest certificate"},
 		"no note at all": {
-			func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "node checkpoint",
+			func(_ *testing.T, s *fakeNode) { s.latest = []byte("hello\n") }, "node checkpoint",
 		},
 		"a certificate of a neighbor": {
-			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) },
+			func(t *testing.T, s *fakeNode) {
+				s.resignCertificate(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" })
+			},
 			`origin is "test/b"`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newServed(t, sessions)
+			s := newFakeNode(t, sessions)
 			if len(s.certs) != 2 {
 				t.Fatalf("%d certificates", len(s.certs))
 			}
@@ -436,9 +444,9 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestAuditOfAForkedLedger checks that a second audit detects another ledger.
-func TestAuditOfAForkedLedger(t *testing.T) {
-	one, other := newServed(t, 700), newServed(t, 310)
+// TestAudit_DetectsFork checks that a second audit detects another ledger.
+func TestAudit_DetectsFork(t *testing.T) {
+	one, other := newFakeNode(t, 700), newFakeNode(t, 310)
 	st := store.NewMemory()
 	if _, err := audit.Run(t.Context(), one.config(st)); err != nil {
 		t.Fatal(err)
@@ -455,20 +463,20 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 	if other.certs[len(other.certs)-1].Size <= 601 {
 		t.Fatalf("certificates of the fork = %+v, want one of more than 601 entries", other.certs)
 	}
-	if report := other.wantInvalid(t, st, "the region's ledger has forked"); report.Entries != 0 || other.entries != 0 {
+	if report := other.wantInvalid(t, st, "the region's ledger has forked"); report.Entries != 0 || other.bundlesServed != 0 {
 		t.Errorf("something of the fork was executed: %+v", report)
 	}
 
 	// Of the same length.
-	third := newServed(t, 700)
-	third.resign(t, 1, func(c *checkpoint.Checkpoint) { c.State[3]++ })
+	third := newFakeNode(t, 700)
+	third.resignCertificate(t, 1, func(c *checkpoint.Checkpoint) { c.State[3]++ })
 	third.wantInvalid(t, st, "two conflicting certificates")
 }
 
-// TestAuditUnderDocuments: the ledger may use a later document than the auditor's, but not an earlier one.
-func TestAuditUnderDocuments(t *testing.T) {
+// TestAudit_FollowsTrustedDocument: the ledger may use a later document than the auditor's, but not an earlier one.
+func TestAudit_FollowsTrustedDocument(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
-	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
+	s := &fakeNode{region: r, docs: map[string][]byte{hexDigest(r.Document()): r.Document().Canonical()}}
 	first := r.Document()
 	s.grow(t, "s", 10)
 	s.certify(t, r.Seal())
@@ -479,7 +487,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	}
 
 	r.Fed = next
-	s.docs[digestText(next.Document)] = next.Document.Canonical()
+	s.docs[hexDigest(next.Document)] = next.Document.Canonical()
 	s.grow(t, "t", 10)
 	s.certify(t, r.Seal())
 	for name, c := range map[string]struct {
@@ -506,31 +514,31 @@ func TestAuditUnderDocuments(t *testing.T) {
 		})
 	}
 
-	delete(s.docs, digestText(next.Document))
+	delete(s.docs, hexDigest(next.Document))
 	cfg := s.config(store.NewMemory())
 	cfg.Document = first
 	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrInvalid) || !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("a document that the node does not give: %v", err)
 	}
 
-	s.docs[digestText(next.Document)] = first.Canonical()
+	s.docs[hexDigest(next.Document)] = first.Canonical()
 	s.wantInvalid(t, store.NewMemory(), "wrong content", func(cfg *audit.Config) { cfg.Document = first })
 }
 
-func TestAuditCannotBeMade(t *testing.T) {
-	s := newServed(t, 310)
+func TestAudit_SetupErrorsAreNotInvalidLedger(t *testing.T) {
+	s := newFakeNode(t, 310)
 	for name, c := range map[string]struct {
-		change func(*served, *audit.Config)
+		change func(*fakeNode, *audit.Config)
 		says   string
 	}{
-		"nothing attested": {func(s *served, _ *audit.Config) { s.newest = nil }, "no certificate yet"},
-		"no token":         {func(_ *served, cfg *audit.Config) { cfg.Token = "" }, "401"},
+		"nothing attested": {func(s *fakeNode, _ *audit.Config) { s.latest = nil }, "no certificate yet"},
+		"no token":         {func(_ *fakeNode, cfg *audit.Config) { cfg.Token = "" }, "401"},
 		"another federation": {
-			func(_ *served, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d },
+			func(_ *fakeNode, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d },
 			`federation "test"`,
 		},
-		"no source": {func(_ *served, cfg *audit.Config) { cfg.Source = nil }, "Source"},
-		"a document without the region": {func(_ *served, cfg *audit.Config) {
+		"no source": {func(_ *fakeNode, cfg *audit.Config) { cfg.Source = nil }, "Source"},
+		"a document without the region": {func(_ *fakeNode, cfg *audit.Config) {
 			cfg.Document = fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].Name = "z" }).Document
 		}, `region "a"`},
 	} {
@@ -550,20 +558,20 @@ func TestAuditCannotBeMade(t *testing.T) {
 	again := *s
 	again.region = testregion.New(t, s.region.Fed, "b")
 	seal := again.region.Seal()
-	again.newest = again.region.Certify(seal)
+	again.latest = again.region.Certify(seal)
 	if _, err := audit.Run(t.Context(), again.config(st)); err == nil || errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), "directory") {
 		t.Errorf("the store of another region: %v", err)
 	}
 }
 
-// TestAuditOfWitnessedCertificates checks that signatures of outside witnesses do no harm.
-func TestAuditOfWitnessedCertificates(t *testing.T) {
-	s := newServed(t, 310)
-	line, err := certificate.Cosign(bodyOf(t, s.newest), "witness.example", fsmtest.Key("witness"), testregion.CosignSeconds)
+// TestAudit_AcceptsWitnessedCertificates checks that signatures of outside witnesses do no harm.
+func TestAudit_AcceptsWitnessedCertificates(t *testing.T) {
+	s := newFakeNode(t, 310)
+	line, err := certificate.Cosign(bodyOf(t, s.latest), "witness.example", fsmtest.Key("witness"), testregion.CosignSeconds)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.newest = certificate.WithWitnesses(s.newest, line)
+	s.latest = certificate.WithWitnesses(s.latest, line)
 	if report, err := audit.Run(t.Context(), s.config(store.NewMemory())); err != nil || report.Certificates != 1 {
 		t.Errorf("audit with a witness = %+v, %v; want 1 certificate", report, err)
 	}

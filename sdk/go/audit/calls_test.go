@@ -14,28 +14,28 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// withTexts is a node that serves one attachment on each page.
-type withTexts struct {
-	*served
-	texts []wire.EntryAttachment
+// nodeWithAttachments is a node that serves one attachment on each page.
+type nodeWithAttachments struct {
+	*fakeNode
+	attachments []wire.EntryAttachment
 }
 
-func (s *withTexts) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
-	for i, text := range s.texts {
-		if text.Index >= from {
-			return &wire.EntryAttachments{Attachments: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
+func (s *nodeWithAttachments) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
+	for i, listed := range s.attachments {
+		if listed.Index >= from {
+			return &wire.EntryAttachments{Attachments: s.attachments[i : i+1], Next: new(listed.Index + 1)}, nil
 		}
 	}
 	return &wire.EntryAttachments{}, nil
 }
 
-// call records and certifies a harmful call. A dishonest leader hides its effects.
-func (s *withTexts) call(t *testing.T, id string, honest bool) {
+// recordHarmfulCall records and certifies a harmful call. A dishonest leader hides its effects.
+func (s *nodeWithAttachments) recordHarmfulCall(t *testing.T, id string, honest bool) {
 	t.Helper()
 	text := attachment.Attachment{Text: `{"command":"rm -rf /"}`}
 	digest, _ := text.Digest()
 	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
-	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
+	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, hexDigest(s.region.Document()))
 
 	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{text}, 0)
 	if !honest {
@@ -43,21 +43,21 @@ func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	}
 
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, found)).Receipts[0]
-	s.texts = append(s.texts, wire.EntryAttachment{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
+	s.attachments = append(s.attachments, wire.EntryAttachment{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
 	s.certify(t, s.region.Seal())
 }
 
-func TestAuditRepeatsAnalyses(t *testing.T) {
-	s := &withTexts{served: newServed(t, 1)}
+func TestAudit_ReplaysAnalyses(t *testing.T) {
+	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
 	analyzing := func(cfg *audit.Config) {
 		cfg.Source = s
 		cfg.Analyzer = leaderanalysis.NewEngine()
 	}
 
-	s.call(t, "erased", true)
-	s.texts = nil
-	s.call(t, "ada", true)
-	s.call(t, "bob", true)
+	s.recordHarmfulCall(t, "erased", true)
+	s.attachments = nil
+	s.recordHarmfulCall(t, "ada", true)
+	s.recordHarmfulCall(t, "bob", true)
 
 	progress := store.NewMemory()
 	cfg := s.config(progress)
@@ -68,29 +68,29 @@ func TestAuditRepeatsAnalyses(t *testing.T) {
 	}
 
 	// A second audit must not resume after the fault.
-	s.call(t, "eve", false)
+	s.recordHarmfulCall(t, "eve", false)
 	for range 2 {
 		s.wantInvalid(t, progress, "analysis does not match", analyzing)
 	}
 }
 
-// refusingTexts is a node that responds with a problem to each request for attachments.
-type refusingTexts struct {
-	*served
+// nodeWithoutAttachments is a node that responds with a problem to each request for attachments.
+type nodeWithoutAttachments struct {
+	*fakeNode
 	problem *wire.Problem
 }
 
-func (s refusingTexts) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
+func (s nodeWithoutAttachments) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
 	return nil, s.problem
 }
 
-func TestAuditOfAReadReplica(t *testing.T) {
-	s := &withTexts{served: newServed(t, 1)}
-	s.call(t, "ada", true)
+func TestAudit_ToleratesReadReplicaWithoutAttachments(t *testing.T) {
+	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
+	s.recordHarmfulCall(t, "ada", true)
 
 	run := func(problemType string) (audit.Report, error) {
 		cfg := s.config(store.NewMemory())
-		cfg.Source = refusingTexts{s.served, &wire.Problem{Type: problemType, Status: http.StatusServiceUnavailable}}
+		cfg.Source = nodeWithoutAttachments{s.fakeNode, &wire.Problem{Type: problemType, Status: http.StatusServiceUnavailable}}
 		cfg.Analyzer = leaderanalysis.NewEngine()
 		return audit.Run(t.Context(), cfg)
 	}

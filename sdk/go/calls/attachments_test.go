@@ -18,7 +18,7 @@ func rowWithInput(t *testing.T, text string) *Row {
 	return row
 }
 
-func TestShorten_PaddingHidesNoArgumentSilently(t *testing.T) {
+func TestShorten_PaddingHidesNoArgument(t *testing.T) {
 	var manyFields strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&manyFields, `"a%03d":1,`, i)

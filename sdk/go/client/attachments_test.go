@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-func TestSigningTexts(t *testing.T) {
+func TestComplete_AttachmentModes(t *testing.T) {
 	const payload = `{"action":"session.transition","data":{"session":"s","tool":"move","reason":"private","input":{"a":1},` +
 		`"meta":{"description":"secret","rationale":"","ticket":"T-1"}}}`
 	sign := func(payload string, signer client.Sender, known client.Context) *client.Proof {
@@ -36,12 +36,12 @@ func TestSigningTexts(t *testing.T) {
 	}
 
 	// The folders go wherever the input goes.
-	folders := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
+	dirs := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
 	for mode, sent := range map[string]bool{client.AttachmentsBeside: true, client.AttachmentsNone: false} {
-		proof := sign(payload, client.Sender{Attachments: mode, Directories: folders}, client.Context{})
+		proof := sign(payload, client.Sender{Attachments: mode, Directories: dirs}, client.Context{})
 		data := proof.Payload.Data.Canonical()
-		isSent := strings.Contains(string(proof.Submission()), folders.Home)
-		if isSent != sent || strings.Contains(data, folders.Home) || strings.Contains(data, "effects") {
+		isSent := strings.Contains(string(proof.Submission()), dirs.Home)
+		if isSent != sent || strings.Contains(data, dirs.Home) || strings.Contains(data, "effects") {
 			t.Errorf("%q: got %s, want no effects, and the folders only beside a sent input", mode, proof.Submission())
 		}
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func finalReceipt(digest, finality string) *http.Response {
-	return answer(200, wire.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`,
+func receiptResponse(digest, finality string) *http.Response {
+	return newResponse(200, wire.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`,
 		digest, finality))
 }
 
-// after answers like a node that waits. Before moment it returns the first response at the end of the
+// longPollReply answers like a node that waits. Before moment it returns the first response at the end of the
 // request's timeout, after it the second.
-func after(
+func longPollReply(
 	began time.Time, moment time.Duration, before, then func() *http.Response,
 ) func(int, *http.Request, string) (*http.Response, error) {
 	return func(_ int, r *http.Request, _ string) (*http.Response, error) {
@@ -57,29 +57,29 @@ func TestAwait(t *testing.T) {
 	}{
 		"at once": {0, nil, time.Minute, "attested", nil, 1},
 		"within a request": {
-			20 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "attested",
+			20 * time.Second, func() *http.Response { return receiptResponse("ab", "committed") }, time.Minute, "attested",
 			nil, 1,
 		},
 		"over several": {
-			70 * time.Second, func() *http.Response { return finalReceipt("ab", "committed") }, 2 * time.Minute,
+			70 * time.Second, func() *http.Response { return receiptResponse("ab", "committed") }, 2 * time.Minute,
 			"attested", nil, 3,
 		},
 		"not in time": {
-			time.Hour, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "committed",
+			time.Hour, func() *http.Response { return receiptResponse("ab", "committed") }, time.Minute, "committed",
 			client.ErrFinalityNotReached, 3,
 		},
 		"found at the second attempt": {
-			40 * time.Second, func() *http.Response { return problem(404) }, time.Minute, "attested", nil, 2,
+			40 * time.Second, func() *http.Response { return problemResponse(404) }, time.Minute, "attested", nil, 2,
 		},
 		"never there": {
-			time.Hour, func() *http.Response { return problem(404) }, 30 * time.Second, "", client.ErrFinalityNotReached, 2,
+			time.Hour, func() *http.Response { return problemResponse(404) }, 30 * time.Second, "", client.ErrFinalityNotReached, 2,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{
-					reply: after(time.Now(), c.moment, c.before, func() *http.Response {
-						return finalReceipt("ab", "attested")
+				s := &fakeTransport{
+					reply: longPollReply(time.Now(), c.moment, c.before, func() *http.Response {
+						return receiptResponse("ab", "attested")
 					}),
 				}
 
@@ -92,56 +92,56 @@ func TestAwait(t *testing.T) {
 				if r != nil {
 					got = r.Finality
 				}
-				if got != c.finality || !errors.Is(err, c.err) || err != nil && c.err == nil || len(s.calls) != c.requests {
-					t.Errorf("%+v, %v after %d requests %v", r, err, len(s.calls), s.calls)
+				if got != c.finality || !errors.Is(err, c.err) || err != nil && c.err == nil || len(s.requests) != c.requests {
+					t.Errorf("%+v, %v after %d requests %v", r, err, len(s.requests), s.requests)
 				}
-				if s.calls[0].path != "/v1/proofs/ab?timeout=25s&wait=attested" {
-					t.Errorf("asked for %s", s.calls[0].path)
+				if s.requests[0].path != "/v1/proofs/ab?timeout=25s&wait=attested" {
+					t.Errorf("asked for %s", s.requests[0].path)
 				}
 			})
 		})
 	}
 }
 
-func TestAwaitRefuses(t *testing.T) {
-	s := &script{reply: func(int, *http.Request, string) (*http.Response, error) { return problem(400), nil }}
+func TestAwait_FailsOnInvalidRequest(t *testing.T) {
+	s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return problemResponse(400), nil }}
 	c := newClient(t, s, client.Config{})
-	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.calls) != 0 {
+	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.requests) != 0 {
 		t.Errorf("an unknown finality: %v", err)
 	}
-	if _, err := c.Await(t.Context(), "ab", outcome.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 {
+	if _, err := c.Await(t.Context(), "ab", outcome.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.requests) != 1 {
 		t.Errorf("a node that does not wait: %v", err)
 	}
 }
 
-func TestBundle(t *testing.T) {
+func TestBundle_WaitsForCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		bundle := func() *http.Response { return answer(200, wire.MediaJSON, "{\"format\":1}\n") }
-		s := &script{reply: after(began, 40*time.Second, func() *http.Response { return problem(409) }, bundle)}
+		bundle := func() *http.Response { return newResponse(200, wire.MediaJSON, "{\"format\":1}\n") }
+		s := &fakeTransport{reply: longPollReply(began, 40*time.Second, func() *http.Response { return problemResponse(409) }, bundle)}
 		text, err := newClient(t, s, client.Config{}).Bundle(t.Context(), "ab", true)
-		if err != nil || string(text) != `{"format":1}` || len(s.calls) != 2 || s.calls[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
-			t.Errorf("Bundle = %s, %v after requests %v; want the bundle after two that wait", text, err, s.calls)
+		if err != nil || string(text) != `{"format":1}` || len(s.requests) != 2 || s.requests[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
+			t.Errorf("Bundle = %s, %v after requests %v; want the bundle after two that wait", text, err, s.requests)
 		}
 
-		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problem(409), nil }
-		s.calls = nil
-		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 || s.calls[0].path != "/v1/sessions/s%2F1/bundle" {
-			t.Errorf("SessionBundle = %v after requests %v; want ErrNotYet after one with an escaped id", err, s.calls)
+		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problemResponse(409), nil }
+		s.requests = nil
+		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrFinalityNotReached) || len(s.requests) != 1 || s.requests[0].path != "/v1/sessions/s%2F1/bundle" {
+			t.Errorf("SessionBundle = %v after requests %v; want ErrNotYet after one with an escaped id", err, s.requests)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 
-		s.reply = after(time.Now(), time.Hour, func() *http.Response { return problem(409) }, bundle)
+		s.reply = longPollReply(time.Now(), time.Hour, func() *http.Response { return problemResponse(409) }, bundle)
 		if _, err := newClient(t, s, client.Config{RetriesMax: -1}).SessionBundle(ctx, "s", true); !errors.Is(err, client.ErrFinalityNotReached) {
 			t.Errorf("SessionBundle until the context ends = %v, want ErrNotYet", err)
 		}
 	})
 }
 
-// streamOf returns a stream with this text, which then hangs or ends.
-func streamOf(ctx context.Context, text string, hang bool) *http.Response {
+// streamResponse returns a stream with this text, which then hangs or ends.
+func streamResponse(ctx context.Context, text string, hang bool) *http.Response {
 	r, w := io.Pipe()
 	go func() {
 		_, _ = io.WriteString(w, text)
@@ -153,19 +153,19 @@ func streamOf(ctx context.Context, text string, hang bool) *http.Response {
 		_ = w.Close()
 	}()
 
-	res := answer(200, wire.MediaEvents, "")
+	res := newResponse(200, wire.MediaEvents, "")
 	res.Body = r
 	return res
 }
 
-func receiptText(index int) string {
+func receiptEvent(index int) string {
 	return fmt.Sprintf("id: %d\nevent: receipt\ndata: {\"index\":%d,\"finality\":\"committed\"}\n\n", index, index)
 }
 
-// TestEvents breaks a stream in several ways. Each event must arrive exactly once.
-func TestEvents(t *testing.T) {
+// TestEvents_ResumeWithoutGapsOrDuplicates breaks a stream in several ways. Each event must arrive exactly once.
+func TestEvents_ResumeWithoutGapsOrDuplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{}
+		s := &fakeTransport{}
 		s.reply = func(n int, r *http.Request, _ string) (*http.Response, error) {
 			ctx := r.Context()
 			if got := r.Header.Get("Authorization"); got != "Bearer secret" {
@@ -174,15 +174,15 @@ func TestEvents(t *testing.T) {
 
 			switch n {
 			case 0: // ends in the middle of an event
-				return streamOf(ctx, "retry: 2000\n\n"+receiptText(5)+"id: 6\nevent: receipt\nda", false), nil
+				return streamResponse(ctx, "retry: 2000\n\n"+receiptEvent(5)+"id: 6\nevent: receipt\nda", false), nil
 			case 1:
 				return nil, errRefused
 			case 2:
-				return problem(503), nil
+				return problemResponse(503), nil
 			case 3: // a kind of a later version, then silence
-				return streamOf(ctx, ": beat\n\nevent: weather\ndata: {}\n\n"+receiptText(6)+"event: certificate\ndata: {\"region\":\"b\",\ndata: \"size\":9}\n\n", true), nil
+				return streamResponse(ctx, ": beat\n\nevent: weather\ndata: {}\n\n"+receiptEvent(6)+"event: certificate\ndata: {\"region\":\"b\",\ndata: \"size\":9}\n\n", true), nil
 			default:
-				return streamOf(ctx, "event: local\ndata:{\"local\":true}\n\nevent: alarm\ndata: {\"kind\":\"evidence\",\"region\":\"c\"}\n\n"+receiptText(7), true), nil
+				return streamResponse(ctx, "event: local\ndata:{\"local\":true}\n\nevent: alarm\ndata: {\"kind\":\"evidence\",\"region\":\"c\"}\n\n"+receiptEvent(7), true), nil
 			}
 		}
 
@@ -215,7 +215,7 @@ func TestEvents(t *testing.T) {
 		}
 
 		var asked []string
-		for _, call := range s.calls {
+		for _, call := range s.requests {
 			asked = append(asked, call.host+call.path)
 		}
 
@@ -223,45 +223,45 @@ func TestEvents(t *testing.T) {
 		if got := strings.Join(asked, " "); got != want {
 			t.Errorf("asked for %s", got)
 		}
-		if silence := s.calls[4].at - s.calls[3].at; silence < 3*wire.HeartbeatInterval || silence > 4*wire.HeartbeatInterval {
+		if silence := s.requests[4].at - s.requests[3].at; silence < 3*wire.HeartbeatInterval || silence > 4*wire.HeartbeatInterval {
 			t.Errorf("a silent stream was given up after %v", silence)
 		}
 	})
 }
 
-func TestEventsEnd(t *testing.T) {
+func TestEvents_EndOnPersistentErrorOrCancellation(t *testing.T) {
 	for name, c := range map[string]struct {
 		reply    func(*http.Request) (*http.Response, error)
 		requests int
 		says     string
 	}{
-		"refused": {func(*http.Request) (*http.Response, error) { return problem(400), nil }, 1, "HTTP 400"},
+		"refused": {func(*http.Request) (*http.Response, error) { return problemResponse(400), nil }, 1, "HTTP 400"},
 		"nobody there": {
 			func(*http.Request) (*http.Response, error) { return nil, errRefused }, 3, "connection refused",
 		},
 		"not a node": {
-			func(*http.Request) (*http.Response, error) { return answer(200, "text/html", "<html>"), nil }, 3,
+			func(*http.Request) (*http.Response, error) { return newResponse(200, "text/html", "<html>"), nil }, 3,
 			"is this the address of a bizra node?",
 		},
 		"bad data": {func(r *http.Request) (*http.Response, error) {
-			return streamOf(r.Context(), "event: certificate\ndata: {\n\n", false), nil
+			return streamResponse(r.Context(), "event: certificate\ndata: {\n\n", false), nil
 		}, 3, "decode certificate event"},
 		"a bad id": {func(r *http.Request) (*http.Response, error) {
-			return streamOf(r.Context(), "id: x\nevent: receipt\ndata: {}\n\n", false), nil
+			return streamResponse(r.Context(), "id: x\nevent: receipt\ndata: {}\n\n", false), nil
 		}, 3, "not an entry index"},
 		"a receipt again": {func(r *http.Request) (*http.Response, error) {
-			return streamOf(r.Context(), receiptText(3), false), nil // the same text for every requested entry
+			return streamResponse(r.Context(), receiptEvent(3), false), nil // the same text for every requested entry
 		}, 3, "entry 3, expected entry 4"},
 		"an event without an end": {func(r *http.Request) (*http.Response, error) {
-			return streamOf(r.Context(), strings.Repeat("data: "+strings.Repeat("x", 1<<10)+"\n", 1<<10), false), nil
+			return streamResponse(r.Context(), strings.Repeat("data: "+strings.Repeat("x", 1<<10)+"\n", 1<<10), false), nil
 		}, 3, "exceeds the limit of 262144 bytes"},
 		"a line too long": {func(r *http.Request) (*http.Response, error) {
-			return streamOf(r.Context(), "data: "+strings.Repeat("x", 300<<10), false), nil
+			return streamResponse(r.Context(), "data: "+strings.Repeat("x", 300<<10), false), nil
 		}, 3, "exceeds the limit of 262144 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{
+				s := &fakeTransport{
 					reply: func(_ int, r *http.Request, _ string) (*http.Response, error) { return c.reply(r) },
 				}
 				cl := newClient(t, s, client.Config{RetriesMax: 2})
@@ -270,8 +270,8 @@ func TestEventsEnd(t *testing.T) {
 					last = err
 				}
 
-				if last == nil || !strings.Contains(last.Error(), c.says) || len(s.calls) != c.requests {
-					t.Errorf("%v after %d requests", last, len(s.calls))
+				if last == nil || !strings.Contains(last.Error(), c.says) || len(s.requests) != c.requests {
+					t.Errorf("%v after %d requests", last, len(s.requests))
 				}
 			})
 		})
@@ -280,8 +280,8 @@ func TestEventsEnd(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 
-		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
-			return streamOf(r.Context(), receiptText(1), true), nil
+		s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+			return streamResponse(r.Context(), receiptEvent(1), true), nil
 		}}
 		var last error
 		events := 0
@@ -300,12 +300,12 @@ func TestEventsEnd(t *testing.T) {
 
 // FuzzEvents checks that each receipt comes at most once and that the loop ends, whatever a stream contains.
 func FuzzEvents(f *testing.F) {
-	f.Add(receiptText(3) + receiptText(4) + "event: certificate\ndata: {\"region\":\"b\",\"size\":9}\n\n")
+	f.Add(receiptEvent(3) + receiptEvent(4) + "event: certificate\ndata: {\"region\":\"b\",\"size\":9}\n\n")
 	f.Add("retry: 1\n\n: c\n\nid\nevent\ndata\n\ndata:\n\nid: -1\nevent: receipt\ndata: {}\n\n")
 	f.Add("event: alarm\r\ndata: {}\r\n\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
-			return answer(200, wire.MediaEvents, text), nil
+		s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+			return newResponse(200, wire.MediaEvents, text), nil
 		}}
 		c := newClient(t, s, client.Config{RetriesMax: -1})
 		for e, err := range c.Events(t.Context(), client.EventsFrom{}) {
@@ -323,7 +323,7 @@ func FuzzEvents(f *testing.F) {
 			if set != 1 || e.Index < 0 {
 				t.Fatalf("event %+v", e)
 			}
-			if len(s.calls) > 3 {
+			if len(s.requests) > 3 {
 				return // it is the same stream again
 			}
 		}
@@ -332,14 +332,14 @@ func FuzzEvents(f *testing.F) {
 
 // If a stream from "now" breaks before the first receipt, the client must continue where it began, not at a later
 // "now".
-func TestEventsFromNowLoseNothing(t *testing.T) {
+func TestEvents_ResumeFromInitialPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{}
+		s := &fakeTransport{}
 		s.reply = func(n int, r *http.Request, _ string) (*http.Response, error) {
 			if n == 0 { // the node had 5 entries at the request, says so, and stops
-				return streamOf(r.Context(), "retry: 2000\nid: 4\n\n", false), nil
+				return streamResponse(r.Context(), "retry: 2000\nid: 4\n\n", false), nil
 			}
-			return streamOf(r.Context(), receiptText(5), true), nil
+			return streamResponse(r.Context(), receiptEvent(5), true), nil
 		}
 
 		for e, err := range newClient(t, s, client.Config{}).Events(t.Context(), client.EventsFrom{}) {
@@ -348,7 +348,7 @@ func TestEventsFromNowLoseNothing(t *testing.T) {
 			}
 		}
 
-		if got := s.calls[1].path; got != "/v1/events?from=5" {
+		if got := s.requests[1].path; got != "/v1/events?from=5" {
 			t.Errorf("the second request is %s: what was committed between the two is lost", got)
 		}
 	})

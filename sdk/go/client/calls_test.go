@@ -29,11 +29,11 @@ func TestAwaitIndex(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
+			s := &fakeTransport{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
 				if lag := c.lag(n); lag > 0 {
-					return answer(c.status, wire.MediaJSON, `{}`, wire.HeaderIndexBehind, strconv.Itoa(lag)), nil
+					return newResponse(c.status, wire.MediaJSON, `{}`, wire.HeaderIndexBehind, strconv.Itoa(lag)), nil
 				}
-				return answer(http.StatusOK, wire.MediaJSON, `{"calls":[{"id":"7"}]}`), nil
+				return newResponse(http.StatusOK, wire.MediaJSON, `{"calls":[{"id":"7"}]}`), nil
 			}}
 			region := newClient(t, s, client.Config{})
 

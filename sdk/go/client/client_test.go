@@ -23,22 +23,22 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// script is a network of nodes with the answers of a test, in virtual time.
-type script struct {
-	mu    sync.Mutex
-	began time.Time
-	calls []call
-	reply func(n int, r *http.Request, body string) (*http.Response, error)
+// fakeTransport is a network of nodes with the answers of a test, in virtual time.
+type fakeTransport struct {
+	mu       sync.Mutex
+	began    time.Time
+	requests []recordedRequest
+	reply    func(n int, r *http.Request, body string) (*http.Response, error)
 }
 
-type call struct {
+type recordedRequest struct {
 	at   time.Duration
 	host string
 	path string
 	body string
 }
 
-func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body []byte
 	if r.Body != nil {
 		var err error
@@ -48,13 +48,13 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	s.mu.Lock()
-	n := len(s.calls)
-	s.calls = append(s.calls, call{time.Since(s.began), r.URL.Host, r.URL.RequestURI(), string(body)})
+	n := len(s.requests)
+	s.requests = append(s.requests, recordedRequest{time.Since(s.began), r.URL.Host, r.URL.RequestURI(), string(body)})
 	s.mu.Unlock()
 	return s.reply(n, r, string(body))
 }
 
-func answer(status int, media, body string, headers ...string) *http.Response {
+func newResponse(status int, media, body string, headers ...string) *http.Response {
 	h := http.Header{"Content-Type": {media}}
 	for i := 0; i < len(headers); i += 2 {
 		h.Set(headers[i], headers[i+1])
@@ -62,11 +62,11 @@ func answer(status int, media, body string, headers ...string) *http.Response {
 	return &http.Response{StatusCode: status, Header: h, Body: io.NopCloser(strings.NewReader(body))}
 }
 
-func problem(status int, headers ...string) *http.Response {
-	return answer(status, wire.MediaProblem, fmt.Sprintf(`{"type":"about:blank","title":"t","status":%d,"detail":"d"}`, status), headers...)
+func problemResponse(status int, headers ...string) *http.Response {
+	return newResponse(status, wire.MediaProblem, fmt.Sprintf(`{"type":"about:blank","title":"t","status":%d,"detail":"d"}`, status), headers...)
 }
 
-func newClient(t *testing.T, s *script, cfg client.Config) *client.Client {
+func newClient(t *testing.T, s *fakeTransport, cfg client.Config) *client.Client {
 	t.Helper()
 	s.began = time.Now()
 	cfg.HTTPClient = &http.Client{Transport: s}
@@ -85,19 +85,19 @@ var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connectio
 
 const statusJSON = `{"node":"a-1","a member of a later version":1}`
 
-func ok() *http.Response { return answer(200, wire.MediaJSON, statusJSON) }
+func statusResponse() *http.Response { return newResponse(200, wire.MediaJSON, statusJSON) }
 
-func TestRetries(t *testing.T) {
+func TestClient_Retries(t *testing.T) {
 	type answers = []func() (*http.Response, error)
 	give := func(r func() *http.Response) func() (*http.Response, error) {
 		return func() (*http.Response, error) { return r(), nil }
 	}
 	refused := func() (*http.Response, error) { return nil, errRefused }
 	status := func(code int, headers ...string) func() (*http.Response, error) {
-		return give(func() *http.Response { return problem(code, headers...) })
+		return give(func() *http.Response { return problemResponse(code, headers...) })
 	}
 	cut := give(func() *http.Response {
-		r := ok()
+		r := statusResponse()
 		r.Body = io.NopCloser(io.MultiReader(strings.NewReader("{"), errReader{io.ErrUnexpectedEOF}))
 		return r
 	})
@@ -109,31 +109,31 @@ func TestRetries(t *testing.T) {
 		most     time.Duration
 		err      string
 	}{
-		"at once": {answers{give(ok)}, 1, 0, 0, ""},
+		"at once": {answers{give(statusResponse)}, 1, 0, 0, ""},
 		"refused twice": {
-			answers{refused, refused, give(ok)},
+			answers{refused, refused, give(statusResponse)},
 			3,
 			150 * time.Millisecond,
 			300 * time.Millisecond,
 			"",
 		},
-		"cut off": {answers{cut, give(ok)}, 2, 50 * time.Millisecond, 100 * time.Millisecond, ""},
+		"cut off": {answers{cut, give(statusResponse)}, 2, 50 * time.Millisecond, 100 * time.Millisecond, ""},
 		"no leader": {
-			answers{status(503, "Retry-After", "2"), give(ok)},
+			answers{status(503, "Retry-After", "2"), give(statusResponse)},
 			2,
 			2 * time.Second,
 			2 * time.Second,
 			"",
 		},
 		"overloaded": {
-			answers{status(429, "Retry-After", "1"), status(429), give(ok)},
+			answers{status(429, "Retry-After", "1"), status(429), give(statusResponse)},
 			3,
 			1100 * time.Millisecond,
 			1200 * time.Millisecond,
 			"",
 		},
 		"a proxy's 502": {
-			answers{give(func() *http.Response { return answer(502, "text/html", "<p>bad") }), give(ok)},
+			answers{give(func() *http.Response { return newResponse(502, "text/html", "<p>bad") }), give(statusResponse)},
 			2,
 			50 * time.Millisecond,
 			100 * time.Millisecond,
@@ -150,21 +150,21 @@ func TestRetries(t *testing.T) {
 		"a decision":           {answers{status(404)}, 1, 0, 0, "d (HTTP 404)"},
 		"an error of the node": {answers{status(500)}, 1, 0, 0, "HTTP 500"},
 		"not a node": {
-			answers{give(func() *http.Response { return answer(200, "text/html", "<html>") })},
+			answers{give(func() *http.Response { return newResponse(200, "text/html", "<html>") })},
 			1,
 			0,
 			0,
 			"is this the address of a bizra node?",
 		},
 		"a redirect": {
-			answers{give(func() *http.Response { return answer(301, "text/html", "", "Location", "https://x/") })},
+			answers{give(func() *http.Response { return newResponse(301, "text/html", "", "Location", "https://x/") })},
 			1,
 			0,
 			0,
 			"redirect to https://x/",
 		},
 		"an endless answer": {
-			answers{give(func() *http.Response { r := ok(); r.Body = io.NopCloser(zeros{}); return r })},
+			answers{give(func() *http.Response { r := statusResponse(); r.Body = io.NopCloser(endlessReader{}); return r })},
 			4,
 			0,
 			time.Second,
@@ -175,7 +175,7 @@ func TestRetries(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
+				s := &fakeTransport{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
 					return c.answers[min(n, len(c.answers)-1)]()
 				}}
 				cl := newClient(t, s, client.Config{RetriesMax: 3})
@@ -188,8 +188,8 @@ func TestRetries(t *testing.T) {
 				}
 
 				took := time.Since(s.began)
-				if len(s.calls) != c.attempts || took < c.least || took > c.most {
-					t.Errorf("%d attempts in %v, want %d in %v to %v", len(s.calls), took, c.attempts, c.least, c.most)
+				if len(s.requests) != c.attempts || took < c.least || took > c.most {
+					t.Errorf("%d attempts in %v, want %d in %v to %v", len(s.requests), took, c.attempts, c.least, c.most)
 				}
 			})
 		})
@@ -200,19 +200,19 @@ type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-type zeros struct{}
+type endlessReader struct{}
 
-func (zeros) Read(b []byte) (int, error) { return len(b), nil }
+func (endlessReader) Read(b []byte) (int, error) { return len(b), nil }
 
-func TestFailover(t *testing.T) {
+func TestClient_FailsOverToNextNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := map[string]bool{"one": true, "two": true}
-		s := &script{}
+		s := &fakeTransport{}
 		s.reply = func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			if down[r.URL.Host] {
 				return nil, errRefused
 			}
-			return ok(), nil
+			return statusResponse(), nil
 		}
 
 		c := newClient(t, s, client.Config{URLs: []string{"http://one/", "http://two", "http://three"}})
@@ -223,7 +223,7 @@ func TestFailover(t *testing.T) {
 		}
 
 		var hosts []string
-		for _, x := range s.calls {
+		for _, x := range s.requests {
 			hosts = append(hosts, x.host)
 		}
 
@@ -239,38 +239,38 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-func TestReadReplicasAreAskedOnceForAttachments(t *testing.T) {
+func TestClient_AsksEachReadReplicaOnceForAttachments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{}
+		s := &fakeTransport{}
 		s.reply = func(int, *http.Request, string) (*http.Response, error) {
-			return answer(503, wire.MediaProblem, fmt.Sprintf(`{"type":%q,"status":503}`, wire.TypeNoAttachments)), nil
+			return newResponse(503, wire.MediaProblem, fmt.Sprintf(`{"type":%q,"status":503}`, wire.TypeNoAttachments)), nil
 		}
 
 		c := newClient(t, s, client.Config{URLs: []string{"http://one", "http://two"}})
 		_, err := c.EntryAttachments(t.Context(), 0, "")
 		refusal, responded := errors.AsType[*wire.Problem](err)
-		if !responded || refusal.Type != wire.TypeNoAttachments || len(s.calls) != 2 {
-			t.Errorf("%d requests end with %v, want one for each node, and their problem", len(s.calls), err)
+		if !responded || refusal.Type != wire.TypeNoAttachments || len(s.requests) != 2 {
+			t.Errorf("%d requests end with %v, want one for each node, and their problem", len(s.requests), err)
 		}
 	})
 }
 
-func TestTimeouts(t *testing.T) {
+func TestClient_Timeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+		s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		}}
 		c := newClient(t, s, client.Config{AttemptTimeout: 2 * time.Second, RetriesMax: 1})
-		if _, err := c.Status(t.Context()); !errors.Is(err, context.DeadlineExceeded) || len(s.calls) != 2 {
-			t.Errorf("%v after %d attempts", err, len(s.calls))
+		if _, err := c.Status(t.Context()); !errors.Is(err, context.DeadlineExceeded) || len(s.requests) != 2 {
+			t.Errorf("%v after %d attempts", err, len(s.requests))
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
-		if _, err := c.Status(ctx); !errors.Is(err, context.DeadlineExceeded) || len(s.calls) != 3 {
-			t.Errorf("%v after %d attempts: a caller that has given up is not waited for", err, len(s.calls))
+		if _, err := c.Status(ctx); !errors.Is(err, context.DeadlineExceeded) || len(s.requests) != 3 {
+			t.Errorf("%v after %d attempts: a caller that has given up is not waited for", err, len(s.requests))
 		}
 	})
 }
@@ -296,26 +296,26 @@ func TestSubmit(t *testing.T) {
 		code   pci.Code
 		status int // of the problem; 0: a receipt
 	}{
-		"accepted": {answer(200, wire.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
+		"accepted": {newResponse(200, wire.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
 		"refused": {
-			answer(409, wire.MediaJSON, receiptJSON("d", pci.RejectStateMismatch)), pci.RejectStateMismatch, 0,
+			newResponse(409, wire.MediaJSON, receiptJSON("d", pci.RejectStateMismatch)), pci.RejectStateMismatch, 0,
 		},
 		"limited": {
-			answer(429, wire.MediaJSON, receiptJSON("d", pci.RejectRateLimited), "Retry-After", "1"),
+			newResponse(429, wire.MediaJSON, receiptJSON("d", pci.RejectRateLimited), "Retry-After", "1"),
 			pci.RejectRateLimited, 0,
 		},
 		"refused, no receipt": {
-			answer(400, wire.MediaProblem, `{"status":400,"title":"t","code":1,"name":"REJECT_SCHEMA","detail":"d"}`),
+			newResponse(400, wire.MediaProblem, `{"status":400,"title":"t","code":1,"name":"REJECT_SCHEMA","detail":"d"}`),
 			pci.RejectSchema, 400,
 		},
-		"a body from elsewhere": {answer(413, "text/html", "<h1>too large"), pci.RejectInternalError, 413},
+		"a body from elsewhere": {newResponse(413, "text/html", "<h1>too large"), pci.RejectInternalError, 413},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := &script{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
+			s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
 			r, err := newClient(t, s, client.Config{}).Submit(t.Context(), []byte("{}"))
-			if len(s.calls) != 1 {
-				t.Errorf("%d attempts: a decision is not asked for again", len(s.calls))
+			if len(s.requests) != 1 {
+				t.Errorf("%d attempts: a decision is not asked for again", len(s.requests))
 			}
 			if c.status == 0 {
 				if err != nil || r.Code != c.code || pci.CodeOf(r.Err()) != c.code {
@@ -332,11 +332,11 @@ func TestSubmit(t *testing.T) {
 	}
 }
 
-// TestSubmitAll checks that batches have 512 lines, that order is kept, and that only undecided lines are sent again.
-func TestSubmitAll(t *testing.T) {
+// TestSubmitAll_BatchesInOrderAndRetriesUndecided checks that batches have 512 lines, that order is kept, and that only undecided lines are sent again.
+func TestSubmitAll_BatchesInOrderAndRetriesUndecided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := map[string]int{}
-		s := &script{}
+		s := &fakeTransport{}
 		s.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
 			if r.Header.Get("Content-Type") != wire.MediaNDJSON {
 				t.Errorf("Content-Type %q", r.Header.Get("Content-Type"))
@@ -356,7 +356,7 @@ func TestSubmitAll(t *testing.T) {
 				out.WriteString(receiptJSON(line, pci.Success) + "\n")
 			}
 
-			return answer(200, wire.MediaNDJSON, out.String()), nil
+			return newResponse(200, wire.MediaNDJSON, out.String()), nil
 		}
 
 		var envelopes [][]byte
@@ -397,35 +397,35 @@ func TestSubmitAll(t *testing.T) {
 			}
 		}
 
-		if len(s.calls) != 3+1+3 {
-			t.Errorf("%d requests, want 3 batches, one of them twice, and the undecided lines of each", len(s.calls))
+		if len(s.requests) != 3+1+3 {
+			t.Errorf("%d requests, want 3 batches, one of them twice, and the undecided lines of each", len(s.requests))
 		}
 	})
 }
 
-func TestSubmitAllFaults(t *testing.T) {
+func TestSubmitAll_RejectsMalformedResponses(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer *http.Response
 		says   string
 	}{
-		"too few lines": {answer(200, wire.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
+		"too few lines": {newResponse(200, wire.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
 		"too many lines": {
-			answer(200, wire.MediaNDJSON, strings.Repeat(receiptJSON("d", 0)+"\n", 3)), "3 lines for 2",
+			newResponse(200, wire.MediaNDJSON, strings.Repeat(receiptJSON("d", 0)+"\n", 3)), "3 lines for 2",
 		},
-		"no receipts": {answer(200, wire.MediaNDJSON, "{}\n{}\n"), "neither a receipt nor a problem"},
-		"one object":  {answer(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
-		"all refused": {problem(413), "HTTP 413"},
+		"no receipts": {newResponse(200, wire.MediaNDJSON, "{}\n{}\n"), "neither a receipt nor a problem"},
+		"one object":  {newResponse(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
+		"all refused": {problemResponse(413), "HTTP 413"},
 	} {
-		s := &script{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
+		s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
 		if _, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), [][]byte{[]byte("{}"), []byte("{}")}); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
 	}
 }
 
-func TestPaths(t *testing.T) {
-	s := &script{reply: func(int, *http.Request, string) (*http.Response, error) {
-		return answer(200, wire.MediaJSON, "{}"), nil
+func TestClient_RequestPaths(t *testing.T) {
+	s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) {
+		return newResponse(200, wire.MediaJSON, "{}"), nil
 	}}
 	c := newClient(t, s, client.Config{Stale: true, URLs: []string{"http://h/base/"}})
 	ctx := t.Context()
@@ -518,17 +518,17 @@ func TestPaths(t *testing.T) {
 		},
 		"/base/v1/peers": func() error { _, err := c.Peers(ctx); return err },
 	} {
-		s.calls = nil
+		s.requests = nil
 		if err := do(); err != nil {
 			t.Error(err)
 		}
-		if len(s.calls) != 1 || s.calls[0].path != want {
-			t.Errorf("asked for %v, want %s", s.calls, want)
+		if len(s.requests) != 1 || s.requests[0].path != want {
+			t.Errorf("asked for %v, want %s", s.requests, want)
 		}
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestNew_RejectsInvalidConfig(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg  client.Config
 		says string

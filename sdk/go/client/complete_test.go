@@ -77,9 +77,9 @@ func TestComplete(t *testing.T) {
 	}
 }
 
-// TestBuilds compares Builds with the table of actions. The data of an action that continues a session begins with
+// TestPayload_BuildsOnHeadMatchesReference compares Builds with the table of actions. The data of an action that continues a session begins with
 // session.
-func TestBuilds(t *testing.T) {
+func TestPayload_BuildsOnHeadMatchesReference(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/protocol.md")
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestBuilds(t *testing.T) {
 	}
 }
 
-func TestParsePayloadFaults(t *testing.T) {
+func TestParsePayload_RejectsInvalidInput(t *testing.T) {
 	for text, says := range map[string]string{
 		``:                        "",
 		`[]`:                      "object",
@@ -136,17 +136,17 @@ func FuzzParsePayload(f *testing.F) {
 	})
 }
 
-// TestCompleteFromNode checks that missing fields of a payload come from the region.
-func TestCompleteFromNode(t *testing.T) {
+// TestComplete_FetchesMissingFieldsFromNode checks that missing fields of a payload come from the region.
+func TestComplete_FetchesMissingFieldsFromNode(t *testing.T) {
 	tips := ""
-	s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+	s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 		switch r.URL.Path {
 		case "/v1/policy":
-			return answer(200, wire.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","document_digest":"`+headHash+`","constitution":{}}`), nil
+			return newResponse(200, wire.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","document_digest":"`+headHash+`","constitution":{}}`), nil
 		case "/v1/sessions/s":
-			return answer(200, wire.MediaJSON, `{"session":"s","tips":[`+tips+`]}`), nil
+			return newResponse(200, wire.MediaJSON, `{"session":"s","tips":[`+tips+`]}`), nil
 		}
-		return problem(404), nil
+		return problemResponse(404), nil
 	}}
 
 	c := newClient(t, s, client.Config{})
@@ -183,7 +183,7 @@ func TestCompleteFromNode(t *testing.T) {
 	}
 }
 
-func TestInclusion(t *testing.T) {
+func TestInclusion_Verify(t *testing.T) {
 	var hashes []tlog.Hash
 	reader := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
 		out := make([]tlog.Hash, len(indexes))
@@ -229,7 +229,7 @@ func TestInclusion(t *testing.T) {
 			t.Errorf("leaf %d: %v", i, err)
 		}
 
-		for name, break1 := range map[string]func(p *wire.Inclusion){
+		for name, corrupt := range map[string]func(p *wire.Inclusion){
 			"another leaf":  func(p *wire.Inclusion) { p.LeafHash = p.Root },
 			"another index": func(p *wire.Inclusion) { p.Index = (p.Index + 1) % size },
 			"beyond":        func(p *wire.Inclusion) { p.Index = size },
@@ -243,7 +243,7 @@ func TestInclusion(t *testing.T) {
 		} {
 			q := p
 			q.Path = append([]string(nil), p.Path...)
-			break1(&q)
+			corrupt(&q)
 			if err := q.Verify(); err == nil {
 				t.Errorf("leaf %d, %s: verified", i, name)
 			}

@@ -6,8 +6,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestEventsForPeople prints all kinds of events.
-func TestEventsForPeople(t *testing.T) {
+// TestEvent_String prints all kinds of events.
+func TestEvent_String(t *testing.T) {
 	for _, c := range []struct {
 		event Event
 		want  string

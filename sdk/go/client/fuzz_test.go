@@ -24,9 +24,9 @@ func FuzzAnswer(f *testing.F) {
 		}
 
 		for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON, wire.MediaProblem} {
-			s := &script{
+			s := &fakeTransport{
 				reply: func(int, *http.Request, string) (*http.Response, error) {
-					return answer(status, media, body), nil
+					return newResponse(status, media, body), nil
 				},
 			}
 

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestAnswersAboutOtherProofs: the client must refuse a receipt for another proof, from a node or a proxy.
-func TestAnswersAboutOtherProofs(t *testing.T) {
+// TestClient_RejectsReceiptForOtherProof: the client must refuse a receipt for another proof, from a node or a proxy.
+func TestClient_RejectsReceiptForOtherProof(t *testing.T) {
 	env, err := client.Complete(&client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s"}`)},
 		client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}, client.Context{
 			PolicyHash: policyHash,
@@ -38,11 +38,11 @@ func TestAnswersAboutOtherProofs(t *testing.T) {
 		{other, pci.RejectFateViolation, false},
 		{"", pci.Success, false},
 	} {
-		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+		s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			if r.Header.Get("Content-Type") == wire.MediaNDJSON {
-				return answer(200, wire.MediaNDJSON, receiptJSON(c.digest, c.code)+"\n"), nil
+				return newResponse(200, wire.MediaNDJSON, receiptJSON(c.digest, c.code)+"\n"), nil
 			}
-			return answer(200, wire.MediaJSON, receiptJSON(c.digest, c.code)), nil
+			return newResponse(200, wire.MediaJSON, receiptJSON(c.digest, c.code)), nil
 		}}
 
 		cl := newClient(t, s, client.Config{RetriesMax: -1})

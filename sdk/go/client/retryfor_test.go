@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// failsAfter is a transport whose requests fail after some time.
-type failsAfter time.Duration
+// slowFailingTransport is a transport whose requests fail after some time.
+type slowFailingTransport time.Duration
 
-func (d failsAfter) RoundTrip(*http.Request) (*http.Response, error) {
+func (d slowFailingTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	<-time.After(time.Duration(d))
 	return nil, errors.New("no leader")
 }
 
-func TestNoAttemptBeginsAfterRetryFor(t *testing.T) {
+func TestClient_StartsNoAttemptAfterRetryFor(t *testing.T) {
 	const attempt, limit = 5 * time.Second, 30 * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		slow := &http.Client{Transport: failsAfter(attempt)}
+		slow := &http.Client{Transport: slowFailingTransport(attempt)}
 		c, err := New(Config{URLs: []string{"http://eu"}, HTTPClient: slow, RetriesMax: 12, RetryFor: limit})
 		if err != nil {
 			t.Fatal(err)

@@ -51,17 +51,17 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 	case strings.Contains(body, "reset"):
 		return nil, errRefused
 	case strings.Contains(body, "firewall"):
-		return problem(403), nil
+		return problemResponse(403), nil
 	case strings.Contains(body, "unavailable"):
-		return problem(503, "Retry-After", "7"), nil
+		return problemResponse(503, "Retry-After", "7"), nil
 	case len(body) > wire.ProofBytesMax:
-		return problem(413), nil
+		return problemResponse(413), nil
 	}
 
 	if r.Header.Get("Content-Type") == wire.MediaJSON {
 		status, media, text := decideByName(body)
 		text = strings.Replace(text, `{"status"`, `{"instance":"urn:bizra:request:id","status"`, 1)
-		return answer(status, media, text, "Retry-After", "7"), nil
+		return newResponse(status, media, text, "Retry-After", "7"), nil
 	}
 
 	var lines strings.Builder
@@ -69,50 +69,50 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 		_, _, text := decideByName(proof)
 		fmt.Fprintln(&lines, text)
 	}
-	return answer(200, wire.MediaNDJSON, lines.String(), wire.HeaderRequestID, "id"), nil
+	return newResponse(200, wire.MediaNDJSON, lines.String(), wire.HeaderRequestID, "id"), nil
 }
 
-// crowd submits proofs concurrently. Its client has a standard transport, so the calls may share requests.
-type crowd struct {
+// concurrentCallers submits proofs concurrently. Its client has a standard transport, so the calls may share requests.
+type concurrentCallers struct {
 	sync.WaitGroup
 	t      *testing.T
-	node   *script
+	node   *fakeTransport
 	client *client.Client
 }
 
-func newCrowd(t *testing.T) *crowd {
-	node := &script{began: time.Now(), reply: replyByName}
+func newConcurrentCallers(t *testing.T) *concurrentCallers {
+	node := &fakeTransport{began: time.Now(), reply: replyByName}
 	transport := &http.Transport{}
 	transport.RegisterProtocol("http", node)
 
 	cfg := client.Config{URLs: []string{"http://one"}, HTTPClient: &http.Client{Transport: transport}, RetriesMax: 2}
-	return &crowd{t: t, node: node, client: check.Must(client.New(cfg))}
+	return &concurrentCallers{t: t, node: node, client: check.Must(client.New(cfg))}
 }
 
-func (c *crowd) accept(ctx context.Context, proof string) {
+func (c *concurrentCallers) mustAccept(ctx context.Context, proof string) {
 	receipt, err := c.client.Submit(ctx, []byte(proof))
 	if err != nil || receipt.Digest != strings.TrimSpace(proof) {
 		c.t.Errorf("the good proof %.20q got %+v, %v; want its receipt", proof, receipt, err)
 	}
 }
 
-// start begins a call for each good proof, in order. The first call of a client goes alone.
-func (c *crowd) start(ctx context.Context, proofs ...string) {
+// startCalls begins a call for each good proof, in order. The first call of a client goes alone.
+func (c *concurrentCallers) startCalls(ctx context.Context, proofs ...string) {
 	for _, proof := range proofs {
-		c.Go(func() { c.accept(ctx, proof) })
+		c.Go(func() { c.mustAccept(ctx, proof) })
 		synctest.Wait()
 	}
 }
 
-// result describes everything that a caller sees of a call.
-func (c *crowd) result(proof string) string {
+// describeOutcome describes everything that a caller sees of a call.
+func (c *concurrentCallers) describeOutcome(proof string) string {
 	began := time.Now()
 	receipt, err := c.client.Submit(c.t.Context(), []byte(proof))
 	refusal, _ := errors.AsType[*wire.Problem](err)
 	return fmt.Sprintf("%+v, %v, %#v after %v", receipt, err, refusal, time.Since(began).Truncate(time.Second))
 }
 
-func TestABadProofAffectsNoOtherCall(t *testing.T) {
+func TestSharedRequest_BadProofAffectsNoOtherCall(t *testing.T) {
 	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}
 	payload := &client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s","reason":"why"}`)}
 	getsOtherDigest := string(check.Must(client.Complete(payload, sender, client.Context{})).Submission())
@@ -122,66 +122,66 @@ func TestABadProofAffectsNoOtherCall(t *testing.T) {
 		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", wire.ProofBytesMax+1), getsOtherDigest,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			alone := newCrowd(t).result(proof)
+			alone := newConcurrentCallers(t).describeOutcome(proof)
 			if proof == getsOtherDigest && !strings.Contains(alone, client.ErrOtherProof.Error()) {
 				t.Errorf("the receipt of another proof was accepted: %s", alone)
 			}
 
-			c := newCrowd(t)
-			c.start(t.Context(), "first", "before")
+			c := newConcurrentCallers(t)
+			c.startCalls(t.Context(), "first", "before")
 			c.Go(func() {
-				if got := c.result(proof); got != alone {
+				if got := c.describeOutcome(proof); got != alone {
 					t.Errorf("%.20q among others: %s\nalone: %s", proof, got, alone)
 				}
 			})
 			synctest.Wait()
-			c.start(t.Context(), "after")
+			c.startCalls(t.Context(), "after")
 			c.Wait()
 
-			if !slices.ContainsFunc(c.node.calls, func(r call) bool { return strings.HasSuffix(r.body, "\nafter\n") }) {
+			if !slices.ContainsFunc(c.node.requests, func(r recordedRequest) bool { return strings.HasSuffix(r.body, "\nafter\n") }) {
 				t.Errorf("%.20q: no request was shared", proof)
 			}
 		})
 	}
 }
 
-func TestAnEndedContextAffectsNoOtherCall(t *testing.T) {
-	for patience, wantBody := range map[time.Duration]string{
+func TestSharedRequest_CancellationAffectsNoOtherCall(t *testing.T) {
+	for timeout, wantBody := range map[time.Duration]string{
 		0:                "b\nc\n",
 		time.Microsecond: "b\nc\n",
 		roundTrip / 2:    "a\nb\nc\n",
 	} {
 		for _, want := range []error{context.Canceled, context.DeadlineExceeded} {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeoutCause(t.Context(), patience, want)
+				ctx, cancel := context.WithTimeoutCause(t.Context(), timeout, want)
 				defer cancel()
 
-				c := newCrowd(t)
-				c.start(t.Context(), "first")
+				c := newConcurrentCallers(t)
+				c.startCalls(t.Context(), "first")
 				c.Go(func() {
 					proof := []byte("a")
 					_, err := c.client.Submit(ctx, proof)
 					proof[0] = '\n' // the buffer is the caller's again
 
-					if took := time.Since(c.node.began); !errors.Is(err, want) || took != patience {
-						t.Errorf("got %v after %v, want %v after %v", err, took, want, patience)
+					if took := time.Since(c.node.began); !errors.Is(err, want) || took != timeout {
+						t.Errorf("got %v after %v, want %v after %v", err, took, want, timeout)
 					}
 				})
 				synctest.Wait()
-				c.start(t.Context(), "b", "c")
+				c.startCalls(t.Context(), "b", "c")
 				c.Wait()
 
-				if last := c.node.calls[len(c.node.calls)-1].body; last != wantBody {
-					t.Errorf("a caller left after %v: the last request is %q, want %q", patience, last, wantBody)
+				if last := c.node.requests[len(c.node.requests)-1].body; last != wantBody {
+					t.Errorf("a caller left after %v: the last request is %q, want %q", timeout, last, wantBody)
 				}
 			})
 		}
 	}
 }
 
-func TestASharedRequestEndsWithItsLastCaller(t *testing.T) {
+func TestSharedRequest_EndsWithLastCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newConcurrentCallers(t)
 		ended := make(chan error, 3)
 		c.node.reply = func(_ int, r *http.Request, _ string) (*http.Response, error) {
 			<-r.Context().Done()
@@ -203,44 +203,44 @@ func TestASharedRequestEndsWithItsLastCaller(t *testing.T) {
 	})
 }
 
-func TestBusyCallersShareAndALoneOneNeverWaits(t *testing.T) {
+func TestSharedRequest_BatchesConcurrentCallsOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const callers, rounds = 16, 20
-		c := newCrowd(t)
+		c := newConcurrentCallers(t)
 		for caller := range callers {
 			c.Go(func() {
 				for round := range rounds {
-					c.accept(t.Context(), fmt.Sprint(caller, round))
+					c.mustAccept(t.Context(), fmt.Sprint(caller, round))
 				}
 			})
 		}
 		c.Wait()
-		if len(c.node.calls) > 4*rounds {
-			t.Errorf("%d requests for %d proofs", len(c.node.calls), callers*rounds)
+		if len(c.node.requests) > 4*rounds {
+			t.Errorf("%d requests for %d proofs", len(c.node.requests), callers*rounds)
 		}
 
 		began := time.Now()
-		c.accept(t.Context(), "lone")
+		c.mustAccept(t.Context(), "lone")
 		if took := time.Since(began); took != roundTrip {
 			t.Errorf("a lone call after a crowd took %v, want %v", took, roundTrip)
 		}
 	})
 }
 
-func TestASlowRequestDelaysOthersOnlyBriefly(t *testing.T) {
+func TestSharedRequest_BoundsDelayBehindSlowRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newConcurrentCallers(t)
 		c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
 			if body == "slow" {
 				<-time.After(10 * time.Second)
 			}
 			return replyByName(n, r, body)
 		}
-		c.accept(t.Context(), "slow")
-		c.start(t.Context(), "slow")
+		c.mustAccept(t.Context(), "slow")
+		c.startCalls(t.Context(), "slow")
 
 		began := time.Now()
-		c.accept(t.Context(), "quick")
+		c.mustAccept(t.Context(), "quick")
 		if waited := time.Since(began) - roundTrip; waited > 20*time.Millisecond {
 			t.Errorf("a call waited %v for others, want at most 20ms", waited)
 		}
@@ -248,37 +248,37 @@ func TestASlowRequestDelaysOthersOnlyBriefly(t *testing.T) {
 	})
 }
 
-func TestLimitsOfASharedRequest(t *testing.T) {
+func TestSharedRequest_Limits(t *testing.T) {
 	for _, test := range []struct{ proofs, bytes, wantRequests int }{
 		{64, 1, 1}, {65, 1, 2}, {63, 1023, 1}, {63, 1024, 2}, {2, 16 << 10, 1}, {2, 16<<10 + 1, 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowd(t)
-			c.start(t.Context(), "first")
-			c.start(t.Context(), slices.Repeat([]string{strings.Repeat("x", test.bytes)}, test.proofs)...)
+			c := newConcurrentCallers(t)
+			c.startCalls(t.Context(), "first")
+			c.startCalls(t.Context(), slices.Repeat([]string{strings.Repeat("x", test.bytes)}, test.proofs)...)
 			c.Wait()
 
-			if got := len(c.node.calls) - 1; got != test.wantRequests {
+			if got := len(c.node.requests) - 1; got != test.wantRequests {
 				t.Errorf("%+v: got %d requests", test, got)
 			}
 		})
 	}
 }
 
-func TestSharedCallsObeyRetryAfter(t *testing.T) {
+func TestSharedRequest_HonorsRetryAfter(t *testing.T) {
 	for status, wantRetries := range map[int]int{429: 2, 503: 4} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowd(t)
+			c := newConcurrentCallers(t)
 			c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
 				if n == 1 {
-					return problem(status, "Retry-After", "7"), nil
+					return problemResponse(status, "Retry-After", "7"), nil
 				}
 				return replyByName(n, r, body)
 			}
-			c.start(t.Context(), "first", "a", "b", "c", "d")
+			c.startCalls(t.Context(), "first", "a", "b", "c", "d")
 			c.Wait()
 
-			retries := c.node.calls[2:]
+			retries := c.node.requests[2:]
 			if len(retries) != wantRetries || retries[0].at < 7*time.Second {
 				t.Errorf("after status %d came %v, want %d requests after 7s", status, retries, wantRetries)
 			}
@@ -286,12 +286,12 @@ func TestSharedCallsObeyRetryAfter(t *testing.T) {
 	}
 }
 
-func TestEachCallKeepsItsTraceAndToken(t *testing.T) {
+func TestSharedRequest_SkippedForTraceTokenOrCustomTransport(t *testing.T) {
 	type traceKey struct{}
 
 	for _, carrier := range []string{"transport", "httptrace", "token"} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowd(t)
+			c := newConcurrentCallers(t)
 			c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
 				if r.Context().Value(traceKey{}) != body {
 					t.Errorf("%s: the request %q does not belong to one caller", carrier, body)
@@ -305,14 +305,14 @@ func TestEachCallKeepsItsTraceAndToken(t *testing.T) {
 			for caller := range 4 {
 				name := strconv.Itoa(caller)
 				ctx := context.WithValue(t.Context(), traceKey{}, name)
-				own := &crowd{t: t, client: c.client}
+				own := &concurrentCallers{t: t, client: c.client}
 				switch carrier {
 				case "httptrace":
 					ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{})
 				case "token":
 					own.client = c.client.WithToken(name)
 				}
-				c.Go(func() { own.accept(ctx, name) })
+				c.Go(func() { own.mustAccept(ctx, name) })
 			}
 			c.Wait()
 		})

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestUnixSocket reads from a node on a Unix socket while an HTTP proxy is set.
-func TestUnixSocket(t *testing.T) {
+// TestUnixSocket_BypassesProxy reads from a node on a Unix socket while an HTTP proxy is set.
+func TestUnixSocket_BypassesProxy(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1") // nobody listens there
@@ -63,7 +63,7 @@ func TestUnixSocket(t *testing.T) {
 	}
 }
 
-func TestAnErrorHasTheNameInsteadOfAMadeUpURL(t *testing.T) {
+func TestClient_ErrorUsesNameInsteadOfURL(t *testing.T) {
 	unreachable := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return nil, net.ErrClosed
 	}}
@@ -79,7 +79,7 @@ func TestAnErrorHasTheNameInsteadOfAMadeUpURL(t *testing.T) {
 	}
 }
 
-func TestUnixURLs(t *testing.T) {
+func TestUnixSocket_ValidatesURL(t *testing.T) {
 	for url, ok := range map[string]bool{
 		"unix:///run/bizra.sock": true,
 		"unix://":                false,

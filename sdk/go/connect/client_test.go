@@ -13,7 +13,7 @@ import (
 )
 
 // test/sdk/test_submit.py runs this client and those of the other languages against a region.
-func TestAnUndecidedProofIsKeptForAnotherAttempt(t *testing.T) {
+func TestClient_ReturnsUndecidedProofForRetry(t *testing.T) {
 	bodies := make(chan []byte, 8)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

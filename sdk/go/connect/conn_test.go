@@ -23,7 +23,7 @@ func (f *failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	return nil, f.err
 }
 
-func TestEndedAccessIsOneErrorWhateverItsWording(t *testing.T) {
+func TestConn_MapsRefusalsToErrAccessEnded(t *testing.T) {
 	const retries = 2
 	for name, c := range map[string]struct {
 		cause    error

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-func example() *Invitation {
+func sampleInvitation() *Invitation {
 	const first = "/p2p/12D3KooWGC7pHmnbaDe6KoRz4p9LFZYJT1GnKNMS3JgKxep9Vj1W"
 	const second = "/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N"
 	return &Invitation{
@@ -28,8 +28,8 @@ func example() *Invitation {
 	}
 }
 
-func TestALineIsReadFromTextFileOrEnvironment(t *testing.T) {
-	text := example().String()
+func TestReadInvitation_AcceptsCodeFileOrEnvironment(t *testing.T) {
+	text := sampleInvitation().String()
 	file := filepath.Join(t.TempDir(), "line")
 	if err := os.WriteFile(file, []byte(text+"\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -37,15 +37,15 @@ func TestALineIsReadFromTextFileOrEnvironment(t *testing.T) {
 
 	t.Setenv(InvitationEnv, text)
 	for _, given := range []string{text, " " + text[:70] + "\r\n" + text[70:], file, ""} {
-		if got, err := ReadInvitation(given); err != nil || !reflect.DeepEqual(got, example()) {
+		if got, err := ReadInvitation(given); err != nil || !reflect.DeepEqual(got, sampleInvitation()) {
 			t.Errorf("Read(%q) = %#v, %v; want the example", given, got, err)
 		}
 	}
 }
 
-func TestADamagedLineIsRefusedAndNotRepeated(t *testing.T) {
-	text := example().String()
-	hostile := example()
+func TestReadInvitation_RejectsDamagedCodeWithoutEchoingIt(t *testing.T) {
+	text := sampleInvitation().String()
+	hostile := sampleInvitation()
 	hostile.Region = "\x1b[2J"
 	damaged := []string{text + "A", text[1:], hostile.String(), text + strings.Repeat(" ", invitationBytesMax)}
 	for i := len(InvitationPrefix); i < len(text); i++ {
@@ -59,15 +59,15 @@ func TestADamagedLineIsRefusedAndNotRepeated(t *testing.T) {
 	}
 }
 
-func TestALineHasFewAddresses(t *testing.T) {
-	line := example()
-	line.Addresses = slices.Repeat(line.Addresses, addressesMax)
-	if got, err := ParseInvitation(line.String()); err != nil || !slices.Equal(got.Addresses, line.Addresses[:addressesMax]) {
+func TestInvitation_LimitsAddresses(t *testing.T) {
+	invitation := sampleInvitation()
+	invitation.Addresses = slices.Repeat(invitation.Addresses, addressesMax)
+	if got, err := ParseInvitation(invitation.String()); err != nil || !slices.Equal(got.Addresses, invitation.Addresses[:addressesMax]) {
 		t.Errorf("got %#v, %v; want the first %d addresses", got, err, addressesMax)
 	}
 }
 
-func TestTheFingerprintCoversAllKeys(t *testing.T) {
+func TestFingerprint_CoversAllKeys(t *testing.T) {
 	a, b := [32]byte{1}, [32]byte{2}
 	if both := Fingerprint(a, b); both != Fingerprint(b, a) || both == Fingerprint(a) || both == Fingerprint(b) {
 		t.Errorf("the fingerprint %s depends on the order of its keys, or not on both", both)
@@ -75,20 +75,20 @@ func TestTheFingerprintCoversAllKeys(t *testing.T) {
 }
 
 func FuzzLine(f *testing.F) {
-	f.Add(example().String())
+	f.Add(sampleInvitation().String())
 	f.Add(InvitationPrefix)
 	f.Fuzz(func(t *testing.T, text string) {
-		line, err := ParseInvitation(text)
+		invitation, err := ParseInvitation(text)
 		if errors.Is(err, ErrInvalidInvitation) {
 			return
 		}
-		if again, err := ParseInvitation(line.String()); err != nil || !reflect.DeepEqual(again, line) {
-			t.Fatalf("%q is read as %#v, and then as %#v: %v", text, line, again, err)
+		if again, err := ParseInvitation(invitation.String()); err != nil || !reflect.DeepEqual(again, invitation) {
+			t.Fatalf("%q is read as %#v, and then as %#v: %v", text, invitation, again, err)
 		}
 	})
 }
 
-func TestTheFingerprintCoversThePurposes(t *testing.T) {
+func TestFingerprint_CoversKeyPurposes(t *testing.T) {
 	type keys = map[grant.Purpose]federation.Key
 	a, b := federation.Key{1}, federation.Key{2}
 	honest := FingerprintOf(&grant.Grant{Key: a, Keys: keys{grant.OperatorKey: b}})
@@ -103,17 +103,17 @@ func TestTheFingerprintCoversThePurposes(t *testing.T) {
 	}
 }
 
-func TestMaskHidesALine(t *testing.T) {
+func TestMaskInvitations(t *testing.T) {
 	const want = `no command "bz1…"`
-	if got := MaskInvitations(`no command "` + example().String() + `"`); got != want {
+	if got := MaskInvitations(`no command "` + sampleInvitation().String() + `"`); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-func TestInvitationsAreMasked(t *testing.T) {
+func TestInvitation_IsMaskedBySecretScanner(t *testing.T) {
 	for i := range 5000 {
 		key := fsmtest.Key(fmt.Sprint("line ", i))
-		line := &Invitation{
+		invitation := &Invitation{
 			Role:       grant.Operator,
 			Federation: strings.Repeat("a", 1+i%63),
 			Region:     []string{"eu", "example", "test"}[i%3],
@@ -123,7 +123,7 @@ func TestInvitationsAreMasked(t *testing.T) {
 		}
 
 		const shownMax = 40
-		if got := secret.Mask("bizra login " + line.String()); len(got) > shownMax {
+		if got := secret.Mask("bizra login " + invitation.String()); len(got) > shownMax {
 			t.Fatalf("line %d is shown as %q, want it masked", i, got)
 		}
 	}

@@ -68,7 +68,7 @@ func post(ctx context.Context, conn *Conn) (string, error) {
 	return string(body), err
 }
 
-func TestAnIdleAgentKeepsItsLease(t *testing.T) {
+func TestLease_RenewedWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hours = 24
 		region := &fakeRegion{}
@@ -82,7 +82,7 @@ func TestAnIdleAgentKeepsItsLease(t *testing.T) {
 	})
 }
 
-func TestARefusedRequestRejoinsOrSaysWhy(t *testing.T) {
+func TestLease_RejoinsOrReportsRevocation(t *testing.T) {
 	region := &fakeRegion{}
 	conn := region.conn()
 	wantResponse := func(when, want string) {
@@ -99,7 +99,7 @@ func TestARefusedRequestRejoinsOrSaysWhy(t *testing.T) {
 	wantResponse("after the revocation", "was revoked")
 }
 
-func TestARequestNeedsNoQuorumWhileTheLeaseLasts(t *testing.T) {
+func TestLease_RequestsNeedNoQuorumUntilExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		region := &fakeRegion{ends: time.Now().Add(time.Minute), noQuorum: true}
 		conn := region.conn()

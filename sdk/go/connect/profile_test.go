@@ -35,7 +35,7 @@ func savedProfile(t testing.TB) (_ *Profile, path string) {
 	return profile, path
 }
 
-func TestAProfileIsSavedWithoutItsKeyAndInvitation(t *testing.T) {
+func TestProfile_SaveOmitsKeyAndInvitation(t *testing.T) {
 	want, path := savedProfile(t)
 	got, err := LoadProfile(path)
 	if err != nil {
@@ -54,7 +54,7 @@ func TestAProfileIsSavedWithoutItsKeyAndInvitation(t *testing.T) {
 	}
 }
 
-func TestASlowCommandForgetsNoChange(t *testing.T) {
+func TestProfile_StaleSaveKeepsVoterChanges(t *testing.T) {
 	profile, path := savedProfile(t)
 	const (
 		one   = `{"changes":[{"proofs":["AA=="]}]}`

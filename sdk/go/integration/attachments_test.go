@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases
+// TestAttachments_StayOffLedgerUntilErased: an entry does not contain an agent's texts. They can be read until an operator erases
 // them.
-func TestTextsAreBesideTheLedger(t *testing.T) {
+func TestAttachments_StayOffLedgerUntilErased(t *testing.T) {
 	check.E2E(t)
 
 	node, err := nodetest.Start(t.Context())
@@ -34,8 +34,8 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 
 	key := pci.NewKeyFromSeed([32]byte{9})
 	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
-	folders := client.Directories{Dir: "/srv", Project: "/srv", Home: "/root"}
-	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key, Directories: folders})
+	dirs := client.Directories{Dir: "/srv", Project: "/srv", Home: "/root"}
+	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key, Directories: dirs})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		t.Errorf("the entry has the text itself: %s, %v", bundle, err)
 	}
 
-	texts := func() (found []string) {
+	attachmentTexts := func() (found []string) {
 		list, err := c.Attachments(t.Context(), receipt.Digest, "")
 		if err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
-	if got, want := texts(), []string{about, `{"dir":"/srv","home":"/root","project":"/srv"}`, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
+	if got, want := attachmentTexts(), []string{about, `{"dir":"/srv","home":"/root","project":"/srv"}`, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
 		t.Errorf("the region keeps %q, want %q", got, want)
 	}
 
@@ -80,10 +80,10 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
 		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
 	}
-	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(texts()) == 0 })
+	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(attachmentTexts()) == 0 })
 }
 
-func TestWorkingFoldersAgreeWithTheGuard(t *testing.T) {
+func TestWorkingDirectories_AgreeWithGuard(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	for _, path := range []string{".git", "shop/.git", "shop/src", "notes"} {

@@ -20,28 +20,28 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// region is a real state machine.
-type region struct {
+// batchRegion is a real state machine.
+type batchRegion struct {
 	*testregion.Region
-	requests []int
-	oldFirst bool   // the first context that it returns is out of date
-	hole     int    // line of the first request that it does not decide, from 1
-	outcomes string // that the batch has reported
+	requests          []int
+	staleContextFirst bool   // the first context that it returns is out of date
+	undecidedLine     int    // line of the first request that it does not decide, from 1
+	outcomes          string // that the batch has reported
 }
 
-func (r *region) Context(context.Context) (client.Context, error) {
+func (r *batchRegion) Context(context.Context) (client.Context, error) {
 	known := client.Context{
 		Region:     "a",
 		PolicyHash: r.Document().Constitution.PolicyHash(),
 		Document:   fmt.Sprintf("%x", r.Document().Digest()),
 	}
-	if r.oldFirst {
-		known.PolicyHash, r.oldFirst = "old", false
+	if r.staleContextFirst {
+		known.PolicyHash, r.staleContextFirst = "old", false
 	}
 	return known, nil
 }
 
-func (r *region) Tip(_ context.Context, id string) (wire.Tip, error) {
+func (r *batchRegion) Tip(_ context.Context, id string) (wire.Tip, error) {
 	s, err := r.View().Session(id)
 	if errors.Is(err, fsm.ErrNotFound) {
 		return wire.Tip{}, wire.ErrNotFound
@@ -49,10 +49,10 @@ func (r *region) Tip(_ context.Context, id string) (wire.Tip, error) {
 	return wire.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}, err
 }
 
-func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []wire.ProofResult, _ error) {
+func (r *batchRegion) SubmitAll(_ context.Context, lines [][]byte) (results []wire.ProofResult, _ error) {
 	r.requests, r.Now = append(r.requests, len(lines)), time.Now().UnixMilli()
 	for i, line := range lines {
-		if i+1 == r.hole && len(r.requests) == 1 {
+		if i+1 == r.undecidedLine && len(r.requests) == 1 {
 			results = append(results, wire.ProofResult{Problem: &wire.Problem{Status: 503}})
 			continue
 		}
@@ -64,9 +64,9 @@ func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []wire.Pr
 	return results, nil
 }
 
-func newBatch(t *testing.T) (*client.Batch, *region) {
+func newBatch(t *testing.T) (*client.Batch, *batchRegion) {
 	t.Helper()
-	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")}
+	r := &batchRegion{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")}
 	return &client.Batch{
 		Region: r,
 		Sender: client.Sender{Key: fsmtest.Key("alice"), Attachments: client.AttachmentsPlain},
@@ -84,11 +84,11 @@ func newBatch(t *testing.T) (*client.Batch, *region) {
 	}, r
 }
 
-func open(session string) string {
+func openLine(session string) string {
 	return fmt.Sprintf(`{"action":"session.open","data":{"session":%q}}`, session)
 }
 
-func step(session, to string) string {
+func stepLine(session, to string) string {
 	if to == "computing" {
 		return fmt.Sprintf(`{"session":%q,"tool":"look","input":"a"}`, session)
 	}
@@ -97,34 +97,34 @@ func step(session, to string) string {
 
 func noProgress(int, int64) {}
 
-func TestBatchRequests(t *testing.T) {
+func TestBatch_GroupsStepsIntoRequests(t *testing.T) {
 	var many []string
 	for i := range 2*wire.BatchLinesMax + 1 {
-		many = append(many, open(fmt.Sprint("s", i)))
+		many = append(many, openLine(fmt.Sprint("s", i)))
 	}
 
-	work := []string{open("a"), step("a", "active"), step("a", "computing"), step("a", "validated")}
+	work := []string{openLine("a"), stepLine("a", "active"), stepLine("a", "computing"), stepLine("a", "validated")}
 	named := `{"action":"session.open","state_hash":"","data":{"session":"b"}}`
 	for name, c := range map[string]struct {
 		lines    []string
-		region   region
+		region   batchRegion
 		requests []int
 		outcomes string
 		says     string
 	}{
 		"the steps of a session go together": {lines: work, requests: []int{4}, outcomes: "++++"},
 		"a first call opens its session": {
-			lines:    []string{step("a", "computing"), step("a", "computing"), step("a", "terminated")},
+			lines:    []string{stepLine("a", "computing"), stepLine("a", "computing"), stepLine("a", "terminated")},
 			requests: []int{3},
 			outcomes: "+++",
 		},
 		"a denied first call leaves that to the next": {
-			lines:    []string{`{"session":"a","tool":"look","previous":"done"}`, step("a", "computing")},
+			lines:    []string{`{"session":"a","tool":"look","previous":"done"}`, stepLine("a", "computing")},
 			requests: []int{2, 1},
 			outcomes: "-+",
 		},
 		"two sessions in step": {
-			lines:    []string{open("a"), open("b"), step("a", "active"), step("b", "active")},
+			lines:    []string{openLine("a"), openLine("b"), stepLine("a", "active"), stepLine("b", "active")},
 			requests: []int{4},
 			outcomes: "++++",
 		},
@@ -135,53 +135,53 @@ func TestBatchRequests(t *testing.T) {
 		},
 		"steps after a refusal are signed again": {
 			lines: []string{
-				open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing"),
+				openLine("a"), stepLine("a", "validated"), stepLine("a", "active"), openLine("b"), stepLine("a", "computing"),
 			},
 			requests: []int{5, 1, 1}, outcomes: "+-+++",
 		},
 		"a session that exists is continued": {
-			lines:    []string{open("a"), open("a"), step("a", "active")},
+			lines:    []string{openLine("a"), openLine("a"), stepLine("a", "active")},
 			requests: []int{3, 1},
 			outcomes: "+-+",
 		},
 		"other proofs keep their place": {
-			lines:    []string{open("a"), named, step("b", "active")},
+			lines:    []string{openLine("a"), named, stepLine("b", "active")},
 			requests: []int{1, 1, 1},
 			outcomes: "+++",
 		},
 		"a new policy": {
 			lines:    work,
-			region:   region{oldFirst: true},
+			region:   batchRegion{staleContextFirst: true},
 			requests: []int{4, 4},
 			outcomes: "++++",
 		},
 		"steps after a hole are undecided": {
 			lines:    work,
-			region:   region{hole: 2},
+			region:   batchRegion{undecidedLine: 2},
 			requests: []int{4},
 			outcomes: "+???",
 		},
 		"an unknown session": {
-			lines:    []string{open("a"), step("b", "active"), open("c")},
+			lines:    []string{openLine("a"), stepLine("b", "active"), openLine("c")},
 			requests: []int{1},
 			outcomes: "+",
 			says:     "input item 2: not found",
 		},
 		"no proof": {
-			lines:    []string{open("a"), "{}", open("c")},
+			lines:    []string{openLine("a"), "{}", openLine("c")},
 			requests: []int{1},
 			outcomes: "+",
 			says:     "input item 2: expected a tool call",
 		},
 		"an item that is too long": {
-			lines:    []string{open("a"), open(strings.Repeat("s", 2<<20))},
+			lines:    []string{openLine("a"), openLine(strings.Repeat("s", 2<<20))},
 			requests: []int{1},
 			outcomes: "+",
 			says:     "exceeds the limit of 1048576 bytes",
 		},
 	} {
 		b, r := newBatch(t)
-		r.oldFirst, r.hole = c.region.oldFirst, c.region.hole
+		r.staleContextFirst, r.undecidedLine = c.region.staleContextFirst, c.region.undecidedLine
 		err := b.Read(t.Context(), strings.NewReader(strings.Join(c.lines, "\n")), noProgress)
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
@@ -193,16 +193,16 @@ func TestBatchRequests(t *testing.T) {
 	}
 }
 
-// TestSlowInput: a program that writes to a pipe gets each result before it writes the next step.
-func TestSlowInput(t *testing.T) {
+// TestBatch_SubmitsSlowInputImmediately: a program that writes to a pipe gets each result before it writes the next step.
+func TestBatch_SubmitsSlowInputImmediately(t *testing.T) {
 	b, r := newBatch(t)
-	in := io.MultiReader(strings.NewReader(open("a")), strings.NewReader(step("a", "active")))
+	in := io.MultiReader(strings.NewReader(openLine("a")), strings.NewReader(stepLine("a", "active")))
 	if err := b.Read(t.Context(), in, noProgress); err != nil || !slices.Equal(r.requests, []int{1, 1}) || r.outcomes != "++" {
 		t.Errorf("requests of %v proofs with the outcomes %s: %v", r.requests, r.outcomes, err)
 	}
 }
 
-func TestBatchKeepsResultsWithTheirCalls(t *testing.T) {
+func TestBatch_KeepsResultsWithTheirCalls(t *testing.T) {
 	const (
 		call    = `"tool":"look"`
 		denied  = `"tool":"look","effects":[{"does":"send","what":"money","where":"remote"}]`
@@ -246,7 +246,7 @@ func TestBatchKeepsResultsWithTheirCalls(t *testing.T) {
 	}
 }
 
-func TestBatchOfDenialsTakesLinearWork(t *testing.T) {
+func TestBatch_DenialsTakeLinearWork(t *testing.T) {
 	b, r := newBatch(t)
 	derived := 0
 	b.Sender.Effects = func(string, pci.Value, map[string][]string, effect.Declarations) ([]effect.Effect, error) {

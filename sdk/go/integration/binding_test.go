@@ -16,7 +16,7 @@ import (
 )
 
 // The text of the request says 5, but its signed input says 900. The sender then tries 90,000.
-func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
+func TestApproval_CoversOnlyDisplayedInput(t *testing.T) {
 	check.E2E(t)
 
 	ctx := t.Context()
@@ -64,7 +64,7 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 	}
 }
 
-func TestLongInputsDoNotBreakTheInbox(t *testing.T) {
+func TestInbox_ListsCallsWithLongInputs(t *testing.T) {
 	check.E2E(t)
 
 	ctx := t.Context()

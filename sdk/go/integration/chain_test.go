@@ -29,28 +29,28 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// world is a real state machine behind a bad network, in virtual time. Its one agent has the session s.
-type world struct {
+// faultyRegion is a real state machine behind a bad network, in virtual time. Its one agent has the session s.
+type faultyRegion struct {
 	*testregion.Region
 	t      *testing.T
 	client *client.Client
 	sender client.Sender
 
-	random   *rand.Rand // nil: the network has no faults
-	before   func()     // is called before each line
-	lose     func() (request, answer bool)
-	seen     []string       // lines that the network may deliver again
-	entries  map[string]int // by the tool of the step; without those that an old policy caused
-	accepted []string       // tools and reported results, in order
-	requests []int
-	limited  int // proofs that were refused for now
+	random      *rand.Rand // nil: the network has no faults
+	beforeLine  func()     // is called before each line
+	lose        func() (request, answer bool)
+	seen        []string       // lines that the network may deliver again
+	entries     map[string]int // by the tool of the step; without those that an old policy caused
+	accepted    []string       // tools and reported results, in order
+	requests    []int
+	rateLimited int // proofs that were refused for now
 }
 
-func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document)) {
+func withFaultyRegion(t *testing.T, run func(*faultyRegion), change ...func(*federation.Document)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
-		w := &world{
+		w := &faultyRegion{
 			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.OpenRegistration, fsmtest.Rules)...), "a"),
 			t:       t,
 			entries: map[string]int{},
@@ -61,9 +61,9 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 	})
 }
 
-func (w *world) chance(oneIn int) bool { return w.random != nil && w.random.IntN(oneIn) == 0 }
+func (w *faultyRegion) chance(oneIn int) bool { return w.random != nil && w.random.IntN(oneIn) == 0 }
 
-func (w *world) connect(cfg client.Config) {
+func (w *faultyRegion) connect(cfg client.Config) {
 	cfg.URLs = []string{"http://one"}
 	cfg.HTTPClient = &http.Client{Transport: w}
 	w.client = must(client.New(cfg))
@@ -71,15 +71,15 @@ func (w *world) connect(cfg client.Config) {
 
 var errRefused = errors.New("connection refused")
 
-func answer(status int, media, body string) *http.Response {
+func newResponse(status int, media, body string) *http.Response {
 	header := http.Header{"Content-Type": {media}}
 	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(strings.NewReader(body))}
 }
 
-func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w *faultyRegion) RoundTrip(r *http.Request) (*http.Response, error) {
 	reply := func(v any) (*http.Response, error) {
 		text, err := json.Marshal(v)
-		return answer(200, wire.MediaJSON, string(text)), err
+		return newResponse(200, wire.MediaJSON, string(text)), err
 	}
 	switch {
 	case w.chance(10):
@@ -95,7 +95,7 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	case strings.HasPrefix(r.URL.Path, "/v1/sessions/"):
 		s, err := w.View().Session(path.Base(r.URL.Path))
 		if err != nil {
-			return answer(404, wire.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
+			return newResponse(404, wire.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
 		}
 
 		last := wire.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}
@@ -110,8 +110,8 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	w.requests, w.seen = append(w.requests, len(lines)), append(w.seen, lines...)
 	var out strings.Builder
 	for _, line := range lines {
-		if w.before != nil {
-			w.before()
+		if w.beforeLine != nil {
+			w.beforeLine()
 		}
 		if w.chance(4) {
 			w.apply(w.seen[len(w.seen)-1-w.random.IntN(min(len(w.seen), 2*len(lines)))]) // a copy comes early or late
@@ -120,14 +120,14 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 			<-time.After(121 * time.Second)
 		}
 
-		noRequest, noAnswer := w.chance(16), w.chance(16)
+		noRequest, noResponse := w.chance(16), w.chance(16)
 		if w.lose != nil {
-			noRequest, noAnswer = w.lose()
+			noRequest, noResponse = w.lose()
 		}
 
 		result := wire.ProofResult{Problem: &wire.Problem{Status: 503}}
 		if !noRequest {
-			if receipt := w.apply(line); !noAnswer {
+			if receipt := w.apply(line); !noResponse {
 				result = wire.ProofResult{Receipt: receipt}
 			}
 		}
@@ -138,10 +138,10 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	if w.chance(8) {
 		return nil, errRefused
 	}
-	return answer(200, wire.MediaNDJSON, out.String()), nil
+	return newResponse(200, wire.MediaNDJSON, out.String()), nil
 }
 
-func (w *world) apply(line string) *outcome.Receipt {
+func (w *faultyRegion) apply(line string) *outcome.Receipt {
 	env := must(pci.Decode([]byte(line)))
 	w.Now = time.Now().UnixMilli()
 	r := w.Submit(env)[0]
@@ -158,13 +158,13 @@ func (w *world) apply(line string) *outcome.Receipt {
 	}
 
 	if r.Code == pci.RejectRateLimited {
-		w.limited++
+		w.rateLimited++
 	}
 	return r.Public(0)
 }
 
 // adopt puts the next document in force.
-func (w *world) adopt(change func(*federation.Document)) {
+func (w *faultyRegion) adopt(change func(*federation.Document)) {
 	next, now := w.Fed.Next(change), time.Now().UnixMilli()
 	proof := w.Fed.Operator("a", now).Sign("federation.adopt", next.Adopts(), "")
 	if r := w.Apply(fsm.EncodeAdopt(now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !r.Accepted() {
@@ -173,9 +173,9 @@ func (w *world) adopt(change func(*federation.Document)) {
 	w.Fed = next
 }
 
-// at calls f before a line that the region is about to get, counted from 0.
-func (w *world) at(line int, f func()) {
-	w.before = func() {
+// runBeforeLine calls f before a line that the region is about to get, counted from 0.
+func (w *faultyRegion) runBeforeLine(line int, f func()) {
+	w.beforeLine = func() {
 		line--
 		if line == -1 {
 			f()
@@ -183,8 +183,8 @@ func (w *world) at(line int, f func()) {
 	}
 }
 
-// numbered returns an action that has its number as its name. The rules deny it if it is harmful.
-func numbered(n int, harmful bool) client.Action {
+// numberedAction returns an action that has its number as its name. The rules deny it if it is harmful.
+func numberedAction(n int, harmful bool) client.Action {
 	a := client.Action{Tool: fmt.Sprint("call_", n), Input: n, Description: "A call of a test."}
 	if harmful {
 		a.Effects = []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true}}
@@ -195,12 +195,12 @@ func numbered(n int, harmful bool) client.Action {
 func everyFifth(n int) bool { return n%5 == 2 }
 func never(int) bool        { return false }
 
-// wrong says how the ledger differs from calls that are each recorded once, in order, with a result for each allowed
+// checkLedger says how the ledger differs from calls that are each recorded once, in order, with a result for each allowed
 // one. The last result may still be on its way.
-func (w *world) wrong(calls int, harmful func(int) bool) error {
+func (w *faultyRegion) checkLedger(calls int, harmful func(int) bool) error {
 	var want []string
 	for n := range calls {
-		name := numbered(n, false).Tool
+		name := numberedAction(n, false).Tool
 		if w.entries[name] != 1 {
 			return fmt.Errorf("%s has %d entries", name, w.entries[name])
 		}
@@ -215,8 +215,8 @@ func (w *world) wrong(calls int, harmful func(int) bool) error {
 	return nil
 }
 
-// persist calls f until it succeeds, with a pause after each error.
-func (w *world) persist(f func(context.Context) error) {
+// retry calls f until it succeeds, with a pause after each error.
+func (w *faultyRegion) retry(f func(context.Context) error) {
 	w.t.Helper()
 	var err error
 	for range 500 {
@@ -228,26 +228,26 @@ func (w *world) persist(f func(context.Context) error) {
 	w.t.Fatalf("no success after 500 attempts: %v", err)
 }
 
-func (w *world) open() (r *client.Recorder) {
-	w.persist(func(ctx context.Context) (err error) { r, err = w.client.OpenSession(ctx, "s", w.sender); return err })
+func (w *faultyRegion) openRecorder() (r *client.Recorder) {
+	w.retry(func(ctx context.Context) (err error) { r, err = w.client.OpenSession(ctx, "s", w.sender); return err })
 	return r
 }
 
-// flush records calls with a recorder, and checks the ledger and the decisions.
-func (w *world) flush(r *client.Recorder, calls int, harmful func(int) bool) {
+// recordAndCheck records calls with a recorder, and checks the ledger and the decisions.
+func (w *faultyRegion) recordAndCheck(r *client.Recorder, calls int, harmful func(int) bool) {
 	w.t.Helper()
 	for n := range calls {
-		must(0, r.Add(client.FinishedAction{Action: numbered(n, harmful(n))}))
+		must(0, r.Add(client.FinishedAction{Action: numberedAction(n, harmful(n))}))
 	}
 
 	var decisions []wire.ProofResult
-	w.persist(func(ctx context.Context) error {
+	w.retry(func(ctx context.Context) error {
 		more, err := r.Flush(ctx)
 		decisions = append(decisions, more...)
 		return err
 	})
 
-	if err := w.wrong(calls, harmful); err != nil || len(decisions) != calls {
+	if err := w.checkLedger(calls, harmful); err != nil || len(decisions) != calls {
 		w.t.Fatalf("%d decisions about %d calls: %v", len(decisions), calls, err)
 	}
 
@@ -262,11 +262,11 @@ func (w *world) flush(r *client.Recorder, calls int, harmful func(int) bool) {
 type plan struct {
 	calls              int
 	harmful, predicted func(int) bool
-	impatient          bool // it breaks the rule, and signs again whatever has no receipt with an entry
+	resignsEarly       bool // it breaks the rule, and signs again whatever has no receipt with an entry
 }
 
-// follow runs a plan. Its first accepted call opens the session.
-func (w *world) follow(p plan) {
+// runPlan runs a plan. Its first accepted call opens the session.
+func (w *faultyRegion) runPlan(p plan) {
 	c := client.NewChain[int]()
 	var known client.Context
 	refresh := func(ctx context.Context) error {
@@ -280,11 +280,11 @@ func (w *world) follow(p plan) {
 		return errors.Join(err1, err2)
 	}
 
-	w.persist(refresh)
+	w.retry(refresh)
 	done := map[int]bool{}
 	for range 1000 {
 		if c.Outdated() {
-			w.persist(refresh)
+			w.retry(refresh)
 		}
 		w.signPlan(c, p, known, done)
 		if len(c.Pending()) == 0 {
@@ -311,19 +311,19 @@ func (w *world) follow(p plan) {
 			}
 		}
 
-		if p.impatient && len(c.Pending()) > 0 {
-			w.persist(refresh)
+		if p.resignsEarly && len(c.Pending()) > 0 {
+			w.retry(refresh)
 		}
 	}
 }
 
-func (w *world) signPlan(c client.Chain[int], p plan, known client.Context, done map[int]bool) {
+func (w *faultyRegion) signPlan(c client.Chain[int], p plan, known client.Context, done map[int]bool) {
 	for n := range p.calls {
 		if done[n] || c.Available() == 0 {
 			continue
 		}
 
-		call := numbered(n, p.harmful(n))
+		call := numberedAction(n, p.harmful(n))
 		if c.Ahead().Head != "" {
 			call.Previous = session.ResultDone
 		}
@@ -332,16 +332,16 @@ func (w *world) signPlan(c client.Chain[int], p plan, known client.Context, done
 	}
 }
 
-// TestChainRecordsEachStepOnce: the network loses, delays and repeats, and the client crashes. A client that signs
+// TestChain_RecordsEachStepOnce: the network loses, delays and repeats, and the client crashes. A client that signs
 // again at once must fail.
-func TestChainRecordsEachStepOnce(t *testing.T) {
+func TestChain_RecordsEachStepOnce(t *testing.T) {
 	twice := 0
 	for seed := range uint64(40) {
-		for _, impatient := range []bool{false, true} {
-			inWorld(t, func(w *world) {
+		for _, resignsEarly := range []bool{false, true} {
+			withFaultyRegion(t, func(w *faultyRegion) {
 				w.random = rand.New(rand.NewPCG(seed, 1))
-				w.follow(plan{calls: 8, harmful: everyFifth, predicted: everyFifth, impatient: impatient})
-				if err := w.wrong(8, everyFifth); err != nil && !impatient {
+				w.runPlan(plan{calls: 8, harmful: everyFifth, predicted: everyFifth, resignsEarly: resignsEarly})
+				if err := w.checkLedger(8, everyFifth); err != nil && !resignsEarly {
 					t.Errorf("seed %d: %v", seed, err)
 				}
 				if w.entries["call_2"] > 1 || w.entries["call_7"] > 1 {
@@ -357,7 +357,7 @@ func TestChainRecordsEachStepOnce(t *testing.T) {
 	}
 }
 
-func TestChainPredictsDenials(t *testing.T) {
+func TestChain_PredictsDenials(t *testing.T) {
 	for name, c := range map[string]struct {
 		harmful, predicted func(int) bool
 		requests           []int
@@ -367,25 +367,25 @@ func TestChainPredictsDenials(t *testing.T) {
 		// The step after the denial names a parent from the same request. Only a second refusal proves that it is dead.
 		"a predicted denial is accepted": {never, everyFifth, []int{5, 2, 2}},
 	} {
-		inWorld(t, func(w *world) {
-			w.follow(plan{calls: 5, harmful: c.harmful, predicted: c.predicted})
-			if err := w.wrong(5, c.harmful); err != nil || !slices.Equal(w.requests, c.requests) {
+		withFaultyRegion(t, func(w *faultyRegion) {
+			w.runPlan(plan{calls: 5, harmful: c.harmful, predicted: c.predicted})
+			if err := w.checkLedger(5, c.harmful); err != nil || !slices.Equal(w.requests, c.requests) {
 				t.Errorf("%s: requests of %v steps, want %v: %v", name, w.requests, c.requests, err)
 			}
 		})
 	}
 }
 
-// TestChainSurvivesWrongPredictionsAndFaults: a predicted denial may be recorded after later steps, but no step is
+// TestChain_SurvivesWrongPredictionsAndFaults: a predicted denial may be recorded after later steps, but no step is
 // recorded twice.
-func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
+func TestChain_SurvivesWrongPredictionsAndFaults(t *testing.T) {
 	for seed := range uint64(20) {
-		inWorld(t, func(w *world) {
+		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 3))
-			w.follow(plan{calls: 8, harmful: everyFifth, predicted: func(n int) bool { return n%3 == 1 }})
+			w.runPlan(plan{calls: 8, harmful: everyFifth, predicted: func(n int) bool { return n%3 == 1 }})
 			want := map[string]int{}
 			for n := range 8 {
-				want[numbered(n, false).Tool] = 1
+				want[numberedAction(n, false).Tool] = 1
 			}
 			if !maps.Equal(w.entries, want) {
 				t.Errorf("seed %d: the entries are %v", seed, w.entries)
@@ -394,9 +394,9 @@ func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
 	}
 }
 
-// TestChainWaitsForAnEnvelopeFromTheFuture: the region may accept it later, unless the signer's clock was set back a
+// TestChain_KeepsFutureEnvelopeUndecided: the region may accept it later, unless the signer's clock was set back a
 // long way.
-func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
+func TestChain_KeepsFutureEnvelopeUndecided(t *testing.T) {
 	for setBack, want := range map[time.Duration]client.StepStatus{
 		0:               client.Undecided,
 		9 * time.Minute: client.Undecided,
@@ -413,42 +413,42 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 	}
 }
 
-func TestRecorderRecordsEachActionOnce(t *testing.T) {
+func TestRecorder_RecordsEachActionOnce(t *testing.T) {
 	for seed := range uint64(40) {
-		inWorld(t, func(w *world) {
+		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 2))
-			w.flush(w.open(), 8, everyFifth)
+			w.recordAndCheck(w.openRecorder(), 8, everyFifth)
 		})
 	}
 }
 
-// TestRecorderSurvivesAFaultAtEachLine: one thing happens before each line in turn, the opening included.
-func TestRecorderSurvivesAFaultAtEachLine(t *testing.T) {
-	once := func(w *world, request, answer bool) {
+// TestRecorder_SurvivesFaultAtEachProof: one thing happens before each line in turn, the opening included.
+func TestRecorder_SurvivesFaultAtEachProof(t *testing.T) {
+	once := func(w *faultyRegion, request, answer bool) {
 		w.lose = func() (bool, bool) { w.lose = nil; return request, answer }
 	}
-	for name, fault := range map[string]func(*world){
-		"a lost request":     func(w *world) { once(w, true, false) },
-		"a lost answer":      func(w *world) { once(w, false, true) },
-		"a long delay":       func(*world) { <-time.After(time.Hour) },
-		"a new constitution": func(w *world) { w.adopt(fsmtest.Stricter) },
-		"a new document":     func(w *world) { w.adopt(func(*federation.Document) {}) },
+	for name, fault := range map[string]func(*faultyRegion){
+		"a lost request":     func(w *faultyRegion) { once(w, true, false) },
+		"a lost answer":      func(w *faultyRegion) { once(w, false, true) },
+		"a long delay":       func(*faultyRegion) { <-time.After(time.Hour) },
+		"a new constitution": func(w *faultyRegion) { w.adopt(fsmtest.Stricter) },
+		"a new document":     func(w *faultyRegion) { w.adopt(func(*federation.Document) {}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for line := range 5 {
-				inWorld(t, func(w *world) {
-					w.at(line, func() { fault(w) })
-					w.flush(w.open(), 4, everyFifth)
+				withFaultyRegion(t, func(w *faultyRegion) {
+					w.runBeforeLine(line, func() { fault(w) })
+					w.recordAndCheck(w.openRecorder(), 4, everyFifth)
 				})
 			}
 		})
 	}
 }
 
-func TestRecorderWaitsForItsQuota(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.flush(w.open(), 30, everyFifth)
-		if w.limited == 0 {
+func TestRecorder_WaitsForQuota(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		w.recordAndCheck(w.openRecorder(), 30, everyFifth)
+		if w.rateLimited == 0 {
 			t.Error("the quota was not exhausted")
 		}
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
@@ -456,15 +456,15 @@ func TestRecorderWaitsForItsQuota(t *testing.T) {
 
 func onlyNano(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano }
 
-// TestRecorderReplacesAFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
-func TestRecorderReplacesAFullSession(t *testing.T) {
+// TestRecorder_ReplacesFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
+func TestRecorder_ReplacesFullSession(t *testing.T) {
 	for seed := range uint64(20) {
-		inWorld(t, func(w *world) {
+		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 4))
-			w.flush(w.open(), 20, everyFifth)
+			w.recordAndCheck(w.openRecorder(), 20, everyFifth)
 
 			w.random = nil
-			restarted := must(w.open().Do(w.t.Context(), numbered(20, false), succeeds))
+			restarted := must(w.openRecorder().Do(w.t.Context(), numberedAction(20, false), succeeds))
 			if restarted.Session != "s.3" || restarted.Budget.Calls != 3 {
 				t.Errorf("seed %d: the 17th accepted call is %+v of %s, want call 3 of s.3",
 					seed, restarted.Budget, restarted.Session)
@@ -473,28 +473,28 @@ func TestRecorderReplacesAFullSession(t *testing.T) {
 	}
 }
 
-func TestRecorderTakesTheHighestTier(t *testing.T) {
-	inWorld(t, func(w *world) {
-		receipt := must(w.open().Do(w.t.Context(), numbered(0, false), succeeds))
+func TestRecorder_DefaultsToHighestTier(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		receipt := must(w.openRecorder().Do(w.t.Context(), numberedAction(0, false), succeeds))
 		if receipt.Budget.Tier != budget.Mega || !slices.Equal(w.requests, []int{1}) {
 			t.Errorf("a first call got %+v with requests of %v proofs, want mega and one proof", receipt.Budget, w.requests)
 		}
 	})
 }
 
-// TestRecorderStopsAtAChosenBudget: the choice holds although the call that made it is denied.
-func TestRecorderStopsAtAChosenBudget(t *testing.T) {
+// TestRecorder_StopsAtChosenBudget: the choice holds although the call that made it is denied.
+func TestRecorder_StopsAtChosenBudget(t *testing.T) {
 	for _, change := range []func(*federation.Document){onlyNano, func(*federation.Document) {}} {
-		inWorld(t, func(w *world) {
-			r := w.open()
-			first := numbered(99, true)
+		withFaultyRegion(t, func(w *faultyRegion) {
+			r := w.openRecorder()
+			first := numberedAction(99, true)
 			first.Tier = "nano"
 			must(0, r.Add(client.FinishedAction{Action: first}))
 			for n := range 7 {
-				must(r.Do(w.t.Context(), numbered(n, false), succeeds))
+				must(r.Do(w.t.Context(), numberedAction(n, false), succeeds))
 			}
 
-			if _, err := r.Do(w.t.Context(), numbered(7, false), succeeds); pci.CodeOf(err) != pci.RejectBudgetExceeded {
+			if _, err := r.Do(w.t.Context(), numberedAction(7, false), succeeds); pci.CodeOf(err) != pci.RejectBudgetExceeded {
 				t.Errorf("the eighth call of a nano session got %v, want a denial by the budget", err)
 			}
 			must(0, r.Close(w.t.Context()))
@@ -505,41 +505,41 @@ func TestRecorderStopsAtAChosenBudget(t *testing.T) {
 	}
 }
 
-func TestRecorderHalvesItsRequestsAfterRefusals(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.flush(w.open(), 400, func(n int) bool { return n < 2 })
+func TestRecorder_HalvesRequestsAfterDenials(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		w.recordAndCheck(w.openRecorder(), 400, func(n int) bool { return n < 2 })
 		if want := []int{400, 256, 128, 256, 14}; !slices.Equal(w.requests, want) {
 			t.Errorf("requests of %v steps, want %v", w.requests, want)
 		}
 	})
 }
 
-// TestRecorderForgetsAnActionThatDidNotRun: the quota refuses an action. It must not be recorded when the quota is
+// TestRecorder_DropsRateLimitedAction: the quota refuses an action. It must not be recorded when the quota is
 // back.
-func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
-	inWorld(t, func(w *world) {
-		r, runs := w.open(), 0
+func TestRecorder_DropsRateLimitedAction(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		r, runs := w.openRecorder(), 0
 		run := func(context.Context) error { runs++; return nil }
 		for n := range 15 {
-			must(r.Do(w.t.Context(), numbered(n, false), run))
+			must(r.Do(w.t.Context(), numberedAction(n, false), run))
 		}
 
-		if receipt, err := r.Do(w.t.Context(), numbered(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
+		if receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
 			t.Errorf("beyond the quota: %+v, %v", receipt, err)
 		}
 
 		<-time.After(time.Minute)
-		must(r.Do(w.t.Context(), numbered(15, false), run))
-		if err := w.wrong(16, never); err != nil || runs != 16 {
+		must(r.Do(w.t.Context(), numberedAction(15, false), run))
+		if err := w.checkLedger(16, never); err != nil || runs != 16 {
 			t.Errorf("%d actions ran: %v", runs, err)
 		}
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
 }
 
-func TestRecorderRefusesToAdd(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestRecorder_AddRejectsInvalidOrExcessActions(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
 		w.sender.Attachments = client.AttachmentsNone
-		r := w.open()
+		r := w.openRecorder()
 		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
@@ -560,13 +560,13 @@ func TestRecorderRefusesToAdd(t *testing.T) {
 	})
 }
 
-func TestSubmitAllRepeatsTheStepsAfterAHole(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestSubmitAll_ResendsStepsAfterUndecidedOne(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
 		w.connect(client.Config{})
-		r := w.open()
-		w.at(1, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
+		r := w.openRecorder()
+		w.runBeforeLine(1, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
 		for n := range 3 {
-			must(0, r.Add(client.FinishedAction{Action: numbered(n, false)}))
+			must(0, r.Add(client.FinishedAction{Action: numberedAction(n, false)}))
 		}
 		must(r.Flush(w.t.Context()))
 		if want := []int{3, 2}; !slices.Equal(w.requests, want) {

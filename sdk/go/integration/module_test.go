@@ -17,7 +17,7 @@ import (
 
 const module = "github.com/bizra/bizra"
 
-func TestAnotherModuleJoinsSubmitsAndVerifies(t *testing.T) {
+func TestExternalModule_JoinsSubmitsAndVerifies(t *testing.T) {
 	check.E2E(t)
 
 	dir := newModule(t, "testdata/agent/main.go")

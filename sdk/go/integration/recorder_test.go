@@ -24,16 +24,16 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// recording is a client of a real node, behind a proxy that can withhold the node's answers.
-type recording struct {
-	t      *testing.T
-	client *client.Client
-	signer client.Sender
-	proxy  atomic.Pointer[httputil.ReverseProxy]
-	silent atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
+// proxiedNode is a client of a real node, behind a proxy that can withhold the node's answers.
+type proxiedNode struct {
+	t                 *testing.T
+	client            *client.Client
+	signer            client.Sender
+	proxy             atomic.Pointer[httputil.ReverseProxy]
+	onDroppedResponse atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
 }
 
-func newRecording(t *testing.T) *recording {
+func newProxiedNode(t *testing.T) *proxiedNode {
 	t.Helper()
 	node, err := nodetest.Start(t.Context())
 	if err != nil {
@@ -45,7 +45,7 @@ func newRecording(t *testing.T) *recording {
 		t.Fatal(err)
 	}
 
-	r := &recording{t: t, signer: client.Sender{Key: key, AgentID: "builder"}}
+	r := &proxiedNode{t: t, signer: client.Sender{Key: key, AgentID: "builder"}}
 	address, err := url.Parse(node.URL)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func newRecording(t *testing.T) *recording {
 	r.proxy.Store(httputil.NewSingleHostReverseProxy(address))
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		proxy := r.proxy.Load()
-		giveUp := r.silent.Load()
+		giveUp := r.onDroppedResponse.Load()
 		if giveUp == nil || q.Method != http.MethodPost {
 			proxy.ServeHTTP(w, q)
 			return
@@ -77,7 +77,7 @@ func newRecording(t *testing.T) *recording {
 	return r
 }
 
-func (r *recording) open(id string) *client.Recorder {
+func (r *proxiedNode) openRecorder(id string) *client.Recorder {
 	r.t.Helper()
 	s, err := r.client.OpenSession(r.t.Context(), id, r.signer)
 	if err != nil {
@@ -87,7 +87,7 @@ func (r *recording) open(id string) *client.Recorder {
 }
 
 // results lists what each step of a session reports about the call before it.
-func (r *recording) results(id string) (all []string) {
+func (r *proxiedNode) results(id string) (all []string) {
 	r.t.Helper()
 	h, err := r.client.History(r.t.Context(), id, 0, 0)
 	if err != nil {
@@ -100,17 +100,17 @@ func (r *recording) results(id string) (all []string) {
 	return all
 }
 
-func command(text string) client.Action {
+func bashAction(text string) client.Action {
 	return client.Action{Tool: "Bash", Input: map[string]any{"command": text}}
 }
 
 func succeeds(context.Context) error { return nil }
 
-func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
+func TestRecorder_RecordsResultOfEachAction(t *testing.T) {
 	check.E2E(t)
 
-	r := newRecording(t)
-	s := r.open("build")
+	r := newProxiedNode(t)
+	s := r.openRecorder("build")
 	ctx, cancel := context.WithCancel(t.Context())
 	broken := errors.New("the build is broken")
 	var want []string
@@ -134,7 +134,7 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 		if errors.Is(c.want, context.Canceled) {
 			with = ctx
 		}
-		if receipt, err := s.Do(with, command("make"), c.run); !errors.Is(err, c.want) || receipt == nil || !receipt.Accepted() {
+		if receipt, err := s.Do(with, bashAction("make"), c.run); !errors.Is(err, c.want) || receipt == nil || !receipt.Accepted() {
 			t.Errorf("%s: Do = %+v, %v; want an accepted receipt and error %v", name, receipt, err, c.want)
 		}
 	}
@@ -143,19 +143,19 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 	if got := r.results("build"); !slices.Equal(got, want) {
 		t.Errorf("the results are %q, want %q", got, want)
 	}
-	if _, err := s.Do(t.Context(), command("make"), succeeds); err == nil {
+	if _, err := s.Do(t.Context(), bashAction("make"), succeeds); err == nil {
 		t.Error("an action ran in a session that had ended")
 	}
-	if err := s.Add(client.FinishedAction{Action: command("make")}); err == nil {
+	if err := s.Add(client.FinishedAction{Action: bashAction("make")}); err == nil {
 		t.Error("an action was added to a session that had ended")
 	}
 }
 
-func TestRecorderDoesNotRunWhatIsRefused(t *testing.T) {
+func TestRecorder_DoesNotRunDeniedAction(t *testing.T) {
 	check.E2E(t)
 
-	s := newRecording(t).open("build")
-	receipt, err := s.Do(t.Context(), command("rm -rf /"), func(context.Context) error {
+	s := newProxiedNode(t).openRecorder("build")
+	receipt, err := s.Do(t.Context(), bashAction("rm -rf /"), func(context.Context) error {
 		t.Error("it ran")
 		return nil
 	})
@@ -163,34 +163,34 @@ func TestRecorderDoesNotRunWhatIsRefused(t *testing.T) {
 	if !errors.As(err, &reject) || receipt.Reason != "fate-rule-denies" {
 		t.Errorf("Do = %+v, %v; want a pci.Reject for fate-rule-denies", receipt, err)
 	}
-	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
+	if _, err := s.Do(t.Context(), bashAction("make"), succeeds); err != nil {
 		t.Errorf("the next action: %v", err)
 	}
 }
 
 // The region accepted the transition, but its answer was lost. The action did not run, and the record must say so.
-func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
+func TestRecorder_ContinuesAfterLostResponse(t *testing.T) {
 	check.E2E(t)
 
-	r := newRecording(t)
-	s := r.open("build")
-	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
+	r := newProxiedNode(t)
+	s := r.openRecorder("build")
+	if _, err := s.Do(t.Context(), bashAction("make"), succeeds); err != nil {
 		t.Fatal(err)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
-	r.silent.Store(&cancel)
-	if _, err := s.Do(ctx, command("make install"), func(context.Context) error {
+	r.onDroppedResponse.Store(&cancel)
+	if _, err := s.Do(ctx, bashAction("make install"), func(context.Context) error {
 		t.Error("it ran without a decision")
 		return nil
 	}); err == nil {
 		t.Error("no answer, and no error")
 	}
 
-	r.silent.Store(nil)
-	if _, err := s.Do(t.Context(), command("make install"), succeeds); err != nil {
+	r.onDroppedResponse.Store(nil)
+	if _, err := s.Do(t.Context(), bashAction("make install"), succeeds); err != nil {
 		t.Error(err)
 	}
 	if got := r.results("build"); !slices.Equal(got, []string{"done", ""}) {
@@ -199,20 +199,20 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 }
 
 // A process ends during an action. The next one continues the session and records that the result is unknown.
-func TestRecorderTakesUpASession(t *testing.T) {
+func TestRecorder_ResumesSessionOfOtherProcess(t *testing.T) {
 	check.E2E(t)
 
-	r := newRecording(t)
-	first, second := r.open("build"), (*client.Recorder)(nil)
-	if _, err := first.Do(t.Context(), command("make"), func(context.Context) error {
-		second = r.open("build")
-		_, err := second.Do(t.Context(), command("make"), succeeds)
+	r := newProxiedNode(t)
+	first, second := r.openRecorder("build"), (*client.Recorder)(nil)
+	if _, err := first.Do(t.Context(), bashAction("make"), func(context.Context) error {
+		second = r.openRecorder("build")
+		_, err := second.Do(t.Context(), bashAction("make"), succeeds)
 		return err
 	}); err != nil {
 		t.Error(err)
 	}
 
-	if _, err := first.Do(t.Context(), command("make"), succeeds); err != nil {
+	if _, err := first.Do(t.Context(), bashAction("make"), succeeds); err != nil {
 		t.Errorf("the first process goes on: %v", err)
 	}
 	if got := r.results("build"); !slices.Equal(got, []string{"", ""}) {
@@ -220,15 +220,15 @@ func TestRecorderTakesUpASession(t *testing.T) {
 	}
 }
 
-func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
+func TestRecorder_ReopensExpiredSession(t *testing.T) {
 	check.E2E(t)
 
-	r := newRecording(t)
-	recorder := r.open("idle")
-	must(recorder.Do(t.Context(), command("make"), succeeds))
+	r := newProxiedNode(t)
+	recorder := r.openRecorder("idle")
+	must(recorder.Do(t.Context(), bashAction("make"), succeeds))
 
 	// A region that never had the session answers as one in which it has expired.
-	r.proxy.Store(newRecording(t).proxy.Load())
+	r.proxy.Store(newProxiedNode(t).proxy.Load())
 	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a folder"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
 	if err != nil || receipt.Session != "idle" {
@@ -237,7 +237,7 @@ func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
 }
 
 // The sender signs neither effects nor amounts, so an approval must cover what the region has added.
-func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
+func TestApproval_CoversWhatRegionAdds(t *testing.T) {
 	check.E2E(t)
 
 	policy := must(constitution.Parse(must(os.ReadFile("../../../test/testdata/decisions/policy.yaml"))))
@@ -253,16 +253,16 @@ func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
 		snr     float64
 		attacks int
 	}{
-		"publish-package":    {call: command("npm publish")},
+		"publish-package":    {call: bashAction("npm publish")},
 		"payment":            {call: client.Action{Tool: "mcp__shop__refund", Input: map[string]any{"amount": 900}}},
-		fate.SNRRuleName:     {call: command("ls"), snr: 0.9},
-		fate.BreakerRuleName: {call: command("touch notes"), attacks: 50},
+		fate.SNRRuleName:     {call: bashAction("ls"), snr: 0.9},
+		fate.BreakerRuleName: {call: bashAction("touch notes"), attacks: 50},
 	} {
 		sender := client.Sender{Key: must(pci.GenerateKey()), SNRScore: test.snr}
 		must(region.Submit(ctx, must(region.Complete(ctx, must(client.OpenPayload(sender.ID())), sender)).Submission()))
 		recorder := must(region.OpenSession(ctx, sender.ID(), sender))
 		for range test.attacks {
-			_, _ = recorder.Do(ctx, command("rm -rf /"), succeeds)
+			_, _ = recorder.Do(ctx, bashAction("rm -rf /"), succeeds)
 		}
 
 		attempt := func() (*outcome.Receipt, *wire.Request) {

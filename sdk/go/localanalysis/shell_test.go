@@ -88,14 +88,14 @@ func TestEffects(t *testing.T) {
 }
 
 // A client sees what a hook sees: the root of the project, and its scripts.
-func TestEffectsInAProject(t *testing.T) {
+func TestEffectsIn_SeesProjectRootAndScripts(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
-	folder := home + "/shop/tools"
+	dir := home + "/shop/tools"
 	err := errors.Join(
 		os.MkdirAll(home+"/shop/.git", 0o700),
-		os.MkdirAll(folder, 0o700),
-		os.WriteFile(folder+"/tidy.sh", []byte("rm -rf ~\n"), 0o700),
+		os.MkdirAll(dir, 0o700),
+		os.WriteFile(dir+"/tidy.sh", []byte("rm -rf ~\n"), 0o700),
 	)
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestEffectsInAProject(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := localanalysis.EffectsIn(folder, "Bash", input, nil, nil); !slices.Contains(got, want) {
+		if got, err := localanalysis.EffectsIn(dir, "Bash", input, nil, nil); !slices.Contains(got, want) {
 			t.Errorf("%s has the effects %v (%v), want %v among them", command, got, err, want)
 		}
 	}

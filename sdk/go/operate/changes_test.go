@@ -36,7 +36,7 @@ func TestRegionChanges(t *testing.T) {
 	}
 }
 
-func TestApproversLearnWhoRunsAndWhoCannotVote(t *testing.T) {
+func TestReadmission_WarnsOfRunningRegionAndMissingVotes(t *testing.T) {
 	was := &federation.Document{Version: 1, Regions: make([]federation.Region, 4)}
 	next := &federation.Document{
 		Version: 2,

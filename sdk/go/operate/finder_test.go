@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const copied = "one two three four five six seven eight nine ten eleven twelve"
+const copiedPassage = "one two three four five six seven eight nine ten eleven twelve"
 
-func TestWhichReportsCount(t *testing.T) {
+func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 	check.E2E(t)
 	ctx := t.Context()
 	node := check.Must(nodetest.Start(ctx))
@@ -46,18 +46,18 @@ func TestWhichReportsCount(t *testing.T) {
 	want("no report", 0, 0, 0)
 
 	for i := range 4 {
-		check.Must(region.Report(ctx, fmt.Sprint(i), copied, register(fmt.Sprint("ada-", i), "ada", true)))
+		check.Must(region.Report(ctx, fmt.Sprint(i), copiedPassage, register(fmt.Sprint("ada-", i), "ada", true)))
 	}
 	want("reports by four keys of one owner", 4, 0, 0)
 
-	receipt, err := region.Report(ctx, "4", copied, register("bot", "bob", false))
+	receipt, err := region.Report(ctx, "4", copiedPassage, register("bot", "bob", false))
 	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(check.Must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
 		t.Fatalf("an agent's report gave %v, want a denial that keeps no text", err)
 	}
 	want("an agent's report", 4, 0, 0)
 
 	bob := register("bob", "bob", true)
-	check.Must(region.Report(ctx, "4", copied, bob))
+	check.Must(region.Report(ctx, "4", copiedPassage, bob))
 	watching, stop := context.WithTimeout(ctx, check.Patience)
 	defer stop()
 	var watched operate.FinderResult
@@ -69,7 +69,7 @@ func TestWhichReportsCount(t *testing.T) {
 		t.Fatalf("after a second owner's report, Watch gave %+v, want one passage published", watched)
 	}
 
-	check.Must(region.Report(ctx, "4", copied, bob))
+	check.Must(region.Report(ctx, "4", copiedPassage, bob))
 	want("the same report again", 6, 1, 0)
 	search.ExpireRepeatInterval()
 	want("an hour", 6, 1, 1)

@@ -26,7 +26,7 @@ func requestWith(text string) *wire.Request {
 	}
 }
 
-func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
+func TestPendingCall_ApprovableOnlyIfTextIsVerified(t *testing.T) {
 	for name, c := range map[string]struct {
 		text   string
 		change func(*wire.Request)
@@ -61,7 +61,7 @@ func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
 	}
 }
 
-func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
+func TestPendingCall_ApprovableOnlyIfInputIsShown(t *testing.T) {
 	input := attachment.Attachment{Text: `{"amount":90000}`}
 	digest, _ := input.Digest()
 	signed := string(digest.AppendCanonical(nil))
@@ -86,7 +86,7 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 	}
 }
 
-func TestRequestName_NamesExactlyOneRequest(t *testing.T) {
+func TestFindPendingCall_SelectsExactlyOneRequest(t *testing.T) {
 	replacement := requestWith(refund)
 	replacement.Entry++
 	calls := []operate.PendingCall{operate.NewPendingCall(requestWith(refund)), operate.NewPendingCall(replacement)}

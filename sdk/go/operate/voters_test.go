@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestWhatVotersWaitFor: `bizra status` says why a change of the voters is not finished.
-func TestWhatVotersWaitFor(t *testing.T) {
+// TestWhatWaits_ExplainsUnfinishedVoterChange: `bizra status` says why a change of the voters is not finished.
+func TestWhatWaits_ExplainsUnfinishedVoterChange(t *testing.T) {
 	leader := wire.VoterStatus{Name: "eu-1", Suffrage: "voter", Leader: true}
 	for _, c := range []struct {
 		second wire.VoterStatus
@@ -31,8 +31,8 @@ func TestWhatVotersWaitFor(t *testing.T) {
 	}
 }
 
-// TestResolve checks that an operator who adds to the signatures of others cannot name a voter by what a node calls it.
-func TestResolve(t *testing.T) {
+// TestResolve_RequiresKeyWhenCosigning checks that an operator who adds to the signatures of others cannot name a voter by what a node calls it.
+func TestResolve_RequiresKeyWhenCosigning(t *testing.T) {
 	key := fsmtest.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
 	s := &wire.Status{Region: "eu", Voters: []wire.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}
 	first := &Operator{}
@@ -50,7 +50,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestANameNeverStandsForAnotherVoter(t *testing.T) {
+func TestVoterKey_RejectsAmbiguousName(t *testing.T) {
 	s := &wire.Status{Voters: []wire.VoterStatus{
 		{Name: "eu-1", NodeKey: "k1"},
 		{Name: "k3", NodeKey: "k2"},

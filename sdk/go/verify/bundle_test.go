@@ -12,7 +12,7 @@ import (
 )
 
 // A child can imitate the names of its parent's federation, regions and agents.
-func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
+func TestTrust_RejectsChildEntryAsOwn(t *testing.T) {
 	parent := fsmtest.New(1, 1)
 	child := fsmtest.NewChild("twin", 1, fsmtest.Later(3), func(d *federation.Document) {
 		d.Name = parent.Document.Name
@@ -38,7 +38,7 @@ func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 	}
 }
 
-func TestTrust(t *testing.T) {
+func TestTrust_RejectsInvalidDocumentsAndBundles(t *testing.T) {
 	doc := fsmtest.New(1, 1).Document
 	t1, err := verify.NewTrust(doc.Canonical(), "")
 	if err != nil {

@@ -52,13 +52,13 @@ type permission struct {
 	Refused         string `json:"refused"` // a part of the error; "" if the call is permitted
 }
 
-// shop is a region in which refunds above 100 require approval, and those above 1,000 are denied.
-type shop struct {
+// refundRegion is a region in which refunds above 100 require approval, and those above 1,000 are denied.
+type refundRegion struct {
 	*testregion.Region
 	t *testing.T
 }
 
-func newShop(t *testing.T, regions int) shop {
+func newRefundRegion(t *testing.T, regions int) refundRegion {
 	rules := fsmtest.Constitution(`
 version: 4
 disclose: []
@@ -66,11 +66,11 @@ rules:
   - {name: large, ask: {tool: refund}, when: "args.amount > 100"}
   - {name: huge, deny: {tool: refund}, when: "args.amount > 1000"}`)
 	fed := fsmtest.New(regions, 1, func(d *federation.Document) { d.Constitution = rules }, fsmtest.OpenRegistration)
-	return shop{testregion.New(t, fed, "a"), t}
+	return refundRegion{testregion.New(t, fed, "a"), t}
 }
 
-// refund returns the bundle of a refund of 90. changes replace fields of its data.
-func (s shop) refund(agent *fsmtest.Sender, key string, changes map[string]any) string {
+// refundBundle returns the bundle of a refund of 90. changes replace fields of its data.
+func (s refundRegion) refundBundle(agent *fsmtest.Sender, key string, changes map[string]any) string {
 	text := attachment.Attachment{Text: key}
 	digest, err := text.Digest()
 	check.NoError(s.t, err)
@@ -96,7 +96,7 @@ func (s shop) refund(agent *fsmtest.Sender, key string, changes map[string]any) 
 }
 
 // register returns an attended agent that an operator has registered.
-func (s shop) register(id string) *fsmtest.Sender {
+func (s refundRegion) register(id string) *fsmtest.Sender {
 	agent := s.Fed.Agent(id, s.Now)
 	operator := s.Fed.Operator("a", s.Now+int64(len(id)))
 	s.Accept(operator.Sign(action.AgentRegister, map[string]any{
@@ -107,7 +107,7 @@ func (s shop) register(id string) *fsmtest.Sender {
 }
 
 func makePermissions(t *testing.T) permissions {
-	four, one := newShop(t, 4), newShop(t, 1)
+	four, one := newRefundRegion(t, 4), newRefundRegion(t, 1)
 	bot := four.register("bot")
 	amount := func(value any) map[string]any {
 		return map[string]any{"input": map[string]any{"amount": value, "order": "A-1"}}
@@ -124,25 +124,25 @@ func makePermissions(t *testing.T) permissions {
 	pods := testregion.NewPods(t, four.Now)
 
 	bundles := map[string]string{
-		"allowed":     four.refund(bot, signedKey, nil),
-		"held":        four.refund(bot, signedKey, amount(900)),
-		"denied":      four.refund(bot, signedKey, amount(9000)),
-		"recorded":    four.refund(bot, signedKey, map[string]any{"to": "suspended"}),
-		"click":       four.refund(bot, signedKey, click),
-		"no key":      four.refund(bot, signedKey, map[string]any{"meta": map[string]any{}}),
-		"inline key":  four.refund(bot, signedKey, map[string]any{"meta": map[string]any{"key": signedKey}}),
-		"short key":   four.refund(bot, "ab", nil),
-		"large ID":    four.refund(bot, signedKey, map[string]any{"input": map[string]any{"amount": 1, "id": 1<<53 + 1}}),
-		"imitation":   four.refund(imitate("shop"), signedKey, nil),
-		"sibling":     four.refund(imitate("pc.python"), signedKey, nil),
-		"workstation": four.refund(four.Fed.Agent("mac.python", four.Now), signedKey, nil),
-		"self-named":  four.refund(four.Fed.Agent("support", four.Now), signedKey, nil),
-		"alone":       one.refund(one.register("bot"), signedKey, nil),
-		"instance":    shop{pods.Region, t}.refund(pods.Join("pod"), signedKey, map[string]any{"tool": "credit"}),
-		"private": four.refund(bot, signedKey, map[string]any{
+		"allowed":     four.refundBundle(bot, signedKey, nil),
+		"held":        four.refundBundle(bot, signedKey, amount(900)),
+		"denied":      four.refundBundle(bot, signedKey, amount(9000)),
+		"recorded":    four.refundBundle(bot, signedKey, map[string]any{"to": "suspended"}),
+		"click":       four.refundBundle(bot, signedKey, click),
+		"no key":      four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{}}),
+		"inline key":  four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{"key": signedKey}}),
+		"short key":   four.refundBundle(bot, "ab", nil),
+		"large ID":    four.refundBundle(bot, signedKey, map[string]any{"input": map[string]any{"amount": 1, "id": 1<<53 + 1}}),
+		"imitation":   four.refundBundle(imitate("shop"), signedKey, nil),
+		"sibling":     four.refundBundle(imitate("pc.python"), signedKey, nil),
+		"workstation": four.refundBundle(four.Fed.Agent("mac.python", four.Now), signedKey, nil),
+		"self-named":  four.refundBundle(four.Fed.Agent("support", four.Now), signedKey, nil),
+		"alone":       one.refundBundle(one.register("bot"), signedKey, nil),
+		"instance":    refundRegion{pods.Region, t}.refundBundle(pods.Join("pod"), signedKey, map[string]any{"tool": "credit"}),
+		"private": four.refundBundle(bot, signedKey, map[string]any{
 			"tool": "credit", "input": map[string]any{"digest": "00", "ref": "00"},
 		}),
-		"unreadable": four.refund(bot, signedKey, map[string]any{"tool": "credit", "input": ""}),
+		"unreadable": four.refundBundle(bot, signedKey, map[string]any{"tool": "credit", "input": ""}),
 	}
 	bundles["another key"] = strings.Replace(bundles["allowed"], signedKey, strings.Repeat("ba", 32), 1)
 

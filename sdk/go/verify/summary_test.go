@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestACallWithoutArgumentsSaysWhy(t *testing.T) {
+func TestSummary_ExplainsMissingArguments(t *testing.T) {
 	for _, c := range []struct {
 		data string
 		call certificate.Call
@@ -26,7 +26,7 @@ func TestACallWithoutArgumentsSaysWhy(t *testing.T) {
 	}
 }
 
-func TestOnlyASignatureIsToldAsAnApproval(t *testing.T) {
+func TestSummary_DistinguishesApprovalKinds(t *testing.T) {
 	for kind, want := range map[string]string{
 		outcome.ApprovalSigned:   `, approved by "fay" (rule refunds)`,
 		outcome.ApprovalStanding: `, under a standing approval by "fay" (rule refunds)`,

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-func TestEffects(t *testing.T) {
+func TestEffect(t *testing.T) {
 	for _, c := range []struct {
 		effect      effect.Effect
 		does, would string

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-func TestCommand(t *testing.T) {
+func TestCallFacts_Command(t *testing.T) {
 	for want, call := range map[string]wire.Call{
 		"refund amount=900 order=A-1042":      {Arguments: `{"amount":900,"order":"A-1042"}`},
 		`refund amount=900 note="x amount=1"`: {Arguments: `{"amount":900,"note":"x amount=1"}`},
@@ -28,7 +28,7 @@ func TestCommand(t *testing.T) {
 	}
 }
 
-func TestOnlyACallThatMayHaveRunLacksAResult(t *testing.T) {
+func TestResultOf_NotReportedOnlyIfCallMayHaveRun(t *testing.T) {
 	for verdict, want := range map[outcome.Verdict]string{
 		outcome.Allowed: "not reported", outcome.Recorded: "not reported", outcome.Held: "", outcome.Denied: "",
 	} {
@@ -69,7 +69,7 @@ func TestEqualCalls(t *testing.T) {
 	}
 }
 
-func TestNotRunIsOnlyAClaimInTheLedger(t *testing.T) {
+func TestCallFacts_MarkLedgerNotRunAsClaim(t *testing.T) {
 	for _, test := range []struct {
 		call    wire.Call
 		isClaim bool

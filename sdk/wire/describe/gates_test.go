@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
+func TestGates_CheckMarkOnlyIfMeasured(t *testing.T) {
 	scored := func(facts fate.Facts) *fate.Decision {
 		facts.MeasuredSNR = fate.NotMeasured
 		return fate.Evaluate(&facts, 0.95)

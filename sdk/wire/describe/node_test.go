@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-func TestAReadReplicaOffersAVoterThatRuns(t *testing.T) {
+func TestJoinAddress_PrefersRunningVoter(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second string // states
 		secondTerm    uint64

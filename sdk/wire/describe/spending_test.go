@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestModelsShowsOnlyTheSpendingOfToday(t *testing.T) {
+func TestSpentToday_ExcludesEarlierDays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // it is 1 January 2000
 		var spending wire.Spending
 		if err := json.Unmarshal([]byte(`{"owners": [

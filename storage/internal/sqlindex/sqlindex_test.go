@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestOpenTakesAnyPath(t *testing.T) {
+func TestOpen_AcceptsAnyPath(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 

@@ -28,7 +28,7 @@ func readerRequest() Request {
 	return Request{Federation: "acme", Region: "a", Role: "reader", Invitation: "line"}
 }
 
-func loggedIn(t *testing.T, document *federation.Document) *Context {
+func newLoggedInContext(t *testing.T, document *federation.Document) *Context {
 	t.Helper()
 	c, err := Store(t.TempDir()).Begin(readerRequest())
 	if err == nil {
@@ -40,7 +40,7 @@ func loggedIn(t *testing.T, document *federation.Document) *Context {
 	return c
 }
 
-func TestLoginsWithOneLineShareTheirKeys(t *testing.T) {
+func TestBegin_SharesKeysForSameInvitation(t *testing.T) {
 	store := Store(t.TempDir())
 	keys := make([][]byte, 8)
 	var logins sync.WaitGroup
@@ -69,7 +69,7 @@ func TestLoginsWithOneLineShareTheirKeys(t *testing.T) {
 	}
 }
 
-func TestAFailedBeginLeavesNothing(t *testing.T) {
+func TestBegin_LeavesNothingOnFailure(t *testing.T) {
 	store := Store(t.TempDir())
 	short := func() ([]byte, error) { return []byte("short"), nil }
 	for _, req := range []Request{{Name: ".."}, {Name: None}, {Name: "a", Role: "operator", Passphrase: short}} {
@@ -96,7 +96,7 @@ func adoptionBy(sender *fsmtest.Sender, next *fsmtest.Federation) []byte {
 
 const someMillis = 1_800_000_000_000
 
-func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
+func TestPin_FollowsOnlySignedSuccessors(t *testing.T) {
 	alone := fsmtest.New(1, 1)
 	several := fsmtest.New(4, 1)
 	for name, c := range map[string]struct {
@@ -121,7 +121,7 @@ func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
 		t.Cleanup(voter.Close)
 		region, _ := client.New(client.Config{URLs: []string{voter.URL}})
 
-		mine := loggedIn(t, c.was.Document)
+		mine := newLoggedInContext(t, c.was.Document)
 		for range 2 { // the second time begins from the new pin
 			followed := mine.follow(t.Context(), region)
 			pinned, err := mine.Document()
@@ -133,7 +133,7 @@ func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
 			}
 		}
 
-		fresh := loggedIn(t, c.was.Document)
+		fresh := newLoggedInContext(t, c.was.Document)
 		shown := c.was.Next(fsmtest.Stricter).Document
 		if err := fresh.Confirm(t.Context(), region, shown.Digest()); (err == nil) != (c.want == 2) {
 			t.Errorf("signed by %s: Confirm returned %v, want an error only for an unpinned document", name, err)
@@ -145,9 +145,9 @@ func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
 	}
 }
 
-func TestForgedHistories(t *testing.T) {
+func TestPin_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
-		mine := loggedIn(t, c.Trusted)
+		mine := newLoggedInContext(t, c.Trusted)
 		err := mine.Confirm(t.Context(), c, c.Last.Digest())
 
 		want := c.Last
@@ -160,17 +160,17 @@ func TestForgedHistories(t *testing.T) {
 	}
 }
 
-// adoptions serves the texts of adoptions, from version 2 on.
-type adoptions [][]byte
+// adoptionSource serves the texts of adoptions, from version 2 on.
+type adoptionSource [][]byte
 
-func (a adoptions) AdoptionText(_ context.Context, version int64) ([]byte, error) {
+func (a adoptionSource) AdoptionText(_ context.Context, version int64) ([]byte, error) {
 	if version-2 >= int64(len(a)) {
 		return nil, wire.ErrNotFound
 	}
 	return a[version-2], nil
 }
 
-func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
+func TestPin_FollowsRecoveryOnlyByLatestOperators(t *testing.T) {
 	first := fsmtest.New(1, 1)
 	operator := first.Operator("a", someMillis)
 	restored := first.Next(func(d *federation.Document) {
@@ -192,13 +192,13 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 			d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
 		}),
 	} {
-		mine := loggedIn(t, first.Document)
-		before := adoptions{adoptionBy(operator, lost)}
+		mine := newLoggedInContext(t, first.Document)
+		before := adoptionSource{adoptionBy(operator, lost)}
 		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); err != nil {
 			t.Fatal(err)
 		}
 
-		err := mine.Confirm(t.Context(), adoptions{recovery.AppendCanonical(nil)}, restored.Document.Digest())
+		err := mine.Confirm(t.Context(), adoptionSource{recovery.AppendCanonical(nil)}, restored.Document.Digest())
 		if (err == nil) != follows {
 			t.Errorf("after the recovery: got %v, want it followed: %t", err, follows)
 		}
@@ -210,9 +210,9 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 
 // The adoptions lead from the profile's document to the pinned one. If they were cleared while the old profile stays,
 // the next command would start again from the document of the first login, whose keys may be retired.
-func TestAnInterruptedRepinKeepsTheAdoptions(t *testing.T) {
+func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
 	document := fsmtest.New(1, 1).Document
-	c := loggedIn(t, document)
+	c := newLoggedInContext(t, document)
 	adoptions := []byte("an adoption\n")
 	check.NoError(t, c.write(fileAdoptions, adoptions))
 
@@ -227,8 +227,8 @@ func TestAnInterruptedRepinKeepsTheAdoptions(t *testing.T) {
 	}
 }
 
-func TestOnlyAContextThatWasNeverAdmittedIsAbandoned(t *testing.T) {
-	admitted := loggedIn(t, fsmtest.New(1, 1).Document)
+func TestAbandon_KeepsAdmittedContext(t *testing.T) {
+	admitted := newLoggedInContext(t, fsmtest.New(1, 1).Document)
 	check.NoError(t, os.Remove(admitted.Path(fileProfile)), admitted.load())
 	if !admitted.Pending() {
 		t.Fatal("a context without a profile is not pending, so nothing is checked")

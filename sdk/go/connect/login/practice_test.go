@@ -13,7 +13,7 @@ import (
 )
 
 // An operator practices a restore. A month later, a colleague is removed who has kept the proof of that practice.
-func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
+func TestPin_RestoreDrillRevivesNoRemovedOperator(t *testing.T) {
 	eveKey := fsmtest.Key("eve")
 	first := fsmtest.New(1, 1, func(d *federation.Document) {
 		d.Regions[0].Operators = append(d.Regions[0].Operators, eveKey.Public())
@@ -37,8 +37,8 @@ func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
 	withoutEve := first.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{first.Operators["a"].Public()}
 	})
-	genuine := adoptions{adoptionBy(first.Operator("a", later), withoutEve)}
-	mine := loggedIn(t, first.Document)
+	genuine := adoptionSource{adoptionBy(first.Operator("a", later), withoutEve)}
+	mine := newLoggedInContext(t, first.Document)
 	if err := mine.Confirm(t.Context(), genuine, withoutEve.Document.Digest()); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
 	eve := first.Operator("a", later)
 	eve.Key = eveKey
 	hers := practiced.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{eveKey.Public()} })
-	forged := adoptions{recovery.AppendCanonical(nil), adoptionBy(eve, hers)}
+	forged := adoptionSource{recovery.AppendCanonical(nil), adoptionBy(eve, hers)}
 	if err := mine.Confirm(t.Context(), forged, hers.Document.Digest()); err == nil {
 		t.Error("the login has pinned a document whose only operator was removed")
 	}
@@ -55,7 +55,7 @@ func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
 	}
 }
 
-func TestTwoRestoresOfOneBackupAreOtherGenerations(t *testing.T) {
+func TestIsOtherGeneration(t *testing.T) {
 	withKeys := func(from *fsmtest.Federation, seed string) *fsmtest.Federation {
 		return from.Next(func(d *federation.Document) {
 			d.BeginGeneration("a", fsmtest.Key(seed+" log").Public(), fsmtest.Key(seed+" cosign").Public())
