@@ -10,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestOptions_AcceptComposeFile checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart
-// checks the file's form.
+// TestOptions_AcceptComposeFile checks that the containers of deploy/compose.yaml start nodes with valid options. make
+// check-chart checks the file's form.
 func TestOptions_AcceptComposeFile(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/compose.yaml")
 	if err != nil {
@@ -65,7 +65,8 @@ func FuzzSettings(f *testing.F) {
 	})
 }
 
-// TestOptions_SourcePrecedenceAndSuggestions checks the order of the sources, and what is suggested for an unknown option.
+// TestOptions_SourcePrecedenceAndSuggestions checks the order of the sources, and what is suggested for an unknown
+// option.
 func TestOptions_SourcePrecedenceAndSuggestions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.yaml")
 	given := NewOptions()
@@ -75,7 +76,7 @@ func TestOptions_SourcePrecedenceAndSuggestions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o, err := given.Resolve(); err != nil || o.dataDir != "h" || o.minFree != 2 || o.log != "debug" {
-		t.Errorf("got %+v and %v, want the home of the file, min-free of the environment and the log of the command line",
+		t.Errorf("got %+v and %v, want the data directory of the file, min-free of the environment and the log of the command line",
 			o, err)
 	}
 

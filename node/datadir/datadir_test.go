@@ -2,9 +2,12 @@ package datadir
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -12,16 +15,16 @@ import (
 	"github.com/bizra/bizra/test/kit/testagent"
 )
 
-// TestLock_RejectsDamagedDataDir damages one thing in a home at a time.
+// TestLock_RejectsDamagedDataDir damages one thing in a data directory at a time.
 func TestLock_RejectsDamagedDataDir(t *testing.T) {
 	for name, c := range map[string]struct {
 		damage func(dir string) error
 		says   string
 	}{
-		"no home": {
+		"no identity file": {
 			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --init",
 		},
-		"newer home": {
+		"newer version": {
 			func(dir string) error { return writeFile(dir, FileNode, `{"v":2}`) }, "upgrade bizra",
 		},
 		"no node key": {
@@ -78,7 +81,7 @@ func writeFile(dir, name, text string) error {
 	return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)
 }
 
-// A home stores the earlier documents, and finds them by their digests.
+// A data directory stores the earlier documents, and finds them by their digests.
 func TestSaveDocument_KeepsPastDocuments(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.DataDir(t, "a", 0)
@@ -97,7 +100,7 @@ func TestSaveDocument_KeepsPastDocuments(t *testing.T) {
 	}
 
 	if d, err = Open(dir); err != nil || d.Document.Version != 3 {
-		t.Fatalf("the home holds %+v, %v", d, err)
+		t.Fatalf("the data directory holds %+v, %v", d, err)
 	}
 
 	secondDigest := second.Document.Digest()
@@ -127,6 +130,40 @@ func TestMirrorDir_PreventsPathTraversal(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
 		if got := filepath.Dir(MirrorDir(fsmtest.New(1, 1).Document, region)); got != DirMirrors {
 			t.Errorf("the copy of %q is in %q", region, got)
+		}
+	}
+}
+
+func TestCheckUser_RejectsRootInOtherUsersDataDir(t *testing.T) {
+	for _, c := range []struct {
+		uid     int
+		owner   uint32
+		refused bool
+	}{{0, 0, false}, {1000, 1000, false}, {0, 54321, true}} {
+		err := checkUser(c.uid, c.owner, "eu-1")
+		if errors.Is(err, ErrWrongOwner) != c.refused || c.refused && !strings.Contains(err.Error(), "sudo -u #54321") {
+			t.Errorf("user %d and a data directory of user %d: %v", c.uid, c.owner, err)
+		}
+	}
+}
+
+func TestWithAdvice(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		says string // "": nothing is added
+	}{
+		{&fs.PathError{Op: "write", Path: "eu-1/state/000004.log", Err: syscall.ENOSPC}, "free up space"},
+		{&fs.PathError{Op: "write", Path: "eu-1/raft/raft.db", Err: syscall.EDQUOT}, "quota"},
+		{&fs.PathError{Op: "open", Path: "eu-1/lock", Err: syscall.EROFS}, "kernel log"},
+		{&fs.PathError{Op: "read", Path: "eu-1/node.json", Err: syscall.EIO}, "bizra invite voter --replace"},
+		{&fs.PathError{Op: "open", Path: "eu-1/node.key", Err: syscall.EACCES}, "chown -R USER eu-1"},
+		{&fs.PathError{Op: "open", Path: "eu-10/node.key", Err: syscall.EACCES}, ""},
+		{os.NewSyscallError("bind", syscall.EACCES), ""},
+	} {
+		err := fmt.Errorf("start: %w", c.err)
+		got := WithAdvice("./eu-1", err)
+		if !errors.Is(got, c.err) || (got.Error() == err.Error()) != (c.says == "") || !strings.Contains(strings.ReplaceAll(got.Error(), "./eu-1", "eu-1"), c.says) {
+			t.Errorf("%v becomes %q, which should say %q", err, got, c.says)
 		}
 	}
 }

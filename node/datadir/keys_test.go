@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// TestRegionKeys_MissingOrWrongKeyFile: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
-// is not replaced, and the error names it.
+// TestRegionKeys_MissingOrWrongKeyFile: a region whose keys are lost still adopts the document that gives it new ones.
+// A wrong key file is not replaced, and the error names it.
 func TestRegionKeys_MissingOrWrongKeyFile(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	dir := fed.DataDir(t, "a", 0)

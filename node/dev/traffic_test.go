@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestExamples_GetExpectedVerdicts runs one session of each example agent. The region must refuse the steps that expect it, and no others.
+// TestExamples_GetExpectedVerdicts runs one session of each example agent. The region must refuse the steps that expect
+// it, and no others.
 func TestExamples_GetExpectedVerdicts(t *testing.T) {
 	check.E2E(t)
 

@@ -173,7 +173,8 @@ func conditions() []condition {
 	}
 }
 
-// TestFindings_AgreeInStatusDoctorAndPage shows each condition in `bizra status`, `bizra doctor` and on the Network page.
+// TestFindings_AgreeInStatusDoctorAndPage shows each condition in `bizra status`, `bizra doctor` and on the Network
+// page.
 func TestFindings_AgreeInStatusDoctorAndPage(t *testing.T) {
 	check.E2E(t)
 

@@ -18,7 +18,7 @@ import (
 
 const timedOut = "context deadline exceeded"
 
-// healthyFacts returns the answers of a-1, or of a member m, in a region of the voters a-1, a-2 and a-3.
+// healthyFacts returns the responses of a-1, or of a read replica m, in a region of the voters a-1, a-2 and a-3.
 func healthyFacts(node string) *facts {
 	s := &wire.Status{Region: "a", Node: node, NodeKey: node, Role: wire.RoleReadReplica, Ready: true}
 	s.Ledger.Size = 100
@@ -62,18 +62,18 @@ func TestChecker_DiagnosesRunningNode(t *testing.T) {
 		says, never string // patterns
 	}{
 		{"healthy", "a-1", func(*facts) {}, wire.SeverityOK, "ok reads.*\nok clocks", ""},
-		{"member behind NAT", "m", func(f *facts) {
+		{"read replica behind NAT", "m", func(f *facts) {
 			for i := range f.voters {
 				f.voters[i].From.Fault = timedOut
 			}
 		}, wire.SeverityOK, "m can reach a-1, a-2, a-3;", "Open the port"},
-		{"member with one voter", "m", func(f *facts) { f.disconnectVoters(2, timedOut, "") }, wire.SeverityOK, "m can reach a-1;", ""},
-		{"member whose voter has no leader", "m", func(f *facts) {
+		{"read replica with one voter", "m", func(f *facts) { f.disconnectVoters(2, timedOut, "") }, wire.SeverityOK, "m can reach a-1;", ""},
+		{"read replica whose voter has no leader", "m", func(f *facts) {
 			f.disconnectVoters(2, timedOut, "")
 			f.readErr = errors.New("no leader")
 		}, wire.SeverityFault, "m is serving only stale reads", "is ready"},
-		{"member sees a stopped voter", "m", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
-		{"member revoked", "m", func(f *facts) {
+		{"read replica sees a stopped voter", "m", func(f *facts) { f.disconnectVoters(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
+		{"read replica revoked", "m", func(f *facts) {
 			f.loseLeader("any wording")
 			f.status.ReasonCode = "access-refused"
 			for i := range f.voters {

@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestFsck_LeavesDataDirUnchanged: operators often run fsck as root. The node could not read files that root creates in its
-// home.
+// TestFsck_LeavesDataDirUnchanged: operators often run fsck as root. The node could not read files that root creates in
+// its data directory.
 func TestFsck_LeavesDataDirUnchanged(t *testing.T) {
 	check.E2E(t)
 
@@ -40,7 +40,7 @@ func TestFsck_LeavesDataDirUnchanged(t *testing.T) {
 		t.Fatalf("%d entries were checked: %v", report.Entries, err)
 	}
 	if after := fileDigests(t, dir); !maps.Equal(before, after) {
-		t.Errorf("before it the home held\n%v\nand now\n%v", before, after)
+		t.Errorf("before it the data directory held\n%v\nand now\n%v", before, after)
 	}
 }
 
@@ -62,11 +62,11 @@ func fileDigests(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// A member that never joined has no document that could name another region.
+// A read replica that never joined has no document that could name another region.
 func TestFsckMirror_AdvisesJoinWithoutDocument(t *testing.T) {
 	dir := t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"read-replica"}`), 0o600),
-		fsmtest.Key("member").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {
+		fsmtest.Key("read replica").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {
 		t.Fatal(err)
 	}
 	_, err := FsckMirror(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})

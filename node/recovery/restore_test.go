@@ -51,7 +51,7 @@ func mustFsck(t *testing.T, dir string) FsckReport {
 	return report
 }
 
-// recoverAndRun continues the region from a home, until its node is ready.
+// recoverAndRun continues the region from a data directory, until its node is ready.
 func recoverAndRun(t *testing.T, dir string, operator pci.Signer) {
 	t.Helper()
 	recovery, err := Open(t.Context(), Config{DataDir: dir, Operator: operator})

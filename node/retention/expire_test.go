@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -81,7 +82,8 @@ func (r *asideRig) setLiveLedger(state fsm.ViewOpener) *Ledger {
 	return &r.ledgers[0]
 }
 
-// runAndExpectStores runs a round today and on each of the next days, with a restart before each. It then counts the stores.
+// runAndExpectStores runs a round today and on each of the next days, with a restart before each. It then counts the
+// stores.
 func (r *asideRig) runAndExpectStores(what string, days, want int) {
 	r.t.Helper()
 	r.pruner.Run(r.t.Context(), true, r.ledgers)
@@ -201,7 +203,7 @@ func TestExpireAside_KeepsPrunedEntriesUntilExpiredAndArchived(t *testing.T) {
 	rig.runAndExpectStores("within the period", 2, 1)
 	rig.runAndExpectStores("while the archive lacks the entries", 1, 1)
 	if want := []int64{0, 0, 0, 0, ledger.TileWidth}; !slices.Equal(trimmed, want) {
-		t.Errorf("the rounds have deleted the texts before %v, want %v", trimmed, want)
+		t.Errorf("the rounds have deleted the attachments before %v, want %v", trimmed, want)
 	}
 
 	lacking = nil
@@ -209,19 +211,50 @@ func TestExpireAside_KeepsPrunedEntriesUntilExpiredAndArchived(t *testing.T) {
 	rig.runAndExpectStores("nobody can compare a damaged store with the archive", 5, 1)
 }
 
-func TestAside_PurgeDeletesStoresOfOneRegion(t *testing.T) {
+func emptyMachine(t *testing.T) *fsm.Machine {
+	t.Helper()
+	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a"})
+	check.NoError(t, err)
+	return m
+}
+
+func TestExpireAside_WaitsForArchiveOnlyForUniqueEntries(t *testing.T) {
+	renamed := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
+	live := newLedgerWithSessions(t, 1, "s1")
+
+	for name, c := range map[string]struct {
+		old  *fsm.Machine
+		want int
+	}{
+		"an empty store":                        {emptyMachine(t), 0},
+		"a copy of the live ledger":             {live, 0},
+		"an unattested store":                   {newLedgerWithSessions(t, 0, "other"), 0},
+		"an unattested store of another origin": {testregion.New(t, renamed, "a").Machine, 1},
+	} {
+		rig := newAsideRig(t, All)
+		rig.setLiveLedger(live).Archived = func(_ context.Context, from, _ int64) (int64, error) {
+			return from, errors.New("the archive is behind")
+		}
+		rig.setAside("a", c.old)
+		rig.runAndExpectStores(name, 0, c.want)
+	}
+}
+
+func TestExpireAside_StopsWhenCanceled(t *testing.T) {
 	rig := newAsideRig(t, All)
-	for _, region := range []string{"a", "a-b", "a"} {
-		rig.setAside(region, nil)
-	}
-	want := wire.SetAside{Region: "a", Stores: 2, Bytes: rig.pruner.Aside.Bytes("a")}
+	rig.runAndExpectStores("at first", 0, 0)
+	rig.setAside("a", emptyMachine(t))
+	rig.setAside("b", emptyMachine(t))
 
-	// A crash has interrupted an earlier deletion.
-	check.NoError(t, os.MkdirAll(filepath.Join(rig.dir, "aside", deletingName, "half"), 0o700))
-
-	got, err := rig.pruner.Aside.Purge(t.Context(), "a")
-	if err != nil || got != want || got.Bytes == 0 || rig.pruner.Aside.Bytes("a") != 0 {
-		t.Errorf("Purge returns %+v and %v, want %+v", got, err, want)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	rig.pruner.ReadStore = func(region, dir string, read func(*fsm.View) error) error {
+		cancel()
+		return rig.readStore(region, dir, read)
 	}
-	rig.runAndExpectStores("after the purge", 0, 1)
+
+	check.NoError(t, rig.pruner.expireAside(ctx, nil))
+	if left := rig.pruner.Aside.List(); len(left) != 1 {
+		t.Errorf("canceled at the first of two empty stores: %+v are left, want one", left)
+	}
 }

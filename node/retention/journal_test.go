@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,31 +12,6 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func TestDeletable(t *testing.T) {
-	const today = 100
-	old := arrival{Day: today - 3, Size: 300}
-	young := arrival{Day: today - 2, Size: 600}
-
-	for name, c := range map[string]struct {
-		periodDays int
-		store      holding
-		want       int64
-	}{
-		"no arrival is known":          {2, holding{0, 900, nil, unknownSize}, 0},
-		"the period ends today":        {2, holding{0, 900, []arrival{young}, unknownSize}, 0},
-		"the period ended yesterday":   {2, holding{0, 900, []arrival{old, young}, unknownSize}, 300},
-		"the node keeps all":           {0, holding{0, 900, []arrival{old, young}, unknownSize}, 0},
-		"a copy has all entries":       {0, holding{256, 900, nil, 256}, 900},
-		"a copy has all that is young": {2, holding{0, 900, []arrival{old}, 300}, 900},
-		"a copy lacks one young entry": {2, holding{0, 900, []arrival{old}, 301}, 300},
-	} {
-		j := &journal{Today: today, PeriodDays: c.periodDays}
-		if got := j.deletable(c.store); got != c.want {
-			t.Errorf("%s: the entries before %d are deletable, want %d", name, got, c.want)
-		}
-	}
-}
 
 func TestJournal_CountsClockJumpAsAtMostOneDay(t *testing.T) {
 	var j journal
@@ -138,4 +114,20 @@ func FuzzJournal(f *testing.F) {
 			t.Errorf("got the journal %+v, want an arrival that is kept for two days or more", j)
 		}
 	})
+}
+
+func TestJournal_RejectsIncompleteFileAndEmptyLedger(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	incomplete := &journal{Ledgers: map[string][]arrival{}, Today: 99, unsaved: true}
+	check.NoError(t, incomplete.save(path))
+
+	read, err := readJournal(path)
+	if err == nil || read.Today != 0 {
+		t.Errorf("read a journal without its stores: got day %d and %v, want day 0 and an error", read.Today, err)
+	}
+
+	_, err = fsm.Query(emptyMachine(t), func(v *fsm.View) (holding, error) { return read.observe("a", v) })
+	if !errors.Is(err, fsm.ErrNoState) {
+		t.Errorf("observe an empty ledger: got %v, want ErrNoState", err)
+	}
 }

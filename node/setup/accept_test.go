@@ -26,7 +26,8 @@ type applicantRegion struct {
 	request   wire.Grant
 }
 
-// requestAdmission lets a region ask, and checks that its server, its operator and the inviter see the same fingerprint.
+// requestAdmission lets a region ask, and checks that its server, its operator and the inviter see the same
+// fingerprint.
 func (w *world) requestAdmission(name string, invited *connect.Invitation, inviter *operate.Operator) *applicantRegion {
 	w.t.Helper()
 	org := &applicantRegion{server: w.newMachine(name, invited).start(), admin: w.newAdmin()}
@@ -110,7 +111,7 @@ func TestRegionAcceptor_AdmitsSeveralRegionsDespiteInterruptions(t *testing.T) {
 		accepting, proposals := w.startAccepting(eu, "", us, ap, af)
 		<-time.After(2 * time.Minute)
 		if version := w.activeDocument(eu).Version; version != 1 {
-			t.Fatalf("version %d is in force while the first newcomer is down, want 1", version)
+			t.Fatalf("version %d is active while the first newcomer is down, want 1", version)
 		}
 
 		us.server.start()
@@ -182,7 +183,7 @@ func TestBootstrap_UnreachableInviterLeavesNoDataDir(t *testing.T) {
 		us := w.newMachine("us", invited).start()
 		check.ErrorIs(t, receive(w, "the end of the server", us.result), connect.ErrUnreachable)
 		if exists(us.Dir) || len(us.notices) > 0 {
-			t.Error("the server has printed a line, or left its data directory")
+			t.Error("the server has printed a login code, or left its data directory")
 		}
 	})
 }

@@ -2,8 +2,6 @@ package ui_test
 
 import (
 	"context"
-	"errors"
-	"html"
 	"net/http"
 	"regexp"
 	"strings"
@@ -11,10 +9,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -23,46 +19,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newRegionSite starts a region, and serves its pages.
-func newRegionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nodetest.Node, *client.Client) {
-	t.Helper()
-	n, err := nodetest.Start(t.Context(), change...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-
-	c, err := client.New(client.Config{URLs: []string{n.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	return newSite(t, func(cfg *ui.Config) {
-		cfg.Region = c
-		cfg.Calls = nil
-		cfg.Approvals = nil
-	}), n, c
-}
-
-// withoutTags returns the words of a page.
-func withoutTags(text string) string {
-	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(text, " "))), " ")
-}
-
-func expectWords(t *testing.T, text string, wants ...string) {
-	t.Helper()
-	for _, want := range wants {
-		if got := withoutTags(text); !strings.Contains(got, want) {
-			t.Errorf("the page does not say %q:\n%s", want, got)
-		}
-	}
-}
-
-// TestGovernancePage_DoesNotPresentScoresAsRating: the averages include denied calls, and leave out what was not measured.
+// TestGovernancePage_DoesNotPresentScoresAsRating: the averages include denied calls, and leave out what was not
+// measured.
 func TestGovernancePage_DoesNotPresentScoresAsRating(t *testing.T) {
 	check.E2E(t)
 
@@ -153,27 +111,6 @@ func TestGovernancePage_CountsEachCallOnce(t *testing.T) {
 	if !strings.Contains(text, `id="rule-system-disk"`) {
 		t.Error("a rule that never matched is not listed")
 	}
-}
-
-func TestCallsPage_HeadlineIgnoresModelCalls(t *testing.T) {
-	check.E2E(t)
-
-	s := newSite(t, nil)
-	if err := s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
-		for _, label := range []string{"model-edge", "model-edge", "production"} {
-			call := wire.Call{
-				AgentID: "ada",
-				Verdict: outcome.Allowed,
-				Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
-			}
-			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Row: calls.Row{Call: call}}))
-		}
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	expectWords(t, s.get("/calls?since=7d", http.StatusOK), "1 involved production")
 }
 
 // overflowingCalls has more counts in two days than fit in one answer.

@@ -1,31 +1,22 @@
 package ui_test
 
 import (
-	"html"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// visibleText returns the text of a page without its tags.
-func visibleText(text string) string {
-	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(strings.ReplaceAll(text, "</b><", "</b> <"), ""))), " ")
-}
-
-// newLedgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is
-// accepted.
+// newLedgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4
+// is accepted.
 func newLedgerSite(t *testing.T) (*site, *nodetest.Node) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context())
@@ -140,19 +131,26 @@ func TestLedgerPage(t *testing.T) {
 	}
 }
 
-// TestApprovalsPage_SuggestsDenyForIrreversibleCall checks which button of an approval is the primary one.
-func TestApprovalsPage_SuggestsDenyForIrreversibleCall(t *testing.T) {
+// TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials: a step on an old head has a good signature.
+func TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials(t *testing.T) {
 	check.E2E(t)
 
-	for lost, want := range map[bool]string{false: "once", true: "deny"} {
-		waiting := newPendingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
-		text := newSite(t, func(c *ui.Config) {
-			c.Approvals = &fakeApprovals{
-				calls: []operate.PendingCall{waiting},
-			}
-		}).get("/approvals", http.StatusOK)
-		if got := regexp.MustCompile(`class="button main" href="[^"]*step=(\w+)`).FindAllStringSubmatch(text, -1); len(got) != 1 || got[0][1] != want {
-			t.Errorf("lost=%v: the primary buttons are %v, want %s", lost, got, want)
-		}
+	a := newSessionWriter(t)
+	old := a.openSession("s1")
+	a.signTransition(old, "computing")
+	a.signTransition(old, "computing")
+	a.wantDenied++
+	a.submitSigned()
+	expectSubstrings(t, visibleText(a.newSite(t).get("/ledger", http.StatusOK)), "Envelope 0 refused", "1 out of date")
+}
+
+func TestLedgerPage_FormatsDocPathsAsCode(t *testing.T) {
+	check.E2E(t)
+
+	s := newRulesRig(t)
+	entry := s.submitCall("guided", nil)
+	const document = `<code>docs/reference/protocol.md</code>`
+	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
+		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
 	}
 }

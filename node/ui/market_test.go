@@ -1,16 +1,11 @@
 package ui_test
 
 import (
-	"encoding/json"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/governance/market"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -100,33 +95,4 @@ func TestMarketPage(t *testing.T) {
 			t.Errorf("the page has no %q:\n%s", want, text)
 		}
 	}
-}
-
-// newSiteWithResponses serves the pages of a node whose answers to some paths are replaced.
-func newSiteWithResponses(t *testing.T, node string, responses map[string]any) *site {
-	t.Helper()
-	target, err := url.Parse(node)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	mux := http.NewServeMux()
-	mux.Handle("/", httputil.NewSingleHostReverseProxy(target))
-	for path, v := range responses {
-		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", wire.MediaJSON)
-			if err := json.NewEncoder(w).Encode(v); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-
-	proxy := httptest.NewServer(mux)
-	t.Cleanup(proxy.Close)
-	c, err := client.New(client.Config{URLs: []string{proxy.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	return newSite(t, func(cfg *ui.Config) { cfg.Region = c })
 }

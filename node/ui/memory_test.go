@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strings"
 	"testing"
@@ -40,22 +39,6 @@ type forgetDenied struct{ agentMemories }
 
 func (forgetDenied) Forget(context.Context, string) error {
 	return errors.New("another owner stored it")
-}
-
-// post sends a form from a page of this site, or of another one, and returns the page that answers.
-func (s *site) post(path, from, search string, status int) string {
-	s.t.Helper()
-	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+path, strings.NewReader(url.Values{"text": {search}}.Encode()))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-
-	r.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Sec-Fetch-Site": {from}}
-	text, res := s.do(r)
-	if res.StatusCode != status {
-		s.t.Fatalf("POST %s from %s: %s, want %d\n%s", path, from, res.Status, status, text)
-	}
-	return text
 }
 
 func TestMemoryPage(t *testing.T) {

@@ -189,8 +189,8 @@ func TestNetworkPage_ShowsRegionAndNodeStates(t *testing.T) {
 	s.get("/network/evidence/good", http.StatusNotFound)
 }
 
-// TestNetworkPage_ScalesToHundredRegions: the page has every region and cosignature, but no cell for each, and a limited number
-// of members.
+// TestNetworkPage_ScalesToHundredRegions: the page has every region and cosignature, but no cell for each, and a
+// limited number of read replicas.
 func TestNetworkPage_ScalesToHundredRegions(t *testing.T) {
 	check.E2E(t)
 

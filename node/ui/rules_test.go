@@ -193,22 +193,6 @@ func TestPages_ShowRulesAndTheirCalls(t *testing.T) {
 	expectWords(t, s.get("/approvals", http.StatusOK), "Call goodwill An identical call ran ")
 }
 
-func TestCallsPage_TruncatesArgumentsInList(t *testing.T) {
-	check.E2E(t)
-
-	s := newRulesRig(t)
-	long := s.submitCall("write", map[string]any{"input": strings.Repeat("word ", 1000)})
-	if strings.Contains(s.get("/ledger", http.StatusOK), "Helps a customer.") {
-		t.Error("the list shows the description of a call")
-	}
-
-	text := s.get("/calls/"+long, http.StatusOK)
-	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 999))
-	if strings.Contains(s.get("/calls", http.StatusOK), strings.Repeat("word ", 201)) {
-		t.Error("the call's row has more than 1,000 bytes of its arguments")
-	}
-}
-
 func TestGovernancePage_ShowsLocalRuleLayers(t *testing.T) {
 	check.E2E(t)
 
@@ -229,44 +213,5 @@ func TestGovernancePage_ShowsLocalRuleLayers(t *testing.T) {
 	expectWords(t, text, "This region has no rules of its own", "person/no-web tool: Web* Denies 0", "project/made-up-0 This rule is defined only on the agent’s machine")
 	if rows := strings.Count(text, `id="rule-project/`); rows != 200 {
 		t.Errorf("300 made-up rules have %d rows, want 100 in their layer and 100 among the other checks", rows)
-	}
-}
-
-func TestAgentsPage(t *testing.T) {
-	check.E2E(t)
-
-	s := newRulesRig(t)
-	var last string
-	for _, number := range []int{1, 5} {
-		last = s.submitCall("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
-	}
-
-	text := s.get("/agents", http.StatusOK)
-	expectWords(t, text, "has 2 agents. Records from 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
-		"fay-key approver fay no 0.83 closed finance unknown")
-	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
-		t.Errorf("the last record is not entry %s:\n%s", last, text)
-	}
-
-	for range 40 {
-		s.submitCall("export", nil)
-	}
-	expectWords(t, s.get("/agents", http.StatusOK), "open until")
-
-	for i := range 49 {
-		s.register(operate.Agent{ID: fmt.Sprint("a-", i), Owner: "acme"})
-	}
-	expectWords(t, s.get("/agents", http.StatusOK), "Showing 50 agents", "Next page")
-	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 1 agent.", "fay-key")
-}
-
-func TestLedgerPage_FormatsDocPathsAsCode(t *testing.T) {
-	check.E2E(t)
-
-	s := newRulesRig(t)
-	entry := s.submitCall("guided", nil)
-	const document = `<code>docs/reference/protocol.md</code>`
-	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
-		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
 	}
 }

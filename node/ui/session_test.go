@@ -2,10 +2,8 @@ package ui_test
 
 import (
 	"fmt"
-	"html"
 	"net/http"
 	"net/http/httptest"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -113,13 +111,6 @@ func (a *sessionWriter) newSite(t *testing.T) *site {
 	})
 }
 
-func submatches(pattern, text string) (found []string) {
-	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
-		found = append(found, html.UnescapeString(m[1]))
-	}
-	return found
-}
-
 // lanesOf returns a digit for each row of a session's page: the rank of its lane among those with a row.
 func lanesOf(text string) (lanes string) {
 	xs := submatches(`<circle class="[^"]*" cx="([0-9.]+)%" cy="[0-9.]+%" r="4"`, text)
@@ -128,15 +119,6 @@ func lanesOf(text string) (lanes string) {
 		lanes += fmt.Sprint(slices.Index(sorted, x))
 	}
 	return lanes
-}
-
-func expectSubstrings(t *testing.T, text string, wanted ...string) {
-	t.Helper()
-	for _, want := range wanted {
-		if !strings.Contains(text, want) {
-			t.Errorf("the page has no %q:\n%.6000s", want, text)
-		}
-	}
 }
 
 // TestSessionPage draws a session with every kind of step. Its id is one that a browser would resolve.
@@ -213,19 +195,6 @@ func TestSessionPage_OneProofPerCall(t *testing.T) {
 	if got, want := submatches(`(?:>|, )([a-z ]+)</text>`, text), []string{"not reported", "failed", "done"}; !slices.Equal(got, want) {
 		t.Errorf("the results are %q, want %q", got, want)
 	}
-}
-
-// TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials: a step on an old head has a good signature.
-func TestLedgerPage_CountsStaleTipApartFromEnvelopeDenials(t *testing.T) {
-	check.E2E(t)
-
-	a := newSessionWriter(t)
-	old := a.openSession("s1")
-	a.signTransition(old, "computing")
-	a.signTransition(old, "computing")
-	a.wantDenied++
-	a.submitSigned()
-	expectSubstrings(t, visibleText(a.newSite(t).get("/ledger", http.StatusOK)), "Envelope 0 refused", "1 out of date")
 }
 
 // TestSessionPage_KeepsLanesAcrossPages: a later page knows the lanes of branches that began on an earlier one.

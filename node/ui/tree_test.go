@@ -14,7 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// largeTreeResponse answers for a region that has a parent and 283 children, in two pages. The last children have problems.
+// largeTreeResponse answers for a region that has a parent and 283 children, in two pages. The last children have
+// problems.
 func largeTreeResponse(r *http.Request) any {
 	at := outcome.Time(time.Now().Add(-3 * time.Hour).UnixMilli())
 	if r.URL.Path == "/v1/entries" {
@@ -64,7 +65,8 @@ func largeTreeResponse(r *http.Request) any {
 	return tree
 }
 
-// TestNetworkPage_ShowsParentAndChildren: the page shows the parent, and of many children first those that need attention.
+// TestNetworkPage_ShowsParentAndChildren: the page shows the parent, and of many children first those that need
+// attention.
 func TestNetworkPage_ShowsParentAndChildren(t *testing.T) {
 	check.E2E(t)
 

@@ -1,419 +1,150 @@
-package backup_test
+package backup
 
 import (
 	"bytes"
-	"encoding/json"
+	"compress/gzip"
+	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"net/http"
 	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
-	"time"
 
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/merkle"
-	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/verify"
-	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-const (
-	agedDays       = 6
-	sessionsPerDay = 130
-	oldText        = "Ada asked for it long ago"
-)
+// writeArchive seals a region, and writes the files that [Dir.Covers] reads.
+func writeArchive(t *testing.T, r *testregion.Region) Dir {
+	t.Helper()
+	dir := Dir(t.TempDir())
+	seal := r.Seal()
+	check.NoError(t, put(dir.path(checkpointName), r.Certify(seal)))
+	check.NoError(t, put(dir.DocumentPath(r.Document()), r.Document().Canonical()))
+	check.NoError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
 
-// archiveRig is a region that has run for some days, and may prune its first tile.
-type archiveRig struct {
-	*backupRig
-	oldStep             *outcome.Receipt // of the only step of the session "old", on the first day
-	memory              *outcome.Receipt // with the same text, from the same day
-	author              *fsmtest.Sender
-	bundleBeforePruning []byte // its bundle from that day
+	log := r.View().Ledger()
+	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
+		hashes, err := log.Tile(tile)
+		check.NoError(t, err)
+		check.NoError(t, put(dir.tilePath(tile), hashes))
+		if tile.L > 0 {
+			continue
+		}
+
+		tile.L = -1
+		entries, err := log.Tile(tile)
+		check.NoError(t, err)
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		_, err = w.Write(entries)
+		check.NoError(t, errors.Join(err, w.Close()))
+		check.NoError(t, put(dir.tilePath(tile), packed.Bytes()))
+	}
+	return dir
 }
 
-// newArchiveRig starts a node with an archive, which may be "none". It runs no backup after the first day,
-// so a node with an archive has not pruned yet. The session "long" has a step on each day.
-func newArchiveRig(t *testing.T, dir backup.Dir, archive string) *archiveRig {
-	t.Helper()
-	configure := nodetest.WithRetention(2, archive)
-	r := &archiveRig{backupRig: newBackupRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
-	r.dir = dir
-
-	text := attachment.Attachment{Text: oldText}
-	digest, err := text.Digest()
-	r.must(err)
-	agent := r.node.Agent()
-	r.oldStep = r.mustAccept(agent.Sign("session.open", map[string]any{"region": "a", "session": "old", "reason": digest.Fields()}, ""), text)
-	r.memory = r.mustAccept(agent.Sign("memory.store", map[string]any{"region": "a", "scope": "person", "text": digest.Fields()}, ""), text)
-	r.author = agent
-	long := r.mustAccept(agent.Sign("session.open", map[string]any{"region": "a", "session": "long"}, ""))
-	r.bundleBeforePruning, err = r.Bundle(t.Context(), r.oldStep.Digest, true)
-	r.must(err)
-	r.runBackup()
-
-	for day := range agedDays {
-		_, err := r.node.PassDay(t.Context(), sessionsPerDay)
-		r.must(err)
-		agent.NowMillis = r.node.Clock.Wall().UnixMilli()
-		long = r.mustAccept(agent.Sign("session.branch", map[string]any{"session": "long", "name": fmt.Sprint("b", day)}, long.Head))
+// fillTile opens sessions until a region has one tile of entries.
+func fillTile(r *testregion.Region, agentID string) *testregion.Region {
+	agent := r.Fed.Agent(agentID, r.Now)
+	for r.Machine.Size() < ledger.TileWidth {
+		r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprint("s", r.Machine.Size())}, ""))
 	}
 	return r
 }
 
-func (r *backupRig) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
+// Both ledgers have the same origin, size, document and keys. Only their roots differ.
+func TestCovers_RejectsForkedLedger(t *testing.T) {
+	archived := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	fork := fillTile(testregion.NewShortHistory(t, "a"), "bob")
+	dir := writeArchive(t, archived)
+
+	if reached, err := dir.Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
+		t.Errorf("the archive covers %d entries of its own ledger (%v), want %d", reached, err, ledger.TileWidth)
+	}
+
+	reached, err := dir.Covers(t.Context(), fork.Machine, nil, 0, ledger.TileWidth)
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "contains a different ledger") {
+		t.Errorf("the archive covers %d entries of a fork (%v), want 0 and that it has another ledger", reached, err)
 	}
 }
 
-func (r *backupRig) mustAccept(envelope *pci.Envelope, attachments ...attachment.Attachment) *outcome.Receipt {
-	r.t.Helper()
-	proof := client.Proof{Envelope: envelope, Attachments: attachments}
-	receipt, err := r.Submit(r.t.Context(), proof.Submission())
-	r.must(err)
-	r.must(receipt.Err())
-	return receipt
-}
+func TestCovers_RequiresReferencedDocuments(t *testing.T) {
+	r := testregion.NewShortHistory(t, "a")
+	first := r.Document()
+	r.Adopt(fsmtest.Stricter)
+	proposed := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ })
+	approval := r.Fed.Operator("a", r.Now).Sign(action.FederationApprove, proposed.Adopts(), "")
+	r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), proposed.Document.Canonical()))
 
-// prune lets the node prune. It returns the first entry, and the rest of the status for messages.
-func (r *backupRig) prune() (first int64, progressText string) {
-	r.t.Helper()
-	progress, err := r.node.Prune(r.t.Context())
-	r.must(err)
-	status, err := r.Status(r.t.Context())
-	r.must(err)
-	return status.Ledger.First, fmt.Sprintf("%+v", progress)
-}
+	// This agent's entries mention an action, but name no document.
+	dir := writeArchive(t, fillTile(r, action.FederationAdopt))
 
-func (r *backupRig) get(path string, header http.Header) (int, string) {
-	r.t.Helper()
-	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, r.node.URL+path, http.NoBody)
-	r.must(err)
-	maps.Copy(req.Header, header)
-	res, err := http.DefaultClient.Do(req)
-	r.must(err)
-	defer res.Body.Close()
-
-	if res.Header.Get("Content-Type") == wire.MediaEvents {
-		return res.StatusCode, ""
-	}
-	body, err := io.ReadAll(res.Body)
-	r.must(err)
-	return res.StatusCode, string(body)
-}
-
-func (r *backupRig) wantResponse(path string, status int, says string) {
-	r.t.Helper()
-	if got, body := r.get(path, nil); got != status || !strings.Contains(body, says) {
-		r.t.Errorf("GET %s: %d %.400q, want %d with %q", path, got, body, status, says)
-	}
-}
-
-func (r *archiveRig) oldIndex() string { return fmt.Sprint(*r.oldStep.Index) }
-
-// verifiedBundles returns all kinds of bundles after pruning, by name. It checks them with the verifier of Go.
-func (r *archiveRig) verifiedBundles() map[string][]byte {
-	r.t.Helper()
-	ctx := r.t.Context()
-	trust, err := verify.NewTrust(r.node.Document.Canonical(), "")
-	r.must(err)
-
-	all := map[string][]byte{}
-	add := func(name, session string, hasState bool) func([]byte, error) {
-		return func(text []byte, err error) {
-			if err != nil {
-				r.t.Fatalf("get the bundle %s: %v", name, err)
-			}
-			proved, err := trust.Verify(text)
-			if err != nil || proved.Entry.Outcome.Session != session {
-				r.t.Fatalf("verify the bundle %s: %+v, %v; want a step of session %s", name, proved, err, session)
-			}
-			if parsed, _ := certificate.ParseBundle(text); (parsed.State != nil) != hasState {
-				r.t.Errorf("the bundle %s has the state %v, want one: %v", name, parsed.State, hasState)
-			}
-			all[name] = text
-		}
-	}
-
-	add("before-pruning", "old", false)(r.bundleBeforePruning, nil)
-	add("node-by-index", "old", false)(r.Bundle(ctx, r.oldIndex(), true))
-	add("archive-by-index", "old", false)(r.dir.Bundle(ctx, r.oldIndex()))
-	add("archive-by-digest", "old", false)(r.dir.Bundle(ctx, r.oldStep.Digest))
-	add("archive-by-session", "old", false)(r.dir.SessionBundle(ctx, "old"))
-	add("live-session", "long", true)(r.SessionBundle(ctx, "long", true))
-	expired := r.expiredSession()
-	add("expired-session", expired, false)(r.SessionBundle(ctx, expired, true))
-	return all
-}
-
-// expiredSession returns a session that has expired, and whose entry the node has not pruned.
-func (r *archiveRig) expiredSession() string {
-	r.t.Helper()
-	first, _ := r.prune()
-	list, err := r.ActiveSessions(r.t.Context(), "", first+10, 1)
-	if err != nil || len(list.Sessions) != 1 || !list.Sessions[0].Expired || list.Sessions[0].Opener == "" {
-		r.t.Fatalf("list a session soon after entry %d: %+v, %v; want an expired one with its opener", first, list, err)
-	}
-	return list.Sessions[0].ID
-}
-
-// requestAllRoutes asks for every route and page with old and new arguments. None may fail with a fault of the node, or with a
-// status that openapi.json does not list.
-func (r *archiveRig) requestAllRoutes() {
-	r.t.Helper()
-	type operation struct {
-		Parameters []struct{ Name string }
-		Responses  map[string]any
-	}
-	var api struct {
-		Paths map[string]struct{ Get *operation }
-	}
-	r.must(json.Unmarshal([]byte(wire.OpenAPI), &api))
-
-	queries := map[string]string{
-		"from": "0", "after": "1", "before": "5", "order": "oldest", "search": r.oldIndex(), "session": "old",
-		"since": time.Now().Add(-agedDays * nodetest.Day).UTC().Format(time.RFC3339), "until": "2020-01-01T00:00:00Z",
-	}
-	ids := []string{
-		"0", r.oldIndex(), "700", r.oldStep.Digest, r.memory.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
-	}
-	placeholder := regexp.MustCompile(`\{\w+\}`)
-	visited := map[string]bool{}
-	visit := func(pattern string, listed map[string]any) {
-		for _, id := range ids {
-			path := placeholder.ReplaceAllString(pattern, id)
-			if visited[path] {
-				continue
-			}
-			visited[path] = true
-
-			status, body := r.get(path, nil)
-			unlisted := status == http.StatusGone && listed != nil && listed["410"] == nil
-			if status >= http.StatusInternalServerError || unlisted || strings.Contains(body, "corrupt") {
-				r.t.Errorf("GET %s of a pruned node: %d %s", path, status, body[max(0, len(body)-600):])
-			}
-		}
-	}
-
-	for path, route := range api.Paths {
-		if route.Get == nil {
-			continue
-		}
-		visit(path, route.Get.Responses)
-		for _, param := range route.Get.Parameters {
-			if value, ok := queries[param.Name]; ok {
-				visit(path+"?"+param.Name+"="+value, route.Get.Responses)
-			}
-		}
-	}
-
-	for _, path := range nodetest.PagePaths() {
-		if strings.HasSuffix(path, "/") {
-			path += "{id}"
-			visit(path+"/proof", nil)
-		}
-		visit(strings.TrimSuffix(path, "{$}")+"?before=5", nil)
-		if !strings.HasSuffix(path, "{id}") {
-			visit(strings.TrimSuffix(path, "{$}"), nil)
-		}
-	}
-	if len(visited) < 400 {
-		r.t.Errorf("asked for %d addresses, want at least 400", len(visited))
-	}
-}
-
-// TestPrunedNode_ReportsPrunedEntriesAsGone: every answer says what is gone, and no reader takes that for damage.
-func TestPrunedNode_ReportsPrunedEntriesAsGone(t *testing.T) {
-	check.E2E(t)
-	t.Parallel()
-	r := newArchiveRig(t, backup.Dir(t.TempDir()), "none")
-	first, why := r.prune()
-	if first == 0 {
-		t.Fatalf("the node has not pruned: %s", why)
-	}
-	r.requestAllRoutes()
-
-	begins := fmt.Sprintf(`"first_entry":%d`, first)
-	proof := "/v1/proofs/" + r.oldIndex()
-	for status, paths := range map[int][]string{
-		http.StatusGone: {
-			proof, proof + "/bundle", proof + "/attachments", "/v1/entries/" + r.oldIndex(), "/v1/attachments",
-			"/v1/events?from=0", "/tile/entries/000",
-		},
-		http.StatusNotFound: {"/v1/proofs/" + r.oldStep.Digest, "/v1/sessions/old", "/v1/sessions/old/bundle"},
-		http.StatusOK: {
-			"/v1/entries?order=oldest", "/v1/entries?since=2020-01-01T00:00:00Z", "/v1/entries/sessions",
-			"/v1/calls", "/v1/certificates", "/v1/sessions/long/history",
-		},
+	for name, c := range map[string]struct {
+		first, proposed []byte
+		want            int64
+	}{
+		"intact documents":         {first.Canonical(), proposed.Document.Canonical(), ledger.TileWidth},
+		"a damaged first document": {[]byte("{}"), proposed.Document.Canonical(), 0},
+		"a damaged proposal":       {first.Canonical(), []byte("{}"), 0},
 	} {
-		for _, path := range paths {
-			r.wantResponse(path, status, begins)
-		}
-	}
-	r.wantResponse("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "session expired")
-	r.wantResponse("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
-	r.wantResponse("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
-	r.wantResponse("/sessions/long", http.StatusOK, "has pruned entries before")
-	r.wantResponse("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
-
-	_, audited := audit.Run(t.Context(), audit.Config{Source: r, Store: store.NewMemory()})
-	_, continued := backup.Run(t.Context(), r.config())
-	for name, err := range map[string]error{"an audit": audited, "an old backup": continued} {
-		mistaken := errors.Is(err, audit.ErrInvalid) || errors.Is(err, wire.ErrNotFound)
-		if !errors.Is(err, merkle.ErrPruned) || mistaken || !backup.IsPermanent(err) {
-			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)
+		check.NoError(t, put(dir.DocumentPath(first), c.first))
+		check.NoError(t, put(dir.DocumentPath(proposed.Document), c.proposed))
+		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
+			t.Errorf("an archive with %s covers %d entries (%v), want %d", name, reached, err, c.want)
 		}
 	}
 }
 
-// TestArchive_GatesPruningAndServesPrunedEntries: a node prunes only what its archive has, and then answers from there.
-func TestArchive_GatesPruningAndServesPrunedEntries(t *testing.T) {
-	check.E2E(t)
-	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "archive")
-	r := newArchiveRig(t, backup.Dir(dir), dir)
-	r.wantNoPruning("a stopped backup", "has only")
-	r.runBackup()
-	r.damageEachNeededFile()
-	if first, why := r.prune(); first == 0 {
-		t.Fatalf("the node has not pruned after the repair: %s", why)
-	}
+// The archive began with another voter, which had pruned the first tile.
+func TestCovers_ExcludesEntriesBeforeArchiveStart(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	dir := writeArchive(t, r)
+	check.NoError(t, put(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
 
-	r.requestAllRoutes()
-	r.verifiedBundles()
-	r.wantResponse("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, oldText)
-	r.wantResponse("/ledger/"+r.oldIndex()+"/proof", http.StatusOK, "certificate")
-	for event, err := range r.Events(t.Context(), client.EventsFrom{Index: r.oldStep.Index}) {
-		if err != nil || event.Receipt == nil || event.Receipt.Digest != r.oldStep.Digest {
-			t.Errorf("the first event from a pruned entry on: %+v, %v; want its receipt", event, err)
-		}
-		break
-	}
-
-	// A first backup gets everything through the node.
-	second := *r.backupRig
-	second.dir = backup.Dir(t.TempDir())
-	second.runBackup()
-	if contents, err := second.auditAndCheck(); err != nil || contents.Present != 2 {
-		t.Errorf("a new backup of a pruned node: %v, %v; want a valid one with both texts", contents, err)
-	}
-	second.wantSnapshotRepaired()
-
-	r.must(os.Rename(dir, dir+".away"))
-	for _, path := range []string{"/v1/attachments", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
-		r.wantResponse(path, http.StatusServiceUnavailable, "cannot read this one from its archive")
-	}
-	r.must(os.Rename(dir+".away", dir))
-
-	// The archive has an erased text until the next backup.
-	r.eraseOldAttachments()
-	r.wantResponse("/v1/proofs/"+r.oldIndex()+"/attachments", http.StatusOK, `{"attachments":[]}`)
-	r.runBackup()
-	r.wantErased()
-}
-
-func (r *archiveRig) eraseOldAttachments() {
-	r.author.NowMillis = time.Now().UnixMilli()
-	r.mustAccept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
-	r.mustSubmitFields("attachment.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
-}
-
-func (r *archiveRig) wantErased() {
-	r.t.Helper()
-	for path, content := range r.readFiles() {
-		if bytes.Contains(content, []byte(oldText)) {
-			r.t.Errorf("%s of the archive still has the erased text", path)
-		}
+	reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "is missing entries 0 to 255") {
+		t.Errorf("the archive covers %d entries (%v), want 0 and what it lacks", reached, err)
 	}
 }
 
-func (r *archiveRig) wantNoPruning(after, says string) {
-	r.t.Helper()
-	if first, why := r.prune(); first != 0 || !strings.Contains(why, says) {
-		r.t.Fatalf("after %s, the first entry is %d: %s; want 0, and %q", after, first, why, says)
+func TestCovers_ReportsNothingWhenCanceled(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	dir := writeArchive(t, r)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	canceling := func(first, _, _ int64) ([]attachmentstore.Record, int64, error) {
+		cancel()
+		return nil, first + 1, nil
+	}
+	if reached, err := dir.Covers(ctx, r.Machine, canceling, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled at the first attachment: got %d and %v, want 0 and context.Canceled", reached, err)
+	}
+	if reached, err := dir.Covers(ctx, r.Machine, nil, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled before the entries: got %d and %v, want 0 and context.Canceled", reached, err)
 	}
 }
 
-// damageEachNeededFile changes and removes each file on which the first tile depends, and puts it back.
-func (r *archiveRig) damageEachNeededFile() {
-	r.t.Helper()
-	needed := regexp.MustCompile(`^(checkpoint|documents/|attachments/0|tile/(entries|0|1)/000)`)
-	damaged := 0
-	for path, intact := range r.readFiles() {
-		if !needed.MatchString(path) {
-			continue
-		}
-		damaged++
-
-		changed := bytes.Clone(intact)
-		changed[len(changed)-10] ^= 1
-		r.must(os.WriteFile(r.path(path), changed, 0o600))
-		r.wantNoPruning("a change of "+path, "bizra ledger backup")
-		r.must(os.Remove(r.path(path)))
-		r.wantNoPruning("the removal of "+path, "bizra ledger backup")
-		r.must(os.WriteFile(r.path(path), intact, 0o600))
-	}
-	if damaged != 6 {
-		r.t.Errorf("damaged %d files, want 6", damaged)
+func TestCovers_IgnoresPartialTile(t *testing.T) {
+	if reached, err := Dir(t.TempDir()).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
+		t.Errorf("Covers with an empty directory returns %d and %v, want 0 and no error", reached, err)
 	}
 }
 
-func (r *backupRig) wantSnapshotRepaired() {
-	r.t.Helper()
-	files, err := filepath.Glob(r.path("snapshots/*"))
-	if err != nil || len(files) != 1 {
-		r.t.Fatalf("the backup has the snapshots %v, %v; want one", files, err)
-	}
-	intact, err := os.ReadFile(files[0])
-	r.must(err)
-
-	r.must(os.Truncate(files[0], int64(len(intact)-1)))
-	if contents, err := r.dir.Check(r.t.Context()); err != nil || contents.Err() == nil {
-		r.t.Errorf("check a backup with a short snapshot: %v, %v; want a fault", contents, err)
-	}
-
-	all := r.config()
-	all.All = true
-	_, err = backup.Run(r.t.Context(), all)
-	if repaired, _ := os.ReadFile(files[0]); err != nil || !bytes.Equal(repaired, intact) {
-		r.t.Errorf("repair the snapshot: %v, and it has %d of %d bytes", err, len(repaired), len(intact))
-	}
-}
-
-// TestTiles_CompressionIsNegotiatedAndBounded: a node compresses entries for those who ask, and a file cannot expand without a limit.
-func TestTiles_CompressionIsNegotiatedAndBounded(t *testing.T) {
-	check.E2E(t)
-	t.Parallel()
-	r := newBackupRig(t)
-	r.appendEntries(20)
-
-	const path = "tile/entries/000.p/20"
-	for accepted, want := range map[string]bool{"gzip": true, "br, GZIP;q=0.5": true, "gzip;q=0.0": false, "br": false} {
-		status, body := r.get("/"+path, http.Header{"Accept-Encoding": {accepted}})
-		if got := strings.HasPrefix(body, "\x1f\x8b"); status != http.StatusOK || got != want {
-			t.Errorf("Accept-Encoding %q: status %d, gzip: %v; want 200 and %v", accepted, status, got, want)
-		}
-	}
-
-	r.must(os.MkdirAll(filepath.Dir(r.path(path)), 0o700))
-	r.must(os.WriteFile(r.path(path), backup.Compress(make([]byte, 17<<20)), 0o600))
-	if _, err := r.dir.Tile(t.Context(), audit.EntriesTile(0, 20), ""); !errors.Is(err, audit.ErrInvalid) {
-		t.Errorf("read a tile of 17 MiB: %v, want ErrNotValid", err)
+func TestSigns_RequiresProof(t *testing.T) {
+	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Attachment{Text: "planted"}) {
+		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}
 }

@@ -37,7 +37,7 @@ func FuzzCertificates(f *testing.F) {
 	})
 }
 
-// FuzzFiles checks that a bundle of two entries and the counts of texts are refused or usable, whatever their files
+// FuzzFiles checks that a bundle of two entries and the attachment counts are refused or usable, whatever their files
 // contain.
 func FuzzFiles(f *testing.F) {
 	f.Add([]byte("\x00\x01a\x00\x02bc"))

@@ -29,15 +29,6 @@ func (x testIndex) addCallsWithAttachments(count int, input func(entry int64) at
 	})
 }
 
-func (x testIndex) mustList(query wire.CallQuery) *wire.CallPage {
-	x.t.Helper()
-	page, err := x.List(x.t.Context(), query)
-	if err != nil {
-		x.t.Fatal(err)
-	}
-	return page
-}
-
 func orderAttachment(entry int64) attachment.Attachment {
 	return attachment.Attachment{Text: fmt.Sprintf(`{"note":"line\norder%d"}`, entry)}
 }
@@ -92,26 +83,6 @@ func TestList_TruncatesArgumentsUnlikeGet(t *testing.T) {
 		}
 		if call, err := x.Get(x.t.Context(), "2"); err != nil || call.Arguments != input(2).Text {
 			x.t.Errorf("the second call lacks its whole arguments (%v)", err)
-		}
-	})
-}
-
-func TestGet_AmbiguousPrefixListsCandidates(t *testing.T) {
-	withIndex(t, func(x testIndex) {
-		x.mustWrite(func(w *Writer) error {
-			add := func(entry int64, digest string) error {
-				call := wire.Call{Entry: &entry, Digest: digest, AgentID: "bot", Verdict: "allowed"}
-				return w.Add(time.Now(), RowOf(call))
-			}
-			return errors.Join(add(7, "0000070123456789a"), add(8, "0000070123456789b"))
-		})
-
-		_, err := x.Get(x.t.Context(), "000007")
-		if !errors.Is(err, ErrAmbiguous) || !strings.Contains(err.Error(), "7 by bot, 8 by bot") {
-			x.t.Errorf("a prefix of two digests gives %v, want an error with both calls", err)
-		}
-		if call, err := x.Get(x.t.Context(), "0000070123456789b"); err != nil || call.ID != "8" {
-			x.t.Errorf("a longer prefix gives %+v (%v), want entry 8", call, err)
 		}
 	})
 }

@@ -185,8 +185,8 @@ func TestWriter_ChangeUpdatesSearchAndCounts(t *testing.T) {
 	}
 }
 
-// TestWriter_AddsManyCallsWithSameTimestamp: after a leader's clock was set back, all entries have the same time until the clock has caught
-// up.
+// TestWriter_AddsManyCallsWithSameTimestamp: after a leader's clock was set back, all entries have the same time until
+// the clock has caught up.
 func TestWriter_AddsManyCallsWithSameTimestamp(t *testing.T) {
 	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
 	const calls = 5000 // more than there are numbers for a millisecond

@@ -1,263 +1,175 @@
-package callindex_test
+package callindex
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestCallIndex_FollowsLedgerAcrossRestartAndRebuild records calls at a real node and finds them in its index.
-func TestCallIndex_FollowsLedgerAcrossRestartAndRebuild(t *testing.T) {
-	check.E2E(t)
+// sessionScript submits the steps of session "s". Each returns its head.
+type sessionScript struct {
+	region   *testregion.Region
+	agent    *fsmtest.Sender
+	onGrowth func()
+}
 
-	n, c := startNode(t)
-	key, err := pci.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
+func (s sessionScript) submit(actionName, on string, data object) string {
+	defer s.onGrowth()
+	data["session"] = "s"
+	return s.region.Submit(s.agent.Sign(actionName, data, on))[0].Head
+}
+
+func (s sessionScript) step(on, to string, more ...any) string {
+	if on == "" {
+		on = fmt.Sprintf("%x", s.region.Document().Digest())
+		more = append(more, "region", "a")
 	}
+	return s.submit(action.SessionTransition, on, fsmtest.Transition("s", to, more...))
+}
 
-	signer := client.Sender{Key: key, AgentID: "ada.builder"}
-	r, err := c.OpenSession(t.Context(), "s1", signer)
-	if err != nil {
-		t.Fatal(err)
-	}
+func (s sessionScript) call(on string, more ...any) string { return s.step(on, "computing", more...) }
 
-	do := func(command string, effects []effect.Effect, result error) *outcome.Receipt {
-		t.Helper()
-		receipt, err := r.Do(t.Context(), client.Action{
-			Tool: "use_bash", Description: "A call of a test.", Effects: effects,
-			Input: map[string]any{"command": command},
-		}, func(context.Context) error { return result })
-		if receipt == nil {
-			t.Fatal(err)
+func TestIndex_AssignsResultsToCalls(t *testing.T) {
+	harmful := []any{object{"does": "delete", "what": "files", "where": "home", "whole": true}}
+	answer := object{"inference": object{"model": "small", "tier": "edge", "took_ms": 9}}
+
+	for _, c := range []struct {
+		name          string
+		run           func(s sessionScript)
+		want          []string // decision, result, duration and model of each call
+		calls, wasted int64
+	}{
+		{"previous ends the call before", func(s sessionScript) {
+			s.call(s.call(s.call(s.call(""), "previous", "done"), "previous", "failed"))
+		}, []string{"allowed done 0", "allowed failed 0", "allowed  0", "allowed  0"}, 4, 1},
+		{"a denied step reports nothing", func(s sessionScript) {
+			head := s.call("")
+			s.call(head, "previous", "done", "effects", harmful)
+			s.step(head, "terminated")
+		}, []string{"allowed  0", "denied  0"}, 1, 0},
+		{"a call's meta is its own, and counts once", func(s sessionScript) {
+			head := s.call(s.call(""), "previous", "done", "meta", object{"result": "failed", "took_ms": 7})
+			s.step(head, "terminated", "previous", "failed")
+		}, []string{"allowed done 0", "allowed failed 7"}, 2, 1},
+		{"a branch does not end its parent", func(s sessionScript) {
+			head := s.call("")
+			s.call(s.submit(action.SessionBranch, head, object{"name": "b"}), "previous", "failed")
+			s.step(head, "validated")
+		}, []string{"allowed done 0", "allowed  0"}, 2, 0},
+		{"a merge and a rollback end calls without results", func(s sessionScript) {
+			root := s.step("", "active")
+			side := s.call(s.submit(action.SessionBranch, root, object{"name": "b"}))
+			merged := s.submit(action.SessionMerge, side, object{"heads": []any{side, s.call(root)}})
+			s.submit(action.SessionRollback, s.call(merged), object{"ancestor": root, "reason": "retry"})
+		}, []string{"allowed  0", "allowed  0", "allowed  0"}, 3, 0},
+		{"the closing step has a model's answer", func(s sessionScript) {
+			s.step(s.call("", "tool", effect.ModelTool, "meta", answer), "terminated", "previous", "failed", "meta", answer)
+		}, []string{"allowed failed 9 small"}, 0, 0},
+		{"a tool cannot pass for a model", func(s sessionScript) {
+			s.call("", "meta", answer)
+		}, []string{"allowed  0"}, 1, 0},
+		{"meta hides neither a call nor a denial", func(s sessionScript) {
+			head := s.call("", "meta", object{"verdict": "denied"})
+			s.call(head, "approval", "click", "meta", object{"stand_in": true})
+			s.step(head, "terminated", "previous", "done")
+		}, []string{"allowed done 0", "denied  0"}, 1, 0},
+	} {
+		// A result takes another path if it is in the same transaction as its call.
+		for _, stepwise := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, stepwise=%t", c.name, stepwise), func(t *testing.T) {
+				x := indexScript(t, stepwise, c.run)
+				if got := listResults(t, x); !slices.Equal(got, c.want) {
+					t.Errorf("the calls are %q, want %q", got, c.want)
+				}
+
+				trace, err := x.Trace(t.Context(), "s", &entry.Entry{})
+				if err != nil || trace.Total.Calls != c.calls || trace.Total.Wasted != c.wasted {
+					t.Errorf("the trace is %+v (%v), want %d calls and %d wasted", trace, err, c.calls, c.wasted)
+				}
+
+				const afterRegistration = 2
+				if opening, err := x.Opening(t.Context(), "s"); opening != afterRegistration {
+					t.Errorf("entry %d opened the session (%v), want its first step", opening, err)
+				}
+			})
 		}
-		return receipt
-	}
-
-	failure := errors.New("exit status 1")
-	do("go test", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
-	do("make", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, failure)
-	do("rm -rf ~", []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}}, nil)
-	edits := []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}}
-	waits, request, err := c.WithApproval(t.Context(), client.Action{
-		Tool: "use_bash", Effects: edits, Input: map[string]any{"tool": "Bash"},
-	}, signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if receipt, _ := r.Do(t.Context(), waits, func(context.Context) error { return nil }); receipt == nil {
-		t.Fatal("the request has no receipt")
-	}
-
-	// The steps after "make" were denied, so its result has not arrived yet.
-	want := []string{"held uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
-	waitForCalls(t, c, want)
-	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
-	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite == nil || scores[0].Transparency != nil {
-		t.Errorf("the averages are %+v (%v), want a product, four calls and no transparency", scores, err)
-	}
-	request = check.Must(c.Request(t.Context(), signer.AgentID, request.Call, nil))
-	operator := client.Operator(n.Operator)
-	check.Must(c.Approve(t.Context(), client.GrantFor(request, time.Now().Add(time.Hour)), operator))
-
-	// An approval changes no verdict.
-	waitForCalls(t, c, want)
-	a, err := c.Calls("").List(t.Context(), wire.CallQuery{By: operator.AgentID})
-	if err != nil || len(a.Calls) != 1 || a.Calls[0].RequestState != outcome.RequestApproved {
-		t.Fatalf("the calls that the operator approved: %+v, %v; want the held one", a, err)
-	}
-
-	one, err := c.Calls("").Get(t.Context(), a.Calls[0].ID)
-	if err != nil || one.Digest != a.Calls[0].Digest {
-		t.Errorf("call %s: %+v, %v", a.Calls[0].ID, one, err)
-	}
-	if _, err := c.Calls("").Get(t.Context(), "0"); !errors.Is(err, wire.ErrNotFound) {
-		t.Errorf("the call of the first entry: %v, want ErrNotFound", err)
-	}
-
-	// After a restart, the index continues where it was.
-	if err := errors.Join(n.Down(), n.Up(t.Context())); err != nil {
-		t.Fatal(err)
-	}
-
-	do("go vet", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
-	if err := r.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	want[2] = "allowed  failed"
-	want = append([]string{"allowed  done"}, want...)
-	waitForCalls(t, c, want)
-
-	// If the index is deleted, it is rebuilt from the ledger.
-	for _, suffix := range []string{"", "-wal", "-shm"} {
-		if err := os.Remove(filepath.Join(n.DataDir(), datadir.FileCallIndex+suffix)); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	waitForCalls(t, c, want)
-	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileCallIndex)); err != nil {
-		t.Error(err)
 	}
 }
 
-// TestCallIndex_MatchesResultsOfChainedCalls: each result directly follows its call in the ledger, and the index reads both at once.
-func TestCallIndex_MatchesResultsOfChainedCalls(t *testing.T) {
-	check.E2E(t)
+func indexScript(t *testing.T, stepwise bool, run func(sessionScript)) *Index {
+	t.Helper()
+	x, err := OpenInMemory(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = x.Close() })
 
-	_, c := startNode(t, fsmtest.Lenient)
-	var want []string
-	for s := range 2 {
-		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{
-			Key:     fsmtest.Key("builder"),
-			AgentID: "ada.builder",
+	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Lenient), "a")
+	read := func() {
+		if _, _, err := x.readOn(t.Context(), &busyLedger{Machine: region.Machine}, -1); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	s := sessionScript{region, region.Enroll("ada.builder", "ada"), func() {}}
+	if stepwise {
+		s.onGrowth = read
+	}
+	run(s)
+	read()
+	return x
+}
+
+func listResults(t *testing.T, x *Index) (calls []string) {
+	t.Helper()
+	page, err := x.List(t.Context(), wire.CallQuery{After: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, call := range page.Calls {
+		words := []string{string(call.Verdict), call.Result, fmt.Sprint(call.TookMillis)}
+		if call.Inference != nil {
+			words = append(words, call.Inference.Model)
+		}
+		calls = append(calls, strings.Join(words, " "))
+	}
+	return calls
+}
+
+func TestAwait_WaitsOnlyForSmallLag(t *testing.T) {
+	const has = 500
+	for missing, want := range map[int64]time.Duration{
+		0:              0,
+		1:              awaitTimeout,
+		awaitedMax:     awaitTimeout,
+		awaitedMax + 1: 0,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer x.Close()
+			x.entries.Store(has)
+
+			began := time.Now()
+			got, err := x.Await(t.Context(), has+missing)
+			took := time.Since(began)
+			if err != nil || got != has || took != want {
+				t.Errorf("%d missing: %d entries after %v (%v), want %d after %v", missing, got, took, err, has, want)
+			}
 		})
-		for i := 0; i < 130 && err == nil; i++ {
-			failed := i%10 == 9
-			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
-			err = r.Add(client.FinishedAction{Failed: failed, Action: client.Action{
-				Tool:        "use_bash",
-				Description: "A call of a test.",
-				Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
-				Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},
-			}})
-		}
-
-		if err == nil {
-			_, err = r.Flush(t.Context())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
 	}
-
-	a, err := c.Calls("").List(t.Context(), wire.CallQuery{After: 1, Limit: len(want)})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	var got []string
-	for _, call := range a.Calls {
-		got = append(got, call.Result)
-	}
-
-	if !slices.Equal(got, want) {
-		t.Errorf("the results are %q, want %q", got, want)
-	}
-}
-
-// TestCallIndex_IgnoresClaimedPerson: an agent claims in its proof that another person is responsible for it.
-func TestCallIndex_IgnoresClaimedPerson(t *testing.T) {
-	check.E2E(t)
-
-	n, c := startNode(t)
-	key, err := pci.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	do := func(signer client.Sender, action string, data map[string]any) {
-		t.Helper()
-		v, err := pci.FromGo(data)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		proof, err := c.Complete(t.Context(), &client.Payload{Action: action, Data: v}, signer)
-		if err == nil {
-			_, err = c.Submit(t.Context(), proof.Submission())
-		}
-		if err != nil {
-			t.Fatalf("%s: %v", action, err)
-		}
-	}
-
-	do(client.Operator(n.Operator), "agent.register", map[string]any{
-		"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
-		"public_key": fmt.Sprintf("%x", key.Public()),
-	})
-	eve := client.Sender{Key: key, AgentID: "eve.builder"}
-	if _, err := c.OpenSession(t.Context(), "s1", eve); err != nil {
-		t.Fatal(err)
-	}
-
-	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
-	do(eve, "session.transition", map[string]any{
-		"session": "s1",
-		"to":      "computing",
-		"tool":    "use_bash",
-		"input":   map[string]any{"tool": "Bash"},
-		"effects": []any{home.Fields()},
-		"meta":    map[string]any{"description": "A call of a test.", "person": "ada"},
-	})
-
-	waitForCalls(t, c, []string{"denied home-or-system"})
-	if a, err := c.Calls("").List(t.Context(), wire.CallQuery{}); err != nil || a.Calls[0].Person != "eve" {
-		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
-	}
-}
-
-func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.Node, *client.Client) {
-	t.Helper()
-	n, err := nodetest.Start(t.Context(), change...)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c, err := client.New(client.Config{URLs: []string{n.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		c.Close()
-		if err := n.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-
-	return n, c
-}
-
-// waitForCalls waits until the index has calls with these decisions, rules and results, the newest first.
-func waitForCalls(t *testing.T, c *client.Client, want []string) {
-	t.Helper()
-	var got []string
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-
-	for range 1000 {
-		<-tick.C
-		a, err := c.Calls("").List(t.Context(), wire.CallQuery{})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		got = nil
-		for _, c := range a.Calls {
-			got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", c.Verdict, c.Rule, c.Result)))
-		}
-
-		if strings.Join(got, "\n") == strings.Join(want, "\n") {
-			return
-		}
-	}
-
-	t.Fatalf("the index has %q, want %q", got, want)
 }

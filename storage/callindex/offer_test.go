@@ -1,80 +1,13 @@
 package callindex
 
 import (
-	"fmt"
-	"path/filepath"
 	"reflect"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/guard/leaderanalysis"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-// busyLedger has sessions whose calls and results interleave.
-type busyLedger struct {
-	*fsm.Machine
-	proofs   []*pci.Envelope
-	analyses []*outcome.Analysis
-	receipts []fsm.Receipt
-}
-
-func (*busyLedger) Changed() <-chan struct{} { return nil }
-
-// newBusyLedger calls grown whenever all sessions have taken a step.
-func newBusyLedger(t testing.TB, sessions, calls int, onGrowth func(*busyLedger)) *busyLedger {
-	t.Helper()
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
-	l := &busyLedger{Machine: r.Machine}
-	agents := make([]*fsmtest.Sender, sessions)
-	last := make([]fsm.Receipt, sessions)
-	for i := range sessions {
-		agents[i], last[i] = r.Session(fmt.Sprint("agent", i), fmt.Sprint("s", i))
-	}
-
-	for range calls {
-		for _, to := range []string{"computing", "validated", "committed", "active"} {
-			for i, agent := range agents {
-				proof := agent.Sign("session.transition", fsmtest.Transition(fmt.Sprint("s", i), to), last[i].Head)
-				last[i] = r.Accept(proof)
-				l.proofs = append(l.proofs, proof)
-				l.analyses = append(l.analyses, leaderanalysis.New(l.Policy()).Analyze(proof.Payload.Data, nil, 0))
-				l.receipts = append(l.receipts, last[i])
-			}
-			onGrowth(l)
-		}
-	}
-	return l
-}
-
-func newActiveIndex(t testing.TB) *Index {
-	t.Helper()
-	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = x.Close() })
-	x.want()
-	return x
-}
-
-func indexLedger(t testing.TB, x *Index, l Ledger) {
-	t.Helper()
-	for {
-		_, more, err := x.readOn(t.Context(), l, -1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !more {
-			return
-		}
-	}
-}
 
 // TestOffer_DoesNotChangeResults compares with an index that reads calls and results in separate transactions.
 func TestOffer_DoesNotChangeResults(t *testing.T) {

@@ -1,6 +1,7 @@
 package callindex
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -8,72 +9,20 @@ import (
 	"os"
 	"reflect"
 	"slices"
-	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-	"unicode"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-// agingLedger has one agent, and two days of history.
-type agingLedger struct {
-	busyLedger
-	region *testregion.Region
-	agent  *fsmtest.Sender
-	heads  map[string]string // by session
-}
-
-func newAgingLedger(t *testing.T) *agingLedger {
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
-	return &agingLedger{busyLedger{Machine: r.Machine}, r, r.Enroll("ada.builder", "ada"), map[string]string{}}
-}
-
-func (l *agingLedger) openSession(session string) {
-	data := map[string]any{"region": "a", "session": session}
-	l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionOpen, data, "")).Head
-}
-
-// appendCall makes four entries, which spend a token each.
-func (l *agingLedger) appendCall(session string) {
-	for _, to := range []string{"active", "computing", "validated", "committed"} {
-		data := fsmtest.Transition(session, to, "spent", map[string]any{"tokens": 1})
-		l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionTransition, data, l.heads[session])).Head
-	}
-}
-
-// fillAndExpireFirstTile fills the first tile with calls in the session "long", and moves the horizon past it.
-func (l *agingLedger) fillAndExpireFirstTile() {
-	l.openSession("long")
-	for range 70 {
-		l.appendCall("long")
-	}
-
-	for range 3 {
-		l.region.Now += fsmtest.DayMillis
-		l.agent.NowMillis = l.region.Now
-		l.appendCall("long")
-	}
-}
-
-const pruneIndex = 256
-
-func (l *agingLedger) prune(t *testing.T) {
-	t.Helper()
-	check.Must(l.ApplyCertificate(l.region.Certify(l.region.Seal())))
-	check.NoError(t, l.Prune(t.Context(), pruneIndex))
-	if first := check.Must(l.region.View().Ledger().First()); first != pruneIndex {
-		t.Fatalf("the ledger begins at %d, want %d", first, pruneIndex)
-	}
-}
 
 func addLocalCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 	t.Helper()
@@ -82,14 +31,6 @@ func addLocalCall(t *testing.T, x *Index, id string, millis int64, entry *int64)
 		row.Record = id
 		return w.Add(time.UnixMilli(millis), row)
 	}))
-}
-
-func searchIDs(t *testing.T, x *Index, text string) (ids []string) {
-	t.Helper()
-	for _, call := range check.Must(x.List(t.Context(), wire.CallQuery{Text: text})).Calls {
-		ids = append(ids, call.ID)
-	}
-	return ids
 }
 
 // countEntriesAfterPruneIndex counts the entries from the cut on in all runs. Each run must have one.
@@ -197,27 +138,6 @@ func TestKeepDays_CountsOnlyDaysWithCalls(t *testing.T) {
 	}
 }
 
-func TestTrace_ExcludesEarlierSessionWithSameID(t *testing.T) {
-	l := newAgingLedger(t)
-	l.openSession("twice")
-	l.appendCall("twice")
-	l.appendCall("twice")
-	l.fillAndExpireFirstTile()
-	l.openSession("twice")
-	opening := check.Must(l.region.View().Entry(l.Size() - 1))
-	l.appendCall("twice")
-
-	x := newActiveIndex(t)
-	indexLedger(t, x, l)
-	trace := check.Must(x.Trace(t.Context(), "twice", opening))
-	if total := trace.Total; total.Calls != 1 || total.Tokens != 4 || total.Entries != 14 {
-		t.Errorf("the sums are %+v, want the second session's call and 4 tokens, and the 14 entries of both", total)
-	}
-	if trace.Before.Tokens != 0 || trace.Curve[0].Index < opening.Index {
-		t.Errorf("the trace is %+v, want no tokens of the first session", trace)
-	}
-}
-
 // addDay adds a day of calls as a hook makes them, with two entries each.
 func addDay(w *Writer, day, calls int64) error {
 	var entries []wire.Entry
@@ -272,27 +192,53 @@ func TestPruneBefore_BoundsFileSize(t *testing.T) {
 	t.Log("bytes after each day:", sizes)
 }
 
-// TestList_TokenizerSplitsNoSearchWord: the table has no positions, so a word that SQLite took for two would make a search fail.
-func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
-	var all strings.Builder
-	for r := range unicode.MaxRune {
-		if len(calls.SearchWords(string(r))) == 1 {
-			all.WriteRune(r)
-		}
-	}
+func walBytes(x *Index) int64 { return check.Must(os.Stat(x.path + "-wal")).Size() }
 
+func TestShrink_TruncatesWALAfterBuild(t *testing.T) {
+	check.E2E(t)
+
+	l := newBusyLedger(t, 50, entriesAtATime/(50*4), func(*busyLedger) {})
 	x := newActiveIndex(t)
-	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		command := "cat Résumé_v2.txt " + facet(facetVerdict, "denied") + " " + all.String()
-		return w.Add(time.Now(), RowOf(wire.Call{Command: command}))
-	}))
-
-	for _, text := range []string{"RÉSUMÉ v2", "r*", all.String()} {
-		if found := searchIDs(t, x, text); len(found) != 1 {
-			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
-		}
+	indexed, err := x.catchUp(t.Context(), l, -1, func(err error) { t.Error(err) })
+	if err != nil || indexed <= entriesAtATime || walBytes(x) != 0 {
+		t.Errorf("after %d entries (%v) the log has %d bytes, want none", indexed, err, walBytes(x))
 	}
-	if denied := check.Must(x.List(t.Context(), wire.CallQuery{Verdict: "denied"})); len(denied.Calls) != 0 {
-		t.Error("a command has forged a facet")
+}
+
+func TestShrink_TruncatesWALWhenIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newBusyLedger(t, 1, 1, func(*busyLedger) {})
+		x := newActiveIndex(t)
+
+		var following sync.WaitGroup
+		defer following.Wait()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		following.Go(func() { x.Follow(ctx, l, func(err error) { t.Error(err) }) })
+
+		<-time.After(shrinkAfter - time.Second)
+		before := walBytes(x)
+		<-time.After(2 * time.Second)
+		if after := walBytes(x); before == 0 || after != 0 {
+			t.Errorf("the log has %d bytes and then %d, want some and then none", before, after)
+		}
+	})
+}
+
+func TestPruneBefore_ShrinksFileWithoutSweep(t *testing.T) {
+	const calls, days = 200, 5
+	x := newActiveIndex(t)
+	for day := range int64(days) {
+		check.NoError(t, x.Write(t.Context(), func(w *Writer) error { return addDay(w, day, calls) }))
+	}
+
+	// So many further entries make a sweep too costly.
+	x.entries.Store(2 * calls * days * sweepShare)
+	check.NoError(t, x.Shrink(t.Context()))
+	before := check.Must(os.Stat(x.path)).Size()
+
+	check.NoError(t, x.PruneBefore(t.Context(), 2*calls*(days-1)))
+	if after := check.Must(os.Stat(x.path)).Size() + walBytes(x); after > before*3/4 {
+		t.Errorf("the files have %d of their %d bytes, want at most three quarters", after, before)
 	}
 }

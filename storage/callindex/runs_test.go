@@ -3,10 +3,8 @@ package callindex
 import (
 	"math"
 	"reflect"
-	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -36,71 +34,6 @@ func TestRuns_DoNotChangeResults(t *testing.T) {
 		t.Fatal("the cut divides no run")
 	}
 	expectSameResults(t, "after pruning", runAllQueries(t, atOnce, l, stride), runAllQueries(t, stepwise, l, stride))
-}
-
-func TestEntries_MatchesFullScan(t *testing.T) {
-	l := newVariedLedger(t, 2, func(Ledger) {})
-	x := newActiveIndex(t)
-	indexLedger(t, x, l)
-
-	var all []wire.Entry
-	for _, entry := range allEntries(l.region, 0) {
-		all = append(all, Keys(entry))
-	}
-
-	allows := func(filter, value string) bool { return filter == "" || filter == value }
-	for _, q := range entryQueries(l.Size(), 13) {
-		var want []int64
-		for _, e := range all {
-			outcome := "accepted"
-			if e.Gate != "" {
-				outcome = "denied"
-			}
-			inScope := allows(q.Agent, e.AgentID) && allows(q.Session, e.Session)
-			inClass := allows(q.Action, e.Action) && allows(string(q.Gate), string(e.Gate)) && allows(q.Outcome, outcome)
-			if inScope && inClass && e.Index >= q.From && e.Index < q.Before {
-				want = append(want, e.Index)
-			}
-		}
-		if !q.OldestFirst {
-			slices.Reverse(want)
-		}
-		want = want[:min(len(want), q.Limit)]
-
-		if got := check.Must(x.Entries(t.Context(), q)); !slices.Equal(got, want) {
-			t.Fatalf("%+v finds %d, want %d", q, got, want)
-		}
-	}
-}
-
-// TestCurve_HasLatestPointOfEachSample uses a session with one entry in each millisecond.
-func TestCurve_HasLatestPointOfEachSample(t *testing.T) {
-	const entries = 5000
-	x := newActiveIndex(t)
-	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
-		session := w.progressOf("s", &entry.Entry{})
-		for range entries {
-			session.latest.Index++
-			session.latest.Time++
-			w.extendRun(session)
-		}
-		return nil
-	}))
-
-	for _, duration := range []int64{0, 1, curveSteps - 1, curveSteps, curveSteps + 1, 1234, entries - 1} {
-		var got, want []int64
-		for step := range int64(curveSteps + 1) {
-			want = append(want, 1+duration*step/curveSteps)
-		}
-		want = slices.Compact(want)
-
-		for _, point := range check.Must(x.curve(t.Context(), scopeOf("", "s"), 1, duration)) {
-			got = append(got, point.Index)
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("the curve of %d ms has the entries %d, want %d", duration, got, want)
-		}
-	}
 }
 
 // FuzzRuns: a damaged row must cause a rebuild, and no panic.

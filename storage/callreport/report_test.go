@@ -48,7 +48,8 @@ func (s *reportRig) EntryAttachments(_ context.Context, from int64, _ string) (*
 	return &wire.EntryAttachments{}, nil
 }
 
-// recordCall records a call in a session of its own, with its input as an attachment. more has further fields of its data.
+// recordCall records a call in a session of its own, with its input as an attachment. more has further fields of its
+// data.
 func (s *reportRig) recordCall(session, order string, more map[string]any) {
 	s.t.Helper()
 	text := attachment.Attachment{Text: fmt.Sprintf(`{"order":%q}`, order)}

@@ -28,7 +28,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestExportAppends(t *testing.T) {
+func TestExport_AppendsNewEntries(t *testing.T) {
 	s := newSource(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)).grow(60, 60, 135, 10)
 	cfg := s.config()
 	wantExport(t, cfg, 266, 266)
@@ -41,7 +41,7 @@ func TestExportAppends(t *testing.T) {
 	wantValid(t, cfg, s.name(), 271)
 }
 
-func TestInterruptedExportKeepsItsCommits(t *testing.T) {
+func TestExport_KeepsCommitsIfInterrupted(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(60, 60, 100, 100)
 	for name, fail := range map[string]func(context.CancelFunc, []byte) error{
 		"the node fails":     func(context.CancelFunc, []byte) error { return errDown },
@@ -71,7 +71,7 @@ func TestInterruptedExportKeepsItsCommits(t *testing.T) {
 	}
 }
 
-func TestLosingARaceIsNoError(t *testing.T) {
+func TestExport_ToleratesConcurrentWriter(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(10, 10, 10)
 	for winner, want := range map[int][2]int64{1: {21, 10}, 2: {21, 0}, 3: {31, 0}} { // by the number of the winner's certificates; the loser has 2
 		cfg := s.config()
@@ -87,7 +87,7 @@ func TestLosingARaceIsNoError(t *testing.T) {
 	}
 }
 
-func TestAnotherLedgerIsRefused(t *testing.T) {
+func TestExport_RejectsOtherLedger(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(10, 10)
 	cfg := s.config()
 	wantExport(t, cfg, 21, 21)
@@ -119,7 +119,7 @@ func TestAnotherLedgerIsRefused(t *testing.T) {
 	}
 }
 
-func TestDocumentsAreFollowed(t *testing.T) {
+func TestExport_FollowsAdoptedDocuments(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(110)
 	versions := []*federation.Document{nil, s.Document()}
 	for range 2 {
@@ -150,7 +150,7 @@ func TestDocumentsAreFollowed(t *testing.T) {
 	}
 }
 
-func TestDocumentThatRegionsChose(t *testing.T) {
+func TestExport_FollowsDocumentChosenByRegions(t *testing.T) {
 	s := newSource(t, fsmtest.New(4, 1, fsmtest.OpenRegistration)).grow(3)
 	cfg, next := s.config(), s.Fed.Next(fsmtest.Stricter)
 	wantExport(t, cfg, 4, 4)
@@ -170,7 +170,7 @@ func TestDocumentThatRegionsChose(t *testing.T) {
 	wantValid(t, cfg, s.name(), 8)
 }
 
-func TestForgedCertificateIsNotCommitted(t *testing.T) {
+func TestExport_RejectsForgedCertificate(t *testing.T) {
 	for forged, kept := range []int64{0, 101} {
 		s := newSource(t, oneRegion()).grow(100, 100)
 		note := []byte(s.certificates[forged].Note)
@@ -185,7 +185,7 @@ func TestForgedCertificateIsNotCommitted(t *testing.T) {
 	}
 }
 
-func TestNewGenerationHasItsOwnTable(t *testing.T) {
+func TestExport_CreatesTableForNewGeneration(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(110)
 	cfg := s.config()
 	wantExport(t, cfg, 111, 111)
@@ -207,7 +207,7 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 	wantValid(t, cfg, table.Name{Namespace: s.Document().Name, Table: "a_2"}, 117)
 }
 
-func TestFollow(t *testing.T) {
+func TestFollow_RetriesOnlyTransientErrors(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(10)
 	cfg, registry := s.config(), prometheus.NewRegistry()
 	cfg.Token = "secret"
@@ -289,7 +289,7 @@ func TestColumns(t *testing.T) {
 	s := newSource(t, oneRegion()).calls()
 	cfg := s.config()
 	check.Must(Export(t.Context(), cfg))
-	rows, _ := contents(t, cfg, s.name())
+	rows, _ := readTable(t, cfg, s.name())
 	for index, want := range map[int]row{
 		0: {
 			"action":  "genesis",
@@ -350,7 +350,7 @@ func TestColumns(t *testing.T) {
 	}
 }
 
-func TestOnlyACallHasAListOfEffects(t *testing.T) {
+func TestColumns_EffectsAreNullExceptForCalls(t *testing.T) {
 	s := newSource(t, oneRegion())
 	agent, at := s.Session("ada", "work")
 	call := fsmtest.Transition(at.Session, "computing", "effects", []any{},
@@ -360,7 +360,7 @@ func TestOnlyACallHasAListOfEffects(t *testing.T) {
 
 	cfg := s.config()
 	check.Must(Export(t.Context(), cfg))
-	rows, _ := contents(t, cfg, s.name())
+	rows, _ := readTable(t, cfg, s.name())
 	if got := rows[3]["effects"]; got != nil {
 		t.Errorf("a step that is no call has the effects %#v, want null", got)
 	}
@@ -370,7 +370,7 @@ func TestOnlyACallHasAListOfEffects(t *testing.T) {
 	wantValid(t, cfg, s.name(), int64(len(rows)))
 }
 
-func TestMetaDoesNotRelabelACall(t *testing.T) {
+func TestColumns_MetaCannotRelabelCall(t *testing.T) {
 	s := newSource(t, oneRegion())
 	agent, at := s.Session("ada", "work")
 	first := s.Accept(agent.Sign("session.transition", fsmtest.Transition("work", "computing"), at.Head))
@@ -391,7 +391,7 @@ func TestMetaDoesNotRelabelACall(t *testing.T) {
 	}
 }
 
-func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
+func TestColumns_ClampTimesOfEntriesWithoutProof(t *testing.T) {
 	var rows []row
 	for _, e := range []*entry.Entry{
 		{Kind: entry.KindVersion, TimeMillis: millisMax},
@@ -403,14 +403,14 @@ func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	}
 
 	name := table.Name{Namespace: "f", Table: "a"}
-	stored, _ := contents(t, Config{Lake: forge(t, name, rows, nil)}, name)
+	stored, _ := readTable(t, Config{Lake: forgeLake(t, name, rows, nil)}, name)
 	if got, want := fmt.Sprint(stored), "[map[action:version entry:text idx:0 time:253402300799999000] "+
 		"map[action:epoch entry:text idx:1 time:253402300799999000] map[action:version entry:text idx:2 time:0]]"; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
-func TestJobsAheadAreLimited(t *testing.T) {
+func TestInOrder_LimitsJobsAhead(t *testing.T) {
 	started := 0
 	full := make(chan struct{})
 	for range inOrder(t.Context(), func(_ context.Context, start func(func() (int, error)) bool) error {

@@ -30,7 +30,7 @@ func newForgery(t testing.TB, s *source, trusted *federation.Document) *forgery 
 	cfg := s.config()
 	check.Must(Export(t.Context(), cfg))
 	f := &forgery{source: s, trusted: trusted}
-	f.rows, f.properties = contents(t, cfg, s.name())
+	f.rows, f.properties = readTable(t, cfg, s.name())
 	return f
 }
 
@@ -42,10 +42,10 @@ func (f *forgery) changed(t *testing.T, change func([]row) []row) Config {
 	}
 	rows = change(rows)
 	slices.Reverse(rows)
-	return Config{Lake: forge(t, f.name(), rows, f.properties), Document: f.trusted}
+	return Config{Lake: forgeLake(t, f.name(), rows, f.properties), Document: f.trusted}
 }
 
-func TestEveryColumnIsVerified(t *testing.T) {
+func TestVerify_ChecksEveryColumn(t *testing.T) {
 	s := newSource(t, oneRegion()).calls()
 	f := newForgery(t, s, s.Document())
 	wantValid(t, f.changed(t, slices.Clone), s.name(), int64(len(f.rows)))
@@ -72,7 +72,7 @@ func TestEveryColumnIsVerified(t *testing.T) {
 	}
 }
 
-func TestFirstRowThatDiffersIsNamed(t *testing.T) {
+func TestVerify_NamesFirstDifferingRow(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(270)
 	f := newForgery(t, s, s.Document())
 	edit := func(rows []row, index int, old, with string) []row { // the columns match the changed entry
@@ -131,7 +131,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 	}
 }
 
-func TestPropertiesAreVerified(t *testing.T) {
+func TestVerify_ChecksProperties(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(3)
 	first := s.Document()
 	s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
@@ -163,13 +163,13 @@ func TestPropertiesAreVerified(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			properties := maps.Clone(f.properties)
 			maps.Copy(properties, c.set)
-			_, err := Verify(t.Context(), Config{Lake: forge(t, s.name(), f.rows, properties), Document: first}, s.name())
+			_, err := Verify(t.Context(), Config{Lake: forgeLake(t, s.name(), f.rows, properties), Document: first}, s.name())
 			wantError(t, err, ErrInvalid, c.says)
 		})
 	}
 
 	renamed := table.Name{Namespace: first.Name, Table: "b"}
-	_, err := Verify(t.Context(), Config{Lake: forge(t, renamed, f.rows, f.properties), Document: first}, renamed)
+	_, err := Verify(t.Context(), Config{Lake: forgeLake(t, renamed, f.rows, f.properties), Document: first}, renamed)
 	wantError(t, err, ErrInvalid, "does not match the table's name")
 }
 
@@ -190,7 +190,7 @@ func FuzzProperties(f *testing.F) {
 	})
 }
 
-func TestVerifyChecksWhatEnginesRead(t *testing.T) {
+func TestVerify_ChecksMetadataThatEnginesRead(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(3)
 	cfg := s.config()
 	dir := check.Must(Export(t.Context(), cfg)).Location + "/metadata/"

@@ -11,44 +11,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/bizra/bizra/test/kit/check"
 )
-
-// guideWords returns the words of the project's guides, in their order.
-var guideWords = sync.OnceValue(func() (words []string) {
-	paths, _ := filepath.Glob("../../docs/guides/*.md")
-	for _, path := range paths {
-		b, _ := os.ReadFile(path)
-		words = append(words, strings.Fields(string(b))...)
-	}
-	return words
-})
-
-func randomPassage(random *rand.Rand, words int) string {
-	at := random.IntN(len(guideWords()) - words)
-	return strings.Join(guideWords()[at:at+words], " ")
-}
-
-// randomNote returns two passages of the guides, with 20 to 58 words in all.
-func randomNote(random *rand.Rand) string {
-	return randomPassage(random, 10+random.IntN(20)) + " " + randomPassage(random, 10+random.IntN(20))
-}
-
-func randomNotes(random *rand.Rand, n int) (memories []Memory) {
-	for i := range n {
-		memories = append(memories, Memory{
-			Author: fmt.Sprint("agent", i/10%5),
-			Time:   startTime.Add(time.Duration(i) * time.Minute).UnixMilli(),
-			Text:   randomNote(random),
-		})
-	}
-	return memories
-}
 
 func cpuTime() time.Duration {
 	var r syscall.Rusage
@@ -213,20 +179,6 @@ func BenchmarkRecall(b *testing.B) {
 
 			b.ReportMetric(100*sum/questions, "%@10")
 			b.ReportMetric(questions, "questions")
-		})
-	}
-}
-
-// awaitVectors waits until every live memory has its vectors, if there is an endpoint.
-func (f *fixture) awaitVectors() {
-	f.mu.Lock()
-	rows := slices.Concat(f.scopes...)
-	f.mu.Unlock()
-	for _, r := range rows {
-		check.Eventually(f.t, check.Patience, "the next memory has its vectors", func() bool {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			return f.options.Embed == nil || r.dead || r.signs != nil
 		})
 	}
 }

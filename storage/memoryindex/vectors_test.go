@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A fakeEmbedder is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long
-// texts.
+// A fakeEmbedder is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses
+// long texts.
 type fakeEmbedder struct {
 	down     atomic.Bool
 	delay    atomic.Int64

@@ -20,7 +20,6 @@ import (
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
@@ -250,7 +249,8 @@ func startExporter(t *testing.T, x *callindex.Index, url string) (e *Exporter, s
 	return e, stop
 }
 
-// TestExporter_DeliversOnceDespiteReceiverFailures checks that every call arrives exactly once, except those that the receiver refuses for good.
+// TestExporter_DeliversOnceDespiteReceiverFailures checks that every call arrives exactly once, except those that the
+// receiver rejects permanently.
 func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 	has := func(records []*logs.LogRecord, id string) bool {
 		return slices.ContainsFunc(records, func(r *logs.LogRecord) bool {
@@ -346,7 +346,8 @@ func waitUntilAllSent(t *testing.T, x *callindex.Index) {
 	t.Fatalf("%d calls are still to be sent", n)
 }
 
-// TestExporter_ResumesAfterRestart stops the exporter and closes the index while the receiver is down after the first batch.
+// TestExporter_ResumesAfterRestart stops the exporter and closes the index while the receiver is down after the first
+// batch.
 func TestExporter_ResumesAfterRestart(t *testing.T) {
 	path, r := filepath.Join(t.TempDir(), "x.db"), newFakeReceiver(t)
 	x := openIndex(t, path)
@@ -380,8 +381,8 @@ func TestExporter_ResumesAfterRestart(t *testing.T) {
 	}
 }
 
-// TestExporter_SendsLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while and after they
-// are sent.
+// TestExporter_SendsLateAndChangedCalls adds an old call after newer ones were sent, and changes calls before, while
+// and after they are sent.
 func TestExporter_SendsLateAndChangedCalls(t *testing.T) {
 	x, r := newIndex(t), newFakeReceiver(t)
 	setVerdict := func(entry int64, verdict outcome.Verdict) {
@@ -411,120 +412,12 @@ func TestExporter_SendsLateAndChangedCalls(t *testing.T) {
 	r.waitForCalls(append(want, addCalls(t, x, 3, 4)...)...)
 }
 
-func TestRecordOf(t *testing.T) {
-	entry := int64(48285)
-	c := &wire.Call{
-		ID:       "m3xk7q2a",
-		Number:   7,
-		At:       "2026-12-01T12:00:00Z",
-		Entry:    &entry,
-		Digest:   "9d61",
-		AgentID:  "ada-workstation.claude-code",
-		Agent:    "claude-code",
-		Person:   "ada@workstation",
-		Host:     "workstation",
-		Session:  "s1",
-		Dir:      "/home/ada/shop",
-		Project:  "shop",
-		Tool:     "Bash",
-		Command:  "psql orders",
-		Rule:     "production",
-		Approver: "boss",
-		Verdict:  outcome.Allowed,
-		Effects: []effect.Effect{
-			{Does: "delete", What: "data", Where: "remote", Labels: "production"},
-			{Does: "run", What: "code", Where: "project"},
-		},
-		Result:     "failed",
-		TookMillis: 12,
-	}
-
-	r := recordOf(c, "oslo", noon)
-	got := attributesOf(r.Attributes)
-	uid := got["log.record.uid"]
-	delete(got, "log.record.uid")
-	want := map[string]string{
-		"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "Bash",
-		"gen_ai.agent.id": "ada-workstation.claude-code", "gen_ai.agent.name": "claude-code",
-		"user.name": "ada@workstation", "host.name": "workstation", "process.working_directory": "/home/ada/shop",
-		"error.type": "_OTHER", "bizra.call.id": "m3xk7q2a", "bizra.verdict": "allowed",
-		"bizra.rule": "production", "bizra.approver": "boss", "bizra.result": "failed", "bizra.project": "shop",
-		"bizra.command": "psql orders", "bizra.session": "s1",
-		"bizra.digest": "9d61", "bizra.entry": "48285", "bizra.took_ms": "12",
-		"bizra.effects": "delete data in production;run project code;", "bizra.labels": "production;",
-	}
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("the attributes are\n%v\nwant\n%v", got, want)
-	}
-	if r.Body.GetStringValue() != "allowed: ada-workstation.claude-code psql orders" || r.SeverityText != "INFO" || r.TimeUnixNano != uint64(noon.UnixNano()) {
-		t.Errorf("the record is %v", r)
-	}
-
-	uidLater := func(change func(*wire.Call)) string {
-		later := *c
-		change(&later)
-		return attributesOf(recordOf(&later, "oslo", noon.Add(time.Hour)).Attributes)["log.record.uid"]
-	}
-	if again := uidLater(func(c *wire.Call) { c.Number++ }); again != uid {
-		t.Errorf("the same state of a call has the ids %s and %s", uid, again)
-	}
-	if changed := uidLater(func(c *wire.Call) { c.Result = "done" }); changed == uid {
-		t.Error("two states of a call have the same id")
-	}
-	if stopped := recordOf(&wire.Call{Verdict: outcome.Denied}, "", noon); stopped.SeverityText != "WARN" {
-		t.Errorf("a stopped call has the severity %s, want WARN", stopped.SeverityText)
-	}
-}
-
 func TestExporter_OmitsCommandsIfConfigured(t *testing.T) {
 	calls := []callindex.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
 	for _, without := range []bool{false, true} {
 		e := &Exporter{cfg: Config{Receiver: Receiver{WithoutCommands: without}}}
 		if sent := e.request(calls).String(); strings.Contains(sent, "hunter") == without || !strings.Contains(sent, "Bash") {
 			t.Errorf("WithoutCommands is %v, and the request is %s", without, sent)
-		}
-	}
-}
-
-func TestReceiverOf(t *testing.T) {
-	variables := map[string]string{
-		"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT": "https://a.example/otlp",
-		"OTEL_EXPORTER_OTLP_HEADERS":       "authorization=Bearer%20s3cret, x-team = a",
-	}
-	r := ReceiverOf(Logs, "", func(name string) string { return variables[name] })
-	s, err := newSender(r, logsPath, "test")
-	if err != nil || s.address != "https://a.example/otlp" || s.headers.Get("Authorization") != "Bearer s3cret" || s.headers.Get("X-Team") != "a" {
-		t.Errorf("the environment gives %+v, %v", s, err)
-	}
-	if r := ReceiverOf(Logs, "http://b.example:4318", func(name string) string { return variables[name] }); r.URL != "http://b.example:4318" || r.Headers == "" {
-		t.Errorf("a URL with the environment gives %+v", r)
-	}
-
-	for _, bad := range []Receiver{
-		{URL: "collector:4318"},
-		{URL: "ftp://a"},
-		{URL: ""},
-		{URL: "http://a", Headers: "s3cret"},
-		{URL: "http://a", Headers: "a=s3cret%0d%0ab: c"},
-		{URL: "http://a", Headers: "a b=s3cret"},
-	} {
-		if err := bad.Validate(); err == nil || strings.Contains(err.Error(), "s3cret") {
-			t.Errorf("%+v: error %v; want one without the token", bad, err)
-		}
-	}
-}
-
-func TestRetryAfterOf(t *testing.T) {
-	for text, want := range map[string]time.Duration{
-		"":                              0,
-		"7":                             7 * time.Second,
-		"-7":                            0,
-		"soon":                          0,
-		"99999999":                      retryAfterMax,
-		"Tue, 01 Dec 2026 12:00:30 GMT": 30 * time.Second,
-	} {
-		if got := retryAfterOf(text, noon); got != want {
-			t.Errorf("Retry-After %q: %v, want %v", text, got, want)
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-// TestTraceExporter_RetriesIfBusyAndDropsIfRejected: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services
-// has a real receiver.
+// TestTraceExporter_RetriesIfBusyAndDropsIfRejected: a busy receiver gets the spans later. Spans that it refuses must
+// not block others. test/e2e/services has a real receiver.
 func TestTraceExporter_RetriesIfBusyAndDropsIfRejected(t *testing.T) {
 	status := http.StatusServiceUnavailable
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -77,8 +77,8 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestTraceExporter_HonorsRetryAfterDuringOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that
-// waited.
+// TestTraceExporter_HonorsRetryAfterDuringOutage: the exporter waits as long as the receiver asks, warns once, and then
+// sends the span that waited.
 func TestTraceExporter_HonorsRetryAfterDuringOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder

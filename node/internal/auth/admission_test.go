@@ -90,13 +90,13 @@ func (r *admissionRig) joinRequest(t *testing.T, node, secret string) p2p.Access
 	return p2p.AccessRequest{Proof: env.Canonical()}
 }
 
-// requestAndExpect sends the application of a node of this machine, and checks whether it is a member afterward.
+// requestAndExpect sends the access request of a local node, and checks whether it is admitted as a read replica.
 func (r *admissionRig) requestAndExpect(t *testing.T, admitted bool, node string, request p2p.AccessRequest) {
 	t.Helper()
 	response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: peerIDOf(node), Loopback: true})
 	_, lookupErr := r.server.ReadReplica(peerIDOf(node))
 	if err != nil || response.Status.Accepted != admitted || (lookupErr == nil) != admitted {
-		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, response, err, lookupErr, admitted)
+		t.Fatalf("%s got %+v, %v, and the ledger says %v; want it admitted: %v", node, response, err, lookupErr, admitted)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestAdmission_LeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		voter.down.Store(true)
 		<-time.After(time.Hour + time.Second)
 		if _, err := r.server.ReadReplica(pod.ID()); err == nil {
-			t.Fatal("the pod is a member after an hour without a renewal")
+			t.Fatal("the pod is still admitted after an hour without a renewal")
 		}
 
 		// The ledger forgets the lapsed pod when another one joins.
@@ -248,5 +248,51 @@ func TestAdmission_ReportsClockSkewAndKeepsInvitation(t *testing.T) {
 			}
 		}
 		r.requestAndExpect(t, true, "node", r.joinRequest(t, "node", "pods"))
+	})
+}
+
+func TestAdmission_RevealsNothingBeforeAcceptance(t *testing.T) {
+	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
+		ask := func(name string, pin *p2p.Tag) p2p.AccessResponse {
+			request := p2p.AccessRequest{Uninvited: true, Document: true, Pin: pin}
+			response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: peerIDOf(name)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return response
+		}
+
+		// More requests than may reach the leader.
+		for i := range 2 * doubtsBurst {
+			got := ask(fmt.Sprint("node-", i), nil)
+			if got.Status.State != grant.Pending || got.Status.Accepted || got.Region != "" || got.Document != nil {
+				t.Fatalf("request %d got %+v, want only that it is pending", i, got)
+			}
+		}
+		if r.submitted != 0 {
+			t.Errorf("%d requests reached the region's log", r.submitted)
+		}
+
+		if got := ask("node-0", &p2p.Tag{}); !strings.Contains(got.Refusal, "pinned digest") {
+			t.Errorf("a node with a wrong pin got %+v, want a refusal", got)
+		}
+
+		node := grant.Item{Name: "reports", Role: grant.ReadReplica, Key: fsmtest.Key("node-0").Public()}
+		r.Accept(r.operator.Sign(action.AccessGrant, grant.Batch{Add: []grant.Item{node}}.Data(r.Document(), "a"), ""))
+		got := ask("node-0", new(p2p.TagOf(peerIDOf("node-0"), r.Document().Digest())))
+		if !got.Status.Accepted || got.Status.Name != "reports" || got.Region != "a" || got.Document == nil {
+			t.Errorf("an accepted node got %+v, want its name, its region and the document", got.Status)
+		}
+
+		revocation := grant.RevokeData(r.Document(), "a", grant.Ref{Name: node.Name, Key: node.Key})
+		r.Accept(r.operator.Sign(action.AccessRevoke, revocation, ""))
+		if got := ask("node-0", nil); got.Status.Reason != grant.ReasonRevoked || got.Document != nil {
+			t.Errorf("a revoked node got %+v, want only that it was revoked", got.Status)
+		}
+
+		r.server.cfg.Votes = func() bool { return false }
+		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "a voter's multiaddr") {
+			t.Errorf("a read replica responds with %+v, want the advice to ask a voter", got)
+		}
 	})
 }

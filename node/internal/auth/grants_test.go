@@ -57,20 +57,6 @@ func TestGrants_IdentifyOnlyActiveLoginsAndTokens(t *testing.T) {
 	})
 }
 
-func TestRole_StringOfUnknownRole(t *testing.T) {
-	for role, want := range map[Role]string{-1: "Role(-1)", Operator + 1: "Role(6)"} {
-		if got := role.String(); got != want {
-			t.Errorf("String returns %q, want %q", got, want)
-		}
-	}
-}
-
-func TestSSO_HasNoPublicHostWithoutCallback(t *testing.T) {
-	if sso := (&SSO{provider: &provider{}}); sso.IsPublicHost("") {
-		t.Error(`IsPublicHost("") returns true, want false`)
-	}
-}
-
 func TestHolderOf_BindsApproverToKeyOrOwner(t *testing.T) {
 	key := fsmtest.Key("fay").Public()
 	token := grant.Grant{Name: "fay", Role: grant.Approver, State: grant.Active, Owner: "shop"}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,8 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/test/kit/testhosts"
@@ -118,52 +115,6 @@ func TestPendingRequests_AreCollectedFromAllVoters(t *testing.T) {
 
 		if all, _ := new(PendingRequests).Collect(t.Context(), replica.Host, others, ""); len(all) != 0 {
 			t.Errorf("a read replica has read %d requests", len(all))
-		}
-	})
-}
-
-func TestAdmission_RevealsNothingBeforeAcceptance(t *testing.T) {
-	withAdmissionRig(t, func(t *testing.T, r *admissionRig) {
-		ask := func(name string, pin *p2p.Tag) p2p.AccessResponse {
-			request := p2p.AccessRequest{Uninvited: true, Document: true, Pin: pin}
-			response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: peerIDOf(name)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return response
-		}
-
-		// More requests than may reach the leader.
-		for i := range 2 * doubtsBurst {
-			got := ask(fmt.Sprint("node-", i), nil)
-			if got.Status.State != grant.Pending || got.Status.Accepted || got.Region != "" || got.Document != nil {
-				t.Fatalf("request %d got %+v, want only that it is pending", i, got)
-			}
-		}
-		if r.submitted != 0 {
-			t.Errorf("%d requests reached the region's log", r.submitted)
-		}
-
-		if got := ask("node-0", &p2p.Tag{}); !strings.Contains(got.Refusal, "pinned digest") {
-			t.Errorf("a node with a wrong pin got %+v, want a refusal", got)
-		}
-
-		node := grant.Item{Name: "reports", Role: grant.ReadReplica, Key: fsmtest.Key("node-0").Public()}
-		r.Accept(r.operator.Sign(action.AccessGrant, grant.Batch{Add: []grant.Item{node}}.Data(r.Document(), "a"), ""))
-		got := ask("node-0", new(p2p.TagOf(peerIDOf("node-0"), r.Document().Digest())))
-		if !got.Status.Accepted || got.Status.Name != "reports" || got.Region != "a" || got.Document == nil {
-			t.Errorf("an accepted node got %+v, want its name, its region and the document", got.Status)
-		}
-
-		revocation := grant.RevokeData(r.Document(), "a", grant.Ref{Name: node.Name, Key: node.Key})
-		r.Accept(r.operator.Sign(action.AccessRevoke, revocation, ""))
-		if got := ask("node-0", nil); got.Status.Reason != grant.ReasonRevoked || got.Document != nil {
-			t.Errorf("a revoked node got %+v, want only that it was revoked", got.Status)
-		}
-
-		r.server.cfg.Votes = func() bool { return false }
-		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "a voter's multiaddr") {
-			t.Errorf("a read replica responds with %+v, want the advice to ask a voter", got)
 		}
 	})
 }

@@ -1,8 +1,6 @@
 package auth
 
 import (
-	"cmp"
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -20,6 +18,7 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/coreos/go-oidc/v3/oidc/oidctest"
+	"golang.org/x/time/rate"
 )
 
 // fakeProvider is a provider that can lie. test/e2e/services has a real one.
@@ -195,88 +194,6 @@ func TestSSO_RejectsInvalidProviderConfig(t *testing.T) {
 	}
 }
 
-// TestLoginHandler_AcceptsOnlyOwnProviderCallback: a browser is only signed in by the response to its own request.
-func TestLoginHandler_AcceptsOnlyOwnProviderCallback(t *testing.T) {
-	p := newFakeProvider(t)
-	const usualInfo = `{"sub":"7"}`
-	p.info = usualInfo
-	h, err := NewLoginHandler(p.newSSO(t), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	visit := func(target string, cookies []*http.Cookie) *http.Response {
-		r := httptest.NewRequestWithContext(context.Background(), http.MethodGet, target, nil)
-		for _, k := range cookies {
-			r.AddCookie(k)
-		}
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, r)
-		return w.Result()
-	}
-
-	const node = "https://bizra.example"
-	for name, tt := range map[string]struct {
-		claims  map[string]any
-		state   string
-		back    url.Values // in the address to which the browser returns
-		info    string
-		without bool // the cookie
-		status  int
-	}{
-		"good":               {status: http.StatusSeeOther},
-		"another state":      {state: "x", status: http.StatusForbidden},
-		"another browser":    {without: true, status: http.StatusForbidden},
-		"an old token":       {claims: map[string]any{"nonce": "old"}, status: http.StatusForbidden},
-		"a token for others": {claims: map[string]any{"aud": "wiki"}, status: http.StatusForbidden},
-		"a person without roles": {
-			claims: map[string]any{"email": "eve@example.org", "groups": "ops"},
-			status: http.StatusForbidden,
-		},
-		"a role in the user data": {
-			claims: map[string]any{"email": "eve@example.org", "groups": "ops"},
-			info:   `{"sub":"7","groups":["dev"]}`,
-			status: http.StatusSeeOther,
-		},
-		"another user's data": {info: `{"sub":"8"}`, status: http.StatusServiceUnavailable},
-		"a used code":         {back: url.Values{"code": {"used"}}, status: http.StatusForbidden},
-		"the provider refuses": {
-			back:   url.Values{"code": nil, "error": {"access_denied"}},
-			status: http.StatusForbidden,
-		},
-		"the provider is busy": {
-			back:   url.Values{"code": nil, "error": {"temporarily_unavailable"}},
-			status: http.StatusServiceUnavailable,
-		},
-	} {
-		res := visit(node+"/login/provider?next=/network", nil)
-		to, err := url.Parse(res.Header.Get("Location"))
-		if err != nil || to.Query().Get("code_challenge") == "" || to.Query().Get("redirect_uri") != node+"/login/callback" {
-			t.Fatalf("%s: the browser goes to %s: %v", name, to, err)
-		}
-
-		p.claims = map[string]any{"nonce": to.Query().Get("nonce")}
-		maps.Copy(p.claims, tt.claims)
-		back := url.Values{"code": {"c"}, "state": {to.Query().Get("state") + tt.state}}
-		maps.Copy(back, tt.back)
-		p.info = cmp.Or(tt.info, usualInfo)
-		cookies := res.Cookies()
-		if tt.without {
-			cookies = nil
-		}
-
-		res = visit(node+"/login/callback?"+back.Encode(), cookies)
-		signedIn := false
-		for _, k := range res.Cookies() {
-			signedIn = signedIn || k.Name == cookieSecure
-		}
-
-		if res.StatusCode != tt.status || signedIn != (tt.status == http.StatusSeeOther) || signedIn && res.Header.Get("Location") != "/network" {
-			t.Errorf("%s: %s to %q, signed in: %v", name, res.Status, res.Header.Get("Location"), signedIn)
-		}
-	}
-}
-
 func TestSSO_ApproverNeedsSeparateReaderRule(t *testing.T) {
 	p := newFakeProvider(t)
 	c := p.newSSO(t)
@@ -287,6 +204,251 @@ func TestSSO_ApproverNeedsSeparateReaderRule(t *testing.T) {
 		id, err := c.Identify(t.Context(), p.signToken(t, "k", nil))
 		if err != nil || !id.Has(Approver) || id.Has(Reader) != want {
 			t.Errorf("if the group %s reads, the approver is %+v (%v), want reader: %t", group, id, err, want)
+		}
+	}
+}
+
+func TestRule_ParsesAndMatchesClaims(t *testing.T) {
+	claims := map[string]any{
+		"groups":                   []any{"dev", "sre"},
+		"email":                    "ada@example.org",
+		"https://example.org/team": "blue",
+		"realm_access":             map[string]any{"roles": []any{"admin"}},
+	}
+
+	for rule, want := range map[string]bool{
+		"reader=groups=sre":                    true,
+		"reader=groups=s":                      false,
+		"reader=email=ada@example.org":         true,
+		"reader=https://example.org/team=blue": true,
+		"reader=realm_access.roles=admin":      true,
+		"reader=realm_access=admin":            false,
+		"reader=roles=admin":                   false,
+	} {
+		r, err := ParseRule(rule)
+		if err != nil || has(claims, r.Claim, r.Value) != want {
+			t.Errorf("%s: want %v (%v)", rule, want, err)
+		}
+	}
+
+	for _, rule := range []string{"", "reader", "reader=groups", "reader==x", "owner=groups=x", "anybody=groups=x"} {
+		if r, err := ParseRule(rule); err == nil {
+			t.Errorf("%q is the rule %+v", rule, r)
+		}
+	}
+}
+
+// Some providers send email_verified as a string, and some leave it out for an address that the user can edit.
+func TestSSO_UnverifiedEmailGivesNoRole(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.newSSO(t)
+	for name, verified := range map[string]any{
+		`the string "false"`: "false",
+		"null":               nil,
+		"a number":           1,
+		"a list":             []any{true},
+	} {
+		id, _ := c.Identify(t.Context(), p.signToken(t, "k", map[string]any{
+			"sub":            "mallory",
+			"groups":         nil,
+			"email_verified": verified,
+		}))
+		if id.Role != 0 {
+			t.Errorf("email_verified is %s, and the address gives the role %v", name, id.Role)
+		}
+	}
+}
+
+func TestSSO_VerificationOfEmailAndPhoneClaims(t *testing.T) {
+	type claims = map[string]any
+	const ada = "ada@example.org"
+	for name, tt := range map[string]struct {
+		token, info claims
+		trust       bool
+		want        Role
+	}{
+		`the string "true"`:         {token: claims{"email": ada, "email_verified": "true"}, want: Operator},
+		"the provider does not say": {token: claims{"email": ada}},
+		"the operator trusts it":    {token: claims{"email": ada}, trust: true, want: Operator},
+		"trusted, but not verified": {token: claims{"email": ada, "email_verified": false}, trust: true},
+		"the user info has another one": {
+			token: claims{"email": "eve@example.org", "email_verified": true},
+			info:  claims{"email": ada},
+		},
+		"the user info has the same one": {
+			token: claims{"email": ada, "email_verified": true},
+			info:  claims{"email": ada},
+			want:  Operator,
+		},
+		"only the user info has one": {
+			token: claims{},
+			info:  claims{"email": ada, "email_verified": true},
+			want:  Operator,
+		},
+		"a telephone number": {token: claims{"phone_number": "+1"}, trust: true},
+		"a telephone number that is known": {
+			token: claims{"phone_number": "+1", "phone_number_verified": true},
+			want:  Reader,
+		},
+	} {
+		p, err := newProvider(Provider{
+			Issuer:     "https://x",
+			Client:     "c",
+			TrustEmail: tt.trust,
+			Rules:      []Rule{{Operator, "email", ada}, {Reader, "phone_number", "+1"}},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		addUserInfo(tt.token, tt.info)
+		if got := p.sessionOf("7", tt.token).Role; got != tt.want {
+			t.Errorf("%s: the role is %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+// The provider's administrators know the issuer, the client id and the client secret.
+func TestSSO_ClientSecretCannotForgeCookie(t *testing.T) {
+	p := newFakeProvider(t)
+	node, outsider := p.newSSO(t), p.newSSO(t)
+	for _, valid := range []time.Duration{10 * 365 * 24 * personRemember, personRemember} {
+		cookie, err := outsider.provider.sealer.seal(sealSession, Identity{Name: "ada@example.org", Role: Operator}, valid)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if id, err := node.Identify(t.Context(), cookie); err == nil {
+			t.Errorf("a cookie made from the client secret alone, valid for %v, gives %+v", valid, id)
+		}
+	}
+}
+
+func TestSSO_SharesCookiesBetweenNodes(t *testing.T) {
+	cfg := Provider{
+		Issuer:       "https://x",
+		Client:       "c",
+		Secret:       strings.Repeat("s", 40),
+		CookieSecret: strings.Repeat("k", CookieSecretBytesMin),
+		Rules:        []Rule{{Reader, "sub", "7"}},
+	}
+
+	one, err1 := NewSSO(&cfg)
+	other, err2 := NewSSO(&cfg)
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+
+	for valid, want := range map[time.Duration]bool{personRemember: true, 2 * personRemember: false} {
+		cookie, _ := one.provider.sealer.seal(sealSession, one.provider.sessionOf("7", map[string]any{"sub": "7"}), valid)
+		if id, err := other.Identify(t.Context(), cookie); (err == nil && id.Role == Reader) != want {
+			t.Errorf("another node's cookie, valid for %v, gives %+v and %v", valid, id, err)
+		}
+	}
+
+	for _, weak := range []string{cfg.CookieSecret[1:], cfg.Secret} {
+		cfg.CookieSecret = weak
+		if _, err := NewSSO(&cfg); err == nil {
+			t.Errorf("%q is accepted as the secret for cookies", weak)
+		}
+	}
+}
+
+// signInAt lets ada sign in, and returns the node's answer to her return from the provider. meanwhile runs while she is
+// there.
+func signInAt(t *testing.T, p *fakeProvider, c *SSO, meanwhile func()) *http.Response {
+	t.Helper()
+	h, err := NewLoginHandler(c, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, providerPath, nil))
+	to, err := url.Parse(w.Header().Get("Location"))
+	if err != nil || len(w.Result().Cookies()) != 1 {
+		t.Fatalf("the login begins with %d: %v", w.Code, err)
+	}
+
+	p.claims = map[string]any{"nonce": to.Query().Get("nonce")}
+	meanwhile()
+	r := httptest.NewRequest(http.MethodGet, callbackPath+"?code=c&state="+to.Query().Get("state"), nil)
+	r.AddCookie(w.Result().Cookies()[0])
+	w = httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	return w.Result()
+}
+
+func TestSSO_SessionEndsWhenRuleIsRemoved(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.newSSO(t)
+	cookies := signInAt(t, p, c, func() {}).Cookies()
+	cookie, token := cookies[len(cookies)-1].Value, p.signToken(t, "k", nil)
+	for _, tt := range []struct {
+		rules         []Rule
+		cookie, token Role
+	}{
+		{[]Rule{{Operator, "email", "ada@example.org"}}, Operator, Operator},
+		{[]Rule{{Reader, "groups", "dev"}}, 0, Reader},
+		{nil, 0, 0},
+	} {
+		c.SetRules(tt.rules)
+		ofCookie, _ := c.Identify(t.Context(), cookie)
+		ofToken, _ := c.Identify(t.Context(), token)
+		if ofCookie.Role != tt.cookie || ofToken.Role != tt.token {
+			t.Errorf("with the rules %v, the cookie gives %v and the token %v; want %v and %v",
+				tt.rules, ofCookie.Role, ofToken.Role, tt.cookie, tt.token)
+		}
+	}
+}
+
+func TestSSO_ExpiresCachedProviderKeys(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.newSSO(t)
+	token := p.signToken(t, "k", nil)
+	if _, err := c.Identify(t.Context(), token); err != nil {
+		t.Fatal(err)
+	}
+
+	// The provider withdraws its key: its address now answers with the keys of another one.
+	other := newFakeProvider(t)
+	c.provider.keys = &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		r = r.Clone(r.Context())
+		r.URL.Host = other.Listener.Addr().String()
+		return http.DefaultTransport.RoundTrip(r)
+	})}
+
+	c.provider.found.at = time.Now().Add(-providerKeep)
+	if id, err := c.Identify(t.Context(), token); !errors.Is(err, ErrUnknown) {
+		t.Errorf("a token with a withdrawn key gives %+v and %v", id, err)
+	}
+}
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// TestSSO_ReportsProviderFailureAsUnavailable: the provider has sent its configuration, and fails later.
+func TestSSO_ReportsProviderFailureAsUnavailable(t *testing.T) {
+	for name, fail := range map[string]func(*fakeProvider, *provider){
+		"it is down": func(p *fakeProvider, _ *provider) { p.down.Store(true) },
+		"it hangs": func(_ *fakeProvider, p *provider) {
+			p.keys.Timeout = time.Millisecond
+			p.keys.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+				<-r.Context().Done()
+				return nil, r.Context().Err()
+			})
+		},
+		"strangers have used up the requests for keys": func(_ *fakeProvider, p *provider) {
+			p.keys.Transport = &limitedTransport{limit: rate.NewLimiter(0, 0)}
+		},
+	} {
+		p := newFakeProvider(t)
+		c := p.newSSO(t)
+		if res := signInAt(t, p, c, func() { fail(p, c.provider) }); res.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("%s: a login ends with %s, want 503", name, res.Status)
+		}
+		if _, err := c.Identify(t.Context(), p.signToken(t, "k", nil)); !errors.Is(err, ErrProvider) || errors.Is(err, ErrUnknown) {
+			t.Errorf("%s: a good token gets %v", name, err)
 		}
 	}
 }

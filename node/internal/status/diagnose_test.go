@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestDiagnose_ReportsDelayedAttestationOnce: a checkpoint that waits for a moment is no problem. After that, its age decides.
+// TestDiagnose_ReportsDelayedAttestationOnce: a checkpoint that waits for a moment is no problem. After that, its age
+// decides.
 func TestDiagnose_ReportsDelayedAttestationOnce(t *testing.T) {
 	const late, stalled = wire.AttestationDelayMax, 3 * wire.AttestationDelayMax
 	for _, c := range []struct {
@@ -102,7 +103,8 @@ func TestDiagnose_ListsRootCauseFirst(t *testing.T) {
 	}
 }
 
-// TestDiagnose_ReportsJoiningVoterThatIsDown: a follower has no detail, and neither has a leader during its first attempt.
+// TestDiagnose_ReportsJoiningVoterThatIsDown: a follower has no detail, and neither has a leader during its first
+// attempt.
 func TestDiagnose_ReportsJoiningVoterThatIsDown(t *testing.T) {
 	for _, c := range []struct {
 		voter wire.VoterStatus

@@ -1,13 +1,17 @@
 package status
 
 import (
+	"fmt"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestClaimedNames_PreventImpersonation(t *testing.T) {
@@ -33,8 +37,8 @@ func TestClaimedNames_PreventImpersonation(t *testing.T) {
 	}
 }
 
-// TestTimeOf_ClampsFutureCertificate: no client could read an answer with the year 10,000, so one region would break the
-// pages of all.
+// TestTimeOf_ClampsFutureCertificate: no client could read an answer with the year 10,000, so one region would break
+// the pages of all.
 func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {
@@ -42,5 +46,70 @@ func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 		if got := timeOf(note, now); err != nil || int64(got) != want {
 			t.Errorf("the log time %d is shown as %d (%v), want %d", at, got, err, want)
 		}
+	}
+}
+
+func TestMarkSilent(t *testing.T) {
+	now := time.Now()
+	for _, c := range []struct {
+		role           string
+		started, heard time.Duration
+		connected      int
+		want           bool
+	}{
+		{wire.RoleVoter, time.Hour, 31 * time.Second, 0, true},
+		{wire.RoleVoter, time.Hour, time.Hour, 1, false},
+		{wire.RoleReadReplica, time.Second, time.Hour, 0, false},
+		{wire.RoleReadReplica, time.Hour, 31 * time.Second, 0, false}, // between two digests
+		{wire.RoleReadReplica, time.Hour, 91 * time.Second, 0, true},
+	} {
+		s := &wire.Status{
+			Role:    c.role,
+			Started: instant(now.Add(-c.started)),
+			Regions: []wire.RegionStatus{{Heard: instant(now.Add(-c.heard)), Connected: c.connected}},
+		}
+		markSilent(s, now)
+		if s.Regions[0].Silent != c.want {
+			t.Errorf("%+v: silent is %t", c, !c.want)
+		}
+	}
+}
+
+func TestAlarms(t *testing.T) {
+	var a Alarms
+	for i := range alarmsMax + 3 {
+		a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: fmt.Sprint("r", i), Detail: "first"})
+	}
+
+	a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: "r9", Detail: "second"})
+	a.Raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
+	a.Raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
+	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
+		{Region: "b", Refuses: "diverged: entry 3"},
+		{Region: "c", Refused: "time", Diverged: "time: goes back"},
+		{Region: "d", Evidence: true},
+		{Region: "e"},
+	}})
+	if len(list) != alarmsMax+4 {
+		t.Fatalf("%d alarms", len(list))
+	}
+
+	for _, want := range []wire.AlarmEvent{
+		{Kind: wire.AlarmForked, Region: "r9", Detail: "second"},
+		{Kind: wire.AlarmCertificate, Region: "r9", Detail: "two"},
+		{Kind: wire.AlarmRefused, Region: "b", Detail: "diverged: entry 3"},
+		{Kind: wire.AlarmRefuses, Region: "c", Detail: "time"},
+		{Kind: wire.AlarmDiverged, Region: "c", Detail: "time: goes back"},
+		{Kind: wire.AlarmEvidence, Region: "d", Detail: evidenceText},
+	} {
+		if !slices.Contains(list, want) {
+			t.Errorf("no %+v", want)
+		}
+	}
+
+	if slices.ContainsFunc(list, func(e wire.AlarmEvent) bool {
+		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
+	}) {
+		t.Error("an alarm that is past is kept, or one that is none")
 	}
 }

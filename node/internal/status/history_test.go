@@ -37,29 +37,3 @@ func TestHistory_KeepsOneHour(t *testing.T) {
 		}
 	}
 }
-
-func TestMarkSilent(t *testing.T) {
-	now := time.Now()
-	for _, c := range []struct {
-		role           string
-		started, heard time.Duration
-		connected      int
-		want           bool
-	}{
-		{wire.RoleVoter, time.Hour, 31 * time.Second, 0, true},
-		{wire.RoleVoter, time.Hour, time.Hour, 1, false},
-		{wire.RoleReadReplica, time.Second, time.Hour, 0, false},
-		{wire.RoleReadReplica, time.Hour, 31 * time.Second, 0, false}, // between two digests
-		{wire.RoleReadReplica, time.Hour, 91 * time.Second, 0, true},
-	} {
-		s := &wire.Status{
-			Role:    c.role,
-			Started: instant(now.Add(-c.started)),
-			Regions: []wire.RegionStatus{{Heard: instant(now.Add(-c.heard)), Connected: c.connected}},
-		}
-		markSilent(s, now)
-		if s.Regions[0].Silent != c.want {
-			t.Errorf("%+v: silent is %t", c, !c.want)
-		}
-	}
-}

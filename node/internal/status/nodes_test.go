@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -33,12 +31,5 @@ func TestLatestFirst_ListsNewAddressFirst(t *testing.T) {
 	got := latestFirst([]string{moved, listed}, []string{listed, listedQUIC})
 	if want := []string{moved, listed, listedQUIC}; !slices.Equal(got, want) {
 		t.Errorf("the addresses are %v, want %v", got, want)
-	}
-}
-
-func TestClockAhead_IgnoresVotersWithoutTime(t *testing.T) {
-	told := vital{NodeStatus: &voters.NodeStatus{Region: "a"}, ahead: -499626 * time.Hour}
-	if ahead, ok := clockAhead([]vital{told, told}, true); ok {
-		t.Errorf("no voter has told its time, but the clock is %v ahead", ahead)
 	}
 }

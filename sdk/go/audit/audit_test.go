@@ -98,8 +98,8 @@ func (s *fakeNode) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte,
 
 func hexDigest(d *federation.Document) string { return fmt.Sprintf("%x", d.Digest()) }
 
-// newFakeNode returns a region of four with a ledger of a few thousand entries. Certificates cover all but the last ones,
-// in steps of some hundred entries.
+// newFakeNode returns a region of four with a ledger of a few thousand entries. Certificates cover all but the last
+// ones, in steps of some hundred entries.
 func newFakeNode(t *testing.T, sessions int, change ...func(*federation.Document)) *fakeNode {
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(4, 1, append([]func(*federation.Document){fsmtest.OpenRegistration}, change...)...), "a")
@@ -249,7 +249,7 @@ func TestAudit_StopsWhenCanceled(t *testing.T) {
 		}
 	}
 	if _, err := audit.Run(ctx, cfg); !errors.Is(err, context.Canceled) || errors.Is(err, audit.ErrInvalid) {
-		t.Errorf("canceled audit = %v, want context.Canceled and not ErrNotValid", err)
+		t.Errorf("canceled audit = %v, want context.Canceled and not ErrInvalid", err)
 	}
 }
 
@@ -509,7 +509,7 @@ func TestAudit_FollowsTrustedDocument(t *testing.T) {
 			case c.valid && (err != nil || report.Document.Version != 2 || report.Certificates != 2):
 				t.Errorf("audit = %+v, %v; want document version 2 and 2 certificates", report, err)
 			case !c.valid && !errors.Is(err, audit.ErrInvalid):
-				t.Errorf("audit = %+v, %v; want ErrNotValid", report, err)
+				t.Errorf("audit = %+v, %v; want ErrInvalid", report, err)
 			}
 		})
 	}

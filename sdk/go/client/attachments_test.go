@@ -31,7 +31,7 @@ func TestComplete_AttachmentModes(t *testing.T) {
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
 		if plain != (mode == client.AttachmentsPlain) || len(proof.Attachments) != attachments || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
-			t.Errorf("%q: %d texts beside %s", mode, len(proof.Attachments), data)
+			t.Errorf("%q: %d attachments beside %s", mode, len(proof.Attachments), data)
 		}
 	}
 

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,80 +9,18 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// fakeTransport is a network of nodes with the answers of a test, in virtual time.
-type fakeTransport struct {
-	mu       sync.Mutex
-	began    time.Time
-	requests []recordedRequest
-	reply    func(n int, r *http.Request, body string) (*http.Response, error)
-}
-
-type recordedRequest struct {
-	at   time.Duration
-	host string
-	path string
-	body string
-}
-
-func (s *fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	var body []byte
-	if r.Body != nil {
-		var err error
-		if body, err = io.ReadAll(r.Body); err != nil {
-			return nil, err
-		}
-	}
-
-	s.mu.Lock()
-	n := len(s.requests)
-	s.requests = append(s.requests, recordedRequest{time.Since(s.began), r.URL.Host, r.URL.RequestURI(), string(body)})
-	s.mu.Unlock()
-	return s.reply(n, r, string(body))
-}
-
-func newResponse(status int, media, body string, headers ...string) *http.Response {
-	h := http.Header{"Content-Type": {media}}
-	for i := 0; i < len(headers); i += 2 {
-		h.Set(headers[i], headers[i+1])
-	}
-	return &http.Response{StatusCode: status, Header: h, Body: io.NopCloser(strings.NewReader(body))}
-}
-
-func problemResponse(status int, headers ...string) *http.Response {
-	return newResponse(status, wire.MediaProblem, fmt.Sprintf(`{"type":"about:blank","title":"t","status":%d,"detail":"d"}`, status), headers...)
-}
-
-func newClient(t *testing.T, s *fakeTransport, cfg client.Config) *client.Client {
-	t.Helper()
-	s.began = time.Now()
-	cfg.HTTPClient = &http.Client{Transport: s}
-	if cfg.URLs == nil {
-		cfg.URLs = []string{"http://one"}
-	}
-
-	c, err := client.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
-}
-
-var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
-
-const statusJSON = `{"node":"a-1","a member of a later version":1}`
+const statusJSON = `{"node":"a-1","a field of a later version":1}`
 
 func statusResponse() *http.Response { return newResponse(200, wire.MediaJSON, statusJSON) }
 
@@ -275,154 +212,6 @@ func TestClient_Timeouts(t *testing.T) {
 	})
 }
 
-func receiptJSON(digest string, code pci.Code) string {
-	b, err := json.Marshal(outcome.Receipt{
-		Version:  1,
-		Digest:   digest,
-		Code:     code,
-		Name:     code.String(),
-		Finality: outcome.FinalityRefused,
-		Message:  "m",
-	})
-	if err != nil {
-		panic(err)
-	}
-	return string(b)
-}
-
-func TestSubmit(t *testing.T) {
-	cases := map[string]struct {
-		answer *http.Response
-		code   pci.Code
-		status int // of the problem; 0: a receipt
-	}{
-		"accepted": {newResponse(200, wire.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
-		"refused": {
-			newResponse(409, wire.MediaJSON, receiptJSON("d", pci.RejectStateMismatch)), pci.RejectStateMismatch, 0,
-		},
-		"limited": {
-			newResponse(429, wire.MediaJSON, receiptJSON("d", pci.RejectRateLimited), "Retry-After", "1"),
-			pci.RejectRateLimited, 0,
-		},
-		"refused, no receipt": {
-			newResponse(400, wire.MediaProblem, `{"status":400,"title":"t","code":1,"name":"REJECT_SCHEMA","detail":"d"}`),
-			pci.RejectSchema, 400,
-		},
-		"a body from elsewhere": {newResponse(413, "text/html", "<h1>too large"), pci.RejectInternalError, 413},
-	}
-	for name, c := range cases {
-		t.Run(name, func(t *testing.T) {
-			s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
-			r, err := newClient(t, s, client.Config{}).Submit(t.Context(), []byte("{}"))
-			if len(s.requests) != 1 {
-				t.Errorf("%d attempts: a decision is not asked for again", len(s.requests))
-			}
-			if c.status == 0 {
-				if err != nil || r.Code != c.code || pci.CodeOf(r.Err()) != c.code {
-					t.Errorf("Submit = %+v, %v; want a receipt with code %v", r, err, c.code)
-				}
-				return
-			}
-
-			p, ok := errors.AsType[*wire.Problem](err)
-			if !ok || p.Status != c.status || pci.CodeOf(err) != c.code {
-				t.Errorf("Submit = %v, want a problem with status %d and code %v", err, c.status, c.code)
-			}
-		})
-	}
-}
-
-// TestSubmitAll_BatchesInOrderAndRetriesUndecided checks that batches have 512 lines, that order is kept, and that only undecided lines are sent again.
-func TestSubmitAll_BatchesInOrderAndRetriesUndecided(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		sent := map[string]int{}
-		s := &fakeTransport{}
-		s.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
-			if r.Header.Get("Content-Type") != wire.MediaNDJSON {
-				t.Errorf("Content-Type %q", r.Header.Get("Content-Type"))
-			}
-			if n == 1 {
-				return nil, errRefused
-			}
-
-			var out strings.Builder
-			for line := range strings.Lines(body) {
-				line = strings.TrimSuffix(line, "\n")
-				sent[line]++
-				if strings.HasSuffix(line, `7}`) && sent[line] == 1 {
-					out.WriteString(`{"type":"about:blank","title":"t","status":503}` + "\n")
-					continue
-				}
-				out.WriteString(receiptJSON(line, pci.Success) + "\n")
-			}
-
-			return newResponse(200, wire.MediaNDJSON, out.String()), nil
-		}
-
-		var envelopes [][]byte
-		const count = 1200
-		for i := range count {
-			e := fmt.Sprintf(`{"n":%d}`, i)
-			if i%2 == 0 {
-				e = fmt.Sprintf("{\r\n  \"n\": %d\n}\n", i)
-			}
-			envelopes = append(envelopes, []byte(e))
-		}
-
-		envelopes[100] = []byte("not\nJSON")
-		outs, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), envelopes)
-		if err != nil || len(outs) != count {
-			t.Fatalf("%d outcomes, %v", len(outs), err)
-		}
-
-		for i, o := range outs {
-			if i == 100 {
-				if pci.CodeOf(o.Err()) != pci.RejectSchema {
-					t.Errorf("what is no JSON: %v", o.Err())
-				}
-				continue
-			}
-
-			line := fmt.Sprintf(`{"n":%d}`, i)
-			if o.Receipt == nil || o.Receipt.Digest != line {
-				t.Fatalf("outcome %d: %+v", i, o)
-			}
-
-			want := 1
-			if strings.HasSuffix(line, `7}`) {
-				want = 2
-			}
-			if sent[line] != want {
-				t.Fatalf("%s was sent %d times, want %d", line, sent[line], want)
-			}
-		}
-
-		if len(s.requests) != 3+1+3 {
-			t.Errorf("%d requests, want 3 batches, one of them twice, and the undecided lines of each", len(s.requests))
-		}
-	})
-}
-
-func TestSubmitAll_RejectsMalformedResponses(t *testing.T) {
-	for name, c := range map[string]struct {
-		answer *http.Response
-		says   string
-	}{
-		"too few lines": {newResponse(200, wire.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
-		"too many lines": {
-			newResponse(200, wire.MediaNDJSON, strings.Repeat(receiptJSON("d", 0)+"\n", 3)), "3 lines for 2",
-		},
-		"no receipts": {newResponse(200, wire.MediaNDJSON, "{}\n{}\n"), "neither a receipt nor a problem"},
-		"one object":  {newResponse(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
-		"all refused": {problemResponse(413), "HTTP 413"},
-	} {
-		s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
-		if _, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), [][]byte{[]byte("{}"), []byte("{}")}); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
-		}
-	}
-}
-
 func TestClient_RequestPaths(t *testing.T) {
 	s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) {
 		return newResponse(200, wire.MediaJSON, "{}"), nil
@@ -544,5 +333,21 @@ func TestNew_RejectsInvalidConfig(t *testing.T) {
 		if _, err := client.New(c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
+	}
+}
+
+func TestClient_ErrorUsesNameInsteadOfURL(t *testing.T) {
+	unreachable := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return nil, net.ErrClosed
+	}}
+	c, err := client.New(client.Config{
+		URLs: []string{"http://eu"}, Name: "region eu", HTTPClient: &http.Client{Transport: unreachable}, RetriesMax: -1,
+	})
+	check.NoError(t, err)
+	defer c.Close()
+
+	_, err = c.Status(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "at region eu") || strings.Contains(err.Error(), "http://") {
+		t.Errorf("the error is %v, want one that names the region and no URL", err)
 	}
 }

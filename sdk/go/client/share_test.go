@@ -27,7 +27,7 @@ const roundTrip = 10 * time.Millisecond
 func decideByName(proof string) (status int, media, body string) {
 	proof = strings.TrimSpace(proof)
 	switch proof {
-	case "", "malformed", "refused texts":
+	case "", "malformed", "refused attachments":
 		return 400, wire.MediaProblem, fmt.Sprintf(`{"status":400,"detail":%q}`, proof)
 	case "throttled":
 		return 429, wire.MediaProblem, `{"status":429}`
@@ -118,7 +118,7 @@ func TestSharedRequest_BadProofAffectsNoOtherCall(t *testing.T) {
 	getsOtherDigest := string(check.Must(client.Complete(payload, sender, client.Context{})).Submission())
 
 	for _, proof := range []string{
-		"malformed", "refused texts", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
+		"malformed", "refused attachments", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
 		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", wire.ProofBytesMax+1), getsOtherDigest,
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"os"
@@ -60,22 +59,6 @@ func TestUnixSocket_BypassesProxy(t *testing.T) {
 	_, err = c.Policy(t.Context())
 	if err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), ".invalid") {
 		t.Errorf("after the node has stopped the error is %v, want one that names %s and no made-up host", err, path)
-	}
-}
-
-func TestClient_ErrorUsesNameInsteadOfURL(t *testing.T) {
-	unreachable := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return nil, net.ErrClosed
-	}}
-	c, err := client.New(client.Config{
-		URLs: []string{"http://eu"}, Name: "region eu", HTTPClient: &http.Client{Transport: unreachable}, RetriesMax: -1,
-	})
-	check.NoError(t, err)
-	defer c.Close()
-
-	_, err = c.Status(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "at region eu") || strings.Contains(err.Error(), "http://") {
-		t.Errorf("the error is %v, want one that names the region and no URL", err)
 	}
 }
 

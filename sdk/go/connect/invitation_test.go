@@ -54,7 +54,7 @@ func TestReadInvitation_RejectsDamagedCodeWithoutEchoingIt(t *testing.T) {
 
 	for _, given := range damaged {
 		if _, err := ReadInvitation(given); err == nil || strings.Contains(err.Error(), text[20:40]) {
-			t.Errorf("Read(%q): %v, want an error without the line", given, err)
+			t.Errorf("Read(%q): %v, want an error without the code", given, err)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestInvitation_IsMaskedBySecretScanner(t *testing.T) {
 
 		const shownMax = 40
 		if got := secret.Mask("bizra login " + invitation.String()); len(got) > shownMax {
-			t.Fatalf("line %d is shown as %q, want it masked", i, got)
+			t.Fatalf("invitation %d is shown as %q, want it masked", i, got)
 		}
 	}
 }

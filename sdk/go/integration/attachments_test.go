@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAttachments_StayOffLedgerUntilErased: an entry does not contain an agent's texts. They can be read until an operator erases
-// them.
+// TestAttachments_StayOffLedgerUntilErased: an entry does not contain an agent's attachments. They can be read until an
+// operator erases them.
 func TestAttachments_StayOffLedgerUntilErased(t *testing.T) {
 	check.E2E(t)
 
@@ -80,7 +80,7 @@ func TestAttachments_StayOffLedgerUntilErased(t *testing.T) {
 	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
 		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
 	}
-	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(attachmentTexts()) == 0 })
+	check.Eventually(t, check.Patience, "the region has erased the attachments", func() bool { return len(attachmentTexts()) == 0 })
 }
 
 func TestWorkingDirectories_AgreeWithGuard(t *testing.T) {

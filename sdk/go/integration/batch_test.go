@@ -193,7 +193,8 @@ func TestBatch_GroupsStepsIntoRequests(t *testing.T) {
 	}
 }
 
-// TestBatch_SubmitsSlowInputImmediately: a program that writes to a pipe gets each result before it writes the next step.
+// TestBatch_SubmitsSlowInputImmediately: a program that writes to a pipe gets each result before it writes the next
+// step.
 func TestBatch_SubmitsSlowInputImmediately(t *testing.T) {
 	b, r := newBatch(t)
 	in := io.MultiReader(strings.NewReader(openLine("a")), strings.NewReader(stepLine("a", "active")))

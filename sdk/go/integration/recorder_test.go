@@ -3,22 +3,21 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/governance/constitution"
-	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -236,53 +235,179 @@ func TestRecorder_ReopensExpiredSession(t *testing.T) {
 	}
 }
 
-// The sender signs neither effects nor amounts, so an approval must cover what the region has added.
-func TestApproval_CoversWhatRegionAdds(t *testing.T) {
-	check.E2E(t)
+func (w *faultyRegion) openRecorder() (r *client.Recorder) {
+	w.retry(func(ctx context.Context) (err error) { r, err = w.client.OpenSession(ctx, "s", w.sender); return err })
+	return r
+}
 
-	policy := must(constitution.Parse(must(os.ReadFile("../../../test/testdata/decisions/policy.yaml"))))
-	policy.Limits.OpenRegistration = true
-	ctx := t.Context()
-	node := must(nodetest.Start(ctx, func(d *federation.Document) { d.Constitution = *policy }))
-	defer node.Stop()
-	region := must(client.New(client.Config{URLs: []string{node.URL}}))
-	defer region.Close()
+// recordAndCheck records calls with a recorder, and checks the ledger and the decisions.
+func (w *faultyRegion) recordAndCheck(r *client.Recorder, calls int, harmful func(int) bool) {
+	w.t.Helper()
+	for n := range calls {
+		must(0, r.Add(client.FinishedAction{Action: numberedAction(n, harmful(n))}))
+	}
 
-	for rule, test := range map[string]struct {
-		call    client.Action
-		snr     float64
-		attacks int
-	}{
-		"publish-package":    {call: bashAction("npm publish")},
-		"payment":            {call: client.Action{Tool: "mcp__shop__refund", Input: map[string]any{"amount": 900}}},
-		fate.SNRRuleName:     {call: bashAction("ls"), snr: 0.9},
-		fate.BreakerRuleName: {call: bashAction("touch notes"), attacks: 50},
-	} {
-		sender := client.Sender{Key: must(pci.GenerateKey()), SNRScore: test.snr}
-		must(region.Submit(ctx, must(region.Complete(ctx, must(client.OpenPayload(sender.ID())), sender)).Submission()))
-		recorder := must(region.OpenSession(ctx, sender.ID(), sender))
-		for range test.attacks {
-			_, _ = recorder.Do(ctx, bashAction("rm -rf /"), succeeds)
-		}
+	var decisions []wire.ProofResult
+	w.retry(func(ctx context.Context) error {
+		more, err := r.Flush(ctx)
+		decisions = append(decisions, more...)
+		return err
+	})
 
-		attempt := func() (*outcome.Receipt, *wire.Request) {
-			call, request, err := region.WithApproval(ctx, test.call, sender)
-			receipt, _ := recorder.Do(ctx, must(call, err), succeeds)
-			return receipt, request
-		}
-		attempt()
-		held, request := attempt()
-		if held.Accepted() || !slices.Contains(request.Rules, rule) {
-			t.Fatalf("%s: got %q and the request %+v, want the call to wait for this rule", rule, held.Message, request)
-		}
+	if err := w.checkLedger(calls, harmful); err != nil || len(decisions) != calls {
+		w.t.Fatalf("%d decisions about %d calls: %v", len(decisions), calls, err)
+	}
 
-		grant := client.GrantFor(request, time.Now().Add(time.Hour))
-		must(0, must(region.Approve(ctx, grant, client.Operator(node.Operator))).Err())
-		if receipt, _ := attempt(); !receipt.Accepted() {
-			t.Errorf("%s: the approved call got %q", rule, receipt.Message)
-		}
-		if receipt, _ := attempt(); receipt.Accepted() {
-			t.Errorf("%s: the approval was used twice", rule)
+	for n, d := range decisions {
+		if d.Receipt.Index == nil || d.Receipt.Accepted() == harmful(n) {
+			w.t.Errorf("the decision about call %d is %+v", n, d.Receipt)
 		}
 	}
+}
+
+func TestRecorder_RecordsEachActionOnce(t *testing.T) {
+	for seed := range uint64(40) {
+		withFaultyRegion(t, func(w *faultyRegion) {
+			w.random = rand.New(rand.NewPCG(seed, 2))
+			w.recordAndCheck(w.openRecorder(), 8, everyFifth)
+		})
+	}
+}
+
+// TestRecorder_SurvivesFaultAtEachProof: one thing happens before each line in turn, the opening included.
+func TestRecorder_SurvivesFaultAtEachProof(t *testing.T) {
+	once := func(w *faultyRegion, request, answer bool) {
+		w.lose = func() (bool, bool) { w.lose = nil; return request, answer }
+	}
+	for name, fault := range map[string]func(*faultyRegion){
+		"a lost request":     func(w *faultyRegion) { once(w, true, false) },
+		"a lost answer":      func(w *faultyRegion) { once(w, false, true) },
+		"a long delay":       func(*faultyRegion) { <-time.After(time.Hour) },
+		"a new constitution": func(w *faultyRegion) { w.adopt(fsmtest.Stricter) },
+		"a new document":     func(w *faultyRegion) { w.adopt(func(*federation.Document) {}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for line := range 5 {
+				withFaultyRegion(t, func(w *faultyRegion) {
+					w.runBeforeLine(line, func() { fault(w) })
+					w.recordAndCheck(w.openRecorder(), 4, everyFifth)
+				})
+			}
+		})
+	}
+}
+
+func TestRecorder_WaitsForQuota(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		w.recordAndCheck(w.openRecorder(), 30, everyFifth)
+		if w.rateLimited == 0 {
+			t.Error("the quota was not exhausted")
+		}
+	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
+}
+
+func onlyNano(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano }
+
+// TestRecorder_ReplacesFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
+func TestRecorder_ReplacesFullSession(t *testing.T) {
+	for seed := range uint64(20) {
+		withFaultyRegion(t, func(w *faultyRegion) {
+			w.random = rand.New(rand.NewPCG(seed, 4))
+			w.recordAndCheck(w.openRecorder(), 20, everyFifth)
+
+			w.random = nil
+			restarted := must(w.openRecorder().Do(w.t.Context(), numberedAction(20, false), succeeds))
+			if restarted.Session != "s.3" || restarted.Budget.Calls != 3 {
+				t.Errorf("seed %d: the 17th accepted call is %+v of %s, want call 3 of s.3",
+					seed, restarted.Budget, restarted.Session)
+			}
+		}, onlyNano)
+	}
+}
+
+func TestRecorder_DefaultsToHighestTier(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		receipt := must(w.openRecorder().Do(w.t.Context(), numberedAction(0, false), succeeds))
+		if receipt.Budget.Tier != budget.Mega || !slices.Equal(w.requests, []int{1}) {
+			t.Errorf("a first call got %+v with requests of %v proofs, want mega and one proof", receipt.Budget, w.requests)
+		}
+	})
+}
+
+// TestRecorder_StopsAtChosenBudget: the choice holds although the call that made it is denied.
+func TestRecorder_StopsAtChosenBudget(t *testing.T) {
+	for _, change := range []func(*federation.Document){onlyNano, func(*federation.Document) {}} {
+		withFaultyRegion(t, func(w *faultyRegion) {
+			r := w.openRecorder()
+			first := numberedAction(99, true)
+			first.Tier = "nano"
+			must(0, r.Add(client.FinishedAction{Action: first}))
+			for n := range 7 {
+				must(r.Do(w.t.Context(), numberedAction(n, false), succeeds))
+			}
+
+			if _, err := r.Do(w.t.Context(), numberedAction(7, false), succeeds); pci.CodeOf(err) != pci.RejectBudgetExceeded {
+				t.Errorf("the eighth call of a nano session got %v, want a denial by the budget", err)
+			}
+			must(0, r.Close(w.t.Context()))
+			if last := w.accepted[len(w.accepted)-1]; last != "done" {
+				t.Errorf("the session ends with %q, want the result of its last accepted call", last)
+			}
+		}, change)
+	}
+}
+
+func TestRecorder_HalvesRequestsAfterDenials(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		w.recordAndCheck(w.openRecorder(), 400, func(n int) bool { return n < 2 })
+		if want := []int{400, 256, 128, 256, 14}; !slices.Equal(w.requests, want) {
+			t.Errorf("requests of %v steps, want %v", w.requests, want)
+		}
+	})
+}
+
+// TestRecorder_DropsRateLimitedAction: the quota refuses an action. It must not be recorded when the quota is
+// back.
+func TestRecorder_DropsRateLimitedAction(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		r, runs := w.openRecorder(), 0
+		run := func(context.Context) error { runs++; return nil }
+		for n := range 15 {
+			must(r.Do(w.t.Context(), numberedAction(n, false), run))
+		}
+
+		if receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
+			t.Errorf("beyond the quota: %+v, %v", receipt, err)
+		}
+
+		<-time.After(time.Minute)
+		must(r.Do(w.t.Context(), numberedAction(15, false), run))
+		if err := w.checkLedger(16, never); err != nil || runs != 16 {
+			t.Errorf("%d actions ran: %v", runs, err)
+		}
+	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
+}
+
+func TestRecorder_AddRejectsInvalidOrExcessActions(t *testing.T) {
+	withFaultyRegion(t, func(w *faultyRegion) {
+		w.sender.Attachments = client.AttachmentsNone
+		r := w.openRecorder()
+		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
+
+		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
+		if added := r.Add(client.FinishedAction{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
+			t.Errorf("a private command without effects: Do: %v, Add: %v", asked, added)
+		}
+		if err := r.Add(client.FinishedAction{Action: client.Action{Approval: "a"}}); err == nil {
+			t.Error("an approval was spent without asking the region")
+		}
+
+		for range client.RecorderBacklogMax {
+			must(0, r.Add(client.FinishedAction{}))
+		}
+
+		if err := r.Add(client.FinishedAction{}); err == nil {
+			t.Error("the recorder holds more than RecorderBacklogMax actions")
+		}
+	})
 }

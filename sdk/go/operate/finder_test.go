@@ -1,91 +1,45 @@
-package operate_test
+package operate
 
 import (
-	"context"
-	"errors"
-	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const copiedPassage = "one two three four five six seven eight nine ten eleven twelve"
+// emptyRegion is a transport that responds as a region without reports.
+type emptyRegion struct{}
 
-func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
-	check.E2E(t)
-	ctx := t.Context()
-	node := check.Must(nodetest.Start(ctx))
-	t.Cleanup(func() { _ = node.Stop() })
-	region := check.Must(client.New(client.Config{URLs: []string{node.URL}}))
-	defer region.Close()
+func (emptyRegion) RoundTrip(*http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", wire.MediaJSON)
+	_, err := w.WriteString("{}")
+	return w.Result(), err
+}
 
-	operator := client.Operator(node.Operator)
-	register := func(id, owner string, approver bool) client.Sender {
-		key := check.Must(pci.GenerateKey())
-		agent := operate.Agent{ID: id, Type: pci.AgentPAT, Owner: owner, Key: key.Public(), Approver: approver}
-		check.Must(operate.RegisterAgent(agent).Submit(ctx, region, operator))
-		return client.Sender{Key: key, AgentID: id}
-	}
+// A finder publishes a passage again once it has forgotten it. Package sdk/go/integration tests that against a node.
+func TestPassageFinder_ForgetsPublishedPassagesAfterRepeatInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := client.Config{URLs: []string{"http://eu"}, HTTPClient: &http.Client{Transport: emptyRegion{}}}
+		finder := &PassageFinder{Region: check.Must(client.New(cfg))}
+		check.Must(finder.Round(t.Context()))
+		finder.published["a passage"] = 2
 
-	search := &operate.PassageFinder{Region: region, Sender: register("finder", "security", false)}
-	want := func(after string, reports, passages, published int) {
-		t.Helper()
-		check.Eventually(t, check.Patience, "the index catches up", func() bool {
-			return check.Must(region.Entries(ctx, operate.ReportQuery(1), "")).Behind == nil
-		})
-		got := check.Must(search.Round(ctx))
-		if got.Reports != reports || len(got.Passages) != passages || got.Published != published {
-			t.Fatalf("after %s: %d reports, %d passages, %d published, want %d, %d and %d",
-				after, got.Reports, len(got.Passages), got.Published, reports, passages, published)
+		<-time.After(repeatInterval - time.Second)
+		check.Must(finder.Round(t.Context()))
+		if len(finder.published) != 1 {
+			t.Errorf("just before the interval ends, the published passages are %v, want one", finder.published)
 		}
-	}
-	want("no report", 0, 0, 0)
 
-	for i := range 4 {
-		check.Must(region.Report(ctx, fmt.Sprint(i), copiedPassage, register(fmt.Sprint("ada-", i), "ada", true)))
-	}
-	want("reports by four keys of one owner", 4, 0, 0)
-
-	receipt, err := region.Report(ctx, "4", copiedPassage, register("bot", "bob", false))
-	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(check.Must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
-		t.Fatalf("an agent's report gave %v, want a denial that keeps no text", err)
-	}
-	want("an agent's report", 4, 0, 0)
-
-	bob := register("bob", "bob", true)
-	check.Must(region.Report(ctx, "4", copiedPassage, bob))
-	watching, stop := context.WithTimeout(ctx, check.Patience)
-	defer stop()
-	var watched operate.FinderResult
-	search.Watch(watching, func(result operate.FinderResult, _ error) {
-		watched = result
-		stop()
+		<-time.After(time.Second)
+		check.Must(finder.Round(t.Context()))
+		if len(finder.published) != 0 {
+			t.Errorf("after the interval, the published passages are %v, want none", finder.published)
+		}
 	})
-	if watched.Published != 1 {
-		t.Fatalf("after a second owner's report, Watch gave %+v, want one passage published", watched)
-	}
-
-	check.Must(region.Report(ctx, "4", copiedPassage, bob))
-	want("the same report again", 6, 1, 0)
-	search.ExpireRepeatInterval()
-	want("an hour", 6, 1, 1)
-
-	check.Eventually(t, check.Patience, "the node lists the passage", func() bool {
-		known := check.Must(region.Passages(ctx, []string{fmt.Sprintf("%x", search.Sender.Key.Public())}))
-		return len(known) == 1 && known[0].Asks && known[0].Reports == 5
-	})
-
-	check.Must(operate.Erase(operate.Erasure{AgentID: "ada-0"}).Submit(ctx, region, operator))
-	want("an erasure", 5, 1, 1)
-	check.Must(operate.RevokeAgent("bob", "lied").Submit(ctx, region, operator))
-	want("a revocation", 3, 0, 0)
-
-	for i := range operate.ReportsPerOwnerMax + 1 {
-		check.Must(region.Report(ctx, fmt.Sprint("flood-", i), "flood", operator))
-	}
-	want("a flood", 3+operate.ReportsPerOwnerMax, 0, 0)
 }

@@ -31,7 +31,8 @@ func TestWhatWaits_ExplainsUnfinishedVoterChange(t *testing.T) {
 	}
 }
 
-// TestResolve_RequiresKeyWhenCosigning checks that an operator who adds to the signatures of others cannot name a voter by what a node calls it.
+// TestResolve_RequiresKeyWhenCosigning checks that an operator who adds to the signatures of others cannot name a voter
+// by what a node calls it.
 func TestResolve_RequiresKeyWhenCosigning(t *testing.T) {
 	key := fsmtest.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
 	s := &wire.Status{Region: "eu", Voters: []wire.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}

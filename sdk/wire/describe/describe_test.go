@@ -1,14 +1,9 @@
 package describe_test
 
 import (
-	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -44,39 +39,6 @@ func TestEffect(t *testing.T) {
 	} {
 		if does, would := describe.Effect(c.effect), describe.Would(c.effect); does != c.does || would != c.would {
 			t.Errorf("%v: %q, %q; want %q, %q", c.effect, does, would, c.does, c.would)
-		}
-	}
-}
-
-func TestScore(t *testing.T) {
-	for value, want := range map[float64]string{
-		0.9499999999999998: "0.95",
-		0.94999:            "0.9499",
-		0.855:              "0.855",
-		1:                  "1.00",
-		0:                  "0.00",
-	} {
-		if got := describe.Score(value); got != want {
-			t.Errorf("Score(%v) = %s, want %s", value, got, want)
-		}
-	}
-}
-
-// The facts must not claim that a call ran, or that somebody signed, unless that is so.
-func TestCallFacts_ClaimNoMoreThanIsKnown(t *testing.T) {
-	for want, call := range map[string]wire.Call{
-		"request approved by ada": {
-			Verdict: outcome.Held, RequestState: outcome.RequestApproved, Approver: "key", ApprovedBy: "ada",
-		},
-		"required, but the agent has not requested it": {Verdict: outcome.Held, Entry: new(int64(7))},
-		"not signed":                             {Verdict: outcome.Allowed, Approver: outcome.ApprovalClick},
-		"failed after 1.5s":                      {Verdict: outcome.Allowed, Result: "failed", TookMillis: 1500},
-		"refused by the user, so it did not run": {Verdict: outcome.Allowed, Result: "refused"},
-		"allowed, CHANGED":                       {Verdict: outcome.Allowed, Changed: true},
-	} {
-		facts := describe.CallFacts(&call, time.Now())
-		if !slices.ContainsFunc(facts, func(fact describe.Fact) bool { return strings.Contains(fact.Text, want) }) {
-			t.Errorf("the facts are %q, want one with %q", facts, want)
 		}
 	}
 }

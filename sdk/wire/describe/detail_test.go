@@ -88,3 +88,22 @@ func TestCallFacts_MarkLedgerNotRunAsClaim(t *testing.T) {
 		}
 	}
 }
+
+// The facts must not claim that a call ran, or that somebody signed, unless that is so.
+func TestCallFacts_ClaimNoMoreThanIsKnown(t *testing.T) {
+	for want, call := range map[string]wire.Call{
+		"request approved by ada": {
+			Verdict: outcome.Held, RequestState: outcome.RequestApproved, Approver: "key", ApprovedBy: "ada",
+		},
+		"required, but the agent has not requested it": {Verdict: outcome.Held, Entry: new(int64(7))},
+		"not signed":                             {Verdict: outcome.Allowed, Approver: outcome.ApprovalClick},
+		"failed after 1.5s":                      {Verdict: outcome.Allowed, Result: "failed", TookMillis: 1500},
+		"refused by the user, so it did not run": {Verdict: outcome.Allowed, Result: "refused"},
+		"allowed, CHANGED":                       {Verdict: outcome.Allowed, Changed: true},
+	} {
+		facts := describe.CallFacts(&call, time.Now())
+		if !slices.ContainsFunc(facts, func(fact describe.Fact) bool { return strings.Contains(fact.Text, want) }) {
+			t.Errorf("the facts are %q, want one with %q", facts, want)
+		}
+	}
+}

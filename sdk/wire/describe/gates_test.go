@@ -89,3 +89,17 @@ func TestGates_CheckMarkOnlyIfMeasured(t *testing.T) {
 		}
 	}
 }
+
+func TestScore(t *testing.T) {
+	for value, want := range map[float64]string{
+		0.9499999999999998: "0.95",
+		0.94999:            "0.9499",
+		0.855:              "0.855",
+		1:                  "1.00",
+		0:                  "0.00",
+	} {
+		if got := describe.Score(value); got != want {
+			t.Errorf("Score(%v) = %s, want %s", value, got, want)
+		}
+	}
+}

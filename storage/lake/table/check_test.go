@@ -34,7 +34,7 @@ func newVictim(t *testing.T) victim {
 		"size":                 "1000",
 		ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead,
 	}))
-	check.NoError(t, grow(t.Context(), table, 1, 1, 1))
+	check.NoError(t, appendRows(t.Context(), table, 1, 1, 1))
 	return victim{t, table, check.Must(table.plan(t.Context()))[0].File}
 }
 
@@ -78,7 +78,7 @@ func (v victim) list(rows, longer int64, day string) {
 
 func long(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
 
-func TestMisleadingMetadataIsRefused(t *testing.T) {
+func TestCheck_RejectsMisleadingMetadata(t *testing.T) {
 	type builder = *iceberg.DataFileBuilder
 	same := func(builder) {}
 	entry := func(change func(builder)) func(victim) { return func(v victim) { v.describe(0, 3, 0, change) } }
@@ -140,7 +140,7 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 	}
 }
 
-func TestEnginesFindTheSameVersion(t *testing.T) {
+func TestCheckLocation_EnginesFindSameVersion(t *testing.T) {
 	ctx, v := t.Context(), newVictim(t)
 	dir := v.Location() + "/metadata/"
 	for _, twin := range []string{"v02.metadata.json", "v2.gz.metadata.json"} {
@@ -148,7 +148,7 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 	}
 
 	loaded := check.Must(v.lake.Load(ctx, name, schema))
-	check.NoError(t, grow(ctx, v.Table, 1))
+	check.NoError(t, appendRows(ctx, v.Table, 1))
 	check.NoError(t, loaded.CheckLocation(ctx, false))
 	synctest.Test(t, func(t *testing.T) {
 		point := func(hint string) { check.NoError(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
@@ -174,7 +174,7 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 	}
 }
 
-func TestNothingOutsideIsChanged(t *testing.T) {
+func TestAppend_ChangesNothingOutsideTable(t *testing.T) {
 	for attack, do := range map[string]func(v victim, outside string){
 		"old version": func(v victim, outside string) {
 			v.edit(v.Location()+"/metadata/v1.metadata.json", outside+"/precious")
@@ -190,14 +190,14 @@ func TestNothingOutsideIsChanged(t *testing.T) {
 		v, outside := newVictim(t), t.TempDir()
 		check.NoError(t, os.WriteFile(outside+"/precious", nil, 0o600))
 		do(v, outside)
-		err := grow(t.Context(), check.Must(v.lake.Create(t.Context(), name, schema, nil)), 1)
+		err := appendRows(t.Context(), check.Must(v.lake.Create(t.Context(), name, schema, nil)), 1)
 		if count(outside, "") != 1 || count(outside, "precious") != 1 {
 			t.Errorf("%s: an append changed another folder, and returned %v", attack, err)
 		}
 	}
 }
 
-func TestLongStringsGetNoFalseBounds(t *testing.T) {
+func TestAppend_WritesValidBoundsForLongStrings(t *testing.T) {
 	schema := arrow.NewSchema(append(schema.Fields()[:2], arrow.Field{Name: "tool", Type: arrow.BinaryTypes.String}), nil)
 	table := check.Must(folder(t).Create(t.Context(), name, schema, map[string]string{ice.ParquetRowGroupLimitKey: "2"}))
 	long := strings.Repeat("x", 5000)
@@ -214,7 +214,7 @@ func TestLongStringsGetNoFalseBounds(t *testing.T) {
 	check.NoError(t, table.Check(t.Context()))
 }
 
-func TestPathThatIsNoURLIsRefused(t *testing.T) {
+func TestCreate_RejectsPathThatNeedsEscaping(t *testing.T) {
 	for _, path := range []string{"my lake", "a#b", "a?b", "100%", "bücher"} {
 		dir := t.TempDir()
 		_, err := check.Must(Open(t.Context(), dir+"/"+path, nil)).Create(t.Context(), name, schema, nil)
@@ -222,8 +222,8 @@ func TestPathThatIsNoURLIsRefused(t *testing.T) {
 			t.Errorf("a lake in %q: %v, want a refusal and no file", path, err)
 		}
 		check.NoError(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises
-		table := whole(t, check.Must(Open(t.Context(), dir+"/link", nil)))
-		check.NoError(t, grow(t.Context(), table, 1))
+		table := reopenAndCheck(t, check.Must(Open(t.Context(), dir+"/link", nil)))
+		check.NoError(t, appendRows(t.Context(), table, 1))
 		check.NoError(t, errors.Join(table.CheckLocation(t.Context(), false), table.Check(t.Context())))
 	}
 }

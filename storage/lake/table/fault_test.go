@@ -69,8 +69,8 @@ func (f faultyFile) Close() error {
 	return err
 }
 
-// watched returns the same lake, with each change and each sync passed through step.
-func watched(l *Lake, step func(op, name string, do func() error) error) *Lake {
+// withInterceptor returns the same lake, with each change and each sync passed through step.
+func withInterceptor(l *Lake, step func(op, name string, do func() error) error) *Lake {
 	f := l.catalog.(files)
 	return &Lake{catalog: files{f.root, func(ctx context.Context) store {
 		s := f.store(ctx)
@@ -82,7 +82,7 @@ func watched(l *Lake, step func(op, name string, do func() error) error) *Lake {
 	}}}
 }
 
-func TestFailureAtEveryStep(t *testing.T) { testFailureAtEveryStep(t, folder) }
+func TestAppend_SurvivesFailureAtEveryStep(t *testing.T) { testFailureAtEveryStep(t, folder) }
 
 // atEveryStep calls run with a failure at the first step of a store, then at the second, and so on until run makes no
 // more steps. run receives a new lake twice: sound, and with the failure.
@@ -97,7 +97,7 @@ func atEveryStep(t *testing.T, open func(*testing.T) *Lake, run func(t *testing.
 				}
 
 				var steps atomic.Int64
-				err := run(t, l, watched(l, func(_, _ string, do func() error) error {
+				err := run(t, l, withInterceptor(l, func(_, _ string, do func() error) error {
 					if n := steps.Add(1); n < at || n > at && mode != "stays full" {
 						return do()
 					} else if mode == "fails after it succeeded" {
@@ -117,30 +117,30 @@ func testFailureAtEveryStep(t *testing.T, open func(*testing.T) *Lake) {
 	atEveryStep(t, open, func(t *testing.T, sound, failing *Lake) error {
 		table, err := failing.Create(t.Context(), name, schema, nil)
 		if err == nil {
-			err = grow(t.Context(), table, 1, 1)
+			err = appendRows(t.Context(), table, 1, 1)
 		}
 
-		table = whole(t, sound)
+		table = reopenAndCheck(t, sound)
 		if got := size(table); got != 2 && (got != 0 || err == nil) {
 			t.Fatalf("the append returned %v, and the table has %d rows", err, got)
 		}
 
-		check.NoError(t, grow(t.Context(), table, 1))
-		whole(t, sound)
+		check.NoError(t, appendRows(t.Context(), table, 1))
+		reopenAndCheck(t, sound)
 		return err
 	})
 }
 
-func TestFailureAtEveryStepOfMaintenance(t *testing.T) {
+func TestMaintain_SurvivesFailureAtEveryStep(t *testing.T) {
 	atEveryStep(t, folder, func(t *testing.T, sound, failing *Lake) (err error) {
 		synctest.Test(t, func(t *testing.T) {
-			check.NoError(t, grow(t.Context(), inBubble(t, sound), 1, 2, 1))
+			check.NoError(t, appendRows(t.Context(), createUncompressed(t, sound), 1, 2, 1))
 			table := check.Must(failing.Load(t.Context(), name, schema))
 			if err = table.compact(t.Context()); err == nil {
 				<-time.After(3 * snapshotAge)
 				err = table.expire(t.Context())
 			}
-			if table = whole(t, sound); size(table) != 3 || err == nil && count(table.Location(), ".parquet") != 2 {
+			if table = reopenAndCheck(t, sound); size(table) != 3 || err == nil && count(table.Location(), ".parquet") != 2 {
 				t.Fatalf("maintenance returned %v, and left %d rows in %d files, want 3 in 2",
 					err, size(table), count(table.Location(), ".parquet"))
 			}
@@ -149,19 +149,19 @@ func TestFailureAtEveryStepOfMaintenance(t *testing.T) {
 	})
 }
 
-func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
+func TestAppend_SyncsFilesBeforeCommit(t *testing.T) {
 	l := folder(t)
-	whole(t, l)
+	reopenAndCheck(t, l)
 	var mu sync.Mutex
 	var log []string
-	table := check.Must(watched(l, func(op, name string, do func() error) error {
+	table := check.Must(withInterceptor(l, func(op, name string, do func() error) error {
 		mu.Lock()
 		log = append(log, op+" "+name)
 		mu.Unlock()
 		return do()
 	}).Create(t.Context(), name, schema, nil))
 
-	check.NoError(t, grow(t.Context(), table, 1, 2))
+	check.NoError(t, appendRows(t.Context(), table, 1, 2))
 	commit := slices.Index(log, "publish "+table.ice.MetadataLocation())
 	created := 0
 	for i, line := range log[:commit] {
@@ -181,9 +181,9 @@ func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
 	}
 }
 
-func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
+func TestAppend_KeepsOneDataFileOpen(t *testing.T) {
 	var open, created atomic.Int64
-	table := check.Must(watched(folder(t), func(op, name string, do func() error) error {
+	table := check.Must(withInterceptor(folder(t), func(op, name string, do func() error) error {
 		if data := strings.HasSuffix(name, ".parquet"); data && op == "close" {
 			open.Add(-1)
 		} else if data && op == "create" {
@@ -195,31 +195,31 @@ func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
 		return do()
 	}).Create(t.Context(), name, schema, nil))
 
-	check.NoError(t, grow(t.Context(), table, rand.Perm(20)...))
+	check.NoError(t, appendRows(t.Context(), table, rand.Perm(20)...))
 	if created.Load() != 20 {
 		t.Errorf("%d files for 20 days", created.Load())
 	}
 }
 
-func TestWriterThatStoodStillIsNotToldItCommitted(t *testing.T) {
+func TestAppend_StalledWriterDoesNotReportCommit(t *testing.T) {
 	l := folder(t)
-	table := check.Must(watched(l, func(op, file string, do func() error) error {
+	table := check.Must(withInterceptor(l, func(op, file string, do func() error) error {
 		if op == "publish" && strings.HasSuffix(file, "/v2.metadata.json") {
-			for other := whole(t, l); size(other) < versionsKept+2; {
-				check.NoError(t, grow(t.Context(), other, 1))
+			for other := reopenAndCheck(t, l); size(other) < versionsKept+2; {
+				check.NoError(t, appendRows(t.Context(), other, 1))
 			}
 		}
 		return do()
 	}).Create(t.Context(), name, schema, nil))
-	if err := grow(t.Context(), table, 1); err == nil || size(whole(t, l)) != versionsKept+2 {
+	if err := appendRows(t.Context(), table, 1); err == nil || size(reopenAndCheck(t, l)) != versionsKept+2 {
 		t.Errorf("a commit under the number of a removed version: %v, want an error and the other writer's rows", err)
 	}
 }
 
-func TestKill(t *testing.T) {
+func TestAppend_SurvivesKill(t *testing.T) {
 	if dir := os.Getenv("LAKE_TO_WRITE"); dir != "" {
 		for table := check.Must(check.Must(Open(t.Context(), dir, nil)).Create(t.Context(), name, schema, map[string]string{"history.expire.max-snapshot-age-ms": "1"})); ; {
-			check.NoError(t, grow(t.Context(), table, 1, 2))
+			check.NoError(t, appendRows(t.Context(), table, 1, 2))
 			fmt.Fprintln(os.Stdout, size(table))
 			check.NoError(t, table.Maintain(t.Context()))
 		}
@@ -227,7 +227,7 @@ func TestKill(t *testing.T) {
 
 	l := folder(t)
 	for range 20 {
-		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKill$")
+		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestAppend_SurvivesKill$")
 		child.Env, child.Stderr = append(os.Environ(), "LAKE_TO_WRITE="+l.catalog.(files).root), os.Stderr
 		out := bufio.NewReader(check.Must(child.StdoutPipe()))
 		check.NoError(t, child.Start())
@@ -243,7 +243,7 @@ func TestKill(t *testing.T) {
 		if child.ProcessState.Exited() {
 			t.Fatal("the writer failed before it was killed")
 		}
-		if got := size(whole(t, l)); got != told && got != told+2 {
+		if got := size(reopenAndCheck(t, l)); got != told && got != told+2 {
 			t.Fatalf("the writer was told of %d rows, and the table has %d", told, got)
 		}
 	}

@@ -39,8 +39,8 @@ var (
 
 func size(t *Table) int { return iceberg.Properties(t.Properties()).GetInt("size", 0) }
 
-// grow appends a row on each of the given days, in batches of three.
-func grow(ctx context.Context, t *Table, days ...int) error {
+// appendRows appends a row on each of the given days, in batches of three.
+func appendRows(ctx context.Context, t *Table, days ...int) error {
 	next, properties := size(t), map[string]string{}
 	return t.Append(ctx, func(yield func(arrow.RecordBatch, error) bool) {
 		b := array.NewRecordBuilder(memory.DefaultAllocator, schema)
@@ -71,9 +71,9 @@ func rows(ctx context.Context, t *Table) (all []int64, err error) {
 	return all, nil
 }
 
-// whole opens the table as the next run does, checks that it has each row up to its size once and a true hint, and
-// returns it.
-func whole(t *testing.T, l *Lake) *Table {
+// reopenAndCheck opens the table as the next run does, checks that it has each row up to its size once and a true hint,
+// and returns it.
+func reopenAndCheck(t *testing.T, l *Lake) *Table {
 	t.Helper()
 	table := check.Must(l.Create(t.Context(), name, schema, nil))
 	got := check.Must(rows(t.Context(), table))
@@ -90,8 +90,9 @@ func whole(t *testing.T, l *Lake) *Table {
 	return table
 }
 
-// inBubble creates the table without zstd, whose pooled channels must not pass into or out of a synctest bubble.
-func inBubble(t *testing.T, l *Lake) *Table {
+// createUncompressed creates the table without zstd, whose pooled channels must not pass into or out of a synctest
+// bubble.
+func createUncompressed(t *testing.T, l *Lake) *Table {
 	return check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.ParquetCompressionKey: "uncompressed"}))
 }
 
@@ -107,7 +108,7 @@ func count(dir, suffix string) (n int) {
 	return n
 }
 
-func TestBasics(t *testing.T) { testBasics(t, folder(t)) }
+func TestLake_CreateAppendAndList(t *testing.T) { testBasics(t, folder(t)) }
 
 func testBasics(t *testing.T, l *Lake) {
 	ctx := t.Context()
@@ -115,12 +116,12 @@ func testBasics(t *testing.T, l *Lake) {
 		t.Fatalf("Load in an empty lake: %v, want ErrNotFound", err)
 	}
 
-	table, stale := whole(t, l), whole(t, l)
-	check.NoError(t, grow(ctx, table, 1, 1, 2, 2, 1, 3, 3)) // a day comes again
-	if err := grow(ctx, stale, 1); !errors.Is(err, ErrConflict) {
+	table, stale := reopenAndCheck(t, l), reopenAndCheck(t, l)
+	check.NoError(t, appendRows(ctx, table, 1, 1, 2, 2, 1, 3, 3)) // a day comes again
+	if err := appendRows(ctx, stale, 1); !errors.Is(err, ErrConflict) {
 		t.Errorf("an append to an old version: %v, want ErrConflict", err)
 	}
-	if got, files := size(whole(t, l)), len(check.Must(table.plan(ctx))); got != 7 || files != 4 {
+	if got, files := size(reopenAndCheck(t, l)), len(check.Must(table.plan(ctx))); got != 7 || files != 4 {
 		t.Errorf("%d rows in %d files, want 7 in 4", got, files)
 	}
 	if got := check.Must(l.List(ctx)); !slices.Equal(got, []Name{name}) {
@@ -140,12 +141,12 @@ func testBasics(t *testing.T, l *Lake) {
 		}
 		yield(nil, broken)
 	}, map[string]string{"size": "14"})
-	if !errors.Is(err, broken) || size(whole(t, l)) != 7 {
+	if !errors.Is(err, broken) || size(reopenAndCheck(t, l)) != 7 {
 		t.Errorf("an append from a source that broke: %v, want its error and no commit", err)
 	}
 }
 
-func TestWritersAtOnce(t *testing.T) { testWritersAtOnce(t, folder(t)) }
+func TestAppend_OneOfConcurrentWritersWins(t *testing.T) { testWritersAtOnce(t, folder(t)) }
 
 func testWritersAtOnce(t *testing.T, l *Lake) {
 	const writers, rounds = 4, 4
@@ -158,12 +159,12 @@ func testWritersAtOnce(t *testing.T, l *Lake) {
 
 		group.Wait()
 		for i := range writers {
-			group.Go(func() { results[i] = grow(t.Context(), tables[i], 1, 1) })
+			group.Go(func() { results[i] = appendRows(t.Context(), tables[i], 1, 1) })
 		}
 
 		group.Wait()
 		others := slices.DeleteFunc(results, func(err error) bool { return errors.Is(err, ErrConflict) })
-		if len(others) != 1 || others[0] != nil || size(whole(t, l)) != 2*(round+1) {
+		if len(others) != 1 || others[0] != nil || size(reopenAndCheck(t, l)) != 2*(round+1) {
 			t.Fatalf("round %d: the writers without a conflict returned %v, want one nil and its rows", round, others)
 		}
 	}
@@ -185,28 +186,28 @@ func (r *refusing) CommitTable(
 	return r.catalog.CommitTable(ctx, id, needs, updates)
 }
 
-func TestLibraryDoesNotRetry(t *testing.T) {
+func TestAppend_DoesNotRetryConflict(t *testing.T) {
 	l := &Lake{catalog: &refusing{catalog: folder(t).catalog}}
 	table := check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.CommitNumRetriesKey: "4"}))
-	if err := grow(t.Context(), table, 1); !errors.Is(err, ErrConflict) {
+	if err := appendRows(t.Context(), table, 1); !errors.Is(err, ErrConflict) {
 		t.Errorf("a refused commit: %v, want ErrConflict", err)
 	}
 }
 
-func TestHintIsRepaired(t *testing.T) {
+func TestLake_RepairsVersionHint(t *testing.T) {
 	l := folder(t)
-	check.NoError(t, grow(t.Context(), whole(t, l), 1))
+	check.NoError(t, appendRows(t.Context(), reopenAndCheck(t, l), 1))
 	for _, hint := range []string{"", "1", "99", "\x00"} {
-		check.NoError(t, os.WriteFile(whole(t, l).Location()+"/metadata/version-hint.text", []byte(hint), 0o600))
-		if size(check.Must(l.Load(t.Context(), name, schema))) != 1 || size(whole(t, l)) != 1 {
+		check.NoError(t, os.WriteFile(reopenAndCheck(t, l).Location()+"/metadata/version-hint.text", []byte(hint), 0o600))
+		if size(check.Must(l.Load(t.Context(), name, schema))) != 1 || size(reopenAndCheck(t, l)) != 1 {
 			t.Errorf("the hint %q hid a commit", hint)
 		}
 	}
 }
 
-func TestCopyIsReadButNotWritten(t *testing.T) {
+func TestLake_MovedTableIsReadOnly(t *testing.T) {
 	l, dir := folder(t), t.TempDir()+"/moved"
-	check.NoError(t, grow(t.Context(), whole(t, l), 1, 2))
+	check.NoError(t, appendRows(t.Context(), reopenAndCheck(t, l), 1, 2))
 	check.NoError(t, os.Rename(l.catalog.(files).root, dir))
 	l = check.Must(Open(t.Context(), dir, nil))
 	if got := check.Must(rows(t.Context(), check.Must(l.Load(t.Context(), name, schema)))); len(got) != 2 {
@@ -217,12 +218,12 @@ func TestCopyIsReadButNotWritten(t *testing.T) {
 	}
 }
 
-func TestDeleteFilesCount(t *testing.T) {
+func TestScan_AppliesDeleteFiles(t *testing.T) {
 	ctx, l := t.Context(), folder(t)
 	table := check.Must(l.Create(ctx, name, schema, map[string]string{ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead}))
-	check.NoError(t, grow(ctx, table, 1, 1))
+	check.NoError(t, appendRows(ctx, table, 1, 1))
 	table.ice = check.Must(table.ice.Delete(ctx, iceberg.EqualTo(iceberg.Reference("idx"), int64(1)), nil))
-	check.NoError(t, errors.Join(grow(ctx, table, 1, 1), grow(ctx, table, 1, 1)))
+	check.NoError(t, errors.Join(appendRows(ctx, table, 1, 1), appendRows(ctx, table, 1, 1)))
 	for _, files := range []int{3, 2} {
 		tasks := check.Must(table.plan(ctx))
 		if got := check.Must(rows(ctx, table)); len(tasks) != files || len(tasks[0].DeleteFiles) != 1 || !slices.Equal(got, []int64{0, 2, 3, 4, 5}) {
@@ -233,10 +234,10 @@ func TestDeleteFilesCount(t *testing.T) {
 	}
 }
 
-func TestStatisticsHideNoFile(t *testing.T) {
+func TestScan_RejectsManifestThatHidesFile(t *testing.T) {
 	ctx, l := t.Context(), folder(t)
-	table := whole(t, l)
-	check.NoError(t, grow(ctx, table, 1))
+	table := reopenAndCheck(t, l)
+	check.NoError(t, appendRows(ctx, table, 1))
 	s := table.ice.CurrentSnapshot()
 	m := check.Must(s.Manifests(check.Must(table.ice.FS(ctx))))[0]
 	empty := iceberg.NewManifestFile(2, m.FilePath(), m.Length(), m.PartitionSpecID(), s.SnapshotID).SequenceNum(1, 1).AddedFiles(0).ExistingFiles(0).Build()
@@ -249,15 +250,15 @@ func TestStatisticsHideNoFile(t *testing.T) {
 	}
 }
 
-func TestManyCommitsStayBounded(t *testing.T) {
+func TestMaintain_BoundsFilesAndSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC))) // every real file is now old
 		ctx, l := t.Context(), folder(t)
-		table := inBubble(t, l)
+		table := createUncompressed(t, l)
 		old, young := table.Location()+"/data/old.orphan", table.Location()+"/data/young.orphan"
 		var readers []*Table
 		for i := range 70 {
-			check.NoError(t, grow(ctx, table, 1+i/40))
+			check.NoError(t, appendRows(ctx, table, 1+i/40))
 			if i == 0 {
 				check.NoError(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600), os.Chtimes(young, time.Now(), time.Now())))
 			}
@@ -269,7 +270,7 @@ func TestManyCommitsStayBounded(t *testing.T) {
 			<-time.After(snapshotAge / 4)
 		}
 
-		table = whole(t, l)
+		table = reopenAndCheck(t, l)
 		dir := table.Location()
 		if n := len(table.ice.Metadata().Snapshots()); n > 12 || size(table) != 70 {
 			t.Errorf("%d snapshots and %d rows, want at most 12, and 70", n, size(table))
@@ -292,7 +293,7 @@ func TestManyCommitsStayBounded(t *testing.T) {
 	})
 }
 
-func TestMemoryDoesNotGrowWithRows(t *testing.T) {
+func TestTable_MemoryDoesNotGrowWithRows(t *testing.T) {
 	const batches, limit = 160, 100 << 20 // a batch has a megabyte that does not compress
 	heap := func() int64 {
 		var m runtime.MemStats
@@ -302,7 +303,7 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 
-	table := whole(t, folder(t))
+	table := reopenAndCheck(t, folder(t))
 	before := heap()
 	calls := 0
 	measure := func(doing string) {
@@ -342,7 +343,7 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 	}
 }
 
-func TestS3MustHonorTheCondition(t *testing.T) {
+func TestS3_RejectsServerWithoutConditionalPut(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
@@ -355,7 +356,7 @@ func TestS3MustHonorTheCondition(t *testing.T) {
 	}
 }
 
-func TestS3ConflictIsKnownByItsStatus(t *testing.T) {
+func TestS3_RecognizesConflictByStatus(t *testing.T) {
 	for _, status := range []int{http.StatusPreconditionFailed, http.StatusConflict} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Amz-Request-Id", "A301B")
@@ -373,7 +374,7 @@ func TestS3ConflictIsKnownByItsStatus(t *testing.T) {
 	}
 }
 
-func TestSecretsAreNotPrinted(t *testing.T) {
+func TestOpen_RedactsSecretsInErrors(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusUnauthorized)
 		fmt.Fprintf(w, `{"error": {"message": "refused %s", "type": "NotAuthorizedException", "code": 401}}`,

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestDefaultAddressOnlyIfNothingIsConfigured(t *testing.T) {
+func TestDefaultNodes_UsesDefaultOnlyIfUnconfigured(t *testing.T) {
 	for name, c := range map[string]struct{ variable, value, file, want string }{
 		"nothing":            {want: nodeDefault},
 		"a node":             {variable: "BIZRA_NODE", value: "https://eu1", want: "[https://eu1]"},

@@ -1,0 +1,39 @@
+package ui_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestAgentsPage(t *testing.T) {
+	check.E2E(t)
+
+	s := newRulesRig(t)
+	var last string
+	for _, number := range []int{1, 5} {
+		last = s.submitCall("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
+	}
+
+	text := s.get("/agents", http.StatusOK)
+	expectWords(t, text, "has 2 agents. Records from 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
+		"fay-key approver fay no 0.83 closed finance unknown")
+	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
+		t.Errorf("the last record is not entry %s:\n%s", last, text)
+	}
+
+	for range 40 {
+		s.submitCall("export", nil)
+	}
+	expectWords(t, s.get("/agents", http.StatusOK), "open until")
+
+	for i := range 49 {
+		s.register(operate.Agent{ID: fmt.Sprint("a-", i), Owner: "acme"})
+	}
+	expectWords(t, s.get("/agents", http.StatusOK), "Showing 50 agents", "Next page")
+	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 1 agent.", "fay-key")
+}

@@ -1,0 +1,50 @@
+package login
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// The adoptions lead from the profile's document to the pinned one. If they were cleared while the old profile stays,
+// the next command would start again from the document of the first login, whose keys may be retired.
+func TestFinish_KeepsAdoptionsIfSaveFails(t *testing.T) {
+	document := fsmtest.New(1, 1).Document
+	c := newLoggedInContext(t, document)
+	adoptions := []byte("an adoption\n")
+	check.NoError(t, c.write(fileAdoptions, adoptions))
+
+	// A directory in its place keeps the profile from being saved.
+	check.NoError(t, os.Remove(c.Path(fileProfile)), os.MkdirAll(c.Path(fileProfile)+"/blocked", 0o700))
+	if err := c.Finish(&connect.Profile{Region: "a", Document: document}); err == nil {
+		t.Fatal("Finish succeeded, although it could not save the profile")
+	}
+
+	if got, err := c.readAdoptions(); err != nil || !bytes.Equal(got, adoptions) {
+		t.Errorf("after the failure, the adoptions are %q, %v; want %q", got, err, adoptions)
+	}
+}
+
+func TestAbandon_KeepsAdmittedContext(t *testing.T) {
+	admitted := newLoggedInContext(t, fsmtest.New(1, 1).Document)
+	check.NoError(t, os.Remove(admitted.Path(fileProfile)), admitted.load())
+	if !admitted.Pending() {
+		t.Fatal("a context without a profile is not pending, so nothing is checked")
+	}
+
+	check.NoError(t, admitted.Abandon())
+	if _, err := admitted.LoginKey(); err != nil {
+		t.Errorf("an admitted context that has lost its profile also lost its key: %v", err)
+	}
+
+	refused := check.Must(Store(t.TempDir()).Begin(readerRequest()))
+	check.NoError(t, refused.Abandon())
+	if _, err := refused.LoginKey(); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("reading the key of a context that was never admitted gave %v, want that it is gone", err)
+	}
+}

@@ -1,0 +1,184 @@
+package login
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/histories"
+)
+
+// adoptionBy returns the adoption of a document with the signature of one sender.
+func adoptionBy(sender *fsmtest.Sender, next *fsmtest.Federation) []byte {
+	proof := sender.Sign(action.FederationAdopt, next.Adopts(), "")
+	return (&entry.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil)
+}
+
+const someMillis = 1_800_000_000_000
+
+func TestPin_FollowsOnlySignedSuccessors(t *testing.T) {
+	alone := fsmtest.New(1, 1)
+	several := fsmtest.New(4, 1)
+	for name, c := range map[string]struct {
+		was    *fsmtest.Federation
+		signer *fsmtest.Sender
+		want   int64
+	}{
+		"the operator of the only region":     {alone, alone.Operator("a", someMillis), 2},
+		"an agent":                            {alone, alone.Agent("mallory", someMillis), 1},
+		"the operator of one of four regions": {several, several.Operator("a", someMillis), 1},
+	} {
+		voter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if path.Base(r.URL.Path) != "2" {
+				w.Header().Set("Content-Type", wire.MediaProblem)
+				w.WriteHeader(http.StatusNotFound)
+				fmt.Fprint(w, "{}")
+				return
+			}
+			w.Header().Set("Content-Type", wire.MediaJSON)
+			_, _ = w.Write(adoptionBy(c.signer, c.was.Next(fsmtest.Stricter)))
+		}))
+		t.Cleanup(voter.Close)
+		region, _ := client.New(client.Config{URLs: []string{voter.URL}})
+
+		mine := newLoggedInContext(t, c.was.Document)
+		for range 2 { // the second time begins from the new pin
+			followed := mine.follow(t.Context(), region)
+			pinned, err := mine.Document()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if pinned.Version != c.want || (followed == nil) != (c.want == 2) {
+				t.Errorf("signed by %s: pinned version %d (%v), want %d", name, pinned.Version, followed, c.want)
+			}
+		}
+
+		fresh := newLoggedInContext(t, c.was.Document)
+		shown := c.was.Next(fsmtest.Stricter).Document
+		if err := fresh.Confirm(t.Context(), region, shown.Digest()); (err == nil) != (c.want == 2) {
+			t.Errorf("signed by %s: Confirm returned %v, want an error only for an unpinned document", name, err)
+		}
+		invented := c.was.Next(fsmtest.Unlimited).Document
+		if fresh.Confirm(t.Context(), region, invented.Digest()) == nil {
+			t.Errorf("signed by %s: Confirm accepted a document that nobody signed, want an error", name)
+		}
+	}
+}
+
+func TestPin_RejectsForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		mine := newLoggedInContext(t, c.Trusted)
+		err := mine.Confirm(t.Context(), c, c.Last.Digest())
+
+		want := c.Last
+		if c.Fails == histories.Document {
+			want = c.Trusted
+		}
+		if (err != nil) != (c.Fails == histories.Document) || !mine.hasPinned(want.Digest()) {
+			t.Errorf("%s: got %v, want version %d with digest %x to be pinned", c.Name, err, want.Version, want.Digest())
+		}
+	}
+}
+
+// adoptionSource serves encoded adoptions, from version 2 on.
+type adoptionSource [][]byte
+
+func (a adoptionSource) AdoptionText(_ context.Context, version int64) ([]byte, error) {
+	if version-2 >= int64(len(a)) {
+		return nil, wire.ErrNotFound
+	}
+	return a[version-2], nil
+}
+
+func TestPin_FollowsRecoveryOnlyByLatestOperators(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	operator := first.Operator("a", someMillis)
+	restored := first.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey, region.CosignKey = fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public()
+	})
+
+	data := restored.Adopts()
+	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+	afterward := first.Operator("a", someMillis+fsmtest.DayMillis)
+	recovery := entry.Adoption{Document: restored.Document.Canonical(), Proof: afterward.Sign(action.RegionRecover, data, "")}
+
+	for follows, lost := range map[bool]*fsmtest.Federation{
+		true: first.Next(fsmtest.Stricter),
+		false: first.Next(func(d *federation.Document) {
+			d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
+		}),
+	} {
+		mine := newLoggedInContext(t, first.Document)
+		before := adoptionSource{adoptionBy(operator, lost)}
+		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); err != nil {
+			t.Fatal(err)
+		}
+
+		err := mine.Confirm(t.Context(), adoptionSource{recovery.AppendCanonical(nil)}, restored.Document.Digest())
+		if (err == nil) != follows {
+			t.Errorf("after the recovery: got %v, want it followed: %t", err, follows)
+		}
+		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); (err == nil) == follows {
+			t.Errorf("with a voter from before the recovery: got %v, want a refusal: %t", err, follows)
+		}
+	}
+}
+
+// An operator practices a restore. A month later, a colleague is removed who has kept the proof of that practice.
+func TestPin_RestoreDrillRevivesNoRemovedOperator(t *testing.T) {
+	eveKey := fsmtest.Key("eve")
+	first := fsmtest.New(1, 1, func(d *federation.Document) {
+		d.Regions[0].Operators = append(d.Regions[0].Operators, eveKey.Public())
+		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
+	})
+	practiced := first.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey, region.CosignKey = fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public()
+	})
+	data := practiced.Adopts()
+	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+	recovery := entry.Adoption{
+		Document: practiced.Document.Canonical(),
+		Proof:    first.Operator("a", someMillis).Sign(action.RegionRecover, data, ""),
+	}
+
+	later := int64(someMillis + 30*fsmtest.DayMillis)
+	withoutEve := first.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{first.Operators["a"].Public()}
+	})
+	genuine := adoptionSource{adoptionBy(first.Operator("a", later), withoutEve)}
+	mine := newLoggedInContext(t, first.Document)
+	if err := mine.Confirm(t.Context(), genuine, withoutEve.Document.Digest()); err != nil {
+		t.Fatal(err)
+	}
+
+	eve := first.Operator("a", later)
+	eve.Key = eveKey
+	hers := practiced.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{eveKey.Public()} })
+	forged := adoptionSource{recovery.AppendCanonical(nil), adoptionBy(eve, hers)}
+	if err := mine.Confirm(t.Context(), forged, hers.Document.Digest()); err == nil {
+		t.Error("the login has pinned a document whose only operator was removed")
+	}
+	if err := mine.Confirm(t.Context(), genuine, withoutEve.Document.Digest()); err != nil {
+		t.Errorf("the login no longer follows the real region: %v", err)
+	}
+}

@@ -1,0 +1,57 @@
+package login
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"sync"
+	"testing"
+)
+
+func TestBegin_SharesKeysForSameInvitation(t *testing.T) {
+	store := Store(t.TempDir())
+	keys := make([][]byte, 8)
+	var logins sync.WaitGroup
+	for i := range keys {
+		logins.Go(func() {
+			if c, err := store.Begin(readerRequest()); err == nil {
+				keys[i], _ = os.ReadFile(c.Path(fileLoginKey))
+			}
+		})
+	}
+	logins.Wait()
+
+	for i, key := range keys {
+		if len(key) == 0 || !bytes.Equal(key, keys[0]) {
+			t.Errorf("login %d failed or got a key of its own, want that of the first", i)
+		}
+	}
+
+	other := readerRequest()
+	other.Invitation = "another invitation"
+	if _, err := store.Begin(other); !errors.Is(err, ErrExists) {
+		t.Errorf("another invitation for the same name: got %v, want ErrExists", err)
+	}
+	if store.Use("acme/a") == nil {
+		t.Error("a pending context became the current one")
+	}
+}
+
+func TestBegin_LeavesNothingOnFailure(t *testing.T) {
+	store := Store(t.TempDir())
+	short := func() ([]byte, error) { return []byte("short"), nil }
+	for _, req := range []Request{{Name: ".."}, {Name: None}, {Name: "a", Role: "operator", Passphrase: short}} {
+		if _, err := store.Begin(req); err == nil {
+			t.Errorf("context %q was made, want an error", req.Name)
+		}
+	}
+	for _, name := range []string{"", ".", ".."} {
+		if err := store.Remove(name); !errors.Is(err, ErrNotFound) {
+			t.Errorf("removing %q: got %v, want ErrNotFound", name, err)
+		}
+	}
+
+	if left, err := os.ReadDir(string(store)); err != nil || len(left) > 0 {
+		t.Errorf("the store has %v (%v), want nothing", left, err)
+	}
+}
