@@ -64,6 +64,8 @@ func fileDigests(t *testing.T, dir string) map[string]string {
 
 // A read replica that never joined has no document that could name another region.
 func TestFsckMirror_AdvisesJoinWithoutDocument(t *testing.T) {
+	check.E2E(t)
+
 	dir := t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"read-replica"}`), 0o600),
 		fsmtest.Key("read replica").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {

@@ -100,7 +100,23 @@ func (w *world) approve(operator *operate.Operator, p Proposal) {
 	w.must(err)
 }
 
+func TestRegionAcceptor_AdmitsRegionAndProtectsItsName(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		eu, invited := w.bootstrapFederation(2)
+		us, namesake := w.requestAdmission("us", invited, eu), w.requestAdmission("us", invited, eu)
+
+		accepting, _ := w.startAccepting(eu, "", us, namesake)
+		w.wantError("a second us", receive(w, "the end of accepting", accepting.result), "add --replace us")
+
+		if regions := w.activeDocument(us.awaitOperator()).RegionNames(); !slices.Equal(regions, []string{"eu", "us"}) {
+			t.Errorf("us knows the regions %v, want eu and us", regions)
+		}
+	})
+}
+
 func TestRegionAcceptor_AdmitsSeveralRegionsDespiteInterruptions(t *testing.T) {
+	check.E2E(t)
+
 	inWorld(t, func(t *testing.T, w *world) {
 		eu, invited := w.bootstrapFederation(3)
 		us, ap, af := w.requestAdmission("us", invited, eu), w.requestAdmission("ap", invited, eu), w.requestAdmission("af", invited, eu)
@@ -146,6 +162,8 @@ func TestRegionAcceptor_AdmitsSeveralRegionsDespiteInterruptions(t *testing.T) {
 }
 
 func TestRegionAcceptor_ReplacesLostRegionOnlyOnRequest(t *testing.T) {
+	check.E2E(t)
+
 	inWorld(t, func(t *testing.T, w *world) {
 		eu, invited := w.bootstrapFederation(3)
 		us, ap, heir := w.requestAdmission("us", invited, eu), w.requestAdmission("ap", invited, eu), w.requestAdmission("ap", invited, eu)

@@ -1,12 +1,26 @@
 package backup
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"maps"
 	"os"
+	"strings"
 	"testing"
+	"time"
 
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestIsPermanent(t *testing.T) {
@@ -23,6 +37,70 @@ func TestIsPermanent(t *testing.T) {
 	} {
 		if got := IsPermanent(fmt.Errorf("a run: %w", err)); got != want {
 			t.Errorf("IsPermanent(%v) = %v, want %v", err, got, want)
+		}
+	}
+}
+
+// uncertifiedSource is a read replica that serves a region's ledger with a checkpoint of the test's choice.
+type uncertifiedSource struct {
+	Source
+	region *testregion.Region
+	note   []byte
+}
+
+func (s uncertifiedSource) Federation(context.Context) (*wire.Federation, error) {
+	return &wire.Federation{Federation: s.region.Document().Name, Region: s.region.Name}, nil
+}
+
+func (uncertifiedSource) Status(context.Context) (*wire.Status, error) {
+	return &wire.Status{Role: wire.RoleReadReplica}, nil
+}
+
+func (s uncertifiedSource) Checkpoint(context.Context) ([]byte, error) { return s.note, nil }
+
+func (s uncertifiedSource) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte, error) {
+	return s.region.View().Ledger().Tile(tile)
+}
+
+// readTree returns the contents of all files in a backup, except its lock.
+func readTree(t *testing.T, dir Dir) map[string]string {
+	t.Helper()
+	tree := os.DirFS(string(dir))
+	files := map[string]string{}
+	check.NoError(t, fs.WalkDir(tree, ".", func(path string, file fs.DirEntry, err error) error {
+		if err == nil && !file.IsDir() && path != "lock" {
+			files[path] = string(check.Must(fs.ReadFile(tree, path)))
+		}
+		return err
+	}))
+	return files
+}
+
+// The source extends the backup with an erasure, but has no key of the region. Package storage/integration tests more
+// forged checkpoints, against an archive with attachments.
+func TestRun_UncertifiedErasureChangesNothing(t *testing.T) {
+	region := testregion.NewShortHistory(t, "a")
+	region.Enroll("alice", "acme")
+	dir := writeArchive(t, region)
+	before := readTree(t, dir)
+
+	erasure := map[string]any{"region": "a", "agent_id": "alice"}
+	region.Now += 10 * time.Minute.Milliseconds() // a new sender repeats its nonces
+	region.Accept(region.Fed.Operator("a", region.Now).Sign(action.AttachmentErase, erasure, ""))
+	extended := check.Must(checkpoint.ParseUnverified(region.Certify(region.Seal())))
+	source := uncertifiedSource{region: region, note: check.Must(checkpoint.Sign(extended, fsmtest.Key("stranger")))}
+
+	for name, cfg := range map[string]Config{
+		"with a trusted document": {Source: source, Dir: dir, Document: region.Document()},
+		"without one":             {Source: source, Dir: dir},
+		"as a repair":             {Source: source, Dir: dir, All: true},
+	} {
+		_, err := Run(t.Context(), cfg)
+		if !errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), "latest certificate") {
+			t.Errorf("a run %s returns %v, want that the certificate is invalid", name, err)
+		}
+		if !maps.Equal(before, readTree(t, dir)) {
+			t.Fatalf("a run %s has changed the backup", name)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // keylessSource is a source that has the ledger, as every read replica does, and no key of the region.
@@ -80,6 +81,8 @@ func (r *backupRig) sourceWithForgedEntry(action string, data map[string]any, ch
 }
 
 func TestBackup_UncertifiedErasureChangesNothing(t *testing.T) {
+	check.E2E(t)
+
 	dir := filepath.Join(t.TempDir(), "archive")
 	r := newArchiveRig(t, backup.Dir(dir), dir)
 	r.runBackup()

@@ -27,7 +27,7 @@ func TestUpdate_RollsBackOnError(t *testing.T) {
 func TestForget_LeavesNoWordOnDisk(t *testing.T) {
 	f, random := newFixture(t, Options{}), rand.New(rand.NewPCG(check.Seed(t), 0))
 	var words []string
-	for range 20 {
+	for range check.ByTier(8, 20) {
 		var batch []Memory
 		for range 25 {
 			// FTS5 stores only the end in which a word differs from the one before, so the test looks for that end.

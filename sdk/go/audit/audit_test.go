@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,6 +25,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -145,6 +147,14 @@ func (s *fakeNode) certify(t *testing.T, seal *entry.Seal) {
 	s.ledger = s.region.View().Ledger()
 }
 
+// clone returns a node that can be made dishonest without affecting s. Both share the region, which must not grow.
+func (s *fakeNode) clone() *fakeNode {
+	cloned := *s
+	cloned.certs = slices.Clone(s.certs)
+	cloned.docs = maps.Clone(s.docs)
+	return &cloned
+}
+
 func (s *fakeNode) config(st store.Store) audit.Config {
 	return audit.Config{Source: s, Store: st, Document: s.region.Document(), Token: "token"}
 }
@@ -175,11 +185,11 @@ func openPebble(t *testing.T, dir string) *pebblestore.Store {
 // TestAudit_ResumesAfterInterruption audits a ledger of several thousand entries and interrupts the audit every few
 // hundred. Then it audits new entries, and then again without any.
 func TestAudit_ResumesAfterInterruption(t *testing.T) {
-	s := newFakeNode(t, 4000)
+	s := newFakeNode(t, check.ByTier(1500, 4000))
 	dir := filepath.Join(t.TempDir(), "audit")
 	total := s.certs[len(s.certs)-1].Size
 	size, _ := s.ledger.Size()
-	if total < 3000 || size <= total {
+	if total < int64(check.ByTier(1000, 3000)) || size <= total {
 		t.Fatalf("%d entries, of which %d are attested", size, total)
 	}
 
@@ -222,7 +232,7 @@ func TestAudit_ResumesAfterInterruption(t *testing.T) {
 		}
 	}
 
-	if runs < 5 || certificates != int64(len(s.certs)) {
+	if runs < check.ByTier(3, 5) || certificates != int64(len(s.certs)) {
 		t.Errorf("%d runs checked %d certificates of %d", runs, certificates, len(s.certs))
 	}
 
@@ -323,7 +333,14 @@ func (s *fakeNode) forgeEntry(t *testing.T, index int64, change func(entry strin
 
 // TestAudit_NamesTamperedPart changes one thing at a time. The audit must name it.
 func TestAudit_NamesTamperedPart(t *testing.T) {
-	const sessions = 700
+	honest := newFakeNode(t, 700)
+	if len(honest.certs) != 2 {
+		t.Fatalf("%d certificates", len(honest.certs))
+	}
+	if _, err := audit.Run(t.Context(), honest.config(store.NewMemory())); err != nil {
+		t.Fatalf("an honest ledger: %v", err)
+	}
+
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
 	}
@@ -431,13 +448,7 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newFakeNode(t, sessions)
-			if len(s.certs) != 2 {
-				t.Fatalf("%d certificates", len(s.certs))
-			}
-			if _, err := audit.Run(t.Context(), s.config(store.NewMemory())); err != nil {
-				t.Fatalf("an honest ledger: %v", err)
-			}
+			s := honest.clone()
 			c.tamper(t, s)
 			s.wantInvalid(t, store.NewMemory(), c.says)
 		})

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func sampleInvitation() *Invitation {
@@ -111,7 +112,7 @@ func TestMaskInvitations(t *testing.T) {
 }
 
 func TestInvitation_IsMaskedBySecretScanner(t *testing.T) {
-	for i := range 5000 {
+	for i := range check.ByTier(500, 5000) {
 		key := fsmtest.Key(fmt.Sprint("line ", i))
 		invitation := &Invitation{
 			Role:       grant.Operator,

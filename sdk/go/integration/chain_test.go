@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // plan describes a client with a queue of its own, which predicts denials and can crash.
@@ -138,7 +139,7 @@ func TestChain_PredictsDenials(t *testing.T) {
 // TestChain_SurvivesWrongPredictionsAndFaults: a predicted denial may be recorded after later steps, but no step is
 // recorded twice.
 func TestChain_SurvivesWrongPredictionsAndFaults(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(check.ByTier(5, 20)) {
 		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 3))
 			w.runPlan(plan{calls: 8, harmful: everyFifth, predicted: func(n int) bool { return n%3 == 1 }})

@@ -266,7 +266,7 @@ func (w *faultyRegion) recordAndCheck(r *client.Recorder, calls int, harmful fun
 }
 
 func TestRecorder_RecordsEachActionOnce(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range uint64(check.ByTier(10, 40)) {
 		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 2))
 			w.recordAndCheck(w.openRecorder(), 8, everyFifth)
@@ -310,7 +310,7 @@ func onlyNano(d *federation.Document) { d.Constitution.Budget.TierMax = budget.N
 
 // TestRecorder_ReplacesFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
 func TestRecorder_ReplacesFullSession(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(check.ByTier(5, 20)) {
 		withFaultyRegion(t, func(w *faultyRegion) {
 			w.random = rand.New(rand.NewPCG(seed, 4))
 			w.recordAndCheck(w.openRecorder(), 20, everyFifth)
