@@ -53,7 +53,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		return r.Source.SnapshotPart(ctx, size, offset, r.Token)
 	}}
 
-	inForce, err := federation.Parse(r.documents.activated[r.now.DocumentDigest])
+	active, err := federation.Parse(r.documents.activated[r.now.DocumentDigest])
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 	// A snapshot without a certificate, or of another ledger, must not push out a good one. Only a restore can check
 	// the state in it.
 	var header bytes.Buffer
-	verified, err := snapshot.Verify(ctx, certificate.NewClient(inForce), io.TeeReader(file, &header))
+	verified, err := snapshot.Verify(ctx, certificate.NewClient(active), io.TeeReader(file, &header))
 	if errors.Is(err, certificate.ErrRetired) {
 		return nil // the node is about to write one under the present keys
 	}
