@@ -63,11 +63,11 @@ func (p *Printer) List(calls ...wire.Call) error {
 	}
 
 	for i := range calls {
-		var texts []string
+		var cells []string
 		for _, column := range p.cellsOf(&calls[i]) {
-			texts = append(texts, column.text)
+			cells = append(cells, column.text)
 		}
-		p.Table.Add(texts...)
+		p.Table.Add(cells...)
 	}
 
 	if first {

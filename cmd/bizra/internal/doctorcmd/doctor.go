@@ -47,9 +47,9 @@ func locate(where string, findings ...wire.Finding) (located []finding) {
 type doctorOptions struct {
 	target.Options
 
-	cli    []string
-	config string
-	home   string
+	cli     []string
+	config  string
+	dataDir string
 
 	checksNode bool // set when the check of a node begins
 }
@@ -84,7 +84,7 @@ The exit code is 1 if a check fails or is inconclusive, and 0 if there are only 
 
 	cmd.Flags().StringSliceVar(&opts.cli, "cli", nil, "agent CLIs to check: "+agentcli.Names())
 	cmd.Flags().StringVar(&opts.config, "config", "", "path to the configuration file of the node to check")
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "data directory of the node to check")
+	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "", "data directory of the node to check")
 	opts.AddNodeFlag(cmd)
 	return cmd
 }

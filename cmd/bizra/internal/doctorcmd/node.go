@@ -68,7 +68,7 @@ func (opts *doctorOptions) findServer() (found bool) {
 			continue
 		}
 
-		opts.home = dir
+		opts.dataDir = dir
 		if _, err := os.Stat(packagedConfig); err == nil && dir == datadir.PackagedDir {
 			opts.config = packagedConfig
 		}
@@ -84,17 +84,17 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]fi
 	}
 
 	opts.checksNode = true
-	if opts.Nodes == nil && (opts.config != "" || opts.home != "") {
+	if opts.Nodes == nil && (opts.config != "" || opts.dataDir != "") {
 		given := daemonOptions(cmd)
 		if opts.config != "" {
 			_ = given.Flags().Set("config", opts.config) // any text is valid
 		}
-		if opts.home != "" {
-			_ = given.Flags().Set("data-dir", opts.home)
+		if opts.dataDir != "" {
+			_ = given.Flags().Set("data-dir", opts.dataDir)
 		}
 
 		findings, err := doctor.CheckLocal(cmd.Context(), given)
-		return locate(cmp.Or(opts.config, opts.home), findings...), err
+		return locate(cmp.Or(opts.config, opts.dataDir), findings...), err
 	}
 
 	nodes, err := opts.Targets()

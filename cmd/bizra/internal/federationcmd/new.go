@@ -142,9 +142,9 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 			summary.Regions)
 	}
 
-	var homes []string
+	var dataDirs []string
 	for _, name := range fed.Nodes() {
-		homes = append(homes, filepath.Join(opts.out, name))
+		dataDirs = append(dataDirs, filepath.Join(opts.out, name))
 	}
 
 	keys := map[string]string{}
@@ -156,42 +156,42 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 		trust.Summary
 		Homes []string          `json:"homes"`
 		Keys  map[string]string `json:"keys"` // public keys of the operators' and recovery keys, by file
-	}{summary, homes, keys}
+	}{summary, dataDirs, keys}
 
 	return cli.Show(cmd, result, func(w io.Writer) {
 		summary.WriteText(w)
 		fmt.Fprintf(w,
 			"data dirs    %s\n\nKeep %s offline, and store %s separately: "+
 				"a recovery key can replace lost or stolen operator keys. The public keys are:\n",
-			strings.Join(homes, " "), filepath.Join(opts.out, setup.DirOperators),
+			strings.Join(dataDirs, " "), filepath.Join(opts.out, setup.DirOperators),
 			filepath.Join(opts.out, setup.DirRecovery))
 		for _, file := range slices.Sorted(maps.Keys(keys)) {
 			fmt.Fprintf(w, "  %s\t%s\n", file, keys[file])
 		}
 		fmt.Fprintln(w)
-		writeStart(w, fed, homes)
+		writeStart(w, fed, dataDirs)
 	})
 }
 
 // writeStart prints how to start the nodes.
-func writeStart(w io.Writer, fed *setup.Federation, homes []string) {
+func writeStart(w io.Writer, fed *setup.Federation, dataDirs []string) {
 	join := ""
 	hasAddress := func(r federation.Region) bool {
 		return slices.ContainsFunc(r.Voters, func(v federation.Voter) bool { return len(v.Addresses) > 0 })
 	}
-	if len(homes) > 1 && !slices.ContainsFunc(fed.Document.Regions, hasAddress) {
+	if len(dataDirs) > 1 && !slices.ContainsFunc(fed.Document.Regions, hasAddress) {
 		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s",
 			p2p.PeerID(fed.Document.Regions[0].Voters[0].NodeKey))
 	}
 
-	fmt.Fprintf(w, "Start a node:  bizra node --data-dir %s%s\n", format.Shell(homes[0]), join)
+	fmt.Fprintf(w, "Start a node:  bizra node --data-dir %s%s\n", format.Shell(dataDirs[0]), join)
 	if join != "" {
 		fmt.Fprintf(w,
 			"Start the others with their own data directories and the same --join. "+
 				"ADDRESS is the IP address of %s's machine.\n",
 			fed.Nodes()[0])
 	}
-	if len(homes) > 1 {
+	if len(dataDirs) > 1 {
 		fmt.Fprintln(w, "A region becomes available once all of its voters have started.")
 	}
 }

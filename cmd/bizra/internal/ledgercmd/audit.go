@@ -141,7 +141,7 @@ type auditReport struct {
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	if opts.disk.home != "" && !opts.listsCalls() {
+	if opts.disk.dataDir != "" && !opts.listsCalls() {
 		return opts.disk.run(cmd)
 	}
 
@@ -152,7 +152,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	if opts.backup != "" {
 		cfg.Source = backup.Dir(opts.backup)
-	} else if opts.disk.home == "" {
+	} else if opts.disk.dataDir == "" {
 		source, err := opts.dialAudited(cmd)
 		if err != nil {
 			return err

@@ -42,7 +42,7 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	output := opts.newCallOutput(cmd)
 	result, err := recovery.CallAudit{
 		Audit:       cfg,
-		DataDir:     opts.disk.home,
+		DataDir:     opts.disk.dataDir,
 		ProgressDir: opts.dir,
 		Scratch:     opts.disk.scratch,
 		List:        list,

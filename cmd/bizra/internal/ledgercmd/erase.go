@@ -82,7 +82,7 @@ what may be a person's name.`,
 
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
 	erasure := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
-	// The action has a field for each way of naming texts that the user has used.
+	// The action has a field for each way of naming attachments that the user has used.
 	ways := len(operate.Erase(erasure).Data)
 	if opts.call != "" {
 		ways++
@@ -111,7 +111,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	// An operator who may not read can still erase, unless the texts themselves must be found.
+	// An operator who may not read can still erase, unless the attachments themselves must be found.
 	copies, unsearched := opts.findCopies(cmd, region, &erasure)
 	if errors.Is(unsearched, operate.ErrSeveralAgents) {
 		return usage.Errorf("nothing was erased, because %v: select one with --agent", unsearched)
@@ -139,7 +139,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		cli.Note(cmd, "warning: cannot preview the erasure or validate the names on this node: %v", err)
 	}
 
-	// A conversation is not a session of the ledger, so all of its texts count as copies.
+	// A conversation is not a session of the ledger, so all of its attachments count as copies.
 	if opts.session != "" && !opts.mayRecordSession(count) {
 		return opts.eraseConversation(cmd, region, copies, unsearched)
 	}
@@ -153,8 +153,8 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned. It
-	// comes last, so that a repetition after a failure still finds the copies.
+	// The order is given in any case, because a backup or an archive can have attachments that the voters have pruned.
+	// It comes last, so that a repetition after a failure still finds the copies.
 	orders := opts.ordersFor(slices.Concat(copies, erasure.Attachments))
 	if len(erasure.Attachments) == 0 {
 		orders = append(orders, erasure)
@@ -162,8 +162,8 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	return opts.submit(cmd, region, orders, errors.Join(opts.missed(count), unsearched))
 }
 
-// findCopies returns the SHA-256 of the texts that the erasure would leave of its calls. With --call, it adds them to
-// the erasure instead. With an error, it returns the copies that it has found so far.
+// findCopies returns the SHA-256 of the attachments that the erasure would leave of its calls. With --call, it adds
+// them to the erasure instead. With an error, it returns the copies that it has found so far.
 func (opts *eraseOptions) findCopies(
 	cmd *cobra.Command, region *client.Client, erasure *operate.Erasure,
 ) (copies []string, err error) {
@@ -228,7 +228,7 @@ func (opts *eraseOptions) mayRecordSession(count *wire.AttachmentCount) bool {
 	return opts.unknown || (count != nil && count.Attachments+count.Erased > 0)
 }
 
-// eraseConversation erases the texts of the calls in the conversation that --session names.
+// eraseConversation erases the attachments of the calls in the conversation that --session names.
 func (opts *eraseOptions) eraseConversation(
 	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
 ) error {
@@ -244,14 +244,14 @@ func (opts *eraseOptions) eraseConversation(
 
 	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
 		"Attachments that do not belong to a call, such as memories, are not erased."
-	texts := format.Count(len(digests), "attachment", "attachments")
-	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, texts, opts.session); !agreed {
+	count := format.Count(len(digests), "attachment", "attachments")
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, count, opts.session); !agreed {
 		return err
 	}
 	return opts.submit(cmd, region, opts.ordersFor(digests), incomplete)
 }
 
-// ordersFor divides texts among as many erasures as they need.
+// ordersFor divides attachments among as many erasures as they need.
 func (opts *eraseOptions) ordersFor(digests []string) (orders []operate.Erasure) {
 	for some := range slices.Chunk(digests, entry.ErasedAttachmentsMax) {
 		orders = append(orders, operate.Erasure{Attachments: some, Reason: opts.reason})
@@ -259,8 +259,8 @@ func (opts *eraseOptions) ordersFor(digests []string) (orders []operate.Erasure)
 	return orders
 }
 
-// submit submits at least one order, and prints the result with the entry of the last. If the orders may leave texts,
-// incomplete says why, and submit returns it afterward.
+// submit submits at least one order, and prints the result with the entry of the last. If the orders may leave
+// attachments, incomplete says why, and submit returns it afterward.
 func (opts *eraseOptions) submit(
 	cmd *cobra.Command, region *client.Client, orders []operate.Erasure, incomplete error,
 ) error {
@@ -306,7 +306,7 @@ func (opts *eraseOptions) count(
 	if len(digests) == 0 {
 		count, err := region.CountAttachments(ctx, nil, opts.session, opts.agent, opts.Token)
 		if err != nil {
-			return nil, err // the client returns an empty count, which would mean that there are no texts
+			return nil, err // the client returns an empty count, which would mean that there are no attachments
 		}
 		return count, nil
 	}
@@ -330,7 +330,7 @@ func (opts *eraseOptions) count(
 	return total, nil
 }
 
-// subject names the texts that the user has selected.
+// subject names the attachments that the user has selected.
 func (opts *eraseOptions) subject(digests []string) string {
 	switch {
 	case opts.call != "":

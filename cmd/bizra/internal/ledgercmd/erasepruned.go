@@ -8,8 +8,8 @@ import (
 )
 
 // checkNotPruned returns an error unless the node has the whole ledger. Only the call index knows conversations and
-// copies, and it has no pruned calls, although the archive still has their texts. Even a call in the index may have an
-// earlier attempt that is pruned.
+// copies, and it has no pruned calls, although the archive still has their attachments. Even a call in the index may
+// have an earlier attempt that is pruned.
 //
 // Call it after the search for copies, because the node may prune during that.
 func (opts *eraseOptions) checkNotPruned(ctx context.Context, region *client.Client) error {

@@ -20,11 +20,11 @@ import (
 type fsckOptions struct {
 	mirrorOf string
 	scratch  string
-	home     string
+	dataDir  string
 }
 
 func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the data directory of a stopped node")
+	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "", "check the data directory of a stopped node")
 	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
 		"check the node's mirror of this region instead of its own ledger")
 	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "directory for temporary files (default: the system "+
@@ -42,7 +42,7 @@ func (opts *fsckOptions) checkFlags(cmd *cobra.Command) error {
 			return usage.Errorf("--%s cannot be used when checking a disk with --data-dir", name)
 		}
 	}
-	return option.Require("data-dir", opts.home, "specify the stopped node's data directory")
+	return option.Require("data-dir", opts.dataDir, "specify the stopped node's data directory")
 }
 
 func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
@@ -50,9 +50,9 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	progress := func(_ string, done, total int64) { bar.Set(100 * done / max(total, 1)) }
 	var report recovery.FsckReport
 	if opts.mirrorOf == "" {
-		report, err = recovery.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
+		report, err = recovery.Fsck(cmd.Context(), opts.dataDir, opts.scratch, progress)
 	} else {
-		report, err = recovery.FsckMirror(cmd.Context(), opts.home, opts.mirrorOf, opts.scratch, progress)
+		report, err = recovery.FsckMirror(cmd.Context(), opts.dataDir, opts.mirrorOf, opts.scratch, progress)
 	}
 
 	bar.Finish()
@@ -71,7 +71,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Root     string `json:"root"`
 		State    string `json:"state"`
 	}{
-		Home:     opts.home,
+		Home:     opts.dataDir,
 		Entries:  report.Entries,
 		From:     report.From,
 		Sessions: report.Sessions,
@@ -82,7 +82,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		State:    hex.EncodeToString(report.State[:]),
 	}
 
-	checked := filepath.Clean(opts.home)
+	checked := filepath.Clean(opts.dataDir)
 	if opts.mirrorOf != "" {
 		checked = fmt.Sprintf("the mirror of region %s in %s", opts.mirrorOf, checked)
 	}

@@ -30,8 +30,8 @@ import (
 type logShowOptions struct {
 	callview.SourceOptions
 
-	texts bool
-	match string
+	withAttachments bool
+	match           string
 }
 
 func newCmdShow() *cobra.Command {
@@ -56,7 +56,7 @@ ID can also be the full digest of any proof.`,
   bizra log show 7564d2… --with-attachments
   bizra log show k7f2mq4x --match request.json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if opts.texts || option.Given(cmd, "match") {
+			if opts.withAttachments || option.Given(cmd, "match") {
 				return opts.runOnProofs(cmd, args[0])
 			}
 
@@ -69,7 +69,7 @@ ID can also be the full digest of any proof.`,
 	}
 
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().BoolVar(&opts.texts, "with-attachments", false,
+	cmd.Flags().BoolVar(&opts.withAttachments, "with-attachments", false,
 		"print the attachments that the region stores for the call")
 	cmd.Flags().StringVar(&opts.match, "match", "", "check that this `file` matches a recorded digest; use - for "+
 		"standard input")
@@ -85,12 +85,12 @@ func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 	}
 	defer region.Close()
 
-	if opts.texts {
+	if opts.withAttachments {
 		proofs, err := opts.proofsOf(cmd, region, call)
 		if err != nil {
 			return err
 		}
-		return opts.showTexts(cmd, region, proofs)
+		return opts.showAttachments(cmd, region, proofs)
 	}
 
 	local, err := callview.OpenLocal(cmd)
@@ -302,14 +302,14 @@ func (s *shownCall) writeProof(line terminal.LineFunc) {
 		line(" ", "# %s", warning)
 	}
 
-	// Only the agent's machine has the command; the region may have texts beside the proof.
+	// Only the agent's machine has the command; the region may have attachments.
 	if s.Command == "" {
 		line("attached", "bizra log show --with-attachments %s%s", s.ID, s.node)
 	}
 }
 
-// shownText is a text in the output of `bizra log show --with-attachments --json`.
-type shownText struct {
+// shownAttachment is an attachment in the output of `bizra log show --with-attachments --json`.
+type shownAttachment struct {
 	SHA256 string `json:"sha256"` // digest of salt and text, as in the envelope
 	Salt   string `json:"salt"`
 	Text   string `json:"text"`
@@ -337,25 +337,27 @@ func (opts *logShowOptions) proofsOf(cmd *cobra.Command, region *client.Client, 
 	return proofs, nil
 }
 
-// showTexts prints the texts that the region keeps beside some proofs.
-func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client, proofs []string) error {
-	var texts []attachment.Attachment
+// showAttachments prints the attachments that the region stores for the given proofs.
+func (opts *logShowOptions) showAttachments(cmd *cobra.Command, region *client.Client, proofs []string) error {
+	var attachments []attachment.Attachment
 	for _, proof := range proofs {
 		found, err := region.Attachments(cmd.Context(), proof, opts.Token)
 		if err != nil {
 			return target.IfNotFound(err, "the region has no entry for proof %s", proof)
 		}
 
-		for _, text := range found {
-			if !slices.Contains(texts, text) {
-				texts = append(texts, text)
+		for _, attached := range found {
+			if !slices.Contains(attachments, attached) {
+				attachments = append(attachments, attached)
 			}
 		}
 	}
 
-	shown := make([]shownText, len(texts))
-	for i := range texts {
-		shown[i] = shownText{fmt.Sprintf("%x", texts[i].Sum()), fmt.Sprintf("%x", texts[i].Salt), texts[i].Text}
+	shown := make([]shownAttachment, len(attachments))
+	for i := range attachments {
+		shown[i] = shownAttachment{
+			fmt.Sprintf("%x", attachments[i].Sum()), fmt.Sprintf("%x", attachments[i].Salt), attachments[i].Text,
+		}
 	}
 
 	return cli.Show(cmd, shown, func(w io.Writer) {

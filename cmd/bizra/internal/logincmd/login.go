@@ -141,7 +141,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		cli.Note(cmd, "warning: this login code contains your operator key: remove it from your shell history")
 	}
 	if line.Bootstrap {
-		return opts.found(cmd, line)
+		return opts.bootstrap(cmd, line)
 	}
 
 	mine, err := opts.begin(cmd, login.Request{

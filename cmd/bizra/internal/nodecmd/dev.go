@@ -236,7 +236,7 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	}
 
 	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
-	// If other machines can reach the federation, a new member needs an invitation.
+	// If other machines can reach the federation, a new read replica needs an invitation.
 	if !netutil.IsLocal(cfg.HTTP) {
 		join = "bizra invite read-replica --operator-key " + file(setup.DirOperators, "a.key")
 	}

@@ -97,7 +97,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 		return err
 	}
 	if running.Enrolled != "" {
-		if err := greetMember(cmd, running); err != nil {
+		if err := greetReadReplica(cmd, running); err != nil {
 			return err
 		}
 	}
@@ -105,15 +105,15 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	return untilStopped(cmd, running.Reload, running.Node)
 }
 
-// greetMember waits a little for a member to catch up, and says what it has joined and what to try.
-func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
+// greetReadReplica waits briefly for a read replica to catch up, and says what it has joined and what to try.
+func greetReadReplica(cmd *cobra.Command, d *daemon.Daemon) error {
 	if d.CatchUp(cmd.Context()) != nil {
 		return nil //nolint:nilerr // the user has stopped the node
 	}
 
-	member := d.Node
+	replica := d.Node
 	dir := d.Enrolled
-	status, err := member.Status()
+	status, err := replica.Status()
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 		fmt.Fprintf(w, "  name\t%s\n", status.Node)
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  data dir\t%s\n\n",
 			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
-		if url := member.LocalAddress(); url != "" {
+		if url := replica.LocalAddress(); url != "" {
 			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %s\n\n", format.Shell(url))
 		}
 		fmt.Fprintln(w, "Press Ctrl-C to stop. Run the same command to restart with the same identity and ledger.")

@@ -62,9 +62,9 @@ func AddBackup(cmd *cobra.Command, backup *string) {
 		})
 }
 
-// AddTeams adds --teams. members continues the help after "teams for".
-func AddTeams(cmd *cobra.Command, teams *[]string, members string) {
-	cmd.Flags().StringSliceVar(teams, "teams", nil, "comma-separated team `names` for "+members)
+// AddTeams adds --teams. subject continues the help after "teams for".
+func AddTeams(cmd *cobra.Command, teams *[]string, subject string) {
+	cmd.Flags().StringSliceVar(teams, "teams", nil, "comma-separated team `names` for "+subject)
 }
 
 // AddVoters adds --voters, the size of a new region.

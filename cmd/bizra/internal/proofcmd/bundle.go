@@ -38,15 +38,15 @@ import (
 type bundleOptions struct {
 	callview.SourceOptions
 
-	session string
-	state   bool
-	call    string
-	out     string
-	texts   bool
-	wait    string
-	yes     bool
-	backup  string
-	timeout time.Duration
+	session         string
+	state           bool
+	call            string
+	out             string
+	withAttachments bool
+	wait            string
+	yes             bool
+	backup          string
+	timeout         time.Duration
 
 	noArguments bool
 }
@@ -96,7 +96,7 @@ and output. This requires the reader role, and a voter or backup as the source.`
 	cmd.Flags().StringVar(&opts.call, "call", "", "export the proof of this call from \"bizra log\"")
 	option.AddBackup(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.out, "out", "", "path to the output file (default: standard output)")
-	cmd.Flags().BoolVar(&opts.texts, "with-attachments", false,
+	cmd.Flags().BoolVar(&opts.withAttachments, "with-attachments", false,
 		"include all of the proof's attachments, not just the arguments")
 	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "omit the tool call's arguments")
 	cmd.Flags().StringVar(&opts.Key, "key", "",
@@ -125,7 +125,7 @@ func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return usage.Errorf("invalid --wait %q: must be attested or root", opts.wait)
 	case subjects > 1:
 		return usage.Errorf("%s accepts only one of a digest, --session or --call", cmd.CommandPath())
-	case opts.texts && opts.noArguments:
+	case opts.withAttachments && opts.noArguments:
 		return usage.Errorf("--with-attachments includes the arguments, so it cannot be used with --no-arguments")
 	case opts.state && !option.Given(cmd, "session"):
 		return usage.Errorf("--state requires --session")
@@ -236,7 +236,7 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 	if opts.noArguments {
 		return nil
 	}
-	if opts.texts && recorded.Envelope == nil {
+	if opts.withAttachments && recorded.Envelope == nil {
 		return errors.New("the entry contains no proof, so it has no attachments: remove --with-attachments")
 	}
 
@@ -249,7 +249,7 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 		attachmentsOf = operate.AttachmentsForBundle(cmd.Context(), region)
 	}
 
-	if opts.texts {
+	if opts.withAttachments {
 		if bundle.Attachments, err = attachmentsOf(recorded.Index); err != nil {
 			return fmt.Errorf("failed to read the attachments for --with-attachments: %w", err)
 		}

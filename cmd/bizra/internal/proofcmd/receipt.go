@@ -57,7 +57,7 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 		}
 	}
 
-	signed, texts, _ := attachment.Split(submission)
+	signed, attachments, _ := attachment.Split(submission)
 	env, err := pci.Decode(signed)
 	switch r := o.Receipt; {
 	case r == nil && o.Problem.Code == nil:
@@ -67,7 +67,7 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	case r == nil:
 		line("denied  ", o.Err().Error())
 	default:
-		p.writeReceipt(r, &client.Proof{Envelope: env, Attachments: texts}, line)
+		p.writeReceipt(r, &client.Proof{Envelope: env, Attachments: attachments}, line)
 	}
 
 	_, err = io.WriteString(p.out, b.String())

@@ -95,9 +95,9 @@ type submissionOptions struct {
 	signing.AgentOptions
 	finality.WaitOptions
 
-	texts      string
-	federation string
-	signOnly   bool // only `bizra submit` has this flag
+	attachments string
+	federation  string
+	signOnly    bool // only `bizra submit` has this flag
 }
 
 // addSubmitFlags adds the flags that [submissionOptions.newSubmission] reads.
@@ -105,9 +105,9 @@ func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
 	opts.AddSignerFlags(cmd)
 	opts.AddWaitFlags(cmd)
 	opts.AddNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.texts, "attachments", client.AttachmentsBeside,
+	cmd.Flags().StringVar(&opts.attachments, "attachments", client.AttachmentsBeside,
 		"how to send free text: beside (as an attachment), none (not sent) or plain (in the envelope)")
-	option.Restrict(cmd, "attachments", &opts.texts,
+	option.Restrict(cmd, "attachments", &opts.attachments,
 		"must be beside, none or plain",
 		option.OneOf(client.AttachmentsBeside, client.AttachmentsNone, client.AttachmentsPlain))
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -294,7 +294,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	if err != nil {
 		return nil, err
 	}
-	signer.Attachments = opts.texts
+	signer.Attachments = opts.attachments
 
 	sub := &submission{
 		Batch: client.Batch{Sender: signer, SignOnly: opts.signOnly},

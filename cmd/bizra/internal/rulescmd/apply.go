@@ -80,7 +80,7 @@ type ruleChange struct {
 	file     *lint.File
 	region   *client.Client
 	document *federation.Document
-	inForce  *lint.Active
+	active   *lint.Active
 
 	signer pci.Signer // nil until the change is submitted
 }
@@ -124,14 +124,14 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 	}
 
 	// If the settings of this machine are protected, the hooks drop a rule only with the user's signature.
-	chosen := change.inForce.With(file)
+	chosen := change.active.With(file)
 	if own && home.Protected() && now.Hash == chosen.Hash {
 		return home.SignLayer(change.signer, chosen, opts.layer())
 	}
 	return nil
 }
 
-// newRuleChange reads what is in force, and tells the user the warnings about a file.
+// newRuleChange reads the active rules, and tells the user the warnings about a file.
 func (opts *constitutionApplyOptions) newRuleChange(
 	cmd *cobra.Command, path string, file *lint.File,
 ) (change *ruleChange, err error) {
@@ -139,7 +139,7 @@ func (opts *constitutionApplyOptions) newRuleChange(
 	if change.region, change.document, err = opts.DialForDocument(cmd); err != nil {
 		return nil, err
 	}
-	if change.inForce, err = lint.Fetch(cmd.Context(), change.region); err != nil {
+	if change.active, err = lint.Fetch(cmd.Context(), change.region); err != nil {
 		return nil, err
 	}
 
@@ -179,15 +179,15 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 
 func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, change *ruleChange) error {
 	layer := change.file.Layer
-	replacement, err := operate.ReplaceRegionRules(change.inForce.Response, layer)
+	replacement, err := operate.ReplaceRegionRules(change.active.Response, layer)
 	if err != nil {
 		return err
 	}
-	if layer.Digest() == change.inForce.Region.Digest() {
+	if layer.Digest() == change.active.Region.Digest() {
 		cli.Note(cmd, "%s is already active", change.path)
 		return nil
 	}
-	if agreed, err := opts.agreesToReplace(cmd, change.path, change.inForce.Region, layer); !agreed {
+	if agreed, err := opts.agreesToReplace(cmd, change.path, change.active.Region, layer); !agreed {
 		return cli.Declined(cmd, err)
 	}
 

@@ -151,11 +151,11 @@ func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 	if err != nil {
 		return err
 	}
-	inForce, err := lint.Fetch(cmd.Context(), region)
+	active, err := lint.Fetch(cmd.Context(), region)
 	if err != nil {
 		return err
 	}
-	file, err := rulefile.Read(cmd, path, opts.layer(), settings.PolicyOf(inForce.Constitution))
+	file, err := rulefile.Read(cmd, path, opts.layer(), settings.PolicyOf(active.Constitution))
 	if err != nil {
 		return err
 	}
@@ -169,8 +169,8 @@ func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 		cli.Note(cmd, "Rules in audit mode don't affect decisions. To see their effect, remove `trial: true`.")
 	}
 
-	run.Active = inForce.Policy()
-	run.Next = inForce.With(file)
+	run.Active = active.Policy()
+	run.Next = active.With(file)
 	impact, err := run.Run(cmd.Context(), region.Calls(opts.Token))
 	if err != nil {
 		return err

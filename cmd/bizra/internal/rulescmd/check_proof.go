@@ -46,7 +46,7 @@ type shownDecision struct {
 	ToPass     []string              `json:"to_pass"`
 }
 
-// rulesForProof returns the constitution in --constitution, or what is in force at the node.
+// rulesForProof returns the constitution in --constitution, or the node's active rules.
 func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.Active, error) {
 	if opts.isLocal() {
 		return nil, usage.Errorf("--proof: proofs are evaluated by the region, which does not apply %s rules",

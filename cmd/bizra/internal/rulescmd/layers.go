@@ -137,7 +137,7 @@ func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
 	})
 }
 
-// policy returns the rules in --constitution, or else those in force. This machine's agents are judged by its own
+// policy returns the rules in --constitution, or else the active ones. This machine's agents are judged by its own
 // copy, which needs no network.
 func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 	if opts.constitution != "" {

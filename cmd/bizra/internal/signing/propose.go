@@ -31,7 +31,8 @@ func (opts *OperatorOptions) Propose(
 func Propose(
 	cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document, removals ...entry.Removal,
 ) error {
-	// A document may come from a file or another region. A fault that is in force must not block other changes.
+	// A document may come from a file or another region. An invalid condition in the active constitution must
+	// not block other changes.
 	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
 		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
 			return fmt.Errorf("%w; fix the constitution, then validate it with `bizra check --constitution FILE`", err)

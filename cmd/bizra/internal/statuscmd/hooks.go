@@ -73,7 +73,7 @@ func counts(of map[string]int) string {
 	return cmp.Or(strings.Join(parts, ", "), "none")
 }
 
-// writeUnproven prints why the rules that the region reports are not in force, if there is a reason.
+// writeUnproven prints why the rules that the region reports are not active, if there is a reason.
 func writeUnproven(line terminal.LineFunc, reason string) {
 	if reason != "" {
 		line("rules", "%s", terminal.Escape(reason))

@@ -41,7 +41,7 @@ type Status struct {
 	HooksDisabled  []string          `json:"hooks_off,omitempty"`
 	Mode           string            `json:"mode"`
 	Protected      bool              `json:"protected"`          // settings need the approver's signature
-	Unsigned       []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unsigned       []settings.Change `json:"unsigned,omitempty"` // changes without it, which have no effect
 	Unproven       string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
 	Receiver       string            `json:"receiver,omitempty"` // URL to which calls are exported
 	Region         string            `json:"region"`

@@ -394,8 +394,8 @@ func (u *upRun) setRetention() (changed bool, err error) {
 	return true, u.changeSigned(u.home, change, settings.SettingKeep, settings.SettingArchive)
 }
 
-// bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
-// Without an approver, nobody keeps the operator's key; see [fileSetupKey].
+// bootstrapRegion creates the data directory of a region with this machine as the only voter. The approver is its
+// operator. Without an approver, nobody keeps the operator's key; see [fileSetupKey].
 func (h Config) bootstrapRegion() error {
 	// The region is open, because only this user can reach it.
 	f, err := setup.NewOpenFederation(homedir.LocalRegion, setup.Topology{Voters: 1}, homedir.LocalRegion)

@@ -17,8 +17,9 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
-// found logs in with the line of `bizra node --init`, or of the Helm chart.
-func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
+// bootstrap logs in as the first operator of a new region, with the login code from `bizra node --init` or the Helm
+// chart.
+func (opts *loginOptions) bootstrap(cmd *cobra.Command, line *connect.Invitation) error {
 	if setup.IsPrepared(line) && opts.operatorKey != "" {
 		return usage.Errorf("this login code already includes an operator key: omit --operator-key")
 	}
@@ -28,7 +29,7 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 		return err
 	}
 
-	founder := &setup.Bootstrapper{
+	bootstrapper := &setup.Bootstrapper{
 		Invitation: line,
 		Store:      store,
 		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
@@ -41,17 +42,17 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 		},
 	}
 
-	own, err := founder.Login(cmd.Context())
+	own, err := bootstrapper.Login(cmd.Context())
 	if err != nil {
 		return err
 	}
 	if err := setup.AwaitReady(cmd.Context(), own, cli.Version(cmd)); err != nil {
 		return err
 	}
-	return showFounded(cmd, own, setup.IsPrepared(line))
+	return showBootstrapped(cmd, own, setup.IsPrepared(line))
 }
 
-func showFounded(cmd *cobra.Command, own *login.Context, wasPrepared bool) error {
+func showBootstrapped(cmd *cobra.Command, own *login.Context, wasPrepared bool) error {
 	doc, err := own.Document()
 	if err != nil {
 		return err
