@@ -1,4 +1,4 @@
-package service
+package main
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
@@ -16,23 +17,23 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 	const address = "/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"
 	fed := fsmtest.New(2, 1)
 	for name, c := range map[string]struct {
-		change func(*Team)
+		change func(*service.Team)
 		signed bool
 	}{
-		"region":     {func(team *Team) { team.Region = "b" }, false},
-		"document":   {func(team *Team) { team.Document = fed.Next(fsmtest.Stricter).Document }, false},
-		"invitation": {func(team *Team) { team.InvitationID = "another" }, false},
-		"own name":   {func(team *Team) { team.OwnName = "eve" }, false},
-		"addresses":  {func(team *Team) { team.Addresses = []string{address} }, true},
-		"approver":   {func(team *Team) { team.Approver = "offered" }, true},
+		"region":     {func(team *service.Team) { team.Region = "b" }, false},
+		"document":   {func(team *service.Team) { team.Document = fed.Next(fsmtest.Stricter).Document }, false},
+		"invitation": {func(team *service.Team) { team.InvitationID = "another" }, false},
+		"own name":   {func(team *service.Team) { team.OwnName = "eve" }, false},
+		"addresses":  {func(team *service.Team) { team.Addresses = []string{address} }, true},
+		"approver":   {func(team *service.Team) { team.Approver = "offered" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := signedTeam(t, &Team{
+			dir := signedTeam(t, &service.Team{
 				Profile: connect.Profile{Region: "a", Document: fed.Document, InvitationID: "first"},
 				OwnName: "ada",
 			})
 
-			team, err := ReadTeam(dir)
+			team, err := service.ReadTeam(dir)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -41,7 +42,7 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if err := CheckTeamSigned(dir); (err == nil) != c.signed {
+			if err := service.CheckTeamSigned(dir); (err == nil) != c.signed {
 				t.Errorf("after the change: got %v, want the signature to hold: %t", err, c.signed)
 			}
 		})
@@ -49,7 +50,7 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 }
 
 // signedTeam returns the directory of a user who has signed the choice of a team.
-func signedTeam(t *testing.T, team *Team) homedir.Dir {
+func signedTeam(t *testing.T, team *service.Team) homedir.Dir {
 	t.Helper()
 	t.Setenv("HOME", t.TempDir())
 	dir := homedir.Dir(t.TempDir())
@@ -63,7 +64,7 @@ func signedTeam(t *testing.T, team *Team) homedir.Dir {
 		team.Save(dir),
 		home.Reload(),
 		home.Sign(fsmtest.Key("approver"), nil, settings.SettingTeam),
-		CheckTeamSigned(dir),
+		service.CheckTeamSigned(dir),
 	)
 	if err != nil {
 		t.Fatal(err)

@@ -1,12 +1,13 @@
-package ledgercmd
+package main
 
 import (
 	"encoding/json"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node/nodetest"
@@ -35,16 +36,10 @@ func TestAnErasureOnAPrunedNodeIsIncomplete(t *testing.T) {
 	erase := func(args ...string) (stdout string) {
 		t.Helper()
 		var out, notes strings.Builder
-		cmd := newCmdErase()
-		cmd.SilenceUsage = true
-		cmd.Flags().Bool(cli.JSONFlag, false, "")
-		cmd.SetOut(&out)
-		cmd.SetErr(&notes)
-		cmd.SetArgs(append(args, "--yes", "--operator-key", key))
-
-		err := cmd.ExecuteContext(t.Context())
-		if err == nil || !strings.Contains(err.Error(), "are pruned") {
-			t.Errorf("erase %v returns %v, want an error about pruned entries", args, err)
+		args = slices.Concat([]string{"ledger", "erase", "--yes", "--operator-key", key}, args)
+		code := run(t.Context(), args, strings.NewReader(""), &out, &notes)
+		if code == root.ExitOK || !strings.Contains(notes.String(), "are pruned") {
+			t.Errorf("bizra %v exits with %d and %q, want an error about pruned entries", args, code, &notes)
 		}
 		return out.String()
 	}

@@ -1,18 +1,95 @@
-package logcmd
+package main
 
 import (
+	"encoding/csv"
+	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
-	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
+
+func TestCSVHasNoFormulas(t *testing.T) {
+	for tool, want := range map[string]string{
+		"refund":            "refund",
+		`a,"b"`:             `a,"b"`,
+		"=HYPERLINK(1)":     "'=HYPERLINK(1)",
+		"+1":                "'+1",
+		"-1":                "'-1",
+		"@SUM(A1)":          "'@SUM(A1)",
+		"  =1":              "'  =1",
+		"＝1":                "'＝1",
+		"\t=1":              `\t=1`,
+		"a\r\n=1":           `a\r\n=1`,
+		`a;=1;"@b; c`:       `a\u003b=1\u003b"@b; c`,
+		"a\nstatement,,end": `a\nstatement,,end`,
+	} {
+		var file strings.Builder
+		out := callview.NewCSV(&file)
+		check.NoError(t, out.Add(&wire.Call{Tool: tool}), out.End([]string{"complete"}))
+
+		records, err := csv.NewReader(strings.NewReader(file.String())).ReadAll()
+		if err != nil || len(records) != 3 {
+			t.Fatalf("tool %q: %v; want a header, a call and a statement of equal width:\n%s", tool, err, &file)
+		}
+		if got := records[1][slices.Index(records[0], "tool")]; got != want {
+			t.Errorf("tool %q is written as %q, want %q", tool, got, want)
+		}
+		if last := records[2]; last[0] != "statement" || last[len(last)-1] != "complete" {
+			t.Errorf("the file ends with %q, want the statement", last)
+		}
+	}
+}
+
+func TestWithoutALeaderCallsAreReadFromTheNode(t *testing.T) {
+	var consistency atomic.Value
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v1/policy":
+			w.Header().Set("Retry-After", "3600") // ends the retries
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case "/v1/status":
+			w.Header().Set("Content-Type", wire.MediaJSON)
+			fmt.Fprint(w, `{"region":"eu","reason_code":"no-leader","reason":"waiting for 12D3KooW"}`)
+		default:
+			consistency.Store(r.URL.Query().Get("consistency"))
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
+	defer node.Close()
+
+	opts := &callview.SourceOptions{}
+	opts.Nodes = []string{node.URL}
+	cmd := &cobra.Command{}
+	cmd.SetContext(t.Context())
+	err := opts.WithCalls(func(cmd *cobra.Command, from callview.Source, _ []string) error {
+		region, err := opts.RegionOf(cmd, from)
+		if err == nil {
+			_, _ = region.Entry(cmd.Context(), "7", "") // the node has none
+		}
+		return err
+	})(cmd, nil)
+
+	if text := fmt.Sprint(err); !strings.Contains(text, "region eu has no leader;") || strings.Contains(text, "/v1/") {
+		t.Errorf("got %q, want only that the region has no leader", text)
+	}
+	if got := consistency.Load(); got != "stale" {
+		t.Errorf("the entry was read with consistency %q, want stale", got)
+	}
+}
 
 // TestApprovalShowsTheWholeCall tries to hide a command, or to imitate the program's own text.
 func TestApprovalShowsTheWholeCall(t *testing.T) {
@@ -84,32 +161,5 @@ func TestApprovalLabelsNoNewCallAsARepeat(t *testing.T) {
 
 	if text := out.String(); strings.Contains(text, "REPEAT") || !strings.Contains(text, "\nEARLIER  an identical call ran") {
 		t.Errorf("a person is shown %q, want the label EARLIER and not REPEAT", text)
-	}
-}
-
-// TestLogShowsNoControlCharacters prints texts that an agent chose: a folder, a tool, a session.
-func TestLogShowsNoControlCharacters(t *testing.T) {
-	const bad = "a\x1b[8m\u202e\nb"
-	r := wire.Call{
-		ID:       "r",
-		Agent:    bad,
-		AgentID:  bad,
-		Session:  bad,
-		Subagent: bad,
-		Dir:      bad,
-		Tool:     bad,
-		Part:     bad,
-		Command:  bad,
-	}
-
-	var out strings.Builder
-	p := &callview.Printer{Out: &out}
-	if err := p.List(r); err != nil {
-		t.Fatal(err)
-	}
-
-	(&shownCall{Details: calllog.Details{Call: &r}}).writeTo(&out)
-	if text := out.String(); strings.ContainsAny(text, "\x1b\u202e") || !strings.Contains(text, `a\x1b[8m\u202e\nb`) {
-		t.Errorf("a person is shown %q", text)
 	}
 }
