@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAgentShowKnowsTheNameOfReplicas(t *testing.T) {
+func TestAgentShow_ResolvesNameToActiveInstance(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		switch r.URL.Path {
@@ -23,8 +23,8 @@ func TestAgentShowKnowsTheNameOfReplicas(t *testing.T) {
 		}
 	}))
 	defer node.Close()
-	out := outputOf(t, "", "agent", "show", "bot", "--json", "--node", node.URL)
+	out := mustRun(t, "", "agent", "show", "bot", "--json", "--node", node.URL)
 	if !strings.Contains(out, `"agent_id":"bot-2"`) {
-		t.Errorf("the name bot gives %s; want its replica that has access", out)
+		t.Errorf("the name bot gives %s; want its instance that has access", out)
 	}
 }

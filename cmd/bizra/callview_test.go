@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestCSVHasNoFormulas(t *testing.T) {
+func TestCSV_EscapesFormulas(t *testing.T) {
 	for tool, want := range map[string]string{
 		"refund":            "refund",
 		`a,"b"`:             `a,"b"`,
@@ -54,7 +54,7 @@ func TestCSVHasNoFormulas(t *testing.T) {
 	}
 }
 
-func TestWithoutALeaderCallsAreReadFromTheNode(t *testing.T) {
+func TestCallSource_FallsBackToStaleReadsWithoutLeader(t *testing.T) {
 	var consistency atomic.Value
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -91,8 +91,8 @@ func TestWithoutALeaderCallsAreReadFromTheNode(t *testing.T) {
 	}
 }
 
-// TestApprovalShowsTheWholeCall tries to hide a command, or to imitate the program's own text.
-func TestApprovalShowsTheWholeCall(t *testing.T) {
+// TestWritePending_ShowsWholeCall tries to hide a command, or to imitate the program's own text.
+func TestWritePending_ShowsWholeCall(t *testing.T) {
 	const command = "git reset --hard"
 	spaces := strings.Repeat(" ", terminal.TextWidth(io.Discard, len("input    "))-len("command: "))
 	for name, c := range map[string]struct {
@@ -151,8 +151,8 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 	}
 }
 
-// TestApprovalLabelsNoNewCallAsARepeat shows a call that has a new key, although an identical one ran.
-func TestApprovalLabelsNoNewCallAsARepeat(t *testing.T) {
+// TestWritePending_DoesNotLabelNewCallAsRepeat shows a call that has a new key, although an identical one ran.
+func TestWritePending_DoesNotLabelNewCallAsRepeat(t *testing.T) {
 	var out strings.Builder
 	call := &operate.PendingCall{Request: wire.Request{Equal: &wire.EqualCalls{Count: 1}}}
 	if err := callview.WritePending(&out, call); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 )
 
-// TestInterruptedDoctor checks that Ctrl-C is not reported as a fault of an agent CLI.
-func TestInterruptedDoctor(t *testing.T) {
+// TestDoctor_ReportsInterruptOnly checks that Ctrl-C is not reported as a fault of an agent CLI.
+func TestDoctor_ReportsInterruptOnly(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BIZRA_HOME", "")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -32,8 +32,8 @@ func (w *interrupter) Write(p []byte) (int, error) {
 	return w.Builder.Write(p)
 }
 
-// TestDoctorSaysWhatItChecks: the line comes before the check, so the user can still interrupt it.
-func TestDoctorSaysWhatItChecks(t *testing.T) {
+// TestDoctor_AnnouncesCheckBeforeRunningIt: the line comes before the check, so the user can still interrupt it.
+func TestDoctor_AnnouncesCheckBeforeRunningIt(t *testing.T) {
 	folder := t.TempDir()
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BIZRA_HOME", "")

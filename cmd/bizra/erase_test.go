@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestAnErasureOnAPrunedNodeIsIncomplete(t *testing.T) {
+func TestErase_ReportsIncompleteOnPrunedNode(t *testing.T) {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
 

@@ -1,9 +1,6 @@
 package main
 
 import (
-	"encoding/json"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -12,27 +9,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// serveJSON starts a fake node that has a fixed response for each path, and returns its URL.
-func serveJSON(t *testing.T, responses map[string]any) string {
-	t.Helper()
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		response, found := responses[r.URL.Path]
-		if !found {
-			http.NotFound(w, r)
-			return
-		}
-
-		w.Header().Set("Content-Type", wire.MediaJSON)
-		if err := json.NewEncoder(w).Encode(response); err != nil {
-			t.Errorf("respond to %s: %v", r.URL.Path, err)
-		}
-	}))
-	t.Cleanup(node.Close)
-	return node.URL
-}
-
-func TestARotationNamesTheAgentOfALogin(t *testing.T) {
-	newUser(t)
+func TestFederationPropose_RotationPreviewNamesLoginAgent(t *testing.T) {
+	useEmptyHome(t)
 	doc := fsmtest.New(1, 1).Document
 	operator := doc.Regions[0].Operators[0].String()
 	successor := federation.Key(fsmtest.Key("successor").Public()).String()

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestDelivery(t *testing.T) {
+func TestInstallStatus_Delivery(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	oldest := func(age time.Duration, problem string) *outbox.Unsent {
 		return &outbox.Unsent{At: store.FormatTime(now.Add(-age)), Problem: problem}
@@ -41,23 +41,23 @@ func TestDelivery(t *testing.T) {
 	}
 }
 
-// unaskedUser fails the test if it is asked for the passphrase.
-type unaskedUser struct {
+// noPromptUser fails the test if it is asked for the passphrase.
+type noPromptUser struct {
 	install.User
 	t *testing.T
 }
 
-func (unaskedUser) NoteChanges(string, []settings.Change) {}
+func (noPromptUser) NoteChanges(string, []settings.Change) {}
 
-func (u unaskedUser) Passphrase(string) ([]byte, error) {
+func (u noPromptUser) Passphrase(string) ([]byte, error) {
 	u.t.Error("the passphrase was asked")
 	return nil, errors.New("no passphrase")
 }
 
-func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
+func TestSignSettings_RejectsInvalidFileBeforePrompt(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	for _, file := range []string{settings.FileRules, settings.FileModels} {
-		cfg := install.Config{Dir: homedir.Dir(t.TempDir()), User: unaskedUser{t: t}}
+		cfg := install.Config{Dir: homedir.Dir(t.TempDir()), User: noPromptUser{t: t}}
 		err := errors.Join(os.WriteFile(cfg.Dir.Path(settings.FileApprover), nil, 0o600), os.WriteFile(cfg.Dir.Path(file), []byte("a: b"), 0o600))
 		g, errOpen := homedir.Open(string(cfg.Dir))
 		if err != nil || errOpen != nil {

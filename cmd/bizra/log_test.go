@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// TestLogFitsTheTerminal lists calls with long cells. Only a command may be cut, and what is left out is named.
-func TestLogFitsTheTerminal(t *testing.T) {
+// TestLog_FitsTerminalWidth lists calls with long cells. Only a command may be cut, and what is left out is named.
+func TestLog_FitsTerminalWidth(t *testing.T) {
 	deletes := &effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}
 	for _, c := range []struct {
 		width         int
@@ -57,8 +57,8 @@ func TestLogFitsTheTerminal(t *testing.T) {
 	}
 }
 
-// TestLogShowsNoControlCharacters prints strings that an agent chose: a folder, a tool, a session.
-func TestLogShowsNoControlCharacters(t *testing.T) {
+// TestLog_EscapesControlCharacters prints strings that an agent chose: a folder, a tool, a session.
+func TestLog_EscapesControlCharacters(t *testing.T) {
 	const bad = "a\x1b[8m\u202e\nb"
 	r := wire.Call{
 		ID:       "r",
@@ -78,13 +78,13 @@ func TestLogShowsNoControlCharacters(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	newUser(t)
+	useEmptyHome(t)
 	node := serveJSON(t, map[string]any{
 		"/v1/policy":  struct{}{},
 		"/v1/status":  wire.Status{Ready: true},
 		"/v1/calls/1": r,
 	})
-	for _, text := range []string{out.String(), outputOf(t, "", "log", "show", "1", "--node", node)} {
+	for _, text := range []string{out.String(), mustRun(t, "", "log", "show", "1", "--node", node)} {
 		hasRaw := strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "\nb")
 		if hasRaw || !strings.Contains(text, `a\x1b[8m\u202e\nb`) {
 			t.Errorf("a person is shown %q", text)
@@ -96,16 +96,16 @@ func TestLogShowsNoControlCharacters(t *testing.T) {
 // number than the lost ones.
 type restoredCalls struct {
 	callview.Source
-	told bool
-	stop func()
+	hasReportedRestore bool
+	stop               func()
 }
 
 func (r *restoredCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	kept := wire.Call{ID: "kept", Number: 40, Entry: new(int64(4))}
 	fresh := wire.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
 	switch {
-	case !r.told:
-		r.told = true
+	case !r.hasReportedRestore:
+		r.hasReportedRestore = true
 		return nil, &wire.Problem{Status: 412, Restored: &wire.Restored{Generation: "5-1", Continues: 5}}
 	case q.Before != 0:
 		return &wire.CallPage{Calls: []wire.Call{fresh, kept}}, nil
@@ -117,7 +117,7 @@ func (r *restoredCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallP
 	return nil, ctx.Err()
 }
 
-func TestFollowingTheLogAcrossARestore(t *testing.T) {
+func TestLog_FollowsAcrossRestore(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 
@@ -141,7 +141,7 @@ func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	}
 }
 
-func TestLogShowsBothTimes(t *testing.T) {
+func TestLog_ShowsLogTimeAndClaimedTime(t *testing.T) {
 	at := func(day, second int) string {
 		return time.Date(1999, 5, day, 9, 0, second, 0, time.Local).Format(time.RFC3339)
 	}

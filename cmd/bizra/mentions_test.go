@@ -11,9 +11,6 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
-
-	"github.com/bizra/bizra/cmd/bizra/internal/root"
-	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 )
 
 var (
@@ -61,8 +58,8 @@ func mentionsIn(name, text string) (lines []string) {
 	return lines
 }
 
-// TestMentionedCommandsExist checks each command and flag that the docs, messages, pages and scripts name.
-func TestMentionedCommandsExist(t *testing.T) {
+// TestMentions_NameExistingCommandsAndFlags checks each command and flag that the docs, messages, pages and scripts name.
+func TestMentions_NameExistingCommandsAndFlags(t *testing.T) {
 	tree := newRootCommand()
 	tree.InitDefaultHelpCmd()
 	tree.InitDefaultCompletionCmd()
@@ -102,19 +99,5 @@ func TestMentionedCommandsExist(t *testing.T) {
 	})
 	if err != nil || checked < 500 {
 		t.Errorf("checked %d mentions, with error %v; want at least 500", checked, err)
-	}
-}
-
-func TestOldNamesSuggestNewOnes(t *testing.T) {
-	for old, successor := range suggest.Renamed() {
-		if err := checkMention(newRootCommand(), successor); err != nil {
-			t.Errorf("the successor of bizra %s: %v", old, err)
-		}
-
-		var out strings.Builder
-		code := run(t.Context(), strings.Fields(old), nil, &out, &out)
-		if code != root.ExitUsage || !strings.Contains(out.String(), "`bizra "+successor+"`") {
-			t.Errorf("bizra %s: exit code %d and %q, want the advice %q", old, code, out.String(), successor)
-		}
 	}
 }

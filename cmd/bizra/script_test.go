@@ -7,10 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
-	"math"
 	"os"
 	"os/exec"
 	"path"
@@ -21,13 +19,10 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
-	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
@@ -43,38 +38,14 @@ import (
 	"github.com/bizra/bizra/test/kit/testagent"
 )
 
-func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){
-		"bizra":       func() { os.Exit(mainCode()) },
-		"bizra-guard": func() {}, // `bizra up --hook-only` copies it
-		"bizra-hook": func() {
-			os.Exit(hook.Run(context.Background(), hook.Options{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
-		},
-	})
-}
-
-// run runs the program in the test's process.
-func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) int {
-	return root.Run(ctx, version, args, in, out, errOut)
-}
-
-func newRootCommand() *cobra.Command { return root.NewCmdRoot(version) }
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 // TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
 // commands there are
 //
 //	exits CODE bizra …   the command ends with this code
 //	eventually COMMAND …  the command succeeds before long
 //	initregion FEDERATION/REGION  creates a region with `bizra node --init`; see [initRegion]
-//	startnode HOME NAME [ARG] starts, with --open-http unless $CLOSED is true, the node of a home in the test's process, joining the
-//	                     first one started; its URL is in $NAME, its multiaddr in $NAME_ADDR
+//	startnode DIR NAME [JOIN]  starts the node of a data directory in the test's process, with --open-http unless
+//	                     $CLOSED is true; its URL is in $NAME, its multiaddr in $NAME_ADDR
 //	stopnode NAME        stops it
 //	hooknode HOME URL    makes the hooks of a home send their proofs to this node
 //	sshagent [FILE.key …] moves keys into an SSH agent, and leaves FILE.pub in their place; without a key, it stops the agent
@@ -87,32 +58,32 @@ func TestScripts(t *testing.T) {
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("BIZRA_NODE", "http://127.0.0.1:1") // nobody listens there
-			e.Values[nodesOf{}], e.Values[agentOf{}] = map[string]*node.Node{}, new(*testagent.Agent)
+			e.Values[nodesKey{}], e.Values[sshAgentKey{}] = map[string]*node.Node{}, new(*testagent.Agent)
 			e.Defer(func() { checkNoDefaultNode(t, e.WorkDir) })
 			return nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"exits":      exits,
-			"eventually": eventually,
-			"initregion": initRegion,
-			"startnode":  startNode,
-			"joinhome":   joinHome,
-			"stopnode":   stopNode,
-			"field":      field,
-			"sshagent":   sshAgent,
-			"hooknode":   hookNode,
-			"graft":      graft,
-			"getlog":     getLog,
-			"putlog":     putLog,
-			"proposed":   proposed,
+			"exits":       expectExitCode,
+			"eventually":  eventually,
+			"initregion":  initRegion,
+			"startnode":   startNode,
+			"joindatadir": joinDataDir,
+			"stopnode":    stopNode,
+			"field":       setFromJSONField,
+			"sshagent":    sshAgent,
+			"hooknode":    hookNode,
+			"graft":       graftRegion,
+			"getlog":      getLog,
+			"putlog":      putLog,
+			"proposed":    setProposedDigest,
 
 			"submitdocument": submitDocument,
 		},
 	})
 }
 
-// graft replaces the document in the second file by the successor of the first, with the second one's region in front.
-func graft(ts *testscript.TestScript, neg bool, args []string) {
+// graftRegion replaces the document in the second file by the successor of the first, with the second one's region in front.
+func graftRegion(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: graft DOCUMENT OTHER")
 	}
@@ -127,21 +98,21 @@ func graft(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), next.Canonical(), 0o600))
 }
 
-// clientOfScript returns a client of the node in $BIZRA_NODE.
-func clientOfScript(ts *testscript.TestScript) *client.Client {
+// newScriptClient returns a client of the node in $BIZRA_NODE.
+func newScriptClient(ts *testscript.TestScript) *client.Client {
 	region, err := client.New(client.Config{URLs: []string{ts.Getenv("BIZRA_NODE")}})
 	ts.Check(err)
 	ts.Defer(region.Close)
 	return region
 }
 
-// proposed sets a variable to the digest of the only document that is proposed at $BIZRA_NODE.
-func proposed(ts *testscript.TestScript, neg bool, args []string) {
+// setProposedDigest sets a variable to the digest of the only document that is proposed at $BIZRA_NODE.
+func setProposedDigest(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: proposed VARIABLE")
 	}
 
-	status, err := clientOfScript(ts).FederationStatus(context.Background())
+	status, err := newScriptClient(ts).FederationStatus(context.Background())
 	ts.Check(err)
 	if len(status.Proposals) != 1 {
 		ts.Fatalf("the proposals are %+v, want one", status.Proposals)
@@ -160,30 +131,18 @@ func submitDocument(ts *testscript.TestScript, neg bool, args []string) {
 	key, err := pci.LoadKey(ts.MkAbs(args[1]))
 	ts.Check(err)
 
-	operator := &operate.Operator{Client: clientOfScript(ts), Key: key}
+	operator := &operate.Operator{Client: newScriptClient(ts), Key: key}
 	was, _, err := operate.ActiveDocument(context.Background(), operator.Client)
 	ts.Check(err)
 	_, err = operator.Propose(context.Background(), was, next)
 	ts.Check(err)
 }
 
-// linesOfLog returns all lines in the log of a home.
-func linesOfLog(home string) (lines []byte, err error) {
-	records := store.New(home)
-	defer records.Close()
-
-	_, err = records.ReadLog("", math.MaxInt, func(line *store.LogLine) error {
-		lines = fmt.Appendf(lines, "%s\n", line.First())
-		return nil
-	})
-	return lines, err
-}
-
 func getLog(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: getlog HOME FILE")
 	}
-	lines, err := linesOfLog(ts.MkAbs(args[0]))
+	lines, err := readLogLines(ts.MkAbs(args[0]))
 	ts.Check(err)
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), lines, 0o600))
 }
@@ -237,8 +196,8 @@ func checkNoDefaultNode(t *testing.T, dir string) {
 	}
 }
 
-// exits runs a command and checks its exit code.
-func exits(ts *testscript.TestScript, neg bool, args []string) {
+// expectExitCode runs a command and checks its exit code.
+func expectExitCode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE COMMAND ARG…")
 	}
@@ -278,10 +237,10 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// field sets a variable to a field of the JSON object on the last command's output.
-func field(ts *testscript.TestScript, neg bool, args []string) {
+// setFromJSONField sets a variable to a field of the JSON object on the last command's output.
+func setFromJSONField(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
-		ts.Fatalf("usage: field VARIABLE MEMBER")
+		ts.Fatalf("usage: field VARIABLE FIELD")
 	}
 
 	var v map[string]any
@@ -292,7 +251,7 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 
 	value, ok := v[args[1]]
 	if !ok {
-		ts.Fatalf("the output has no member %s", args[1])
+		ts.Fatalf("the output has no field %s", args[1])
 	}
 	ts.Setenv(args[0], fmt.Sprint(value))
 }
@@ -350,13 +309,13 @@ func initRegion(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs("federation.json"), []byte(document), 0o600))
 }
 
-type nodesOf struct{}
+type nodesKey struct{}
 
 const nodeReadyTimeout = check.Patience
 
 func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 && len(args) != 3 {
-		ts.Fatalf("usage: startnode HOME NAME [JOIN]")
+		ts.Fatalf("usage: startnode DIR NAME [JOIN]")
 	}
 
 	cfg := node.Config{
@@ -389,9 +348,9 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 
 	n, err := node.Start(ctx, cfg)
 	ts.Check(err)
-	nodes := ts.Value(nodesOf{}).(map[string]*node.Node)
+	nodes := ts.Value(nodesKey{}).(map[string]*node.Node)
 	nodes[args[1]] = n
-	ts.Defer(func() { stop(ts, args[1]) })
+	ts.Defer(func() { closeNode(ts, args[1]) })
 	ts.Setenv(args[1], n.HTTPAddress())
 	ts.Setenv(args[1]+"_ADDR", n.Addresses()[0])
 	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.DataDir, datadir.FileSocket)}})
@@ -414,11 +373,11 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// joinHome makes a home as `bizra node --join LINE` does, without starting the node. It stores the node's key in a
+// joinDataDir creates a data directory as `bizra node --join LINE` does, without starting the node. It stores the node's key in a
 // variable.
-func joinHome(ts *testscript.TestScript, neg bool, args []string) {
+func joinDataDir(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 3 {
-		ts.Fatalf("usage: joinhome HOME LINE VARIABLE")
+		ts.Fatalf("usage: joindatadir DIR LINE VARIABLE")
 	}
 
 	line, err := connect.ParseInvitation(args[1])
@@ -438,25 +397,25 @@ func stopNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: stopnode NAME")
 	}
-	stop(ts, args[0])
+	closeNode(ts, args[0])
 }
 
-func stop(ts *testscript.TestScript, name string) {
-	nodes := ts.Value(nodesOf{}).(map[string]*node.Node)
+func closeNode(ts *testscript.TestScript, name string) {
+	nodes := ts.Value(nodesKey{}).(map[string]*node.Node)
 	if n := nodes[name]; n != nil {
 		delete(nodes, name)
 		ts.Check(n.Close())
 	}
 }
 
-type agentOf struct{}
+type sshAgentKey struct{}
 
 func sshAgent(ts *testscript.TestScript, neg bool, args []string) {
 	if neg {
 		ts.Fatalf("usage: sshagent [FILE.key …]")
 	}
 	if len(args) == 0 {
-		(*ts.Value(agentOf{}).(**testagent.Agent)).Close()
+		(*ts.Value(sshAgentKey{}).(**testagent.Agent)).Close()
 		return
 	}
 
@@ -474,59 +433,5 @@ func sshAgent(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	ts.Defer(a.Close)
 	ts.Setenv("SSH_AUTH_SOCK", socket)
-	*ts.Value(agentOf{}).(**testagent.Agent) = a
-}
-
-// TestCommands checks rules that every command must follow.
-func TestCommands(t *testing.T) {
-	seen := 0
-	var walk func(c *cobra.Command)
-	walk = func(c *cobra.Command) {
-		seen++
-		if c.Short == "" || c.Example == "" || c.RunE == nil || c.Args == nil {
-			t.Errorf("%s: Short, Example, RunE and Args must be there", c.CommandPath())
-		}
-		if strings.HasSuffix(c.Short, ".") {
-			t.Errorf("%s: Short is a phrase, without a full stop", c.CommandPath())
-		}
-		if c.InheritedFlags().Lookup("json") == nil && c.Flags().Lookup("json") == nil && c.PersistentFlags().Lookup("json") == nil {
-			t.Errorf("%s: no --json", c.CommandPath())
-		}
-		if !strings.Contains(c.Example, "bizra "+strings.TrimPrefix(c.CommandPath(), "bizra ")) && c.HasParent() {
-			t.Errorf("%s: the example does not show it: %s", c.CommandPath(), c.Example)
-		}
-
-		for _, sub := range c.Commands() {
-			if sub.Name() != "help" && sub.Name() != "completion" {
-				walk(sub)
-			}
-		}
-	}
-
-	walk(newRootCommand())
-	if seen < 25 {
-		t.Errorf("%d commands were looked at", seen)
-	}
-}
-
-// TestJSONErrors: with --json an error is one JSON object.
-func TestJSONErrors(t *testing.T) {
-	for _, c := range []struct {
-		args []string
-		exit int
-	}{
-		{[]string{"keygen", "--json"}, root.ExitUsage},
-		{[]string{"--json", "session", "show"}, root.ExitUsage},
-		{[]string{"keygen", "--json", "--out", filepath.Join(t.TempDir(), "no", "such", "folder.key")}, root.ExitFailure},
-	} {
-		var out, errOut bytes.Buffer
-		code := run(t.Context(), c.args, strings.NewReader(""), &out, &errOut)
-		var e struct {
-			Error string
-			Exit  int
-		}
-		if err := json.Unmarshal(errOut.Bytes(), &e); err != nil || code != c.exit || e.Exit != c.exit || e.Error == "" || out.Len() != 0 {
-			t.Errorf("bizra %v: exit code %d, output %q, error %q; want %d and only an error in JSON", c.args, code, out.String(), errOut.String(), c.exit)
-		}
-	}
+	*ts.Value(sshAgentKey{}).(**testagent.Agent) = a
 }

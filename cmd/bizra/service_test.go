@@ -13,7 +13,7 @@ import (
 )
 
 // Package settings reads the profile's file itself, so this test fails if the two disagree about its format.
-func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
+func TestCheckTeamSigned_DetectsChangedRegionChoice(t *testing.T) {
 	const address = "/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"
 	fed := fsmtest.New(2, 1)
 	for name, c := range map[string]struct {
@@ -28,7 +28,7 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 		"approver":   {func(team *service.Team) { team.Approver = "offered" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := signedTeam(t, &service.Team{
+			dir := newSignedTeamDir(t, &service.Team{
 				Profile: connect.Profile{Region: "a", Document: fed.Document, InvitationID: "first"},
 				OwnName: "ada",
 			})
@@ -49,8 +49,8 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 	}
 }
 
-// signedTeam returns the directory of a user who has signed the choice of a team.
-func signedTeam(t *testing.T, team *service.Team) homedir.Dir {
+// newSignedTeamDir returns the directory of a user who has signed the choice of a team.
+func newSignedTeamDir(t *testing.T, team *service.Team) homedir.Dir {
 	t.Helper()
 	t.Setenv("HOME", t.TempDir())
 	dir := homedir.Dir(t.TempDir())

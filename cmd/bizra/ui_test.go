@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestUIOfALogin reads a region's pages through a login, which knows no HTTP address.
-func TestUIOfALogin(t *testing.T) {
+// TestUI_ServesRegionThroughLogin reads a region's pages through a login, which knows no HTTP address.
+func TestUI_ServesRegionThroughLogin(t *testing.T) {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
 	t.Setenv(target.NodeEnv, "")

@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// proven is what a verifier must report about the call of a valid bundle. It must report nothing for an empty field.
-type proven struct {
+// provenCall is what a verifier must report about the call of a valid bundle. It must report nothing for an empty field.
+type provenCall struct {
 	Verdict   outcome.Verdict `json:"verdict"`
 	Approval  string          `json:"approval,omitempty"`
 	Approver  string          `json:"approver,omitempty"`
@@ -67,21 +67,23 @@ func (f *forger) newShop(region string) *shop {
 	return &shop{Region: r, forger: f, bot: r.Enroll("bot", "shop"), fay: r.Enroll("fay", "fay", "finance")}
 }
 
-func pays() []any { return []any{map[string]any{"does": "send", "what": "money", "where": "remote"}} }
+func paymentEffects() []any {
+	return []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
+}
 
 func requestFor(arguments string) string { return `{"tool":"refund","args":` + arguments + "}" }
 
-// call submits a call in a new session. The leader gets the texts.
-func (s *shop) call(tool string, texts []attachment.Attachment, more ...any) fsm.Receipt {
+// call submits a call in a new session. The leader gets the attachments.
+func (s *shop) call(tool string, attachments []attachment.Attachment, more ...any) fsm.Receipt {
 	s.sessions++
 	data := fsmtest.Transition(fmt.Sprint("s", s.sessions), "computing", append(more, "tool", tool, "region", s.Name)...)
 	proof := s.bot.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.Document().Digest()))
-	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, texts, 0)
+	analysis := leaderanalysis.New(s.Machine.Policy()).Analyze(proof.Payload.Data, attachments, 0)
 	return s.Apply(fsm.EncodeProofs(s.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 }
 
-// next submits the step after another one.
-func (s *shop) next(after fsm.Receipt, to string, more ...any) fsm.Receipt {
+// submitNextStep submits the step after another one.
+func (s *shop) submitNextStep(after fsm.Receipt, to string, more ...any) fsm.Receipt {
 	return s.Submit(s.bot.Sign(action.SessionTransition, fsmtest.Transition(after.Session, to, more...), after.Head))[0]
 }
 
@@ -93,9 +95,9 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 		request: attachment.Attachment{Salt: [32]byte{2, salt}, Text: text},
 	}
 	paid.id = fmt.Sprintf("%x", paid.request.Sum())
-	terms := []any{"input", paid.input.PrivateFields(), "effects", pays()}
+	terms := []any{"input", paid.input.PrivateFields(), "effects", paymentEffects()}
 	paid.grant = map[string]any{
-		"region": s.Name, "agent_id": "bot", "call": paid.id, "effects": pays(), "until": s.Now + 1, "once": true,
+		"region": s.Name, "agent_id": "bot", "call": paid.id, "effects": paymentEffects(), "until": s.Now + 1, "once": true,
 	}
 
 	var sent []attachment.Attachment
@@ -115,9 +117,9 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 }
 
 // bundle returns the bundle of an entry with those of two others, where 0 stands for none.
-func (s *shop) bundle(index, approval, result int64, texts ...attachment.Attachment) *certificate.Bundle {
+func (s *shop) bundle(index, approval, result int64, attachments ...attachment.Attachment) *certificate.Bundle {
 	b := s.Bundle(s.seal, index, "")
-	b.Attachments = texts
+	b.Attachments = attachments
 	if approval != 0 {
 		b.Approval = &s.Bundle(s.seal, approval, "").Entry
 	}
@@ -127,16 +129,16 @@ func (s *shop) bundle(index, approval, result int64, texts ...attachment.Attachm
 	return b
 }
 
-// proves adds a valid bundle. The call was evaluated under the shop's constitution.
-func (s *shop) proves(name string, b *certificate.Bundle, want proven) {
+// addValidCase adds a valid bundle. The call was evaluated under the shop's constitution.
+func (s *shop) addValidCase(name string, b *certificate.Bundle, want provenCall) {
 	want.Verdict = cmp.Or(want.Verdict, outcome.Allowed)
 	want.Policy = s.Document().Constitution.PolicyHash()
 	s.forger.add(name, "", s.Fed, b)
 	s.forger.Cases[len(s.forger.Cases)-1].Proves = &want
 }
 
-// rewritten returns a bundle under a certificate of the ledger as a lying quorum has changed it.
-func (s *shop) rewritten(b *certificate.Bundle, change func(ledger []*entry.Entry)) *certificate.Bundle {
+// rewriteLedger returns a bundle under a certificate of the ledger as a lying quorum has changed it.
+func (s *shop) rewriteLedger(b *certificate.Bundle, change func(ledger []*entry.Entry)) *certificate.Bundle {
 	view := s.View()
 	var ledger []*entry.Entry
 	for index := range s.seal.Size {
@@ -177,29 +179,29 @@ func forgeSignature(e *entry.Entry) {
 	}
 }
 
-// approvedCalls adds a whole bundle, what remains valid if parts are removed, and what its holder can forge.
-func (f *forger) approvedCalls() {
+// addApprovedCallCases adds a whole bundle, what remains valid if parts are removed, and what its holder can forge.
+func (f *forger) addApprovedCallCases() {
 	s := f.newShop("a")
 	paid := s.pay(requestFor(refund900), refund900, true)
-	ended := s.next(paid.ran, "terminated", "previous", "done")
+	ended := s.submitNextStep(paid.ran, "terminated", "previous", "done")
 	other := s.pay(requestFor(refund900), refund900, true)
 	s.seal = s.Seal()
 
 	ran, granted := paid.ran.Index, paid.granted.Index
 	whole := func() *certificate.Bundle { return s.bundle(ran, granted, ended.Index, paid.input, paid.request) }
-	all := proven{
+	all := provenCall{
 		Approval: "signed", Approver: "fay", Bound: true, Request: paid.request.Text, Arguments: refund900, Result: "done",
 	}
-	bare := proven{Approval: "signed", Approver: "fay", Bound: true, Result: "done"}
-	s.proves("an approved call", whole(), all)
-	s.proves("an approved call without its arguments", s.bundle(ran, granted, ended.Index), bare)
-	s.proves("a request without the input to compare it with", s.bundle(ran, granted, ended.Index, paid.request), bare)
-	s.proves("a stripped approval", s.bundle(ran, 0, ended.Index, paid.input),
-		proven{Approval: "not included", Arguments: refund900, Result: "done"})
-	s.proves("a stripped result", s.bundle(ran, granted, 0),
-		proven{Approval: "signed", Approver: "fay", Bound: true, Result: "not included"})
-	s.proves("a call that waits", s.bundle(paid.asked.Index, 0, 0, paid.input),
-		proven{Verdict: outcome.Held, Arguments: refund900})
+	bare := provenCall{Approval: "signed", Approver: "fay", Bound: true, Result: "done"}
+	s.addValidCase("an approved call", whole(), all)
+	s.addValidCase("an approved call without its arguments", s.bundle(ran, granted, ended.Index), bare)
+	s.addValidCase("a request without the input to compare it with", s.bundle(ran, granted, ended.Index, paid.request), bare)
+	s.addValidCase("a stripped approval", s.bundle(ran, 0, ended.Index, paid.input),
+		provenCall{Approval: "not included", Arguments: refund900, Result: "done"})
+	s.addValidCase("a stripped result", s.bundle(ran, granted, 0),
+		provenCall{Approval: "signed", Approver: "fay", Bound: true, Result: "not included"})
+	s.addValidCase("a call that waits", s.bundle(paid.asked.Index, 0, 0, paid.input),
+		provenCall{Verdict: outcome.Held, Arguments: refund900})
 
 	f.add("another approver", "inclusion", s.Fed, s.bundle(ran, 0, 0), `"approver":"fay"`, `"approver":"eve"`)
 	f.add("changed arguments", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.input), "A-1042", "A-1043")
@@ -209,7 +211,7 @@ func (f *forger) approvedCalls() {
 	f.add("the request of another call", "attachments", s.Fed, s.bundle(ran, granted, 0, paid.input, other.request))
 	f.add("the arguments of another call", "attachments", s.Fed, s.bundle(ran, granted, 0, other.input))
 	f.add("a changed approval", "approval", s.Fed, whole(), `"once":true`, `"once":false`)
-	f.add("an approval with an unknown member", "form", s.Fed, whole(), `"approval":{`, `"approval":{"a":1,`)
+	f.add("an approval with an unknown field", "form", s.Fed, whole(), `"approval":{`, `"approval":{"a":1,`)
 	f.add("the approval of an equal call", "approval", s.Fed, s.bundle(ran, other.granted.Index, 0))
 	f.add("an approval beside the call that asked", "approval", s.Fed, s.bundle(paid.asked.Index, granted, 0))
 	f.add("an approval beside an entry without a proof", "approval", s.Fed, s.bundle(0, granted, 0))
@@ -222,11 +224,11 @@ func (f *forger) approvedCalls() {
 	mixed.Approval = abroad.bundle(ran, granted, 0).Approval
 	f.add("an approval from the ledger of another region", "approval", s.Fed, mixed)
 
-	f.rewrittenApprovals(s, paid, other)
+	f.addRewrittenApprovalCases(s, paid, other)
 }
 
-// rewrittenApprovals adds what a quorum can certify without the approver's key, or with other proofs of the approver.
-func (f *forger) rewrittenApprovals(s *shop, paid, other *payment) {
+// addRewrittenApprovalCases adds what a quorum can certify without the approver's key, or with other proofs of the approver.
+func (f *forger) addRewrittenApprovalCases(s *shop, paid, other *payment) {
 	ran, granted := paid.ran.Index, paid.granted.Index
 	signed := func(name, field string, value any) func([]*entry.Entry) {
 		data := maps.Clone(paid.grant)
@@ -257,28 +259,28 @@ func (f *forger) rewrittenApprovals(s *shop, paid, other *payment) {
 		{"an outcome that names another approval", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Grant-- }},
 		{"an approval beside a click", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Approval = "click" }},
 	} {
-		f.add(c.name, c.fails, s.Fed, s.rewritten(s.bundle(ran, granted, 0), c.change))
+		f.add(c.name, c.fails, s.Fed, s.rewriteLedger(s.bundle(ran, granted, 0), c.change))
 	}
 
 	later := other.granted.Index
-	f.add("an approval after the call", "approval", s.Fed, s.rewritten(s.bundle(ran, later, 0), func(l []*entry.Entry) {
+	f.add("an approval after the call", "approval", s.Fed, s.rewriteLedger(s.bundle(ran, later, 0), func(l []*entry.Entry) {
 		l[later].Envelope = l[granted].Envelope
 		l[ran].Outcome.Ruling.Grant = later
 	}))
-	s.proves("a click", s.rewritten(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
+	s.addValidCase("a click", s.rewriteLedger(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
 		l[ran].Outcome.Ruling.Approval = outcome.ApprovalClick
-	}), proven{Approval: "click", Result: "not included"})
+	}), provenCall{Approval: "click", Result: "not included"})
 
 	// The policy gate has not passed this proof, so its hash is only a claim.
-	f.add("a call that was denied before the policy gate", "", s.Fed, s.rewritten(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
+	f.add("a call that was denied before the policy gate", "", s.Fed, s.rewriteLedger(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
 		l[ran].Outcome.Proof = outcome.Proof{Code: pci.RejectPolicyMismatch}
 		l[ran].Outcome.Verdict = outcome.Denied
 	}))
-	f.Cases[len(f.Cases)-1].Proves = &proven{Verdict: outcome.Denied}
+	f.Cases[len(f.Cases)-1].Proves = &provenCall{Verdict: outcome.Denied}
 }
 
-// lyingAgents adds calls whose requests say something else than their input. The region accepts all of them.
-func (f *forger) lyingAgents() {
+// addLyingAgentCases adds calls whose requests say something else than their input. The region accepts all of them.
+func (f *forger) addLyingAgentCases() {
 	s := f.newShop("a")
 	bound := s.pay(requestFor(refund1), refund900, true)
 	private := s.pay(requestFor(refund1), refund900, false)
@@ -293,12 +295,12 @@ func (f *forger) lyingAgents() {
 	mailed := s.call("mail", nil, "input", map[string]any{"to": "bob"}, "approval", id)
 	s.seal = s.Seal()
 
-	with := func(paid *payment, texts ...attachment.Attachment) *certificate.Bundle {
-		return s.bundle(paid.ran.Index, paid.granted.Index, 0, texts...)
+	with := func(paid *payment, attachments ...attachment.Attachment) *certificate.Bundle {
+		return s.bundle(paid.ran.Index, paid.granted.Index, 0, attachments...)
 	}
 	both := func(paid *payment) *certificate.Bundle { return with(paid, paid.input, paid.request) }
-	byFay := func(isBound bool, request, arguments string) proven {
-		return proven{
+	byFay := func(isBound bool, request, arguments string) provenCall {
+		return provenCall{
 			Approval: "signed", Approver: "fay", Bound: isBound, Request: request, Arguments: arguments,
 			Result: "not included",
 		}
@@ -307,28 +309,28 @@ func (f *forger) lyingAgents() {
 	f.add("a request with other arguments than the input", "attachments", s.Fed, both(bound))
 	f.add("a request for another tool", "attachments", s.Fed, both(otherTool))
 	f.add("a request with an argument twice", "attachments", s.Fed, both(ambiguous))
-	s.proves("a false request without the input", with(bound, bound.request), byFay(true, "", ""))
-	s.proves("the request of a private call", with(private, private.request), byFay(false, private.request.Text, ""))
+	s.addValidCase("a false request without the input", with(bound, bound.request), byFay(true, "", ""))
+	s.addValidCase("the request of a private call", with(private, private.request), byFay(false, private.request.Text, ""))
 	f.add("arguments beside a private input", "attachments", s.Fed, with(private, private.input))
-	s.proves("a request in another spelling", both(spelled), byFay(true, spelled.request.Text, refund900))
-	s.proves("an input that is no object", both(plain), byFay(true, plain.request.Text, `"all"`))
-	s.proves("a standing approval", s.bundle(mailed.Index, standing.Index, 0),
-		proven{Approval: "standing", Approver: "ada", Arguments: `{"to":"bob"}`, Result: "not included"})
+	s.addValidCase("a request in another spelling", both(spelled), byFay(true, spelled.request.Text, refund900))
+	s.addValidCase("an input that is no object", both(plain), byFay(true, plain.request.Text, `"all"`))
+	s.addValidCase("a standing approval", s.bundle(mailed.Index, standing.Index, 0),
+		provenCall{Approval: "standing", Approver: "ada", Arguments: `{"to":"bob"}`, Result: "not included"})
 }
 
-// results adds each way in which a call can end, and steps that only seem to end it.
-func (f *forger) results() {
+// addResultCases adds each way in which a call can end, and steps that only seem to end it.
+func (f *forger) addResultCases() {
 	s := f.newShop("a")
 	says := func(result string) []any { return []any{"meta", map[string]any{"result": result}} }
 	lookup := func(more ...any) fsm.Receipt { return s.call("lookup", nil, append(more, "input", "A-1042")...) }
-	ended := func(result string) proven { return proven{Arguments: `"A-1042"`, Result: result} }
+	ended := func(result string) provenCall { return provenCall{Arguments: `"A-1042"`, Result: result} }
 	type ending struct {
 		name, want string
 		call, end  fsm.Receipt
 	}
 	endedBy := func(name, want string, own []any, to string, more ...any) ending {
 		call := lookup(own...)
-		return ending{name, want, call, s.next(call, to, more...)}
+		return ending{name, want, call, s.submitNextStep(call, to, more...)}
 	}
 	endings := []ending{
 		endedBy("a call that failed", "failed", nil, "terminated", "previous", "failed"),
@@ -348,22 +350,22 @@ func (f *forger) results() {
 	open := lookup()
 	forked := lookup()
 	branch := s.Accept(s.bot.Sign(action.SessionBranch, map[string]any{"session": forked.Session, "name": "b"}, forked.Head))
-	onBranch := s.next(branch, "terminated", "previous", "done")
-	denied := s.next(forked, "computing", "previous", "done", "tool", "refund")
+	onBranch := s.submitNextStep(branch, "terminated", "previous", "done")
+	denied := s.submitNextStep(forked, "computing", "previous", "done", "tool", "refund")
 	s.seal = s.Seal()
 
 	for _, e := range endings {
-		s.proves(e.name, s.bundle(e.call.Index, 0, e.end.Index), ended(e.want))
+		s.addValidCase(e.name, s.bundle(e.call.Index, 0, e.end.Index), ended(e.want))
 	}
-	s.proves("a call that was recorded with its result", s.bundle(afterwards.call.Index, 0, 0), ended("done"))
-	s.proves("a call without a later step", s.Bundle(s.seal, 0, open.Session), ended("not reported"))
-	s.proves("a call without a later step, and without the state", s.bundle(open.Index, 0, 0), ended("not included"))
-	s.proves("a call that says blocked, without its result", s.bundle(endings[len(endings)-1].call.Index, 0, 0),
+	s.addValidCase("a call that was recorded with its result", s.bundle(afterwards.call.Index, 0, 0), ended("done"))
+	s.addValidCase("a call without a later step", s.Bundle(s.seal, 0, open.Session), ended("not reported"))
+	s.addValidCase("a call without a later step, and without the state", s.bundle(open.Index, 0, 0), ended("not included"))
+	s.addValidCase("a call that says blocked, without its result", s.bundle(endings[len(endings)-1].call.Index, 0, 0),
 		ended("not included"))
 
 	f.add("a call that was only recorded", "", s.Fed, s.bundle(recorded.Index, 0, 0))
-	f.Cases[len(f.Cases)-1].Proves = &proven{Verdict: outcome.Recorded, Result: "blocked"}
-	f.add("a call with an unknown verdict", "entry", s.Fed, s.rewritten(s.bundle(recorded.Index, 0, 0), func(l []*entry.Entry) {
+	f.Cases[len(f.Cases)-1].Proves = &provenCall{Verdict: outcome.Recorded, Result: "blocked"}
+	f.add("a call with an unknown verdict", "entry", s.Fed, s.rewriteLedger(s.bundle(recorded.Index, 0, 0), func(l []*entry.Entry) {
 		l[recorded.Index].Outcome.Verdict = "approved"
 	}))
 
@@ -377,7 +379,7 @@ func (f *forger) results() {
 	f.add("the result on a branch", "result", s.Fed, s.bundle(forked.Index, 0, onBranch.Index))
 	f.add("a result in a denied step", "result", s.Fed, s.bundle(forked.Index, 0, denied.Index))
 	f.add("a result that the agent did not sign", "result", s.Fed,
-		s.rewritten(s.bundle(failed.call.Index, 0, failed.end.Index), func(l []*entry.Entry) { forgeSignature(l[failed.end.Index]) }))
+		s.rewriteLedger(s.bundle(failed.call.Index, 0, failed.end.Index), func(l []*entry.Entry) { forgeSignature(l[failed.end.Index]) }))
 
 	hidden := s.bundle(failed.call.Index, 0, 0)
 	hidden.State = s.Bundle(s.seal, 0, open.Session).State
@@ -388,21 +390,21 @@ func (f *forger) results() {
 	}
 }
 
-// anchoredCalls adds an approved call in a child federation. Its other entries are under the child's certificate too.
-func (f *forger) anchoredCalls() {
+// addAnchoredCallCases adds an approved call in a child federation. Its other entries are under the child's certificate too.
+func (f *forger) addAnchoredCallCases() {
 	policy := func(d *federation.Document) { d.Constitution = fsmtest.Constitution(shopPolicy) }
 	parent, child := fsmtest.New(4, 1), fsmtest.NewChild("acme", 4, policy)
 	r := testregion.New(f.t, child.Federation, "a")
 	s := &shop{Region: r, forger: f, bot: r.Enroll("bot", "shop"), fay: r.Enroll("fay", "fay", "finance")}
 	paid := s.pay(requestFor(refund900), refund900, true)
-	ended := s.next(paid.ran, "terminated", "previous", "done")
+	ended := s.submitNextStep(paid.ran, "terminated", "previous", "done")
 	s.seal = s.Seal()
 
 	through := testregion.Anchor(f.t, parent, child, s.bundle(paid.ran.Index, paid.granted.Index, ended.Index, paid.input))
 	f.add("an approved call in a child", "", parent, through)
 	added := &f.Cases[len(f.Cases)-1]
 	added.Ledger = "test/a > acme > acme/a"
-	added.Proves = &proven{
+	added.Proves = &provenCall{
 		Verdict:  outcome.Allowed,
 		Approval: "signed", Approver: "fay", Bound: true, Arguments: refund900, Result: "done",
 		Policy: child.Document.Constitution.PolicyHash(),

@@ -33,8 +33,8 @@ func canonical(text string) []byte {
 	return must(pci.Parse([]byte(text), pci.Limits{DepthMax: pci.DepthMax + 1})).AppendCanonical(nil)
 }
 
-// opened returns a lone region's bundle of a new session, with its state, and the key of its agent.
-func (f *forger) opened() (*fsmtest.Federation, certificate.Bundle, *pci.PrivateKey) {
+// newSessionBundle returns a lone region's bundle of a new session, with its state, and the key of its agent.
+func (f *forger) newSessionBundle() (*fsmtest.Federation, certificate.Bundle, *pci.PrivateKey) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
@@ -67,8 +67,8 @@ func nextDigit(text string) string {
 	return text[:i] + string(text[i]+1) + text[i+1:]
 }
 
-func (f *forger) forms() {
-	fed, b, _ := f.opened()
+func (f *forger) addFormCases() {
+	fed, b, _ := f.newSessionBundle()
 	text := string(must(b.Marshal()))
 	hash := fmt.Sprintf("%x", b.Entry.Path[0][:])
 	chunk := base64.StdEncoding.EncodeToString(b.State.Chunk[:])
@@ -79,11 +79,11 @@ func (f *forger) forms() {
 		{"a byte order mark", "form", "{", "\ufeff{"},
 		{"a value after the bundle", "form", "}\n", "}{}"},
 		{"a form feed as white space", "form", "{", "{\f"},
-		{"members in another order", "", `,"format":2`, "", "{", `{"format":2,`},
+		{"fields in another order", "", `,"format":2`, "", "{", `{"format":2,`},
 		{"an escaped name in the entry", "", `"kind"`, `"\u006Bind"`},
-		{"a member twice, once with an escape", "form", `"format":2`, `"format":2,"form\u0061t":2`},
-		{"a member twice in the entry", "form", `"code":0`, `"code":6,"code":0`},
-		{"a member __proto__", "form", `"format":2`, `"format":2,"__proto__":{}`},
+		{"a field twice, once with an escape", "form", `"format":2`, `"format":2,"form\u0061t":2`},
+		{"a field twice in the entry", "form", `"code":0`, `"code":6,"code":0`},
+		{"a field __proto__", "form", `"format":2`, `"format":2,"__proto__":{}`},
 		{"no documents", "form", `"documents":[],`, ""},
 		{"null as the documents", "form", `"documents":[]`, `"documents":null`},
 		{"a text as a document", "form", `"documents":[]`, `"documents":[{"document":"{}"}]`},
@@ -94,7 +94,7 @@ func (f *forger) forms() {
 		{"an index of 65 bits", "form", `{"index":1`, `{"index":18446744073709551617`},
 		{"an index beyond the ledger", "inclusion", `{"index":1`, `{"index":3`},
 		{"a negative index", "inclusion", `{"index":1`, `{"index":-1`},
-		{"an unknown member of the inclusion", "form", `{"index":1`, `{"size":2,"index":1`},
+		{"an unknown field of the inclusion", "form", `{"index":1`, `{"size":2,"index":1`},
 		{"NaN", "form", `"code":0`, `"code":NaN`},
 		{"a number beyond every float", "form", `"code":0`, `"code":1e999`},
 		{"a signed number in another spelling", "inclusion", `"snr_score":1.0`, `"snr_score":1.00`},
@@ -126,9 +126,9 @@ func (f *forger) forms() {
 	}
 }
 
-func (f *forger) notes() {
+func (f *forger) addSignedNoteCases() {
 	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration)
-	b := f.step(fed)
+	b := f.newStepBundle(fed)
 	text := string(b.Certificate)
 	lines := strings.SplitAfter(text, "\n")
 	body := strings.Join(lines[:6], "")
@@ -190,8 +190,8 @@ func (f *forger) sign(fed *fsmtest.Federation, d *federation.Document, c *checkp
 	return note
 }
 
-func (f *forger) envelopes() {
-	fed, b, key := f.opened()
+func (f *forger) addEnvelopeCases() {
+	fed, b, key := f.newSessionBundle()
 	b.State = nil
 	e := must(entry.Parse(b.Entry.Data)).Envelope
 	const data = `"data":{`
@@ -200,7 +200,7 @@ func (f *forger) envelopes() {
 		{"numbers as their signer wrote them", "", data, data + `"n":[1.00,10E-1,-0,1e-999,12345678901234567890123],`},
 		{"names in the order of code points", "", data, data + `"😀":1,"\ufb33":2,"10":3,"9":4,"__proto__":"\u007f/",`},
 		{"an envelope of 32 levels", "", data, data + `"n":` + strings.Repeat("[", 29) + strings.Repeat("]", 29) + ","},
-		{"an unknown member of the envelope", "entry", `"nonce"`, `"note":1,"nonce"`},
+		{"an unknown field of the envelope", "entry", `"nonce"`, `"note":1,"nonce"`},
 		{"another version of the envelope", "entry", `"1.0.0"`, `"1.0.1"`},
 		{"an id in upper case", "", e.EnvelopeID, "ABCDEF" + e.EnvelopeID[6:]},
 		{"an id that is no UUID", "entry", e.EnvelopeID, "x" + e.EnvelopeID[1:]},
@@ -235,15 +235,15 @@ func (f *forger) envelopes() {
 	f.Cases[len(f.Cases)-1].ZIP215 = true
 }
 
-func (f *forger) outcomes() {
-	fed, b, key := f.opened()
+func (f *forger) addOutcomeCases() {
+	fed, b, key := f.newSessionBundle()
 	b.State = nil
 	text := string(b.Entry.Data)
 	envelope, outcome := find(`"envelope":{.*"version":"1.0.0"}`, text), find(`"outcome":{.*},`, text)
-	kind := func(name, members string) []string {
+	kind := func(name, fields string) []string {
 		return []string{
 			envelope, `"envelope":null`, `"kind":"proof"`, `"kind":"` + name + `"`, outcome,
-			`"outcome":{` + members + "},",
+			`"outcome":{` + fields + "},",
 		}
 	}
 
@@ -267,7 +267,7 @@ func (f *forger) outcomes() {
 	}
 
 	for _, c := range [][]string{
-		append([]string{"an outcome with every member", ""}, full...),
+		append([]string{"an outcome with every field", ""}, full...),
 		slices.Concat([]string{"a float without a point", "entry"}, full, []string{
 			`"score":1.0`, `"score":1`,
 		}),
@@ -288,8 +288,8 @@ func (f *forger) outcomes() {
 		{"an unknown reject code", "entry", `"code":0`, `"code":105`},
 		{"an integer with a point", "entry", `"code":0`, `"code":0.0`},
 		{"an integer -0", "entry", `"code":0`, `"code":-0`},
-		{"a missing member of the outcome", "entry", `"fate":null,`, ""},
-		{"null for a member that may be missing", "entry", `"fate":null`, `"fate":null,"market":null`},
+		{"a missing field of the outcome", "entry", `"fate":null,`, ""},
+		{"null for a field that may be missing", "entry", `"fate":null`, `"fate":null,"market":null`},
 		{"a long reason", "entry", `"reason":""`, `"reason":"` + strings.Repeat("a", 65) + `"`},
 		{"another version of the entry", "entry", `"v":1`, `"v":2`},
 		{"an unknown kind of entry", "entry", `"kind":"proof"`, `"kind":"note"`},
@@ -307,8 +307,8 @@ func (f *forger) outcomes() {
 	}
 }
 
-func (f *forger) digests() {
-	fed, b, key := f.opened()
+func (f *forger) addDigestCases() {
+	fed, b, key := f.newSessionBundle()
 	text := attachment.Attachment{Salt: [32]byte{2}, Text: "😀😀"}
 	b.State, b.Attachments = nil, []attachment.Attachment{text, text}
 	digest := string(must(must(text.Digest()).MarshalJSON()))
@@ -318,14 +318,14 @@ func (f *forger) digests() {
 		{"a negative entropy", "attachments", `"entropy":0.0`, `"entropy":-0.001`},
 		{"a length in units of UTF-16", "attachments", `"length":2`, `"length":4`},
 		{"a length with a point", "attachments", `"length":2`, `"length":2.0`},
-		{"a digest with a fourth member", "attachments", `"length":2`, `"length":2,"note":1`},
+		{"a digest with a fourth field", "attachments", `"length":2`, `"length":2,"note":1`},
 	} {
 		f.add(c[0], c[1], fed, f.rewrite(fed, b, key, `"data":{`, `"data":{"own":[`+digest+","+f.edit(digest, c[2:]...)+"],"))
 	}
 }
 
-func (f *forger) records() {
-	fed, b, key := f.opened()
+func (f *forger) addStateRecordCases() {
+	fed, b, key := f.newSessionBundle()
 	sound := *b.State
 	for _, c := range []struct {
 		name   string
@@ -353,8 +353,8 @@ func (f *forger) records() {
 	f.add("a state in a ledger of 4,106 entries", "", fed, large)
 }
 
-// chosen adds a case in which four regions choose the next document. Region d has a market before.
-func (f *forger) chosen(
+// addVotedDocument adds a case in which four regions choose the next document. Region d has a market before.
+func (f *forger) addVotedDocument(
 	name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string,
 ) {
 	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
@@ -378,7 +378,7 @@ func (f *forger) chosen(
 		})
 	}
 
-	b := f.step(first, firstDocument(was), a)
+	b := f.newStepBundle(first, firstDocument(was), a)
 	c := must(checkpoint.ParseUnverified(b.Certificate))
 	c.Origin = next.Origin("a")
 	c.Document = next.Version
@@ -389,7 +389,7 @@ func (f *forger) chosen(
 
 func keyOf(label string) federation.Key { return fsmtest.Key(label).Public() }
 
-func (f *forger) successors() {
+func (f *forger) addSuccessorCases() {
 	type (
 		document = federation.Document
 		region   = federation.Region
@@ -405,109 +405,109 @@ func (f *forger) successors() {
 	}
 	rotate := func(d *document, r *region) { d.SetKeys(r, keyOf("log"), keyOf("cosign")) }
 	const fails = "document"
-	f.chosen("a region joins", "", func(d *document, _ *region) { join(d, 3) })
-	f.chosen("a region leaves", "", func(d *document, _ *region) { d.RemoveRegion("d") })
-	f.chosen("a region leaves without a trace", fails, func(d *document, _ *region) { d.Regions = d.Regions[:3] })
-	f.chosen("a removal that did not happen", fails, func(d *document, _ *region) { d.LastRemoval = d.Version })
-	f.chosen("a region gets new keys", "", rotate)
-	f.chosen("a region begins a new ledger without its market", "", func(_ *document, r *region) {
+	f.addVotedDocument("a region joins", "", func(d *document, _ *region) { join(d, 3) })
+	f.addVotedDocument("a region leaves", "", func(d *document, _ *region) { d.RemoveRegion("d") })
+	f.addVotedDocument("a region leaves without a trace", fails, func(d *document, _ *region) { d.Regions = d.Regions[:3] })
+	f.addVotedDocument("a removal that did not happen", fails, func(d *document, _ *region) { d.LastRemoval = d.Version })
+	f.addVotedDocument("a region gets new keys", "", rotate)
+	f.addVotedDocument("a region begins a new ledger without its market", "", func(_ *document, r *region) {
 		replace(r, 0)
 		r.Market = nil
 	})
-	f.chosen("a region continues its ledger in a new generation", "", func(_ *document, r *region) { replace(r, 1) })
-	f.chosen("the federation gets another name", fails, func(d *document, _ *region) { d.Name = "other" })
-	f.chosen("a version is skipped", fails, func(d *document, _ *region) { d.Version++ })
-	f.chosen("a document follows another one", fails, func(d *document, _ *region) { d.Previous[0]++ })
-	f.chosen("a region joins with an earlier generation", fails, func(d *document, _ *region) { join(d, 2) })
-	f.chosen("a region joins and keeps entries", fails, func(d *document, _ *region) { join(d, 3).Keeps.Entries = 1 })
-	f.chosen("a region joins while another gets new keys", fails, func(d *document, r *region) {
+	f.addVotedDocument("a region continues its ledger in a new generation", "", func(_ *document, r *region) { replace(r, 1) })
+	f.addVotedDocument("the federation gets another name", fails, func(d *document, _ *region) { d.Name = "other" })
+	f.addVotedDocument("a version is skipped", fails, func(d *document, _ *region) { d.Version++ })
+	f.addVotedDocument("a document follows another one", fails, func(d *document, _ *region) { d.Previous[0]++ })
+	f.addVotedDocument("a region joins with an earlier generation", fails, func(d *document, _ *region) { join(d, 2) })
+	f.addVotedDocument("a region joins and keeps entries", fails, func(d *document, _ *region) { join(d, 3).Keeps.Entries = 1 })
+	f.addVotedDocument("a region joins while another gets new keys", fails, func(d *document, r *region) {
 		rotate(d, r)
 		join(d, 3)
 	})
-	f.chosen("a new generation with the old cosign key", fails, func(_ *document, r *region) {
+	f.addVotedDocument("a new generation with the old cosign key", fails, func(_ *document, r *region) {
 		r.Generation, r.LogKey = 3, keyOf("log")
 	})
-	f.chosen("a region continues its ledger without its market", fails, func(_ *document, r *region) {
+	f.addVotedDocument("a region continues its ledger without its market", fails, func(_ *document, r *region) {
 		replace(r, 1)
 		r.Market = nil
 	})
-	f.chosen("a generation changes without a new ledger", fails, func(_ *document, r *region) { r.Generation = 2 })
-	f.chosen("only the log key changes", fails, func(d *document, r *region) {
+	f.addVotedDocument("a generation changes without a new ledger", fails, func(_ *document, r *region) { r.Generation = 2 })
+	f.addVotedDocument("only the log key changes", fails, func(d *document, r *region) {
 		d.SetKeys(r, keyOf("log"), r.CosignKey)
 	})
-	f.chosen("new keys without the former one", fails, func(d *document, r *region) {
+	f.addVotedDocument("new keys without the former one", fails, func(d *document, r *region) {
 		rotate(d, r)
 		r.FormerLogKeys = nil
 	})
-	f.chosen("a bootstrap voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
-	f.chosen("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
-	f.chosen("a supply is lowered", fails, func(_ *document, r *region) { r.Market.Supply-- })
-	f.chosen("a key in two roles", fails, func(d *document, r *region) { r.RecoveryKey = d.Regions[0].LogKey })
-	f.chosen("a key of zeros", fails, func(_ *document, r *region) { r.Operators[0] = federation.Key{} })
-	f.chosen("no operator", fails, func(_ *document, r *region) { r.Operators = nil })
-	f.chosen("more operators needed than there are", fails, func(_ *document, r *region) { r.OperatorsNeeded = 2 })
-	f.chosen("operators in another order", fails, func(_ *document, r *region) {
+	f.addVotedDocument("a bootstrap voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
+	f.addVotedDocument("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
+	f.addVotedDocument("a supply is lowered", fails, func(_ *document, r *region) { r.Market.Supply-- })
+	f.addVotedDocument("a key in two roles", fails, func(d *document, r *region) { r.RecoveryKey = d.Regions[0].LogKey })
+	f.addVotedDocument("a key of zeros", fails, func(_ *document, r *region) { r.Operators[0] = federation.Key{} })
+	f.addVotedDocument("no operator", fails, func(_ *document, r *region) { r.Operators = nil })
+	f.addVotedDocument("more operators needed than there are", fails, func(_ *document, r *region) { r.OperatorsNeeded = 2 })
+	f.addVotedDocument("operators in another order", fails, func(_ *document, r *region) {
 		r.Operators = []federation.Key{{2}, {1}}
 	})
-	f.chosen("regions in another order", fails, func(d *document, r *region) {
+	f.addVotedDocument("regions in another order", fails, func(d *document, r *region) {
 		d.Regions[2], d.Regions[3] = *r, d.Regions[2]
 	})
-	f.chosen("a voter's name twice", fails, func(d *document, r *region) {
+	f.addVotedDocument("a voter's name twice", fails, func(d *document, r *region) {
 		replace(r, 0)
 		r.Voters[0].Name = d.Regions[0].Voters[0].Name
 	})
-	f.chosen("two bootstrap voters", fails, func(_ *document, r *region) {
+	f.addVotedDocument("two bootstrap voters", fails, func(_ *document, r *region) {
 		replace(r, 0)
 		r.Voters = append(r.Voters, federation.Voter{Name: "d-2", NodeKey: keyOf("voter")})
 	})
-	f.chosen("a former key from before the generation", fails, func(d *document, r *region) {
+	f.addVotedDocument("a former key from before the generation", fails, func(d *document, r *region) {
 		rotate(d, r)
 		r.Generation = 3
 	})
 }
 
-func (f *forger) documentForms() {
-	f.chosen("an unknown member of a document", "document", nil, `"format":2`, `"format":2,"note":1`)
-	f.chosen("format 1 with a market", "document", nil, `"format":2`, `"format":1`)
-	f.chosen("operators_needed is 1", "document", nil, `"name":"d"`, `"name":"d","operators_needed":1`)
-	f.chosen("an empty list of former keys", "document", nil, `"name":"d"`, `"name":"d","former_log_keys":[]`)
-	f.chosen("an unknown resource", "document", nil, `"gpu"`, `"tpu"`)
-	f.chosen("a negative price", "document", nil, `"price_micro":`, `"price_micro":-`)
+func (f *forger) addDocumentFormCases() {
+	f.addVotedDocument("an unknown field of a document", "document", nil, `"format":2`, `"format":2,"note":1`)
+	f.addVotedDocument("format 1 with a market", "document", nil, `"format":2`, `"format":1`)
+	f.addVotedDocument("operators_needed is 1", "document", nil, `"name":"d"`, `"name":"d","operators_needed":1`)
+	f.addVotedDocument("an empty list of former keys", "document", nil, `"name":"d"`, `"name":"d","former_log_keys":[]`)
+	f.addVotedDocument("an unknown resource", "document", nil, `"gpu"`, `"tpu"`)
+	f.addVotedDocument("a negative price", "document", nil, `"price_micro":`, `"price_micro":-`)
 	for _, c := range [][3]string{
 		{"an address of IPv6", "", "/ip6/2001:db8::1/udp/4420/quic-v1"},
 		{"an address in another spelling", "document", "/ip6/2001:db8:0::1/udp/4420/quic-v1"},
 		{"an address with port 65536", "document", "/dns4/example.org/tcp/65536"},
 	} {
-		f.chosen(c[0], c[1], func(_ *federation.Document, r *federation.Region) {
+		f.addVotedDocument(c[0], c[1], func(_ *federation.Document, r *federation.Region) {
 			r.Voters[0].Addresses = []string{c[2]}
 		})
 	}
 
 	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
-	chosen := chosenBy(first, second, 1, true, "a", "b", "c")
-	b := f.step(second, firstDocument(first), chosen)
+	chosen := adoptionByVotes(first, second, 1, true, "a", "b", "c")
+	b := f.newStepBundle(second, firstDocument(first), chosen)
 	f.add("endorsements without a round", "form", first, b, `,"round":1`, "")
 	f.add("endorsements of another round", "document", first, b, `"round":1`, `"round":2`)
 	f.add("an endorsement of an unknown region", "document", first, b, `{"region":"c"`, `{"region":"z"`)
-	f.add("endorsements in another order", "document", first, f.step(second, firstDocument(first), chosenBy(first, second, 1, true, "b", "a", "c")))
-	f.add("only the trusted document", "", second, f.step(second, firstDocument(second)))
-	f.add("a first document with endorsements", "document", second, f.step(second, chosen))
-	f.add("documents that begin after the trusted one", "document", first, f.step(second, firstDocument(second)))
-	f.add("documents that end after the certificate's", "document", first, f.step(first, firstDocument(first), chosen))
-	f.add("documents that end before the certificate's", "document", second, f.step(second, firstDocument(first)))
+	f.add("endorsements in another order", "document", first, f.newStepBundle(second, firstDocument(first), adoptionByVotes(first, second, 1, true, "b", "a", "c")))
+	f.add("only the trusted document", "", second, f.newStepBundle(second, firstDocument(second)))
+	f.add("a first document with endorsements", "document", second, f.newStepBundle(second, chosen))
+	f.add("documents that begin after the trusted one", "document", first, f.newStepBundle(second, firstDocument(second)))
+	f.add("documents that end after the certificate's", "document", first, f.newStepBundle(first, firstDocument(first), chosen))
+	f.add("documents that end before the certificate's", "document", second, f.newStepBundle(second, firstDocument(first)))
 }
 
-func (f *forger) adoptionForms() {
+func (f *forger) addAdoptionFormCases() {
 	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
-	with := func(a entry.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
-	sound := with(adoptedBy(second, "a-operator", adopt, second.Adopts()))
+	with := func(a entry.Adoption) *certificate.Bundle { return f.newStepBundle(second, firstDocument(first), a) }
+	sound := with(adoptionByKey(second, "a-operator", adopt, second.Adopts()))
 	f.add("adopted by the only operator", "", first, sound)
 	f.add("an adoption that is no envelope", "form", first, sound, `"1.0.0"`, `"1"`)
 	f.add("an adoption with a round", "form", first, sound, `"proof":{`, `"round":1,"proof":{`)
-	f.add("a lone region endorses a document", "document", first, with(chosenBy(first, second, 1, true, "a")))
+	f.add("a lone region endorses a document", "document", first, with(adoptionByVotes(first, second, 1, true, "a")))
 	data := second.Adopts()
 	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
 	f.add("an adoption with a state hash", "document", first, with(entry.Adoption{
@@ -515,7 +515,7 @@ func (f *forger) adoptionForms() {
 		Proof:    named,
 	}))
 	data["note"] = 1
-	f.add("an adoption with an unknown member", "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
+	f.add("an adoption with an unknown field", "document", first, with(adoptionByKey(second, "a-operator", adopt, data)))
 
 	// A verifier checks only the form of the choice about a removed operator's grants.
 	heir := keyOf("heir").String()
@@ -532,7 +532,7 @@ func (f *forger) adoptionForms() {
 		c.choice["operator"] = keyOf("a-operator").String()
 		data := second.Adopts()
 		data["removes"] = []any{c.choice}
-		f.add(c.name, c.fails, first, with(adoptedBy(second, "a-operator", adopt, data)))
+		f.add(c.name, c.fails, first, with(adoptionByKey(second, "a-operator", adopt, data)))
 	}
 
 	first = fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
@@ -545,19 +545,19 @@ func (f *forger) adoptionForms() {
 		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c[1])); err != nil {
 			f.t.Fatal(err)
 		}
-		f.add(c[0], "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
+		f.add(c[0], "document", first, with(adoptionByKey(second, "a-operator", adopt, data)))
 	}
 }
 
-// spellings changes sound bundles in ways that keep their meaning, and signs nothing again.
-func (f *forger) spellings() {
+// addSpellingCases changes sound bundles in ways that keep their meaning, and signs nothing again.
+func (f *forger) addSpellingCases() {
 	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = federation.Key{}
 	})
 	second := first.Next(fsmtest.Stricter)
-	b := f.step(second, firstDocument(first), adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts()))
+	b := f.newStepBundle(second, firstDocument(first), adoptionByKey(second, "a-operator", action.FederationAdopt, second.Adopts()))
 	zeros := `"` + strings.Repeat("0", 64) + `"`
-	f.add("documents without optional members", "", first, b)
+	f.add("documents without optional fields", "", first, b)
 	f.add("a previous document of zeros", "document", first, b, `"regions":[`, `"previous":`+zeros+`,"regions":[`)
 	for which, d := range b.Documents {
 		text := string(d.Document)
@@ -572,14 +572,14 @@ func (f *forger) spellings() {
 		region.Logins = []federation.Login{{Operator: region.Operators[0], Key: fsmtest.Key("login").Public()}}
 	})
 	second = first.Next(fsmtest.Stricter)
-	b = f.step(second, firstDocument(first), adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts()))
+	b = f.newStepBundle(second, firstDocument(first), adoptionByKey(second, "a-operator", action.FederationAdopt, second.Adopts()))
 	f.add("documents with a login", "", first, b)
 
 	first = fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Market, func(d *federation.Document) {
 		clear(d.Regions[0].Market.UnitPrice[:])
 	})
 	second = first.Next(fsmtest.Stricter)
-	b = f.step(second, firstDocument(first), chosenBy(first, second, 0, true, "a", "b", "c"))
+	b = f.newStepBundle(second, firstDocument(first), adoptionByVotes(first, second, 0, true, "a", "b", "c"))
 	f.add("a price of 0 and round 0", "", first, b)
 	f.add("a price of -0", "document", first, b, `"price_micro":0`, `"price_micro":-0`)
 	f.add("round -0", "form", first, b, `"round":0`, `"round":-0`)

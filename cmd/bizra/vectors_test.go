@@ -26,7 +26,6 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
@@ -47,16 +46,16 @@ type bundleVectors struct {
 }
 
 type bundleVector struct {
-	Name     string  `json:"name"`
-	Document string  `json:"document"`
-	Valid    bool    `json:"valid"`
-	Attested bool    `json:"attested"`
-	Fails    string  `json:"fails"`
-	Ledger   string  `json:"ledger,omitempty"`
-	Above    int     `json:"above,omitempty"`
-	ZIP215   bool    `json:"zip215,omitempty"`
-	Proves   *proven `json:"proves,omitempty"`
-	Bundle   string  `json:"bundle"`
+	Name     string      `json:"name"`
+	Document string      `json:"document"`
+	Valid    bool        `json:"valid"`
+	Attested bool        `json:"attested"`
+	Fails    string      `json:"fails"`
+	Ledger   string      `json:"ledger,omitempty"`
+	Above    int         `json:"above,omitempty"`
+	ZIP215   bool        `json:"zip215,omitempty"`
+	Proves   *provenCall `json:"proves,omitempty"`
+	Bundle   string      `json:"bundle"`
 }
 
 // verdict is the part of the output of `bizra verify --json` that the vectors specify.
@@ -69,8 +68,8 @@ type verdict struct {
 	Call            certificate.Call
 }
 
-func (v *verdict) proven() proven {
-	return proven{
+func (v *verdict) proven() provenCall {
+	return provenCall{
 		Approval: v.Approval.Kind, Approver: v.Approval.Approver, Bound: v.Approval.Bound, Request: v.Approval.Request,
 		Verdict: v.Call.Verdict, Arguments: v.Call.Arguments, Policy: v.Call.PolicyHash, Result: v.Call.Result,
 	}
@@ -87,36 +86,36 @@ func exitCodeOf(isValid bool, verdict outcome.Verdict) int {
 	}
 }
 
-// TestVectorsBundles gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
+// TestVerify_MatchesBundleVectors gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
 // run
 //
-//	go test ./cmd/bizra -run TestVectorsBundles -rewrite-vectors
-func TestVectorsBundles(t *testing.T) {
+//	go test ./cmd/bizra -run TestVerify_MatchesBundleVectors -rewrite-vectors
+func TestVerify_MatchesBundleVectors(t *testing.T) {
 	f := &forger{t: t, bundleVectors: bundleVectors{About: aboutBundleVectors, Documents: map[string]string{}}}
-	f.certificates()
-	f.entries()
-	f.statesAndTexts()
-	f.chosenDocuments()
-	f.adoptedDocuments()
-	f.changedRegions()
-	f.forms()
-	f.notes()
-	f.envelopes()
-	f.outcomes()
-	f.limits()
-	f.approvedCalls()
-	f.lyingAgents()
-	f.results()
-	f.anchoredCalls()
-	f.digests()
-	f.records()
-	f.successors()
-	f.documentForms()
-	f.adoptionForms()
-	f.spellings()
-	f.trees()
-	f.treeShapes()
-	f.forgedAnchors()
+	f.addCertificateCases()
+	f.addEntryCases()
+	f.addStateAndAttachmentCases()
+	f.addVotedDocumentCases()
+	f.addAdoptedDocumentCases()
+	f.addChangedRegionCases()
+	f.addFormCases()
+	f.addSignedNoteCases()
+	f.addEnvelopeCases()
+	f.addOutcomeCases()
+	f.addLimitCases()
+	f.addApprovedCallCases()
+	f.addLyingAgentCases()
+	f.addResultCases()
+	f.addAnchoredCallCases()
+	f.addDigestCases()
+	f.addStateRecordCases()
+	f.addSuccessorCases()
+	f.addDocumentFormCases()
+	f.addAdoptionFormCases()
+	f.addSpellingCases()
+	f.addTreeCases()
+	f.addTreeShapeCases()
+	f.addForgedAnchorCases()
 	if *rewriteBundleVectors {
 		if err := os.WriteFile("../../test/testdata/vectors/bundles.json", append(must(json.MarshalIndent(f.bundleVectors, "", " ")), '\n'), 0o600); err != nil {
 			t.Fatal(err)
@@ -150,7 +149,7 @@ func TestVectorsBundles(t *testing.T) {
 		if c.Proves != nil && got.proven() != *c.Proves {
 			t.Errorf("%s: the report has %+v, want %+v", c.Name, got.proven(), *c.Proves)
 		}
-		if !c.Valid && got.proven() != (proven{}) {
+		if !c.Valid && got.proven() != (provenCall{}) {
 			t.Errorf("%s: the report of an invalid bundle has %+v", c.Name, got.proven())
 		}
 
@@ -198,8 +197,8 @@ func (f *forger) edit(text string, edits ...string) string {
 	return text
 }
 
-// step returns the bundle of an agent's step under the federation's document.
-func (f *forger) step(fed *fsmtest.Federation, documents ...entry.Adoption) *certificate.Bundle {
+// newStepBundle returns the bundle of an agent's step under the federation's document.
+func (f *forger) newStepBundle(fed *fsmtest.Federation, documents ...entry.Adoption) *certificate.Bundle {
 	r := testregion.New(f.t, fed, "a")
 	opened := r.Accept(fed.Agent("alice", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	b := r.Bundle(r.Seal(), opened.Index, "")
@@ -207,8 +206,8 @@ func (f *forger) step(fed *fsmtest.Federation, documents ...entry.Adoption) *cer
 	return b
 }
 
-// limits adds a call above a limit, which waits. Its rule names no effect.
-func (f *forger) limits() {
+// addLimitCases adds a call above a limit, which waits. Its rule names no effect.
+func (f *forger) addLimitCases() {
 	fed := fsmtest.New(4, 1, func(d *federation.Document) {
 		d.Constitution = fsmtest.Constitution(`version: 4
 rules:
@@ -216,20 +215,20 @@ rules:
 - {name: never, deny: {tool: refund}, trial: true}`)
 	})
 	r := testregion.New(f.t, fed, "a")
-	terms := []any{"input", map[string]any{"amount": 900}, "effects", pays(), "amounts", map[string]any{"amount": 900_000_000}}
+	terms := []any{"input", map[string]any{"amount": 900}, "effects", paymentEffects(), "amounts", map[string]any{"amount": 900_000_000}}
 	_, asked := r.Ask(r.Enroll("bot", "shop"), "refund", `{"tool":"refund"}`, terms...)
 	f.add("a call above a limit", "", fed, r.Bundle(r.Seal(), asked.Index, ""))
 }
 
-func (f *forger) certificates() {
+func (f *forger) addCertificateCases() {
 	four, one := fsmtest.New(4, 1, fsmtest.OpenRegistration), fsmtest.New(1, 1, fsmtest.OpenRegistration)
-	b := f.step(four)
+	b := f.newStepBundle(four)
 	f.add("a proof, four regions", "", four, b)
-	f.add("a proof, one region", "", one, f.step(one))
+	f.add("a proof, one region", "", one, f.newStepBundle(one))
 	f.add("other spacing", "", four, b, `,"format":2`, " ,\n\t\"format\" : 2")
 	f.add("another format", "form", four, b, `"format":2`, `"format":3`)
-	f.add("an unknown member", "form", four, b, `"format":2`, `"format":2,"note":""`)
-	f.add("a member twice", "form", four, b, `"format":2`, `"format":2,"format":2`)
+	f.add("an unknown field", "form", four, b, `"format":2`, `"format":2,"note":""`)
+	f.add("a field twice", "form", four, b, `"format":2`, `"format":2,"format":2`)
 	f.add("the document of another federation", "document", fsmtest.NewSeeded("other", 4, 1, fsmtest.OpenRegistration), b)
 	f.add("a changed size", "certificate", four, b, `test/a\n2\n`, `test/a\n3\n`)
 	f.add("a cosignature under another name", "certificate", four, b, "test/c ", "test/d ")
@@ -254,8 +253,8 @@ func (f *forger) certificates() {
 	}
 }
 
-// entries adds entries that a quorum has certified, although no region would write them.
-func (f *forger) entries() {
+// addEntryCases adds entries that a quorum has certified, although no region would write them.
+func (f *forger) addEntryCases() {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	for _, c := range [][4]string{
 		{"an entry before its checkpoint", "", `"time":1772452800000`, `"time":1772452799999`},
@@ -264,7 +263,7 @@ func (f *forger) entries() {
 		{"an entry with another index", "entry", `"index":1`, `"index":2`},
 		{"an entry that is ahead", "", `{"envelope"`, `{"ahead":1,"envelope"`},
 		{"an entry that is ahead by 0", "entry", `{"envelope"`, `{"ahead":0,"envelope"`},
-		{"an outcome with an unknown member", "entry", `"code":0`, `"code":0,"color":0`},
+		{"an outcome with an unknown field", "entry", `"code":0`, `"code":0,"color":0`},
 		{
 			"a head that is not the digest of the proof", "entry", `"region":"a","session":"s1"`,
 			`"region":"a","session":"s2"`,
@@ -274,7 +273,7 @@ func (f *forger) entries() {
 			`"region":"a","session":"s2"`,
 		},
 	} {
-		b := f.step(fed)
+		b := f.newStepBundle(fed)
 		b.Entry.Data = bytes.Replace(b.Entry.Data, []byte(c[2]), []byte(c[3]), 1)
 		if c[1] == "signature" { // the forger also corrects the head
 			e := must(entry.Parse(b.Entry.Data))
@@ -289,7 +288,7 @@ func (f *forger) entries() {
 	}
 }
 
-func (f *forger) statesAndTexts() {
+func (f *forger) addStateAndAttachmentCases() {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	text := attachment.Attachment{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
@@ -306,20 +305,20 @@ func (f *forger) statesAndTexts() {
 	stale := r.Bundle(first, 0, "s1")
 	r.Accept(alice.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
 	seal := r.Seal()
-	withTexts := func(index int64, texts ...attachment.Attachment) *certificate.Bundle {
+	withAttachments := func(index int64, attachments ...attachment.Attachment) *certificate.Bundle {
 		b := r.Bundle(seal, index, "")
-		b.Attachments = texts
+		b.Attachments = attachments
 		return b
 	}
-	f.add("the first entry, which has no proof", "", fed, withTexts(0))
-	f.add("a text", "", fed, withTexts(opened.Index, text))
-	f.add("a digest without its text", "", fed, withTexts(opened.Index))
-	f.add("an entropy that was rounded the other way", "", fed, withTexts(rounded.Index, text))
-	f.add("a changed text", "attachments", fed, withTexts(opened.Index, text), "Ada asked", "Eve asked")
-	f.add("a text twice", "attachments", fed, withTexts(opened.Index, text, text))
-	f.add("a text of another length than signed", "attachments", fed, withTexts(longer.Index, text))
-	f.add("a text of another entropy than signed", "attachments", fed, withTexts(duller.Index, text))
-	f.add("a text beside an entry without a proof", "attachments", fed, withTexts(0, text))
+	f.add("the first entry, which has no proof", "", fed, withAttachments(0))
+	f.add("a text", "", fed, withAttachments(opened.Index, text))
+	f.add("a digest without its text", "", fed, withAttachments(opened.Index))
+	f.add("an entropy that was rounded the other way", "", fed, withAttachments(rounded.Index, text))
+	f.add("a changed text", "attachments", fed, withAttachments(opened.Index, text), "Ada asked", "Eve asked")
+	f.add("a text twice", "attachments", fed, withAttachments(opened.Index, text, text))
+	f.add("a text of another length than signed", "attachments", fed, withAttachments(longer.Index, text))
+	f.add("a text of another entropy than signed", "attachments", fed, withAttachments(duller.Index, text))
+	f.add("a text beside an entry without a proof", "attachments", fed, withAttachments(0, text))
 
 	f.add("a state", "", fed, r.Bundle(seal, 0, "s1"))
 	stale.Attachments = []attachment.Attachment{text}
@@ -327,7 +326,7 @@ func (f *forger) statesAndTexts() {
 	b := r.Bundle(seal, 0, "s1")
 	b.State.Record = stale.State.Record
 	f.add("the record of an earlier step", "state", fed, b)
-	b.Entry = withTexts(opened.Index).Entry
+	b.Entry = withAttachments(opened.Index).Entry
 	f.add("an earlier step as the state", "state", fed, b)
 	b.State = stale.State
 	f.add("the state at an earlier checkpoint", "state", fed, b)
@@ -337,7 +336,7 @@ func firstDocument(fed *fsmtest.Federation) entry.Adoption {
 	return entry.Adoption{Document: fed.Document.Canonical()}
 }
 
-func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions ...string) entry.Adoption {
+func adoptionByVotes(was, next *fsmtest.Federation, round int64, commit bool, regions ...string) entry.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: round, Commit: commit, Digest: next.Document.Digest()}
 	a := entry.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
 	for _, name := range regions {
@@ -350,33 +349,33 @@ func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions .
 	return a
 }
 
-func (f *forger) chosenDocuments() {
+func (f *forger) addVotedDocumentCases() {
 	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
-	with := func(a entry.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
-	sound := with(chosenBy(first, second, 1, true, "a", "b", "d"))
+	with := func(a entry.Adoption) *certificate.Bundle { return f.newStepBundle(second, firstDocument(first), a) }
+	sound := with(adoptionByVotes(first, second, 1, true, "a", "b", "d"))
 	f.add("a chosen document, with the one before", "", first, sound)
 	f.add("a chosen document, with itself", "", second, sound)
-	f.add("more endorsements than a quorum", "", first, with(chosenBy(first, second, 2, true, "a", "b", "c", "d")))
-	f.add("endorsements of round 0", "", first, with(chosenBy(first, second, 0, true, "a", "b", "c")))
-	f.add("too few endorsements", "document", first, with(chosenBy(first, second, 1, true, "a", "b")))
-	f.add("too few endorsements of the trusted document", "document", second, with(chosenBy(first, second, 1, true, "a", "b")))
-	f.add("an endorsement twice", "document", first, with(chosenBy(first, second, 1, true, "a", "b", "b")))
-	f.add("endorsements that only prepare", "document", first, with(chosenBy(first, second, 1, false, "a", "b", "c")))
+	f.add("more endorsements than a quorum", "", first, with(adoptionByVotes(first, second, 2, true, "a", "b", "c", "d")))
+	f.add("endorsements of round 0", "", first, with(adoptionByVotes(first, second, 0, true, "a", "b", "c")))
+	f.add("too few endorsements", "document", first, with(adoptionByVotes(first, second, 1, true, "a", "b")))
+	f.add("too few endorsements of the trusted document", "document", second, with(adoptionByVotes(first, second, 1, true, "a", "b")))
+	f.add("an endorsement twice", "document", first, with(adoptionByVotes(first, second, 1, true, "a", "b", "b")))
+	f.add("endorsements that only prepare", "document", first, with(adoptionByVotes(first, second, 1, false, "a", "b", "c")))
 	f.add("a later document without endorsements", "document", first, with(firstDocument(second)))
-	f.add("a later document without the ones before", "document", first, f.step(second))
+	f.add("a later document without the ones before", "document", first, f.newStepBundle(second))
 	f.add("another second version than the trusted one", "document", first.Next(fsmtest.Unlimited), sound)
-	f.savedBundles(first, second, sound)
-	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts())))
+	f.addOlderBundleCases(first, second, sound)
+	f.add("an operator instead of a quorum", "document", first, with(adoptionByKey(second, "a-operator", action.FederationAdopt, second.Adopts())))
 	two := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
-	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(first, two, 1, true, "a", "b", "c")))
+	f.add("two regions leave at once", "document", first, f.newStepBundle(two, firstDocument(first), adoptionByVotes(first, two, 1, true, "a", "b", "c")))
 }
 
-// savedBundles adds bundles that are older than the trusted document. saved is one under the second version.
-func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certificate.Bundle) {
+// addOlderBundleCases adds bundles that are older than the trusted document. saved is one under the second version.
+func (f *forger) addOlderBundleCases(first, second *fsmtest.Federation, saved *certificate.Bundle) {
 	third := second.Next(fsmtest.Unlimited)
-	f.add("saved before the rules changed", "", second, f.step(first))
-	f.add("saved two versions ago", "", third, f.step(first))
+	f.add("saved before the rules changed", "", second, f.newStepBundle(first))
+	f.add("saved two versions ago", "", third, f.newStepBundle(first))
 	f.add("saved with its documents", "", third, saved)
 
 	other := *saved
@@ -384,7 +383,7 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	f.add("saved with other documents than its own", "document", third, &other)
 
 	imitator := fsmtest.NewChild("twin", 4, fsmtest.OpenRegistration, func(d *federation.Document) { d.Name = "test" })
-	f.add("an invented earlier document", "certificate", second, f.step(imitator.Federation))
+	f.add("an invented earlier document", "certificate", second, f.newStepBundle(imitator.Federation))
 
 	// Regions a, b and c have signed, and keep their keys in each case.
 	left := second.Next(func(d *federation.Document) { d.RemoveRegion("d") })
@@ -396,12 +395,12 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	f.add("saved before a region left", "document", left.Next(fsmtest.Unlimited), saved)
 	f.add("saved before a region got new keys", "document", rotated.Next(fsmtest.Unlimited), saved)
 	f.add("saved before a region joined", "document", joined.Next(fsmtest.Unlimited), saved)
-	f.add("saved after a region left", "", left.Next(fsmtest.Unlimited), f.step(left))
-	f.add("saved after a region got new keys", "", rotated.Next(fsmtest.Unlimited), f.step(rotated))
+	f.add("saved after a region left", "", left.Next(fsmtest.Unlimited), f.newStepBundle(left))
+	f.add("saved after a region got new keys", "", rotated.Next(fsmtest.Unlimited), f.newStepBundle(rotated))
 
 	// The thief of a replaced key can name any version.
 	replaced := second.Next(func(d *federation.Document) { d.SetKeys(&d.Regions[1], keyOf("log"), keyOf("cosign")) })
-	forged := f.step(first)
+	forged := f.newStepBundle(first)
 	point := must(checkpoint.ParseUnverified(forged.Certificate))
 	point.Document = replaced.Document.Version
 	point.DocumentDigest = replaced.Document.Digest()
@@ -409,14 +408,14 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	f.add("a replaced key names a version after its own", "certificate", replaced.Next(fsmtest.Unlimited), forged)
 }
 
-func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) entry.Adoption {
+func adoptionByKey(next *fsmtest.Federation, key, action string, data map[string]any) entry.Adoption {
 	return entry.Adoption{
 		Document: next.Document.Canonical(),
 		Proof:    next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, ""),
 	}
 }
 
-func (f *forger) adoptedDocuments() {
+func (f *forger) addAdoptedDocumentCases() {
 	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	second := first.Next(fsmtest.Stricter)
@@ -445,20 +444,20 @@ func (f *forger) adoptedDocuments() {
 				f.t.Fatal(err)
 			}
 		}
-		f.add(c.name, c.fails, first, f.step(second, firstDocument(first), adoptedBy(second, c.key, c.actionName, data)))
+		f.add(c.name, c.fails, first, f.newStepBundle(second, firstDocument(first), adoptionByKey(second, c.key, c.actionName, data)))
 	}
 
-	f.add("an adoption with a bad signature", "document", first, f.step(second, firstDocument(first), adoptedBy(second, "a-recovery", adopt, second.Adopts())),
+	f.add("an adoption with a bad signature", "document", first, f.newStepBundle(second, firstDocument(first), adoptionByKey(second, "a-recovery", adopt, second.Adopts())),
 		`"snr_score":1.0`, `"snr_score":0.96`)
 }
 
-func (f *forger) changedRegions() {
+func (f *forger) addChangedRegionCases() {
 	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
 	})
 	after := func(next *fsmtest.Federation, actionName string, data map[string]any) *certificate.Bundle {
-		return f.step(next, firstDocument(first), adoptedBy(next, "a-operator", actionName, data))
+		return f.newStepBundle(next, firstDocument(first), adoptionByKey(next, "a-operator", actionName, data))
 	}
 	robbed := first.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = fsmtest.Key("mallory").Public() })
 	f.add("an operator replaces the recovery key", "document", first, after(robbed, adopt, robbed.Adopts()))
@@ -477,7 +476,7 @@ func (f *forger) changedRegions() {
 		"root":     strings.Repeat("0", 64),
 	})
 	f.add("a recovery", "", first, after(recovered, action.RegionRecover, data))
-	f.add("a key that was replaced", "document", recovered, f.step(first))
+	f.add("a key that was replaced", "document", recovered, f.newStepBundle(first))
 
 	joined := first.Next(func(d *federation.Document) {
 		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
@@ -485,19 +484,19 @@ func (f *forger) changedRegions() {
 	})
 	left := joined.Next(func(d *federation.Document) { d.Regions = d.Regions[:1] })
 	removed := func(a entry.Adoption) *certificate.Bundle {
-		return f.step(left, firstDocument(first), adoptedBy(joined, "a-operator", adopt, joined.Adopts()), a)
+		return f.newStepBundle(left, firstDocument(first), adoptionByKey(joined, "a-operator", adopt, joined.Adopts()), a)
 	}
-	b := removed(adoptedBy(left, "a-recovery", adopt, left.Restarts()))
+	b := removed(adoptionByKey(left, "a-recovery", adopt, left.Restarts()))
 	f.add("a restart, with the document before the removed region came", "document", first, b)
 	f.add("a restart, with the document before it", "document", joined, b)
 	f.add("a restart, with its document", "", left, b)
-	f.add("a restart without its field", "document", left, removed(adoptedBy(left, "a-recovery", adopt, left.Adopts())))
-	f.add("a restart by an operator", "document", left, removed(adoptedBy(left, "a-operator", adopt, left.Restarts())))
-	f.add("a newcomer agrees to leave", "", joined, removed(chosenBy(joined, left, 1, true, "a", "b")))
+	f.add("a restart without its field", "document", left, removed(adoptionByKey(left, "a-recovery", adopt, left.Adopts())))
+	f.add("a restart by an operator", "document", left, removed(adoptionByKey(left, "a-operator", adopt, left.Restarts())))
+	f.add("a newcomer agrees to leave", "", joined, removed(adoptionByVotes(joined, left, 1, true, "a", "b")))
 
 	four := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	restarted := func(next *fsmtest.Federation) *certificate.Bundle {
-		return f.step(next, firstDocument(four), adoptedBy(next, "a-recovery", adopt, next.Restarts()))
+		return f.newStepBundle(next, firstDocument(four), adoptionByKey(next, "a-recovery", adopt, next.Restarts()))
 	}
 	halved := four.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
 	f.add("a restart without two regions, with the document before it", "document", four, restarted(halved))
@@ -508,24 +507,4 @@ func (f *forger) changedRegions() {
 		fsmtest.Stricter(d)
 	})
 	f.add("a restart that changes the constitution", "document", amended, restarted(amended))
-}
-
-func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "federation.json")
-	for _, c := range histories.Table(t) {
-		if !c.Valid() {
-			continue
-		}
-		if err := os.WriteFile(path, c.Trusted.Canonical(), 0o600); err != nil {
-			t.Fatal(err)
-		}
-
-		for option, warning := range map[string]string{"--json=false": "the federation document trusts a single region", "--json": `"single_region":true`} {
-			var out, errOut bytes.Buffer
-			run(t.Context(), []string{"verify", "-", option, "--federation", path}, bytes.NewReader(c.Bundle()), &out, &errOut)
-			if got, want := strings.Contains(out.String(), warning), len(c.Trusted.Regions) == 1; got != want {
-				t.Errorf("%s, with %s: got %q, want a warning: %t", c.Name, option, &out, want)
-			}
-		}
-	}
 }

@@ -2,22 +2,15 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-	"testing"
 
-	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
-	"github.com/bizra/bizra/test/kit/vectors"
 )
 
 // addTree adds a valid bundle with anchors.
@@ -31,12 +24,12 @@ func (f *forger) addTree(
 	c.Attested = attested
 }
 
-func (f *forger) trees() {
+func (f *forger) addTreeCases() {
 	const path = "test/a > europe > europe/a > acme > acme/a"
 	world := fsmtest.New(4, 1)
 	europe := fsmtest.NewChild("europe", 4)
 	acme := fsmtest.NewChild("acme", 4, fsmtest.OpenRegistration)
-	lower := testregion.Anchor(f.t, europe.Federation, acme, f.step(acme.Federation))
+	lower := testregion.Anchor(f.t, europe.Federation, acme, f.newStepBundle(acme.Federation))
 	b := testregion.Anchor(f.t, world, europe, lower)
 	f.addTree("three levels", world, b, path, 0, true)
 	f.addTree("three levels, with the document of the middle", europe.Federation, b, "europe/a > acme > acme/a", 1, true)
@@ -45,7 +38,7 @@ func (f *forger) trees() {
 	f.add("three levels, with another document of the leaf's name", "document", fsmtest.NewChild("acme", 4).Federation, b)
 	f.addTree("three levels, with a later document of the leaf", acme.Next(fsmtest.Stricter), b, "acme/a", 2, true)
 	f.add("no anchors in the list", "form", world, b, find(`"anchors":.*\]}}\],`, string(must(b.Marshal()))), `"anchors":[],`)
-	f.add("an anchor with an unknown member", "form", world, b, `"anchors":[{`, `"anchors":[{"child":"acme",`)
+	f.add("an anchor with an unknown field", "form", world, b, `"anchors":[{`, `"anchors":[{"child":"acme",`)
 	f.add("an anchor at position -0", "form", world, b, `"inclusion":{"index":2`, `"inclusion":{"index":-0`)
 	f.add("an anchor at another position", "anchors", world, b, `"inclusion":{"index":2`, `"inclusion":{"index":1`)
 	f.add("a changed name of a child", "anchors", world, b, `"child":"acme"`, `"child":"acne"`)
@@ -71,21 +64,21 @@ func (f *forger) trees() {
 
 	next := world.Next(fsmtest.Stricter)
 	later := testregion.Anchor(f.t, next, europe, lower)
-	later.Documents = []entry.Adoption{firstDocument(world), chosenBy(world, next, 1, true, "a", "b", "c")}
+	later.Documents = []entry.Adoption{firstDocument(world), adoptionByVotes(world, next, 1, true, "a", "b", "c")}
 	f.addTree("three levels, with an earlier document of the root", world, later, path, 0, true)
 	f.addTree("the root's documents, with the document of the leaf", acme.Federation, later, "acme/a", 2, true)
 }
 
-// treeShapes adds trees that state machines have accepted.
-func (f *forger) treeShapes() {
+// addTreeShapeCases adds trees that state machines have accepted.
+func (f *forger) addTreeShapeCases() {
 	world := fsmtest.New(4, 1)
 	twin := fsmtest.NewChild("twin", 4, fsmtest.OpenRegistration, func(d *federation.Document) { d.Name = "test" })
-	b := testregion.Anchor(f.t, world, twin, f.step(twin.Federation))
+	b := testregion.Anchor(f.t, world, twin, f.newStepBundle(twin.Federation))
 	f.addTree("a child with the name of the root", world, b, "test/a > twin > test/a", 0, true)
 	f.addTree("a child with the name of the root, with its own document", twin.Federation, b, "test/a", 1, true)
 	f.addTree("a child with the root's name, with its later document", twin.Next(fsmtest.Stricter), b, "test/a", 1, true)
 	lone := fsmtest.New(1, 1)
-	f.addTree("a root of one region", lone, testregion.Anchor(f.t, lone, twin, f.step(twin.Federation)), "test/a > twin > test/a", 0, false)
+	f.addTree("a root of one region", lone, testregion.Anchor(f.t, lone, twin, f.newStepBundle(twin.Federation)), "test/a > twin > test/a", 0, false)
 
 	child := fsmtest.NewChild("c1", 1, fsmtest.OpenRegistration)
 	r := testregion.New(f.t, child.Federation, "a")
@@ -97,7 +90,7 @@ func (f *forger) treeShapes() {
 	b.State, b.Entry = nil, r.Bundle(r.Seal(), newer.Index, "").Entry
 	f.add("an anchor that does not cover the entry", "inclusion", world, b)
 
-	b, ledger := f.step(child.Federation), "c1/a"
+	b, ledger := f.newStepBundle(child.Federation), "c1/a"
 	for level := 2; level <= certificate.LevelsMax; level++ {
 		parent := fsmtest.NewChild(fmt.Sprint("c", level), 1)
 		b, ledger = testregion.Anchor(f.t, parent.Federation, child, b), fmt.Sprintf("%s/a > %s > %s", parent.Name, child.Name, ledger)
@@ -111,10 +104,10 @@ func (f *forger) treeShapes() {
 	f.add("nine levels", "form", lone, b, `{"anchors":[`, string(top[:bytes.LastIndex(top, []byte(`],"certificate"`))])+",")
 }
 
-// forgedAnchors adds anchors that the parent's quorum has certified, although no region would accept them.
-func (f *forger) forgedAnchors() {
+// addForgedAnchorCases adds anchors that the parent's quorum has certified, although no region would accept them.
+func (f *forger) addForgedAnchorCases() {
 	world, acme := fsmtest.New(1, 1), fsmtest.NewChild("acme", 4, fsmtest.OpenRegistration)
-	b := testregion.Anchor(f.t, world, acme, f.step(acme.Federation))
+	b := testregion.Anchor(f.t, world, acme, f.newStepBundle(acme.Federation))
 	under := func(data []byte) *certificate.Bundle {
 		index, forged := b.Anchors[0].Index, *b
 		l := fsmtest.Sparse{index: data}
@@ -182,67 +175,4 @@ func (f *forger) forgedAnchors() {
 	invented.Certificate = slices.Concat(b.Certificate[:bytes.LastIndex(b.Certificate, []byte("— "))], []byte("— test/a "+strings.Repeat("A", 92)+"\n"))
 	f.add("a root's certificate that nobody signed", "certificate", world, &invented)
 	f.addTree("a root's certificate that nobody signed, with the document of the leaf", acme.Federation, &invented, "acme/a", 1, true)
-}
-
-func TestVerifyPrintsThePath(t *testing.T) {
-	var file bundleVectors
-	vectors.Load(t, "bundles.json", &file)
-	example := find(`(?s)path: test/a\n.*?the signers replayed the entry`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
-	for name, want := range map[string]string{
-		"three levels": example,
-		"three levels, with the document of the leaf": "levels above your federation: 2, not checked",
-		"a root of one region":                        "not attested: a federation on the path has only one region",
-	} {
-		c := file.Cases[slices.IndexFunc(file.Cases, func(c bundleVector) bool { return c.Name == name })]
-		path := filepath.Join(t.TempDir(), "federation.json")
-		if err := os.WriteFile(path, []byte(file.Documents[c.Document]), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		var out bytes.Buffer
-		code := run(t.Context(), []string{"verify", "-", "--verbose", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &out)
-		if code != root.ExitOK || want == "" || !strings.Contains(out.String(), want) {
-			t.Errorf("%s: exit code %d, want %q in:\n%s", name, code, want, &out)
-		}
-	}
-}
-
-func TestVerifyAcceptsOnlyTheExpectedLedger(t *testing.T) {
-	var file bundleVectors
-	vectors.Load(t, "bundles.json", &file)
-	const twin, own = "a child with the name of the root", "a proof, four regions"
-
-	for _, c := range []struct {
-		vector, ledger string
-		valid          bool
-	}{
-		{twin, "test/a > twin > test/a", true},
-		{twin, "", false},
-		{twin, "test/a", false},
-		{twin, "test/a > twin", false},
-		{twin, "test/b > twin > test/a", false},
-		{"three levels", "test/a > europe > europe/a", false},
-		{"three levels, with the document of the middle", "", false},
-		{"three levels, with the document of the leaf", "", true},
-		{own, "test/a", true},
-		{own, "test/b", false},
-		{own, "test/a > twin > test/a", false},
-	} {
-		vector := file.Cases[slices.IndexFunc(file.Cases, func(v bundleVector) bool { return v.Name == c.vector })]
-		document := filepath.Join(t.TempDir(), "federation.json")
-		if err := os.WriteFile(document, []byte(file.Documents[vector.Document]), 0o600); err != nil {
-			t.Fatal(err)
-		}
-
-		var out bytes.Buffer
-		args := []string{"verify", "-", "--json", "--federation", document, "--ledger", c.ledger}
-		code := run(t.Context(), args, strings.NewReader(vector.Bundle), &out, io.Discard)
-
-		var got verdict
-		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
-			t.Fatal(err)
-		}
-		if (code == root.ExitOK) != c.valid || got.Valid != c.valid || got.Attested != c.valid {
-			t.Errorf("%+v: exit code %d, valid %v, attested %v", c, code, got.Valid, got.Attested)
-		}
-	}
 }

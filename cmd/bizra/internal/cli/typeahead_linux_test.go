@@ -23,7 +23,7 @@ func (t typist) Write(question []byte) (int, error) {
 	return len(question), err
 }
 
-func TestTypingAheadAnswersNoQuestion(t *testing.T) {
+func TestAgree_IgnoresTypeahead(t *testing.T) {
 	check.E2E(t)
 
 	for ahead, answer := range map[string]string{"y": "n", "n": "y"} {

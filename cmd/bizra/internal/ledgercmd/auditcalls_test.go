@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/storage/callreport"
 )
 
-func TestAStatementDoesNotCountASnapshotAsExecuted(t *testing.T) {
+func TestStatement_DoesNotCountSnapshotAsReplayed(t *testing.T) {
 	sources := map[string]*backup.Contents{
 		"a stopped node": nil,
 		"a backup":       {First: 256, ReplayedFrom: 327},

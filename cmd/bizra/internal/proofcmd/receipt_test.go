@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestReceiptStopsAtTheRefusingGate: a denial shows only what failed, and its reason once. What was not measured gets
+// TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial: a denial shows only what failed, and its reason once. What was not measured gets
 // no check mark.
-func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
+func TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial(t *testing.T) {
 	p, err := client.Action{Tool: "train\u202e", Resource: "gpu", Units: 2}.Transition("s1", session.Computing)
 	if err != nil {
 		t.Fatal(err)

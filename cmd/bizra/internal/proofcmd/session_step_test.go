@@ -35,8 +35,8 @@ func TestApprovalAdvice(t *testing.T) {
 	}
 }
 
-// TestAdviceInFlagsMatchesTheRegion fails if the state machine rewords a sentence that the command replaces.
-func TestAdviceInFlagsMatchesTheRegion(t *testing.T) {
+// TestAdviceInFlags_MatchesRegionMessages fails if the state machine rewords a sentence that the command replaces.
+func TestAdviceInFlags_MatchesRegionMessages(t *testing.T) {
 	const policy = "version: 4\nrules: [{name: refunds, ask: {tool: refund}}]\ndisclose: [{tool: export}]"
 	region := testregion.New(t, fsmtest.New(1, 1, func(d *federation.Document) {
 		d.Constitution = fsmtest.Constitution(policy)

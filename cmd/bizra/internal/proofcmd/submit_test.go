@@ -24,28 +24,28 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// recorder is a node that accepts all proofs that decide does not refuse.
-type recorder struct {
+// fakeRegion is a node that accepts all proofs that decide does not refuse.
+type fakeRegion struct {
 	client.BatchRegion
-	decide func(n int, env *pci.Envelope) wire.ProofResult // nil: accept
-	fail   error
-	seen   int
+	decide  func(n int, env *pci.Envelope) wire.ProofResult // nil: accept
+	fail    error
+	decided int
 }
 
-func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
+func (r *fakeRegion) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	var outs []wire.ProofResult
 	for _, e := range envelopes {
 		env, err := pci.Decode(e)
 		if err != nil {
 			return outs, err
 		}
-		if r.fail != nil && r.seen > 0 {
+		if r.fail != nil && r.decided > 0 {
 			return outs, r.fail
 		}
 
-		r.seen++
+		r.decided++
 		if r.decide != nil {
-			if o := r.decide(r.seen, env); o.Receipt != nil || o.Problem != nil {
+			if o := r.decide(r.decided, env); o.Receipt != nil || o.Problem != nil {
 				outs = append(outs, o)
 				continue
 			}
@@ -58,14 +58,14 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.Proo
 		}
 		receipt.Session = session.String()
 		receipt.Head = receipt.Digest
-		receipt.Index = new(int64(r.seen - 1))
+		receipt.Index = new(int64(r.decided - 1))
 		outs = append(outs, wire.ProofResult{Receipt: receipt})
 	}
 
 	return outs, nil
 }
 
-func (*recorder) Tip(context.Context, string) (wire.Tip, error) {
+func (*fakeRegion) Tip(context.Context, string) (wire.Tip, error) {
 	return wire.Tip{}, wire.ErrNotFound
 }
 
@@ -81,15 +81,15 @@ func newTestSubmission(t *testing.T, to client.BatchRegion, out *bytes.Buffer) *
 	return s
 }
 
-func open(session string) string {
+func openPayload(session string) string {
 	return fmt.Sprintf(`{"action":"session.open","data":{"session":%q}}`, session)
 }
 
-func step(session string) string {
+func stepPayload(session string) string {
 	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":"active"}}`, session)
 }
 
-func TestSubmitVerdicts(t *testing.T) {
+func TestSubmit_ReportsDeniedAndUndecidedProofs(t *testing.T) {
 	code := pci.RejectSignature
 	cases := map[string]struct {
 		second wire.ProofResult
@@ -128,7 +128,7 @@ func TestSubmitVerdicts(t *testing.T) {
 
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) wire.ProofResult {
+			r := &fakeRegion{fail: c.fail, decide: func(n int, _ *pci.Envelope) wire.ProofResult {
 				if n == 2 {
 					return c.second
 				}
@@ -137,7 +137,7 @@ func TestSubmitVerdicts(t *testing.T) {
 
 			var out bytes.Buffer
 			s := newTestSubmission(t, r, &out)
-			err := s.run(t.Context(), strings.NewReader(open("a")+open("b")+open("c")))
+			err := s.run(t.Context(), strings.NewReader(openPayload("a")+openPayload("b")+openPayload("c")))
 			if err == nil {
 				err = s.verdict()
 			}
@@ -156,21 +156,21 @@ func TestSubmitVerdicts(t *testing.T) {
 }
 
 func FuzzSubmitInput(f *testing.F) {
-	f.Add([]byte(open("a") + "\n" + step("a")))
+	f.Add([]byte(openPayload("a") + "\n" + stepPayload("a")))
 	f.Add([]byte("{\n}"))
 	f.Add([]byte(`[{}]`))
 	f.Add([]byte(`{"payload":{}}{"action":1}`))
 	f.Add([]byte("\xff{"))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		var out bytes.Buffer
-		r := &recorder{}
+		r := &fakeRegion{}
 		s := newTestSubmission(t, r, &out)
 		_ = s.run(t.Context(), bytes.NewReader(input))
-		if got := strings.Count(out.String(), "\n"); got != r.seen {
-			t.Fatalf("%d lines of output for %d decided proofs", got, r.seen)
+		if got := strings.Count(out.String(), "\n"); got != r.decided {
+			t.Fatalf("%d lines of output for %d decided proofs", got, r.decided)
 		}
 
-		s = newTestSubmission(t, &recorder{}, &out)
+		s = newTestSubmission(t, &fakeRegion{}, &out)
 		s.person = &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
 		out.Reset()
 		_ = s.run(t.Context(), bytes.NewReader(input))
@@ -180,8 +180,8 @@ func FuzzSubmitInput(f *testing.F) {
 	})
 }
 
-// attester is a node that attests every proof.
-func attester(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
+// startFinalityServer is a node that attests every proof.
+func startFinalityServer(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
 	t.Helper()
 	var asked atomic.Int32
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -201,8 +201,8 @@ func attester(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
 	return c, &asked
 }
 
-// TestSubmitWaits: receipts wait until a certificate covers the last one of a batch, and are printed in order.
-func TestSubmitWaits(t *testing.T) {
+// TestSubmit_WaitsForAttestation: receipts wait until a certificate covers the last one of a batch, and are printed in order.
+func TestSubmit_WaitsForAttestation(t *testing.T) {
 	const proofs = wire.BatchLinesMax + 50
 	for reached, c := range map[string]struct {
 		asked  int32 // at least
@@ -215,12 +215,12 @@ func TestSubmitWaits(t *testing.T) {
 	} {
 		var in, out bytes.Buffer
 		for i := range proofs {
-			fmt.Fprintln(&in, open(fmt.Sprint("s", i)))
+			fmt.Fprintln(&in, openPayload(fmt.Sprint("s", i)))
 		}
 
-		s := newTestSubmission(t, &recorder{}, &out)
+		s := newTestSubmission(t, &fakeRegion{}, &out)
 		var asked *atomic.Int32
-		s.region, asked = attester(t, reached)
+		s.region, asked = startFinalityServer(t, reached)
 		s.until = &finality.Waiter{Finality: outcome.FinalityAttested, Timeout: time.Second}
 		if reached == outcome.FinalityAttested {
 			s.until.Timeout = time.Minute

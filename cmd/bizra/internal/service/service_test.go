@@ -5,15 +5,20 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/gateway"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/hook/fakemodel"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -27,8 +32,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newDir returns a user's folder with a region. Its path is short enough for sockets.
-func newDir(t *testing.T) homedir.Dir {
+// newHomeDir returns a user's folder with a region. Its path is short enough for sockets.
+func newHomeDir(t *testing.T) homedir.Dir {
 	t.Helper()
 	path, err := os.MkdirTemp("", "service") //nolint:usetesting // the path of a socket must be short
 	if err != nil {
@@ -49,7 +54,7 @@ func newDir(t *testing.T) homedir.Dir {
 	return dir
 }
 
-func startIn(t *testing.T, dir homedir.Dir) *Service {
+func startService(t *testing.T, dir homedir.Dir) *Service {
 	t.Helper()
 	s, err := Start(t.Context(), Config{Dir: dir, Version: "test"})
 	if err != nil {
@@ -64,8 +69,8 @@ func startIn(t *testing.T, dir homedir.Dir) *Service {
 	return s
 }
 
-// call asks the service about a command as bizra-hook does, and returns the answer.
-func call(t *testing.T, dir homedir.Dir, id, command string) string {
+// sendHookEvent asks the service about a command as bizra-hook does, and returns the answer.
+func sendHookEvent(t *testing.T, dir homedir.Dir, id, command string) string {
 	t.Helper()
 	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
 		dir.Path("s.jsonl"), id, command)
@@ -76,10 +81,10 @@ func call(t *testing.T, dir homedir.Dir, id, command string) string {
 	return string(a.Out)
 }
 
-func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
+func TestService_RecordsCallsAcrossRestart(t *testing.T) {
 	check.E2E(t)
 
-	dir := newDir(t)
+	dir := newHomeDir(t)
 	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
 	if err != nil {
 		t.Fatal(err)
@@ -87,8 +92,8 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 	defer region.Close()
 
 	for n := 1; n <= 2; n++ {
-		s := startIn(t, dir)
-		if answer := call(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
+		s := startService(t, dir)
+		if answer := sendHookEvent(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
 			t.Fatalf("the service answers %s, want a denial", answer)
 		}
 
@@ -105,14 +110,14 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 	}
 }
 
-func TestAFailedStartLeavesNothingRunning(t *testing.T) {
+func TestService_FailedStartLeavesNothingRunning(t *testing.T) {
 	check.E2E(t)
 
 	if _, err := Start(t.Context(), Config{Dir: homedir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
 		t.Errorf("without a region, the error is %v, want the advice to run `bizra up`", err)
 	}
 
-	dir := newDir(t)
+	dir := newHomeDir(t)
 	if err := os.WriteFile(dir.Path(relay.FileSocket), nil, homedir.FileMode); err != nil {
 		t.Fatal(err)
 	}
@@ -122,10 +127,10 @@ func TestAFailedStartLeavesNothingRunning(t *testing.T) {
 	if err := os.Remove(dir.Path(relay.FileSocket)); err != nil {
 		t.Fatal(err)
 	}
-	startIn(t, dir) // this needs the file lock of the region's home
+	startService(t, dir) // this needs the file lock of the region's data directory
 }
 
-func TestAPartThatFailsStopsTheService(t *testing.T) {
+func TestService_StopsWhenComponentFails(t *testing.T) {
 	check.E2E(t)
 
 	s, cause := &Service{failed: make(chan struct{})}, errors.New("the disk is full")
@@ -140,8 +145,8 @@ func TestAPartThatFailsStopsTheService(t *testing.T) {
 	}
 }
 
-// join makes the user a member of a team whose region does not answer.
-func join(t *testing.T, dir homedir.Dir) {
+// joinUnreachableTeam makes the user a member of a team whose region does not answer.
+func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 	t.Helper()
 	doc := fsmtest.New(1, 1).Document
 	joined := &Team{Profile: connect.Profile{Region: doc.Regions[0].Name, Document: doc}}
@@ -152,15 +157,15 @@ func join(t *testing.T, dir homedir.Dir) {
 
 // A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
 // shows who has answered.
-func TestTheLogAsksTheService(t *testing.T) {
+func TestService_ServesCallLogQueries(t *testing.T) {
 	check.E2E(t)
 
 	for name, prepare := range map[string]func(*testing.T, homedir.Dir){
 		"own region": func(*testing.T, homedir.Dir) {},
-		"team":       join,
+		"team":       joinUnreachableTeam,
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := newDir(t)
+			dir := newHomeDir(t)
 			prepare(t, dir)
 			g, err := homedir.Open(string(dir))
 			if err != nil {
@@ -175,8 +180,8 @@ func TestTheLogAsksTheService(t *testing.T) {
 						when, c, err, result)
 				}
 			}
-			s := startIn(t, dir)
-			call(t, dir, "t1", "ls secrets")
+			s := startService(t, dir)
+			sendHookEvent(t, dir, "t1", "ls secrets")
 			expect("with a service", "")
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
@@ -186,21 +191,21 @@ func TestTheLogAsksTheService(t *testing.T) {
 			if err := os.WriteFile(dir.Path("s.jsonl"), []byte(refusal), homedir.FileMode); err != nil {
 				t.Fatal(err)
 			}
-			before := filesOf(t, dir)
+			before := digestFiles(t, dir)
 			expect("without a service", "")
-			if after := filesOf(t, dir); !maps.Equal(before, after) {
+			if after := digestFiles(t, dir); !maps.Equal(before, after) {
 				t.Errorf("without a service, reading the log has changed the files from %v to %v", before, after)
 			}
 
-			startIn(t, dir)
+			startService(t, dir)
 			expect("with a service again", store.ResultRefused)
-			askEverything(t, log)
+			checkOtherQueries(t, log)
 		})
 	}
 }
 
-// filesOf returns the digest of each file in a user's folder, except the index.
-func filesOf(t *testing.T, dir homedir.Dir) map[string]string {
+// digestFiles returns the digest of each file in a user's folder, except the index.
+func digestFiles(t *testing.T, dir homedir.Dir) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := fs.WalkDir(os.DirFS(string(dir)), ".", func(name string, f fs.DirEntry, err error) error {
@@ -217,8 +222,8 @@ func filesOf(t *testing.T, dir homedir.Dir) map[string]string {
 	return files
 }
 
-// askEverything sends the other kinds of queries about a log with one call.
-func askEverything(t *testing.T, log *calllog.Log) {
+// checkOtherQueries sends the other kinds of queries about a log with one call.
+func checkOtherQueries(t *testing.T, log *calllog.Log) {
 	t.Helper()
 	ctx := t.Context()
 	since := time.Now().Add(-time.Hour)
@@ -240,7 +245,7 @@ func askEverything(t *testing.T, log *calllog.Log) {
 	}
 }
 
-func TestALongLogIsMovedAside(t *testing.T) {
+func TestShortenLog_RotatesLongLog(t *testing.T) {
 	check.E2E(t)
 
 	path := filepath.Join(t.TempDir(), "service.log")
@@ -261,4 +266,61 @@ func TestALongLogIsMovedAside(t *testing.T) {
 		t.Errorf("the log has %.20q and the old one %d bytes, want only the next line and %d",
 			now, len(old), logBytesMax)
 	}
+}
+
+func TestService_RecordsModelResponse(t *testing.T) {
+	check.E2E(t)
+
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := newHomeDir(t)
+	model, err := fakemodel.Start(t.Context())
+	must(err)
+	defer model.Close()
+	other, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(err)
+	_, port, _ := net.SplitHostPort(other.Addr().String())
+	must(os.WriteFile(dir.Path(settings.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), homedir.FileMode))
+	startService(t, dir)
+	g, err := homedir.Open(string(dir))
+	must(err)
+	token, err := gateway.AddToken(g, &gateway.Token{Agent: "shop", Dir: t.TempDir()})
+	must(err)
+	must(other.Close())
+
+	var proof string
+	check.Eventually(t, check.Patience, "the gateway listens without a restart", func() bool {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:"+port+"/v1/messages",
+			strings.NewReader(`{"model":"m","max_tokens":9,"stream":true,"messages":[{"role":"user","content":"hello"}]}`))
+		must(err)
+		r.Header.Set("X-Api-Key", token)
+		response, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+
+		if text, _ := io.ReadAll(response.Body); !strings.Contains(string(text), "message_stop") {
+			t.Fatalf("the gateway answers %s", text)
+		}
+
+		proof = response.Header.Get(gateway.HeaderProof)
+		return true
+	})
+	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
+	must(err)
+	defer region.Close()
+	check.Eventually(t, check.Patience, "the ledger has the proof of the record "+proof, func() bool {
+		for r, err := range g.Store.Records() {
+			if err == nil && r.ID == proof && r.Result == store.ResultDone && len(r.Proofs) == 1 {
+				a, err := region.Calls("").List(t.Context(), wire.CallQuery{})
+				return err == nil && len(a.Calls) == 1
+			}
+		}
+		return false
+	})
 }

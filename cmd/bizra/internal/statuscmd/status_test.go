@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
+func TestStatus_ExplainsHowToStartStoppedNode(t *testing.T) {
 	home := homedir.Dir(t.TempDir())
 	if err := os.MkdirAll(servicedir.DefaultDataDir(home), 0o700); err != nil {
 		t.Fatal(err)
@@ -26,8 +26,8 @@ func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
 	}
 }
 
-// TestStatusOfANodeInTrouble changes one thing of a good status at a time.
-func TestStatusOfANodeInTrouble(t *testing.T) {
+// TestStatus_ShowsNodeProblems changes one thing of a good status at a time.
+func TestStatus_ShowsNodeProblems(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(s *wire.Status)
 		want   string
@@ -74,8 +74,8 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 	}
 }
 
-// TestStatusOfAWorkstationInTrouble does the same for the service and the hooks of a user.
-func TestStatusOfAWorkstationInTrouble(t *testing.T) {
+// TestStatus_ShowsWorkstationProblems does the same for the service and the hooks of a user.
+func TestStatus_ShowsWorkstationProblems(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(s *install.Status)
 		want   string
@@ -151,8 +151,8 @@ func TestStatusOfAWorkstationInTrouble(t *testing.T) {
 	}
 }
 
-// TestStatusOfAHealthyNode checks that it is short, and has no hash but the one in the address for --join.
-func TestStatusOfAHealthyNode(t *testing.T) {
+// TestStatus_IsShortForHealthyNode checks that it is short, and has no hash but the one in the address for --join.
+func TestStatus_IsShortForHealthyNode(t *testing.T) {
 	s := &wire.Status{
 		Program: "v1", Federation: "acme", Region: "eu", Node: "reports", Role: wire.RoleReadReplica, Ready: true,
 		PeerID: "12D3Own", Addresses: []string{"/ip4/192.0.2.9/tcp/4420/p2p/12D3Own"},

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestJSONIsSafeInATerminal: --json is read by people too, and must stay the same JSON.
-func TestJSONIsSafeInATerminal(t *testing.T) {
+// TestJSONEncoder_EscapesControlCharacters: --json is read by people too, and must stay the same JSON.
+func TestJSONEncoder_EscapesControlCharacters(t *testing.T) {
 	const command = "ls <a> \x1b[8m \u202e\u2066 \u009b \U000e0041 é 漢\n"
 	var out strings.Builder
 	if err := NewJSONEncoder(&out).Encode(command); err != nil {
@@ -23,7 +23,7 @@ func TestJSONIsSafeInATerminal(t *testing.T) {
 	}
 }
 
-func TestWrapped(t *testing.T) {
+func TestWrap(t *testing.T) {
 	for _, c := range []struct {
 		text  string
 		width int
@@ -44,15 +44,7 @@ func TestWrapped(t *testing.T) {
 	}
 }
 
-func TestFittedHelp(t *testing.T) {
-	got := WrapHelp("A first line that is\njoined with the second.\n\n  - an item that is long\n    and goes on\n  - another\n\nExamples:\n  bizra an --example that stays as long as it is\n\nFlags:\n      --key string   the key file to use here\n", 30)
-	want := "A first line that is joined\nwith the second.\n\n  - an item that is long and\n    goes on\n  - another\n\nExamples:\n  bizra an --example that stays as long as it is\n\nFlags:\n      --key string   the key file to use\n                     here\n"
-	if got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
-}
-
-func TestScreenKeepsACharacterThatIsWrittenInPieces(t *testing.T) {
+func TestWriter_HandlesRuneSplitAcrossWrites(t *testing.T) {
 	var out strings.Builder
 	s := NewWriter(&out)
 	for _, b := range []byte("é\u009b世\n") {

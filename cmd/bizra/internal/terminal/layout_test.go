@@ -13,7 +13,7 @@ func longestLine(text string) (longest int) {
 	return longest
 }
 
-func TestLaidOut(t *testing.T) {
+func TestLayout(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"prose": {
 			"One two three four five six seven eight nine.\n", "One two three four five six\nseven eight nine.\n",

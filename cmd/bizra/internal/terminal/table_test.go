@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestTableFits prints long cells at several widths.
-func TestTableFits(t *testing.T) {
+// TestTable_FitsWidth prints long cells at several widths.
+func TestTable_FitsWidth(t *testing.T) {
 	for _, width := range []int{0, 40, 80, 120, 400} {
 		tab := Table{Main: 1}
 		tab.Add("FOLDER", "COMMAND", "RULE")

@@ -14,7 +14,7 @@ import (
 )
 
 // While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
-func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
+func TestLog_WaitsForIndexOwner(t *testing.T) {
 	dir := homedir.Dir(t.TempDir())
 	l := &Log{Home: must(homedir.Open(string(dir)))}
 	l.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
@@ -37,7 +37,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 	})
 }
 
-func TestTheServiceWaitsForAQuery(t *testing.T) {
+func TestOpenIndex_WaitsForRunningQuery(t *testing.T) {
 	dir := homedir.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		_, finish, err := open(t.Context(), dir, durable.Shared)
@@ -57,8 +57,8 @@ func TestTheServiceWaitsForAQuery(t *testing.T) {
 	})
 }
 
-// TestTheLogIsReadOnAFullDisk asks a service whose index is behind, and then a home that no process has open.
-func TestTheLogIsReadOnAFullDisk(t *testing.T) {
+// TestLog_IsReadableOnFullDisk asks a service whose index is behind, and then a home that no process has open.
+func TestLog_IsReadableOnFullDisk(t *testing.T) {
 	check.E2E(t)
 	if !check.InOwnProcess(t) {
 		return

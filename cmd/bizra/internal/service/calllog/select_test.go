@@ -17,7 +17,7 @@ func (s *scriptedPages) List(context.Context, wire.CallQuery) (*wire.CallPage, e
 	return &page, nil
 }
 
-func TestLastKeptWaitsForAnIndexThatIsBehind(t *testing.T) {
+func TestLastKept_WaitsForLaggingIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entry := int64(1)
 		source := scriptedPages{

@@ -28,7 +28,7 @@ func (l *onceListener) Accept() (net.Conn, error) {
 
 // Only root can give a socket to another user. For other users, the test checks that their own sockets are found and
 // that closed ones are not.
-func TestSecurityOtherUsersCannotConnect(t *testing.T) {
+func TestOwnListener_RejectsOtherUsersOverTCP(t *testing.T) {
 	check.E2E(t)
 
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
@@ -96,7 +96,7 @@ func dialAs(t *testing.T, uid int, address string) {
 }
 
 // The socket is an abstract one, which has no permissions. So only the check of the peer protects it.
-func TestSecurityOtherUsersCannotAskAboutCalls(t *testing.T) {
+func TestOwnListener_RejectsOtherUsersOverUnixSocket(t *testing.T) {
 	check.E2E(t)
 
 	l, err := net.Listen("unix", "@bizra-"+rand.Text())

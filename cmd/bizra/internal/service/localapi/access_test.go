@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestAccess: the address works once, and only in the browser that opened it.
-func TestAccess(t *testing.T) {
+// TestAccess_AdmitsOnlyFirstBrowser: the address works once, and only in the browser that opened it.
+func TestAccess_AdmitsOnlyFirstBrowser(t *testing.T) {
 	pages := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secret") })
 	server := httptest.NewUnstartedServer(nil)
 	a := newAccess(server.Listener.Addr().String(), "/calls", pages)
@@ -74,8 +74,8 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestOwnerOfAConnection uses the kernel's table with this process as the client, and a table with another user.
-func TestOwnerOfAConnection(t *testing.T) {
+// TestOwnerOf_FindsUserOfConnection uses the kernel's table with this process as the client, and a table with another user.
+func TestOwnerOf_FindsUserOfConnection(t *testing.T) {
 	check.E2E(t)
 
 	l, err := net.Listen("tcp4", "127.0.0.1:0")

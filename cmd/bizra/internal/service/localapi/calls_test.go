@@ -25,7 +25,7 @@ func post(h http.Handler, body string) *httptest.ResponseRecorder {
 }
 
 // ServeCalls must check each connection. The kernel names no user for one over TCP.
-func TestSecurityCallsNeedAKnownUser(t *testing.T) {
+func TestServeCalls_RejectsUnknownUser(t *testing.T) {
 	check.E2E(t)
 
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
@@ -47,7 +47,7 @@ func TestSecurityCallsNeedAKnownUser(t *testing.T) {
 	}
 }
 
-func TestLimitsOfQueries(t *testing.T) {
+func TestCallsHandler_LimitsConcurrencyAndBodySize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		finish := make(chan struct{})
 		h := callsHandler(t.Context(), func(context.Context, *calllog.Query) (calllog.Response, error) {

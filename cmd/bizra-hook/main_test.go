@@ -24,15 +24,15 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-// build builds the programs and returns the path of bizra-hook.
-func build(t testing.TB) string {
+// buildPrograms builds the programs and returns the path of bizra-hook.
+func buildPrograms(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
 	program.Build(t, dir, "bizra-hook", "bizra-guard")
 	return filepath.Join(dir, "bizra-hook")
 }
 
-func before(call, command string) string {
+func preToolUseEvent(call, command string) string {
 	return fmt.Sprintf(`{"session_id":"s1","transcript_path":"/t.jsonl","cwd":"/p","permission_mode":"default","hook_event_name":"PreToolUse","tool_name":"Bash","tool_input":{"command":%q,"description":"a call"},"tool_use_id":%q}`,
 		command, call)
 }
@@ -89,11 +89,11 @@ func useNoNode(t testing.TB, home string) {
 	}
 }
 
-// TestProcess runs the program as an agent CLI does: without a home, then without a service, then with one.
-func TestProcess(t *testing.T) {
+// TestHook_DecidesWithAndWithoutService runs the program as an agent CLI does: without a home, then without a service, then with one.
+func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 	check.E2E(t)
 
-	program, home := build(t), filepath.Join(t.TempDir(), "home")
+	program, home := buildPrograms(t), filepath.Join(t.TempDir(), "home")
 
 	// answer returns the decision about a call. A service that does not take it within a second counts as absent.
 	// Without bizra-guard the call is then blocked, so the test waits for a call that the service takes.
@@ -112,7 +112,7 @@ func TestProcess(t *testing.T) {
 	}
 
 	harmless := func(when string) {
-		if out := answer(before("t1", "ls"), "--data-dir", home); out != "{}\n" {
+		if out := answer(preToolUseEvent("t1", "ls"), "--data-dir", home); out != "{}\n" {
 			t.Errorf("%s, a harmless call: %s", when, out)
 		}
 	}
@@ -122,19 +122,19 @@ func TestProcess(t *testing.T) {
 	harmless("without a service")
 	t.Setenv("BIZRA_HOME", home)
 	harmful := func(when string) {
-		if out := answer(before("t2", "rm -rf /"), "--cli", "claude"); !strings.Contains(out, `"permissionDecision":"deny"`) {
+		if out := answer(preToolUseEvent("t2", "rm -rf /"), "--cli", "claude"); !strings.Contains(out, `"permissionDecision":"deny"`) {
 			t.Errorf("%s, a harmful call: %s", when, out)
 		}
 	}
 
 	harmful("without a service")
 	long := strings.Repeat("# a comment\n", relay.EventBytesMax/10)
-	if out, errOut, code, _ := runHook(t, program, before("t3", long+"rm -rf /")); code != agentcli.ExitDone || !strings.Contains(out, `"deny"`) {
+	if out, errOut, code, _ := runHook(t, program, preToolUseEvent("t3", long+"rm -rf /")); code != agentcli.ExitDone || !strings.Contains(out, `"deny"`) {
 		t.Errorf("a long harmful call: %d %s%s", code, out, errOut)
 	}
 
 	for name, args := range map[string][]string{"an unknown flag": {"--hom", "x"}, "an argument": {"x"}} {
-		if out, errOut, code, _ := runHook(t, program, before("t4", "ls"), args...); code != agentcli.ExitBlocked || errOut == "" {
+		if out, errOut, code, _ := runHook(t, program, preToolUseEvent("t4", "ls"), args...); code != agentcli.ExitBlocked || errOut == "" {
 			t.Errorf("%s: %d %s%s, want the call blocked", name, code, out, errOut)
 		}
 	}
@@ -142,7 +142,7 @@ func TestProcess(t *testing.T) {
 	if err := os.Remove(filepath.Join(filepath.Dir(program), "bizra-guard")); err != nil {
 		t.Fatal(err)
 	}
-	if out, errOut, code, _ := runHook(t, program, before("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "reinstall bizra") {
+	if out, errOut, code, _ := runHook(t, program, preToolUseEvent("t5", "ls")); code != agentcli.ExitBlocked || !strings.Contains(errOut, "reinstall bizra") {
 		t.Errorf("without bizra-guard: %d %s%s, want the call blocked, and what to do", code, out, errOut)
 	}
 
@@ -155,7 +155,7 @@ func TestProcess(t *testing.T) {
 // BenchmarkPreToolUse measures the time that an agent CLI waits for a decision: a whole process, with a service and
 // without. The processor time is that of the process and its children, without the service.
 func BenchmarkPreToolUse(b *testing.B) {
-	program := build(b)
+	program := buildPrograms(b)
 	for _, service := range []bool{true, false} {
 		name := "alone"
 		if service {
@@ -164,7 +164,7 @@ func BenchmarkPreToolUse(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			home := filepath.Join(b.TempDir(), "home")
 			b.Setenv("BIZRA_HOME", home)
-			event := func() string { return before(rand.Text(), "go test ./... && git status") } // a repeat would not be recorded
+			event := func() string { return preToolUseEvent(rand.Text(), "go test ./... && git status") } // a repeat would not be recorded
 			if service {
 				serveHooks(b, home)
 			}

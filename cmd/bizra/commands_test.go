@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 )
 
 // The commands of bizra, by what they can do. A command is destructive if it can delete or overwrite data, end
@@ -57,7 +61,7 @@ func runnableCommands() map[string]*cobra.Command {
 	return commands
 }
 
-func TestEveryCommandIsClassified(t *testing.T) {
+func TestCommands_AllAreClassified(t *testing.T) {
 	classified := commandsIn(destructiveCommands, changingCommands, rawCommands, readingCommands)
 	commands := runnableCommands()
 
@@ -74,7 +78,7 @@ func TestEveryCommandIsClassified(t *testing.T) {
 }
 
 // A script must show that each destructive command refuses to run without a terminal and without --yes.
-func TestDestructiveCommandsNeedConsent(t *testing.T) {
+func TestCommands_DestructiveOnesNeedConsent(t *testing.T) {
 	paths, err := filepath.Glob("testdata/script/*.txtar")
 	if err != nil {
 		t.Fatal(err)
@@ -95,6 +99,60 @@ func TestDestructiveCommandsNeedConsent(t *testing.T) {
 		refusal := regexp.MustCompile(`(?m)^exits 2 bizra ` + name + `\b.*\n(!? ?std.*\n)*stderr .*--yes`)
 		if name != "invite" && !refusal.Match(scripts) {
 			t.Errorf("no script has `exits 2 bizra %s …`, followed by a check that the error asks for --yes", name)
+		}
+	}
+}
+
+// TestCommands_FollowConventions checks rules that every command must follow.
+func TestCommands_FollowConventions(t *testing.T) {
+	seen := 0
+	var walk func(c *cobra.Command)
+	walk = func(c *cobra.Command) {
+		seen++
+		if c.Short == "" || c.Example == "" || c.RunE == nil || c.Args == nil {
+			t.Errorf("%s: Short, Example, RunE and Args must be there", c.CommandPath())
+		}
+		if strings.HasSuffix(c.Short, ".") {
+			t.Errorf("%s: Short is a phrase, without a full stop", c.CommandPath())
+		}
+		if c.InheritedFlags().Lookup("json") == nil && c.Flags().Lookup("json") == nil && c.PersistentFlags().Lookup("json") == nil {
+			t.Errorf("%s: no --json", c.CommandPath())
+		}
+		if !strings.Contains(c.Example, "bizra "+strings.TrimPrefix(c.CommandPath(), "bizra ")) && c.HasParent() {
+			t.Errorf("%s: the example does not show it: %s", c.CommandPath(), c.Example)
+		}
+
+		for _, sub := range c.Commands() {
+			if sub.Name() != "help" && sub.Name() != "completion" {
+				walk(sub)
+			}
+		}
+	}
+
+	walk(newRootCommand())
+	if seen < 25 {
+		t.Errorf("%d commands were looked at", seen)
+	}
+}
+
+// TestCommands_PrintErrorsAsJSON: with --json an error is one JSON object.
+func TestCommands_PrintErrorsAsJSON(t *testing.T) {
+	for _, c := range []struct {
+		args []string
+		exit int
+	}{
+		{[]string{"keygen", "--json"}, root.ExitUsage},
+		{[]string{"--json", "session", "show"}, root.ExitUsage},
+		{[]string{"keygen", "--json", "--out", filepath.Join(t.TempDir(), "no", "such", "folder.key")}, root.ExitFailure},
+	} {
+		var out, errOut bytes.Buffer
+		code := run(t.Context(), c.args, strings.NewReader(""), &out, &errOut)
+		var e struct {
+			Error string
+			Exit  int
+		}
+		if err := json.Unmarshal(errOut.Bytes(), &e); err != nil || code != c.exit || e.Exit != c.exit || e.Error == "" || out.Len() != 0 {
+			t.Errorf("bizra %v: exit code %d, output %q, error %q; want %d and only an error in JSON", c.args, code, out.String(), errOut.String(), c.exit)
 		}
 	}
 }

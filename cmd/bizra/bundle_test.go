@@ -12,12 +12,12 @@ import (
 )
 
 // This test is here because it needs the approved calls of the vectors.
-func TestAddArguments(t *testing.T) {
+func TestBundle_AddArguments(t *testing.T) {
 	s := (&forger{t: t}).newShop("a")
 	honest := s.pay(requestFor(refund900), refund900, true)
 	lying := s.pay(requestFor(refund1), refund900, true)
 
-	// A bundle writes each of these characters with six bytes, so only one of the two texts fits.
+	// A bundle writes each of these characters with six bytes, so only one of the two attachments fits.
 	escaped := `{"note":"` + strings.Repeat("\x7f", 60_000) + `"}`
 	large := s.pay(requestFor(escaped), escaped, true)
 

@@ -16,7 +16,7 @@ import (
 )
 
 // An agent chooses the reason of a step. This one erases a line and sets the clipboard.
-func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
+func TestOutput_EscapesLedgerContent(t *testing.T) {
 	check.E2E(t)
 
 	n, err := nodetest.Start(t.Context())
@@ -50,7 +50,7 @@ func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
 }
 
 // A node chooses the text of its errors. Every command that asks a node gets a hostile one.
-func TestNoCommandPrintsEscapeSequences(t *testing.T) {
+func TestOutput_EscapesNodeErrors(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -18,32 +18,32 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-func succeed(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// wakeups returns the voluntary context switches of all threads of this process.
-func wakeups(t *testing.T) float64 {
+// countWakeups returns the voluntary context switches of all threads of this process.
+func countWakeups(t *testing.T) float64 {
 	t.Helper()
 	var usage syscall.Rusage
-	succeed(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	mustSucceed(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
 	return float64(usage.Nvcsw)
 }
 
-// wantSleep waits for five seconds with at most 10 wakeups a second. A timer costs about five each time. A busy machine
+// expectFewWakeups waits for five seconds with at most 10 wakeups a second. A timer costs about five each time. A busy machine
 // adds some, so the best of several tries counts.
-func wantSleep(t *testing.T) {
+func expectFewWakeups(t *testing.T) {
 	t.Helper()
 	const window, perSecondMax = 5 * time.Second, 10
 
 	var rates []float64
 	for range check.Patience / window {
-		before := wakeups(t)
+		before := countWakeups(t)
 		<-time.After(window)
-		rate := (wakeups(t) - before) / window.Seconds()
+		rate := (countWakeups(t) - before) / window.Seconds()
 		if rate <= perSecondMax {
 			return
 		}
@@ -56,43 +56,43 @@ func wantSleep(t *testing.T) {
 func certifyCall(t *testing.T, dir homedir.Dir, id string) {
 	t.Helper()
 	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
-	succeed(t, err)
+	mustSucceed(t, err)
 	defer region.Close()
 
 	before, err := region.Status(t.Context())
-	succeed(t, err)
-	call(t, dir, id, "rm -rf /"+id)
+	mustSucceed(t, err)
+	sendHookEvent(t, dir, id, "rm -rf /"+id)
 	check.Eventually(t, check.Patience, "the call is recorded and certified", func() bool {
 		now, err := region.Status(t.Context())
 		return err == nil && now.Ledger.Size > before.Ledger.Size && now.Attestation.Attested == now.Ledger.Size
 	})
 }
 
-func TestAnIdleServiceSleeps(t *testing.T) {
+func TestService_SleepsWhenIdle(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	if !check.InOwnProcess(t) {
 		return
 	}
 
-	dir := newDir(t)
-	startIn(t, dir)
+	dir := newHomeDir(t)
+	startService(t, dir)
 	certifyCall(t, dir, "usr")
-	wantSleep(t)
+	expectFewWakeups(t)
 	certifyCall(t, dir, "etc")
 }
 
-func TestAnIdleServiceSleepsAwayFromItsTeam(t *testing.T) {
+func TestService_SleepsWhenTeamIsUnreachable(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	if !check.InOwnProcess(t) {
 		return
 	}
 
-	dir := newDir(t)
-	join(t, dir)
-	startIn(t, dir)
-	wantSleep(t)
+	dir := newHomeDir(t)
+	joinUnreachableTeam(t, dir)
+	startService(t, dir)
+	expectFewWakeups(t)
 }
 
 // smallDiskBytes is more than a leader needs to accept proofs.
@@ -103,7 +103,7 @@ func onSmallDisk(t *testing.T) bool {
 	t.Helper()
 	const variable = "BIZRA_TEST_SMALL_DISK"
 	if os.Getenv(variable) != "" {
-		succeed(t, syscall.Mount("tmpfs", os.TempDir(), "tmpfs", 0, fmt.Sprint("size=", smallDiskBytes)))
+		mustSucceed(t, syscall.Mount("tmpfs", os.TempDir(), "tmpfs", 0, fmt.Sprint("size=", smallDiskBytes)))
 		return true
 	}
 
@@ -120,18 +120,18 @@ func onSmallDisk(t *testing.T) bool {
 func fillDisk(t *testing.T) (makeRoom func()) {
 	t.Helper()
 	filler, err := os.CreateTemp(t.TempDir(), "filler")
-	succeed(t, err)
+	mustSucceed(t, err)
 	defer filler.Close()
 
 	for block := make([]byte, 1<<20); err == nil; {
 		_, err = filler.Write(block)
 	}
 	check.ErrorIs(t, err, syscall.ENOSPC)
-	return func() { succeed(t, os.Remove(filler.Name())) }
+	return func() { mustSucceed(t, os.Remove(filler.Name())) }
 }
 
 // The disk fills before the voter has flushed its state, which stops the voter, and before the agent has its key.
-func TestTheServiceOutlastsAFullDisk(t *testing.T) {
+func TestService_SurvivesFullDisk(t *testing.T) {
 	check.Nightly(t)
 	program.Watch(t)
 
@@ -139,8 +139,8 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 		return
 	}
 
-	dir := newDir(t)
-	s := startIn(t, dir)
+	dir := newHomeDir(t)
+	s := startService(t, dir)
 	makeRoom := fillDisk(t)
 	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(homedir.NodeSocket) })
 
@@ -148,7 +148,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	for denied := 0; denied < 5; {
 		command := fmt.Sprint("go test ./p", len(answers))
 		answers[command] = outcome.Allowed
-		answer := call(t, dir, fmt.Sprint("call", len(answers)), command)
+		answer := sendHookEvent(t, dir, fmt.Sprint("call", len(answers)), command)
 		if strings.Contains(answer, "deny") {
 			answers[command] = outcome.Denied
 			denied++
@@ -164,7 +164,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 
 	log := &calllog.Log{Home: s.home}
 	page, err := log.List(t.Context(), wire.CallQuery{Limit: wire.PageItemsMax})
-	succeed(t, err)
+	mustSucceed(t, err)
 	logged := map[string]outcome.Verdict{}
 	for _, c := range page.Calls {
 		logged[c.Command] = c.Verdict
