@@ -59,7 +59,7 @@ func killAll(r *Region, whileDown func()) {
 	}
 }
 
-func TestAttachmentsSurviveCrashes(t *testing.T) {
+func TestAttachments_SurviveCrashes(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t, "--snapshot-entries", "32")
 	kept := &attachingAgent{Agent: r.Agent("kept", &workload.Record{}, r.Voters...)}
@@ -108,7 +108,7 @@ func TestAttachmentsSurviveCrashes(t *testing.T) {
 
 	for _, voter := range r.Voters {
 		voter.Kill()
-		if files, err := filesWithWords(voter.Home, "erased has a reason"); err != nil || len(files) > 0 {
+		if files, err := filesWithWords(voter.DataDir, "erased has a reason"); err != nil || len(files) > 0 {
 			t.Errorf("%s has reported the erasure, but %v have the content (%v)", voter.Name, files, err)
 		}
 	}

@@ -19,25 +19,25 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-func TestClientsInOtherLanguages(t *testing.T) {
+func TestHTTP_AcceptsNonGoClients(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("polyglot", &record, r.Voters[0])
-	t.Run("as json.dumps writes", func(t *testing.T) { asPythonWrites(t, r, agent) })
+	t.Run("as json.dumps writes", func(t *testing.T) { submitPythonStyleJSON(t, r, agent) })
 	python, err := exec.LookPath("python3")
 	if err != nil {
 		t.Log("there is no python3 here: its part is left to the twin of json.dumps")
 		return
 	}
 
-	t.Run("python", func(t *testing.T) { pythonSubmits(t, r, agent, python) })
-	t.Run("python as a program", func(t *testing.T) { pythonExampleRuns(t, r, agent, python) })
+	t.Run("python", func(t *testing.T) { submitWithPython(t, r, agent, python) })
+	t.Run("python as a program", func(t *testing.T) { runPythonExample(t, r, agent, python) })
 }
 
-// asPythonWrites submits an envelope in the format of Python's json.dumps: with spaces, unsorted members, and escapes
+// submitPythonStyleJSON submits an envelope in the format of Python's json.dumps: with spaces, unsorted fields, and escapes
 // for all non-ASCII characters.
-func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
+func submitPythonStyleJSON(t *testing.T, r *Region, agent *workload.Agent) {
 	opened := mustAck(t, agent, workload.OpenStep(r.Name, "dumps"))
 	env, err := agent.Sign(workload.Step{Action: "session.transition", Head: opened.Receipt.Head, Data: map[string]any{
 		"session": "dumps",
@@ -79,7 +79,7 @@ func isASCII(b []byte) bool {
 	return !slices.ContainsFunc(b, func(c byte) bool { return c >= 0x80 })
 }
 
-// dumps imitates Python's json.dumps: ", " and ": " as separators, members not in canonical order (here reversed),
+// dumps imitates Python's json.dumps: ", " and ": " as separators, fields not in canonical order (here reversed),
 // escapes for all non-ASCII characters, numbers unchanged.
 func dumps(t *testing.T, canonical []byte) []byte {
 	t.Helper()
@@ -94,9 +94,9 @@ func appendDumped(b []byte, v pci.Value) []byte {
 	switch v.Kind() {
 	case pci.ObjectKind:
 		b = append(b, '{')
-		members := v.Fields()
-		slices.Reverse(members)
-		for i, m := range members {
+		fields := v.Fields()
+		slices.Reverse(fields)
+		for i, m := range fields {
 			if i > 0 {
 				b = append(b, ", "...)
 			}
@@ -138,9 +138,9 @@ func appendDumpedString(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// pythonExampleRuns runs the example of docs/reference/http.md as a reader would: with the mistakes of a first try, and
+// runPythonExample runs the example of docs/reference/http.md as a reader would: with the mistakes of a first try, and
 // with a key of `bizra keygen`.
-func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python string) {
+func runPythonExample(t *testing.T, r *Region, agent *workload.Agent, python string) {
 	key, node := filepath.Join(t.TempDir(), "agent.key"), r.Voters[0].Ready.HTTP
 	if err := agent.Signer.Key.(*pci.PrivateKey).Save(key); err != nil {
 		t.Fatal(err)
@@ -174,8 +174,8 @@ func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python st
 	}
 }
 
-// pythonSubmits runs the example of docs/reference/http.md with only Python's standard library.
-func pythonSubmits(t *testing.T, r *Region, agent *workload.Agent, python string) {
+// submitWithPython runs the example of docs/reference/http.md with only Python's standard library.
+func submitWithPython(t *testing.T, r *Region, agent *workload.Agent, python string) {
 	root := program.Root(t)
 	seed := agent.Signer.Key.(*pci.PrivateKey).Seed()
 	out, errOut, code := Run(t, hex.EncodeToString(seed[:]), python, filepath.Join("testdata", "pure.py"),

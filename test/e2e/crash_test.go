@@ -15,28 +15,28 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// serviceBackMax is the longest time in which a region may acknowledge nothing after it loses its leader, with the
+// failoverMax is the longest time in which a region may acknowledge nothing after it loses its leader, with the
 // default timeouts.
-const serviceBackMax = 5 * time.Second
+const failoverMax = 5 * time.Second
 
-// rotated returns the nodes in another order for each submitter, so that every node receives proofs.
-func rotated(nodes []*Node, by int) []*Node {
+// rotateNodes returns the nodes in another order for each submitter, so that every node receives proofs.
+func rotateNodes(nodes []*Node, by int) []*Node {
 	by %= len(nodes)
 	return append(append([]*Node(nil), nodes[by:]...), nodes[:by]...)
 }
 
-func TestLeaderIsKilledUnderLoad(t *testing.T) {
+func TestCrash_LeaderUnderLoad(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record
 	const submitters = 6
 	agents := make([]*workload.Agent, submitters)
 	for i := range agents {
-		agents[i] = r.Agent("agent-"+string(rune('a'+i)), &record, rotated(r.Voters, i)...)
+		agents[i] = r.Agent("agent-"+string(rune('a'+i)), &record, rotateNodes(r.Voters, i)...)
 	}
-	stop := load(t, "load", 4, agents...)
+	stop := startLoad(t, "load", 4, agents...)
 	registered := record.Len()
-	reach(t, &record, registered+100)
+	awaitAcked(t, &record, registered+100)
 
 	leader := r.Leader()
 	Await(t, "wait for proofs under way", func(context.Context) error {
@@ -58,16 +58,16 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 		t.Fatal("no acknowledgment of what was sent after the kill")
 	}
 	back := first.At.Sub(killed)
-	recovered(t, "A region whose leader is killed takes proofs again", back)
+	logRecoveryTime(t, "A region whose leader is killed takes proofs again", back)
 	t.Logf("%s was killed after %d acknowledgments with %d under way; the next one came after %v",
 		leader.Name, before, underWay, back)
-	if check.TooSlow(back, serviceBackMax) {
-		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
+	if check.TooSlow(back, failoverMax) {
+		t.Errorf("service was back after %v, at most %v is promised", back, failoverMax)
 	}
 	if now := r.Leader(); now == leader {
 		t.Errorf("%s leads, which was killed", now.Name)
 	}
-	reach(t, &record, record.Len()+100)
+	awaitAcked(t, &record, record.Len()+100)
 	stop()
 
 	leader.Start()
@@ -153,22 +153,22 @@ func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 	}
 }
 
-func TestAllAreKilledAndStartAgain(t *testing.T) {
+func TestCrash_AllVoters(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record
 	agents := []*workload.Agent{
-		r.Agent("agent-a", &record, r.Voters...), r.Agent("agent-b", &record, rotated(r.Voters, 1)...),
+		r.Agent("agent-a", &record, r.Voters...), r.Agent("agent-b", &record, rotateNodes(r.Voters, 1)...),
 	}
 	for round := range 2 {
-		stop := load(t, fmt.Sprintf("round-%d", round), 4, agents...)
-		reach(t, &record, record.Len()+50)
+		stop := startLoad(t, fmt.Sprintf("round-%d", round), 4, agents...)
+		awaitAcked(t, &record, record.Len()+50)
 		for _, v := range r.Voters {
 			v.Kill()
 		}
 
 		Await(t, "wait for a proof that the killed region cannot answer", func(context.Context) error {
-			return unless(record.Pending() > 0)
+			return errUnless(record.Pending() > 0)
 		})
 		underWay := record.Pending()
 
@@ -192,9 +192,9 @@ func TestAllAreKilledAndStartAgain(t *testing.T) {
 	checkDisks(t, r, r.Voters, acked)
 }
 
-// TestLeaderThatHangs stops the leader's process, to simulate a machine that hangs, and continues it when there is a
+// TestHungLeader_ServesNoStaleReads stops the leader's process, to simulate a machine that hangs, and continues it when there is a
 // new leader. The old leader must not answer with old data.
-func TestLeaderThatHangs(t *testing.T) {
+func TestHungLeader_ServesNoStaleReads(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	var record workload.Record
@@ -217,8 +217,8 @@ func TestLeaderThatHangs(t *testing.T) {
 
 	back := time.Since(began)
 	t.Logf("%s hung; the next acknowledgment came after %v", old.Name, back)
-	if check.TooSlow(back, serviceBackMax) {
-		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
+	if check.TooSlow(back, failoverMax) {
+		t.Errorf("service was back after %v, at most %v is promised", back, failoverMax)
 	}
 
 	for range 20 {

@@ -56,11 +56,11 @@ func damageFile(t *testing.T, path string, damage func([]byte, int) []byte) {
 }
 
 // filesByKind returns the latest file of each kind in a data directory. Files of one kind differ only in numbers.
-func filesByKind(t *testing.T, home string) map[string]string {
+func filesByKind(t *testing.T, dataDir string) map[string]string {
 	t.Helper()
 	numbers := regexp.MustCompile(`[0-9]+`)
 	kinds := map[string]string{}
-	check.NoError(t, fs.WalkDir(os.DirFS(home), ".", func(name string, file fs.DirEntry, err error) error {
+	check.NoError(t, fs.WalkDir(os.DirFS(dataDir), ".", func(name string, file fs.DirEntry, err error) error {
 		if err == nil && file.Type().IsRegular() && check.Must(file.Info()).Size() > 0 {
 			kinds[numbers.ReplaceAllString(name, "N")] = name
 		}
@@ -105,7 +105,7 @@ func crashWithLaggingVoter(t *testing.T) crashedRegion {
 	r.MustBizra("ledger", "erase", "--session", "erased", "--yes", "--operator-key", r.Operator, "--node", url)
 	for _, v := range r.Voters {
 		check.Eventually(t, Patience, v.Name+" takes a snapshot", func() bool {
-			return exists(filepath.Join(v.Home, "snapshots", "pointer"))
+			return exists(filepath.Join(v.DataDir, "snapshots", "pointer"))
 		})
 		v.Stop()
 		v.Start()
@@ -131,11 +131,11 @@ func crashWithLaggingVoter(t *testing.T) crashedRegion {
 func (c crashedRegion) clone(t *testing.T, number int64) crashedRegion {
 	t.Helper()
 	r := &Region{t: t, binary: c.binary, Dir: t.TempDir(), Name: c.Name, Operator: c.Operator}
-	t.Cleanup(r.end)
+	t.Cleanup(r.cleanUp)
 
 	cloneVoter := func(v *Node) *Node {
 		n := r.Add(filepath.Join(r.Dir, v.Name))
-		if _, said, code := Run(t, "", "cp", "-a", v.Home, n.Home); code != 0 {
+		if _, said, code := Run(t, "", "cp", "-a", v.DataDir, n.DataDir); code != 0 {
 			t.Fatalf("copy the data directory: %s", said)
 		}
 		n.listen = fmt.Sprintf("/ip4/127.0.94.%d/tcp/0", number)
@@ -177,7 +177,7 @@ func hasExited(n *Node) bool {
 func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	t.Parallel()
 	original := crashWithLaggingVoter(t)
-	kinds := filesByKind(t, original.damaged.Home)
+	kinds := filesByKind(t, original.damaged.DataDir)
 	t.Logf("kinds of files: %v", slices.Sorted(maps.Keys(kinds)))
 	for _, kind := range []string{"raft/raft.db", "raft/wal/N-N.wal", "snapshots/pointer", "state/N.sst", "attachments/staged/N"} {
 		if kinds[kind] == "" {
@@ -197,7 +197,7 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 
 				t.Run(kind+": "+how, func(t *testing.T) {
 					r := original.clone(t, clones.Add(1))
-					damageFile(t, filepath.Join(r.damaged.Home, file), damage)
+					damageFile(t, filepath.Join(r.damaged.DataDir, file), damage)
 					r.checkSurvives(t, strings.HasSuffix(kind, ".wal"))
 				})
 			})
@@ -209,7 +209,7 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 // checkSurvives starts the voters of a clone, the intact one last. logIsDamaged means that the damaged one must stay down.
 func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
 	if logIsDamaged {
-		if _, said, code := c.Bizra("ledger", "audit", "--data-dir", c.damaged.Home); code == 0 {
+		if _, said, code := c.Bizra("ledger", "audit", "--data-dir", c.damaged.DataDir); code == 0 {
 			t.Errorf("the audit accepts the damaged log: %s", said)
 		}
 	}
@@ -235,10 +235,10 @@ func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
 	c.intact.AwaitReady()
 	c.lagging.AwaitReady()
 	checkVoters(t, []*Node{c.intact, c.lagging}, c.acked)
-	check.NoError(t, datadir.Rejection(c.intact.Home), datadir.Rejection(c.lagging.Home))
+	check.NoError(t, datadir.Rejection(c.intact.DataDir), datadir.Rejection(c.lagging.DataDir))
 }
 
-func TestDamagedVoter_ThatIsAloneIsRecovered(t *testing.T) {
+func TestDamagedVoter_OnlyVoterIsRecovered(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	voter := r.Voters[0]
@@ -247,8 +247,8 @@ func TestDamagedVoter_ThatIsAloneIsRecovered(t *testing.T) {
 	submitTargets(t, agent, r.Name)
 	voter.Stop()
 
-	log := filesByKind(t, voter.Home)["raft/wal/N-N.wal"]
-	damageFile(t, filepath.Join(voter.Home, log), damages()["flip a bit"])
+	log := filesByKind(t, voter.DataDir)["raft/wal/N-N.wal"]
+	damageFile(t, filepath.Join(voter.DataDir, log), damages()["flip a bit"])
 	voter.StartUnready()
 	code := voter.AwaitExit()
 	if said := voter.Log(); code != rejectedExit || !strings.Contains(said, "bizra region recover") || strings.Contains(said, "--replace") {

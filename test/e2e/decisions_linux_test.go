@@ -40,15 +40,15 @@ type tableCall struct {
 	id string
 }
 
-func (c *tableCall) texts() string {
+func (c *tableCall) attachmentMode() string {
 	if c.Private {
 		return client.AttachmentsNone
 	}
 	return client.AttachmentsBeside
 }
 
-// TestOnePolicyGivesOneDecision sends one table of calls to a region in every way that a call can take.
-func TestOnePolicyGivesOneDecision(t *testing.T) {
+// TestVerdict_IsSameForEveryIntegration sends one table of calls to a region in every way that a call can take.
+func TestVerdict_IsSameForEveryIntegration(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(decisionsDir + "policy.yaml")
 	check.NoError(t, err)
@@ -64,13 +64,13 @@ func TestOnePolicyGivesOneDecision(t *testing.T) {
 		name, kind string
 		decide     func(*caller, *tableCall) (verdict, answer string)
 	}{
-		{"check", "", (*caller).byCheck},
-		{"hook", "", (*caller).byHook},
-		{"guard", "", (*caller).byGuard},
-		{"mcp", "", (*caller).byMCP},
-		{"step", "", (*caller).byStep},
-		{"http", "client", (*caller).byHTTP},
-		{"go", "client", (*caller).bySDK},
+		{"check", "", (*caller).decideByCheck},
+		{"hook", "", (*caller).decideByHook},
+		{"guard", "", (*caller).decideByGuard},
+		{"mcp", "", (*caller).decideByMCP},
+		{"step", "", (*caller).decideBySessionStep},
+		{"http", "client", (*caller).decideByHTTP},
+		{"go", "client", (*caller).decideBySDK},
 	} {
 		t.Run(way.name, func(t *testing.T) {
 			from, calls := newCaller(t, node.URL, way.name)
@@ -124,8 +124,8 @@ func newCaller(t *testing.T, node, name string) (*caller, []tableCall) {
 	}
 
 	// Only this first proof names the agent. Our clients must then find the name of the key.
-	c.must("keygen", "--out", c.keyFile)
-	c.must("session", "open", name, "--node", node, "--key", c.keyFile, "--agent-id", name)
+	c.mustRun("keygen", "--out", c.keyFile)
+	c.mustRun("session", "open", name, "--node", node, "--key", c.keyFile, "--agent-id", name)
 	c.key, err = pci.LoadKey(c.keyFile)
 	check.NoError(t, err)
 
@@ -140,8 +140,8 @@ func newCaller(t *testing.T, node, name string) (*caller, []tableCall) {
 	return c, table.Calls
 }
 
-// inProject runs a program with a line of input, and decodes its output into answer.
-func (c *caller) inProject(answer any, line, program string, args ...string) string {
+// runInProject runs a program with a line of input, and decodes its output into answer.
+func (c *caller) runInProject(answer any, line, program string, args ...string) string {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), Patience)
 	defer cancel()
@@ -159,15 +159,15 @@ func (c *caller) inProject(answer any, line, program string, args ...string) str
 	return string(out)
 }
 
-func (c *caller) byCheck(call *tableCall) (verdict, answer string) {
+func (c *caller) decideByCheck(call *tableCall) (verdict, answer string) {
 	var result struct{ Verdict outcome.Verdict }
-	answer = c.inProject(&result, "", c.program, "check", "--json", "--tool", call.Tool, "--args", string(call.Input))
+	answer = c.runInProject(&result, "", c.program, "check", "--json", "--tool", call.Tool, "--args", string(call.Input))
 
 	decisions := map[outcome.Verdict]string{outcome.Allowed: "allow", outcome.Held: "ask", outcome.Denied: "deny"}
 	return decisions[result.Verdict], answer
 }
 
-func (c *caller) byHook(call *tableCall) (verdict, answer string) {
+func (c *caller) decideByHook(call *tableCall) (verdict, answer string) {
 	event := fmt.Sprintf(`{"hook_event_name":"PreToolUse","permission_mode":"default","transcript_path":"s.jsonl",`+
 		`"session_id":%q,"tool_use_id":%[1]q,"cwd":%q,"tool_name":%q,"tool_input":%s}`,
 		call.id, c.project, call.Tool, call.Input)
@@ -175,7 +175,7 @@ func (c *caller) byHook(call *tableCall) (verdict, answer string) {
 	var result struct {
 		HookSpecificOutput struct{ PermissionDecision string }
 	}
-	answer = c.inProject(&result, event, built(c.t).hook)
+	answer = c.runInProject(&result, event, builtPrograms(c.t).hook)
 	return askedOr(answer, cmp.Or(result.HookSpecificOutput.PermissionDecision, "allow")), answer
 }
 
@@ -187,40 +187,40 @@ func askedOr(answer, verdict string) string {
 	return verdict
 }
 
-func (c *caller) byGuard(call *tableCall) (verdict, answer string) {
+func (c *caller) decideByGuard(call *tableCall) (verdict, answer string) {
 	line := fmt.Sprintf(`{"id":1,"op":"begin","agent":"bot","session":%q,"call":"1","tool":%q,"input":%s,"folder":%q}`,
 		call.id, call.Tool, call.Input, c.project)
 
-	var result guardAnswer
-	answer = c.inProject(&result, line, built(c.t).guard)
+	var result guardResponse
+	answer = c.runInProject(&result, line, builtPrograms(c.t).guard)
 	if result.Approval != "" {
 		return "ask", answer
 	}
 	return result.Decision, answer
 }
 
-func (c *caller) byMCP(call *tableCall) (verdict, answer string) {
+func (c *caller) decideByMCP(call *tableCall) (verdict, answer string) {
 	const server = `s/.*"id":([^,}]+).*/{"jsonrpc":"2.0","id":\1,"result":{"tools":[],"content":[],"ran":true}}/`
 	line := fmt.Sprintf(`{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":%q,"arguments":%s}}`,
 		strings.TrimPrefix(call.Tool, "mcp__shop__"), call.Input)
 
 	var response struct{ Result struct{ Ran bool } }
-	answer = c.inProject(&response, line, c.program, "mcp", "--name", "shop", "--", "sed", "-uE", server)
+	answer = c.runInProject(&response, line, c.program, "mcp", "--name", "shop", "--", "sed", "-uE", server)
 	if response.Result.Ran {
 		return "allow", answer
 	}
 	return askedOr(answer, "deny"), answer
 }
 
-func (c *caller) byStep(call *tableCall) (verdict, answer string) {
+func (c *caller) decideBySessionStep(call *tableCall) (verdict, answer string) {
 	var receipt outcome.Receipt
-	c.inProject(&receipt, "", c.program, "session", "step", call.id, "--node", c.node, "--key", c.keyFile,
-		"--tool", call.Tool, "--args", string(call.Input), "--attachments", call.texts())
+	c.runInProject(&receipt, "", c.program, "session", "step", call.id, "--node", c.node, "--key", c.keyFile,
+		"--tool", call.Tool, "--args", string(call.Input), "--attachments", call.attachmentMode())
 	return verdictOfReceipt(&receipt)
 }
 
-// byHTTP signs and posts an envelope without the SDK's help.
-func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
+// decideByHTTP signs and posts an envelope without the SDK's help.
+func (c *caller) decideByHTTP(call *tableCall) (verdict, answer string) {
 	input := string(call.Input)
 	if call.Private {
 		input = fmt.Sprintf(`{"digest":"%064d","ref":"%032d"}`, 0, 0)
@@ -254,9 +254,9 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	return verdictOfReceipt(&receipt)
 }
 
-func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
+func (c *caller) decideBySDK(call *tableCall) (verdict, answer string) {
 	folders := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
-	sender := client.Sender{Key: c.key, Directories: folders, Attachments: call.texts()}
+	sender := client.Sender{Key: c.key, Directories: folders, Attachments: call.attachmentMode()}
 	recorder, err := c.region.OpenSession(c.t.Context(), call.id, sender)
 	check.NoError(c.t, err)
 

@@ -16,9 +16,9 @@ func TestDev(t *testing.T) {
 	testDev(t, "--voters 1", 6, 4)
 }
 
-// TestDevTree does the same with a tree. The commands then work in a child, and verify a bundle with the root's
+// TestDev_Tree does the same with a tree. The commands then work in a child, and verify a bundle with the root's
 // document.
-func TestDevTree(t *testing.T) {
+func TestDev_Tree(t *testing.T) {
 	t.Parallel()
 	testDev(t, "--tree --regions 2", 5, 6)
 }
@@ -28,7 +28,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 		Dir: t.TempDir(), Log: t.Output(),
 		Env: []string{
 			"HOME=" + t.TempDir(), "BIZRA_HOME=",
-			"PATH=" + built(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
+			"PATH=" + builtPrograms(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
 		},
 	}
 

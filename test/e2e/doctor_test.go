@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestDoctorOfARegion: a voter announces an address that nobody can reach. The region works, because this voter
+// TestDoctor_ReportsUnreachableVoter: a voter announces an address that nobody can reach. The region works, because this voter
 // connects to the others. But it might not work after the others restart.
-func TestDoctorOfARegion(t *testing.T) {
+func TestDoctor_ReportsUnreachableVoter(t *testing.T) {
 	t.Parallel()
 	r := New(t, Options{})
 	first := r.Voters[0]
@@ -45,15 +45,15 @@ func TestDoctorOfARegion(t *testing.T) {
 	}
 	expect([]string{"--node", hidden.Ready.HTTP}, `warning +connections +a-1 cannot connect to a-3: .*refused`)
 
-	expect([]string{"--data-dir", second.Home}, `ok +data-dir +belongs to a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
+	expect([]string{"--data-dir", second.DataDir}, `ok +data-dir +belongs to a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
 	hidden.Stop()
-	if code := expect([]string{"--data-dir", hidden.Home}, `ok +files`, `ok +ports +free`, `FAULT +node +not running`); code != 1 {
+	if code := expect([]string{"--data-dir", hidden.DataDir}, `ok +files`, `ok +ports +free`, `FAULT +node +not running`); code != 1 {
 		t.Errorf("a node that was stopped: exit code %d", code)
 	}
 }
 
-// TestDoctorOfFolders: no agent CLI is installed. The doctor can only read settings, and must say so.
-func TestDoctorOfFolders(t *testing.T) {
+// TestDoctor_WithoutAgentCLI: no agent CLI is installed. The doctor can only read settings, and must say so.
+func TestDoctor_WithoutAgentCLI(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	u.up()
@@ -67,6 +67,6 @@ func TestDoctorOfFolders(t *testing.T) {
 
 	examine(0, `warning +Claude Code +guarded according to its settings, but not verified: `, u.home)
 	examine(2, `/nowhere is not a directory`, u.home, "/nowhere")
-	u.must("down", "--hook-only", "--cli", "claude", "--yes")
+	u.mustRun("down", "--hook-only", "--cli", "claude", "--yes")
 	examine(1, `FAULT +Claude Code +not guarded: .*\n.*run .bizra up`, u.home)
 }

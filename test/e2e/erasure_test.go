@@ -24,14 +24,14 @@ rules:
   - {name: refunds, ask: {tool: refund}}
 `
 
-// TestErasedArgumentsLeaveEveryNode searches the bytes of all files of three voters and a read replica.
-func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
+// TestErase_RemovesArgumentsFromEveryNode searches the bytes of all files of three voters and a read replica.
+func TestErase_RemovesArgumentsFromEveryNode(t *testing.T) {
 	t.Parallel()
 	const order = "zqxjkvwpmhgf" // one word, which would be whole in a full-text index too
 
 	r := Bootstrap(t, Options{})
 	first := r.Voters[0].Ready.HTTP
-	nodes := append([]*Node{join(t, r, r.Voters[0], "replica")}, r.Voters...)
+	nodes := append([]*Node{addReadReplica(t, r, r.Voters[0], "replica")}, r.Voters...)
 	asOperator := func(args ...string) { r.MustBizra(append(args, "--operator-key", r.Operator, "--node", first)...) }
 
 	policy := filepath.Join(r.Dir, "policy.yaml")
@@ -78,7 +78,7 @@ func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
 
 		// A running node deletes files, which can end the search early.
 		check.Eventually(t, check.Patience, "a file of "+voter.Name+" with the arguments", func() bool {
-			files, _ := filesWithWords(voter.Home, order)
+			files, _ := filesWithWords(voter.DataDir, order)
 			return len(files) > 0
 		})
 	}
@@ -87,7 +87,7 @@ func TestErasedArgumentsLeaveEveryNode(t *testing.T) {
 	for _, node := range nodes {
 		awaitRow(node, "(arguments erased)")
 		check.Eventually(t, check.Patience, "the arguments to leave all files of "+node.Name, func() bool {
-			files, err := filesWithWords(node.Home, order)
+			files, err := filesWithWords(node.DataDir, order)
 			return err == nil && len(files) == 0
 		})
 	}

@@ -36,7 +36,7 @@ func TestGoExamples(t *testing.T) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, program), args...)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "PATH="+built(t).dir, "HOME="+dir, "BIZRA_NODE="+node.URL)
+		cmd.Env = append(os.Environ(), "PATH="+builtPrograms(t).dir, "HOME="+dir, "BIZRA_NODE="+node.URL)
 		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), want) {
 			t.Fatalf("%s %v: %v\n%s\nwant the exit code %d and %q", program, args, err, out, code, want)
 		}

@@ -61,8 +61,8 @@ func readDocument(t *testing.T, path string) *federation.Document {
 	return doc
 }
 
-// certified waits until a voter serves a certificate of at least size entries, and verifies it.
-func certified(
+// awaitCertificate waits until a voter serves a certificate of at least size entries, and verifies it.
+func awaitCertificate(
 	t *testing.T, v *Node, doc *federation.Document, size int64,
 ) (c *checkpoint.Checkpoint, cosigners []string) {
 	t.Helper()
@@ -103,8 +103,8 @@ func fetch(ctx context.Context, url string) ([]byte, error) {
 	return text, err
 }
 
-// inEvidence reports whether a voter has evidence against a region, according to its status and its metrics.
-func inEvidence(t *testing.T, v *Node, region string) bool {
+// hasEvidenceAgainst reports whether a voter has evidence against a region, according to its status and its metrics.
+func hasEvidenceAgainst(t *testing.T, v *Node, region string) bool {
 	t.Helper()
 	s, err := v.Status(t.Context())
 	if err != nil {
@@ -119,18 +119,18 @@ func inEvidence(t *testing.T, v *Node, region string) bool {
 	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{of=%q} 1\n", region))
 }
 
-// equivocate stops a voter and uses the keys in its home to sign another ledger than the certified one. It sends the
+// equivocate stops a voter and uses the keys in its data directory to sign another ledger than the certified one. It sends the
 // result to a voter of another region.
 func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
-	show(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.Home, to.Name))
-	h, err := datadir.Open(stolen.Home)
+	printVerbose(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.DataDir, to.Name))
+	h, err := datadir.Open(stolen.DataDir)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	c, _ := certified(t, speaker, h.Document, 1)
+	c, _ := awaitCertificate(t, speaker, h.Document, 1)
 	sendOtherRoot(t, h, c, to.Ready.Address)
 }
 

@@ -50,7 +50,7 @@ const (
 // after a kill. It fails if something grows with the ledger that must not. BIZRA_OPERATIONS sets the number of proofs,
 // and BIZRA_VOTERS the number of voters (default: 1).
 func BenchmarkGrowth(b *testing.B) {
-	proofs, voters := environment(b, "BIZRA_OPERATIONS", growthProofs), environment(b, "BIZRA_VOTERS", 1)
+	proofs, voters := intFromEnv(b, "BIZRA_OPERATIONS", growthProofs), intFromEnv(b, "BIZRA_VOTERS", 1)
 	for b.Loop() {
 		flags := []string{"--log-level", "warn"}
 		if proofs < growthSnapshots {
@@ -71,12 +71,12 @@ func BenchmarkGrowth(b *testing.B) {
 
 		for _, mark := range []int{proofs / 100, proofs / 10, proofs} {
 			g.fill(mark - proofs/10)
-			g.mark(g.fill(mark))
+			g.measureLeader(g.fill(mark))
 		}
 
-		g.table()
-		g.copies()
-		g.judge()
+		g.logTable()
+		g.measureBackupAndRestore()
+		g.checkBounds()
 	}
 }
 
@@ -92,7 +92,7 @@ func withoutQuotas(tb testing.TB) (path string) {
 	return path
 }
 
-func environment(tb testing.TB, name string, otherwise int) int {
+func intFromEnv(tb testing.TB, name string, otherwise int) int {
 	tb.Helper()
 	text := os.Getenv(name)
 	if text == "" {
@@ -115,22 +115,22 @@ type growth struct {
 	begun  int // proofs submitted
 	opened int // sessions
 
-	marks []grown
+	marks []growthSample
 	from  snapshotsTaken // at the last mark
 }
 
-// pace contains the measurements of the last proofs before a mark: a tenth of all, or as many as there are.
-type pace struct {
+// throughput contains the measurements of the last proofs before a mark: a tenth of all, or as many as there are.
+type throughput struct {
 	rate float64 // transitions a second; opening their sessions takes time too, but does not count
 	// Processor time for a transition, in microseconds. The clients always do the same work, so theirs shows whether
 	// the machine became slower.
 	voters, clients float64
 }
 
-// grown contains the measurements of a leader at a certain number of entries.
-type grown struct {
+// growthSample contains the measurements of a leader at a certain number of entries.
+type growthSample struct {
 	entries int64
-	pace
+	throughput
 	rss, heap     int64 // bytes: of the process without files, and in use on Go's heap
 	peak          int64 // bytes resident since it started
 	snapshots     int64 // since the last mark
@@ -141,16 +141,16 @@ type grown struct {
 }
 
 // fill submits proofs until the given number is reached.
-func (g *growth) fill(until int) pace {
+func (g *growth) fill(until int) throughput {
 	g.b.Helper()
-	votersBefore, clientsBefore := g.processorSeconds()
+	votersBefore, clientsBefore := g.cpuSeconds()
 	from, began := g.begun, time.Now()
 	var work sync.WaitGroup
 	faults := make([]error, len(g.agents))
 	for i, a := range g.agents {
 		work.Go(func() {
-			for faults[i] == nil && g.more(until) {
-				faults[i] = g.lead(a)
+			for faults[i] == nil && g.claimBatch(until) {
+				faults[i] = g.runSessions(a)
 			}
 		})
 	}
@@ -163,15 +163,15 @@ func (g *growth) fill(until int) pace {
 	}
 
 	transitions, took := float64(g.begun-from)*growthSteps/(1+growthSteps), time.Since(began)
-	voters, clients := g.processorSeconds()
-	return pace{
+	voters, clients := g.cpuSeconds()
+	return throughput{
 		transitions / took.Seconds(), 1e6 * (voters - votersBefore) / transitions,
 		1e6 * (clients - clientsBefore) / transitions,
 	}
 }
 
-// processorSeconds returns the processor time that all voters and this process have used so far.
-func (g *growth) processorSeconds() (voters, clients float64) {
+// cpuSeconds returns the processor time that all voters and this process have used so far.
+func (g *growth) cpuSeconds() (voters, clients float64) {
 	g.b.Helper()
 	for _, v := range g.r.Voters {
 		voters += scrape(g.b, v.Ready.HTTP)["process_cpu_seconds_total"]
@@ -183,7 +183,7 @@ func (g *growth) processorSeconds() (voters, clients float64) {
 	return voters, time.Duration(own.Utime.Nano() + own.Stime.Nano()).Seconds()
 }
 
-func (g *growth) more(until int) bool {
+func (g *growth) claimBatch(until int) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.begun >= until {
@@ -193,8 +193,8 @@ func (g *growth) more(until int) bool {
 	return true
 }
 
-// lead opens sessions and continues each of them to its last step.
-func (g *growth) lead(a *workload.Agent) error {
+// runSessions opens sessions and continues each of them to its last step.
+func (g *growth) runSessions(a *workload.Agent) error {
 	g.mu.Lock()
 	first := g.opened
 	g.opened += growthSessions
@@ -216,8 +216,8 @@ func (g *growth) lead(a *workload.Agent) error {
 	return err
 }
 
-// mark measures the leader, kills it and starts it again.
-func (g *growth) mark(p pace) {
+// measureLeader measures the leader, kills it and starts it again.
+func (g *growth) measureLeader(p throughput) {
 	g.b.Helper()
 	leader := g.r.Leader()
 	s, err := leader.Status(g.b.Context())
@@ -225,7 +225,7 @@ func (g *growth) mark(p pace) {
 		g.b.Fatal(err)
 	}
 
-	m := grown{entries: s.Ledger.Size, pace: p}
+	m := growthSample{entries: s.Ledger.Size, throughput: p}
 	if m.entries < int64(g.begun) {
 		g.b.Fatalf("%d entries of %d proofs that were acknowledged", m.entries, g.begun)
 	}
@@ -233,14 +233,14 @@ func (g *growth) mark(p pace) {
 	metrics := scrape(g.b, leader.Ready.HTTP)
 	m.heap = int64(metrics["go_memstats_heap_inuse_bytes"])
 	pid := leader.Process().PID()
-	m.rss, m.peak = resident(g.b, pid, "RssAnon"), resident(g.b, pid, "VmHWM")
+	m.rss, m.peak = procStatusBytes(g.b, pid, "RssAnon"), procStatusBytes(g.b, pid, "VmHWM")
 	taken := snapshotsTaken{metrics["bizra_raft_snapshot_seconds_count"], metrics["bizra_raft_snapshot_seconds_sum"]}
 	m.snapshots = int64(taken.count - g.from.count)
 	if m.snapshots > 0 {
 		m.snapshotTime = time.Duration((taken.seconds - g.from.seconds) / (taken.count - g.from.count) * float64(time.Second))
 	}
 
-	m.snapshotBytes, m.state, m.raft = sizeOf(g.b, leader.Home, "snapshots"), sizeOf(g.b, leader.Home, "state"), sizeOf(g.b, leader.Home, "raft")
+	m.snapshotBytes, m.state, m.raft = sizeOf(g.b, leader.DataDir, "snapshots"), sizeOf(g.b, leader.DataDir, "state"), sizeOf(g.b, leader.DataDir, "raft")
 	leader.Kill()
 	began := time.Now()
 	leader.Start()
@@ -283,8 +283,8 @@ func scrape(tb testing.TB, url string) map[string]float64 {
 	return found
 }
 
-// resident returns a value of /proc/PID/status in bytes.
-func resident(tb testing.TB, pid int, name string) int64 {
+// procStatusBytes returns a value of /proc/PID/status in bytes.
+func procStatusBytes(tb testing.TB, pid int, name string) int64 {
 	tb.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -305,10 +305,10 @@ func resident(tb testing.TB, pid int, name string) int64 {
 	return 0
 }
 
-// sizeOf returns the total size of the files in a folder of a home. The node may be running.
-func sizeOf(tb testing.TB, home, folder string) (bytes int64) {
+// sizeOf returns the total size of the files in a folder of a data directory. The node may be running.
+func sizeOf(tb testing.TB, dataDir, folder string) (bytes int64) {
 	tb.Helper()
-	err := filepath.WalkDir(filepath.Join(home, folder), func(_ string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join(dataDir, folder), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -323,7 +323,7 @@ func sizeOf(tb testing.TB, home, folder string) (bytes int64) {
 	return bytes
 }
 
-func (g *growth) table() {
+func (g *growth) logTable() {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "entries\ttransitions/s\tvoters µs\tclients µs\tmemory MiB\theap MiB\tpeak MiB\tsnapshots\teach ms\tsnapshot B\tstate MiB\traft log MiB\trestart s\t")
@@ -338,26 +338,26 @@ func (g *growth) table() {
 		"Rates include opening the sessions, and signing.", text.String(), workload.Description, growthSteps)
 }
 
-// copies creates a backup, recovers a voter from it, and logs the time and the sizes.
-func (g *growth) copies() {
+// measureBackupAndRestore creates a backup, recovers a voter from it, and logs the time and the sizes.
+func (g *growth) measureBackupAndRestore() {
 	g.b.Helper()
-	dir, home := filepath.Join(g.r.Dir, "backup"), filepath.Join(g.r.Dir, "member")
+	dir, dataDir := filepath.Join(g.r.Dir, "backup"), filepath.Join(g.r.Dir, "restored")
 	run := func(args ...string) time.Duration {
 		began := time.Now()
-		if said, err := exec.CommandContext(g.b.Context(), built(g.b).bizra, args...).CombinedOutput(); err != nil {
+		if said, err := exec.CommandContext(g.b.Context(), builtPrograms(g.b).bizra, args...).CombinedOutput(); err != nil {
 			g.b.Fatalf("bizra %v: %v: %s", args, err, said)
 		}
 		return time.Since(began).Round(time.Second / 10)
 	}
 
 	copied := run("ledger", "backup", "--node", g.r.Leader().Ready.HTTP, "--out", dir)
-	restored := run("region", "recover", "--yes", "--backup", dir, "--data-dir", home, "--operator-key", g.r.Operator)
+	restored := run("region", "recover", "--yes", "--backup", dir, "--data-dir", dataDir, "--operator-key", g.r.Operator)
 	g.b.Logf("a backup of %d MiB was made in %v, and a voter of %d MiB recovered from it in %v",
-		sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, home, ".")>>20, restored)
+		sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, dataDir, ".")>>20, restored)
 }
 
-// judge fails if something grew that must not.
-func (g *growth) judge() {
+// checkBounds fails if something grew that must not.
+func (g *growth) checkBounds() {
 	g.b.Helper()
 	before, after := g.marks[1], g.marks[2]
 	if limit := int64(growthMemory*float64(before.rss)) + growthMemoryBytes + growthEntryBytes*min(after.entries, 1<<20); before.entries >= growthCachesFull && after.rss > limit {

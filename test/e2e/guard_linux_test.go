@@ -29,10 +29,10 @@ type guardChild struct {
 	log     bytes.Buffer
 }
 
-type guardAnswer struct{ Decision, Reason, Approval string }
+type guardResponse struct{ Decision, Reason, Approval string }
 
-// guard starts a command in a process group of its own. The command is a guard, or runs one.
-func (u *user) guard(command ...string) *guardChild {
+// startGuard starts a command in a process group of its own. The command is a guard, or runs one.
+func (u *user) startGuard(command ...string) *guardChild {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), 4*Patience)
 	u.t.Cleanup(cancel)
@@ -56,7 +56,7 @@ func (g *guardChild) send(format string, args ...any) {
 
 const beginLine = `{"id":1,"op":"begin","agent":"bot","session":"s","call":%q,"tool":"Bash","input":{"command":%q},"folder":"/srv/shop"}`
 
-func (g *guardChild) answer(want string) (a guardAnswer) {
+func (g *guardChild) expectResponse(want string) (a guardResponse) {
 	g.t.Helper()
 	line, _ := g.answers.ReadBytes('\n')
 	if err := json.Unmarshal(line, &a); err != nil || a.Decision != want {
@@ -66,10 +66,10 @@ func (g *guardChild) answer(want string) (a guardAnswer) {
 	return a
 }
 
-func (g *guardChild) begin(call, command, want string) guardAnswer {
+func (g *guardChild) begin(call, command, want string) guardResponse {
 	g.t.Helper()
 	g.send(beginLine, call, command)
-	return g.answer(want)
+	return g.expectResponse(want)
 }
 
 func (g *guardChild) finish(call string) {
@@ -107,9 +107,9 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// TestGuardLosesNoRecord ends a guard in every way that it can notice. Each time, one call has a result and another
+// TestGuard_LosesNoRecordOnExit ends a guard in every way that it can notice. Each time, one call has a result and another
 // still runs.
-func TestGuardLosesNoRecord(t *testing.T) {
+func TestGuard_LosesNoRecordOnExit(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	u.up()
@@ -118,13 +118,13 @@ func TestGuardLosesNoRecord(t *testing.T) {
 		command []string
 		stop    func(g *guardChild)
 	}{
-		{[]string{built(t).bizra, "guard"}, func(g *guardChild) { // Ctrl-C, which the parent survives
+		{[]string{builtPrograms(t).bizra, "guard"}, func(g *guardChild) { // Ctrl-C, which the parent survives
 			_ = syscall.Kill(-g.Process.Pid, syscall.SIGINT)
 			g.begin("after", "rm -rf ~", "deny")
 			g.finish("1")
 			g.exit(0)
 		}},
-		{[]string{built(t).guard}, func(g *guardChild) { // the input stays open
+		{[]string{builtPrograms(t).guard}, func(g *guardChild) { // the input stays open
 			g.finish("1")
 			g.begin("after", "rm -rf ~", "deny")
 			_ = g.Process.Signal(syscall.SIGTERM)
@@ -132,25 +132,25 @@ func TestGuardLosesNoRecord(t *testing.T) {
 				t.Errorf("after SIGTERM: %v, want the exit code 0; the log: %s", err, &g.log)
 			}
 		}},
-		{[]string{built(t).guard}, func(g *guardChild) {
+		{[]string{builtPrograms(t).guard}, func(g *guardChild) {
 			_ = g.out.Close()
 			g.send("an answer to this breaks the pipe")
 			g.send(`{"op":"finish","session":"s","call":"1","output":"%s"}`, strings.Repeat("large ", 20<<20/6))
 			g.exit(0)
 		}},
-		{[]string{"/bin/sh", "-c", `mkfifo pipe; exec 3<&0; "$0" <pipe & exec cat <&3 >pipe`, built(t).guard}, func(g *guardChild) { // cat is the parent
+		{[]string{"/bin/sh", "-c", `mkfifo pipe; exec 3<&0; "$0" <pipe & exec cat <&3 >pipe`, builtPrograms(t).guard}, func(g *guardChild) { // cat is the parent
 			g.finish("1")
 			g.begin("after", "rm -rf ~", "deny")
 			_ = g.Process.Kill()
 			g.exit(-1)
 		}},
 	} {
-		g := u.guard(c.command...)
+		g := u.startGuard(c.command...)
 		g.begin("1", fmt.Sprint("ls first", len(want)), "allow")
 		g.begin("2", fmt.Sprint("ls second", len(want)), "allow")
 		c.stop(g)
 		want = slices.Concat([]string{"done"}, want, []string{"unknown"})
-		u.must("hook", "flush")
+		u.mustRun("hook", "flush")
 		if got := recordedResults(t, filepath.Join(u.home, ".bizra")); !slices.Equal(got, want) {
 			t.Fatalf("after %q, the results in the ledger are %q, want %q; the guard's log: %s",
 				c.command, got, want, &g.log)
@@ -158,14 +158,14 @@ func TestGuardLosesNoRecord(t *testing.T) {
 	}
 }
 
-// TestCallsOfAKilledGuardAreRecorded kills two of three guards of one session. The next guard records the call of the
+// TestGuard_CallsAreRecordedAfterKill kills two of three guards of one session. The next guard records the call of the
 // first, and the service that of the second. The call of the third goes on.
-func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
+func TestGuard_CallsAreRecordedAfterKill(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	u.up()
 	running := func(id string) *guardChild {
-		g := u.guard(built(t).guard)
+		g := u.startGuard(builtPrograms(t).guard)
 		g.begin(id, "ls "+id, "allow")
 		return g
 	}
@@ -189,7 +189,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	second := running("second")
 	recorded("unknown")
 	kill(second)
-	u.must("down", "--yes")
+	u.mustRun("down", "--yes")
 	u.up() // the service looks for such calls at its start, and then every minute
 	recorded("unknown", "unknown")
 	survivor.finish("survivor")
@@ -215,10 +215,10 @@ func newContainer(t *testing.T) *container {
 		voter:   r.Voters[0],
 		app:     newUser(t),
 		person:  upWithApprover(t),
-		command: []string{built(t).guard},
+		command: []string{builtPrograms(t).guard},
 	}
 
-	c.person.signs("up", "--team", workstationLine(r, c.voter, "ada", "--owner", "shop"))
+	c.person.runWithPassphrase("up", "--team", inviteWorkstation(r, c.voter, "ada", "--owner", "shop"))
 	operateAt(r, c.voter, "access", "accept", "ada.approver", "--yes")
 
 	outbox := volume
@@ -227,12 +227,12 @@ func newContainer(t *testing.T) *container {
 		c.command = []string{
 			"unshare", "-Urm", "sh", "-ec",
 			`mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
-			built(t).guard, volume, c.person.home, r.Dir,
+			builtPrograms(t).guard, volume, c.person.home, r.Dir,
 		}
 	}
 
 	t.Logf("the guard runs as %q", c.command)
-	line := lineIn(operateAt(r, c.voter, "invite", "agent", "--name", "support-bot", "--owner", "shop", "--reusable"))
+	line := invitationIn(operateAt(r, c.voter, "invite", "agent", "--name", "support-bot", "--owner", "shop", "--reusable"))
 	c.app.env = []string{"BIZRA_INVITATION=" + line, "BIZRA_OUTBOX=" + outbox}
 	c.voter.Stop()
 	return c
@@ -249,11 +249,11 @@ func (c *container) startRegion() {
 	})
 }
 
-func TestGuardInAContainer(t *testing.T) {
+func TestGuard_InContainer(t *testing.T) {
 	t.Parallel()
 	const reset, burst = "git reset --hard", 100
 	c := newContainer(t)
-	g := c.app.guard(c.command...)
+	g := c.app.startGuard(c.command...)
 	if a := g.begin("early", "ls", "deny"); !strings.Contains(a.Reason, "the region is not responding") {
 		t.Errorf("before the first contact with the region: %+v, want that it is not responding", a)
 	}
@@ -261,7 +261,7 @@ func TestGuardInAContainer(t *testing.T) {
 	id := g.begin("reset", reset, "wait").Approval
 
 	agrees := [][2]string{{"Passphrase for", passphrase}, {"Approve this call?", "y"}}
-	if screen, code := c.person.terminal(agrees, "approve", id); code != 0 || !strings.Contains(screen, reset) {
+	if screen, code := c.person.runInTerminal(agrees, "approve", id); code != 0 || !strings.Contains(screen, reset) {
 		t.Fatalf("bizra approve: exit %d, want 0 and the call; the screen:\n%s", code, screen)
 	}
 	g.begin("reset", reset, "allow")
@@ -273,7 +273,7 @@ func TestGuardInAContainer(t *testing.T) {
 	_ = g.Process.Kill()
 	g.exit(-1)
 	c.voter.Stop()
-	g = c.app.guard(c.command...)
+	g = c.app.startGuard(c.command...)
 	g.begin("offline", "ls offline", "allow")
 	g.finish("offline")
 	g.exit(1)
@@ -283,7 +283,7 @@ func TestGuardInAContainer(t *testing.T) {
 
 	// A short script submits all that, and its own calls.
 	c.startRegion()
-	g = c.app.guard(c.command...)
+	g = c.app.startGuard(c.command...)
 	for i := range burst {
 		g.begin(fmt.Sprint(i), fmt.Sprint("ls ", i), "allow")
 		g.finish(fmt.Sprint(i))
@@ -295,7 +295,7 @@ func TestGuardInAContainer(t *testing.T) {
 	}
 	outside := *c.person
 	outside.env = append(slices.Clone(outside.env), "BIZRA_HOME="+c.volume)
-	if listed := outside.must("log"); !strings.Contains(listed, "support-bot") {
+	if listed := outside.mustRun("log"); !strings.Contains(listed, "support-bot") {
 		t.Errorf("bizra log outside the container: %s, want the agent's calls", listed)
 	}
 }

@@ -19,10 +19,10 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestKeysInAToken keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware token. The
+// TestHSM_SignsWithTokenKeys keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware token. The
 // keys are created there and never leave it. An ssh-agent uses them to sign checkpoints, documents and changes of the
 // voters. `make hsm` runs the test.
-func TestKeysInAToken(t *testing.T) {
+func TestHSM_SignsWithTokenKeys(t *testing.T) {
 	token := newToken(t, "a-log", "a-cosign", "ada")
 	token.startAgent()
 	r := Bootstrap(t, Options{})
@@ -53,7 +53,7 @@ func TestKeysInAToken(t *testing.T) {
 	for public, name := range regionKeys {
 		copyFile(t, public, filepath.Join(keys, name))
 		for _, v := range r.Voters {
-			copyFile(t, public, filepath.Join(v.Home, name))
+			copyFile(t, public, filepath.Join(v.DataDir, name))
 		}
 	}
 	r.MustBizra("federation", "propose", "--yes", "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", ada)),
@@ -66,13 +66,13 @@ func TestKeysInAToken(t *testing.T) {
 	// The keys cannot be sent to a new voter, so it waits until somebody copies the public key files.
 	fresh, _, _ := r.AcceptVoter(r.Leader(), ada, "a-4", "--timeout", "5s")
 	fresh.AwaitReady()
-	home := fresh.Home
+	dataDir := fresh.DataDir
 	_, says, code := r.Bizra("access", "accept", "a-4", "--yes", "--operator-key", ada, "--node", r.Leader().Ready.HTTP, "--timeout", "10s")
 	if code == 0 || !strings.Contains(says, "copy the public key files") {
 		t.Fatalf("a voter without the region's keys is added: exit %d\n%s", code, says)
 	}
 	for public, name := range regionKeys {
-		copyFile(t, public, filepath.Join(home, name))
+		copyFile(t, public, filepath.Join(dataDir, name))
 	}
 	check.Eventually(t, Patience, "a-4 votes", func() bool {
 		s, err := r.Voters[0].Status(t.Context())

@@ -86,50 +86,50 @@ func (l *Links) relay(in *net.UDPConn, port int) {
 	for {
 		n, from, err := in.ReadFromUDP(b)
 		if err != nil {
-			if l.over() {
+			if l.isClosed() {
 				return
 			}
 			continue // an earlier answer could not be delivered
 		}
 
-		if !l.passes(from.Port, port) {
+		if !l.shouldForward(from.Port, port) {
 			continue
 		}
 
 		out := senders[from.Port]
 		if out == nil {
-			if out, err = loopback(); err != nil || !l.keep(out) {
+			if out, err = loopback(); err != nil || !l.trackSocket(out) {
 				return
 			}
 			senders[from.Port] = out
-			l.relays.Go(func() { l.answers(in, out, from, port) })
+			l.relays.Go(func() { l.relayResponses(in, out, from, port) })
 		}
 
 		_, _ = out.WriteToUDP(b[:n], node) // the node may be stopped
 	}
 }
 
-func (l *Links) answers(in, out *net.UDPConn, sender *net.UDPAddr, port int) {
+func (l *Links) relayResponses(in, out *net.UDPConn, sender *net.UDPAddr, port int) {
 	b := make([]byte, datagramBytesMax)
 	for {
 		n, _, err := out.ReadFromUDP(b)
 		switch {
-		case err != nil && l.over():
+		case err != nil && l.isClosed():
 			return
-		case err == nil && l.passes(port, sender.Port):
+		case err == nil && l.shouldForward(port, sender.Port):
 			_, _ = in.WriteToUDP(b[:n], sender)
 		}
 	}
 }
 
-func (l *Links) over() bool {
+func (l *Links) isClosed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.closed
 }
 
-// keep stores a socket to close it later. It returns false if the links are closed already.
-func (l *Links) keep(c *net.UDPConn) bool {
+// trackSocket stores a socket to close it later. It returns false if the links are closed already.
+func (l *Links) trackSocket(c *net.UDPConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
@@ -140,8 +140,8 @@ func (l *Links) keep(c *net.UDPConn) bool {
 	return true
 }
 
-// passes reports whether a packet between two ports is forwarded.
-func (l *Links) passes(from, to int) bool {
+// shouldForward reports whether a packet between two ports is forwarded.
+func (l *Links) shouldForward(from, to int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	source, known := l.regions[from]

@@ -116,7 +116,7 @@ func (r *memoryRegion) share(text string) string {
 	// Staged copies last until the next snapshot. The caller checks that forgetting removes them too.
 	isStaged := func(path string) bool { return filepath.Base(filepath.Dir(path)) == "staged" }
 	for _, voter := range r.Voters {
-		paths, _ := filesWithWords(voter.Home, text)
+		paths, _ := filesWithWords(voter.DataDir, text)
 		if paths = slices.DeleteFunc(paths, isStaged); len(paths) > 0 {
 			r.t.Fatalf("the text of a refused memory is in %v", paths)
 		}
@@ -129,11 +129,11 @@ func (r *memoryRegion) share(text string) string {
 	return r.remember(asks.Note).ID
 }
 
-func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
+func TestMemory_IsRecalledAndErasedOnEveryVoter(t *testing.T) {
 	t.Parallel()
 	r, ctx := bootstrapMemoryRegion(t), t.Context()
 	r.expect(r.ada, "")
-	if exists(filepath.Join(r.Voters[0].Home, datadir.FileMemory)) {
+	if exists(filepath.Join(r.Voters[0].DataDir, datadir.FileMemory)) {
 		t.Error("a region without memories has an index")
 	}
 	const token = "ghp_" + "u8Jk2LmQ9xT4vB7nR1sW5yZ3aC6dE0fGhIjK"
@@ -158,13 +158,13 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 		t.Error("a text above the limit was stored")
 	}
 
-	if err := os.Remove(filepath.Join(r.Voters[1].Home, datadir.FileMemory)); err != nil {
+	if err := os.Remove(filepath.Join(r.Voters[1].DataDir, datadir.FileMemory)); err != nil {
 		t.Fatal(err)
 	}
 	r.expect(r.ada, "", kept.ID, shared, second)
 
 	words := []string{"qzvjxk", "wkxqjz", "jxzqvw", token}
-	if paths, _ := filesWithWords(r.Voters[2].Home, words...); len(paths) == 0 {
+	if paths, _ := filesWithWords(r.Voters[2].DataDir, words...); len(paths) == 0 {
 		t.Fatal("no file has the words before they are forgotten")
 	}
 	if err := r.all.Forget(ctx, shared, r.bob); err == nil {
@@ -177,7 +177,7 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	r.Voters[2].Start()
 	Await(t, "wait until no file has the words, without a read", func(context.Context) error {
 		for _, voter := range r.Voters {
-			if paths, err := filesWithWords(voter.Home, words...); err != nil || len(paths) > 0 {
+			if paths, err := filesWithWords(voter.DataDir, words...); err != nil || len(paths) > 0 {
 				return errors.Join(err, fmt.Errorf("the words are in %v", paths))
 			}
 		}
@@ -187,7 +187,7 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	r.expect(r.ada, "", kept.ID)
 }
 
-func TestAnErasureIsReportedAfterTheMemoryIndex(t *testing.T) {
+func TestMemory_ErasureIsReportedAfterIndexPurge(t *testing.T) {
 	t.Parallel()
 	r := bootstrapMemoryRegion(t)
 	voter := r.Leader()
@@ -199,18 +199,18 @@ func TestAnErasureIsReportedAfterTheMemoryIndex(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if !spin(Patience, func() bool { return strings.Contains(voter.Log(), "erasure is complete") }) {
+	if !busyWait(Patience, func() bool { return strings.Contains(voter.Log(), "erasure is complete") }) {
 		t.Fatal("the voter did not report the erasure")
 	}
 	voter.Kill()
 
-	if files, err := filesWithWords(voter.Home, word); err != nil || len(files) > 0 {
+	if files, err := filesWithWords(voter.DataDir, word); err != nil || len(files) > 0 {
 		t.Errorf("the voter has reported the erasure, but %v have the content (%v)", files, err)
 	}
 }
 
-// TestAWorkstationFindsMemoriesByMeaning uses a model of embeddings for which all texts mean the same.
-func TestAWorkstationFindsMemoriesByMeaning(t *testing.T) {
+// TestMemory_WorkstationSearchesByEmbedding uses a model of embeddings for which all texts mean the same.
+func TestMemory_WorkstationSearchesByEmbedding(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q struct {
@@ -237,9 +237,9 @@ func TestAWorkstationFindsMemoriesByMeaning(t *testing.T) {
 	}
 
 	u.up()
-	u.must("memory", "add", "The tests need Postgres.")
+	u.mustRun("memory", "add", "The tests need Postgres.")
 	Await(t, "wait until a search without a common word finds the memory", func(context.Context) error {
-		if out := u.must("memory", "search", "database"); !strings.Contains(out, "Postgres") {
+		if out := u.mustRun("memory", "search", "database"); !strings.Contains(out, "Postgres") {
 			return errors.New(out)
 		}
 		return nil

@@ -43,14 +43,14 @@ func TestMonitoring(t *testing.T) {
 		}
 	}
 	await("all voters are up", Patience, func() bool {
-		return server.finds(t, `count(up{job="bizra"} == 1) == 6 and count(bizra_node_ready == 1) == 6`)
+		return server.hasResults(t, `count(up{job="bizra"} == 1) == 6 and count(bizra_node_ready == 1) == 6`)
 	})
 	// This takes up to 30 s, and the panels show work for only a minute.
 	await("gossip arrives in each region from both", Patience, func() bool {
-		return server.finds(t, `count(sum by (region, from) (rate(bizra_gossip_latency_seconds_count[5m])) > 0) == 4`)
+		return server.hasResults(t, `count(sum by (region, from) (rate(bizra_gossip_latency_seconds_count[5m])) > 0) == 4`)
 	})
 	for _, r := range regions {
-		work(t, r)
+		generateMonitoredLoad(t, r)
 	}
 	var report []byte
 	await("every panel has data", Patience, func() bool {
@@ -64,11 +64,11 @@ func TestMonitoring(t *testing.T) {
 		`max by (region) (bizra_attest_certificate_seconds_count)`,
 		`sum by (region) (bizra_fate_composite_bucket{le="0.9499"})`, // the denied call
 	} {
-		await("both regions have "+query, Patience, func() bool { return server.finds(t, `count(`+query+` > 0) == 2`) })
+		await("both regions have "+query, Patience, func() bool { return server.hasResults(t, `count(`+query+` > 0) == 2`) })
 	}
 
 	const down, leaderless = `ALERTS{alertname="BizraNodeDown", alertstate="firing", region=%q}`, `ALERTS{alertname="BizraNoLeader", alertstate="firing", region=%q}`
-	fires := func(alert, region string) bool { return server.finds(t, fmt.Sprintf(alert, region)) }
+	fires := func(alert, region string) bool { return server.hasResults(t, fmt.Sprintf(alert, region)) }
 	if fires(down, "a") || fires(leaderless, "a") {
 		t.Fatal("an alert fires although all voters are up")
 	}
@@ -77,7 +77,7 @@ func TestMonitoring(t *testing.T) {
 	await("a node is down", Patience, func() bool { return fires(down, "a") })
 	next := a.Leader()
 	await("there is a new leader", Patience, func() bool {
-		return server.finds(t, `sum(bizra_raft_leading{region="a"}) == 1`) && !fires(leaderless, "a")
+		return server.hasResults(t, `sum(bizra_raft_leading{region="a"}) == 1`) && !fires(leaderless, "a")
 	})
 	next.Kill()
 	await("region a has no leader", Patience, func() bool { return fires(leaderless, "a") })
@@ -86,8 +86,8 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// work submits accepted proofs, and one that FATE refuses.
-func work(t *testing.T, r *Region) {
+// generateMonitoredLoad submits accepted proofs, and one that FATE refuses.
+func generateMonitoredLoad(t *testing.T, r *Region) {
 	t.Helper()
 	agent := r.Agent("worker-"+r.Name, &workload.Record{}, r.Voters...)
 	walks, err := agent.OpenAll(t.Context(), []string{"s-1", "s-2", "s-3"})
@@ -191,8 +191,8 @@ func startPrometheus(t *testing.T, regions []*Region) prometheus {
 	return server
 }
 
-// finds reports whether a query returns anything.
-func (p prometheus) finds(t *testing.T, query string) bool {
+// hasResults reports whether a query returns anything.
+func (p prometheus) hasResults(t *testing.T, query string) bool {
 	t.Helper()
 	text, err := fetch(t.Context(), string(p)+"/api/v1/query?query="+url.QueryEscape(query))
 	if err != nil {

@@ -77,8 +77,8 @@ func browseWith(t *testing.T, nodeJS string, task map[string]any, act func(cue s
 	}
 }
 
-// TestPagesOfAWorkstation: a developer looks up stopped calls, goes through a session and approves a call.
-func TestPagesOfAWorkstation(t *testing.T) {
+// TestPages_Workstation: a developer looks up stopped calls, goes through a session and approves a call.
+func TestPages_Workstation(t *testing.T) {
 	const waits = "git reset --hard"
 	u := upWithApprover(t)
 	u.mode = ""
@@ -86,12 +86,12 @@ func TestPagesOfAWorkstation(t *testing.T) {
 	u.call("c2", "go test ./...")
 	u.mode = "bypassPermissions" // so that the CLI asks nobody
 	for _, denied := range []string{"rm -rf /usr/lib", "rm -rf ~"} {
-		if answer := u.event("PreToolUse", "c3", denied); !strings.Contains(answer, `"deny"`) {
+		if answer := u.runHook("PreToolUse", "c3", denied); !strings.Contains(answer, `"deny"`) {
 			t.Fatalf("%s is answered %s, want a denial", denied, answer)
 		}
 	}
 
-	if answer := u.event("PreToolUse", "c4", waits); !strings.Contains(answer, "bizra approve") {
+	if answer := u.runHook("PreToolUse", "c4", waits); !strings.Contains(answer, "bizra approve") {
 		t.Fatalf("%s is answered %s, want that it waits", waits, answer)
 	}
 
@@ -103,16 +103,16 @@ func TestPagesOfAWorkstation(t *testing.T) {
 	}
 
 	browse(t, map[string]any{
-		"task": "workstation", "address": u.open(), "passphrase": passphrase, "denied": 2, "call": "(" + hook + ") < " + file,
+		"task": "workstation", "address": u.startUI(), "passphrase": passphrase, "denied": 2, "call": "(" + hook + ") < " + file,
 		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"},
 	}, nil)
-	if answer := u.event("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {
+	if answer := u.runHook("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {
 		t.Errorf("after the approval in the browser, %s is answered %s", waits, answer)
 	}
 }
 
-// TestPagesOfAnApprover: a person with nothing but a login approves a container's refund, on a host of their own.
-func TestPagesOfAnApprover(t *testing.T) {
+// TestPages_Approver: a person with nothing but a login approves a container's refund, on a host of their own.
+func TestPages_Approver(t *testing.T) {
 	followApprovalsGuide(t, func(tour *hostsTour, approve hostStep) {
 		ui := tour.start(hostStep{host: approve.host, command: "bizra ui --port 8000"})
 		tour.expect(ui, "Open http://127.0.0.1:8000/?key=0000…")
@@ -125,9 +125,9 @@ func TestPagesOfAnApprover(t *testing.T) {
 	})
 }
 
-// TestPagesOfAFederation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node
+// TestPages_Federation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node
 // join, and sees the next leader after a crash. The task also checks every page, and takes the README's screenshots.
-func TestPagesOfAFederation(t *testing.T) {
+func TestPages_Federation(t *testing.T) {
 	regions := BootstrapFederation(t, Options{
 		Name:       "demo",
 		Federation: []string{"--market-supply", "1000000", "--market-resource", "cpu=1000@0.1", "--market-resource", "gpu=64@2"},
@@ -174,9 +174,9 @@ func TestPagesOfAFederation(t *testing.T) {
 				t.Fatalf("a change that is declared as a read: %+v, %v; want that FATE refuses it", r, err)
 			}
 		case "join":
-			home := filepath.Join(eu.Dir, name)
-			eu.JoinHome(home, eu.Leader(), eu.Operator)
-			eu.Add(home).Start("--join", eu.Voters[0].Ready.Address)
+			dataDir := filepath.Join(eu.Dir, name)
+			eu.CreateReplicaDataDir(dataDir, eu.Leader(), eu.Operator)
+			eu.Add(dataDir).Start("--join", eu.Voters[0].Ready.Address)
 		case "kill":
 			eu.Voters[slices.IndexFunc(eu.Voters, func(v *Node) bool { return v.Name == name })].Kill()
 		default:
@@ -185,10 +185,10 @@ func TestPagesOfAFederation(t *testing.T) {
 	})
 }
 
-// TestPagesOfTheSimulator checks the report of a run with a Byzantine region.
-func TestPagesOfTheSimulator(t *testing.T) {
+// TestPages_Simulator checks the report of a run with a Byzantine region.
+func TestPages_Simulator(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report.html")
-	if out, errOut, code := Run(t, "", filepath.Join(built(t).dir, "bizra-sim"), "--scenario", "two-copies", "--small", "--html", report); code != 0 {
+	if out, errOut, code := Run(t, "", filepath.Join(builtPrograms(t).dir, "bizra-sim"), "--scenario", "two-copies", "--small", "--html", report); code != 0 {
 		t.Fatalf("bizra-sim: exit %d\n%s%s", code, out, errOut)
 	}
 	browse(t, map[string]any{"task": "report", "address": "file://" + report}, nil)

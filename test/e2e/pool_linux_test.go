@@ -19,11 +19,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// poolUser creates a user and joins the region with it.
-func poolUser(t *testing.T, r *Region, name string) *user {
+// newPoolUser creates a user and joins the region with it.
+func newPoolUser(t *testing.T, r *Region, name string) *user {
 	t.Helper()
 	u := newUser(t)
-	u.must("up", "--yes", "--team", workstationLine(r, r.Voters[0], name, "--owner", name+"-team"))
+	u.mustRun("up", "--yes", "--team", inviteWorkstation(r, r.Voters[0], name, "--owner", name+"-team"))
 	return u
 }
 
@@ -51,7 +51,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	u.writeBackends("port: " + port + "\n" + printed)
 	_ = l.Close()
 	var gateway struct{ Token, URL string }
-	if err := json.Unmarshal([]byte(u.must("access", "token", "--role", "models", "--name", "planner", "--json")), &gateway); err != nil {
+	if err := json.Unmarshal([]byte(u.mustRun("access", "token", "--role", "models", "--name", "planner", "--json")), &gateway); err != nil {
 		u.t.Fatal(err)
 	}
 
@@ -69,7 +69,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	}
 }
 
-func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
+func TestGateway_IssuesNoTokenIfPortIsTaken(t *testing.T) {
 	t.Parallel()
 	u, other := newUser(t), httptest.NewServer(nil)
 	defer other.Close()
@@ -80,26 +80,26 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 		t.Errorf("bizra access token exits with %d, and prints %q and %q; want no variables that lead to that program",
 			code, stdout, stderr)
 	}
-	if list := u.must("access", "list", "--role", "models"); strings.Contains(list, "planner") {
+	if list := u.mustRun("access", "list", "--role", "models"); strings.Contains(list, "planner") {
 		t.Errorf("the token stays:\n%s", list)
 	}
 }
 
-// TestPoolOfPeers lets one workstation use the model of another, by following what the commands and the refusals say.
-func TestPoolOfPeers(t *testing.T) {
+// TestPool_UsesPeerModel lets one workstation use the model of another, by following what the commands and the refusals say.
+func TestPool_UsesPeerModel(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{
 		Voters:     1,
 		Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"},
 	})
 	voter, release := r.Voters[0], make(chan struct{})
-	model := standInModel{weights: filepath.Join(t.TempDir(), "m.gguf"), release: release}
+	model := fakeModel{weights: filepath.Join(t.TempDir(), "m.gguf"), release: release}
 	if err := os.WriteFile(model.weights, []byte("GGUF"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	provider, consumer := poolUser(t, r, "bob"), poolUser(t, r, "ada")
-	provider.says(0, "^added here$", "models", "add", model.start(t, 0), "--name", "here", "--yes")
-	provider.says(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models", "list")
+	provider, consumer := newPoolUser(t, r, "bob"), newPoolUser(t, r, "ada")
+	provider.expectOutput(0, "^added here$", "models", "add", model.start(t, 0), "--name", "here", "--yes")
+	provider.expectOutput(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models", "list")
 	printed := ""
 	out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0",
 		"--pay-to", "bob-team", "--credits-per-million", "2,80")
@@ -126,7 +126,7 @@ func TestPoolOfPeers(t *testing.T) {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))
 	}
 	r.MustBizra(append(command("pay"), "--yes", "--node", voter.Ready.HTTP)...)
-	consumer.must(command("buy")...)
+	consumer.mustRun(command("buy")...)
 
 	const prompt = "hold on, what is the capital of France?"
 	first := ask(prompt)
@@ -137,32 +137,32 @@ func TestPoolOfPeers(t *testing.T) {
 	if kept, _ := filepath.Glob(filepath.Join(consumer.home, ".bizra", "receipts", "*.json")); len(kept) != 1 {
 		t.Errorf("the files with long receipts are %v, want one", kept)
 	}
-	call := consumer.awaitAnswer(proof)
+	call := consumer.awaitModelResponse(proof)
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "response.txt": answer})
-	consumer.says(0, `^pool +bob +up +m `, "models", "list")
-	consumer.says(0, `^price +bob: 2/80 credits .* to bob-team; at most 10 per day$`, "models", "list")
+	consumer.expectOutput(0, `^pool +bob +up +m `, "models", "list")
+	consumer.expectOutput(0, `^price +bob: 2/80 credits .* to bob-team; at most 10 per day$`, "models", "list")
 
-	provider.says(0, `^ada-team +2 +1 +0.000804$`, "models", "earnings")
+	provider.expectOutput(0, `^ada-team +2 +1 +0.000804$`, "models", "earnings")
 	if payee, err := voter.Client().Holder(t.Context(), "bob-team"); err != nil || payee.Balance != 1_000_000 {
 		t.Errorf("the payee's account is %+v (%v), want one credit", payee, err)
 	}
 
 	// The caller has no login and no token.
 	checkAudits(t, consumer, model, proof)
-	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
+	consumer.expectOutput(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
-	consumer.says(1, "receipt was erased", "models", "audit", proof)
+	consumer.expectOutput(1, "receipt was erased", "models", "audit", proof)
 
 	r.MustBizra("access", "revoke", "ada.planner", "--yes", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	expect(ask("hello"), http.StatusForbidden, "revoked")
 }
 
-// awaitAnswer returns a call of a model, once the region has the proof of its answer.
-func (u *user) awaitAnswer(proof string) *wire.Call {
+// awaitModelResponse returns a call of a model, once the region has the proof of its answer.
+func (u *user) awaitModelResponse(proof string) *wire.Call {
 	u.t.Helper()
 	var call wire.Call
 	Await(u.t, "wait until the region has the answer", func(context.Context) error {
-		out := u.must("log", "show", proof, "--json")
+		out := u.mustRun("log", "show", proof, "--json")
 		if err := json.Unmarshal([]byte(out), &call); err != nil || call.ResponseDigest == "" {
 			return fmt.Errorf("the call is %s", out)
 		}
@@ -175,7 +175,7 @@ func (u *user) awaitAnswer(proof string) *wire.Call {
 // changed ones.
 func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]string) {
 	t.Helper()
-	shown := u.must("log", "show", proof)
+	shown := u.mustRun("log", "show", proof)
 	for name, right := range files {
 		args := strings.Fields(regexp.MustCompile(`log show \w+ --match ` + name).FindString(shown))
 		if len(args) == 0 {
@@ -197,15 +197,15 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, prompt string) {
 	t.Helper()
 	region := r.Voters[0].Client()
-	texts, err := region.Attachments(t.Context(), call.ResponseDigest, "")
-	if err != nil || len(texts) != 1 || receipt.Digest([]byte(texts[0].Text)) != call.Response.Receipt {
-		t.Fatalf("the region has the texts %v (%v), want the receipt %s", texts, err, call.Response.Receipt)
+	attachments, err := region.Attachments(t.Context(), call.ResponseDigest, "")
+	if err != nil || len(attachments) != 1 || receipt.Digest([]byte(attachments[0].Text)) != call.Response.Receipt {
+		t.Fatalf("the region has the attachments %v (%v), want the receipt %s", attachments, err, call.Response.Receipt)
 	}
-	if signed, err := receipt.Parse([]byte(texts[0].Text)); err != nil || signed.Consumer != "ada.planner" || !strings.Contains(signed.Request, prompt) {
+	if signed, err := receipt.Parse([]byte(attachments[0].Text)); err != nil || signed.Consumer != "ada.planner" || !strings.Contains(signed.Request, prompt) {
 		t.Fatalf("the receipt is %+v (%v)", signed, err)
 	}
 
-	digest, _ := texts[0].Digest()
+	digest, _ := attachments[0].Digest()
 	r.MustBizra("ledger", "erase", "--yes", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 	Await(t, "wait until the receipt is erased", func(ctx context.Context) error {
 		if left, _ := region.Attachments(ctx, call.ResponseDigest, ""); len(left) > 0 {
@@ -215,8 +215,8 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, p
 	})
 
 	bundle := filepath.Join(u.home, "answer.json")
-	u.must("bundle", "--call", call.ID, "--wait", "attested", "--out", bundle)
-	u.must("verify", bundle, "--federation", r.Document)
+	u.mustRun("bundle", "--call", call.ID, "--wait", "attested", "--out", bundle)
+	u.mustRun("verify", bundle, "--federation", r.Document)
 	text, _ := os.ReadFile(bundle) // ParseBundle refuses an empty text
 	b, err := certificate.ParseBundle(text)
 	if err != nil {

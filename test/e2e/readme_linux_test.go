@@ -47,7 +47,7 @@ func checkSimulation(t *testing.T, readme string) {
 	shown, _, _ = strings.Cut(shown, "```")
 
 	small := strings.Fields("--nodes 30 --regions 10 --voters 3 --rate 50 --html=")
-	stdout, stderr, code := Run(t, "", filepath.Join(built(t).dir, "bizra-sim"), small...)
+	stdout, stderr, code := Run(t, "", filepath.Join(builtPrograms(t).dir, "bizra-sim"), small...)
 	if code != 0 {
 		t.Fatalf("bizra-sim %s: exit code %d\n%s%s", small, code, stdout, stderr)
 	}

@@ -54,19 +54,19 @@ type Region struct {
 	Document string // path
 	Operator string // path of the operator's key
 	Voters   []*Node
-	others   []*Node // members and replacements
+	others   []*Node // read replicas and replacements
 }
 
-// Node is a home and the process that runs it, if there is one.
+// Node is a data directory and the process that runs it, if there is one.
 type Node struct {
-	Name  string
-	Home  string
-	Runs  int        // how often it was started
-	Ready proc.Ready // of the last run
-	t     testing.TB
-	r     *Region
-	run   *proc.Node // nil while it is stopped
-	log   string     // path
+	Name    string
+	DataDir string
+	Runs    int        // how often it was started
+	Ready   proc.Ready // of the last run
+	t       testing.TB
+	r       *Region
+	run     *proc.Node // nil while it is stopped
+	log     string     // path
 	// These fields are set only for a node on a machine of a lab (see On) or behind a relay (see Link).
 	binary string
 	listen string
@@ -99,20 +99,20 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 	dir := filepath.Join(t.TempDir(), o.Name)
 	for _, region := range names {
 		r := &Region{
-			t: t, binary: cmp.Or(o.Binary, built(t).bizra), flags: o.Flags, closed: o.Closed, Dir: dir, Name: region,
+			t: t, binary: cmp.Or(o.Binary, builtPrograms(t).bizra), flags: o.Flags, closed: o.Closed, Dir: dir, Name: region,
 			Document: filepath.Join(dir, "federation.json"), Operator: filepath.Join(dir, "operators", region+".key"),
 		}
 		for i := range o.Voters {
 			name := fmt.Sprintf("%s-%d", region, i+1)
 			r.Voters = append(r.Voters, &Node{
-				Name: name,
-				Home: filepath.Join(dir, name),
-				t:    t,
-				r:    r,
-				log:  filepath.Join(dir, name+".log"),
+				Name:    name,
+				DataDir: filepath.Join(dir, name),
+				t:       t,
+				r:       r,
+				log:     filepath.Join(dir, name+".log"),
 			})
 		}
-		t.Cleanup(r.end)
+		t.Cleanup(r.cleanUp)
 		regions = append(regions, r)
 	}
 
@@ -169,21 +169,21 @@ func startAll(regions ...*Region) {
 	}
 }
 
-// Add adds a node with an existing home.
-func (r *Region) Add(home string) *Node {
-	name := filepath.Base(home)
-	n := &Node{Name: name, Home: home, t: r.t, r: r, log: filepath.Join(r.Dir, name+".log")}
+// Add adds a node with an existing data directory.
+func (r *Region) Add(dataDir string) *Node {
+	name := filepath.Base(dataDir)
+	n := &Node{Name: name, DataDir: dataDir, t: r.t, r: r, log: filepath.Join(r.Dir, name+".log")}
 	r.others = append(r.others, n)
 	return n
 }
 
 func (r *Region) nodes() []*Node { return append(append([]*Node(nil), r.Voters...), r.others...) }
 
-// end stops everything after the test.
-func (r *Region) end() {
+// cleanUp stops everything after the test.
+func (r *Region) cleanUp() {
 	for _, n := range r.nodes() {
 		if n.run != nil {
-			n.end()
+			n.cleanUp()
 		}
 		if r.t.Failed() && n.Runs > 0 && (!*narrate || *showCommands) { // in `make demo`, the logs would hide the failure
 			r.t.Logf("the log of %s ends:\n%s", n.Name, n.logTail(30))
@@ -191,9 +191,9 @@ func (r *Region) end() {
 	}
 }
 
-// end kills the process. If coverage is measured, it first asks the process to stop, because a killed one writes no
+// cleanUp kills the process. If coverage is measured, it first asks the process to stop, because a killed one writes no
 // counters.
-func (n *Node) end() {
+func (n *Node) cleanUp() {
 	if measuresCoverage() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
@@ -244,7 +244,7 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 	var out, errOut bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errOut
 	err := c.Run()
-	show(fmt.Sprintf("$ %s %s\n%s%s%s",
+	printVerbose(fmt.Sprintf("$ %s %s\n%s%s%s",
 		filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || ctx.Err() != nil) {
@@ -262,7 +262,7 @@ func (n *Node) StartUnready(flags ...string) {
 
 	cfg := proc.Config{
 		Binary:  cmp.Or(n.binary, n.r.binary),
-		DataDir: n.Home,
+		DataDir: n.DataDir,
 		Log:     n.log,
 		Listen:  n.listen,
 		HTTP:    n.http,
@@ -277,7 +277,7 @@ func (n *Node) StartUnready(flags ...string) {
 		}
 	}
 
-	show("$ bizra " + strings.Join(cfg.Args(), " ") + " &")
+	printVerbose("$ bizra " + strings.Join(cfg.Args(), " ") + " &")
 	run, err := proc.Start(cfg)
 	if err != nil {
 		n.t.Fatal(err)
@@ -378,7 +378,7 @@ func (n *Node) Client(change ...func(*client.Config)) *client.Client {
 }
 
 // Socket returns the URL of the node's private socket.
-func (n *Node) Socket() string { return "unix://" + filepath.Join(n.Home, "api.sock") }
+func (n *Node) Socket() string { return "unix://" + filepath.Join(n.DataDir, "api.sock") }
 
 // Stale returns a client that reads this node's own state, without retries.
 func (n *Node) Stale() *client.Client {
@@ -430,17 +430,17 @@ func (n *Node) AwaitReady() {
 	Await(n.t, "wait until "+n.Name+" can serve", func(ctx context.Context) error {
 		s, err := n.Status(ctx)
 		if err != nil {
-			return n.alive(err)
+			return n.failIfExited(err)
 		}
 		if !s.Ready {
-			return n.alive(fmt.Errorf("not ready: %s", s.Reason))
+			return n.failIfExited(fmt.Errorf("not ready: %s", s.Reason))
 		}
 		return nil
 	})
 }
 
-// alive ends the test if the process has ended. Otherwise it returns err.
-func (n *Node) alive(err error) error {
+// failIfExited ends the test if the process has ended. Otherwise it returns err.
+func (n *Node) failIfExited(err error) error {
 	select {
 	case <-n.run.Exited():
 		n.t.Fatalf("%s has ended with exit code %d: %v", n.Name, n.run.ExitCode(), err)
@@ -455,10 +455,10 @@ func (n *Node) AwaitSize(size int64) {
 	Await(n.t, fmt.Sprintf("wait until %s has %d entries", n.Name, size), func(ctx context.Context) error {
 		s, err := n.Status(ctx)
 		if err != nil {
-			return n.alive(err)
+			return n.failIfExited(err)
 		}
 		if s.Ledger.Size < size {
-			return n.alive(fmt.Errorf("it has %d", s.Ledger.Size))
+			return n.failIfExited(fmt.Errorf("it has %d", s.Ledger.Size))
 		}
 		return nil
 	})
@@ -478,7 +478,7 @@ func (r *Region) Leader() *Node {
 
 			s, err := n.Status(ctx)
 			if err != nil {
-				return n.alive(err)
+				return n.failIfExited(err)
 			}
 			if s.Role != wire.RoleVoter {
 				continue

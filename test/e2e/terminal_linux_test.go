@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
-	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/bizra/bizra/internal/keyfile"
 )
 
 const ctrlC = "\x03"
@@ -46,8 +42,8 @@ func openTerminal(columns uint16) (master, tty *os.File, err error) {
 	return master, tty, nil
 }
 
-// terminal runs bizra in a new terminal. It types each answer when its question has appeared.
-func (u *user) terminal(answers [][2]string, args ...string) (screen string, code int) {
+// runInTerminal runs bizra in a new terminal. It types each answer when its question has appeared.
+func (u *user) runInTerminal(answers [][2]string, args ...string) (screen string, code int) {
 	u.t.Helper()
 	master, tty, err := openTerminal(0)
 	if err != nil {
@@ -100,117 +96,4 @@ func (u *user) terminal(answers [][2]string, args ...string) (screen string, cod
 		u.t.Errorf("bizra %s never asked %q; the screen:\n%s", strings.Join(args, " "), answers[0][0], screen)
 	}
 	return strings.ReplaceAll(screen, "\r\n", "\n"), c.ProcessState.ExitCode()
-}
-
-// TestUpAsks answers the questions of `bizra up` like a user.
-func TestUpAsks(t *testing.T) {
-	t.Parallel()
-	u := newUser(t)
-	fresh := u.files()
-	if screen, code := u.terminal([][2]string{{"[Y/n]", "n"}}, "up"); code != 0 || !strings.Contains(screen, "No changes were made.") {
-		t.Errorf("after no: exit %d, the screen:\n%s", code, screen)
-	}
-	u.sameFiles("after no", fresh)
-
-	// Ctrl-C needs no Enter.
-	for _, answers := range [][][2]string{
-		{{"[Y/n]", ctrlC}},
-		{{"[Y/n]", "y"}, {"memory tools? [y/N]", ""}, {"decide later", ctrlC}},
-	} {
-		if screen, code := u.terminal(answers, "up"); code != 1 || !strings.Contains(screen, "no changes were made") {
-			t.Errorf("after Ctrl-C: exit %d, the screen:\n%s", code, screen)
-		}
-		u.sameFiles("after Ctrl-C", fresh)
-	}
-
-	// The user does not choose a passphrase now, and does so later.
-	if screen, code := u.terminal([][2]string{{"[Y/n]", ""}, {"memory tools? [y/N]", ""}, {"decide later", ""}}, "up"); code != 0 || !strings.Contains(screen, "bizra up --approver") {
-		t.Fatalf("after yes: exit %d, the screen:\n%s", code, screen)
-	}
-	if screen, code := u.terminal(nil, "up"); code != 0 || strings.Contains(screen, "Passphrase (") {
-		t.Errorf("the second time: exit %d, and it asks again:\n%s", code, screen)
-	}
-	u.call("c1", "git status")
-	u.awaitRecorded(u.client(), 1)
-	if screen, code := u.terminal([][2]string{{"Continue?", "n"}}, "up", "--approver"); code != 0 || strings.Contains(screen, "Passphrase (") {
-		t.Errorf("a new ledger is not wanted: exit %d, the screen:\n%s", code, screen)
-	}
-	screen, code := u.terminal([][2]string{
-		{"Continue?", ""},
-		{"decide later", "short"},
-		{"decide later", passphrase},
-		{"again", "other words"},
-		{"decide later", passphrase},
-		{"again", passphrase},
-	}, "up", "--approver")
-	if code != 0 || !strings.Contains(screen, "Started a new ledger") || strings.Contains(screen, passphrase) {
-		t.Fatalf("--approver: exit %d, the screen:\n%s", code, screen)
-	}
-	public, err := keyfile.PublicKey(filepath.Join(u.home, ".bizra", "approver.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	document, err := u.client().Federation(t.Context())
-	if err != nil || !strings.Contains(string(document.Document), fmt.Sprintf(`"operators":["%x"]`, public)) {
-		t.Errorf("the operator of the new ledger is not the approver %x (%v): %s", public, err, document.Document)
-	}
-	u.call("c2", "git log")
-	u.awaitRecorded(u.client(), 1)
-	if old, err := filepath.Glob(filepath.Join(u.home, ".bizra", "region-until-*", "state")); err != nil || len(old) != 1 {
-		t.Errorf("the old ledger is in %v (%v), want one folder", old, err)
-	}
-}
-
-// TestUpWrapsMCPServers checks that only an answer or --wrap-mcp changes the settings of a client that has no hook.
-func TestUpWrapsMCPServers(t *testing.T) {
-	t.Parallel()
-	u := newUser(t)
-	path := filepath.Join(u.home, ".cursor", "mcp.json")
-	const settings = `{"mcpServers": {"db": {"command": "cat"}, /* mine */ "web": {"url": "https://example.test"}}}`
-	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(settings), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-
-	fresh := u.files()
-	u.up()
-	if screen, code := u.terminal([][2]string{{"Wrap these servers? [y/N]", ""}}, "up"); code != 0 || u.files()[path] != settings ||
-		!strings.Contains(screen, "Cursor: NOT db: run `bizra up --wrap-mcp`") {
-		t.Fatalf("after --yes and a refusal: exit %d, %s\nthe settings: %s", code, screen, u.files()[path])
-	}
-	if screen, code := u.terminal([][2]string{{"Wrap these servers? [y/N]", "y"}}, "up"); code != 0 {
-		t.Fatalf("exit %d, %s", code, screen)
-	}
-
-	wrapped := u.files()[path]
-	if status := u.must("status"); !strings.Contains(status, "Cursor: db;") || !strings.Contains(status, "Cursor: NOT web (uses a URL") {
-		t.Errorf("bizra status prints\n%sfor %s", status, wrapped)
-	}
-
-	u.must("down", "--yes")
-	u.sameFiles("after bizra down", fresh)
-	for range 2 {
-		u.must("up", "--yes", "--wrap-mcp")
-		if u.files()[path] != wrapped {
-			t.Errorf("with --wrap-mcp the settings are %s, want %s", u.files()[path], wrapped)
-		}
-	}
-}
-
-// TestUpAddsMemory checks that only an answer or --memory adds the memory server, and that `bizra down` removes it.
-func TestUpAddsMemory(t *testing.T) {
-	t.Parallel()
-	u := newUser(t)
-	fresh, path := u.files(), filepath.Join(u.home, ".claude.json")
-	u.up()
-	if u.files()[path] != "" {
-		t.Errorf("--yes has added %s", u.files()[path])
-	}
-
-	u.must("down", "--yes")
-	if screen, code := u.terminal([][2]string{{"[Y/n]", ""}, {"memory tools? [y/N]", "y"}}, "up"); code != 0 || !strings.Contains(u.files()[path], `"serve"`) {
-		t.Errorf("after yes: exit %d, %s\nthe settings: %s", code, screen, u.files()[path])
-	}
-
-	u.must("down", "--yes")
-	u.sameFiles("after bizra down", fresh)
 }

@@ -62,7 +62,7 @@ func TestTLS(t *testing.T) {
 	}
 
 	status := func(authority string) (string, error) {
-		c := exec.CommandContext(t.Context(), built(t).bizra, "status", "--node", n.Ready.HTTP)
+		c := exec.CommandContext(t.Context(), builtPrograms(t).bizra, "status", "--node", n.Ready.HTTP)
 		c.Env = append(os.Environ(), "SSL_CERT_FILE="+authority)
 		out, err := c.CombinedOutput()
 		return string(out), err
@@ -75,7 +75,7 @@ func TestTLS(t *testing.T) {
 	}
 
 	settings := filepath.Join(t.TempDir(), "node.yaml") // the doctor trusts the certificate in this file
-	if err := os.WriteFile(settings, fmt.Appendf(nil, "data-dir: %s\nhttp: %s\ntls-cert: %s\ntls-key: %s\n", n.Home, strings.TrimPrefix(n.Ready.HTTP, "https://"), cert, key), 0o600); err != nil {
+	if err := os.WriteFile(settings, fmt.Appendf(nil, "data-dir: %s\nhttp: %s\ntls-cert: %s\ntls-key: %s\n", n.DataDir, strings.TrimPrefix(n.Ready.HTTP, "https://"), cert, key), 0o600); err != nil {
 		t.Fatal(err)
 	}
 

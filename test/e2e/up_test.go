@@ -1,20 +1,15 @@
 package e2e
 
 import (
-	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/sdk/go/connect"
 )
@@ -23,7 +18,7 @@ import (
 func TestUp(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
-	fresh := u.files()
+	fresh := u.readFiles()
 	if _, stderr, code := u.run("up"); code != 1 || !strings.Contains(stderr, "--yes") || !strings.Contains(stderr, "~/.claude/settings.json") {
 		t.Errorf("without a terminal: exit %d, %s; want 1 and a message that names the settings and --yes",
 			code, stderr)
@@ -31,10 +26,10 @@ func TestUp(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(u.home, ".bizra")); err == nil {
 		t.Error("without a terminal it made ~/.bizra")
 	}
-	u.sameFiles("without a terminal", fresh)
+	u.expectFiles("without a terminal", fresh)
 
-	clone := u.buildFolder()
-	out := u.must("up", "--yes")
+	clone := u.useBuildDir()
+	out := u.mustRun("up", "--yes")
 	want := "service    running; does not restart after a reboot\nguarded    Claude Code, Gemini CLI: all directories for this user\n" +
 		"inputs     stored as erasable attachments: payments and declared dry runs\n" +
 		"approvals  off: no one can approve calls yet; run `bizra up --approver` in a terminal\n"
@@ -46,7 +41,7 @@ func TestUp(t *testing.T) {
 	}
 	u.program = filepath.Join(u.home, ".bizra", "bin", "bizra")
 	u.call("c1", "go test ./...")
-	if answer := u.event("PreToolUse", "c2", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
+	if answer := u.runHook("PreToolUse", "c2", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
 		t.Errorf("deleting the system is answered %s, want a denial", answer)
 	}
 	c := u.client()
@@ -71,11 +66,11 @@ func TestUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	u.call("c3", "make lint")
-	governed := u.files()
+	governed := u.readFiles()
 	if _, next, _ := u.run("up"); !strings.Contains(next, "Next steps:\n  bizra check ") {
 		t.Errorf("bizra up ends with %q, want the next steps", next)
 	}
-	if again := u.must("up"); again != out {
+	if again := u.mustRun("up"); again != out {
 		t.Errorf("after the service was killed, bizra up prints\n%swant\n%s", again, out)
 	}
 	u.awaitRecorded(c, 2)
@@ -85,37 +80,37 @@ func TestUp(t *testing.T) {
 	}
 
 	// Everything is set up now, so nothing changes.
-	u.must("up")
+	u.mustRun("up")
 	if third := u.status(); third.Process != second.Process {
 		t.Errorf("up again made process %d of %d", third.Process, second.Process)
 	}
-	u.sameFiles("up again", governed)
+	u.expectFiles("up again", governed)
 
 	hook := filepath.Join(u.home, ".bizra", "bin", "bizra-hook")
 	if err := os.Chmod(hook, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := u.must("status"); !strings.Contains(out, "your agents' calls are blocked") {
+	if out := u.mustRun("status"); !strings.Contains(out, "your agents' calls are blocked") {
 		t.Errorf("with a hook that cannot run, bizra status prints\n%s", out)
 	}
-	u.must("up")
-	if out := u.must("status"); strings.Contains(out, "blocked") {
+	u.mustRun("up")
+	if out := u.mustRun("status"); strings.Contains(out, "blocked") {
 		t.Errorf("after bizra up repaired the hook, bizra status prints\n%s", out)
 	}
 
-	u.must("down", "--yes")
-	u.sameFiles("down", fresh)
-	if out := u.must("status"); !strings.Contains(out, "stopped by `bizra down`") {
+	u.mustRun("down", "--yes")
+	u.expectFiles("down", fresh)
+	if out := u.mustRun("status"); !strings.Contains(out, "stopped by `bizra down`") {
 		t.Errorf("after down, bizra status prints\n%s", out)
 	}
-	if log := u.must("log"); !strings.Contains(log, "make lint") {
+	if log := u.mustRun("log"); !strings.Contains(log, "make lint") {
 		t.Errorf("after down, bizra log prints %s, want the calls", log)
 	}
 	if _, stderr, code := u.run("down", "--purge"); code != 2 || !strings.Contains(stderr, "--yes") {
 		t.Errorf("purge without a terminal: exit %d, %s", code, stderr)
 	}
-	u.program = built(t).bizra
-	u.must("down", "--purge", "--yes")
+	u.program = builtPrograms(t).bizra
+	u.mustRun("down", "--purge", "--yes")
 	if _, err := os.Stat(filepath.Join(u.home, ".bizra")); err == nil {
 		t.Error("after --purge there is still ~/.bizra")
 	}
@@ -125,55 +120,8 @@ func TestUp(t *testing.T) {
 	}
 }
 
-// TestExport sends the calls of a developer's agents to a receiver of OpenTelemetry logs.
-func TestExport(t *testing.T) {
-	t.Parallel()
-	got := make(chan string, 100)
-	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		z, err := gzip.NewReader(r.Body)
-		if err != nil || r.Header.Get("Authorization") != "Bearer s3cret" {
-			t.Errorf("request with %v: %v; want the token and gzip", r.Header, err)
-			w.WriteHeader(http.StatusUnauthorized)
-			return
-		}
-
-		text, err := io.ReadAll(z)
-		if err != nil {
-			t.Error(err)
-		}
-
-		got <- string(text)
-	}))
-	defer receiver.Close()
-
-	u := newUser(t)
-	u.up()
-	u.call("c1", "go test ./shop")
-	u.env = []string{"OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20s3cret"}
-	if out := u.must("hook", "export", receiver.URL); !strings.Contains(out, "calls are sent to "+receiver.URL) {
-		t.Errorf("bizra hook export prints %s", out)
-	}
-
-	u.env = nil
-	for _, command := range []string{"go test ./shop", "go vet ./shop"} { // the service was restarted before the first one was sent
-		for found := false; !found; {
-			select {
-			case text := <-got:
-				found = strings.Contains(text, command) && strings.Contains(text, u.home)
-			case <-time.After(Patience):
-				t.Fatalf("%q was not sent within %v", command, Patience)
-			}
-		}
-		u.call("c2", "go vet ./shop")
-	}
-
-	if out := u.must("hook", "export", "off"); !strings.HasPrefix(out, "off") {
-		t.Errorf("bizra hook export off prints %s", out)
-	}
-}
-
-// TestUpForTwoUsers runs two services on one machine. They cannot conflict, because neither uses a port.
-func TestUpForTwoUsers(t *testing.T) {
+// TestUp_SupportsTwoUsers runs two services on one machine. They cannot conflict, because neither uses a port.
+func TestUp_SupportsTwoUsers(t *testing.T) {
 	t.Parallel()
 	ada, bob := newUser(t), newUser(t)
 	for _, u := range []*user{ada, bob} {
@@ -188,9 +136,9 @@ func TestUpForTwoUsers(t *testing.T) {
 	}
 }
 
-// TestUpExplains breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and leave the
+// TestUp_ExplainsFailures breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and leave the
 // settings unchanged.
-func TestUpExplains(t *testing.T) {
+func TestUp_ExplainsFailures(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		breaks func(u *user) error
@@ -221,24 +169,24 @@ func TestUpExplains(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			u := newUser(t)
-			u.buildFolder()
+			u.useBuildDir()
 			if err := c.breaks(u); err != nil {
 				t.Fatal(err)
 			}
 
-			before := u.files()
+			before := u.readFiles()
 			if _, stderr, code := u.run("up", "--yes"); code != 1 || !strings.Contains(stderr, c.says) {
 				t.Errorf("exit %d, %q; want 1 and %q", code, stderr, c.says)
 			}
 
-			u.sameFiles("after the error", before)
-			u.program = built(t).bizra
+			u.expectFiles("after the error", before)
+			u.program = builtPrograms(t).bizra
 		})
 	}
 }
 
-// TestJoinTeam sends a workstation's records to a team's region.
-func TestJoinTeam(t *testing.T) {
+// TestUp_JoinsTeam sends a workstation's records to a team's region.
+func TestUp_JoinsTeam(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Name: "acme", Voters: 1})
 	node := team.Voters[0]
@@ -247,11 +195,11 @@ func TestJoinTeam(t *testing.T) {
 	u.call("c1", "git status")
 	u.awaitRecorded(u.client(), 1)
 
-	first := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))[1]
+	first := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(u.mustRun("log", "--json", "--limit", "1"))[1]
 
-	line := workstationLine(team, node, "ada")
+	line := inviteWorkstation(team, node, "ada")
 	for range 2 {
-		if out := u.must("up", "--team", line); !strings.Contains(out, "sent to region acme of acme, as ada\n") {
+		if out := u.mustRun("up", "--team", line); !strings.Contains(out, "sent to region acme of acme, as ada\n") {
 			t.Errorf("bizra up --team prints %s, want the region and the workstation's name", out)
 		}
 	}
@@ -262,34 +210,34 @@ func TestJoinTeam(t *testing.T) {
 			ID string `json:"agent_id"`
 		}
 	}
-	if err := json.Unmarshal([]byte(u.must("agent", "list", "--json")), &agents); err != nil || len(agents.Agents) != 2 {
+	if err := json.Unmarshal([]byte(u.mustRun("agent", "list", "--json")), &agents); err != nil || len(agents.Agents) != 2 {
 		t.Errorf("commands of the workstation read %+v (%v), want the team's agents", agents, err)
 	}
 
 	// The workstation is no reader, but it gets the bundles of its own agents.
 	var own []string
 	Await(t, "wait until the workstation's log has the digest of its last call", func(context.Context) error {
-		own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))
+		own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.mustRun("log", "--json", "--limit", "1"))
 		if own == nil {
 			return errors.New("it has none")
 		}
 		return nil
 	})
-	u.must("bundle", own[1], "--wait", "attested")
+	u.mustRun("bundle", own[1], "--wait", "attested")
 	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra up --team`") {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
-	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: matches the signed proof in the ledger") {
+	if out := u.mustRun("log", "show", "1"); !strings.Contains(out, "checked: matches the signed proof in the ledger") {
 		t.Errorf("a joined workstation does not check its call against the ledger:\n%s", out)
 	}
 	stranger := newUser(t)
-	stranger.must("up", "--yes", "--team", workstationLine(team, node, "bob"))
+	stranger.mustRun("up", "--yes", "--team", inviteWorkstation(team, node, "bob"))
 	if _, stderr, code := stranger.run("bundle", own[1]); code != 1 || !strings.Contains(stderr, "Only readers and the agent") {
 		t.Errorf("without the agent's key, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 
-	u.must("up", "--no-team")
-	if sessions := u.must("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "computing") {
+	u.mustRun("up", "--no-team")
+	if sessions := u.mustRun("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "computing") {
 		t.Errorf("joining did not end the sessions of the workstation's own ledger:\n%s", sessions)
 	}
 	u.call("c4", "git log")
@@ -299,32 +247,32 @@ func TestJoinTeam(t *testing.T) {
 	}
 
 	// The workstation has kept its keys, so its own line works again.
-	u.must("up", "--team", line)
+	u.mustRun("up", "--team", line)
 	u.call("c5", "git show")
 	u.awaitRecorded(node.Client(), 2)
 }
 
-func TestRevokedWorkstationJoinsAgain(t *testing.T) {
+func TestUp_RejoinsAfterRevocation(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Voters: 1})
 	node, u := team.Voters[0], newUser(t)
-	line := workstationLine(team, node, "ada")
-	u.must("up", "--yes", "--team", line)
+	line := inviteWorkstation(team, node, "ada")
+	u.mustRun("up", "--yes", "--team", line)
 	u.call("c1", "git status")
 	u.awaitRecorded(node.Client(), 1)
 
 	// A bad line changes nothing, not even on a new machine.
 	other := newUser(t)
-	before := other.files()
+	before := other.readFiles()
 	for want, bad := range map[string]string{
 		"already been used":                  line,
 		connect.ErrInvalidInvitation.Error(): line[:len(line)-9],
-		"BIZRA_INVITATION":                   lineIn(operateAt(team, node, "invite", "agent")),
+		"BIZRA_INVITATION":                   invitationIn(operateAt(team, node, "invite", "agent")),
 	} {
 		if _, said, code := other.run("up", "--yes", "--team", bad); code == 0 || !strings.Contains(said, want) {
 			t.Errorf("bizra up --team with a bad line: exit %d and %q, want a failure with %q", code, said, want)
 		}
-		other.sameFiles("after a bad line", before)
+		other.expectFiles("after a bad line", before)
 		if _, err := os.Stat(filepath.Join(other.home, ".bizra")); err == nil {
 			t.Errorf("after the failure with %q, there is a folder ~/.bizra", want)
 		}
@@ -332,22 +280,22 @@ func TestRevokedWorkstationJoinsAgain(t *testing.T) {
 
 	const revoked = "has revoked this machine"
 	operateAt(team, node, "access", "revoke", "ada", "--yes")
-	u.event("PostToolUse", "c2", "go test ./...") // it began before the revocation
-	u.awaitHookAnswer(revoked)
+	u.runHook("PostToolUse", "c2", "go test ./...") // it began before the revocation
+	u.awaitHookResponse(revoked)
 	if _, said, code := u.run("up", "--team", line); code != 1 || !strings.Contains(said, revoked) {
 		t.Errorf("bizra up --team with the old line: exit %d and %q, want 1 and %q", code, said, revoked)
 	}
 
-	u.must("up", "--team", workstationLine(team, node, "ada"))
-	u.awaitHookAnswer("{}")
+	u.mustRun("up", "--team", inviteWorkstation(team, node, "ada"))
+	u.awaitHookResponse("{}")
 	u.awaitRecorded(node.Client(), 2)
 }
 
-// awaitHookAnswer asks about a harmless call, which never runs, until the hook's answer has a text.
-func (u *user) awaitHookAnswer(want string) {
+// awaitHookResponse asks about a harmless call, which never runs, until the hook's answer has a text.
+func (u *user) awaitHookResponse(want string) {
 	u.t.Helper()
 	Await(u.t, "wait until the hook answers "+want, func(context.Context) error {
-		if answer := u.event("PreToolUse", "probe", "git status"); !strings.Contains(answer, want) {
+		if answer := u.runHook("PreToolUse", "probe", "git status"); !strings.Contains(answer, want) {
 			return errors.New(answer)
 		}
 		return nil
@@ -357,7 +305,7 @@ func (u *user) awaitHookAnswer(want string) {
 // wantAttended checks that `bizra up` has registered the agent CLIs as attended, and has kept no key for that.
 func (u *user) wantAttended() {
 	u.t.Helper()
-	if agents := u.must("agent", "list", "--json"); strings.Count(agents, `"attended":true`) != 3 {
+	if agents := u.mustRun("agent", "list", "--json"); strings.Count(agents, `"attended":true`) != 3 {
 		u.t.Errorf("the region has the agents %s, want the three CLIs that can ask as attended", agents)
 	}
 	if keys, _ := filepath.Glob(filepath.Join(u.home, ".bizra", "*", "setup.key")); len(keys) > 0 {

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestUpgradeUnderLoad replaces the program of one voter after the other while agents work. Then it returns to the old
+// TestUpgrade_UnderLoad replaces the program of one voter after the other while agents work. Then it returns to the old
 // program, and upgrades again. `make check-upgrade` runs it, with the old program in BIZRA_OLD.
-func TestUpgradeUnderLoad(t *testing.T) {
+func TestUpgrade_UnderLoad(t *testing.T) {
 	old := os.Getenv("BIZRA_OLD")
 	if old == "" {
 		t.Fatal("BIZRA_OLD is missing: run `make check-upgrade`")
@@ -19,16 +19,16 @@ func TestUpgradeUnderLoad(t *testing.T) {
 
 	r := Bootstrap(t, Options{Binary: old})
 	var record workload.Record
-	stop := load(t, "upgrade", 4, r.Agent("first", &record, r.Voters...), r.Agent("second", &record, r.Voters...))
-	reach(t, &record, 50)
+	stop := startLoad(t, "upgrade", 4, r.Agent("first", &record, r.Voters...), r.Agent("second", &record, r.Voters...))
+	awaitAcked(t, &record, 50)
 	versions := map[string]bool{}
-	for _, binary := range []string{built(t).bizra, old, built(t).bizra} {
+	for _, binary := range []string{builtPrograms(t).bizra, old, builtPrograms(t).bizra} {
 		for _, v := range r.Voters {
 			v.Stop()
 			v.Use(binary)
 			v.Start()
 			v.AwaitReady()
-			reach(t, &record, record.Len()+20)
+			awaitAcked(t, &record, record.Len()+20)
 			s, err := v.Status(t.Context())
 			if err != nil {
 				t.Fatal(err)

@@ -42,7 +42,7 @@ func newUser(t *testing.T) *user {
 	u := &user{
 		t:        t,
 		home:     home,
-		program:  built(t).bizra,
+		program:  builtPrograms(t).bizra,
 		settings: filepath.Join(home, ".claude", "settings.json"),
 		before:   claudeSettings,
 	}
@@ -96,7 +96,7 @@ func (u *user) run(args ...string) (stdout, stderr string, code int) {
 	return out.String(), errOut.String(), c.ProcessState.ExitCode()
 }
 
-func (u *user) must(args ...string) string {
+func (u *user) mustRun(args ...string) string {
 	u.t.Helper()
 	stdout, stderr, code := u.run(args...)
 	if code != 0 {
@@ -111,11 +111,11 @@ func (u *user) must(args ...string) string {
 func (u *user) up() {
 	u.t.Helper()
 	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
-	u.must("up", "--yes")
+	u.mustRun("up", "--yes")
 }
 
-// files returns the content of every file in the home, except bizra's own.
-func (u *user) files() map[string]string {
+// readFiles returns the content of every file in the home, except bizra's own.
+func (u *user) readFiles() map[string]string {
 	u.t.Helper()
 	all := map[string]string{}
 	err := filepath.WalkDir(u.home, func(path string, d fs.DirEntry, err error) error {
@@ -140,9 +140,9 @@ func (u *user) files() map[string]string {
 	return all
 }
 
-func (u *user) sameFiles(what string, want map[string]string) {
+func (u *user) expectFiles(what string, want map[string]string) {
 	u.t.Helper()
-	got := u.files()
+	got := u.readFiles()
 	for path, text := range want {
 		if got[path] != text {
 			u.t.Errorf("%s: %s is %q, want %q", what, path, got[path], text)
@@ -188,8 +188,8 @@ func (u *user) hookOf(name, call, command string) (hook string, event []byte) {
 	return settings.Hooks[name][0].Hooks[0].Command, event
 }
 
-// event runs the hook for an event.
-func (u *user) event(name, call, command string) string {
+// runHook runs the hook for an event.
+func (u *user) runHook(name, call, command string) string {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
 	defer cancel()
@@ -226,7 +226,7 @@ func (u *user) awaitService(call, command string) (answer string) {
 func (u *user) call(id, command string) {
 	u.t.Helper()
 	for _, event := range []string{"PreToolUse", "PostToolUse"} {
-		if answer := u.event(event, id, command); strings.TrimSpace(answer) != "{}" {
+		if answer := u.runHook(event, id, command); strings.TrimSpace(answer) != "{}" {
 			u.t.Fatalf("%s of %q was answered %s, want {}", event, command, answer)
 		}
 	}
@@ -249,7 +249,7 @@ type workstation struct {
 
 func (u *user) status() (s workstation) {
 	u.t.Helper()
-	if err := json.Unmarshal([]byte(u.must("status", "--json")), &s); err != nil {
+	if err := json.Unmarshal([]byte(u.mustRun("status", "--json")), &s); err != nil {
 		u.t.Fatal(err)
 	}
 	return s
@@ -292,8 +292,8 @@ func awaitCalls(t testing.TB, c *client.Client, calls int) {
 	})
 }
 
-// buildFolder copies the programs into a folder like that of a clone after the build, and makes the user use them.
-func (u *user) buildFolder() string {
+// useBuildDir copies the programs into a folder like that of a clone after the build, and makes the user use them.
+func (u *user) useBuildDir() string {
 	u.t.Helper()
 	dir := filepath.Join(u.t.TempDir(), "clone", "bin")
 	u.placePrograms(dir)
@@ -308,7 +308,7 @@ func (u *user) placePrograms(dir string) {
 		u.t.Fatal(err)
 	}
 
-	for _, from := range []string{built(u.t).bizra, built(u.t).hook, built(u.t).guard} {
+	for _, from := range []string{builtPrograms(u.t).bizra, builtPrograms(u.t).hook, builtPrograms(u.t).guard} {
 		if err := os.Link(from, filepath.Join(dir, filepath.Base(from))); err != nil && !errors.Is(err, fs.ErrExist) {
 			text, rerr := os.ReadFile(from)
 			if err := errors.Join(rerr, os.WriteFile(filepath.Join(dir, filepath.Base(from)), text, 0o700)); err != nil { // must be executable

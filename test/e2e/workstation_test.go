@@ -1,21 +1,24 @@
 package e2e
 
 import (
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/workload"
 )
 
 // operateAt runs a command as the region's operator, and returns what it prints.
@@ -23,11 +26,11 @@ func operateAt(r *Region, at *Node, args ...string) string {
 	return r.MustBizra(append(args, "--node", at.Ready.HTTP, "--operator-key", r.Operator)...)
 }
 
-func lineIn(printed string) string { return regexp.MustCompile(`bz1\S+`).FindString(printed) }
+func invitationIn(printed string) string { return regexp.MustCompile(`bz1\S+`).FindString(printed) }
 
-// workstationLine returns a new invitation for a workstation.
-func workstationLine(r *Region, at *Node, name string, flags ...string) string {
-	return lineIn(operateAt(r, at, append([]string{"invite", "workstation", "--name", name}, flags...)...))
+// inviteWorkstation returns a new invitation for a workstation.
+func inviteWorkstation(r *Region, at *Node, name string, flags ...string) string {
+	return invitationIn(operateAt(r, at, append([]string{"invite", "workstation", "--name", name}, flags...)...))
 }
 
 // sdkCall makes a call of an agent that is not an agent CLI. It returns the reason if the call may not run.
@@ -54,8 +57,8 @@ func (u *user) sdkCall(agent, tool string) string {
 	return ""
 }
 
-// TestWorkstationRegistersTheAgentOfAnotherIntegration records calls of agents that are not agent CLIs, in a team's region.
-func TestWorkstationRegistersTheAgentOfAnotherIntegration(t *testing.T) {
+// TestWorkstation_RegistersNonCLIAgents records calls of agents that are not agent CLIs, in a team's region.
+func TestWorkstation_RegistersNonCLIAgents(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	voter, u := r.Voters[0], newUser(t)
@@ -63,7 +66,7 @@ func TestWorkstationRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	if reason := u.sdkCall("early", "weather"); reason != "" {
 		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
-	if _, said, code := u.run("up", "--team", workstationLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
+	if _, said, code := u.run("up", "--team", inviteWorkstation(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
 		t.Fatalf("bizra up --team: exit %d, want 0 and where the memories stay:\n%s", code, said)
 	}
 	if reason := u.sdkCall("planner", "weather"); reason != "" {
@@ -79,12 +82,12 @@ func TestWorkstationRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	u.awaitRecorded(voter.Client(), 2)
 }
 
-// TestWorkstationUsesAnyVoter loses each voter in turn.
-func TestWorkstationUsesAnyVoter(t *testing.T) {
+// TestWorkstation_UsesAnyVoter loses each voter in turn.
+func TestWorkstation_UsesAnyVoter(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
 	u := newUser(t)
-	u.must("up", "--yes", "--team", workstationLine(r, r.Voters[0], "ada"))
+	u.mustRun("up", "--yes", "--team", inviteWorkstation(r, r.Voters[0], "ada"))
 	for i, down := range r.Voters {
 		down.Kill()
 		u.call(fmt.Sprint("c", i), "go test ./...")
@@ -107,14 +110,14 @@ func writePayload(t *testing.T, r *Region) string {
 	return path
 }
 
-// TestWorkstationFollowsItsRegion keeps a workstation while the only voter is replaced, moves, and is restored from a backup.
-func TestWorkstationFollowsItsRegion(t *testing.T) {
+// TestWorkstation_FollowsVoterChanges keeps a workstation while the only voter is replaced, moves, and is restored from a backup.
+func TestWorkstation_FollowsVoterChanges(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
 	first := r.Voters[0]
 	u := newUser(t)
 	u.up()
-	u.must("up", "--team", workstationLine(r, first, "ada"))
+	u.mustRun("up", "--team", inviteWorkstation(r, first, "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(first.Client(), 1)
 
@@ -136,7 +139,7 @@ func TestWorkstationFollowsItsRegion(t *testing.T) {
 		}
 		return nil
 	})
-	u.must("down", "--yes")
+	u.mustRun("down", "--yes")
 	u.up()
 	u.call("c2", "go vet ./...")
 	u.awaitRecorded(second.Client(), 2)
@@ -146,7 +149,7 @@ func TestWorkstationFollowsItsRegion(t *testing.T) {
 	if _, said, code := u.run("up", "--no-team"); code != 2 || !strings.Contains(said, "would never receive these records") {
 		t.Fatalf("with waiting records, bizra up --no-team ends with %d: %s", code, said)
 	}
-	if out := u.must("status"); !strings.Contains(out, "run `bizra up --team ADDRESS`") {
+	if out := u.mustRun("status"); !strings.Contains(out, "run `bizra up --team ADDRESS`") {
 		t.Errorf("without a voter, bizra status prints\n%s", out)
 	}
 	namesake := Bootstrap(t, Options{Voters: 1})
@@ -157,7 +160,7 @@ func TestWorkstationFollowsItsRegion(t *testing.T) {
 		t.Helper()
 		n.Start()
 		n.AwaitReady()
-		if out := u.must("up", "--team", n.Ready.Address); !strings.Contains(out, "sent to region a of a, as ada\n") {
+		if out := u.mustRun("up", "--team", n.Ready.Address); !strings.Contains(out, "sent to region a of a, as ada\n") {
 			t.Errorf("with a new address, bizra up --team prints %s", out)
 		}
 		u.awaitRecorded(n.Client(), calls)
@@ -168,33 +171,33 @@ func TestWorkstationFollowsItsRegion(t *testing.T) {
 	// The backup has the first call. The two after it are lost with the disk, and the waiting one must arrive.
 	second.Kill()
 	u.call("c4", "make lint")
-	home := filepath.Join(r.Dir, "a-3")
-	restored := r.Add(home)
-	recoveryDrill{t, r, restored, []string{"--yes", "--backup", backup}}.done()
+	dataDir := filepath.Join(r.Dir, "a-3")
+	restored := r.Add(dataDir)
+	recoveryDrill{t, r, restored, []string{"--yes", "--backup", backup}}.mustSucceed()
 	restored.Start()
 	reopen(r, restored)
 	restored.Stop()
 	rejoin(restored, 2)
 	newcomer := newUser(t) // its first document is not the region's first
-	newcomer.must("up", "--yes", "--team", workstationLine(r, restored, "bob"))
+	newcomer.mustRun("up", "--yes", "--team", inviteWorkstation(r, restored, "bob"))
 
 	// With a line and the user's consent, waiting records go to another ledger.
 	restored.Kill()
 	u.call("c5", "make test")
-	change := []string{"up", "--team", workstationLine(namesake, namesake.Voters[0], "ada")}
+	change := []string{"up", "--team", inviteWorkstation(namesake, namesake.Voters[0], "ada")}
 	if _, said, code := u.run(change...); code != 2 || !strings.Contains(said, "would never receive these records") {
 		t.Fatalf("with a line and waiting records, bizra up --team ends with %d: %s", code, said)
 	}
-	u.must(append(change, "--yes")...)
+	u.mustRun(append(change, "--yes")...)
 	u.awaitRecorded(namesake.Voters[0].Client(), 1)
 	if s := u.status(); s.Refused != 0 {
 		t.Errorf("the workstation has given up records: %+v", s)
 	}
 }
 
-// TestOfflineWorkstationKeepsItsConstitution: the constitution from joining must not replace a later one while the region is
+// TestWorkstation_KeepsConstitutionOffline: the constitution from joining must not replace a later one while the region is
 // down.
-func TestOfflineWorkstationKeepsItsConstitution(t *testing.T) {
+func TestWorkstation_KeepsConstitutionOffline(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := newUser(t)
@@ -202,7 +205,7 @@ func TestOfflineWorkstationKeepsItsConstitution(t *testing.T) {
 	if _, said, code := u.run("up", "--team", r.Voters[0].Ready.Address); code != 2 {
 		t.Fatalf("bizra up --team with only an address: exit %d, want 2 even with open registration: %s", code, said)
 	}
-	u.must("up", "--team", workstationLine(r, r.Voters[0], "ada"))
+	u.mustRun("up", "--team", inviteWorkstation(r, r.Voters[0], "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(r.Voters[0].Client(), 1) // the hooks have the region's constitution now
 	r.Voters[0].Kill()
@@ -212,36 +215,54 @@ func TestOfflineWorkstationKeepsItsConstitution(t *testing.T) {
 	if p, err := c.Policy(t.Context()); err == nil {
 		t.Errorf("the service presents version %d as the region's constitution", p.Document)
 	}
-	if answer := u.event("PreToolUse", "c2", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
+	if answer := u.runHook("PreToolUse", "c2", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
 		t.Errorf("deleting the system is answered %s, want a denial", answer)
 	}
 }
 
-// TestMemberFollowsItsRegion does what the runbook says for a member, after all voters were replaced while it was off,
-// and after they moved.
-func TestMemberFollowsItsRegion(t *testing.T) {
+// TestWorkstation_ExportsCallsOverOTLP sends the calls of a developer's agents to a receiver of OpenTelemetry logs.
+func TestWorkstation_ExportsCallsOverOTLP(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Voters: 1})
-	first := r.Voters[0]
-	member := join(t, r, first, "member")
-	member.Stop()
-	second := replaceVoter(t, r, first, first, r.Operator, "a-2")
-	Await(t, "wait until the new voter is the only one", func(ctx context.Context) error {
-		s, err := second.Status(ctx)
-		if err == nil && (s.Role == wire.RoleReadReplica || len(s.Voters) != 1 || !s.Ready) {
-			err = fmt.Errorf("the voters are %+v", s.Voters)
+	got := make(chan string, 100)
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		z, err := gzip.NewReader(r.Body)
+		if err != nil || r.Header.Get("Authorization") != "Bearer s3cret" {
+			t.Errorf("request with %v: %v; want the token and gzip", r.Header, err)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
 		}
-		return err
-	})
 
-	first.Kill()
-	for _, name := range []string{"replaced", "moved"} {
-		member.Start("--join", second.Ready.Address)
-		member.AwaitReady()
-		mustAck(t, r.Agent(name, &workload.Record{}, member), workload.OpenStep(r.Name, name))
-		member.Stop()
-		second.Stop()
-		second.Ready.Address = "" // it takes other ports
-		second.Start()
+		text, err := io.ReadAll(z)
+		if err != nil {
+			t.Error(err)
+		}
+
+		got <- string(text)
+	}))
+	defer receiver.Close()
+
+	u := newUser(t)
+	u.up()
+	u.call("c1", "go test ./shop")
+	u.env = []string{"OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20s3cret"}
+	if out := u.mustRun("hook", "export", receiver.URL); !strings.Contains(out, "calls are sent to "+receiver.URL) {
+		t.Errorf("bizra hook export prints %s", out)
+	}
+
+	u.env = nil
+	for _, command := range []string{"go test ./shop", "go vet ./shop"} { // the service was restarted before the first one was sent
+		for found := false; !found; {
+			select {
+			case text := <-got:
+				found = strings.Contains(text, command) && strings.Contains(text, u.home)
+			case <-time.After(Patience):
+				t.Fatalf("%q was not sent within %v", command, Patience)
+			}
+		}
+		u.call("c2", "go vet ./shop")
+	}
+
+	if out := u.mustRun("hook", "export", "off"); !strings.HasPrefix(out, "off") {
+		t.Errorf("bizra hook export off prints %s", out)
 	}
 }

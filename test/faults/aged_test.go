@@ -41,12 +41,12 @@ const (
 type Aged struct {
 	Keep    retention.Keep
 	Archive string
-	Join    []string // only of a member
+	Join    []string // only of a read replica
 	DaysAgo int      // sets the clock back
 
 	First int64 // where the ledger must begin after the work
-	Size  int64 // entries that a member must reach
-	Aside int64 // entries of a member's old store, which it must keep
+	Size  int64 // entries that a read replica must reach
+	Aside int64 // entries of a read replica's old store, which it must keep
 }
 
 func agedFederation() *fsmtest.Federation {
@@ -72,8 +72,8 @@ type agedNode struct {
 	env *agedEnv
 }
 
-// with runs the node of a home during use.
-func (a Aged) with(ctx context.Context, dir string, use func(agedNode) error) error {
+// withNode runs the node of a data directory during use.
+func (a Aged) withNode(ctx context.Context, dir string, use func(agedNode) error) error {
 	n, err := a.start(ctx, dir)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
@@ -85,7 +85,7 @@ func (a Aged) start(ctx context.Context, dir string) (agedNode, error) {
 	env := &agedEnv{Clock: nodetest.Clock{Env: node.OSEnv()}}
 	env.Advance(-time.Duration(a.DaysAgo) * nodetest.Day)
 
-	cfg := config(dir)
+	cfg := nodeConfig(dir)
 	cfg.Env = env
 	cfg.Keep = a.Keep
 	cfg.Archive = a.Archive
@@ -94,16 +94,16 @@ func (a Aged) start(ctx context.Context, dir string) (agedNode, error) {
 	cfg.HTTP = "127.0.0.1:0"
 	cfg.API.Open = true
 
-	n, err := start(ctx, cfg)
+	n, err := startReadyNode(ctx, cfg)
 	return agedNode{n, env}, err
 }
 
 // Victim is the run that gets the fault. It writes acknowledged proofs to out.
 func (a Aged) Victim(ctx context.Context, dir string, out io.Writer) error {
-	return a.with(ctx, dir, func(n agedNode) error { return a.work(ctx, n, busyDay, out) })
+	return a.withNode(ctx, dir, func(n agedNode) error { return a.work(ctx, n, busyDay, out) })
 }
 
-// work makes a voter record proofs, or waits for a member to catch up. Then the node writes a snapshot, prunes and
+// work makes a voter record proofs, or waits for a read replica to catch up. Then the node writes a snapshot, prunes and
 // packs, without waiting for its timers.
 func (a Aged) work(ctx context.Context, n agedNode, proofs int, out io.Writer) error {
 	for ; proofs > 0 && a.Join == nil; proofs -= batchProofs {
@@ -178,7 +178,7 @@ func (n agedNode) record(ctx context.Context, proofs [][]byte, out io.Writer) er
 // Check starts the node again. It must finish the interrupted work, have every acknowledged proof in its store or its
 // archive, pass an audit from entry 0 and fsck, and leave no unfinished files.
 func (a Aged) Check(ctx context.Context, dir, scratch string, acked []Acked) error {
-	err := a.with(ctx, dir, func(n agedNode) error {
+	err := a.withNode(ctx, dir, func(n agedNode) error {
 		if err := a.work(ctx, n, 1, io.Discard); err != nil {
 			return fmt.Errorf("finish the work: %w", err)
 		}
@@ -200,7 +200,7 @@ func (a Aged) Check(ctx context.Context, dir, scratch string, acked []Acked) err
 			return errors.Join(err, fmt.Errorf("the node has left %v behind", left))
 		}
 	}
-	return a.checkAside(dir, acked)
+	return a.checkSetAsideStore(dir, acked)
 }
 
 // findAll returns an error unless each proof is the entry that its receipt named.
@@ -239,8 +239,8 @@ func (n agedNode) audit(ctx context.Context, entriesMin int64) error {
 	return nil
 }
 
-// checkAside looks for the entries that a member had before its state sync, without the archive.
-func (a Aged) checkAside(dir string, acked []Acked) error {
+// checkSetAsideStore looks for the entries that a read replica had before its state sync, without the archive.
+func (a Aged) checkSetAsideStore(dir string, acked []Acked) error {
 	if a.Aside == 0 {
 		return nil
 	}

@@ -90,7 +90,9 @@ type inode struct {
 	synced int // when the latest finished sync began; it covers only what had ended by then
 }
 
-func (n *inode) dirty() bool { return len(n.writes) > 0 && n.writes[len(n.writes)-1].ended > n.synced }
+func (n *inode) isDirty() bool {
+	return len(n.writes) > 0 && n.writes[len(n.writes)-1].ended > n.synced
+}
 
 // link is a name in a directory. Its inode is nil after it was removed.
 type link struct {
@@ -185,7 +187,7 @@ func (d disk) unsynced(path, top string) (losses []string) {
 		}
 
 		losses = append(losses, d.unsyncedNames(name, top)...)
-		if file.dirty() {
+		if file.isDirty() {
 			last := file.writes[len(file.writes)-1]
 			losses = append(losses, fmt.Sprintf("the data of %s (%s in line %d of the trace, last sync in line %d)",
 				name, last.name, last.ended, file.synced))
@@ -217,7 +219,7 @@ func (d disk) unsyncedText(path, text string) []string {
 	return losses
 }
 
-func TestDiskFindsWhatIsNotSynced(t *testing.T) {
+func TestDisk_FindsUnsyncedData(t *testing.T) {
 	const (
 		create  = `1 openat(AT_FDCWD</d>, "f", O_RDWR|O_CREAT, 0600) = 3</d/f>` + "\n"
 		write   = `1 write(3</d/f>, "a = -1", 6) = 6` + "\n"

@@ -63,7 +63,7 @@ func TestDurability(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir()) // strace prints real paths
 	check.NoError(t, err)
 	past := &week{t: t, dir: dir}
-	past.passSixDays()
+	past.runSixDays()
 
 	rules := &syncRules{t: t, dir: dir, disk: scanDisk(t, dir), reported: map[string]bool{}, applied: map[string]int{}}
 	rules.snapshots = scanSnapshots(t, rules.disk)

@@ -43,7 +43,7 @@ var (
 	seedFlag   = flag.Uint64("seed", rand.Uint64(), "seed of the sample")
 )
 
-// TestMain also runs the nodes that the test starts: victim HOME, or check HOME ACKED SCRATCH. An [Aged] is
+// TestMain also runs the nodes that the test starts: victim DIR, or check DIR ACKED SCRATCH. An [Aged] is
 // in the variable agedVariable.
 func TestMain(m *testing.M) {
 	victim := Victim
@@ -71,7 +71,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func checkAcked(check func(context.Context, string, string, []Acked) error, home, file, scratch string) error {
+func checkAcked(check func(context.Context, string, string, []Acked) error, dataDir, file, scratch string) error {
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -80,19 +80,19 @@ func checkAcked(check func(context.Context, string, string, []Acked) error, home
 	if err := json.Unmarshal(b, &acked); err != nil {
 		return err
 	}
-	return check(context.Background(), home, scratch, acked)
+	return check(context.Background(), dataDir, scratch, acked)
 }
 
 // scenario is a kind of run.
 type scenario struct {
 	name  string
-	base  string  // home that each run copies
+	base  string  // data directory that each run copies
 	acked []Acked // by the base
 
 	// Only the scenarios of retention have these.
 	aged  *Aged
 	steps Steps
-	peer  string // home of the voter that a member joins
+	peer  string // data directory of the voter that a read replica joins
 }
 
 // share returns the scenario's part of a sample. The three of retention get a fifth together, because they are slow.
@@ -103,7 +103,7 @@ func (s scenario) share(sample int) int {
 	return max(1, sample*2/5)
 }
 
-// scenarios creates the homes that runs start with.
+// scenarios creates the data directories that runs start with.
 func scenarios(t *testing.T, dir string) []scenario {
 	t.Helper()
 	fresh, used := filepath.Join(dir, "fresh"), filepath.Join(dir, "used")
@@ -174,7 +174,7 @@ func TestFaults(t *testing.T) {
 		t.Error("too few faults happened, so the result shows nothing")
 	}
 	if t.Failed() {
-		t.Logf("the homes of failed runs are left in %s", dir)
+		t.Logf("the data directories of failed runs are left in %s", dir)
 	} else if err := os.RemoveAll(dir); err != nil {
 		t.Error(err)
 	}
@@ -207,15 +207,15 @@ func listPoints(t *testing.T, dir string, s scenario) []Point {
 	return points
 }
 
-// straced is a run under strace, in a folder of its own.
-type straced struct {
+// tracedRun is a run under strace, in a folder of its own.
+type tracedRun struct {
 	dir string
 	env []string // of its processes
 }
 
-func (r straced) path(name string) string { return filepath.Join(r.dir, name) }
+func (r tracedRun) path(name string) string { return filepath.Join(r.dir, name) }
 
-func beginRun(t *testing.T, dir string, s scenario) straced {
+func beginRun(t *testing.T, dir string, s scenario) tracedRun {
 	t.Helper()
 	dir, err := os.MkdirTemp(dir, "run-")
 	if err != nil {
@@ -228,16 +228,16 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 		}
 	})
 
-	r := straced{dir: dir}
-	copyHome(t, s.base, r.path("home"))
+	r := tracedRun{dir: dir}
+	copyDataDir(t, s.base, r.path("home"))
 	if s.aged == nil {
 		return r
 	}
 
-	// All copies of a member have the same key, so each gets its own voter.
+	// All copies of a read replica have the same key, so each gets its own voter.
 	aged := *s.aged
 	if s.peer != "" {
-		copyHome(t, s.peer, r.path("peer"))
+		copyDataDir(t, s.peer, r.path("peer"))
 		voter, err := Aged{}.start(t.Context(), r.path("peer"))
 		check.NoError(t, err)
 		t.Cleanup(func() { check.NoError(t, voter.Close()) })
@@ -250,17 +250,19 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 	return r
 }
 
-// traced returns the calls as an argument of strace's option -e.
-func traced() string { return "trace=" + strings.Join(slices.Sorted(maps.Keys(calls())), ",") }
+// traceArgument returns the calls as an argument of strace's option -e.
+func traceArgument() string {
+	return "trace=" + strings.Join(slices.Sorted(maps.Keys(fileSystemCalls())), ",")
+}
 
 var errHung = fmt.Errorf("it has not ended within %v", runLimit)
 
 // strace runs a node under strace, with a fault unless p is nil. It returns the error of the process.
-func (r straced) strace(ctx context.Context, p *Point) error {
+func (r tracedRun) strace(ctx context.Context, p *Point) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, errHung)
 	defer cancel()
 
-	args := []string{"-f", "-qq", "-y", "-s", "0", "-o", r.path("trace"), "-e", traced(), "-e", "signal=none"}
+	args := []string{"-f", "-qq", "-y", "-s", "0", "-o", r.path("trace"), "-e", traceArgument(), "-e", "signal=none"}
 	if p == nil || p.Fault != Kill { // stops at these calls alone, which is much faster; strace 6.1 then injects no signals
 		args = append(args, "--seccomp-bpf")
 	}
@@ -341,7 +343,7 @@ func runWithFault(t *testing.T, dir string, s scenario, p Point, all *outcomes) 
 }
 
 // check runs [Check] in another process.
-func (r straced) check(t *testing.T, acked []Acked) {
+func (r tracedRun) check(t *testing.T, acked []Acked) {
 	t.Helper()
 	b, err := json.Marshal(acked)
 	if err == nil {
@@ -367,7 +369,7 @@ func (r straced) check(t *testing.T, acked []Acked) {
 	}
 }
 
-func (r straced) tail(name string) string {
+func (r tracedRun) tail(name string) string {
 	b, err := os.ReadFile(r.path(name))
 	if err != nil {
 		return err.Error()

@@ -30,7 +30,7 @@ type Point struct {
 	N     int
 	Fault Fault
 
-	// With a File, only calls on that path in the home count. Step is the work that they belong to.
+	// With a File, only calls on that path in the data directory count. Step is the work that they belong to.
 	File, Step string
 }
 
@@ -52,18 +52,18 @@ func (p Point) String() string {
 // thread. Each pattern matches "CALL FILE", and no two match the same.
 type Steps map[string]*regexp.Regexp
 
-var fileInHome = regexp.MustCompile(`/run-\d+/home/([^">]+)`)
+var fileInDataDir = regexp.MustCompile(`/run-\d+/home/([^">]+)`)
 
-// place returns the call in a line of a trace as a point without N and Fault. With steps, it takes only calls of theirs
+// parsePoint returns the call in a line of a trace as a point without N and Fault. With steps, it takes only calls of theirs
 // that may change the disk.
-func (s Steps) place(call, line string) (_ Point, ok bool) {
+func (s Steps) parsePoint(call, line string) (_ Point, ok bool) {
 	if s == nil {
-		_, known := calls()[call]
+		_, known := fileSystemCalls()[call]
 		return Point{Call: call}, known
 	}
 
-	file := fileInHome.FindStringSubmatch(line)
-	changes := calls()[call] && !strings.Contains(line, "O_RDONLY") || call == "unlinkat"
+	file := fileInDataDir.FindStringSubmatch(line)
+	changes := fileSystemCalls()[call] && !strings.Contains(line, "O_RDONLY") || call == "unlinkat"
 	if file == nil || !changes {
 		return Point{}, false
 	}
@@ -79,7 +79,7 @@ func (s Steps) place(call, line string) (_ Point, ok bool) {
 // faults returns what can happen at the point's call. A step gets one kind of error, to keep its points few.
 func (p Point) faults() []Fault {
 	switch {
-	case !calls()[p.Call]:
+	case !fileSystemCalls()[p.Call]:
 		return []Fault{EIO, Kill}
 	case p.Step != "":
 		return []Fault{ENOSPC, Kill}
@@ -87,8 +87,8 @@ func (p Point) faults() []Fault {
 	return []Fault{EIO, ENOSPC, Kill}
 }
 
-// calls returns the system calls with which a node uses its file system, and whether each can fail with ENOSPC.
-func calls() map[string]bool {
+// fileSystemCalls returns the system calls with which a node uses its file system, and whether each can fail with ENOSPC.
+func fileSystemCalls() map[string]bool {
 	m := map[string]bool{}
 	for _, c := range strings.Fields("openat write pwrite64 pwritev writev fsync fdatasync ftruncate fallocate rename renameat renameat2 mkdirat link linkat") {
 		m[c] = true
@@ -116,7 +116,7 @@ func Points(trace io.Reader, steps Steps) ([]Point, error) {
 		if m == nil {
 			continue // the end of a call that another interrupted, a signal, an exit
 		}
-		call, ok := steps.place(m[2], lines.Text())
+		call, ok := steps.parsePoint(m[2], lines.Text())
 		if !ok {
 			continue
 		}
@@ -214,7 +214,7 @@ func TestPoints(t *testing.T) {
 	}
 }
 
-func TestPointsOfSteps(t *testing.T) {
+func TestPoints_WithSteps(t *testing.T) {
 	const trace = `1 write(5</run-7/home/raft/log>, ""..., 9) = 9
 1 openat(AT_FDCWD</>, "/run-7/home/state/a.packing", O_RDONLY) = 6
 1 write(6</run-7/home/state/a.packing>, ""..., 9) = 9

@@ -15,27 +15,27 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// retentionScenarios creates the homes of a voter that is about to prune, and of two members that need a state sync.
+// retentionScenarios creates the data directories of a voter that is about to prune, and of two read replicas that need a state sync.
 func retentionScenarios(t *testing.T, dir string) []scenario {
 	t.Helper()
 	w := &week{t: t, dir: dir}
-	awaySize := w.passSixDays()
+	awaySize := w.runSixDays()
 	before := w.acked()
 
 	// Three tiles are due on the seventh day. The archive has only two, so the third must stay.
 	voter := Aged{Keep: 2, Archive: w.path("lagging"), First: 2 * ledger.TileWidth}
-	copyHome(t, w.path("voter"), w.path("pruned"))
-	check.NoError(t, voter.with(t.Context(), w.path("pruned"), func(n agedNode) error {
+	copyDataDir(t, w.path("voter"), w.path("pruned"))
+	check.NoError(t, voter.withNode(t.Context(), w.path("pruned"), func(n agedNode) error {
 		check.NoError(t, voter.work(t.Context(), n, busyDay, &w.out))
 		w.backUp(n.Node, "complete")
 		return nil
 	}))
 
-	w.checkFindsALoss(voter)
+	w.checkDetectsLoss(voter)
 
 	all := w.acked()
-	member := Aged{Archive: w.path("complete"), First: 3 * ledger.TileWidth, Size: w.size()}
-	away := member
+	replica := Aged{Archive: w.path("complete"), First: 3 * ledger.TileWidth, Size: w.size()}
+	away := replica
 	away.Keep = retention.All
 	away.Aside = awaySize
 
@@ -53,15 +53,15 @@ func retentionScenarios(t *testing.T, dir string) []scenario {
 	}
 	return []scenario{
 		{name: "prune", base: w.path("voter"), acked: before, aged: &voter, steps: pruning},
-		{name: "sync new", base: w.path("new"), acked: all, aged: &member, steps: syncing, peer: w.path("pruned")},
+		{name: "sync new", base: w.path("new"), acked: all, aged: &replica, steps: syncing, peer: w.path("pruned")},
 		{name: "sync again", base: w.path("away"), acked: all, aged: &away, steps: syncing, peer: w.path("pruned")},
 	}
 }
 
-// checkFindsALoss shows that [Aged.Check] fails if entries are neither on the node nor in its archive.
-func (w *week) checkFindsALoss(voter Aged) {
-	copyHome(w.t, w.path("pruned"), w.path("loser"))
-	copyHome(w.t, voter.Archive, w.path("damaged"))
+// checkDetectsLoss shows that [Aged.Check] fails if entries are neither on the node nor in its archive.
+func (w *week) checkDetectsLoss(voter Aged) {
+	copyDataDir(w.t, w.path("pruned"), w.path("loser"))
+	copyDataDir(w.t, voter.Archive, w.path("damaged"))
 	voter.Archive = w.path("damaged")
 	check.NoError(w.t, os.Remove(filepath.Join(voter.Archive, "tile", "entries", "001")))
 

@@ -103,7 +103,7 @@ func (c systemCall) data(t *testing.T) []byte {
 	return []byte(text)
 }
 
-func TestTruncationNeedsADurableSnapshot(t *testing.T) {
+func TestTruncation_NeedsDurableSnapshot(t *testing.T) {
 	const (
 		mkdir   = `1 mkdirat(AT_FDCWD</>, "/d/snapshots", 0700) = 0` + "\n1 fsync(4</d>) = 0\n"
 		syncDir = "1 fsync(4</d/snapshots>) = 0\n"

@@ -37,7 +37,7 @@ const (
 	victimSettles = 150 * time.Millisecond // for a seal and the snapshot after it
 )
 
-// Prepare creates the home of a federation's only voter.
+// Prepare creates the data directory of a federation's only voter.
 func Prepare(dir string) error { return fsmtest.New(1, 1).WriteDataDir(dir, "a", 0) }
 
 // Acked is a line of [Victim]'s output: an acknowledged proof.
@@ -49,9 +49,9 @@ type Acked struct {
 	Erases     string `json:"erases,omitempty"`     // an attachment that must leave the disk
 }
 
-func config(home string) node.Config {
+func nodeConfig(dataDir string) node.Config {
 	return node.Config{
-		DataDir: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		DataDir: dataDir, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Raft: region.Config{
 			HeartbeatTimeout: 100 * time.Millisecond,
 			ElectionTimeout:  100 * time.Millisecond,
@@ -64,7 +64,7 @@ func config(home string) node.Config {
 	}
 }
 
-func start(ctx context.Context, cfg node.Config) (*node.Node, error) {
+func startReadyNode(ctx context.Context, cfg node.Config) (*node.Node, error) {
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -91,8 +91,8 @@ func start(ctx context.Context, cfg node.Config) (*node.Node, error) {
 }
 
 // Victim runs a node, submits proofs one after another, and writes the acknowledged ones to out.
-func Victim(ctx context.Context, home string, out io.Writer) error {
-	n, err := start(ctx, config(home))
+func Victim(ctx context.Context, dataDir string, out io.Writer) error {
+	n, err := startReadyNode(ctx, nodeConfig(dataDir))
 	if err != nil {
 		return err
 	}
@@ -181,8 +181,8 @@ func submit(ctx context.Context, n *node.Node, proof []byte) (fsm.Receipt, error
 }
 
 // Check starts the node again, submits every acknowledged proof again, and runs fsck.
-func Check(ctx context.Context, home, scratch string, acked []Acked) error {
-	n, err := start(ctx, config(home))
+func Check(ctx context.Context, dataDir, scratch string, acked []Acked) error {
+	n, err := startReadyNode(ctx, nodeConfig(dataDir))
 	if err != nil {
 		return fmt.Errorf("start again: %w", err)
 	}
@@ -203,14 +203,14 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 		}
 	}
 
-	if err := errors.Join(awaitErasures(ctx, home, acked), n.Close()); err != nil {
+	if err := errors.Join(awaitErasures(ctx, dataDir, acked), n.Close()); err != nil {
 		return err
 	}
-	if err := checkAttachments(home, acked); err != nil {
+	if err := checkAttachments(dataDir, acked); err != nil {
 		return err
 	}
 
-	report, err := recovery.Fsck(ctx, home, scratch, func(string, int64, int64) {})
+	report, err := recovery.Fsck(ctx, dataDir, scratch, func(string, int64, int64) {})
 	if err != nil {
 		return err
 	}
@@ -221,12 +221,12 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 }
 
 // awaitErasures waits until no file of a running voter has an erased attachment.
-func awaitErasures(ctx context.Context, home string, acked []Acked) error {
+func awaitErasures(ctx context.Context, dataDir string, acked []Acked) error {
 	ctx, cancel := context.WithTimeout(ctx, victimReady)
 	defer cancel()
 
 	for _, a := range acked {
-		for a.Erases != "" && isOnDisk(home, a.Erases) {
+		for a.Erases != "" && isOnDisk(dataDir, a.Erases) {
 			if periodic.Sleep(ctx, 20*time.Millisecond) != nil {
 				return fmt.Errorf("the erased %s is still on the disk", a.Erases)
 			}
@@ -250,8 +250,8 @@ func isOnDisk(dir, text string) (found bool) {
 }
 
 // checkAttachments checks that a stopped voter has each acknowledged attachment exactly once.
-func checkAttachments(home string, acked []Acked) error {
-	stored, err := attachmentstore.NewReader(filepath.Join(home, "attachments"), nil)
+func checkAttachments(dataDir string, acked []Acked) error {
+	stored, err := attachmentstore.NewReader(filepath.Join(dataDir, "attachments"), nil)
 	if err != nil {
 		return err
 	}
@@ -285,18 +285,18 @@ func readAcked(out io.Reader) (list []Acked, err error) {
 	return list, lines.Err()
 }
 
-// TestCheckFindsALoss checks that Check accepts the proofs that a node acknowledged, and rejects others.
-func TestCheckFindsALoss(t *testing.T) {
+// TestCheck_DetectsLostProof checks that Check accepts the proofs that a node acknowledged, and rejects others.
+func TestCheck_DetectsLostProof(t *testing.T) {
 	check.E2E(t)
 
-	home := filepath.Join(t.TempDir(), "home")
-	if err := Prepare(home); err != nil {
+	dataDir := filepath.Join(t.TempDir(), "home")
+	if err := Prepare(dataDir); err != nil {
 		t.Fatal(err)
 	}
 
-	run := func(home string) []Acked {
+	run := func(dataDir string) []Acked {
 		var out bytes.Buffer
-		if err := Victim(t.Context(), home, &out); err != nil {
+		if err := Victim(t.Context(), dataDir, &out); err != nil {
 			t.Fatal(err)
 		}
 		acked, err := readAcked(&out)
@@ -306,14 +306,14 @@ func TestCheckFindsALoss(t *testing.T) {
 		return acked
 	}
 
-	acked := run(home)
-	if err := Check(t.Context(), home, t.TempDir(), acked); err != nil {
+	acked := run(dataDir)
+	if err := Check(t.Context(), dataDir, t.TempDir(), acked); err != nil {
 		t.Fatal(err)
 	}
 
 	moved := append([]Acked(nil), acked...)
 	moved[3].Index++
-	if err := Check(t.Context(), home, t.TempDir(), moved); err == nil {
+	if err := Check(t.Context(), dataDir, t.TempDir(), moved); err == nil {
 		t.Error("a proof that is another entry now was not found out")
 	}
 
@@ -323,7 +323,7 @@ func TestCheckFindsALoss(t *testing.T) {
 	}
 
 	lost := append(append([]Acked(nil), acked...), run(other)...)
-	if err := Check(t.Context(), home, t.TempDir(), lost); err == nil {
+	if err := Check(t.Context(), dataDir, t.TempDir(), lost); err == nil {
 		t.Error("proofs that are not there were not found out")
 	}
 }

@@ -32,7 +32,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// workload is what [TestDurability] traces. Its directory starts with the files of [week.passSixDays].
+// workload is what [TestDurability] traces. Its directory starts with the files of [week.runSixDays].
 //
 // A mark follows its operation at once, because a later sync would hide a missing one. While a node runs, a mark must
 // not cover files that the node writes in the background; [markStored] is for those.
@@ -45,8 +45,8 @@ func (w workload) run() {
 	w.governCalls()
 }
 
-// founder is the data directory of the new region's first voter. Its parents do not exist yet.
-const founder = "fresh/federation/a-1"
+// bootstrapVoter is the data directory of the new region's first voter. Its parents do not exist yet.
+const bootstrapVoter = "fresh/federation/a-1"
 
 // newRegion is a running region with one voter.
 type newRegion struct {
@@ -62,9 +62,9 @@ func (w workload) runNewRegion() {
 	check.NoError(w.t, fed.Write(w.path("fresh/federation")))
 	markDurable("creating a federation", "fresh")
 
-	r := newRegion{workload: w, voter: w.startNode(founder), operator: client.Operator(fed.Keys["operators/a.key"])}
-	markDurable("an election", founder+"/raft/raft.db")
-	markDurable("an election", founder+"/"+datadir.FileBootstrap)
+	r := newRegion{workload: w, voter: w.startNode(bootstrapVoter), operator: client.Operator(fed.Keys["operators/a.key"])}
+	markDurable("an election", bootstrapVoter+"/raft/raft.db")
+	markDurable("an election", bootstrapVoter+"/"+datadir.FileBootstrap)
 
 	r.client, err = client.New(client.Config{URLs: []string{r.voter.HTTPAddress()}})
 	check.NoError(w.t, err)
@@ -72,17 +72,17 @@ func (w workload) runNewRegion() {
 
 	session := r.openSession()
 	r.awaitRaftSnapshot()
-	markStored("a Raft snapshot", founder+"/state", session)
-	markStored("a Raft snapshot", founder+"/attachments", session) // only the stored attachment names its session
+	markStored("a Raft snapshot", bootstrapVoter+"/state", session)
+	markStored("a Raft snapshot", bootstrapVoter+"/attachments", session) // only the stored attachment names its session
 
 	r.erase(session)
 	r.addVoter()
 	check.NoError(w.t, r.voter.Close())
-	markDurable("stopping a voter", founder)
+	markDurable("stopping a voter", bootstrapVoter)
 }
 
 func (w workload) startNode(name string, join ...string) *node.Node {
-	cfg := config(w.path(name))
+	cfg := nodeConfig(w.path(name))
 	cfg.Join = join
 	cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
 	cfg.HTTP = "127.0.0.1:0"
@@ -93,7 +93,7 @@ func (w workload) startNode(name string, join ...string) *node.Node {
 	cfg.Raft.ElectionTimeout = 0
 	cfg.Raft.LeaseTimeout = 0
 
-	n, err := start(w.t.Context(), cfg)
+	n, err := startReadyNode(w.t.Context(), cfg)
 	check.NoError(w.t, err)
 	return n
 }
@@ -109,15 +109,15 @@ func (r newRegion) openSession() (session string) {
 	proof, err := r.client.Complete(r.t.Context(), payload, client.Sender{Key: fsmtest.Key(session), AgentID: session})
 	check.NoError(r.t, err)
 
-	r.accepted(r.client.Submit(r.t.Context(), proof.Submission()))
-	markStored("a receipt", founder+"/raft/wal", session)
-	markStored("a receipt", founder+"/attachments", attachment)
+	r.mustAccept(r.client.Submit(r.t.Context(), proof.Submission()))
+	markStored("a receipt", bootstrapVoter+"/raft/wal", session)
+	markStored("a receipt", bootstrapVoter+"/attachments", attachment)
 	return session
 }
 
 func attachmentOf(session string) string { return strings.Replace(session, "session", "attachment", 1) }
 
-func (r newRegion) accepted(receipt *outcome.Receipt, err error) {
+func (r newRegion) mustAccept(receipt *outcome.Receipt, err error) {
 	r.t.Helper()
 	if err != nil || !receipt.Accepted() {
 		r.t.Fatalf("submit a proof: got %+v, %v; want it accepted", receipt, err)
@@ -127,7 +127,7 @@ func (r newRegion) accepted(receipt *outcome.Receipt, err error) {
 // awaitRaftSnapshot submits proofs until a snapshot covers all earlier ones. That takes two snapshots, because the
 // first may have begun already.
 func (r newRegion) awaitRaftSnapshot() {
-	pointer := r.path(founder + "/snapshots/pointer")
+	pointer := r.path(bootstrapVoter + "/snapshots/pointer")
 	for range 2 {
 		before, _ := os.ReadFile(pointer) // missing at first
 		check.Eventually(r.t, check.Patience, "a Raft snapshot", func() bool {
@@ -143,9 +143,9 @@ func (r newRegion) erase(session string) {
 	r.backUp(r.voter, "backups/a")
 	markDurable("a first backup", "backups")
 
-	r.accepted(operate.Erase(operate.Erasure{Session: session}).Submit(r.t.Context(), r.client, r.operator))
+	r.mustAccept(operate.Erase(operate.Erasure{Session: session}).Submit(r.t.Context(), r.client, r.operator))
 	check.Eventually(r.t, check.Patience, "the erasure", func() bool {
-		_, err := os.Stat(r.path(founder + "/attachments/erased"))
+		_, err := os.Stat(r.path(bootstrapVoter + "/attachments/erased"))
 		return err == nil
 	})
 
@@ -161,11 +161,11 @@ func (r newRegion) addVoter() {
 
 	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: key}}}
 	admit := operate.Action{Name: action.AccessGrant, Data: batch.Data(doc, "a")}
-	r.accepted(admit.Submit(ctx, r.client, r.operator))
+	r.mustAccept(admit.Submit(ctx, r.client, r.operator))
 	second := r.startNode("second/home", r.voter.Addresses()...)
 
 	change := operate.VoterChange{Joins: &operate.NewVoter{Name: "replica", Key: key}}
-	r.accepted(change.Action().Submit(ctx, r.client, r.operator))
+	r.mustAccept(change.Action().Submit(ctx, r.client, r.operator))
 	operator := &operate.Operator{Client: r.client}
 	check.NoError(r.t, operator.Await(ctx, change))
 
@@ -194,7 +194,7 @@ func (w workload) createReplica(name string, doc *federation.Document) federatio
 func (w workload) pruneAndSync() {
 	ctx := w.t.Context()
 	voter := Aged{Keep: 2, Archive: w.path("lagging"), First: 2 * ledger.TileWidth}
-	check.NoError(w.t, voter.with(ctx, w.path("voter"), func(n agedNode) error {
+	check.NoError(w.t, voter.withNode(ctx, w.path("voter"), func(n agedNode) error {
 		check.NoError(w.t, voter.work(ctx, n, busyDay, &w.out))
 		markDurable("pruning", "voter/state.snapshots")
 
@@ -205,7 +205,7 @@ func (w workload) pruneAndSync() {
 	markDurable("stopping a pruned voter", "voter")
 
 	// Without its archive, the voter cannot send the pruned entries.
-	check.NoError(w.t, Aged{}.with(ctx, w.path("voter"), func(n agedNode) error {
+	check.NoError(w.t, Aged{}.withNode(ctx, w.path("voter"), func(n agedNode) error {
 		replica := Aged{Keep: retention.All, Join: n.Addresses(), First: 3 * ledger.TileWidth, Size: w.size()}
 		return replica.Victim(ctx, w.path("away"), io.Discard)
 	}))

@@ -48,7 +48,7 @@ race() {
 
 case $name in
 main-e2e) ## Run the main end-to-end tests: the demo, the README, `bizra up`, the Go examples, crashes and durability (requires strace)
-	exactly 'TestDemo TestReadme TestUp TestGoExamples TestLeaderIsKilledUnderLoad TestAllAreKilledAndStartAgain TestDurability' \
+	exactly 'TestDemo TestReadme TestUp TestGoExamples TestCrash_LeaderUnderLoad TestCrash_AllVoters TestDurability' \
 		./test/e2e ./test/faults
 	;;
 main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, packaging and MCP (requires Python with venv, and npm)
@@ -178,20 +178,20 @@ upgrade) ## Upgrade a region under load from an earlier commit, then roll back; 
 	git archive "${UPGRADE_FROM:?run make check-upgrade}" | tar -x -C bin/old
 	"$GO" build -C bin/old -ldflags "-s -w -X main.version=$UPGRADE_FROM" -o ../bizra-old ./cmd/bizra
 	rm -rf bin/old
-	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgradeUnderLoad$' ./test/e2e
+	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgrade_UnderLoad$' ./test/e2e
 	;;
-drills) ## Test regions on isolated networks with slow links and disks, NAT, partitions, clock skew, IPv6 and no DNS (requires ip, iptables and strace); FLAGS=BadDays/NAT runs a subset
+drills) ## Test regions on isolated networks with slow links and disks, NAT, partitions, clock skew, IPv6 and no DNS (requires ip, iptables and strace); FLAGS=Faults/NAT runs a subset
 	"$GO" test -c -tags drills -o bin/drills.test ./test/e2e
 	cd test/e2e
 	PATH=$PATH:/usr/sbin BIZRA_LAB=1 unshare --user --map-root-user --net --uts --mount sh -c 'mount -t tmpfs none /run && ip link set lo up && exec "$@"' sh \
-		../../bin/drills.test -test.v -test.timeout 1h -test.run "^TestDrill${1:-}"
+		../../bin/drills.test -test.v -test.timeout 1h -test.run "^TestDrill_${1:-}"
 	;;
 systemd) ## Run the `bizra up` service under a private systemd instance (requires systemd and dbus-daemon, plus root in a container)
 	"$GO" test -count=1 -tags systemd -run '^TestSystemd$' ./internal/autostart
 	;;
 hsm) ## Sign checkpoints, a federation document and voter changes with keys in a SoftHSM token (requires softhsm2 and opensc)
 	agent=$(test/tools/openssh.sh)
-	BIZRA_SSH_AGENT=$agent "$GO" test -count=1 -v -tags hsm -run '^TestKeysInAToken$' ./test/e2e
+	BIZRA_SSH_AGENT=$agent "$GO" test -count=1 -v -tags hsm -run '^TestHSM_SignsWithTokenKeys$' ./test/e2e
 	;;
 browser) ## Test the web UI in a browser: filter, step through a session, approve a call, find a denial, join a node, kill a leader (requires chromium and npm)
 	test/tools/browser.sh
@@ -199,7 +199,7 @@ browser) ## Test the web UI in a browser: filter, step through a session, approv
 	;;
 screenshots) ## Regenerate the web UI screenshots in docs/images (requires chromium and npm)
 	test/tools/browser.sh
-	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation|TestPagesOfAnApprover)$' ./node/ui ./test/e2e
+	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPages_Federation|TestPages_Approver)$' ./node/ui ./test/e2e
 	;;
 monitoring) ## Test the alerts and dashboards against a real Prometheus while killing leaders (requires prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml

@@ -234,7 +234,7 @@ const tasks = {
 
     await page.goto(address + '/network')
     await until(page, 'h1', 'Everything is healthy')
-    check(!await page.$('#node-eu-reader'), 'the network has a member before it joined')
+    check(!await page.$('#node-eu-reader'), 'the network has a read replica before it joined')
     await live(page, 'join eu-reader', () => until(page, '#node-eu-reader', 'Read replica'))
 
     await page.goto(address + '/sessions')
