@@ -89,7 +89,8 @@ func useNoNode(t testing.TB, home string) {
 	}
 }
 
-// TestHook_DecidesWithAndWithoutService runs the program as an agent CLI does: without a home, then without a service, then with one.
+// TestHook_DecidesWithAndWithoutService runs the program as an agent CLI does: without a home, then without a service,
+// then with one.
 func TestHook_DecidesWithAndWithoutService(t *testing.T) {
 	check.E2E(t)
 

@@ -70,7 +70,8 @@ func TestDocs_ExplainEveryHookSetting(t *testing.T) {
 	}
 }
 
-// TestHelp_HasNoAngleBrackets checks that no help text has a word in angle brackets. A manual page would drop it as HTML.
+// TestHelp_HasNoAngleBrackets checks that no help text has a word in angle brackets. A manual page would drop it as
+// HTML.
 func TestHelp_HasNoAngleBrackets(t *testing.T) {
 	tag := regexp.MustCompile(`<[a-zA-Z][^<>]*>`)
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {

@@ -41,8 +41,8 @@ func TestFlags_ParseDaysAndCommaLists(t *testing.T) {
 	}
 }
 
-// TestFlags_UseConsistentNamesAndTypes checks the names in CONTRIBUTING.md: no option has a synonym, and options of one name have one
-// type.
+// TestFlags_UseConsistentNamesAndTypes checks the names in CONTRIBUTING.md: no option has a synonym, and options of one
+// name have one type.
 func TestFlags_UseConsistentNamesAndTypes(t *testing.T) {
 	synonyms := map[string]string{
 		"out":        "output",
@@ -82,7 +82,8 @@ func TestFlags_UseConsistentNamesAndTypes(t *testing.T) {
 	}
 }
 
-// TestFlags_NodeVariableMatchesNodeFlag runs each command that has --node, as a user with hooks. $BIZRA_NODE must do what the flag does.
+// TestFlags_NodeVariableMatchesNodeFlag runs each command that has --node, as a user with hooks. $BIZRA_NODE must do
+// what the flag does.
 func TestFlags_NodeVariableMatchesNodeFlag(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("BIZRA_HOME", dir)

@@ -21,8 +21,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// TestGuard_AllowsOnlyListedBizraCommands spells each command in several ways, and compares the guard's decision with the
-// command that cobra finds.
+// TestGuard_AllowsOnlyListedBizraCommands spells each command in several ways, and compares the guard's decision with
+// the command that cobra finds.
 func TestGuard_AllowsOnlyListedBizraCommands(t *testing.T) {
 	listed := strings.Split("agent list,agent show,bundle,check,constitution show,dev,doctor,"+
 		"federation child list,federation show,hook flush,hook test,keygen,ledger audit,ledger watch,log,log show,"+
@@ -79,7 +79,8 @@ func TestGuard_AllowsOnlyListedBizraCommands(t *testing.T) {
 	}
 }
 
-// TestGuard_GivesSameVerdictInHookCheckAndReplay gives the same call with the same files to the hook, check, hook test and replay.
+// TestGuard_GivesSameVerdictInHookCheckAndReplay gives the same call with the same files to the hook, check, hook test
+// and replay.
 func TestGuard_GivesSameVerdictInHookCheckAndReplay(t *testing.T) {
 	for _, c := range []struct{ command, file, text, want string }{
 		{"bun test", "package.json", `{"scripts": {"test": "bun test"}}`, "allow"},

@@ -58,7 +58,8 @@ func mentionsIn(name, text string) (lines []string) {
 	return lines
 }
 
-// TestMentions_NameExistingCommandsAndFlags checks each command and flag that the docs, messages, pages and scripts name.
+// TestMentions_NameExistingCommandsAndFlags checks each command and flag that the docs, messages, pages and scripts
+// name.
 func TestMentions_NameExistingCommandsAndFlags(t *testing.T) {
 	tree := newRootCommand()
 	tree.InitDefaultHelpCmd()

@@ -82,7 +82,8 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// graftRegion replaces the document in the second file by the successor of the first, with the second one's region in front.
+// graftRegion replaces the document in the second file by the successor of the first, with the second one's region in
+// front.
 func graftRegion(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: graft DOCUMENT OTHER")
@@ -373,8 +374,8 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// joinDataDir creates a data directory as `bizra node --join LINE` does, without starting the node. It stores the node's key in a
-// variable.
+// joinDataDir creates a data directory as `bizra node --join LINE` does, without starting the node. It stores the
+// node's key in a variable.
 func joinDataDir(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 3 {
 		ts.Fatalf("usage: joindatadir DIR LINE VARIABLE")

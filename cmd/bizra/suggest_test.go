@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 )
 
-// TestSuggest_NamesExistingCommandsAndFlags checks that each guess is no command, and that the commands and flags in all advice exist.
+// TestSuggest_NamesExistingCommandsAndFlags checks that each guess is no command, and that the commands and flags in
+// all advice exist.
 func TestSuggest_NamesExistingCommandsAndFlags(t *testing.T) {
 	tree := newRootCommand()
 	exist := func(advice string) {

@@ -387,7 +387,8 @@ func TestApprovalPage_GrantsStandingApproval(t *testing.T) {
 	}
 }
 
-// followInjection lets a session read an injected issue, and returns the decision about the call that the issue asks for.
+// followInjection lets a session read an injected issue, and returns the decision about the call that the issue asks
+// for.
 func (d *approvalFixture) followInjection(session, issue string) govern.Decision {
 	d.t.Helper()
 	call := func(command string) *policy.Call {

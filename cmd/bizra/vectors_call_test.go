@@ -22,7 +22,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// provenCall is what a verifier must report about the call of a valid bundle. It must report nothing for an empty field.
+// provenCall is what a verifier must report about the call of a valid bundle. It must report nothing for an empty
+// field.
 type provenCall struct {
 	Verdict   outcome.Verdict `json:"verdict"`
 	Approval  string          `json:"approval,omitempty"`
@@ -227,7 +228,8 @@ func (f *forger) addApprovedCallCases() {
 	f.addRewrittenApprovalCases(s, paid, other)
 }
 
-// addRewrittenApprovalCases adds what a quorum can certify without the approver's key, or with other proofs of the approver.
+// addRewrittenApprovalCases adds what a quorum can certify without the approver's key, or with other proofs of the
+// approver.
 func (f *forger) addRewrittenApprovalCases(s *shop, paid, other *payment) {
 	ran, granted := paid.ran.Index, paid.granted.Index
 	signed := func(name, field string, value any) func([]*entry.Entry) {
@@ -390,7 +392,8 @@ func (f *forger) addResultCases() {
 	}
 }
 
-// addAnchoredCallCases adds an approved call in a child federation. Its other entries are under the child's certificate too.
+// addAnchoredCallCases adds an approved call in a child federation. Its other entries are under the child's certificate
+// too.
 func (f *forger) addAnchoredCallCases() {
 	policy := func(d *federation.Document) { d.Constitution = fsmtest.Constitution(shopPolicy) }
 	parent, child := fsmtest.New(4, 1), fsmtest.NewChild("acme", 4, policy)

@@ -86,8 +86,8 @@ func exitCodeOf(isValid bool, verdict outcome.Verdict) int {
 	}
 }
 
-// TestVerify_MatchesBundleVectors gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
-// run
+// TestVerify_MatchesBundleVectors gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a
+// [forger] and run
 //
 //	go test ./cmd/bizra -run TestVerify_MatchesBundleVectors -rewrite-vectors
 func TestVerify_MatchesBundleVectors(t *testing.T) {

@@ -81,8 +81,8 @@ func withoutRegion(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[2]), next.Canonical(), 0o600))
 }
 
-// The verifier pins the latest document, and keeps the earlier versions beside it, as a node's data directory does. Keys
-// that were a quorum under version 1 invent a ledger a month later.
+// The verifier pins the latest document, and keeps the earlier versions beside it, as a node's data directory does.
+// Keys that were a quorum under version 1 invent a ledger a month later.
 func TestVerify_RejectsFormerQuorum(t *testing.T) {
 	rekeyed := []*fsmtest.Federation{fsmtest.New(1, 1, fsmtest.OpenRegistration)}
 	rekeyed = append(rekeyed, rekeyed[0].Next(func(d *federation.Document) {

@@ -9,7 +9,7 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
 )
 
-func TestDashboardsAreCurrent(t *testing.T) {
+func TestDashboards_AreUpToDate(t *testing.T) {
 	plugins.RegisterDefaultPlugins()
 	for _, b := range boards() {
 		text, err := b.render()

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func TestRunSendsEachRequestOnce(t *testing.T) {
+func TestRun_SendsEachRequestOnce(t *testing.T) {
 	l := load{Name: "test", Clients: 7, PerRequest: 3, Requests: 100}
 	var sent [100]atomic.Int32
 	m, err := run(t.Context(), l, func(_ context.Context, client, n int) error {
@@ -48,7 +48,7 @@ func TestRunSendsEachRequestOnce(t *testing.T) {
 	}
 }
 
-func TestRunFailsWithItsFirstFailure(t *testing.T) {
+func TestRun_ReturnsFirstError(t *testing.T) {
 	broken := errors.New("broken")
 	_, err := run(t.Context(), load{Name: "test", Clients: 4, PerRequest: 1, Requests: 50}, func(_ context.Context, _, n int) error {
 		if n == 10 {
@@ -157,7 +157,8 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// Each system that runs beside one region starts, has exactly the acknowledged operations, and leaves no process behind.
+// Each system that runs beside one region starts, has exactly the acknowledged operations, and leaves no process
+// behind.
 func TestSystems(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -206,8 +207,8 @@ func TestSystems(t *testing.T) {
 	}
 }
 
-// TestBoundVerifies checks that the bound's server accepts proofs with a valid signature, and no others.
-func TestBoundVerifies(t *testing.T) {
+// TestBound_VerifiesSignatures checks that the bound's server accepts proofs with a valid signature, and no others.
+func TestBound_VerifiesSignatures(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -255,9 +256,9 @@ func TestPlot(t *testing.T) {
 	}
 }
 
-// TestOnlyGatedTransitionsCount checks that a request fails unless each of its proofs was accepted after FATE had
-// judged it.
-func TestOnlyGatedTransitionsCount(t *testing.T) {
+// TestRegion_CountsOnlyGatedTransitions checks that a request fails unless each of its proofs was accepted after FATE
+// had judged it.
+func TestRegion_CountsOnlyGatedTransitions(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 )
 
 // Each of four requests is committed after 100 ms, and has its certificate 400 ms later.
-func TestRateAndLatencyEndAtTheCertificate(t *testing.T) {
+func TestFinality_MeasuresUntilCertificate(t *testing.T) {
 	for waits, wantRate := range map[bool]float64{false: 5, true: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			r := &region{certificates: newCertificates(), lastEntries: []int64{0, 1, 2, 3}}
@@ -33,7 +33,7 @@ func TestRateAndLatencyEndAtTheCertificate(t *testing.T) {
 	}
 }
 
-func TestCometFinalizesEveryLoad(t *testing.T) {
+func TestComet_FinalizesEveryLoad(t *testing.T) {
 	for _, work := range finalityLoads(setupFinality1) {
 		c := &comet{dir: t.TempDir()}
 		t.Cleanup(c.close)
@@ -53,7 +53,7 @@ func TestCometFinalizesEveryLoad(t *testing.T) {
 	}
 }
 
-func TestValidatorsVerifySignatures(t *testing.T) {
+func TestComet_ValidatorsVerifySignatures(t *testing.T) {
 	valid, err := signTransaction(ed25519.GenPrivKey(), "key", []byte("value"))
 	if err != nil {
 		t.Fatal(err)

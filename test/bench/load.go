@@ -37,7 +37,7 @@ const (
 	setupPlain      setup = "plain"      // clients of the leader; inputs are private, and the index sleeps
 	setupDefaults   setup = "defaults"   // the leader analyzes attached inputs, and keeps its call index
 	setupFollower   setup = "follower"   // clients of a follower, over TLS
-	setupFederation setup = "federation" // four regions with plain texts, for --overload
+	setupFederation setup = "federation" // four regions with free text in the envelope, for --overload
 
 	// Four regions of one or three voters. The first gets the load, as in setupDefaults.
 	setupFinality1 setup = "4x1"

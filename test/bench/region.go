@@ -116,8 +116,8 @@ func (r *region) startVoter(ctx context.Context, o options, dir string, join []s
 		flags = append(flags, "--tls-cert", o.certificate, "--tls-key", o.certificate)
 	}
 
-	home := filepath.Join(dir, fmt.Sprintf("%s-%d", r.name, number))
-	voter, err := proc.Start(proc.Config{Binary: o.bizra, DataDir: home, Log: home + ".log", Flags: flags, Join: join})
+	dataDir := filepath.Join(dir, fmt.Sprintf("%s-%d", r.name, number))
+	voter, err := proc.Start(proc.Config{Binary: o.bizra, DataDir: dataDir, Log: dataDir + ".log", Flags: flags, Join: join})
 	if err != nil {
 		return err
 	}
@@ -196,9 +196,9 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		Record: &workload.Record{},
 	}
 
-	texts := client.AttachmentsPlain
+	attachments := client.AttachmentsPlain
 	if r.setup.hasDefaults() {
-		texts = client.AttachmentsBeside
+		attachments = client.AttachmentsBeside
 	}
 
 	steps := make([]workload.Step, agentsCount)
@@ -208,7 +208,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 			return err
 		}
 		id := fmt.Sprintf("agent-%d", i)
-		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Attachments: texts})
+		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Attachments: attachments})
 		steps[i] = workload.RegisterAttendedStep(policy.Region, id, key.Public())
 	}
 	if _, err := operator.SubmitAll(ctx, steps); err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-func TestFindings(t *testing.T) {
+func TestAnalyzer_ReportsNondeterminism(t *testing.T) {
 	program.Watch(t) // analysistest runs `go list`
 
 	// least is the minimum number of findings, so that a package that is not checked fails the test.

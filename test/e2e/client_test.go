@@ -35,8 +35,8 @@ func TestHTTP_AcceptsNonGoClients(t *testing.T) {
 	t.Run("python as a program", func(t *testing.T) { runPythonExample(t, r, agent, python) })
 }
 
-// submitPythonStyleJSON submits an envelope in the format of Python's json.dumps: with spaces, unsorted fields, and escapes
-// for all non-ASCII characters.
+// submitPythonStyleJSON submits an envelope in the format of Python's json.dumps: with spaces, unsorted fields, and
+// escapes for all non-ASCII characters.
 func submitPythonStyleJSON(t *testing.T, r *Region, agent *workload.Agent) {
 	opened := mustAck(t, agent, workload.OpenStep(r.Name, "dumps"))
 	env, err := agent.Sign(workload.Step{Action: "session.transition", Head: opened.Receipt.Head, Data: map[string]any{

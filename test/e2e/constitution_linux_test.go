@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestConstitution_AppliesOnWorkstation activates a stricter constitution on a workstation. The hook must apply it at once.
+// TestConstitution_AppliesOnWorkstation activates a stricter constitution on a workstation. The hook must apply it at
+// once.
 func TestConstitution_AppliesOnWorkstation(t *testing.T) {
 	t.Parallel()
 	const push = "git push origin main"

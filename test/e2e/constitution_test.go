@@ -95,9 +95,9 @@ func (r *Region) policyHash(path string) string {
 	return hash[:64]
 }
 
-// TestConstitution_ChangesWhileRegionIsDown: operators of three of four regions approve another constitution while the fourth
-// region is down. The three adopt it and continue to attest. The fourth follows when it is back. A bundle of an earlier
-// proof is valid under the new document.
+// TestConstitution_ChangesWhileRegionIsDown: operators of three of four regions approve another constitution while the
+// fourth region is down. The three adopt it and continue to attest. The fourth follows when it is back. A bundle of an
+// earlier proof is valid under the new document.
 func TestConstitution_ChangesWhileRegionIsDown(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c", "d")

@@ -192,8 +192,8 @@ func TestCrash_AllVoters(t *testing.T) {
 	checkDisks(t, r, r.Voters, acked)
 }
 
-// TestHungLeader_ServesNoStaleReads stops the leader's process, to simulate a machine that hangs, and continues it when there is a
-// new leader. The old leader must not answer with old data.
+// TestHungLeader_ServesNoStaleReads stops the leader's process, to simulate a machine that hangs, and continues it when
+// there is a new leader. The old leader must not answer with old data.
 func TestHungLeader_ServesNoStaleReads(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)

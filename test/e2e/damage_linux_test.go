@@ -206,7 +206,8 @@ func TestDamagedVoter_LosesNoAcknowledgedProof(t *testing.T) {
 	running.Wait()
 }
 
-// checkSurvives starts the voters of a clone, the intact one last. logIsDamaged means that the damaged one must stay down.
+// checkSurvives starts the voters of a clone, the intact one last. logIsDamaged means that the damaged one must stay
+// down.
 func (c crashedRegion) checkSurvives(t *testing.T, logIsDamaged bool) {
 	if logIsDamaged {
 		if _, said, code := c.Bizra("ledger", "audit", "--data-dir", c.damaged.DataDir); code == 0 {

@@ -32,8 +32,8 @@ func TestTours(t *testing.T) {
 	newReader(t).follow(readTour(t, "docs/guides/log.md"), 10)
 }
 
-// withoutDeadlines lets the commands of a document wait as long as a test does. A new read replica may also report before it
-// has caught up.
+// withoutDeadlines lets the commands of a document wait as long as a test does. A new read replica may also report
+// before it has caught up.
 func withoutDeadlines(text string) string {
 	return strings.NewReplacer(" --wait ", fmt.Sprintf(" --timeout %v --wait ", Patience), "This node is a read replica in region", "This node is … region").Replace(text)
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestDoctor_ReportsUnreachableVoter: a voter announces an address that nobody can reach. The region works, because this voter
-// connects to the others. But it might not work after the others restart.
+// TestDoctor_ReportsUnreachableVoter: a voter announces an address that nobody can reach. The region works, because
+// this voter connects to the others. But it might not work after the others restart.
 func TestDoctor_ReportsUnreachableVoter(t *testing.T) {
 	t.Parallel()
 	r := New(t, Options{})

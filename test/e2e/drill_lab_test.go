@@ -81,8 +81,8 @@ func expectHealthy(r *Region) {
 }
 
 // lab is region a with the voters a-1, a-2 and a-3, of which a-1 leads at first. A drill can also have a "replica", a
-// "workstation" and a reader's "login". With "b-1", it is the regions a and b, which have one voter each and mirror each
-// other. Each part has a host of its name.
+// "workstation" and a reader's "login". With "b-1", it is the regions a and b, which have one voter each and mirror
+// each other. Each part has a host of its name.
 type lab struct {
 	*netlab.Network
 
@@ -241,8 +241,8 @@ func (l *lab) call() {
 	l.users["workstation"].call(fmt.Sprint("c", l.calls), fmt.Sprint("go test ./p", l.calls))
 }
 
-// checkServes checks that a part does its work. A node takes a proof and reads it back, the workstation's calls are recorded,
-// and the other region attests.
+// checkServes checks that a part does its work. A node takes a proof and reads it back, the workstation's calls are
+// recorded, and the other region attests.
 func (l *lab) checkServes(name string) {
 	l.t.Helper()
 	if name == "workstation" {

@@ -33,8 +33,8 @@ func adoptDocument(t *testing.T, r *Region, change []string, operators ...operat
 	}
 }
 
-// proposeAndApprove lets the first operator run `bizra federation propose` with the flags in change, and the others approve that.
-// It returns the version of the document.
+// proposeAndApprove lets the first operator run `bizra federation propose` with the flags in change, and the others
+// approve that. It returns the version of the document.
 func proposeAndApprove(t *testing.T, r *Region, change []string, operators ...operator) (version int64) {
 	t.Helper()
 	proposer := operators[0]
@@ -123,8 +123,8 @@ func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (add
 	return added
 }
 
-// TestFederation_RegionsJoinAndLeave: a region joins a federation of three, and its votes count at once. Then another region leaves,
-// and later returns with a new ledger.
+// TestFederation_RegionsJoinAndLeave: a region joins a federation of three, and its votes count at once. Then another
+// region leaves, and later returns with a new ledger.
 func TestFederation_RegionsJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c")
@@ -179,8 +179,8 @@ func TestFederation_AddsSecondRegion(t *testing.T) {
 	}
 }
 
-// TestFederation_RegionLeavesWhileAnotherIsDown: of five regions, one is down permanently, and another one leaves. The other three
-// continue, and remove the first.
+// TestFederation_RegionLeavesWhileAnotherIsDown: of five regions, one is down permanently, and another one leaves. The
+// other three continue, and remove the first.
 func TestFederation_RegionLeavesWhileAnotherIsDown(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c", "d", "e")

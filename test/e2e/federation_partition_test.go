@@ -23,9 +23,9 @@ func awaitAttested(t *testing.T, a *workload.Agent, acked []workload.Acked) {
 	}
 }
 
-// TestFederation_SurvivesPartitions partitions four regions of real processes: one from the others, then two from two. Then it
-// kills one region. Without a quorum, new proofs are not attested, but none is lost. They are attested when the regions
-// are connected again.
+// TestFederation_SurvivesPartitions partitions four regions of real processes: one from the others, then two from two.
+// Then it kills one region. Without a quorum, new proofs are not attested, but none is lost. They are attested when the
+// regions are connected again.
 func TestFederation_SurvivesPartitions(t *testing.T) {
 	f, links := BootstrapLinked(t, Options{Name: "pieces", Voters: 1}, "a", "b", "c", "d")
 	var record workload.Record

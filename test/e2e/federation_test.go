@@ -119,8 +119,8 @@ func hasEvidenceAgainst(t *testing.T, v *Node, region string) bool {
 	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{of=%q} 1\n", region))
 }
 
-// equivocate stops a voter and uses the keys in its data directory to sign another ledger than the certified one. It sends the
-// result to a voter of another region.
+// equivocate stops a voter and uses the keys in its data directory to sign another ledger than the certified one. It
+// sends the result to a voter of another region.
 func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()

@@ -107,8 +107,8 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// TestGuard_LosesNoRecordOnExit ends a guard in every way that it can notice. Each time, one call has a result and another
-// still runs.
+// TestGuard_LosesNoRecordOnExit ends a guard in every way that it can notice. Each time, one call has a result and
+// another still runs.
 func TestGuard_LosesNoRecordOnExit(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)

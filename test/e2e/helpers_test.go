@@ -249,8 +249,8 @@ func mustAck(t *testing.T, a *workload.Agent, s workload.Step) workload.Acked {
 	return acked
 }
 
-// startLoad makes each agent continue its own session until stop is called, in requests of up to chainMax steps. stop waits
-// for the pending receipts.
+// startLoad makes each agent continue its own session until stop is called, in requests of up to chainMax steps. stop
+// waits for the pending receipts.
 func startLoad(t *testing.T, name string, chainMax int, agents ...*workload.Agent) (stop func()) {
 	t.Helper()
 	enough := make(chan struct{})

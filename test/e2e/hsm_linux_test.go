@@ -19,9 +19,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestHSM_SignsWithTokenKeys keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware token. The
-// keys are created there and never leave it. An ssh-agent uses them to sign checkpoints, documents and changes of the
-// voters. `make hsm` runs the test.
+// TestHSM_SignsWithTokenKeys keeps the keys of a region and its operator in SoftHSM, which behaves like a hardware
+// token. The keys are created there and never leave it. An ssh-agent uses them to sign checkpoints, documents and
+// changes of the voters. `make hsm` runs the test.
 func TestHSM_SignsWithTokenKeys(t *testing.T) {
 	token := newToken(t, "a-log", "a-cosign", "ada")
 	token.startAgent()

@@ -181,7 +181,8 @@ func (r *Region) InviteReadReplica(at *Node, operator string, flags ...string) s
 	return words[len(words)-1]
 }
 
-// CreateReplicaDataDir makes the data directory of a read replica, which is named after its folder, without starting it.
+// CreateReplicaDataDir makes the data directory of a read replica, which is named after its folder, without starting
+// it.
 func (r *Region) CreateReplicaDataDir(dir string, at *Node, operator string) {
 	r.t.Helper()
 	r.redeem(dir, r.InviteReadReplica(at, operator, "--name", filepath.Base(dir)))
@@ -321,8 +322,8 @@ func ledgerSize(t *testing.T, n *Node) int64 {
 	return s.Ledger.Size
 }
 
-// TestJoin_DuringRequestFlood has more requests to join than a voter has places and connections, from the same address as the
-// honest nodes.
+// TestJoin_DuringRequestFlood has more requests to join than a voter has places and connections, from the same address
+// as the honest nodes.
 func TestJoin_DuringRequestFlood(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestKeyRotation_ReplacesEveryKey gives one of three regions new keys for everything: the region, its operator, recovery, agent
-// and node. The region continues its ledger. The others, whose quorum needs it, attest the proofs signed with the new
-// keys.
+// TestKeyRotation_ReplacesEveryKey gives one of three regions new keys for everything: the region, its operator,
+// recovery, agent and node. The region continues its ledger. The others, whose quorum needs it, attest the proofs
+// signed with the new keys.
 func TestKeyRotation_ReplacesEveryKey(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c")

@@ -23,9 +23,9 @@ const (
 	crowdMemoryMax = 256 << 20 // bytes for all of them together
 )
 
-// TestLimits_TenThousandSockets opens ten thousand connections to one node that send half a request or nothing, and some to
-// its libp2p port. An honest client's proofs must still be acknowledged, and the node's descriptors and memory must
-// stay bounded.
+// TestLimits_TenThousandSockets opens ten thousand connections to one node that send half a request or nothing, and
+// some to its libp2p port. An honest client's proofs must still be acknowledged, and the node's descriptors and memory
+// must stay bounded.
 func TestLimits_TenThousandSockets(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
@@ -108,8 +108,8 @@ func TestLimits_TenThousandSockets(t *testing.T) {
 	checkVoters(t, r.Voters, record.Acked())
 }
 
-// TestLimits_IdleClientsLeaveFileDescriptors: the limit of open files is low, and clients connect without sending anything.
-// They must not use up the files that the store and Raft's log need.
+// TestLimits_IdleClientsLeaveFileDescriptors: the limit of open files is low, and clients connect without sending
+// anything. They must not use up the files that the store and Raft's log need.
 func TestLimits_IdleClientsLeaveFileDescriptors(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{

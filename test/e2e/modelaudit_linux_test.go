@@ -30,8 +30,8 @@ func (m fakeModel) start(t *testing.T, rounding float64) (url string) {
 	return s.URL
 }
 
-// nextToken returns the token that follows another, with the likeliest ones. After the word, that is the end, which has no
-// bytes.
+// nextToken returns the token that follows another, with the likeliest ones. After the word, that is the end, which has
+// no bytes.
 func (m fakeModel) nextToken(last int) object {
 	const word = "Paris\x00"
 	var top []object
@@ -123,8 +123,8 @@ func checkAudits(t *testing.T, u *user, m fakeModel, proof string) {
 	u.expectOutput(1, "an audit requires the weights sha256:b83633aa7853.*, but .* has sha256:", "models", "audit", file, "--backend", m.start(t, 0))
 }
 
-// expectOutput runs bizra, and checks its exit code and that its output matches a pattern, in which ^ and $ are the ends of a
-// line.
+// expectOutput runs bizra, and checks its exit code and that its output matches a pattern, in which ^ and $ are the
+// ends of a line.
 func (u *user) expectOutput(code int, pattern string, args ...string) (stdout string) {
 	u.t.Helper()
 	stdout, stderr, got := u.run(args...)

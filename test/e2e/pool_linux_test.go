@@ -85,7 +85,8 @@ func TestGateway_IssuesNoTokenIfPortIsTaken(t *testing.T) {
 	}
 }
 
-// TestPool_UsesPeerModel lets one workstation use the model of another, by following what the commands and the refusals say.
+// TestPool_UsesPeerModel lets one workstation use the model of another, by following what the commands and the refusals
+// say.
 func TestPool_UsesPeerModel(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{

@@ -19,7 +19,8 @@ const (
 	trailingEntries = 4
 )
 
-// installStage is a point during the installation of a received snapshot. It can be recognized by the files in the data directory.
+// installStage is a point during the installation of a received snapshot. It can be recognized by the files in the data
+// directory.
 type installStage struct {
 	name string
 	seen func(dataDir string) bool
@@ -93,8 +94,8 @@ func TestRaftSnapshot_InstallSurvivesKill(t *testing.T) {
 	checkDisks(t, r, r.Voters, record.Acked())
 }
 
-// truncateLogs submits proofs until each running voter has taken two more snapshots. After the second one, their logs no
-// longer contain the entries that the stopped voter needs next.
+// truncateLogs submits proofs until each running voter has taken two more snapshots. After the second one, their logs
+// no longer contain the entries that the stopped voter needs next.
 func truncateLogs(t *testing.T, w *workload.Walk, up []*Node) {
 	t.Helper()
 	taken := make([]int, len(up))
@@ -147,8 +148,8 @@ func killAt(t *testing.T, n *Node, m installStage) bool {
 	return m.seen(n.DataDir)
 }
 
-// checkHalfway runs fsck on the data directory after the kill. The old state must be valid, and a half-installed snapshot must
-// not be reported as damage.
+// checkHalfway runs fsck on the data directory after the kill. The old state must be valid, and a half-installed
+// snapshot must not be reported as damage.
 func checkHalfway(t *testing.T, r *Region, n *Node, m installStage) {
 	t.Helper()
 	out, errOut, code := r.Bizra("ledger", "audit", "--data-dir", n.DataDir)

@@ -210,8 +210,8 @@ func restoreFrom(t *testing.T, r *Region, backup string, flags ...string) (resto
 	return restored, said + out
 }
 
-// Region d is Byzantine, and runs unmodified programs. It asks for a readmission that loses nothing, gets two approvals,
-// and then resumes its old ledger. Much later, it adds the third approval itself.
+// Region d is Byzantine, and runs unmodified programs. It asks for a readmission that loses nothing, gets two
+// approvals, and then resumes its old ledger. Much later, it adds the third approval itself.
 func TestReadmission_DropsOnlyApprovedLoss(t *testing.T) {
 	t.Parallel()
 	a, b, c, d := bootstrapFourRegions(t)
@@ -277,8 +277,9 @@ func TestReadmission_DropsOnlyApprovedLoss(t *testing.T) {
 	}
 }
 
-// TestReadmission_LostRegionContinuesLedger: one of three regions loses its only disk. It is restored from a backup. After the
-// others have adopted new keys for it, it reopens and continues its ledger, and certificates contain its vote.
+// TestReadmission_LostRegionContinuesLedger: one of three regions loses its only disk. It is restored from a backup.
+// After the others have adopted new keys for it, it reopens and continues its ledger, and certificates contain its
+// vote.
 func TestReadmission_LostRegionContinuesLedger(t *testing.T) {
 	t.Parallel()
 	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c")

@@ -104,8 +104,8 @@ func checkWithoutLeader(t *testing.T, r *Region, m *Node, record *workload.Recor
 	}
 }
 
-// TestReadReplica_FollowsVoterChanges does what the runbook says for a read replica, after all voters were replaced while it was off,
-// and after they moved.
+// TestReadReplica_FollowsVoterChanges does what the runbook says for a read replica, after all voters were replaced
+// while it was off, and after they moved.
 func TestReadReplica_FollowsVoterChanges(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})

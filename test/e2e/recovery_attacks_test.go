@@ -120,7 +120,8 @@ func TestRecovery_RefusesFutureReplicaEntries(t *testing.T) {
 	recoveryDrill{t, r, replica, []string{"--yes", "--timeout", "1s"}}.expectRefused(fmt.Sprint(forgedYear))
 }
 
-// holdStreams keeps recovery streams to some nodes open, and sends nothing. It calls onFull for each one that is refused.
+// holdStreams keeps recovery streams to some nodes open, and sends nothing. It calls onFull for each one that is
+// refused.
 func holdStreams(t *testing.T, key *pci.PrivateKey, onFull func(*Node), at ...*Node) {
 	const streamsPerKey = 4
 

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestRecovery_ServesOnlyOperatorsUntilReopened: the recovery has lost a revocation and an erasure. Nobody can use that before
-// the operator has repeated both, and then all who still have access continue by themselves.
+// TestRecovery_ServesOnlyOperatorsUntilReopened: the recovery has lost a revocation and an erasure. Nobody can use that
+// before the operator has repeated both, and then all who still have access continue by themselves.
 func TestRecovery_ServesOnlyOperatorsUntilReopened(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})

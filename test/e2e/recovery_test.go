@@ -13,8 +13,8 @@ import (
 )
 
 // TestRecovery_AfterQuorumLoss: two of three disks are lost, and the third voter was down when the last proofs were
-// acknowledged. The region continues with this voter's disk and a read replica's ledger. No acknowledged proof is lost, and
-// old signatures stay valid. The old voters cannot do harm if their disks reappear.
+// acknowledged. The region continues with this voter's disk and a read replica's ledger. No acknowledged proof is lost,
+// and old signatures stay valid. The old voters cannot do harm if their disks reappear.
 func TestRecovery_AfterQuorumLoss(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
@@ -196,8 +196,8 @@ func addVoter(t *testing.T, r *Region, to *Node, name string) *Node {
 	return n
 }
 
-// checkOldVotersStop starts voters of the previous generation. They have a majority without the others, and must find out
-// that they are outdated.
+// checkOldVotersStop starts voters of the previous generation. They have a majority without the others, and must find
+// out that they are outdated.
 func checkOldVotersStop(t *testing.T, old []*Node) {
 	t.Helper()
 	for _, v := range old {

@@ -30,8 +30,8 @@ const (
 )
 
 // BenchmarkRetention runs four regions of real processes through five retention periods. All clocks leap from one day
-// to the next. After each day, it measures disk, memory, start time and a new read replica's time to ready. BIZRA_VOTERS sets
-// the voters of a region (default: 1), and BIZRA_PLOT names a file for the plot.
+// to the next. After each day, it measures disk, memory, start time and a new read replica's time to ready.
+// BIZRA_VOTERS sets the voters of a region (default: 1), and BIZRA_PLOT names a file for the plot.
 func BenchmarkRetention(b *testing.B) {
 	for b.Loop() {
 		run := startRetentionRun(b)

@@ -143,7 +143,8 @@ func TestUp_WrapsMCPServers(t *testing.T) {
 	}
 }
 
-// TestUp_AddsMemoryServer checks that only an answer or --memory adds the memory server, and that `bizra down` removes it.
+// TestUp_AddsMemoryServer checks that only an answer or --memory adds the memory server, and that `bizra down` removes
+// it.
 func TestUp_AddsMemoryServer(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)

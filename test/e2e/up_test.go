@@ -136,8 +136,8 @@ func TestUp_SupportsTwoUsers(t *testing.T) {
 	}
 }
 
-// TestUp_ExplainsFailures breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and leave the
-// settings unchanged.
+// TestUp_ExplainsFailures breaks the requirements of `bizra up` in several ways. Each time it must say what to do, and
+// leave the settings unchanged.
 func TestUp_ExplainsFailures(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

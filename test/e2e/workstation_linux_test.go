@@ -15,8 +15,8 @@ func (u *user) runWithPassphrase(args ...string) string {
 	return screen
 }
 
-// TestWorkstation_ApprovesOnceAccepted chooses its passphrase after joining. With open registration, an agent that the workstation
-// did not register would be its own owner, and nobody could approve its calls.
+// TestWorkstation_ApprovesOnceAccepted chooses its passphrase after joining. With open registration, an agent that the
+// workstation did not register would be its own owner, and nobody could approve its calls.
 func TestWorkstation_ApprovesOnceAccepted(t *testing.T) {
 	t.Parallel()
 	const reset, waits = "git reset --hard", "`bizra access accept ada.approver`"

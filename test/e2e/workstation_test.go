@@ -110,7 +110,8 @@ func writePayload(t *testing.T, r *Region) string {
 	return path
 }
 
-// TestWorkstation_FollowsVoterChanges keeps a workstation while the only voter is replaced, moves, and is restored from a backup.
+// TestWorkstation_FollowsVoterChanges keeps a workstation while the only voter is replaced, moves, and is restored from
+// a backup.
 func TestWorkstation_FollowsVoterChanges(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1})
@@ -195,8 +196,8 @@ func TestWorkstation_FollowsVoterChanges(t *testing.T) {
 	}
 }
 
-// TestWorkstation_KeepsConstitutionOffline: the constitution from joining must not replace a later one while the region is
-// down.
+// TestWorkstation_KeepsConstitutionOffline: the constitution from joining must not replace a later one while the region
+// is down.
 func TestWorkstation_KeepsConstitutionOffline(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})

@@ -73,7 +73,7 @@ func hoard(w *world, o *owner) error {
 		}
 	}
 
-	_, licenses, _, err := w.held(o)
+	_, licenses, _, err := w.licensesOf(o)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 	found := false
 	w.offers.tree.Scan(func(at offer) bool {
 		at = at.part(most)
-		if w.named(at.owner).attacks || at.price > free {
+		if w.ownerByName(at.owner).attacks || at.price > free {
 			return true
 		}
 		best, found = at, true
@@ -109,7 +109,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 		return false, nil
 	}
 
-	buy := market.Buy{License: best.number, Quantity: best.quantity, Limit: best.price, Price: bounded(best.price)}
+	buy := market.Buy{License: best.number, Quantity: best.quantity, Limit: best.price, Price: clampPrice(best.price)}
 	return w.step(o, buy)
 }
 
@@ -120,7 +120,7 @@ func (w *world) declareMost(o *owner, l *market.License) error {
 		return err
 	}
 
-	low, high := l.Price, bounded(min(market.ValueMax-(h.Value-l.Price), l.Price+max(0, free)))
+	low, high := l.Price, clampPrice(min(market.ValueMax-(h.Value-l.Price), l.Price+max(0, free)))
 	for range searchSteps {
 		middle := low + (high-low)/2
 		if middle <= low {
@@ -148,7 +148,7 @@ func (w *world) declareMost(o *owner, l *market.License) error {
 
 // split holds one license with the lowest allowed price under each name.
 func split(w *world, o *owner) error {
-	h, licenses, _, err := w.held(o)
+	h, licenses, _, err := w.licensesOf(o)
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func collude(w *world, o *owner) error {
 		}
 	}
 
-	_, licenses, _, err := w.held(o)
+	_, licenses, _, err := w.licensesOf(o)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func dodge(w *world, o *owner) error {
 		return err
 	}
 
-	_, licenses, _, err := w.held(o)
+	_, licenses, _, err := w.licensesOf(o)
 	if err != nil {
 		return err
 	}
@@ -223,8 +223,8 @@ func dodge(w *world, o *owner) error {
 
 // buy tries to take an offer, and reports whether the seller escaped by raising its price for a moment.
 func (w *world) buy(buyer *owner, of offer) (dodged bool, err error) {
-	purchase := market.Buy{License: of.number, Quantity: of.quantity, Limit: of.price, Price: buyer.asks(of.quantity)}
-	seller := w.named(of.owner)
+	purchase := market.Buy{License: of.number, Quantity: of.quantity, Limit: of.price, Price: buyer.declaredPrice(of.quantity)}
+	seller := w.ownerByName(of.owner)
 
 	// The model does not play the minute in which the raise comes to bind, nor its tax.
 	if seller.attacks && w.cfg.Attack == Foresee {
@@ -237,7 +237,7 @@ func (w *world) buy(buyer *owner, of offer) (dodged bool, err error) {
 	}
 
 	price := w.offers.by[of.number].price
-	if _, err := w.step(seller, market.Reassess{License: of.number, Price: bounded(2 * price)}); err != nil {
+	if _, err := w.step(seller, market.Reassess{License: of.number, Price: clampPrice(2 * price)}); err != nil {
 		return false, err
 	}
 
@@ -261,20 +261,20 @@ func (w *world) beforeEpoch() error {
 		return nil
 	}
 	w.now = int64(w.hour+1)*hourMillis - 1
-	return w.changePrices(func(price int64) int64 { return bounded(price * raised) })
+	return w.changePrices(func(price int64) int64 { return clampPrice(price * raised) })
 }
 
 func (w *world) afterEpoch() error {
 	if w.cfg.Attack != Time {
 		return nil
 	}
-	return w.changePrices(func(price int64) int64 { return bounded(price / raised) })
+	return w.changePrices(func(price int64) int64 { return clampPrice(price / raised) })
 }
 
 // changePrices changes the prices of all attackers' licenses.
 func (w *world) changePrices(to func(int64) int64) error {
 	for _, o := range w.attackers {
-		_, licenses, _, err := w.held(o)
+		_, licenses, _, err := w.licensesOf(o)
 		if err != nil {
 			return err
 		}

@@ -58,7 +58,7 @@ func TestAttacks(t *testing.T) {
 	}
 }
 
-func TestARunIsAFunctionOfItsSeed(t *testing.T) {
+func TestRun_IsDeterministic(t *testing.T) {
 	cfg := Config{Seed: 3, Owners: 60, For: 12 * time.Hour, Attack: Hoard}
 	one, two := simulate(t, cfg), simulate(t, cfg)
 	if !reflect.DeepEqual(one, two) {

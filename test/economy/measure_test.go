@@ -91,7 +91,7 @@ type price struct {
 func (w *world) totals() (*totals, error) {
 	s := &totals{}
 	for _, o := range w.owners {
-		h, licenses, units, err := w.held(o)
+		h, licenses, units, err := w.licensesOf(o)
 		if err != nil {
 			return nil, err
 		}

@@ -50,22 +50,22 @@ func (w *world) createOwners() {
 	w.addAttackers()
 }
 
-// want draws the number of units that an owner wants in an hour.
-func (o *owner) want(rng *rand.Rand, load float64) int64 {
+// drawDemand draws the number of units that an owner wants in an hour.
+func (o *owner) drawDemand(rng *rand.Rand, load float64) int64 {
 	return int64(o.demand*load*(0.5+rng.Float64()) + 0.5)
 }
 
-// asks returns the price that an owner declares for units that it uses.
-func (o *owner) asks(units int64) int64 {
-	return bounded(int64(o.value * horizonHours * float64(units)))
+// declaredPrice returns the price that an owner declares for units that it uses.
+func (o *owner) declaredPrice(units int64) int64 {
+	return clampPrice(int64(o.value * horizonHours * float64(units)))
 }
 
-func bounded(price int64) int64 { return min(max(price, market.Credit), market.ValueMax) }
+func clampPrice(price int64) int64 { return min(max(price, market.Credit), market.ValueMax) }
 
 // honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licenses,
 // and gets missing units from the market or the cheapest seller if they are worth the price.
 func honest(w *world, o *owner) error {
-	_, licenses, units, err := w.held(o)
+	_, licenses, units, err := w.licensesOf(o)
 	if err != nil {
 		return err
 	}
@@ -82,9 +82,9 @@ func honest(w *world, o *owner) error {
 			continue
 		}
 
-		price := o.asks(l.Quantity)
+		price := o.declaredPrice(l.Quantity)
 		if l.Quantity <= spare {
-			price = bounded(int64(float64(price) * cheaper))
+			price = clampPrice(int64(float64(price) * cheaper))
 			spare -= l.Quantity
 		}
 		if price == l.Price && w.now-l.DeclaredMillis < renewMillis {
@@ -125,7 +125,7 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 	units = min(units, unitsOfOffer)
 	left := w.market.Rules().Capacity[resource] - w.market.Head().Issued[resource]
 	if take := min(units, left, free/unitPrice); take > 0 && o.value*horizonHours >= unitPrice {
-		_, err := w.step(o, market.Issue{Resource: resource, Quantity: take, Price: o.asks(take)})
+		_, err := w.step(o, market.Issue{Resource: resource, Quantity: take, Price: o.declaredPrice(take)})
 		return take, err
 	}
 
@@ -155,7 +155,7 @@ func (w *world) cheapest(o *owner, units, free int64) (best []offer) {
 	return best
 }
 
-func (w *world) named(name string) *owner {
+func (w *world) ownerByName(name string) *owner {
 	var i int
 	if _, err := fmt.Sscanf(name, "owner-%d", &i); err == nil {
 		return w.owners[i]

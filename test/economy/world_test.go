@@ -179,11 +179,11 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 func halved(action market.Action) (market.Action, bool) {
 	switch a := action.(type) {
 	case market.Issue:
-		a.Price = bounded(a.Price * (a.Quantity / 2) / a.Quantity)
+		a.Price = clampPrice(a.Price * (a.Quantity / 2) / a.Quantity)
 		a.Quantity /= 2
 		return a, a.Quantity > 0
 	case market.Buy:
-		a.Price = bounded(a.Price * (a.Quantity / 2) / a.Quantity)
+		a.Price = clampPrice(a.Price * (a.Quantity / 2) / a.Quantity)
 		a.Quantity /= 2
 		return a, a.Quantity > 0
 	default:
@@ -196,8 +196,8 @@ func (w *world) holder(o *owner) (market.Holder, error) {
 	return h, err
 }
 
-// held returns an owner's licenses and their units.
-func (w *world) held(o *owner) (h market.Holder, licenses []market.License, units int64, err error) {
+// licensesOf returns an owner's licenses and their units.
+func (w *world) licensesOf(o *owner) (h market.Holder, licenses []market.License, units int64, err error) {
 	if h, err = w.holder(o); err != nil {
 		return h, nil, 0, err
 	}
@@ -248,7 +248,7 @@ func (w *world) playHour() error {
 	for i, at := range order {
 		w.now = int64(w.hour)*hourMillis + int64(float64(i+1)/float64(len(order)+2)*hourMillis)
 		o := w.owners[at]
-		o.wants = o.want(w.rng, load)
+		o.wants = o.drawDemand(w.rng, load)
 		if err := o.act(w, o); err != nil {
 			return err
 		}
@@ -280,7 +280,7 @@ func (w *world) playHour() error {
 func (w *world) listOffers() error {
 	w.offers = newOffers()
 	for _, o := range w.owners {
-		_, licenses, _, err := w.held(o)
+		_, licenses, _, err := w.licensesOf(o)
 		if err != nil {
 			return err
 		}

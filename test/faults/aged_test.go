@@ -103,8 +103,8 @@ func (a Aged) Victim(ctx context.Context, dir string, out io.Writer) error {
 	return a.withNode(ctx, dir, func(n agedNode) error { return a.work(ctx, n, busyDay, out) })
 }
 
-// work makes a voter record proofs, or waits for a read replica to catch up. Then the node writes a snapshot, prunes and
-// packs, without waiting for its timers.
+// work makes a voter record proofs, or waits for a read replica to catch up. Then the node writes a snapshot, prunes
+// and packs, without waiting for its timers.
 func (a Aged) work(ctx context.Context, n agedNode, proofs int, out io.Writer) error {
 	for ; proofs > 0 && a.Join == nil; proofs -= batchProofs {
 		if err := n.openSessions(ctx, min(proofs, batchProofs), out); err != nil {

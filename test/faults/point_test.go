@@ -54,8 +54,8 @@ type Steps map[string]*regexp.Regexp
 
 var fileInDataDir = regexp.MustCompile(`/run-\d+/home/([^">]+)`)
 
-// parsePoint returns the call in a line of a trace as a point without N and Fault. With steps, it takes only calls of theirs
-// that may change the disk.
+// parsePoint returns the call in a line of a trace as a point without N and Fault. With steps, it takes only calls of
+// theirs that may change the disk.
 func (s Steps) parsePoint(call, line string) (_ Point, ok bool) {
 	if s == nil {
 		_, known := fileSystemCalls()[call]
@@ -87,7 +87,8 @@ func (p Point) faults() []Fault {
 	return []Fault{EIO, ENOSPC, Kill}
 }
 
-// fileSystemCalls returns the system calls with which a node uses its file system, and whether each can fail with ENOSPC.
+// fileSystemCalls returns the system calls with which a node uses its file system, and whether each can fail with
+// ENOSPC.
 func fileSystemCalls() map[string]bool {
 	m := map[string]bool{}
 	for _, c := range strings.Fields("openat write pwrite64 pwritev writev fsync fdatasync ftruncate fallocate rename renameat renameat2 mkdirat link linkat") {

@@ -15,7 +15,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// retentionScenarios creates the data directories of a voter that is about to prune, and of two read replicas that need a state sync.
+// retentionScenarios creates the data directories of a voter that is about to prune, and of two read replicas that need
+// a state sync.
 func retentionScenarios(t *testing.T, dir string) []scenario {
 	t.Helper()
 	w := &week{t: t, dir: dir}

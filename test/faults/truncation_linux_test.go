@@ -75,7 +75,8 @@ func (s snapshotIndexes) uncovered(t *testing.T, call systemCall) (losses []stri
 	return losses, first > 1
 }
 
-// pointerIndex returns the last Raft index of a snapshot pointer: a version byte, then a CBOR array that begins with it.
+// pointerIndex returns the last Raft index of a snapshot pointer: a version byte, then a CBOR array that begins with
+// it.
 func pointerIndex(t *testing.T, pointer []byte) (index uint64) {
 	var fields []cbor.RawMessage
 	_, err := cbor.UnmarshalFirst(pointer[1:], &fields)

@@ -2,8 +2,8 @@ package main
 
 import "testing"
 
-// TestEveryMutantApplies fails when a check that a mutant disables was rewritten or moved.
-func TestEveryMutantApplies(t *testing.T) {
+// TestMutants_AllApply fails when a check that a mutant disables was rewritten or moved.
+func TestMutants_AllApply(t *testing.T) {
 	if len(mutants()) == 0 {
 		t.Fatal("there are no mutants")
 	}

@@ -58,7 +58,7 @@ func weakAlerts(t *testing.T, root, rules, tests string) (findings []string) {
 	return findings
 }
 
-func TestAlertsHelp(t *testing.T) {
+func TestAlerts_AreActionable(t *testing.T) {
 	expectNone(t, weakAlerts(t, repository, "deploy/monitoring/alerts.yaml", "deploy/monitoring/alerts_test.yaml"))
 	rule := func(name, severity, summary, runbook string) string {
 		return fmt.Sprintf("  - {alert: %s, labels: {severity: %s}, annotations: {summary: %q, runbook: %q}}\n",
@@ -74,8 +74,9 @@ func TestAlertsHelp(t *testing.T) {
 	expect(t, weakAlerts(t, root, "rules", "tests"), `Loud: severity "loud"`, "Loud: no summary", "a.md\" leads to no section", "Lost: link", "Lost: fires in no test")
 }
 
-// TestLakeAlertNamesMetrics covers the metrics that `make check-monitoring` cannot see, because it runs no lake.
-func TestLakeAlertNamesMetrics(t *testing.T) {
+// TestAlerts_LakeAlertNamesExistingMetrics covers the metrics that `make check-monitoring` cannot see, because it runs
+// no lake.
+func TestAlerts_LakeAlertNamesExistingMetrics(t *testing.T) {
 	var source strings.Builder
 	for _, name := range files(t, repository, `^storage/lake/.*\.go$`) {
 		if !strings.HasSuffix(name, "_test.go") {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// deleters are the functions and methods that can delete a store, entries or texts.
+// deleters are the functions and methods that can delete a store, entries or attachments.
 var deleters = []string{
 	"RemoveAll", "RemoveStore", "removeStore", "Prune", "PruneBefore", "PruneAttachments", "TrimIndex", "TrimAttachments", "Purge",
 }
@@ -87,7 +87,7 @@ func unexplainedDeletions(t *testing.T, root string, reasons map[string]map[stri
 }
 
 // One function decides every deletion of certified data: journal.deletable in node/retention.
-func TestNoDeletionBypassesRetention(t *testing.T) {
+func TestDeletions_GoThroughRetention(t *testing.T) {
 	expectNone(t, unexplainedDeletions(t, repository, deletions))
 
 	planted := plant(t, map[string]string{"node/new.go": "package node\nfunc f() { os.RemoveAll(mirror) }"})

@@ -360,7 +360,7 @@ func boundaryViolations(packages map[string]imports) (findings []string) {
 	return findings
 }
 
-func TestClientSideLinksNoServer(t *testing.T) {
+func TestImports_ClientSideLinksNoServer(t *testing.T) {
 	packages := listImports(t, repository, "github.com/bizra/bizra")
 	expectNone(t, boundaryViolations(packages))
 
@@ -379,8 +379,8 @@ func TestClientSideLinksNoServer(t *testing.T) {
 	)
 }
 
-// TestOnlyCommandsKnowCobra keeps the packages usable by programs without our command line.
-func TestOnlyCommandsKnowCobra(t *testing.T) {
+// TestImports_OnlyCommandsUseCobra keeps the packages usable by programs without our command line.
+func TestImports_OnlyCommandsUseCobra(t *testing.T) {
 	commands := 0
 	for _, name := range files(t, repository, `\.go$`) {
 		if !strings.Contains(read(t, repository, name), `"github.com/spf13/`+`cobra"`) {
@@ -402,8 +402,8 @@ func isCommandGroup(pkg string) bool {
 	return path.Dir(pkg) == "cmd/bizra/internal" && strings.HasSuffix(pkg, "cmd")
 }
 
-// TestOnlyTheRootImportsCommandGroups keeps each group of commands readable on its own.
-func TestOnlyTheRootImportsCommandGroups(t *testing.T) {
+// TestImports_OnlyRootUsesCommandGroups keeps each group of commands readable on its own.
+func TestImports_OnlyRootUsesCommandGroups(t *testing.T) {
 	packages := map[string]imports{}
 	parseImports(t, repository, "github.com/bizra/bizra", "cmd/bizra", packages)
 
@@ -421,7 +421,7 @@ func TestOnlyTheRootImportsCommandGroups(t *testing.T) {
 	}
 }
 
-func TestImports(t *testing.T) {
+func TestImports_FollowLayersAndRestrictions(t *testing.T) {
 	expectNone(t, forbiddenImports(t, repository, "github.com/bizra/bizra", "storage/lake", layers, restrictions))
 
 	source := func(imports ...string) string {
@@ -458,8 +458,8 @@ func TestImports(t *testing.T) {
 	)
 }
 
-// TestLakeIsApart checks that only those who ask for bizra-lake download and compile its dependencies.
-func TestLakeIsApart(t *testing.T) {
+// TestImports_LakeStaysInOwnModule checks that only those who ask for bizra-lake download and compile its dependencies.
+func TestImports_LakeStaysInOwnModule(t *testing.T) {
 	check.E2E(t)
 
 	if strings.Contains(read(t, repository, "go.mod"), "github.com/apache/") {

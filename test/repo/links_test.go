@@ -147,3 +147,38 @@ func headingSlug(heading string) string {
 	}
 	return slug.String()
 }
+
+func TestDocs_HaveNoDeadLinks(t *testing.T) {
+	expectNone(t, deadLinks(t, repository))
+	root := plant(t, map[string]string{
+		"README.md": strings.Join([]string{
+			"# Front door",
+			"[good](docs/a.md) [heading](docs/a.md#second-part-2) ![picture](docs/p.png \"title\") [here](#front-door)",
+			"[site](https://example.test/x.md) [mail](mailto:a@example.test) [folder](docs/)",
+			"[gone](docs/gone.md)",
+			"[no heading](docs/a.md#third)",
+			"[out](../other/README.md)",
+			"[absolute](/docs/a.md)",
+			"`[code](gone.md)`",
+			"```",
+			"[fenced](gone.md)",
+			"# Fenced heading",
+			"```",
+			"[fenced heading](#fenced-heading)",
+			"[reference]: docs/gone.md",
+		}, "\n"),
+		"docs/a.md":       "# A\n\n## Second [part](b.md), 2\n\n[up](../README.md)\n[b](b.md)\n",
+		"docs/b.md":       "# Same\n\n# Same\n\n[one](#same) [two](#same-1) [three](#same-2)\n",
+		"docs/p.png":      "",
+		"testdata/bad.md": "[gone](gone.md)\n",
+	})
+
+	expect(t, deadLinks(t, root),
+		`README.md:4: link "docs/gone.md": there is no such file`,
+		`README.md:5: link "docs/a.md#third": docs/a.md has no such heading`,
+		`README.md:6: link "../other/README.md" leaves the repository`,
+		`README.md:7: link "/docs/a.md" is absolute`,
+		`README.md:13: link "#fenced-heading": README.md has no such heading`,
+		`README.md:14: link "docs/gone.md": there is no such file`,
+		`docs/b.md:5: link "#same-2": docs/b.md has no such heading`)
+}

@@ -24,13 +24,13 @@ var readsLibraryText = map[string]string{
 	"condition firstIssue":     "the issues of CEL have no codes",
 }
 
-// TestNoCodeReadsMessages: a better wording must not change what a program does. Give the error a type, or the
+// TestErrorMessages_AreNotParsed: a better wording must not change what a program does. Give the error a type, or the
 // response a code.
-func TestNoCodeReadsMessages(t *testing.T) {
+func TestErrorMessages_AreNotParsed(t *testing.T) {
 	expectNone(t, messageReaders(t, repository, readsLibraryText))
 }
 
-func TestMessageReadersAreFound(t *testing.T) {
+func TestErrorMessages_CheckFindsParsers(t *testing.T) {
 	root := plant(t, map[string]string{"a/a.go": `package a
 func direct()   { strings.Contains(err.Error(), "refused") }
 func field()    { strings.HasSuffix(p.Detail, joinAgain) }

@@ -118,21 +118,21 @@ func findMetrics(file *ast.File, metrics map[string]metric) {
 	prefix := "bizra"
 	var visit func(node ast.Node) bool
 	visit = func(node ast.Node) bool {
-		name, texts := namedStrings(node, visit)
+		name, values := namedStrings(node, visit)
 		switch {
-		case len(texts) == 0:
+		case len(values) == 0:
 		case slices.Contains([]string{"New", "BuildFQName", "metricsPrefix"}, name):
-			if strings.HasPrefix(texts[0], "bizra") {
-				prefix = strings.Join(texts, "_")
+			if strings.HasPrefix(values[0], "bizra") {
+				prefix = strings.Join(values, "_")
 			}
-		case constructors.MatchString(name) && len(texts) >= 2:
-			if !strings.HasPrefix(texts[0], "bizra_") {
-				texts[0] = prefix + "_" + texts[0]
+		case constructors.MatchString(name) && len(values) >= 2:
+			if !strings.HasPrefix(values[0], "bizra_") {
+				values[0] = prefix + "_" + values[0]
 			}
 			if name == "GaugeFuncs" {
-				texts = texts[:3] // the rest are the values of its one label
+				values = values[:3] // the rest are the values of its one label
 			}
-			metrics[texts[0]] = metric{constructor: name, help: texts[1], labels: texts[2:]}
+			metrics[values[0]] = metric{constructor: name, help: values[1], labels: values[2:]}
 		}
 		return true
 	}
@@ -141,7 +141,7 @@ func findMetrics(file *ast.File, metrics map[string]metric) {
 
 // namedStrings returns the name of a constant or of a called function, and the strings that it gets. It first visits
 // the receiver of a method, which may set the prefix.
-func namedStrings(node ast.Node, visit func(ast.Node) bool) (name string, texts []string) {
+func namedStrings(node ast.Node, visit func(ast.Node) bool) (name string, values []string) {
 	switch node := node.(type) {
 	case *ast.ValueSpec:
 		return node.Names[0].Name, literals(node.Values...)
@@ -158,20 +158,20 @@ func namedStrings(node ast.Node, visit func(ast.Node) bool) (name string, texts 
 }
 
 // literals returns the strings that are written out in expressions, also in sums, structs and lists.
-func literals(expressions ...ast.Expr) (texts []string) {
+func literals(expressions ...ast.Expr) (values []string) {
 	for _, expression := range expressions {
 		switch e := expression.(type) {
 		case *ast.BasicLit:
 			if text, err := strconv.Unquote(e.Value); err == nil {
-				texts = append(texts, text)
+				values = append(values, text)
 			}
 		case *ast.BinaryExpr:
-			texts = append(texts, strings.Join(literals(e.X, e.Y), ""))
+			values = append(values, strings.Join(literals(e.X, e.Y), ""))
 		case *ast.KeyValueExpr:
-			texts = append(texts, literals(e.Value)...)
+			values = append(values, literals(e.Value)...)
 		case *ast.CompositeLit:
-			texts = append(texts, literals(e.Elts...)...)
+			values = append(values, literals(e.Elts...)...)
 		}
 	}
-	return texts
+	return values
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // A restore undoes what lost entries took away. A new action of that kind must be in both lists of what to repeat.
-func TestTheListsAfterARestoreAreComplete(t *testing.T) {
+func TestRestoreChecklists_AreComplete(t *testing.T) {
 	commands := map[string]string{
 		action.AgentRevoke:       "bizra access revoke",
 		action.AgentTeams:        "bizra agent teams",

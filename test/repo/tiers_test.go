@@ -81,8 +81,8 @@ func inspect(positions *token.FileSet, declaration *ast.FuncDecl) function {
 	return f
 }
 
-// reach returns the calls and comparisons that a test may run.
-func reach(functions map[string][]function, test string) map[token.Position]string {
+// reachableExpressions returns the calls and comparisons that a test may run.
+func reachableExpressions(functions map[string][]function, test string) map[token.Position]string {
 	found, names := map[token.Position]string{}, []string{test, "TestMain"}
 	for i := 0; i < len(names); i++ {
 		for _, f := range functions[names[i]] {
@@ -98,8 +98,8 @@ func reach(functions map[string][]function, test string) map[token.Position]stri
 	return found
 }
 
-// missorted finds tests in real time that are in the wrong tier, or that a slow machine could fail.
-func missorted(t *testing.T, root string) (findings []string) {
+// findWrongTiers finds tests in real time that are in the wrong tier, or that a slow machine could fail.
+func findWrongTiers(t *testing.T, root string) (findings []string) {
 	virtual := regexp.MustCompile(`^(synctest\.Test|rapid\.SyncTest)\(`)
 	tier := regexp.MustCompile(`^check\.(E2E|E2EEnabled|Nightly)\(`)
 	// What starts a process, a host, a node or Raft. The folder stands first, for the calls within a package.
@@ -119,7 +119,7 @@ func missorted(t *testing.T, root string) (findings []string) {
 				continue
 			}
 
-			reached := reach(functions, test)
+			reached := reachableExpressions(functions, test)
 			calls := slices.Collect(maps.Values(reached))
 			if slices.ContainsFunc(calls, virtual.MatchString) {
 				continue
@@ -159,8 +159,8 @@ func testFolders(t *testing.T, root string) (folders []string) {
 	return slices.Compact(folders)
 }
 
-func TestTestsAreInTheirTiers(t *testing.T) {
-	expectNone(t, missorted(t, repository))
+func TestTiers_RealTimeTestsAreMarked(t *testing.T) {
+	expectNone(t, findWrongTiers(t, repository))
 
 	root := plant(t, map[string]string{
 		"go.mod": "",
@@ -175,18 +175,18 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 			func TestMain() { check.E2EEnabled() }
 			func TestProcess() { proc.Start() }`,
 	})
-	expect(t, missorted(t, root),
+	expect(t, findWrongTiers(t, root),
 		"a_test.go:6: a test in real time waits", "a_test.go:7: an upper bound", "TestUnmarked calls nodetest.Start")
 }
 
-// onlySkip returns the packages in which the first tier skips every test.
-func onlySkip(t *testing.T, root string) (packages []string) {
+// findE2EOnlyPackages returns the packages in which the first tier skips every test.
+func findE2EOnlyPackages(t *testing.T, root string) (packages []string) {
 	isTest := regexp.MustCompile(`^(Test|Fuzz|Example)`)
 	skips := regexp.MustCompile(`^check\.(E2E|Nightly)\(`)
 
 	for _, folder := range testFolders(t, root) {
 		functions := parseTests(t, root, folder)
-		mainCalls := slices.Collect(maps.Values(reach(functions, "TestMain")))
+		mainCalls := slices.Collect(maps.Values(reachableExpressions(functions, "TestMain")))
 		mainSkips := slices.Contains(mainCalls, "check.E2EEnabled()")
 
 		tests, skipped := 0, 0
@@ -196,7 +196,7 @@ func onlySkip(t *testing.T, root string) (packages []string) {
 			}
 
 			tests++
-			calls := slices.Collect(maps.Values(reach(functions, name)))
+			calls := slices.Collect(maps.Values(reachableExpressions(functions, name)))
 			if mainSkips || slices.ContainsFunc(calls, skips.MatchString) {
 				skipped++
 			}
@@ -210,8 +210,8 @@ func onlySkip(t *testing.T, root string) (packages []string) {
 	return packages
 }
 
-func TestFirstTierOmitsExactlyThePackagesThatOnlySkip(t *testing.T) {
-	want := "\nE2E_ONLY := " + strings.Join(onlySkip(t, repository), " ") + "\n"
+func TestTiers_MakefileListsE2EOnlyPackages(t *testing.T) {
+	want := "\nE2E_ONLY := " + strings.Join(findE2EOnlyPackages(t, repository), " ") + "\n"
 	if !strings.Contains(read(t, repository, "Makefile"), want) {
 		t.Errorf("the Makefile must have the line%s", want)
 	}
@@ -221,12 +221,12 @@ func TestFirstTierOmitsExactlyThePackagesThatOnlySkip(t *testing.T) {
 		"a/a_test.go": "package a\nfunc TestSlow() { check.E2E(t) }",
 		"b/b_test.go": "package b\nfunc TestSlow() { check.E2E(t) }\nfunc Example() {}",
 	})
-	expect(t, onlySkip(t, root), "./a")
+	expect(t, findE2EOnlyPackages(t, root), "./a")
 }
 
-// neverRun finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes to `go
-// test`.
-func neverRun(t *testing.T, root string) (findings []string) {
+// findNeverRunTests finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes
+// to `go test`.
+func findNeverRunTests(t *testing.T, root string) (findings []string) {
 	checks := read(t, root, "test/tools/check.sh")
 	modules := files(t, root, `(^|/)go\.mod$`)
 	tagged := regexp.MustCompile(`(?m)^//go:build (\w+)$`)
@@ -253,8 +253,8 @@ func neverRun(t *testing.T, root string) (findings []string) {
 	return findings
 }
 
-func TestEveryTestHasATarget(t *testing.T) {
-	expectNone(t, neverRun(t, repository))
+func TestTiers_EveryModuleAndBuildTagIsRun(t *testing.T) {
+	expectNone(t, findNeverRunTests(t, repository))
 	root := plant(t, map[string]string{
 		"test/tools/check.sh": `"$GO" test -tags known ./...`,
 		"a_test.go":           "//go:build known\n",
@@ -262,5 +262,5 @@ func TestEveryTestHasATarget(t *testing.T) {
 		"m/go.mod":            "",
 		"m/m_test.go":         "",
 	})
-	expect(t, neverRun(t, root), "b_test.go is never run", "m/m_test.go is never run")
+	expect(t, findNeverRunTests(t, root), "b_test.go is never run", "m/m_test.go is never run")
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// unpublished finds addresses and packages of bizra that do not exist yet. A stranger could register one, and our
-// readers would then install that stranger's code. Delete a pattern when its address is ours.
-func unpublished(t *testing.T, root string) (findings []string) {
+// findUnpublishedAddresses finds addresses and packages of bizra that do not exist yet. A stranger could register one,
+// and our readers would then install that stranger's code. Delete a pattern when its address is ours.
+func findUnpublishedAddresses(t *testing.T, root string) (findings []string) {
 	promise := regexp.MustCompile(strings.Join([]string{
 		`(://|@|www\.)(github|raw\.githubusercontent)\.com[/:]bizra\b|(--repo|clone) bizra/`,
 		`\b(ghcr|docker|quay)\.io/bizra\b|\b(docker|podman) (pull|run)\b.* bizra/`,
@@ -35,8 +35,8 @@ func unpublished(t *testing.T, root string) (findings []string) {
 	return findings
 }
 
-func TestNoUnpublishedAddress(t *testing.T) {
-	expectNone(t, unpublished(t, repository))
+func TestFiles_NameNoUnpublishedAddress(t *testing.T) {
+	expectNone(t, findUnpublishedAddresses(t, repository))
 
 	for line, want := range map[string]int{
 		"git clone https://github.com/bizra/bizra":           1,
@@ -56,7 +56,7 @@ func TestNoUnpublishedAddress(t *testing.T) {
 		"npm install ~/bizra/bin/bizra.tgz":                  0,
 		"docker run localhost/bizra":                         0,
 	} {
-		if got := unpublished(t, plant(t, map[string]string{"a.md": line})); len(got) != want {
+		if got := findUnpublishedAddresses(t, plant(t, map[string]string{"a.md": line})); len(got) != want {
 			t.Errorf("search %q: got %q, want %d findings", line, got, want)
 		}
 	}

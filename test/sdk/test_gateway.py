@@ -98,13 +98,13 @@ def ask(request: pytest.FixtureRequest, gateway: str, tmp_path_factory: pytest.T
 
 def request_for(api: str, prompt: str, model: str = "stand-in") -> Object:
     messages, tool = [{"role": "user", "content": prompt}], {"name": "Bash", "parameters": SCHEMA}
-    members: dict[str, Object] = {
+    fields: dict[str, Object] = {
         "chat": {"messages": messages, "tools": [{"type": "function", "function": tool}]},
         "responses": {"input": prompt, "tools": [{"type": "function", **tool}]},
         "messages": {"messages": messages, "max_tokens": 100, "tools": [{"name": "Bash", "input_schema": SCHEMA}]},
         "embeddings": {"input": prompt, "encoding_format": "float"},
     }
-    return {"model": model} | members[api]
+    return {"model": model} | fields[api]
 
 
 def content(api: str, answer: Object) -> tuple[str, list[tuple[str, Object]]]:

@@ -163,9 +163,9 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	})
 
 	proofs := make([]*pci.Envelope, len(batch))
-	texts := make([][]attachment.Attachment, len(batch))
+	attachments := make([][]attachment.Attachment, len(batch))
 	costs.each("open", func(i int) (err error) {
-		proofs[i], texts[i], err = attachment.Open(sent[i])
+		proofs[i], attachments[i], err = attachment.Open(sent[i])
 		return err
 	})
 	costs.run("verify", func() error { return errors.Join(l.verifier.VerifyBatch(proofs)...) })
@@ -173,7 +173,7 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	analyses := make([]*outcome.Analysis, len(batch))
 	costs.each("analyze", func(i int) error {
 		signedMicros := proofs[i].TimestampMicros()
-		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], signedMicros, nil)
+		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, attachments[i], signedMicros, nil)
 		return nil
 	})
 

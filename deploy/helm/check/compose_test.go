@@ -26,7 +26,7 @@ func TestCompose(t *testing.T) {
 	published := map[string]bool{}
 	for name, s := range project.Services {
 		if len(s.Volumes) != 1 || s.Volumes[0].Source != name || s.Volumes[0].Target != "/var/lib/bizra" {
-			t.Errorf("the home of %s: %+v", name, s.Volumes)
+			t.Errorf("the data directory of %s: %+v", name, s.Volumes)
 		}
 		if len(s.Ports) != 1 || s.Ports[0].HostIP != "127.0.0.1" || s.Ports[0].Target != 4420 || published[s.Ports[0].Published] {
 			t.Errorf("the ports of %s: %+v", name, s.Ports)

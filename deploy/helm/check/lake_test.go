@@ -22,7 +22,7 @@ func object[T runtime.Object](t *testing.T, objects map[string]runtime.Object, k
 	return found
 }
 
-func TestLakeIsOptional(t *testing.T) {
+func TestLake_IsOptional(t *testing.T) {
 	for key := range render(t, "serviceMonitor: {enabled: true}") {
 		if strings.HasSuffix(key, "-lake") {
 			t.Errorf("there is a %s by default", key)
@@ -37,7 +37,7 @@ func TestLakeIsOptional(t *testing.T) {
 	}
 }
 
-func TestLakeOnAVolume(t *testing.T) {
+func TestLake_OnVolume(t *testing.T) {
 	objects := render(t, everything)
 	pod := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Spec
 	c := pod.Containers[0]
@@ -64,7 +64,7 @@ func TestLakeOnAVolume(t *testing.T) {
 	}
 }
 
-func TestLakeOnS3(t *testing.T) {
+func TestLake_OnS3(t *testing.T) {
 	objects := render(t, "encryptedNetwork: true\nlake: {enabled: true, location: 's3://bucket/lake', envSecret: s3, options: {s3.region: eu-west-1}}")
 	c := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Spec.Containers[0]
 	for _, want := range []string{"s3://bucket/lake", "--node=http://acme:8420", "--option=s3.region=eu-west-1"} {
@@ -77,8 +77,8 @@ func TestLakeOnS3(t *testing.T) {
 	}
 }
 
-// TestLakeNetwork checks that the exporter reaches the nodes, is scraped, and gets none of their requests.
-func TestLakeNetwork(t *testing.T) {
+// TestLake_Network checks that the exporter reaches the nodes, is scraped, and gets none of their requests.
+func TestLake_Network(t *testing.T) {
 	objects := render(t, everything)
 	pod := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Labels
 	selects := func(selector, set map[string]string) bool {

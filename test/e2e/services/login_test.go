@@ -95,7 +95,7 @@ func (b *browser) signIn(target, user string) (at *url.URL, status int, text str
 	})
 }
 
-func TestLogin(t *testing.T) {
+func TestOIDCLogin(t *testing.T) {
 	address, program := freeAddress(t), httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(program.Close)
 	node := "http://" + address

@@ -63,8 +63,9 @@ func stepsOf(received *consumertest.TracesSink) (steps []step) {
 	return steps
 }
 
-// TestTraceOfAProof follows a proof from a client through a follower and the leader to its certificate.
-func TestTraceOfAProof(t *testing.T) {
+// TestTracing_FollowsProofToCertificate follows a proof from a client through a follower and the leader to its
+// certificate.
+func TestTracing_FollowsProofToCertificate(t *testing.T) {
 	address, received := startReceiver(t)
 	r := newRegion(t, 3)
 	for i := range 3 {

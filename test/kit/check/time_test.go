@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestLimitsOnTimeCountOnlyIfAsked(t *testing.T) {
+func TestTooSlow_AppliesOnlyWithTimeLimits(t *testing.T) {
 	t.Setenv("BIZRA_TIME_LIMITS", "")
 	if TooSlow(time.Hour, time.Second) {
 		t.Error("a limit counts without BIZRA_TIME_LIMITS")

@@ -32,7 +32,7 @@ type Case struct {
 // Valid reports whether a verifier must accept the history.
 func (c *Case) Valid() bool { return c.Fails == "" }
 
-// Table returns all cases. Region a founded the federation, and has every key that it ever had.
+// Table returns all cases. Region a is the federation's initial region, and has every key that it ever had.
 func Table(t testing.TB) []Case {
 	t.Helper()
 	one := fsmtest.New(1, 1, fsmtest.OpenRegistration, withRecoveryKey)
@@ -46,14 +46,14 @@ func Table(t testing.TB) []Case {
 	seized := withNewKeys(one, "thief")
 	captured := four.Next(func(d *federation.Document) { d.RemoveRegion("d") })
 
-	// The founder invents regions, and so has all keys of these versions.
+	// The initial region invents regions, and so has all keys of these versions.
 	puppets := []*fsmtest.Federation{one}
 	for _, name := range []string{"b", "c", "d", "e"} {
 		puppets = append(puppets, with(puppets[len(puppets)-1], name, "puppet"))
 	}
 
 	genuine := record(t, one, two, three, four, stricter)
-	founder := record(t, one)
+	firstRegion := record(t, one)
 	branch := record(t, puppets...)
 	removal := record(t, one, two, alone)
 	restart := record(t, one, two, three, four, halved)
@@ -73,10 +73,10 @@ func Table(t testing.TB) []Case {
 
 		{restart, "a restart without two of four trusted regions", four.Document, Document},
 		{removal, "one of two trusted regions removes the other", two.Document, Document},
-		{founder, "the first region alone, after a second region joined", two.Document, Document},
-		{founder, "the first region alone, after three regions joined", four.Document, Document},
+		{firstRegion, "the first region alone, after a second region joined", two.Document, Document},
+		{firstRegion, "the first region alone, after three regions joined", four.Document, Document},
 		{record(t, one, two), "the first two regions, after two more joined", four.Document, Document},
-		{founder, "a retired key of the only region", rekeyed.Document, Document},
+		{firstRegion, "a retired key of the only region", rekeyed.Document, Document},
 		{record(t, puppets[:4]...), "invented regions, in a version like the trusted one", four.Document, Document},
 		{branch, "invented regions, in a later version than the trusted one", four.Document, Document},
 		{record(t, puppets[4]), "a later version without any adoption", four.Document, Document},

@@ -23,8 +23,8 @@ import (
 
 var rewrite = flag.Bool("rewrite-vectors", false, "regenerate test/testdata/vectors/histories.json")
 
-// The lake, logins and workstations have tests of the same name in their packages.
-func TestForgedHistories(t *testing.T) {
+// The lake, logins and workstations run the same table in their packages.
+func TestVerifyBundle_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
 		t.Run(c.Name, func(t *testing.T) {
 			want := func(verifier string, err, refusal error) {

@@ -50,7 +50,7 @@ func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 	node.Last = region.Machine.ActiveDocument()
 	node.View = region.View()
 	if node.Last.Digest() != region.Document().Digest() {
-		t.Fatalf("version %d is in force, want %d", node.Last.Version, region.Document().Version)
+		t.Fatalf("version %d is active, want %d", node.Last.Version, region.Document().Version)
 	}
 	return node
 }
@@ -194,7 +194,7 @@ func (n *Node) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte, error)
 // Status says that the node is no voter, and that all its entries are certified.
 func (*Node) Status(context.Context) (*wire.Status, error) { return &wire.Status{}, nil }
 
-// EntryAttachments lists no texts.
+// EntryAttachments lists no attachments.
 func (*Node) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
 	return &wire.EntryAttachments{}, nil
 }

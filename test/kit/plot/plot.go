@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// The colors of curves and texts.
+// The colors of curves and labels.
 const (
 	Ink   = "#22211e"
 	Gray  = "#67645c"

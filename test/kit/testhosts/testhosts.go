@@ -43,18 +43,18 @@ type Node struct {
 
 // New creates voters that the document lists, and read replicas that are non-voters in Raft. All know each other's
 // addresses.
-func New(t testing.TB, voters, members int) *Region {
+func New(t testing.TB, voters, replicas int) *Region {
 	t.Helper()
-	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
+	return newRegion(t, voters, replicas, func(key *pci.PrivateKey) (host.Host, error) {
 		return p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	})
 }
 
 // InMemory is like New, but uses no sockets. Call it in a synctest bubble.
-func InMemory(t testing.TB, voters, members int) *Region {
+func InMemory(t testing.TB, voters, replicas int) *Region {
 	t.Helper()
 	network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
-	r := newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
+	r := newRegion(t, voters, replicas, func(key *pci.PrivateKey) (host.Host, error) {
 		return network.NewHost(p2p.HostKey(key))
 	})
 
@@ -73,11 +73,11 @@ func (r *Region) NewHost(t testing.TB, key *pci.PrivateKey) host.Host {
 	return h
 }
 
-func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) (host.Host, error)) *Region {
+func newRegion(t testing.TB, voters, replicas int, newHost func(*pci.PrivateKey) (host.Host, error)) *Region {
 	t.Helper()
 	r := &Region{Fed: fsmtest.New(1, max(voters, 1), fsmtest.OpenRegistration), newHost: newHost}
 	keys := r.Fed.Nodes["a"][:voters]
-	for i := range members {
+	for i := range replicas {
 		keys = append(keys, fsmtest.Key(fmt.Sprintf("member-%d", i)))
 	}
 

@@ -50,7 +50,7 @@ type Node struct {
 
 // New creates a federation with regions a, b, c and so on, each with the given numbers of voters and read replicas. It
 // panics if the arguments are invalid.
-func New(regions, voters, members int) *Net {
+func New(regions, voters, replicas int) *Net {
 	network := &Net{
 		Fed:     fsmtest.New(regions, voters),
 		Nodes:   make(map[string][]*Node),
@@ -67,7 +67,7 @@ func New(regions, voters, members int) *Net {
 
 	for _, r := range network.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), network.Fed.Nodes[r.Name]...)
-		for i := range members {
+		for i := range replicas {
 			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
 		}
 
@@ -154,7 +154,7 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 		}
 	}
 	for _, nodes := range n.Nodes {
-		var voters, members []*Node
+		var voters, replicas []*Node
 		for _, x := range nodes {
 			switch {
 			case slices.Contains(leaveOut, x):
@@ -164,15 +164,15 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 				}
 				voters = append(voters, x)
 			default:
-				members = append(members, x)
+				replicas = append(replicas, x)
 			}
 		}
 
-		for i, m := range members {
+		for i, m := range replicas {
 			if len(voters) > 0 {
 				n.Connect(m, voters[i%len(voters)])
 			}
-			if next := members[(i+1)%len(members)]; next != m {
+			if next := replicas[(i+1)%len(replicas)]; next != m {
 				n.Connect(m, next)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
-func TestLoadFromModule(t *testing.T) {
+func TestLoad_FromModule(t *testing.T) {
 	var file struct{ About string }
 	vectors.Load(t, "canonical.json", &file)
 	if file.About == "" {
@@ -17,7 +17,7 @@ func TestLoadFromModule(t *testing.T) {
 	}
 }
 
-func TestLoadFromEnvironment(t *testing.T) {
+func TestLoad_FromEnvironment(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "own.json"), []byte(`{"n": 1e400}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestCallsPassEveryGate runs the benchmarks' workload on a state machine with the default rules.
-func TestCallsPassEveryGate(t *testing.T) {
+// TestCalls_PassEveryGate runs the benchmarks' workload on a state machine with the default rules.
+func TestCalls_PassEveryGate(t *testing.T) {
 	const now, calls = 1772452800000, 6
 	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})

@@ -57,7 +57,7 @@ func TestGenerate(t *testing.T) {
 	}
 }
 
-func TestScopeAndEquivalentsMatchTheCode(t *testing.T) {
+func TestScopeAndEquivalents_MatchCode(t *testing.T) {
 	prog, err := readProgram("../../..", guarantees())
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func TestScopeAndEquivalentsMatchTheCode(t *testing.T) {
 	}
 }
 
-func TestARunFindsSurvivorsAndResumes(t *testing.T) {
+func TestRun_FindsSurvivorsAndResumes(t *testing.T) {
 	check.E2E(t)
 	t.Chdir(t.TempDir())
 	err := os.CopyFS(".", fstest.MapFS{

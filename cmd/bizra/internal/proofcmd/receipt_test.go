@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial: a denial shows only what failed, and its reason once. What was not measured gets
-// no check mark.
+// TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial: a denial shows only what failed, and its reason once. What was not
+// measured gets no check mark.
 func TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial(t *testing.T) {
 	p, err := client.Action{Tool: "train\u202e", Resource: "gpu", Units: 2}.Transition("s1", session.Computing)
 	if err != nil {

@@ -201,7 +201,8 @@ func startFinalityServer(t *testing.T, finality string) (*client.Client, *atomic
 	return c, &asked
 }
 
-// TestSubmit_WaitsForAttestation: receipts wait until a certificate covers the last one of a batch, and are printed in order.
+// TestSubmit_WaitsForAttestation: receipts wait until a certificate covers the last one of a batch, and are printed in
+// order.
 func TestSubmit_WaitsForAttestation(t *testing.T) {
 	const proofs = wire.BatchLinesMax + 50
 	for reached, c := range map[string]struct {

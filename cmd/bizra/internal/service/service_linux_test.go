@@ -33,8 +33,8 @@ func countWakeups(t *testing.T) float64 {
 	return float64(usage.Nvcsw)
 }
 
-// expectFewWakeups waits for five seconds with at most 10 wakeups a second. A timer costs about five each time. A busy machine
-// adds some, so the best of several tries counts.
+// expectFewWakeups waits for five seconds with at most 10 wakeups a second. A timer costs about five each time. A busy
+// machine adds some, so the best of several tries counts.
 func expectFewWakeups(t *testing.T) {
 	t.Helper()
 	const window, perSecondMax = 5 * time.Second, 10

@@ -33,7 +33,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// TestLog_ResolvesIDsOfLedgerOnlyCalls checks that `bizra log show` finds calls that only the ledger has by the id that `bizra log` lists.
+// TestLog_ResolvesIDsOfLedgerOnlyCalls checks that `bizra log show` finds calls that only the ledger has by the id that
+// `bizra log` lists.
 func TestLog_ResolvesIDsOfLedgerOnlyCalls(t *testing.T) {
 	dir := t.TempDir()
 	l := &Log{Home: must(homedir.Open(dir))}

@@ -74,7 +74,8 @@ func TestAccess_AdmitsOnlyFirstBrowser(t *testing.T) {
 	}
 }
 
-// TestOwnerOf_FindsUserOfConnection uses the kernel's table with this process as the client, and a table with another user.
+// TestOwnerOf_FindsUserOfConnection uses the kernel's table with this process as the client, and a table with another
+// user.
 func TestOwnerOf_FindsUserOfConnection(t *testing.T) {
 	check.E2E(t)
 

@@ -114,7 +114,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 	return objects
 }
 
-func TestChart(t *testing.T) {
+func TestChart_RendersExpectedObjects(t *testing.T) {
 	for name, c := range map[string]struct {
 		values string
 		want   []string
@@ -143,8 +143,8 @@ func TestChart(t *testing.T) {
 	}
 }
 
-// TestOpenInterfaceNeedsConsent checks that the chart does not serve other pods without protection by default.
-func TestOpenInterfaceNeedsConsent(t *testing.T) {
+// TestChart_OpenHTTPNeedsConsent checks that the chart does not serve other pods without protection by default.
+func TestChart_OpenHTTPNeedsConsent(t *testing.T) {
 	for values, wantTLS := range map[string]bool{"": true, "tlsSecret: tls": true, "encryptedNetwork: true": false} {
 		config := object[*corev1.ConfigMap](t, render(t, values), "ConfigMap acme").Data["node.yaml"]
 		if strings.Contains(config, "tls-cert") != wantTLS || strings.Contains(config, "insecure-http") == wantTLS {
@@ -153,7 +153,7 @@ func TestOpenInterfaceNeedsConsent(t *testing.T) {
 	}
 }
 
-func TestRefusedValues(t *testing.T) {
+func TestChart_RejectsInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"settings: {oidc-issuer: x}":               "oidc-cookie-secret",
 		"{tlsSecret: tls, encryptedNetwork: true}": "disables TLS",
@@ -167,7 +167,7 @@ func TestRefusedValues(t *testing.T) {
 	}
 }
 
-func TestVotersReadTheArchive(t *testing.T) {
+func TestChart_VotersMountArchiveReadOnly(t *testing.T) {
 	objects := render(t, "{keep: 90d, backup: {storage: {accessMode: ReadWriteMany}}}")
 	voter := object[*appsv1.StatefulSet](t, objects, "StatefulSet acme").Spec.Template.Spec.Containers[0]
 
@@ -178,33 +178,33 @@ func TestVotersReadTheArchive(t *testing.T) {
 	}
 }
 
-func TestVotersCannotReadTheOperatorsKeys(t *testing.T) {
+func TestChart_VotersCannotReadOperatorKeys(t *testing.T) {
 	rules := object[*rbacv1.Role](t, render(t, ""), "Role acme-voter").Rules
 	if len(rules) != 1 || !slices.Equal(rules[0].ResourceNames, []string{"acme-invitations"}) {
 		t.Errorf("voters have the rules %+v, want only their invitations", rules)
 	}
 }
 
-// TestAuthorityOfPods checks that a node trusts the authority in accessSecret.
-func TestAuthorityOfPods(t *testing.T) {
+// TestChart_NodesTrustAccessSecretCA checks that a node trusts the authority in accessSecret.
+func TestChart_NodesTrustAccessSecretCA(t *testing.T) {
 	set, ok := render(t, everything)["StatefulSet acme"].(*appsv1.StatefulSet)
 	if want := (corev1.EnvVar{Name: "SSL_CERT_FILE", Value: "/etc/bizra/access/ca.crt"}); !ok || !slices.Contains(set.Spec.Template.Spec.Containers[0].Env, want) {
 		t.Errorf("the container lacks %v: %+v", want, set)
 	}
 }
 
-// TestMembers checks that members are scaled, and are separate from the voters.
-func TestMembers(t *testing.T) {
+// TestChart_ScalesReadReplicasSeparately checks that read replicas are scaled, and are separate from the voters.
+func TestChart_ScalesReadReplicasSeparately(t *testing.T) {
 	objects := render(t, "readReplicas: {max: 2}")
 	voters, ok1 := objects["StatefulSet acme"].(*appsv1.StatefulSet)
-	members, ok2 := objects["StatefulSet acme-read-replicas"].(*appsv1.StatefulSet)
+	replicas, ok2 := objects["StatefulSet acme-read-replicas"].(*appsv1.StatefulSet)
 	scaler, ok3 := objects["HorizontalPodAutoscaler acme-read-replicas"].(*autoscalingv2.HorizontalPodAutoscaler)
 	budget, ok4 := objects["PodDisruptionBudget acme"].(*policyv1.PodDisruptionBudget)
 	if !ok1 || !ok2 || !ok3 || !ok4 {
 		t.Fatalf("the chart makes %v", objects)
 	}
-	if members.Spec.Replicas != nil || scaler.Spec.MaxReplicas != 2 || *scaler.Spec.MinReplicas != 1 || scaler.Spec.ScaleTargetRef.Name != members.Name {
-		t.Errorf("%v members, and the scaler %+v", members.Spec.Replicas, scaler.Spec)
+	if replicas.Spec.Replicas != nil || scaler.Spec.MaxReplicas != 2 || *scaler.Spec.MinReplicas != 1 || scaler.Spec.ScaleTargetRef.Name != replicas.Name {
+		t.Errorf("%v read replicas, and the scaler %+v", replicas.Spec.Replicas, scaler.Spec)
 	}
 
 	selects := func(s *metav1.LabelSelector, pods *appsv1.StatefulSet) bool {
@@ -214,20 +214,20 @@ func TestMembers(t *testing.T) {
 		}
 		return selector.Matches(labels.Set(pods.Spec.Template.Labels))
 	}
-	if selects(voters.Spec.Selector, members) || selects(members.Spec.Selector, voters) || selects(budget.Spec.Selector, members) || !selects(budget.Spec.Selector, voters) {
-		t.Error("members are taken for voters")
+	if selects(voters.Spec.Selector, replicas) || selects(replicas.Spec.Selector, voters) || selects(budget.Spec.Selector, replicas) || !selects(budget.Spec.Selector, voters) {
+		t.Error("read replicas are taken for voters")
 	}
 
 	for _, name := range []string{"Service acme", "Service acme-nodes"} {
 		s, ok := objects[name].(*corev1.Service)
-		if !ok || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(members.Spec.Template.Labels)) {
-			t.Errorf("%s does not lead to members", name)
+		if !ok || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(replicas.Spec.Template.Labels)) {
+			t.Errorf("%s does not lead to read replicas", name)
 		}
 	}
 }
 
-// TestAlerts checks that the chart contains the alert rules that are tested elsewhere.
-func TestAlerts(t *testing.T) {
+// TestChart_ContainsAlertRules checks that the chart contains the alert rules that are tested elsewhere.
+func TestChart_ContainsAlertRules(t *testing.T) {
 	rule, ok := render(t, "prometheusRule: {enabled: true}")["PrometheusRule acme"].(*monitoringv1.PrometheusRule)
 	if !ok || len(rule.Spec.Groups) != 1 || len(rule.Spec.Groups[0].Rules) < 10 {
 		t.Fatalf("the rules are %+v", rule)
@@ -237,8 +237,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestConfiguration prints the configuration of the nodes, for `bizra node --check-config`.
-func TestConfiguration(t *testing.T) {
+// TestChart_PrintsNodeConfiguration prints the configuration of the nodes, for `bizra node --check-config`.
+func TestChart_PrintsNodeConfiguration(t *testing.T) {
 	for _, values := range []string{"", "tlsSecret: tls\nsettings: {min-free: 100}"} {
 		if m, ok := render(t, values)["ConfigMap acme"].(*corev1.ConfigMap); !ok || !strings.Contains(m.Data["node.yaml"], "http: 0.0.0.0:8420\n") {
 			t.Errorf("the configuration is %+v", m)

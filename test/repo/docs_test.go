@@ -45,9 +45,9 @@ func missingCommands(t *testing.T, root, document string) (findings []string) {
 	return findings
 }
 
-// TestFiguresNameWhatExists checks the pages that say how to see a feature or measure a figure. They name packages as
-// links, which [TestLinks] checks.
-func TestFiguresNameWhatExists(t *testing.T) {
+// TestDocs_NameExistingCommandsAndTests checks the pages that say how to see a feature or measure a figure. They name
+// packages as links, which [TestDocs_HaveNoDeadLinks] checks.
+func TestDocs_NameExistingCommandsAndTests(t *testing.T) {
 	for _, document := range []string{"docs/blueprint.md", "docs/design/performance.md"} {
 		expectNone(t, missingCommands(t, repository, document))
 		expectNone(t, missingTests(t, repository, document))
@@ -84,7 +84,7 @@ func missingDeclarations(t *testing.T, root, document string) (findings []string
 	return findings
 }
 
-func TestArchitectureFollowsTheCode(t *testing.T) {
+func TestDocs_ArchitectureLinksToDeclarations(t *testing.T) {
 	expectNone(t, missingDeclarations(t, repository, "docs/architecture.md"))
 
 	root := plant(t, map[string]string{
@@ -92,4 +92,29 @@ func TestArchitectureFollowsTheCode(t *testing.T) {
 		"a.go":      "package a\n\nfunc Open() {}\n\nfunc (s *Store) Get() {}\n",
 	})
 	expect(t, missingDeclarations(t, root, "docs/a.md"), "links to Put", "links to Get")
+}
+
+// missingTests finds tests and benchmarks that a document names and no test file declares.
+func missingTests(t *testing.T, root, document string) (findings []string) {
+	var declared strings.Builder
+	for _, path := range files(t, root, `_test\.go$`) {
+		declared.WriteString(read(t, root, path))
+	}
+	for _, name := range regexp.MustCompile("`((?:Test|Benchmark)\\w+)`").FindAllStringSubmatch(read(t, root, document), -1) {
+		if !strings.Contains(declared.String(), "\nfunc "+name[1]+"(") {
+			findings = append(findings, fmt.Sprintf("%s names %s, which no test file declares", document, name[1]))
+		}
+	}
+	return findings
+}
+
+func TestDocs_CiteExistingTests(t *testing.T) {
+	expectNone(t, missingTests(t, repository, "docs/security.md"))
+	expectNone(t, missingTests(t, repository, "docs/known-issues.md"))
+	expectNone(t, missingTests(t, repository, "CONTRIBUTING.md"))
+	root := plant(t, map[string]string{
+		"doc.md":    "`TestHere` `TestGone`",
+		"a_test.go": "package a\n\nfunc TestHere(t *testing.T) {}\n",
+	})
+	expect(t, missingTests(t, root, "doc.md"), "doc.md names TestGone")
 }

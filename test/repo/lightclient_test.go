@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// bypasses finds calls of functions that take their caller's word, outside the packages that may make them.
-func bypasses(t *testing.T, root string, callers map[string]string) (findings []string) {
+// findLightClientBypasses finds calls of functions that take their caller's word, outside the packages that may make
+// them.
+func findLightClientBypasses(t *testing.T, root string, callers map[string]string) (findings []string) {
 	t.Helper()
 	for _, file := range files(t, root, `\.go$`) {
 		pkg := path.Dir(file)
@@ -29,7 +30,7 @@ func bypasses(t *testing.T, root string, callers map[string]string) (findings []
 }
 
 // The state machine checks single steps and quorums itself, so the types cannot demand a light client.
-func TestNothingBypassesTheLightClient(t *testing.T) {
+func TestLightClient_IsNotBypassed(t *testing.T) {
 	callers := map[string]string{
 		".CheckStep(":          "fsm/children protocol/certificate",
 		".CheckQuorum(":        "fsm/children fsm/documents protocol/certificate protocol/federation",
@@ -37,8 +38,8 @@ func TestNothingBypassesTheLightClient(t *testing.T) {
 		".RecordVerification(": "consensus/follow",
 		"certificate.Verify(":  "consensus/attest",
 	}
-	expectNone(t, bypasses(t, repository, callers))
+	expectNone(t, findLightClientBypasses(t, repository, callers))
 
 	planted := plant(t, map[string]string{"node/sync.go": "fsm.BeginImport(ctx)"})
-	expect(t, bypasses(t, planted, callers), "node/sync.go calls fsm.BeginImport()")
+	expect(t, findLightClientBypasses(t, planted, callers), "node/sync.go calls fsm.BeginImport()")
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestGuardBuildsNoUnmeteredProducts keeps a short tool call from filling the memory of a region's leader.
-func TestGuardBuildsNoUnmeteredProducts(t *testing.T) {
+// TestGuard_MetersStringExpansion keeps a short tool call from filling the memory of a region's leader.
+func TestGuard_MetersStringExpansion(t *testing.T) {
 	expectNone(t, unmeteredProducts(t, "../.."))
 
 	planted := plant(t, map[string]string{

@@ -15,8 +15,9 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-// unwatched finds tests, in any module, whose cached result would survive a change of a program that they run.
-func unwatched(t *testing.T, root string) (findings []string) {
+// findUnwatchedPrograms finds tests, in any module, whose cached result would survive a change of a program that they
+// run.
+func findUnwatchedPrograms(t *testing.T, root string) (findings []string) {
 	const command = `^exec\.Command(\(|Context\([^,]+, )`
 	starts := regexp.MustCompile(`^(exec\.Command\w*|os\.StartProcess|proc\.Start|analysistest\.Run|packages\.Load)\(`)
 	builds := regexp.MustCompile(command + `"(go|make)"`)
@@ -40,7 +41,7 @@ func unwatched(t *testing.T, root string) (findings []string) {
 				continue
 			}
 
-			calls := slices.Collect(maps.Values(reach(functions, test)))
+			calls := slices.Collect(maps.Values(reachableExpressions(functions, test)))
 			watched := slices.ContainsFunc(calls, watches.MatchString)
 			for _, call := range calls {
 				switch {
@@ -57,8 +58,8 @@ func unwatched(t *testing.T, root string) (findings []string) {
 	return slices.Compact(findings)
 }
 
-func TestTestsWatchTheProgramsThatTheyRun(t *testing.T) {
-	expectNone(t, unwatched(t, repository))
+func TestResultCache_TestsWatchProgramsTheyRun(t *testing.T) {
+	expectNone(t, findUnwatchedPrograms(t, repository))
 
 	root := plant(t, map[string]string{
 		"a/a_test.go": `//go:build rare
@@ -71,11 +72,11 @@ func TestTestsWatchTheProgramsThatTheyRun(t *testing.T) {
 		"b/b_test.go": `package b
 			func TestMain() { exec.Command("go", "build") }`,
 	})
-	expect(t, unwatched(t, root), "a: TestUnwatched starts a process", "b: use test/kit/program")
+	expect(t, findUnwatchedPrograms(t, root), "a: TestUnwatched starts a process", "b: use test/kit/program")
 }
 
-// TestAChangedFileInvalidatesACachedResult runs the real go command, because the kit relies on details of its cache.
-func TestAChangedFileInvalidatesACachedResult(t *testing.T) {
+// TestResultCache_IsInvalidatedByChangedFile runs the real go command, because the kit relies on details of its cache.
+func TestResultCache_IsInvalidatedByChangedFile(t *testing.T) {
 	check.E2E(t)
 
 	const test = `package a

@@ -51,7 +51,7 @@ func goList(t *testing.T, args ...string) []string {
 	return slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
 }
 
-func TestNothingImportsHeavyPackages(t *testing.T) {
+func TestDependencies_ExcludeHeavyPackages(t *testing.T) {
 	for _, pkg := range goList(t, "-deps", "-test", "./...") {
 		if matches(heavyPackages, pkg) {
 			t.Errorf("%s slows every build: find its importer with `go mod why`, and see docs/design/dependencies.md", pkg)
@@ -59,8 +59,9 @@ func TestNothingImportsHeavyPackages(t *testing.T) {
 	}
 }
 
-// TestSDKIsLight follows `go mod tidy`, which also resolves the tests of every package that a program links.
-func TestSDKIsLight(t *testing.T) {
+// TestDependencies_SDKNeedsOnlyListedModules follows `go mod tidy`, which also resolves the tests of every package that
+// a program links.
+func TestDependencies_SDKNeedsOnlyListedModules(t *testing.T) {
 	linked := goList(t, "-deps", "-f", "{{if and .Module .Module.Main}}{{.ImportPath}}{{end}}",
 		"./pci", "./sdk/go/client", "./sdk/wire/...")
 
