@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func simulate(t *testing.T, cfg Config) *Report {
@@ -24,7 +26,7 @@ var full = flag.Bool("full", false, "simulate 1,000 owners for three days, as do
 
 // TestAttacks checks the Gini limit after every epoch, and what docs/reference/market.md says about each attack.
 func TestAttacks(t *testing.T) {
-	cfg := Config{Seed: 7, Owners: 200, For: 48 * time.Hour}
+	cfg := Config{Seed: 7, Owners: check.ByTier(100, 200), For: time.Duration(check.ByTier(24, 48)) * time.Hour}
 	if *full {
 		cfg = Config{Seed: 1}.withDefaults()
 	}

@@ -12,9 +12,20 @@ import (
 // unfuzzedDecoders compares the source files that decode bytes with a document's table. Its rows have the form
 // | `folder` | what | `file.go`, … | `FuzzTarget`, … |, where a target in another folder is written folder.FuzzTarget.
 func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []string) {
-	decodes := regexp.MustCompile(`json\.(Unmarshal|NewDecoder)\(|\.Unmarshal(First)?\(|yaml\.NewDecoder\(|BigEndian\.Uint|pem\.Decode\(|pci\.(Parse|Decode|DecodeCanonical)\(|` +
-		`pci\.Decoder\b|tlog\.Parse|note\.Open\(|torchwood\.(Parse|Read)|ReadMessage\(`)
-	declaration := regexp.MustCompile(`(?m)^func (Fuzz\w+)\(`)
+	// Each pattern begins with a literal, which package regexp finds much faster than one of several alternatives.
+	var decoderCalls []*regexp.Regexp
+	for _, pattern := range []string{
+		`json\.(Unmarshal|NewDecoder)\(`, `\.Unmarshal(First)?\(`, `yaml\.NewDecoder\(`, `BigEndian\.Uint`,
+		`pem\.Decode\(`, `pci\.(Parse|Decode|DecodeCanonical)\(`, `pci\.Decoder\b`, `tlog\.Parse`, `note\.Open\(`,
+		`torchwood\.(Parse|Read)`, `ReadMessage\(`,
+	} {
+		decoderCalls = append(decoderCalls, regexp.MustCompile(pattern))
+	}
+	decodes := func(text string) bool {
+		return slices.ContainsFunc(decoderCalls, func(call *regexp.Regexp) bool { return call.MatchString(text) })
+	}
+
+	declaration := regexp.MustCompile(`\nfunc (Fuzz\w+)\(`)
 	decoders, targets := map[string]bool{}, map[string]bool{}
 	for _, p := range files(t, root, `^(`+folders+`)/.*\.go$`) {
 		text := read(t, root, p)
@@ -25,7 +36,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			}
 		case strings.Contains(p, "/fakemodel/") || matches("node/ui/... node/dev/...", p):
 			// they read only what this program wrote or checked
-		case !strings.Contains(p, "/testdata/") && decodes.MatchString(text):
+		case !strings.Contains(p, "/testdata/") && decodes(text):
 			decoders[p] = true
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/parser"
 	"go/token"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -250,9 +251,16 @@ func restrictionOf(restrictions []restriction, pkg string) (found restriction) {
 // imports is what a package imports: directly, at all, and in its tests.
 type imports struct{ direct, linked, tests []string }
 
-// listImports returns the imports of each package of a module.
+// listedImports caches the results of [listImports] by root, because `go list` takes a second for this repository.
+var listedImports = map[string]map[string]imports{}
+
+// listImports returns the imports of each package of a module. The caller may add packages to the result.
 func listImports(t *testing.T, root, module string) map[string]imports {
 	t.Helper()
+	if packages, found := listedImports[root]; found {
+		return maps.Clone(packages)
+	}
+
 	list := program.Command(t, "go", "list", "-f",
 		`{{.ImportPath}}|{{join .Imports " "}}|{{join .Deps " "}}|{{join .TestImports " "}} {{join .XTestImports " "}}`, "./...")
 	list.Dir, list.Stderr = root, os.Stderr
@@ -266,7 +274,9 @@ func listImports(t *testing.T, root, module string) map[string]imports {
 		f := strings.Split(line, "|")
 		packages[f[0]] = imports{strings.Fields(f[1]), strings.Fields(f[2]), strings.Fields(f[3])}
 	}
-	return packages
+
+	listedImports[root] = packages
+	return maps.Clone(packages)
 }
 
 // parseImports adds the packages below a folder, with their direct imports. For another module, `go list` would
