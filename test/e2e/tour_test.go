@@ -212,7 +212,7 @@ $ true
 ` + "```" + `
 `
 
-func TestTourRunner_RunsDocument(t *testing.T) {
+func TestTourRunner_PassesValidTour(t *testing.T) {
 	blocks, err := parseTour(tourDocument)
 	if err != nil {
 		t.Fatal(err)
