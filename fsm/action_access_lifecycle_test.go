@@ -12,135 +12,135 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-func (h *gatehouse) wantGrantState(want grant.State, labels ...string) {
-	h.t.Helper()
+func (r *AccessRig) wantGrantState(want grant.State, labels ...string) {
+	r.T.Helper()
 	for _, label := range labels {
-		g, err := h.view().Registry().GrantByKey(publicKey(label))
-		if err != nil || g.StateAt(h.now) != want {
-			h.t.Errorf("the grant of %s is %+v, %v; want the state %q", label, g, err, want)
+		g, err := r.View().Registry().GrantByKey(PublicKey(label))
+		if err != nil || g.StateAt(r.Now) != want {
+			r.T.Errorf("the grant of %s is %+v, %v; want the state %q", label, g, err, want)
 		}
 	}
 }
 
-func TestOnlyAnEqualGrantIsARetry(t *testing.T) {
-	h := newGatehouse(t)
-	key := publicKey("ada")
+func TestAccessGrant_AcceptsOnlyIdenticalRetry(t *testing.T) {
+	r := NewAccessRig(t)
+	key := PublicKey("ada")
 	first := grant.Item{Name: "ada", Role: grant.Reader, Key: key}
-	h.accepted(h.adds(first), h.adds(first))
+	r.MustAccept(r.AddGrantProof(first), r.AddGrantProof(first))
 
 	for _, other := range []grant.Item{
 		{Name: "bob", Role: grant.Reader, Key: key},
 		{Name: "ada", Role: grant.ReadReplica, Key: key},
 		{Name: "ada", Role: grant.Reader, Key: key, Kind: grant.KindToken},
 	} {
-		h.denied(h.adds(other), "key-taken")
+		r.MustDenyWithEntry(r.AddGrantProof(other), "key-taken")
 	}
 
-	h.accepted(h.revokes("ada"))
-	h.denied(h.adds(first), grant.ReasonRevoked)
+	r.MustAccept(r.RevokeProof("ada"))
+	r.MustDenyWithEntry(r.AddGrantProof(first), grant.ReasonRevoked)
 }
 
-func TestAGrantIsIdentifiedByNameAndKey(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Voter, "ada")
-	for _, ref := range []grant.Ref{{Name: "bob", Key: publicKey("ada")}, {Name: "ada", Key: publicKey("bob")}} {
-		h.denied(h.grants(grant.Batch{Accept: []grant.Ref{ref}}), grant.ReasonUnknown)
-		h.denied(h.operates(action.AccessRevoke, grant.RevokeData(h.fed.Document, "a", ref)), grant.ReasonUnknown)
+func TestAccessGrant_IdentifiesGrantByNameAndKey(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Voter, "ada")
+	for _, ref := range []grant.Ref{{Name: "bob", Key: PublicKey("ada")}, {Name: "ada", Key: PublicKey("bob")}} {
+		r.MustDenyWithEntry(r.AccessGrantProof(grant.Batch{Accept: []grant.Ref{ref}}), grant.ReasonUnknown)
+		r.MustDenyWithEntry(r.OperatorProofBy(action.AccessRevoke, grant.RevokeData(r.Fed.Document, "a", ref)), grant.ReasonUnknown)
 	}
 }
 
-func TestABatchCannotHideAnOperatorLogin(t *testing.T) {
-	h := newGatehouse(t, fsmtest.TwoOperators)
-	h.admit(grant.Voter, "server")
-	server := []grant.Ref{h.ref("server")}
-	login := grant.Item{Role: grant.Operator, Key: publicKey("login")}
-	reader := grant.Item{Role: grant.Reader, Key: publicKey("reader")}
+func TestAccessGrant_OperatorLoginInBatchNeedsCosigners(t *testing.T) {
+	r := NewAccessRig(t, fsmtest.TwoOperators)
+	r.InviteAndJoin(grant.Voter, "server")
+	server := []grant.Ref{r.GrantRef("server")}
+	login := grant.Item{Role: grant.Operator, Key: PublicKey("login")}
+	reader := grant.Item{Role: grant.Reader, Key: PublicKey("reader")}
 
-	h.denied(h.grants(grant.Batch{Add: []grant.Item{login, reader}}), "operators-too-few")
-	h.denied(h.grants(grant.Batch{Add: []grant.Item{login}, Accept: server}), "operators-too-few")
-	h.accepted(h.grants(grant.Batch{Add: []grant.Item{reader}, Accept: server}))
+	r.MustDenyWithEntry(r.AccessGrantProof(grant.Batch{Add: []grant.Item{login, reader}}), "operators-too-few")
+	r.MustDenyWithEntry(r.AccessGrantProof(grant.Batch{Add: []grant.Item{login}, Accept: server}), "operators-too-few")
+	r.MustAccept(r.AccessGrantProof(grant.Batch{Add: []grant.Item{reader}, Accept: server}))
 }
 
-func TestOnlyACurrentOperatorHasALogin(t *testing.T) {
-	h := newGatehouse(t, withLogin, func(d *federation.Document) {
-		former := federation.Login{Operator: publicKey("former"), Key: publicKey("former-login")}
+func TestOperatorLogin_RequiresCurrentOperator(t *testing.T) {
+	r := NewAccessRig(t, withLogin, func(d *federation.Document) {
+		former := federation.Login{Operator: PublicKey("former"), Key: PublicKey("former-login")}
 		d.Regions[0].Logins = append(d.Regions[0].Logins, former)
 	})
-	if g, err := h.view().Registry().GrantByKey(publicKey("former-login")); !errors.Is(err, fsm.ErrNotFound) {
+	if g, err := r.View().Registry().GrantByKey(PublicKey("former-login")); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("genesis gave a former operator's login %+v, %v; want no grant", g, err)
 	}
 
-	item := grant.Item{Role: grant.Operator, Key: publicKey("new"), Operator: publicKey("former")}
-	h.denied(h.adds(item), grant.ReasonByDocument)
+	item := grant.Item{Role: grant.Operator, Key: PublicKey("new"), Operator: PublicKey("former")}
+	r.MustDenyWithEntry(r.AddGrantProof(item), grant.ReasonByDocument)
 
-	h.setOperators(firstOperator, "successor")
-	h.wantGrantState(grant.Revoked, "login")
+	r.setOperators(FirstOperator, "successor")
+	r.wantGrantState(grant.Revoked, "login")
 }
 
-func TestARegionsGrantFollowsTheDocument(t *testing.T) {
-	h := newGatehouse(t, withRecoveryKeyOfA)
-	h.admit(grant.Region, "b")
-	impostor := newcomer(grant.Region, "impostor")
+func TestAdopt_ActivatesAndRevokesRegionGrant(t *testing.T) {
+	r := NewAccessRig(t, WithRecoveryKey)
+	r.InviteAndJoin(grant.Region, "b")
+	impostor := NewInvitee(grant.Region, "impostor")
 	impostor.Label = "b"
-	h.accepted(h.invites(grant.Invite{Name: "impostor", Role: grant.Region}), h.joinsWith("impostor", impostor))
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "impostor", Role: grant.Region}), r.JoinProofFor("impostor", impostor))
 
-	h.adopt(h.fed.Next(addsRegionB))
-	h.wantGrantState(grant.Active, "b")
-	h.wantGrantState(grant.Pending, "impostor")
+	r.Adopt(r.Fed.Next(addRegionB))
+	r.wantGrantState(grant.Active, "b")
+	r.wantGrantState(grant.Pending, "impostor")
 
-	next := h.fed.Next(removesRegionB)
-	proof := h.operates(action.FederationAdopt, next.Restarts(), "a-recovery")
-	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
+	next := r.Fed.Next(KeepOnlyRegionA)
+	proof := r.OperatorProofBy(action.FederationAdopt, next.Restarts(), "a-recovery")
+	if rec := r.SubmitWithDocument(proof, next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("remove region b: %s", rec.Message())
 	}
-	h.fed = next
-	h.wantGrantState(grant.Revoked, "b")
+	r.Fed = next
+	r.wantGrantState(grant.Revoked, "b")
 }
 
-func TestALaterDocumentLeavesSettledAndRevokedGrantsAlone(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Region, "a") // with a second region, the documents would need a vote
-	h.admit(grant.Reader, "reader")
-	h.setOperators(firstOperator, "successor")
-	before := h.view().AccessVersion()
+func TestAdopt_LeavesFinalizedAndRevokedGrantsUnchanged(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Region, "a") // with a second region, the documents would need a vote
+	r.InviteAndJoin(grant.Reader, "reader")
+	r.setOperators(FirstOperator, "successor")
+	before := r.View().AccessVersion()
 
-	h.setOperators("successor", "successor", "colleague")
-	h.wantGrantState(grant.Active, "a")
-	h.wantGrantState(grant.Revoked, "reader")
-	if got := h.view().AccessVersion(); got != before {
+	r.setOperators("successor", "successor", "colleague")
+	r.wantGrantState(grant.Active, "a")
+	r.wantGrantState(grant.Revoked, "reader")
+	if got := r.View().AccessVersion(); got != before {
 		t.Errorf("after an unrelated document the access version is %d, want %d", got, before)
 	}
 }
 
-func TestARegionGetsItsNameIfThatIsValidAndFree(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Reader, "taken")
-	h.admit(grant.Reader, "freed")
-	h.accepted(h.revokes("freed"), h.invites(grant.Invite{Name: "regions", Role: grant.Region, Max: 4}))
+func TestJoin_RegionKeepsValidUnusedName(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Reader, "taken")
+	r.InviteAndJoin(grant.Reader, "freed")
+	r.MustAccept(r.RevokeProof("freed"), r.InviteProof(grant.Invite{Name: "regions", Role: grant.Region, Max: 4}))
 
 	for label, want := range map[string]bool{"new": true, "freed": true, "taken": false, "ada.approver": false} {
-		region := newcomer(grant.Region, "key-of-"+label)
+		region := NewInvitee(grant.Region, "key-of-"+label)
 		region.Label = label
-		h.accepted(h.joinsWith("regions", region))
-		if g, err := h.view().Registry().GrantByKey(region.Key.Public()); err != nil || (g.Name == label) != want {
+		r.MustAccept(r.JoinProofFor("regions", region))
+		if g, err := r.View().Registry().GrantByKey(region.Key.Public()); err != nil || (g.Name == label) != want {
 			t.Errorf("region %s joined as %+v, %v; want its own name: %t", label, g, err, want)
 		}
 	}
 }
 
-func TestOnlyAnEqualJoinIsARetry(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Approver, "fay")
-	h.accepted(h.invites(grant.Invite{Name: "other", Role: grant.Approver}))
-	changed := newcomer(grant.Approver, "fay")
+func TestJoin_OnlyIdenticalJoinIsRetry(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Approver, "fay")
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "other", Role: grant.Approver}))
+	changed := NewInvitee(grant.Approver, "fay")
 	changed.Keys[grant.ApproverKey] = fsmtest.Key("another")
 
-	h.turnedAway(h.joins("fay", grant.Approver, "fay"), grant.ReasonUnchanged)
-	h.turnedAway(h.joinsWith("fay", changed), "key-taken")
-	h.turnedAway(h.joins("other", grant.Approver, "fay"), "key-taken")
+	r.MustDenyWithoutEntry(r.JoinProof("fay", grant.Approver, "fay"), grant.ReasonUnchanged)
+	r.MustDenyWithoutEntry(r.JoinProofFor("fay", changed), "key-taken")
+	r.MustDenyWithoutEntry(r.JoinProof("other", grant.Approver, "fay"), "key-taken")
 }
 
-func TestWhichExpiredKeysCanJoinAgain(t *testing.T) {
+func TestJoin_WithExpiredKey(t *testing.T) {
 	for _, c := range []struct {
 		was, next grant.Role
 		reason    string
@@ -149,84 +149,84 @@ func TestWhichExpiredKeysCanJoinAgain(t *testing.T) {
 		{grant.Reader, grant.ReadReplica, "access-expired"},
 		{grant.Workstation, grant.Workstation, "access-expired"},
 	} {
-		h := newGatehouse(t)
-		h.accepted(h.invites(grant.Invite{Name: "old", Role: c.was, HoldMillis: 1}), h.joins("old", c.was, "ada"))
-		h.now++
-		h.accepted(h.invites(grant.Invite{Name: "new", Role: c.next}))
+		r := NewAccessRig(t)
+		r.MustAccept(r.InviteProof(grant.Invite{Name: "old", Role: c.was, HoldMillis: 1}), r.JoinProof("old", c.was, "ada"))
+		r.Now++
+		r.MustAccept(r.InviteProof(grant.Invite{Name: "new", Role: c.next}))
 
-		if got := h.submit(h.joins("new", c.next, "ada"))[0]; got.Reason != c.reason {
+		if got := r.Submit(r.JoinProof("new", c.next, "ada"))[0]; got.Reason != c.reason {
 			t.Errorf("an expired %s joins as a %s: got the reason %q, want %q", c.was, c.next, got.Reason, c.reason)
 		}
 	}
 }
 
-func TestALapsedKeyReturnsOnlyAsTheSameAgent(t *testing.T) {
-	h := newGatehouse(t)
-	h.replicas("old")
-	id := h.agent("old").ID
-	h.accepted(h.releases("old"), h.joins("pods", grant.Agent, "other")) // deletes the lapsed grant
+func TestJoin_LapsedKeyReturnsOnlyAsSameAgent(t *testing.T) {
+	r := NewAccessRig(t)
+	r.JoinInstances("old")
+	id := r.AgentByLabel("old").ID
+	r.MustAccept(r.ReleaseProof("old"), r.JoinProof("pods", grant.Agent, "other")) // deletes the lapsed grant
 
-	h.accepted(h.invites(grant.Invite{Name: "desk", Role: grant.Workstation, Owner: "pods"}))
-	h.turnedAway(h.joins("desk", grant.Workstation, "old"), "key-taken")
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "desk", Role: grant.Workstation, Owner: "pods"}))
+	r.MustDenyWithoutEntry(r.JoinProof("desk", grant.Workstation, "old"), "key-taken")
 
 	// The operator gives the id to another key.
-	h.accepted(
-		h.operates(action.AgentRevoke, inMarket("agent_id", id)),
-		h.invites(grant.Invite{Name: id, Role: grant.Agent, Owner: "pods"}),
-		h.joins(id, grant.Agent, "new"),
+	r.MustAccept(
+		r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", id)),
+		r.InviteProof(grant.Invite{Name: id, Role: grant.Agent, Owner: "pods"}),
+		r.JoinProof(id, grant.Agent, "new"),
 	)
-	h.turnedAway(h.joins("pods", grant.Agent, "old"), grant.ReasonRevoked)
+	r.MustDenyWithoutEntry(r.JoinProof("pods", grant.Agent, "old"), grant.ReasonRevoked)
 }
 
-func TestAJoinCannotTakeOverARegisteredAgent(t *testing.T) {
-	h := newGatehouse(t)
-	h.accepted(
-		h.operates(action.AgentRegister, register("bot", hexKey("bot"), "pods")),
-		h.invites(pods(grant.Agent)),
+func TestJoin_CannotTakeOverRegisteredAgent(t *testing.T) {
+	r := NewAccessRig(t)
+	r.MustAccept(
+		r.OperatorProofBy(action.AgentRegister, RegisterData("bot", HexKey("bot"), "pods")),
+		r.InviteProof(PodsInvitation(grant.Agent)),
 	)
 	forEve := grant.Invite{Name: "bot", Role: grant.Agent, Owner: "eve"}
-	h.turnedAway(h.joins("pods", grant.Agent, "bot"), "key-taken")
-	h.denied(h.invites(forEve), grant.ReasonNameTaken)
+	r.MustDenyWithoutEntry(r.JoinProof("pods", grant.Agent, "bot"), "key-taken")
+	r.MustDenyWithEntry(r.InviteProof(forEve), grant.ReasonNameTaken)
 
-	h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", "bot")), h.invites(forEve))
-	h.turnedAway(h.joins("bot", grant.Agent, "new"), "owner-differs")
+	r.MustAccept(r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "bot")), r.InviteProof(forEve))
+	r.MustDenyWithoutEntry(r.JoinProof("bot", grant.Agent, "new"), "owner-differs")
 }
 
-func TestAWorkstationCannotBringBackARevokedKey(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Workstation, "ada")
-	h.accepted(
-		h.revokes("ada.approver"),
-		h.operates(action.AgentRegister, register("ada.codex", hexKey("old"), "ada")),
-		h.operates(action.AgentRevoke, inMarket("agent_id", "ada.codex")),
+func TestWorkstation_CannotRestoreRevokedKey(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.MustAccept(
+		r.RevokeProof("ada.approver"),
+		r.OperatorProofBy(action.AgentRegister, RegisterData("ada.codex", HexKey("old"), "ada")),
+		r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "ada.codex")),
 	)
 
-	approver := h.by("ada")(grant.ApproverDraft(h.fed.Document, "a", publicKey("ada"), fsmtest.Key("ada-approver")))
-	h.turnedAway(approver, "key-taken")
-	h.turnedAway(h.registers("ada", "ada.codex", "old"), "key-taken")
+	approver := r.DraftSigner("ada")(grant.ApproverDraft(r.Fed.Document, "a", PublicKey("ada"), fsmtest.Key("ada-approver")))
+	r.MustDenyWithoutEntry(approver, "key-taken")
+	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "old"), "key-taken")
 
 	// The id is free, because the revoked agent was not this workstation's.
-	h.accepted(h.registers("ada", "ada.codex", "new"))
+	r.MustAccept(r.workstationRegisterProof("ada", "ada.codex", "new"))
 }
 
-func TestAFixedTermIsNotALease(t *testing.T) {
-	h := newGatehouse(t)
-	h.accepted(
-		h.invites(grant.Invite{Name: "guest", Role: grant.Reader, HoldMillis: minute}),
-		h.joins("guest", grant.Reader, "guest"),
+func TestLease_FixedTermCannotBeRenewedOrReleased(t *testing.T) {
+	r := NewAccessRig(t)
+	r.MustAccept(
+		r.InviteProof(grant.Invite{Name: "guest", Role: grant.Reader, HoldMillis: Minute}),
+		r.JoinProof("guest", grant.Reader, "guest"),
 	)
-	h.turnedAway(h.renews("guest"), grant.ReasonUnchanged)
-	h.turnedAway(h.releases("guest"), grant.ReasonUnchanged)
+	r.MustDenyWithoutEntry(r.RenewProof("guest"), grant.ReasonUnchanged)
+	r.MustDenyWithoutEntry(r.ReleaseProof("guest"), grant.ReasonUnchanged)
 }
 
-func TestAKeyWithAnotherRoleCannotRegisterItself(t *testing.T) {
-	h := newGatehouse(t, fsmtest.OpenRegistration)
-	h.admit(grant.Reader, "reader")
+func TestSelfRegistration_DeniesKeyWithOtherRole(t *testing.T) {
+	r := NewAccessRig(t, fsmtest.OpenRegistration)
+	r.InviteAndJoin(grant.Reader, "reader")
 	for _, label := range []string{"a-1", "a-log", "reader"} {
-		sender := h.fed.Agent("new", h.now)
+		sender := r.Fed.Agent("new", r.Now)
 		sender.Key = fsmtest.Key(label)
-		proof := sender.Sign(action.SessionOpen, open("s"), "")
-		h.want(pci.RejectRoleViolation, proof)
-		h.turnedAway(proof, "bizra keygen")
+		proof := sender.Sign(action.SessionOpen, OpenData("s"), "")
+		r.SubmitExpect(pci.RejectRoleViolation, proof)
+		r.MustDenyWithoutEntry(proof, "bizra keygen")
 	}
 }

@@ -18,300 +18,300 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func (h *gatehouse) ref(name string) grant.Ref {
-	h.t.Helper()
-	g, err := h.view().Registry().Grant(name)
+func (r *AccessRig) GrantRef(name string) grant.Ref {
+	r.T.Helper()
+	g, err := r.View().Registry().Grant(name)
 	if err != nil {
-		h.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return grant.Ref{Name: name, Key: g.Key}
 }
 
-func (h *gatehouse) grants(batch grant.Batch, signers ...string) *pci.Envelope {
-	return h.operates(action.AccessGrant, batch.Data(h.fed.Document, "a"), signers...)
+func (r *AccessRig) AccessGrantProof(batch grant.Batch, signers ...string) *pci.Envelope {
+	return r.OperatorProofBy(action.AccessGrant, batch.Data(r.Fed.Document, "a"), signers...)
 }
 
-func (h *gatehouse) adds(item grant.Item, signers ...string) *pci.Envelope {
-	return h.grants(grant.Batch{Add: []grant.Item{item}}, signers...)
+func (r *AccessRig) AddGrantProof(item grant.Item, signers ...string) *pci.Envelope {
+	return r.AccessGrantProof(grant.Batch{Add: []grant.Item{item}}, signers...)
 }
 
-func (h *gatehouse) accepts(name string, signers ...string) *pci.Envelope {
-	return h.grants(grant.Batch{Accept: []grant.Ref{h.ref(name)}}, signers...)
+func (r *AccessRig) acceptProof(name string, signers ...string) *pci.Envelope {
+	return r.AccessGrantProof(grant.Batch{Accept: []grant.Ref{r.GrantRef(name)}}, signers...)
 }
 
-func (h *gatehouse) revokes(name string, signers ...string) *pci.Envelope {
-	return h.operates(action.AccessRevoke, grant.RevokeData(h.fed.Document, "a", h.ref(name)), signers...)
+func (r *AccessRig) RevokeProof(name string, signers ...string) *pci.Envelope {
+	return r.OperatorProofBy(action.AccessRevoke, grant.RevokeData(r.Fed.Document, "a", r.GrantRef(name)), signers...)
 }
 
-func (h *gatehouse) changesVoter(op, label string, signers ...string) *pci.Envelope {
-	data := inMarket("op", op, "node", hexKey(label))
+func (r *AccessRig) changeVoterProof(op, label string, signers ...string) *pci.Envelope {
+	data := RegionData("op", op, "node", HexKey(label))
 	if op == action.VoterAdd {
 		data["name"] = label
 	}
-	return h.operates(action.RegionVoter, data, signers...)
+	return r.OperatorProofBy(action.RegionVoter, data, signers...)
 }
 
-// denied wants a denial with an entry that changes no grant.
-func (h *gatehouse) denied(proof *pci.Envelope, reason string) {
-	h.t.Helper()
-	version := h.view().AccessVersion()
-	rec := h.submit(proof)[0]
-	if rec.Reason != reason || !rec.HasEntry || h.view().AccessVersion() != version {
-		h.t.Errorf("%s: got %v (%s), has an entry: %t; want %s in an entry, and no change",
+// MustDenyWithEntry wants a denial with an entry that changes no grant.
+func (r *AccessRig) MustDenyWithEntry(proof *pci.Envelope, reason string) {
+	r.T.Helper()
+	version := r.View().AccessVersion()
+	rec := r.Submit(proof)[0]
+	if rec.Reason != reason || !rec.HasEntry || r.View().AccessVersion() != version {
+		r.T.Errorf("%s: got %v (%s), has an entry: %t; want %s in an entry, and no change",
 			rec.Action, rec.Code, rec.Reason, rec.HasEntry, reason)
 	}
 }
 
-// withOperators returns the next document, in which region a has these operators.
-func (h *gatehouse) withOperators(labels ...string) *fsmtest.Federation {
-	return h.fed.Next(func(d *federation.Document) {
+// NextWithOperators returns the next document, in which region a has these operators.
+func (r *AccessRig) NextWithOperators(labels ...string) *fsmtest.Federation {
+	return r.Fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = nil
 		for _, label := range labels {
-			d.Regions[0].Operators = append(d.Regions[0].Operators, publicKey(label))
+			d.Regions[0].Operators = append(d.Regions[0].Operators, PublicKey(label))
 		}
 		slices.SortFunc(d.Regions[0].Operators, federation.Key.Compare)
 	})
 }
 
 // setOperators adopts a document with these operators, and revokes the grants of the others.
-func (h *gatehouse) setOperators(signer string, labels ...string) {
-	h.t.Helper()
-	next := h.withOperators(labels...)
+func (r *AccessRig) setOperators(signer string, labels ...string) {
+	r.T.Helper()
+	next := r.NextWithOperators(labels...)
 
 	var removals []entry.Removal
-	for _, operator := range h.fed.Document.RemovedOperators(next.Document, "a") {
+	for _, operator := range r.Fed.Document.RemovedOperators(next.Document, "a") {
 		removals = append(removals, entry.Removal{Operator: operator})
 	}
-	h.adoptsWith(next, signer, removals...)
+	r.adoptWithRemovals(next, signer, removals...)
 }
 
 func withLogin(d *federation.Document) {
-	d.Regions[0].Logins = []federation.Login{{Operator: publicKey(firstOperator), Key: publicKey("login")}}
+	d.Regions[0].Logins = []federation.Login{{Operator: PublicKey(FirstOperator), Key: PublicKey("login")}}
 }
 
-func TestRevokingAnInvitationEndsAllThatItAdmitted(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Workstation, "bystander")
-	h.accepted(h.invites(grant.Invite{Name: "team", Role: grant.Workstation, Max: 3}), h.joins("team", grant.Workstation, "ada"))
-	ada := grant.NameFor("team", publicKey("ada"))
-	h.accepted(h.accepts(grant.ApproverName(ada)), h.registers("ada", ada+".codex", "codex"))
+func TestAccessRevoke_EndsAllHoldersOfInvitation(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Workstation, "bystander")
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "team", Role: grant.Workstation, Max: 3}), r.JoinProof("team", grant.Workstation, "ada"))
+	ada := grant.NameFor("team", PublicKey("ada"))
+	r.MustAccept(r.acceptProof(grant.ApproverName(ada)), r.workstationRegisterProof("ada", ada+".codex", "codex"))
 
-	h.accepted(h.works("codex"), h.joins("team", grant.Workstation, "bob"), h.revokes("team"), h.revokes("team"))
-	h.wantRole("", "ada", "bob", "ada-approver")
+	r.MustAccept(r.OpenSessionProof("codex"), r.JoinProof("team", grant.Workstation, "bob"), r.RevokeProof("team"), r.RevokeProof("team"))
+	r.wantRole("", "ada", "bob", "ada-approver")
 	for _, label := range []string{"ada", "bob", "codex", "ada-approver"} {
-		h.turnedAway(h.works(label), "has been revoked")
+		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
-	h.turnedAway(h.registers("ada", ada+".new", "new"), grant.ReasonRevoked)
-	h.accepted(h.works("bystander"))
+	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", ada+".new", "new"), grant.ReasonRevoked)
+	r.MustAccept(r.OpenSessionProof("bystander"))
 
 	// A thief uses an invitation while its revocation is on the way.
-	h.accepted(h.invites(grant.Invite{Name: "once", Role: grant.Reader}))
-	h.accepted(h.joins("once", grant.Reader, "thief"), h.revokes("once"))
-	h.wantRole("", "thief")
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "once", Role: grant.Reader}))
+	r.MustAccept(r.JoinProof("once", grant.Reader, "thief"), r.RevokeProof("once"))
+	r.wantRole("", "thief")
 }
 
-func TestANameIsFreeOnceNothingDependsOnIt(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Workstation, "ada")
-	h.accepted(
-		h.invites(grant.Invite{Name: "unused", Role: grant.ReadReplica}),
-		h.invites(grant.Invite{Name: "held", Role: grant.ReadReplica, Max: 2}),
-		h.joins("held", grant.ReadReplica, "node"),
+func TestGrant_NameIsFreedOnceUnused(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.MustAccept(
+		r.InviteProof(grant.Invite{Name: "unused", Role: grant.ReadReplica}),
+		r.InviteProof(grant.Invite{Name: "held", Role: grant.ReadReplica, Max: 2}),
+		r.JoinProof("held", grant.ReadReplica, "node"),
 	)
-	again := func(name string) *pci.Envelope {
-		return h.invites(grant.Invite{Name: name, Role: grant.Workstation, Key: publicKey("line-new-" + name)})
+	reinviteProof := func(name string) *pci.Envelope {
+		return r.InviteProof(grant.Invite{Name: name, Role: grant.Workstation, Key: PublicKey("line-new-" + name)})
 	}
 
-	h.denied(again("unused"), grant.ReasonNameTaken)
-	h.now += grant.ValidMillis
-	h.accepted(again("unused"), again("unused"))
-	h.denied(again("held"), grant.ReasonNameTaken)
-	h.denied(again("ada"), grant.ReasonNameTaken)
+	r.MustDenyWithEntry(reinviteProof("unused"), grant.ReasonNameTaken)
+	r.Now += grant.ValidMillis
+	r.MustAccept(reinviteProof("unused"), reinviteProof("unused"))
+	r.MustDenyWithEntry(reinviteProof("held"), grant.ReasonNameTaken)
+	r.MustDenyWithEntry(reinviteProof("ada"), grant.ReasonNameTaken)
 
-	h.accepted(h.revokes("ada"), again("ada"), h.joins("new-ada", grant.Workstation, "replacement"))
-	h.accepted(h.works("replacement"))
-	h.wantRole("", "ada")
+	r.MustAccept(r.RevokeProof("ada"), reinviteProof("ada"), r.JoinProof("new-ada", grant.Workstation, "replacement"))
+	r.MustAccept(r.OpenSessionProof("replacement"))
+	r.wantRole("", "ada")
 }
 
-func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
-	h := newGatehouse(t)
-	token := grant.Item{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret"), ValidMillis: minute}
-	h.denied(h.grants(grant.Batch{Add: []grant.Item{token, {Role: grant.ReadReplica, Key: publicKey("a-1")}}}), "key-taken")
-	if g, err := h.view().Registry().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
+func TestAccessGrant_AddsTokensAtomically(t *testing.T) {
+	r := NewAccessRig(t)
+	token := grant.Item{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret"), ValidMillis: Minute}
+	r.MustDenyWithEntry(r.AccessGrantProof(grant.Batch{Add: []grant.Item{token, {Role: grant.ReadReplica, Key: PublicKey("a-1")}}}), "key-taken")
+	if g, err := r.View().Registry().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("a denied batch left %+v, %v; want nothing", g, err)
 	}
 
-	h.accepted(h.adds(token), h.adds(token))
-	g, err := h.view().Registry().GrantByToken("secret")
-	if err != nil || g.RoleAt(h.now+minute-1) != grant.Reader || g.RoleAt(h.now+minute) != "" {
+	r.MustAccept(r.AddGrantProof(token), r.AddGrantProof(token))
+	g, err := r.View().Registry().GrantByToken("secret")
+	if err != nil || g.RoleAt(r.Now+Minute-1) != grant.Reader || g.RoleAt(r.Now+Minute) != "" {
 		t.Errorf("the token is %+v, %v; want a reader for a minute", g, err)
 	}
-	if g, err := h.view().Registry().GrantByKey(token.Key); !errors.Is(err, fsm.ErrNotFound) {
+	if g, err := r.View().Registry().GrantByKey(token.Key); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("the token's hash, as a key, holds %+v, %v; want nothing", g, err)
 	}
 }
 
-func TestOneActionChangesFewGrants(t *testing.T) {
+func TestAccessRevoke_LimitsChangedGrants(t *testing.T) {
 	check.E2E(t)
-	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
+	r := &AccessRig{Rig: New(t, fsmtest.New(1, 1))}
 
 	// Each invitation ends with all its holders, so the first five reach the limit.
 	var invitations []grant.Ref
 	for _, name := range []string{"a", "b", "c", "d", "e", "last"} {
-		h.accepted(h.invites(grant.Invite{Name: name, Role: grant.ReadReplica, Max: grant.HoldersMax}))
-		invitations = append(invitations, h.ref(name))
+		r.MustAccept(r.InviteProof(grant.Invite{Name: name, Role: grant.ReadReplica, Max: grant.HoldersMax}))
+		invitations = append(invitations, r.GrantRef(name))
 	}
 	for i := range grant.ChangesMax - 5 {
-		h.accepted(h.joins(invitations[i%5].Name, grant.ReadReplica, fmt.Sprint("node", i)))
+		r.MustAccept(r.JoinProof(invitations[i%5].Name, grant.ReadReplica, fmt.Sprint("node", i)))
 	}
 
-	revokes := func() *pci.Envelope {
-		return h.operates(action.AccessRevoke, grant.RevokeData(h.fed.Document, "a", invitations...))
+	revokeAllProof := func() *pci.Envelope {
+		return r.OperatorProofBy(action.AccessRevoke, grant.RevokeData(r.Fed.Document, "a", invitations...))
 	}
-	h.denied(revokes(), grant.ReasonChanges)
-	h.accepted(h.revokes(grant.NameFor("a", publicKey("node0"))), revokes())
+	r.MustDenyWithEntry(revokeAllProof(), grant.ReasonChanges)
+	r.MustAccept(r.RevokeProof(grant.NameFor("a", PublicKey("node0"))), revokeAllProof())
 }
 
-func TestAVotersGrantFollowsItsVote(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Reader, "reader")
-	h.admit(grant.Voter, "refused")
-	h.admit(grant.Voter, "server")
-	h.accepted(h.invites(pods(grant.ReadReplica)), h.joins("pods", grant.ReadReplica, "pod"), h.revokes("refused"))
-	h.denied(h.changesVoter(action.VoterAdd, "refused"), grant.ReasonRevoked)
-	h.denied(h.changesVoter(action.VoterAdd, "reader"), "key-taken")
-	h.denied(h.changesVoter(action.VoterAdd, "line-pods"), "key-taken")
+func TestVoters_GrantFollowsMembership(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Reader, "reader")
+	r.InviteAndJoin(grant.Voter, "refused")
+	r.InviteAndJoin(grant.Voter, "server")
+	r.MustAccept(r.InviteProof(PodsInvitation(grant.ReadReplica)), r.JoinProof("pods", grant.ReadReplica, "pod"), r.RevokeProof("refused"))
+	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "refused"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "reader"), "key-taken")
+	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "line-pods"), "key-taken")
 
-	h.accepted(h.changesVoter(action.VoterAdd, "server"), h.changesVoter(action.VoterAdd, "pod"), h.revokes("pods"))
-	h.denied(h.revokes("server"), grant.ReasonVotes)
-	h.setOperators(firstOperator, "successor")
-	h.now += grant.LeaseMillis
-	h.wantRole(grant.Voter, "server", "pod")
+	r.MustAccept(r.changeVoterProof(action.VoterAdd, "server"), r.changeVoterProof(action.VoterAdd, "pod"), r.RevokeProof("pods"))
+	r.MustDenyWithEntry(r.RevokeProof("server"), grant.ReasonVotes)
+	r.setOperators(FirstOperator, "successor")
+	r.Now += grant.LeaseMillis
+	r.wantRole(grant.Voter, "server", "pod")
 
-	h.accepted(h.changesVoter(action.VoterRemove, "server", "successor"))
-	h.wantRole("", "server")
+	r.MustAccept(r.changeVoterProof(action.VoterRemove, "server", "successor"))
+	r.wantRole("", "server")
 }
 
-func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
-	h := newGatehouse(t)
-	h.admit(grant.Operator, "a") // brings the key of the present operator, which may be stolen
-	h.accepted(
-		h.invites(grant.Invite{Name: "people", Role: grant.Operator, Max: 2}),
-		h.joins("people", grant.Operator, "bob"), h.joins("people", grant.Operator, "eve"),
-		h.invites(grant.Invite{Name: "regions", Role: grant.Region, Max: 2}),
-		h.joins("regions", grant.Region, "b"), h.joins("regions", grant.Region, "c"),
+func TestAdopt_AcceptsPendingOperatorsAndRegions(t *testing.T) {
+	r := NewAccessRig(t)
+	r.InviteAndJoin(grant.Operator, "a") // brings the key of the present operator, which may be stolen
+	r.MustAccept(
+		r.InviteProof(grant.Invite{Name: "people", Role: grant.Operator, Max: 2}),
+		r.JoinProof("people", grant.Operator, "bob"), r.JoinProof("people", grant.Operator, "eve"),
+		r.InviteProof(grant.Invite{Name: "regions", Role: grant.Region, Max: 2}),
+		r.JoinProof("regions", grant.Region, "b"), r.JoinProof("regions", grant.Region, "c"),
 	)
-	h.denied(h.accepts(grant.NameFor("people", publicKey("bob"))), grant.ReasonByDocument)
-	h.denied(h.accepts("b"), grant.ReasonByDocument)
+	r.MustDenyWithEntry(r.acceptProof(grant.NameFor("people", PublicKey("bob"))), grant.ReasonByDocument)
+	r.MustDenyWithEntry(r.acceptProof("b"), grant.ReasonByDocument)
 
-	h.setOperators(firstOperator, firstOperator, "bob-operator")
-	h.wantRole("", "a", "eve")
-	h.accepted(h.revokes("people"))
-	h.wantRole(grant.Operator, "bob")
+	r.setOperators(FirstOperator, FirstOperator, "bob-operator")
+	r.wantRole("", "a", "eve")
+	r.MustAccept(r.RevokeProof("people"))
+	r.wantRole(grant.Operator, "bob")
 
-	h.adopt(h.fed.Next(func(d *federation.Document) {
+	r.Adopt(r.Fed.Next(func(d *federation.Document) {
 		joins := fsmtest.New(2, 1).Document.Regions[1]
 		joins.Generation = d.Version
 		d.Regions = append(d.Regions, joins)
 	}))
 	for name, want := range map[string]grant.State{"b": grant.Active, "c": grant.Pending} {
-		if g, err := h.view().Registry().Grant(name); err != nil || g.State != want || g.RoleAt(h.now) != "" {
+		if g, err := r.View().Registry().Grant(name); err != nil || g.State != want || g.RoleAt(r.Now) != "" {
 			t.Errorf("after region b has joined, %s is %+v, %v; want %s, without a role", name, g, err, want)
 		}
 	}
-	h.denied(h.revokes("b"), grant.ReasonByDocument)
+	r.MustDenyWithEntry(r.RevokeProof("b"), grant.ReasonByDocument)
 }
 
-func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
+func TestOperatorLogin_NeedsCosignersToAddOrRevoke(t *testing.T) {
 	const few = "operators-too-few"
-	h := newGatehouse(t, fsmtest.TwoOperators, withLogin)
+	r := NewAccessRig(t, fsmtest.TwoOperators, withLogin)
 	for _, kind := range []grant.Kind{grant.KindKey, grant.KindToken} {
-		item := grant.Item{Name: string(kind), Kind: kind, Role: grant.Operator, Key: publicKey(string(kind))}
-		h.denied(h.adds(item), few)
-		h.accepted(h.adds(item, firstOperator, "a-bob"))
+		item := grant.Item{Name: string(kind), Kind: kind, Role: grant.Operator, Key: PublicKey(string(kind))}
+		r.MustDenyWithEntry(r.AddGrantProof(item), few)
+		r.MustAccept(r.AddGrantProof(item, FirstOperator, "a-bob"))
 	}
 
-	h.admit(grant.Operator, "a")
-	h.denied(h.accepts("a"), few)
-	h.accepted(h.accepts("a", "a-eve", "a-bob"))
+	r.InviteAndJoin(grant.Operator, "a")
+	r.MustDenyWithEntry(r.acceptProof("a"), few)
+	r.MustAccept(r.acceptProof("a", "a-eve", "a-bob"))
 
-	seeded := outcome.OperatorID(publicKey(firstOperator))
+	seeded := outcome.OperatorID(PublicKey(FirstOperator))
 	for _, name := range []string{"key", "token", "a", seeded} {
-		h.denied(h.revokes(name, "a-eve"), few)
-		h.denied(h.adds(grant.Item{Name: name, Role: grant.ReadReplica, Key: publicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)
+		r.MustDenyWithEntry(r.RevokeProof(name, "a-eve"), few)
+		r.MustDenyWithEntry(r.AddGrantProof(grant.Item{Name: name, Role: grant.ReadReplica, Key: PublicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)
 	}
 
-	invitation := grant.RevokeData(h.fed.Document, "a", grant.Ref{Name: "a", Key: publicKey("line-a")})
-	h.accepted(h.operates(action.AccessRevoke, invitation, "a-eve"))
-	h.accepted(
-		h.operates(action.AgentRegister, register("person", hexKey("login"), "person")),
-		h.operates(action.AgentRevoke, inMarket("agent_id", "person"), "a-eve"),
+	invitation := grant.RevokeData(r.Fed.Document, "a", grant.Ref{Name: "a", Key: PublicKey("line-a")})
+	r.MustAccept(r.OperatorProofBy(action.AccessRevoke, invitation, "a-eve"))
+	r.MustAccept(
+		r.OperatorProofBy(action.AgentRegister, RegisterData("person", HexKey("login"), "person")),
+		r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "person"), "a-eve"),
 	)
-	h.wantRole(grant.Operator, "key", "a", "login")
+	r.wantRole(grant.Operator, "key", "a", "login")
 
-	h.accepted(h.revokes("a"), h.revokes(seeded, "a-eve", "a-bob"))
-	h.wantRole("", "a", "login")
+	r.MustAccept(r.RevokeProof("a"), r.RevokeProof(seeded, "a-eve", "a-bob"))
+	r.wantRole("", "a", "login")
 }
 
-func TestNobodyGetsALoginInAnotherOperatorsName(t *testing.T) {
-	h := newGatehouse(t)
-	h.setOperators(firstOperator, firstOperator, "stolen")
+func TestAccessGrant_LoginNeedsConsentOfItsOperator(t *testing.T) {
+	r := NewAccessRig(t)
+	r.setOperators(FirstOperator, FirstOperator, "stolen")
 	for _, kind := range []grant.Kind{grant.KindKey, grant.KindToken} {
-		item := grant.Item{Kind: kind, Role: grant.Operator, Key: publicKey(string(kind))}
-		item.Operator = publicKey(firstOperator)
-		h.denied(h.adds(item, "stolen"), grant.ReasonConsent)
-		h.accepted(h.adds(item, "stolen", firstOperator))
+		item := grant.Item{Kind: kind, Role: grant.Operator, Key: PublicKey(string(kind))}
+		item.Operator = PublicKey(FirstOperator)
+		r.MustDenyWithEntry(r.AddGrantProof(item, "stolen"), grant.ReasonConsent)
+		r.MustAccept(r.AddGrantProof(item, "stolen", FirstOperator))
 	}
 }
 
-func TestAccessProofsAreForOneLedger(t *testing.T) {
-	h := newGatehouse(t)
-	invite := h.invites(pods(grant.ReadReplica))
-	join := h.joins("pods", grant.ReadReplica, "pod")
+func TestAccessProof_IsBoundToOneLedger(t *testing.T) {
+	r := NewAccessRig(t)
+	invite := r.InviteProof(PodsInvitation(grant.ReadReplica))
+	join := r.JoinProof("pods", grant.ReadReplica, "pod")
 
 	for _, change := range []func(*federation.Document){
 		func(d *federation.Document) { d.Name = "twin" },
-		func(d *federation.Document) { d.Regions[0].LogKey = publicKey("another log") },
+		func(d *federation.Document) { d.Regions[0].LogKey = PublicKey("another log") },
 	} {
-		twin := newGatehouse(t, change)
-		twin.turnedAway(invite, grant.ReasonLedger)
-		twin.accepted(twin.invites(pods(grant.ReadReplica)))
-		twin.turnedAway(join, grant.ReasonLedger)
+		twin := NewAccessRig(t, change)
+		twin.MustDenyWithoutEntry(invite, grant.ReasonLedger)
+		twin.MustAccept(twin.InviteProof(PodsInvitation(grant.ReadReplica)))
+		twin.MustDenyWithoutEntry(join, grant.ReasonLedger)
 	}
 
-	elsewhere := grant.Invite{Role: grant.ReadReplica, Key: publicKey("line")}.Data(h.fed.Document, "b")
-	h.turnedAway(h.operates(action.AccessInvite, elsewhere), "was sent to region")
-	h.accepted(invite, join)
+	elsewhere := grant.Invite{Role: grant.ReadReplica, Key: PublicKey("line")}.Data(r.Fed.Document, "b")
+	r.MustDenyWithoutEntry(r.OperatorProofBy(action.AccessInvite, elsewhere), "was sent to region")
+	r.MustAccept(invite, join)
 }
 
 func TestRecovery_ClosesInvitationsUnlessReusable(t *testing.T) {
-	h := newGatehouse(t)
-	h.accepted(h.invites(pods(grant.ReadReplica)), h.joins("pods", grant.ReadReplica, "pod"))
-	h.accepted(h.invites(grant.Invite{Name: "counted", Role: grant.ReadReplica, Max: 5}))
-	lost := h.invites(grant.Invite{Name: "lost", Role: grant.Reader})
+	r := NewAccessRig(t)
+	r.MustAccept(r.InviteProof(PodsInvitation(grant.ReadReplica)), r.JoinProof("pods", grant.ReadReplica, "pod"))
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "counted", Role: grant.ReadReplica, Max: 5}))
+	lost := r.InviteProof(grant.Invite{Name: "lost", Role: grant.Reader})
 
-	next := nextGeneration(h.fed)
-	proof := h.recovers(next, publicKey("a-1"), func(map[string]any) {})
-	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
+	next := NextGeneration(r.Fed)
+	proof := r.RecoverProof(next, PublicKey("a-1"), func(map[string]any) {})
+	if rec := r.SubmitWithDocument(proof, next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("recover: %s", rec.Message())
 	}
-	h.fed = next
+	r.Fed = next
 
-	h.turnedAway(lost, grant.ReasonLedger)
-	h.turnedAway(h.joins("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
-	h.wantRole(grant.ReadReplica, "pod")
+	r.MustDenyWithoutEntry(lost, grant.ReasonLedger)
+	r.MustDenyWithoutEntry(r.JoinProof("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
+	r.wantRole(grant.ReadReplica, "pod")
 
 	// The revocation of a reusable invitation may be among the lost entries.
-	h.turnedAway(h.joins("pods", grant.ReadReplica, "new"), documents.ReasonRecovered)
-	h.accepted(h.reopens(h.generation()), h.joins("pods", grant.ReadReplica, "new"))
-	h.turnedAway(h.joins("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
+	r.MustDenyWithoutEntry(r.JoinProof("pods", grant.ReadReplica, "new"), documents.ReasonRecovered)
+	r.MustAccept(r.ReopenProof(r.GenerationID()), r.JoinProof("pods", grant.ReadReplica, "new"))
+	r.MustDenyWithoutEntry(r.JoinProof("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
 
-	h.accepted(h.revokes("pods"))
-	h.wantRole("", "pod")
+	r.MustAccept(r.RevokeProof("pods"))
+	r.wantRole("", "pod")
 }
 
-func TestInvitationsThatAreMalformed(t *testing.T) {
-	h := newGatehouse(t)
+func TestAccessProof_RejectsMalformedData(t *testing.T) {
+	r := NewAccessRig(t)
 	for says, invite := range map[string]grant.Invite{
 		"can be reusable":         {Role: grant.Voter, Reusable: true},
 		"data.max is not allowed": {Role: grant.Agent, Reusable: true, Max: 3},
@@ -323,11 +323,11 @@ func TestInvitationsThatAreMalformed(t *testing.T) {
 		"the word operator":       {Role: grant.Agent, Name: "operator"},
 		"data.owner":              {Role: grant.Agent, Owner: "a\nb"},
 	} {
-		h.turnedAway(h.invites(invite), says)
+		r.MustDenyWithoutEntry(r.InviteProof(invite), says)
 	}
-	h.turnedAway(h.adds(grant.Item{Role: grant.ReadReplica}), "not all zero")
+	r.MustDenyWithoutEntry(r.AddGrantProof(grant.Item{Role: grant.ReadReplica}), "not all zero")
 
-	tooMany := slices.Repeat([]grant.Item{{Role: grant.ReadReplica, Key: publicKey("node")}}, grant.BatchMax+1)
-	h.turnedAway(h.grants(grant.Batch{Add: tooMany}), "add")
-	h.accepted(h.grants(grant.Batch{Add: tooMany[1:]}))
+	tooMany := slices.Repeat([]grant.Item{{Role: grant.ReadReplica, Key: PublicKey("node")}}, grant.BatchMax+1)
+	r.MustDenyWithoutEntry(r.AccessGrantProof(grant.Batch{Add: tooMany}), "add")
+	r.MustAccept(r.AccessGrantProof(grant.Batch{Add: tooMany[1:]}))
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-func TestAnApprovalBindsTheInput(t *testing.T) {
-	request := map[string]any{"sha256": callID(1), "length": 1, "entropy": 0.0}
-	found := finds(discardsEdits)
+func TestBinding_CoversInput(t *testing.T) {
+	request := map[string]any{"sha256": CallID(1), "length": 1, "entropy": 0.0}
+	found := AnalysisOf(DiscardsEdits)
 
 	for _, asks := range []bool{true, false} {
-		c := newCaller(t, fsmtest.Market)
+		c := NewCaller(t, fsmtest.Market)
 		if asks {
-			c.gets(approvalNeeded, found, "request", request, "input", "another")
-			wantReason(t, c.approve(discardsEdits), "request-differs")
-			c.gets(approvalNeeded, found, "request", request) // replaces the first request
+			c.CallExpect(approvalNeeded, found, "request", request, "input", "another")
+			WantReason(t, c.Approve(DiscardsEdits), "request-differs")
+			c.CallExpect(approvalNeeded, found, "request", request) // replaces the first request
 		}
-		wantAccepted(t, c.approve(discardsEdits))
+		WantAccepted(t, c.Approve(DiscardsEdits))
 
 		for name, value := range map[string]any{
 			"input":    "another",
@@ -28,29 +28,29 @@ func TestAnApprovalBindsTheInput(t *testing.T) {
 			"folders":  map[string]any{"dir": "/srv"},
 			"resource": map[string]any{"type": "gpu", "quantity": 8},
 		} {
-			c.gets("approval-differs", found, "approval", callID(1), name, value)
+			c.CallExpect("approval-differs", found, "approval", CallID(1), name, value)
 		}
-		c.gets("approval-differs", nil, "approval", callID(1), "effects", discardsEdits)
-		c.passes(found, "approval", callID(1))
+		c.CallExpect("approval-differs", nil, "approval", CallID(1), "effects", DiscardsEdits)
+		c.MustAllow(found, "approval", CallID(1))
 	}
 
 	// The digest is the same, but nobody could read its text when the call asked.
-	c := newCaller(t)
-	c.gets(approvalNeeded, nil, "request", request, "effects", discardsEdits)
-	c.submit(c.byOperator(action.ApprovalGrant, approvalData(c.agent.AgentID, 1, c.now+minute, true)))
-	c.gets("approval-differs", found, "approval", callID(1), "effects", discardsEdits)
-	c.passes(nil, "approval", callID(1), "effects", discardsEdits)
+	c := NewCaller(t)
+	c.CallExpect(approvalNeeded, nil, "request", request, "effects", DiscardsEdits)
+	c.Submit(c.OperatorProof(action.ApprovalGrant, ApprovalData(c.Agent.AgentID, 1, c.Now+Minute, true)))
+	c.CallExpect("approval-differs", found, "approval", CallID(1), "effects", DiscardsEdits)
+	c.MustAllow(nil, "approval", CallID(1), "effects", DiscardsEdits)
 }
 
-func TestAnApprovalHasRoomForAddedEffects(t *testing.T) {
+func TestBinding_HasRoomForAddedEffects(t *testing.T) {
 	var signed []effect.Effect
 	for i := range effect.Max {
-		labeled := runsCode
+		labeled := RunsCode
 		labeled.Labels, _ = effect.ParseLabels([]string{fmt.Sprintf("l%02d", i)})
 		signed = append(signed, labeled)
 	}
 
-	c := newCaller(t)
-	wantAccepted(t, c.approve(effect.Union(signed, []effect.Effect{discardsEdits})...))
-	c.passes(finds(discardsEdits), "effects", asMembers(signed), "approval", callID(1))
+	c := NewCaller(t)
+	WantAccepted(t, c.Approve(effect.Union(signed, []effect.Effect{DiscardsEdits})...))
+	c.MustAllow(AnalysisOf(DiscardsEdits), "effects", EffectsData(signed), "approval", CallID(1))
 }

@@ -12,122 +12,122 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestAnEndedStandingApprovalFreesItsPlace(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.Rules))
-	r.owned("alice", "acme", false)
-	operator := r.fed.Operator("a", r.now)
-	grants := func(call int) *pci.Envelope {
-		return operator.Sign(action.ApprovalGrant, standingApproval("alice", call, "edits"), "")
+func TestApprovalLimit_EndedStandingApprovalFreesSlot(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1, fsmtest.Rules))
+	r.RegisterOwnedAgent("alice", "acme", false)
+	operator := r.Fed.Operator("a", r.Now)
+	grantProof := func(call int) *pci.Envelope {
+		return operator.Sign(action.ApprovalGrant, StandingApprovalData("alice", call, "edits"), "")
 	}
 
 	var proofs []*pci.Envelope
 	for call := range approvals.StandingMax {
-		proofs = append(proofs, grants(call))
+		proofs = append(proofs, grantProof(call))
 	}
-	r.submit(proofs...)
-	r.refuses(grants(approvals.StandingMax), "approval-limit-reached")
+	r.Submit(proofs...)
+	r.MustDeny(grantProof(approvals.StandingMax), "approval-limit-reached")
 
-	r.want(pci.Success, operator.Sign(action.ApprovalEnd, inMarket("agent_id", "alice", "call", callID(0)), ""))
-	r.want(pci.Success, grants(approvals.StandingMax))
+	r.SubmitExpect(pci.Success, operator.Sign(action.ApprovalEnd, RegionData("agent_id", "alice", "call", CallID(0)), ""))
+	r.SubmitExpect(pci.Success, grantProof(approvals.StandingMax))
 }
 
-func TestAStepCanRequestApprovalForAMemory(t *testing.T) {
-	s := newShop(t, byFinance)
-	call := (&memory.Store{Scope: "person", Text: textSum("x")}).Call()
-	request := requestOf(1)
+func TestRequest_ForMemoryCanComeFromStep(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	call := (&memory.Store{Scope: "person", Text: AttachmentSum("x")}).Call()
+	request := RefundRequestData(1)
 	request["sha256"] = call
-	step := s.calls("one", "memory", "request", request, "effects", asMembers(memory.Effects("person")))
-	s.refuses(step, outcome.ReasonApprovalNeeded)
+	step := r.CallProof("one", "memory", "request", request, "effects", EffectsData(memory.Effects("person")))
+	r.MustDeny(step, outcome.ReasonApprovalNeeded)
 
-	s.accepted(s.approves("fay", s.onlyRequest()))
-	s.accepted(s.signs("one", action.MemoryStore, note("person", "x", "approval", call)))
+	r.MustAccept(r.ApproveProof("fay", r.onlyRequest()))
+	r.MustAccept(r.ProofBy("one", action.MemoryStore, MemoryData("person", "x", "approval", call)))
 }
 
-func (s shop) onlyRequest() *approvals.Request {
-	s.t.Helper()
-	all := s.inbox(approvals.RequestFilter{})
+func (r RefundRig) onlyRequest() *approvals.Request {
+	r.T.Helper()
+	all := r.ListRequests(approvals.RequestFilter{})
 	if len(all) != 1 {
-		s.t.Fatalf("the inbox has %+v, want one request", all)
+		r.T.Fatalf("the inbox has %+v, want one request", all)
 	}
 	return &all[0]
 }
 
-func TestApprovalsThatNeedNotNameTheirRequest(t *testing.T) {
+func TestGrant_MayOmitRequest(t *testing.T) {
 	t.Run("the rule names no approver", func(t *testing.T) {
-		s := newShop(t, byAnybody)
-		s.accepted(s.approves("boss", s.waits(1), "request", 0), s.runs("two", 1))
+		r := NewRefundRig(t, AnyApproverRule)
+		r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "request", 0), r.ApprovedRefundProof("two", 1))
 	})
 
 	t.Run("the id of a memory binds all of it", func(t *testing.T) {
-		s := newShop(t, byFinance)
-		s.refuses(s.signs("one", action.MemoryStore, note("person", "x")), outcome.ReasonApprovalNeeded)
-		s.accepted(s.approves("fay", s.onlyRequest(), "request", 0))
+		r := NewRefundRig(t, FinanceApproverRule)
+		r.MustDeny(r.ProofBy("one", action.MemoryStore, MemoryData("person", "x")), outcome.ReasonApprovalNeeded)
+		r.MustAccept(r.ApproveProof("fay", r.onlyRequest(), "request", 0))
 	})
 }
 
-func TestADeadlineOrANamedApproverNeedsARequest(t *testing.T) {
+func TestGrant_DeadlineOrNamedApproverRequiresRequest(t *testing.T) {
 	for _, term := range []string{"within: 5m", "by: owner"} {
 		t.Run(term, func(t *testing.T) {
-			s := newShop(t, fmt.Sprintf("- {name: payment, ask: {tool: refund}, %s}", term))
-			asked := s.waits(1)
-			s.accepted(s.ends("one", asked), s.approves("boss", asked, "request", 0))
-			s.refuses(s.runs("two", 1), "approval-differs")
+			r := NewRefundRig(t, fmt.Sprintf("- {name: payment, ask: {tool: refund}, %s}", term))
+			asked := r.RequestApproval(1)
+			r.MustAccept(r.EndApprovalProof("one", asked), r.ApproveProof("boss", asked, "request", 0))
+			r.MustDeny(r.ApprovedRefundProof("two", 1), "approval-differs")
 		})
 	}
 }
 
-func TestAReusableApprovalEndsWhenTheRuleNamesATeam(t *testing.T) {
-	s := newShop(t, "  []")
-	s.accepted(s.setsRules(byAnybody))
-	s.accepted(s.approves("boss", s.waits(1), "once", false), s.runs("two", 1))
-	s.accepted(s.setsRules("- {name: payment, ask: {tool: refund}, by: 'team:finance'}"))
-	s.refuses(s.runs("two", 1), "approval-expired")
+func TestApproval_ReusableEndsWhenRuleNamesTeam(t *testing.T) {
+	r := NewRefundRig(t, "  []")
+	r.MustAccept(r.SetRulesProof(AnyApproverRule))
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "once", false), r.ApprovedRefundProof("two", 1))
+	r.MustAccept(r.SetRulesProof("- {name: payment, ask: {tool: refund}, by: 'team:finance'}"))
+	r.MustDeny(r.ApprovedRefundProof("two", 1), "approval-expired")
 }
 
-func TestARuleOnTrialDemandsNoApprover(t *testing.T) {
-	s := newShop(t, byAnybody)
-	s.accepted(s.setsRules(byFinance))
-	asked := s.waits(1)
-	s.refuses(s.approves("boss", asked), notDemanded)
+func TestApprover_IsNotRequiredByTrialRule(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule)
+	r.MustAccept(r.SetRulesProof(FinanceApproverRule))
+	asked := r.RequestApproval(1)
+	r.MustDeny(r.ApproveProof("boss", asked), reasonNotDemanded)
 
-	s.accepted(s.setsRules("- {name: large, ask: {tool: refund}, by: 'team:finance', trial: true}"))
-	s.accepted(s.approves("boss", asked), s.runs("two", 1))
+	r.MustAccept(r.SetRulesProof("- {name: large, ask: {tool: refund}, by: 'team:finance', trial: true}"))
+	r.MustAccept(r.ApproveProof("boss", asked), r.ApprovedRefundProof("two", 1))
 }
 
-func TestAnApproverCanNarrowAnApprovalToOneUse(t *testing.T) {
-	s := newShop(t, byAnybody)
-	asked := s.waits(1)
-	s.accepted(s.approves("boss", asked, "once", false), s.approves("boss", asked), s.runs("two", 1))
-	s.refuses(s.runs("two", 1), "approval-spent")
+func TestGrant_SingleUseReplacesReusable(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule)
+	asked := r.RequestApproval(1)
+	r.MustAccept(r.ApproveProof("boss", asked, "once", false), r.ApproveProof("boss", asked), r.ApprovedRefundProof("two", 1))
+	r.MustDeny(r.ApprovedRefundProof("two", 1), "approval-spent")
 }
 
-func TestARequestIsPendingAgainWhenItsApprovalIsDeleted(t *testing.T) {
-	s := newShop(t, byFinance)
-	s.accepted(s.approves("fay", s.waits(1)), s.setsTeams("fay"))
-	s.accepted(s.approves("lea", s.waits(2))) // deletes the void approval
-	s.wantState(1, outcome.RequestPending)
+func TestRequest_IsPendingAgainAfterApprovalIsDeleted(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	r.MustAccept(r.ApproveProof("fay", r.RequestApproval(1)), r.SetTeamsProof("fay"))
+	r.MustAccept(r.ApproveProof("lea", r.RequestApproval(2))) // deletes the void approval
+	r.WantRequestState(1, outcome.RequestPending)
 }
 
-func TestSettingTheClockBackApprovesNoRequest(t *testing.T) {
-	s := newShop(t, byAnybody)
-	replaced := s.waits(1)
-	s.accepted(s.approves("boss", replaced, "until", s.now+minute), s.approves("boss", s.waits(2), "until", s.now+minute))
+func TestRequest_IsNotApprovedBySettingClockBack(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule)
+	replaced := r.RequestApproval(1)
+	r.MustAccept(r.ApproveProof("boss", replaced, "until", r.Now+Minute), r.ApproveProof("boss", r.RequestApproval(2), "until", r.Now+Minute))
 
 	// Both approvals have expired. The new one is for the same call, but not for its request.
-	s.now += minute
-	s.accepted(s.approves("boss", replaced, "request", 0))
+	r.Now += Minute
+	r.MustAccept(r.ApproveProof("boss", replaced, "request", 0))
 
-	s.now -= minute
-	s.wantState(1, outcome.RequestPending)
-	s.wantState(2, "")
+	r.Now -= Minute
+	r.WantRequestState(1, outcome.RequestPending)
+	r.WantRequestState(2, "")
 }
 
-func TestANewRequestDeletesThoseThatHaveEnded(t *testing.T) {
-	s := newShop(t, byAnybody)
-	s.accepted(s.approves("boss", s.waits(1), "until", s.now+1))
-	s.now++
-	s.waits(2)
-	if got := len(s.records("Srequest/")); got != 1 {
+func TestRequest_DeletesEndedRequests(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule)
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "until", r.Now+1))
+	r.Now++
+	r.RequestApproval(2)
+	if got := len(r.Records("Srequest/")); got != 1 {
 		t.Errorf("the state has %d requests, want only the new one", got)
 	}
 }

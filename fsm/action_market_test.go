@@ -25,29 +25,29 @@ import (
 )
 
 const (
-	credit = int64(market.Credit)
-	hour   = int64(market.EpochMillis)
+	Credit = int64(market.Credit)
+	Hour   = int64(market.EpochMillis)
 )
 
-// trader is a registered agent that has an owner of its own, and the operator of its region.
-type trader struct {
-	r        *rig
-	agent    *fsmtest.Sender
-	operator *fsmtest.Sender
+// Trader is a registered agent that has an owner of its own, and the operator of its region.
+type Trader struct {
+	Rig      *Rig
+	Agent    *fsmtest.Sender
+	Operator *fsmtest.Sender
 }
 
-func (r *rig) trader(id string) *trader {
-	r.t.Helper()
-	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
-	key := federation.Key(w.agent.Key.Public())
-	r.want(pci.Success, w.operator.Sign("agent.register", inMarket("agent_id", id, "agent_type", "PAT", "public_key", key.String(), "owner", w.owner()), "",
+func (r *Rig) RegisterTrader(id string) *Trader {
+	r.T.Helper()
+	trader := &Trader{Rig: r, Agent: r.Fed.Agent(id, r.Now), Operator: r.Fed.Operator("a", r.Now)}
+	key := federation.Key(trader.Agent.Key.Public())
+	r.SubmitExpect(pci.Success, trader.Operator.Sign("agent.register", RegionData("agent_id", id, "agent_type", "PAT", "public_key", key.String(), "owner", trader.Owner()), "",
 		func(d *pci.Draft) { d.Nonce = fsmtest.Key("nonce-" + id).Seed() }))
-	return w
+	return trader
 }
 
-func (w *trader) owner() string { return "owner-of-" + w.agent.AgentID }
+func (trader *Trader) Owner() string { return "owner-of-" + trader.Agent.AgentID }
 
-func inMarket(pairs ...any) map[string]any {
+func RegionData(pairs ...any) map[string]any {
 	d := map[string]any{"region": "a"}
 	for i := 0; i < len(pairs); i += 2 {
 		d[fmt.Sprint(pairs[i])] = pairs[i+1]
@@ -55,180 +55,180 @@ func inMarket(pairs ...any) map[string]any {
 	return d
 }
 
-func (w *trader) sign(action string, pairs ...any) *pci.Envelope {
-	w.agent.NowMillis = w.r.now
-	return w.agent.Sign(action, inMarket(pairs...), "")
+func (trader *Trader) Proof(action string, pairs ...any) *pci.Envelope {
+	trader.Agent.NowMillis = trader.Rig.Now
+	return trader.Agent.Sign(action, RegionData(pairs...), "")
 }
 
-func (w *trader) issue(resource string, quantity, price int64) *pci.Envelope {
-	return w.sign("market.issue", "resource", resource, "quantity", quantity, "price_micro", price)
+func (trader *Trader) IssueProof(resource string, quantity, price int64) *pci.Envelope {
+	return trader.Proof("market.issue", "resource", resource, "quantity", quantity, "price_micro", price)
 }
 
-func (w *trader) buy(license, limit, price int64) *pci.Envelope {
-	return w.sign("market.buy", "license", license, "limit_micro", limit, "price_micro", price)
+func (trader *Trader) BuyProof(license, limit, price int64) *pci.Envelope {
+	return trader.Proof("market.buy", "license", license, "limit_micro", limit, "price_micro", price)
 }
 
-func (w *trader) buyPart(license, units int64) *pci.Envelope {
-	return w.sign("market.buy", "license", license, "quantity", units, "limit_micro", 20*credit, "price_micro", 25*credit)
+func (trader *Trader) BuyPartProof(license, units int64) *pci.Envelope {
+	return trader.Proof("market.buy", "license", license, "quantity", units, "limit_micro", 20*Credit, "price_micro", 25*Credit)
 }
 
-func (w *trader) reassess(license, price int64) *pci.Envelope {
-	return w.sign("market.reassess", "license", license, "price_micro", price)
+func (trader *Trader) ReassessProof(license, price int64) *pci.Envelope {
+	return trader.Proof("market.reassess", "license", license, "price_micro", price)
 }
 
-func (w *trader) grant(amount int64) *pci.Envelope {
-	w.operator.NowMillis = w.r.now
-	return w.operator.Sign("market.pay", inMarket("to", w.owner(), "amount_micro", amount), "", func(d *pci.Draft) {
-		d.Nonce = fsmtest.Key(fmt.Sprintf("grant %d %s", w.r.index, w.owner())).Seed()
+func (trader *Trader) FundProof(amount int64) *pci.Envelope {
+	trader.Operator.NowMillis = trader.Rig.Now
+	return trader.Operator.Sign("market.pay", RegionData("to", trader.Owner(), "amount_micro", amount), "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key(fmt.Sprintf("grant %d %s", trader.Rig.Index, trader.Owner())).Seed()
 	})
 }
 
-// trades gives an agent's owner a number of gpu licenses.
-func (r *rig) trades(id, owner string, gpu int64) {
-	r.t.Helper()
-	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
-	r.want(pci.Success, w.operator.Sign("market.pay", inMarket("to", owner, "amount_micro", 100*gpu*credit), "", func(d *pci.Draft) {
+// giveGPULicense gives an agent's owner a number of gpu licenses.
+func (r *Rig) giveGPULicense(id, owner string, gpu int64) {
+	r.T.Helper()
+	trader := &Trader{Rig: r, Agent: r.Fed.Agent(id, r.Now), Operator: r.Fed.Operator("a", r.Now)}
+	r.SubmitExpect(pci.Success, trader.Operator.Sign("market.pay", RegionData("to", owner, "amount_micro", 100*gpu*Credit), "", func(d *pci.Draft) {
 		d.Nonce = [32]byte{42}
 	}))
-	r.want(pci.Success, w.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", gpu, "price_micro", 5*credit), "", func(d *pci.Draft) {
+	r.SubmitExpect(pci.Success, trader.Agent.Sign("market.issue", RegionData("resource", "gpu", "quantity", gpu, "price_micro", 5*Credit), "", func(d *pci.Draft) {
 		d.Nonce = [32]byte{43}
 	}))
 }
 
-func (r *rig) market() *computemarket.Status {
-	r.t.Helper()
-	s, err := r.view().Market()
+func (r *Rig) marketStatus() *computemarket.Status {
+	r.T.Helper()
+	s, err := r.View().Market()
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return s
 }
 
 func TestMarket(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a, b := r.trader("alice"), r.trader("bob")
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a, b := r.RegisterTrader("alice"), r.RegisterTrader("bob")
 	gpu := func(n int64) map[string]any { return map[string]any{"type": "gpu", "quantity": n} }
-	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("s"), "")).Head
 
-	lacks := r.want(pci.RejectADLInvalidTx, a.agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head))
-	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market buy gpu 4") {
+	lacks := r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head))
+	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.Owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market buy gpu 4") {
 		t.Fatalf("without a license: %+v: %s", lacks, lacks.Message())
 	}
-	r.want(pci.RejectADLNegativeHolding, a.issue("gpu", 4, 5*credit))
-	r.want(pci.Success, a.grant(1000*credit))
-	r.want(pci.Success, b.grant(1000*credit))
-	r.want(pci.RejectADLNegativeHolding, b.grant(1_000_000*credit))
-	got := r.want(pci.Success, a.issue("gpu", 4, 5*credit))
-	if m := got.Market; m == nil || m.License == nil || *m.License != 0 || m.Paid != 8*credit {
+	r.SubmitExpect(pci.RejectADLNegativeHolding, a.IssueProof("gpu", 4, 5*Credit))
+	r.SubmitExpect(pci.Success, a.FundProof(1000*Credit))
+	r.SubmitExpect(pci.Success, b.FundProof(1000*Credit))
+	r.SubmitExpect(pci.RejectADLNegativeHolding, b.FundProof(1_000_000*Credit))
+	got := r.SubmitExpect(pci.Success, a.IssueProof("gpu", 4, 5*Credit))
+	if m := got.Market; m == nil || m.License == nil || *m.License != 0 || m.Paid != 8*Credit {
 		t.Fatalf("issue: %+v", got.Market)
 	}
-	r.want(pci.RejectADLInvalidTx, a.issue("gpu", 61, 5*credit))
-	r.want(pci.RejectADLInvalidTx, a.issue("storage", 1, 5*credit)) // there is none
-	r.want(pci.RejectADLDustAmount, a.issue("gpu", 1, credit-1))
-	r.want(pci.RejectADLInvalidTx, a.agent.Sign("session.transition", to("s", "active", "resource", gpu(5)), head))
-	head = r.want(pci.Success, a.agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head)).Head
-	r.want(pci.RejectADLInvalidTx, b.buy(0, 5*credit-1, 5*credit))
-	r.want(pci.Success, b.buy(0, 5*credit, 6*credit))
-	r.want(pci.RejectADLInvalidTx, a.agent.Sign("session.transition", to("s", "computing", "resource", gpu(1)), head)) // it is sold
-	r.want(pci.RejectADLInvalidTx, a.reassess(0, 5*credit))
-	r.want(pci.Success, b.reassess(0, 10*credit))
-	r.want(pci.Success, a.sign("market.pay", "to", b.owner(), "amount_micro", credit))
-	r.want(pci.RejectRoleViolation, a.operator.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), ""))
-	r.want(pci.RejectIhsanBelowMin, a.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), "", func(d *pci.Draft) {
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.IssueProof("gpu", 61, 5*Credit))
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.IssueProof("storage", 1, 5*Credit)) // there is none
+	r.SubmitExpect(pci.RejectADLDustAmount, a.IssueProof("gpu", 1, Credit-1))
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(5)), head))
+	head = r.SubmitExpect(pci.Success, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head)).Head
+	r.SubmitExpect(pci.RejectADLInvalidTx, b.BuyProof(0, 5*Credit-1, 5*Credit))
+	r.SubmitExpect(pci.Success, b.BuyProof(0, 5*Credit, 6*Credit))
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "computing", "resource", gpu(1)), head)) // it is sold
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.ReassessProof(0, 5*Credit))
+	r.SubmitExpect(pci.Success, b.ReassessProof(0, 10*Credit))
+	r.SubmitExpect(pci.Success, a.Proof("market.pay", "to", b.Owner(), "amount_micro", Credit))
+	r.SubmitExpect(pci.RejectRoleViolation, a.Operator.Sign("market.issue", RegionData("resource", "gpu", "quantity", 1, "price_micro", 5*Credit), ""))
+	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Agent.Sign("market.issue", RegionData("resource", "gpu", "quantity", 1, "price_micro", 5*Credit), "", func(d *pci.Draft) {
 		d.IhsanScore = 0.9
 	}))
 
 	// An hour later, the epoch is settled before the next proof of any kind.
-	r.now += hour
-	a.agent.NowMillis = r.now
-	size := r.size()
-	r.want(pci.Success, a.agent.Sign("session.open", open("t"), ""))
-	v := r.view()
+	r.Now += Hour
+	a.Agent.NowMillis = r.Now
+	size := r.Size()
+	r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("t"), ""))
+	v := r.View()
 	epochs, err := v.Epochs(1<<40, 10)
-	if err != nil || len(epochs) != 1 || r.size() != size+2 || epochs[0].Index != size || int64(epochs[0].Time) != r.now {
-		t.Fatalf("%d entries after %d, epochs %+v: %v", r.size(), size, epochs, err)
+	if err != nil || len(epochs) != 1 || r.Size() != size+2 || epochs[0].Index != size || int64(epochs[0].Time) != r.Now {
+		t.Fatalf("%d entries after %d, epochs %+v: %v", r.Size(), size, epochs, err)
 	}
-	if e := epochs[0]; e.Number != 1 || e.Tax != credit/2 || e.Each != credit/2 || e.Holders != 1 || e.Declared != 10*credit || e.Pot != 0 {
+	if e := epochs[0]; e.Number != 1 || e.Tax != Credit/2 || e.Each != Credit/2 || e.Holders != 1 || e.Declared != 10*Credit || e.Pot != 0 {
 		t.Fatalf("epoch: %+v", e)
 	}
-	r.want(pci.Success, b.sign("market.release", "license", 0))
-	if s := r.market(); s.Head.Issued[market.GPU] != 0 || s.Head.Holders != 0 || s.Head.Supply != 1_000_000*credit {
+	r.SubmitExpect(pci.Success, b.Proof("market.release", "license", 0))
+	if s := r.marketStatus(); s.Head.Issued[market.GPU] != 0 || s.Head.Holders != 0 || s.Head.Supply != 1_000_000*Credit {
 		t.Fatalf("after the release: %+v", s)
 	}
-	r.sealed()
-	r.checked()
+	r.SealAndCertify()
+	r.MustPassFsck()
 }
 
-// TestNoMarketWithoutRules: if the document gives a region no market, the state has none, and market proofs make no
+// TestMarket_IsAbsentWithoutRules: if the document gives a region no market, the state has none, and market proofs make no
 // entries.
-func TestNoMarketWithoutRules(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.trader("alice")
-	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
-	size := r.size()
+func TestMarket_IsAbsentWithoutRules(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterTrader("alice")
+	head := r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("s"), "")).Head
+	size := r.Size()
 	for _, e := range []*pci.Envelope{
-		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit),
-		a.sign("market.release", "license", 0), a.grant(credit),
-		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
+		a.IssueProof("gpu", 1, Credit), a.BuyProof(0, Credit, Credit), a.ReassessProof(0, Credit),
+		a.Proof("market.release", "license", 0), a.FundProof(Credit),
+		a.Agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
 	} {
-		if rec := r.want(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
+		if rec := r.SubmitExpect(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
 			t.Errorf("%s got %+v, want no entry, because the region has no market", e.Payload.Action, rec)
 		}
 	}
 
-	r.now += 3 * hour
-	a.agent.NowMillis = r.now
-	r.want(pci.Success, a.agent.Sign("session.open", open("t"), ""))
-	if _, err := r.view().Market(); !errors.Is(err, fsm.ErrNotFound) {
+	r.Now += 3 * Hour
+	a.Agent.NowMillis = r.Now
+	r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("t"), ""))
+	if _, err := r.View().Market(); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("there is a market: %v", err)
 	}
-	if n := r.count([]byte("Smarket/")) + r.count([]byte("K")); n != 0 || r.size() != size+1 {
-		t.Errorf("%d records of a market, %d entries", n, r.size())
+	if n := r.CountRecords([]byte("Smarket/")) + r.CountRecords([]byte("K")); n != 0 || r.Size() != size+1 {
+		t.Errorf("%d records of a market, %d entries", n, r.Size())
 	}
 }
 
-func TestMarketDataIsChecked(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a := r.trader("alice")
-	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
-	good := map[string]map[string]any{
-		"market.issue":    inMarket("resource", "gpu", "quantity", 1, "price_micro", credit),
-		"market.reassess": inMarket("license", 0, "price_micro", credit),
-		"market.buy":      inMarket("license", 0, "limit_micro", credit, "price_micro", credit),
-		"market.release":  inMarket("license", 0),
-		"market.pay":      inMarket("to", "x", "amount_micro", credit),
+func TestRead_RejectsMalformedData(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a := r.RegisterTrader("alice")
+	head := r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("s"), "")).Head
+	valid := map[string]map[string]any{
+		"market.issue":    RegionData("resource", "gpu", "quantity", 1, "price_micro", Credit),
+		"market.reassess": RegionData("license", 0, "price_micro", Credit),
+		"market.buy":      RegionData("license", 0, "limit_micro", Credit, "price_micro", Credit),
+		"market.release":  RegionData("license", 0),
+		"market.pay":      RegionData("to", "x", "amount_micro", Credit),
 	}
 
 	tried := 0
-	refuse := func(what, action string, data map[string]any, head string) {
+	mustReject := func(what, action string, data map[string]any, head string) {
 		t.Helper()
 		tried++
-		if rec := r.submit(a.agent.Sign(action, data, head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+		if rec := r.Submit(a.Agent.Sign(action, data, head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("%s with %s %v got %v, want REJECT_SCHEMA without an entry", action, what, data, rec.Code)
 		}
 	}
 
-	for action, data := range good {
-		if rec := r.submit(a.agent.Sign(action, data, ""))[0]; !rec.HasEntry {
+	for action, data := range valid {
+		if rec := r.Submit(a.Agent.Sign(action, data, ""))[0]; !rec.HasEntry {
 			t.Errorf("%s of good form: %v %s", action, rec.Code, rec.Reason)
 		}
 
-		refuse("with a state_hash", action, data, head)
-		refuse("with more", action, changed(data, "more", 1), "")
+		mustReject("with a state_hash", action, data, head)
+		mustReject("with more", action, withField(data, "more", 1), "")
 		for name := range data {
-			refuse("without "+name, action, changed(data, name, nil), "")
-			refuse("of another type "+name, action, changed(data, name, 1.5), "")
+			mustReject("without "+name, action, withField(data, name, nil), "")
+			mustReject("of another type "+name, action, withField(data, name, 1.5), "")
 		}
 
 		if _, has := data["license"]; has {
-			refuse("license below 0", action, changed(data, "license", -1), "")
+			mustReject("license below 0", action, withField(data, "license", -1), "")
 		}
 	}
 
-	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
-	refuse("no units", "market.buy", changed(good["market.buy"], "quantity", 0), "")
-	refuse("provider", "market.pay", changed(good["market.pay"], "for", "bob"), "")
-	refuse("owner", "market.pay", changed(good["market.pay"], "to", "a:b"), "")
+	mustReject("unknown resource", "market.issue", withField(valid["market.issue"], "resource", "tpu"), "")
+	mustReject("no units", "market.buy", withField(valid["market.buy"], "quantity", 0), "")
+	mustReject("provider", "market.pay", withField(valid["market.pay"], "for", "bob"), "")
+	mustReject("owner", "market.pay", withField(valid["market.pay"], "to", "a:b"), "")
 	for _, res := range []any{
 		"gpu",
 		map[string]any{},
@@ -237,7 +237,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 		map[string]any{"type": "gpu", "quantity": 0},
 		map[string]any{"type": "gpu", "quantity": 1, "more": 1},
 	} {
-		refuse("resource", "session.transition", to("s", "active", "resource", res), head)
+		mustReject("resource", "session.transition", to("s", "active", "resource", res), head)
 	}
 
 	if tried < 50 {
@@ -245,7 +245,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 	}
 }
 
-func changed(data map[string]any, name string, value any) map[string]any {
+func withField(data map[string]any, name string, value any) map[string]any {
 	c := maps.Clone(data)
 	c[name] = value
 	if value == nil {
@@ -254,105 +254,105 @@ func changed(data map[string]any, name string, value any) map[string]any {
 	return c
 }
 
-// TestMarketComesLater: a document may add a market, and change its numbers as far as the treasury allows. It may not
+// TestMarket_IsAddedAndChangedByAdoption: a document may add a market, and change its numbers as far as the treasury allows. It may not
 // remove the market.
-func TestMarketComesLater(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.trader("alice")
-	r.now += 5 * hour
-	r.adopt(r.fed.Next(fsmtest.Market))
-	if s := r.market(); s.Head.StartMillis != r.now || s.Head.Treasury != 1_000_000*credit {
+func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterTrader("alice")
+	r.Now += 5 * Hour
+	r.Adopt(r.Fed.Next(fsmtest.Market))
+	if s := r.marketStatus(); s.Head.StartMillis != r.Now || s.Head.Treasury != 1_000_000*Credit {
 		t.Fatalf("founded as %+v", s)
 	}
 
-	r.want(pci.Success, a.grant(900_000*credit))
+	r.SubmitExpect(pci.Success, a.FundProof(900_000*Credit))
 	supply := func(credits int64) *fsmtest.Federation {
-		return r.fed.Next(func(d *federation.Document) {
+		return r.Fed.Next(func(d *federation.Document) {
 			rules := *d.Regions[0].Market
-			rules.Supply, rules.Capacity[market.GPU] = credits*credit, 32
+			rules.Supply, rules.Capacity[market.GPU] = credits*Credit, 32
 			d.Regions[0].Market = &rules
 		})
 	}
 
-	size := r.size()
+	size := r.Size()
 	less := supply(899_999)
-	if rec := r.offer(r.adoption(less), less.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || !strings.Contains(rec.Reason, "treasury") {
+	if rec := r.SubmitWithDocument(r.AdoptProof(less), less.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || !strings.Contains(rec.Reason, "treasury") {
 		t.Fatalf("credits of owners are taken away: %+v", rec)
 	}
 
-	none := r.fed.Next(func(d *federation.Document) { d.Regions[0].Market = nil })
-	if rec := r.offer(r.adoption(none), none.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || r.size() != size {
+	none := r.Fed.Next(func(d *federation.Document) { d.Regions[0].Market = nil })
+	if rec := r.SubmitWithDocument(r.AdoptProof(none), none.Document.Canonical()); rec.Code != pci.RejectSchema || rec.HasEntry || r.Size() != size {
 		t.Fatalf("the market is taken away: %+v", rec)
 	}
 
-	r.adopt(supply(900_000))
-	if s := r.market(); s.Head.Treasury != 0 || s.Head.Supply != 900_000*credit || s.Rules.Capacity[market.GPU] != 32 {
+	r.Adopt(supply(900_000))
+	if s := r.marketStatus(); s.Head.Treasury != 0 || s.Head.Supply != 900_000*Credit || s.Rules.Capacity[market.GPU] != 32 {
 		t.Fatalf("after less supply: %+v", s)
 	}
 
-	r.want(pci.RejectADLInvalidTx, a.issue("gpu", 33, 70*credit))
-	r.want(pci.Success, a.issue("gpu", 22, 70*credit))
-	r.open() // a restart finds the new rules
-	r.now += hour
-	r.adopt(supply(1_000_000)) // with an epoch before it
-	if s := r.market(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*credit+44*credit {
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.IssueProof("gpu", 33, 70*Credit))
+	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 22, 70*Credit))
+	r.OpenMachine() // a restart finds the new rules
+	r.Now += Hour
+	r.Adopt(supply(1_000_000)) // with an epoch before it
+	if s := r.marketStatus(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*Credit+44*Credit {
 		t.Fatalf("after more supply: %+v", s)
 	}
 
-	r.sealed()
-	r.checked()
+	r.SealAndCertify()
+	r.MustPassFsck()
 }
 
-// TestMarketThroughTheMachine applies random steps of six owners. Each command conserves the credits, and the Gini
+// TestMarket_KeepsInvariantsUnderRandomTrades applies random steps of six owners. Each command conserves the credits, and the Gini
 // coefficient is within its limit after each epoch. A restart and a re-executed ledger give the same market, and
 // altered outcomes are detected.
-func TestMarketThroughTheMachine(t *testing.T) {
+func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 3, fsmtest.Market, fsmtest.Lenient)
-	codes, did := map[pci.Code]int{}, map[string]int64{}
-	met := []pci.Code{
+	codes, events := map[pci.Code]int{}, map[string]int64{}
+	wantCodes := []pci.Code{
 		pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount,
 		pci.RejectADLInvalidTx,
 	}
-	done := []string{"epochs", "lapsed", "revoked", "freed", "paid"}
+	wantEvents := []string{"epochs", "lapsed", "revoked", "freed", "paid"}
 	trade := func(rt *rapid.T) {
-		r := newRig(t, fed)
-		var owners []*trader
+		r := New(t, fed)
+		var owners []*Trader
 		for i := range 6 {
-			owners = append(owners, r.trader(fmt.Sprintf("t%d", i)))
-			r.want(pci.Success, owners[i].grant(rapid.Int64Range(1, 2000).Draw(rt, "granted")*credit))
+			owners = append(owners, r.RegisterTrader(fmt.Sprintf("t%d", i)))
+			r.SubmitExpect(pci.Success, owners[i].FundProof(rapid.Int64Range(1, 2000).Draw(rt, "granted")*Credit))
 		}
 
 		for range 40 {
-			r.now += rapid.SampledFrom([]int64{0, 1, 1000, hour / 5, hour / 2, hour, 25 * hour}).Draw(rt, "wait")
+			r.Now += rapid.SampledFrom([]int64{0, 1, 1000, Hour / 5, Hour / 2, Hour, 25 * Hour}).Draw(rt, "wait")
 			var envs []*pci.Envelope
 			for range rapid.IntRange(1, 3).Draw(rt, "batch") {
 				envs = append(envs, drawTrade(rt, r, rapid.SampledFrom(owners).Draw(rt, "who")))
 			}
 
-			for _, rec := range r.submit(envs...) {
+			for _, rec := range r.Submit(envs...) {
 				codes[rec.Code]++
 			}
 
 			switch rapid.IntRange(0, 9).Draw(rt, "then") {
 			case 0:
-				r.sealed()
+				r.SealAndCertify()
 			case 1:
-				r.open() // what is in memory is made again from the records
+				r.OpenMachine() // what is in memory is made again from the records
 			}
 
-			r.conserves(rt)
+			r.checkCreditsConserved(rt)
 		}
 
-		r.epochsKeepTheLimit(rt, did)
+		r.checkGiniAfterEpochs(rt, events)
 		ctx := context.Background()
-		root, err := r.m.StateRoot()
-		if err := errors.Join(err, fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet)); err != nil {
+		root, err := r.Machine.StateRoot()
+		if err := errors.Join(err, fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress)); err != nil {
 			rt.Fatal(err)
 		}
 
-		again, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
+		again, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
 		if err != nil || again.State != root {
 			rt.Fatalf("state %x, derived again %x: %v", root, again.State, err)
 		}
@@ -360,20 +360,20 @@ func TestMarketThroughTheMachine(t *testing.T) {
 
 	for range 5 { // some steps are so rare that one check may have none
 		rapid.Check(t, trade)
-		if !slices.ContainsFunc(met, func(c pci.Code) bool { return codes[c] == 0 }) && !slices.ContainsFunc(done, func(what string) bool { return did[what] == 0 }) {
+		if !slices.ContainsFunc(wantCodes, func(c pci.Code) bool { return codes[c] == 0 }) && !slices.ContainsFunc(wantEvents, func(what string) bool { return events[what] == 0 }) {
 			break
 		}
 	}
 
-	t.Log(codes, did)
-	for _, c := range met {
+	t.Log(codes, events)
+	for _, c := range wantCodes {
 		if codes[c] == 0 {
 			t.Errorf("no step met %v", c)
 		}
 	}
 
-	for _, what := range done {
-		if did[what] == 0 {
+	for _, what := range wantEvents {
+		if events[what] == 0 {
 			t.Errorf("no epoch %s anything", what)
 		}
 	}
@@ -383,34 +383,34 @@ func TestMarketThroughTheMachine(t *testing.T) {
 	}
 }
 
-func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
-	s := r.market()
-	price := rapid.SampledFrom([]int64{credit - 1, 8 * credit, credit, 3 * credit, 20 * credit, 90 * credit}).Draw(rt, "price")
-	price = min(price, 2000*credit)
+func drawTrade(rt *rapid.T, r *Rig, trader *Trader) *pci.Envelope {
+	s := r.marketStatus()
+	price := rapid.SampledFrom([]int64{Credit - 1, 8 * Credit, Credit, 3 * Credit, 20 * Credit, 90 * Credit}).Draw(rt, "price")
+	price = min(price, 2000*Credit)
 	license := rapid.Int64Range(0, s.Head.Next).Draw(rt, "license")
-	if h, err := r.view().Trading().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
+	if h, err := r.View().Trading().Holder(trader.Owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
 		license = rapid.SampledFrom(h.Licenses).Draw(rt, "of its own")
 	}
 
 	switch rapid.IntRange(0, 8).Draw(rt, "step") {
 	case 0, 1, 2:
-		return w.issue(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 44).Draw(rt, "units"), price)
+		return trader.IssueProof(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 44).Draw(rt, "units"), price)
 	case 3, 4:
-		return w.reassess(license, price)
+		return trader.ReassessProof(license, price)
 	case 5:
-		return w.buy(rapid.Int64Range(0, s.Head.Next).Draw(rt, "bought"), 2000*credit, price)
+		return trader.BuyProof(rapid.Int64Range(0, s.Head.Next).Draw(rt, "bought"), 2000*Credit, price)
 	case 6:
-		return w.sign("market.release", "license", license)
+		return trader.Proof("market.release", "license", license)
 	case 7:
-		return w.sign("market.pay", "to", fmt.Sprintf("owner-of-t%d", rapid.IntRange(0, 7).Draw(rt, "to")), "amount_micro", price)
+		return trader.Proof("market.pay", "to", fmt.Sprintf("owner-of-t%d", rapid.IntRange(0, 7).Draw(rt, "to")), "amount_micro", price)
 	default:
-		return w.grant(price)
+		return trader.FundProof(price)
 	}
 }
 
-// conserves sums the credits in all accounts.
-func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
-	v := r.view()
+// checkCreditsConserved sums the credits in all accounts.
+func (r *Rig) checkCreditsConserved(t interface{ Fatalf(string, ...any) }) {
+	v := r.View()
 	s, err1 := v.Market()
 	holders, err2 := v.Trading().Holders("", fsm.PageMax)
 	sum := int64(0)
@@ -432,8 +432,8 @@ func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	}
 }
 
-func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[string]int64) {
-	epochs, err := r.view().Epochs(1<<40, fsm.PageMax)
+func (r *Rig) checkGiniAfterEpochs(t interface{ Fatalf(string, ...any) }, events map[string]int64) {
+	epochs, err := r.View().Epochs(1<<40, fsm.PageMax)
 	if err != nil {
 		t.Fatalf("read epochs: %v", err)
 	}
@@ -442,26 +442,26 @@ func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[
 		if e.GiniAfter > 10_000*market.GiniLimitPercent {
 			t.Fatalf("after an epoch the Gini is above its limit: %+v", e)
 		}
-		did["epochs"]++
-		did["lapsed"] += e.Lapsed
-		did["revoked"] += e.Revoked
-		did["freed"] += e.Freed
-		did["paid"] += e.PaidOut
+		events["epochs"]++
+		events["lapsed"] += e.Lapsed
+		events["revoked"] += e.Revoked
+		events["freed"] += e.Freed
+		events["paid"] += e.PaidOut
 	}
 }
 
-// TestForgedEpochsAreRefused: re-execution accepts an epoch only if one is due, and only with the correct result.
-func TestForgedEpochsAreRefused(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a, b := r.trader("alice"), r.trader("bob")
-	for _, w := range []*trader{a, b} {
-		r.want(pci.Success, w.grant(1000*credit))
+// TestEpoch_ForgeryIsRejectedByReplay: re-execution accepts an epoch only if one is due, and only with the correct result.
+func TestEpoch_ForgeryIsRejectedByReplay(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a, b := r.RegisterTrader("alice"), r.RegisterTrader("bob")
+	for _, trader := range []*Trader{a, b} {
+		r.SubmitExpect(pci.Success, trader.FundProof(1000*Credit))
 	}
 
-	r.want(pci.Success, a.issue("gpu", 1, 5*credit))
-	r.now += hour
-	r.want(pci.Success, b.issue("gpu", 1, 5*credit))
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
+	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 1, 5*Credit))
+	r.Now += Hour
+	r.SubmitExpect(pci.Success, b.IssueProof("gpu", 1, 5*Credit))
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -474,7 +474,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	follow := func(entries ...[]byte) error {
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
-			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+			Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -503,8 +503,8 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	for name, forged := range map[string][][]byte{
 		"left out": append(slices.Clone(entries[:at]), index(at+1, at)),
 		"twice":    append(slices.Clone(entries[:at+1]), twice),
-		"early": append(slices.Clone(entries[:at]), with(at, fmt.Sprintf(`"time":%d`, r.now), fmt.Sprintf(`"time":%d`,
-			r.now-1))),
+		"early": append(slices.Clone(entries[:at]), with(at, fmt.Sprintf(`"time":%d`, r.Now), fmt.Sprintf(`"time":%d`,
+			r.Now-1))),
 		"other numbers": append(slices.Clone(entries[:at]), with(at, `"each_micro":250000`, `"each_micro":250001`)),
 		"at genesis":    {with(at, fmt.Sprintf(`"index":%d`, at), `"index":0`)},
 	} {
@@ -518,7 +518,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(start, none.Document.Canonical())}}); err != nil {
+	if _, err := m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(Start, none.Document.Canonical())}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.ApplyEntries([][]byte{with(at, fmt.Sprintf(`"index":%d`, at), `"index":1`)}); !errors.Is(err, fsm.ErrDiverged) {
@@ -527,13 +527,13 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 }
 
 // Epochs are listed newest first, also across long times without a proof, which leave gaps in their numbers.
-func TestEpochsAreListedAcrossGaps(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a := r.trader("alice")
+func TestEpoch_ListSpansGaps(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a := r.RegisterTrader("alice")
 	for i, hours := range []int64{1, 1, 5 * fsm.PageMax, 1} {
-		r.now += hours * hour
-		a.agent.NowMillis = r.now
-		r.want(pci.Success, a.agent.Sign("session.open", open(fmt.Sprint("s", i)), ""))
+		r.Now += hours * Hour
+		a.Agent.NowMillis = r.Now
+		r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData(fmt.Sprint("s", i)), ""))
 	}
 
 	for _, test := range []struct {
@@ -546,7 +546,7 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 		{4000, 10, []int64{2, 1}},
 		{1, 10, nil},
 	} {
-		epochs, err := r.view().Epochs(test.before, test.limit)
+		epochs, err := r.View().Epochs(test.before, test.limit)
 		var got []int64
 		for _, e := range epochs {
 			got = append(got, e.Number)
@@ -557,68 +557,68 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 	}
 }
 
-// TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licenses.
-func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.OpenRegistration))
-	alice := r.trader("alice")
-	r.want(pci.Success, alice.grant(1000*credit))
-	r.want(pci.Success, alice.issue("gpu", 4, 5*credit))
-	refused := func(env *pci.Envelope) {
+// TestMarket_ExcludesSelfRegisteredAgents: a name costs nothing, so it must not lead to credits or licenses.
+func TestMarket_ExcludesSelfRegisteredAgents(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.OpenRegistration))
+	alice := r.RegisterTrader("alice")
+	r.SubmitExpect(pci.Success, alice.FundProof(1000*Credit))
+	r.SubmitExpect(pci.Success, alice.IssueProof("gpu", 4, 5*Credit))
+	mustDeny := func(env *pci.Envelope) {
 		t.Helper()
-		if got := r.want(pci.RejectADLInvalidTx, env); got.Reason != "self-registered" {
+		if got := r.SubmitExpect(pci.RejectADLInvalidTx, env); got.Reason != "self-registered" {
 			t.Errorf("%s by %s: reason %q, want self-registered", env.Payload.Action, env.Sender.AgentID, got.Reason)
 		}
 	}
-	useGPU := func(w *trader, head string) *pci.Envelope {
-		return w.agent.Sign("session.transition", to(w.agent.AgentID, "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)
+	useGPU := func(trader *Trader, head string) *pci.Envelope {
+		return trader.Agent.Sign("session.transition", to(trader.Agent.AgentID, "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)
 	}
 	// The thief takes the name of Alice's owner.
-	thief, guest := &trader{r: r, agent: r.fed.Agent(alice.owner(), r.now)}, &trader{r: r, agent: r.fed.Agent("guest", r.now), operator: alice.operator}
+	thief, guest := &Trader{Rig: r, Agent: r.Fed.Agent(alice.Owner(), r.Now)}, &Trader{Rig: r, Agent: r.Fed.Agent("guest", r.Now), Operator: alice.Operator}
 	head := ""
-	for _, w := range []*trader{thief, guest} {
-		refused(w.sign("market.pay", "to", "friend", "amount_micro", credit)) // as its first proof
-		head = r.want(pci.Success, w.agent.Sign("session.open", open(w.agent.AgentID), "")).Head
-		refused(useGPU(w, head))
-		refused(w.issue("cpu", 1, 5*credit))
-		refused(w.buy(0, 5*credit, 5*credit))
-		refused(w.reassess(0, credit))
-		refused(w.sign("market.release", "license", 0))
-		refused(w.sign("market.pay", "to", "friend", "amount_micro", credit))
+	for _, trader := range []*Trader{thief, guest} {
+		mustDeny(trader.Proof("market.pay", "to", "friend", "amount_micro", Credit)) // as its first proof
+		head = r.SubmitExpect(pci.Success, trader.Agent.Sign("session.open", OpenData(trader.Agent.AgentID), "")).Head
+		mustDeny(useGPU(trader, head))
+		mustDeny(trader.IssueProof("cpu", 1, 5*Credit))
+		mustDeny(trader.BuyProof(0, 5*Credit, 5*Credit))
+		mustDeny(trader.ReassessProof(0, Credit))
+		mustDeny(trader.Proof("market.release", "license", 0))
+		mustDeny(trader.Proof("market.pay", "to", "friend", "amount_micro", Credit))
 	}
-	refused(alice.sign("market.pay", "to", "guest", "amount_micro", credit))
-	refused(alice.operator.Sign("market.pay", inMarket("to", "guest", "amount_micro", credit), ""))
-	r.want(pci.Success, alice.grant(credit)) // the thief cannot stop this
+	mustDeny(alice.Proof("market.pay", "to", "guest", "amount_micro", Credit))
+	mustDeny(alice.Operator.Sign("market.pay", RegionData("to", "guest", "amount_micro", Credit), ""))
+	r.SubmitExpect(pci.Success, alice.FundProof(Credit)) // the thief cannot stop this
 
 	// A squatter can stop the first payment to an owner, until an operator does what the refusal says.
-	bob := &trader{r: r, agent: r.fed.Agent("bob", r.now), operator: alice.operator}
-	r.want(pci.Success, r.fed.Agent(bob.owner(), r.now).Sign("session.open", open("squatter"), ""))
-	if got := r.want(pci.RejectADLInvalidTx, bob.grant(credit)); !strings.Contains(got.Message(), "bizra access revoke") {
+	bob := &Trader{Rig: r, Agent: r.Fed.Agent("bob", r.Now), Operator: alice.Operator}
+	r.SubmitExpect(pci.Success, r.Fed.Agent(bob.Owner(), r.Now).Sign("session.open", OpenData("squatter"), ""))
+	if got := r.SubmitExpect(pci.RejectADLInvalidTx, bob.FundProof(Credit)); !strings.Contains(got.Message(), "bizra access revoke") {
 		t.Errorf("the refusal does not say how to free the name: %s", got.Message())
 	}
-	r.want(pci.Success, bob.operator.Sign("agent.revoke", inMarket("agent_id", bob.owner(), "reason", "squats"), ""))
-	r.want(pci.Success, bob.grant(credit))
+	r.SubmitExpect(pci.Success, bob.Operator.Sign("agent.revoke", RegionData("agent_id", bob.Owner(), "reason", "squats"), ""))
+	r.SubmitExpect(pci.Success, bob.FundProof(Credit))
 
 	register := func(key federation.Key) *pci.Envelope {
-		return alice.operator.Sign("agent.register", inMarket("agent_id", "guest", "agent_type", "PAT", "public_key", key.String(), "owner", guest.owner()), "")
+		return alice.Operator.Sign("agent.register", RegionData("agent_id", "guest", "agent_type", "PAT", "public_key", key.String(), "owner", guest.Owner()), "")
 	}
-	r.want(pci.RejectInvariantFailed, register(fsmtest.Key("another").Public()))
-	r.want(pci.Success, register(guest.agent.Key.Public()))
-	r.want(pci.RejectInvariantFailed, register(guest.agent.Key.Public()))
-	r.want(pci.Success, guest.grant(100*credit))
-	r.want(pci.Success, guest.issue("gpu", 1, 5*credit))
-	r.want(pci.Success, useGPU(guest, head))
+	r.SubmitExpect(pci.RejectInvariantFailed, register(fsmtest.Key("another").Public()))
+	r.SubmitExpect(pci.Success, register(guest.Agent.Key.Public()))
+	r.SubmitExpect(pci.RejectInvariantFailed, register(guest.Agent.Key.Public()))
+	r.SubmitExpect(pci.Success, guest.FundProof(100*Credit))
+	r.SubmitExpect(pci.Success, guest.IssueProof("gpu", 1, 5*Credit))
+	r.SubmitExpect(pci.Success, useGPU(guest, head))
 }
 
-// TestRefusalsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next
+// TestMarket_DenialsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next
 // try.
-func TestRefusalsNameValueAndLimit(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a, b := r.trader("alice"), r.trader("bob")
-	r.want(pci.Success, a.grant(1000*credit))
-	r.want(pci.Success, b.grant(10*credit))
-	r.want(pci.Success, a.issue("gpu", 4, 14*credit))
+func TestMarket_DenialsNameValueAndLimit(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a, b := r.RegisterTrader("alice"), r.RegisterTrader("bob")
+	r.SubmitExpect(pci.Success, a.FundProof(1000*Credit))
+	r.SubmitExpect(pci.Success, b.FundProof(10*Credit))
+	r.SubmitExpect(pci.Success, a.IssueProof("gpu", 4, 14*Credit))
 	claim := func(ihsan, snr float64) *pci.Envelope {
-		return a.agent.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore, d.SNRScore = ihsan, snr })
+		return a.Agent.Sign("session.open", OpenData("s"), "", func(d *pci.Draft) { d.IhsanScore, d.SNRScore = ihsan, snr })
 	}
 	for _, c := range []struct {
 		env  *pci.Envelope
@@ -626,19 +626,19 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 	}{
 		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, which is below the constitution's minimum of 0.95."},
 		{claim(0.99, 0.8), "0.8 in metadata.snr_score, which is below the constitution's minimum of 0.85."},
-		{b.issue("gpu", 61, 5*credit), "You requested 61 units, but only 60 are available."},
-		{b.issue("gpu", 6, 5*credit), "This requires 12 credits, but only 10 are available."},
-		{b.buy(0, 14*credit, 5*credit), "This requires 14 credits, but only 10 are available."},
-		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This requires 11 credits, but only 10 are available."},
-		{b.grant(1_000_000 * credit), "This requires 1000000 credits, but only 998998 are available."},
-		{b.buy(0, 9*credit, 5*credit), "The purchase costs 14 credits, but your limit is 9."},
-		{b.buyPart(0, 5), "You requested 5 units, but the license has only 4."},
-		{a.issue("gpu", 44, credit), "The Gini coefficient would be 0.375, but the limit is 0.35."},
+		{b.IssueProof("gpu", 61, 5*Credit), "You requested 61 units, but only 60 are available."},
+		{b.IssueProof("gpu", 6, 5*Credit), "This requires 12 credits, but only 10 are available."},
+		{b.BuyProof(0, 14*Credit, 5*Credit), "This requires 14 credits, but only 10 are available."},
+		{b.Proof("market.pay", "to", "x", "amount_micro", 11*Credit), "This requires 11 credits, but only 10 are available."},
+		{b.FundProof(1_000_000 * Credit), "This requires 1000000 credits, but only 998998 are available."},
+		{b.BuyProof(0, 9*Credit, 5*Credit), "The purchase costs 14 credits, but your limit is 9."},
+		{b.BuyPartProof(0, 5), "You requested 5 units, but the license has only 4."},
+		{a.IssueProof("gpu", 44, Credit), "The Gini coefficient would be 0.375, but the limit is 0.35."},
 	} {
-		if got := r.submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
+		if got := r.Submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)
 		}
 	}
 
-	r.want(pci.Success, b.issue("gpu", 1, 2*credit))
+	r.SubmitExpect(pci.Success, b.IssueProof("gpu", 1, 2*Credit))
 }

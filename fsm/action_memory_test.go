@@ -17,14 +17,14 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func textSum(text string) [32]byte { return (&attachment.Attachment{Text: text}).Sum() }
+func AttachmentSum(text string) [32]byte { return (&attachment.Attachment{Text: text}).Sum() }
 
-// note is payload.data of memory.store. more has further names and values.
-func note(scope, text string, more ...any) map[string]any {
+// MemoryData is payload.data of memory.store. more has further names and values.
+func MemoryData(scope, text string, more ...any) map[string]any {
 	d := map[string]any{
 		"region": "a",
 		"scope":  scope,
-		"text":   attachment.Digest{SHA256: textSum(text), Length: int64(len(text))}.Fields(),
+		"text":   attachment.Digest{SHA256: AttachmentSum(text), Length: int64(len(text))}.Fields(),
 	}
 	for i := 0; i < len(more); i += 2 {
 		d[more[i].(string)] = more[i+1]
@@ -32,19 +32,19 @@ func note(scope, text string, more ...any) map[string]any {
 	return d
 }
 
-// memoryGrant is payload.data of an approval of a memory.
-func memoryGrant(agent string, s memory.Store, until int64) map[string]any {
+// MemoryApprovalData is payload.data of an approval of a memory.
+func MemoryApprovalData(agent string, s memory.Store, until int64) map[string]any {
 	return map[string]any{
 		"region":   "a",
 		"agent_id": agent,
 		"call":     s.Call(),
-		"effects":  asMembers(memory.Effects(s.Scope)),
+		"effects":  EffectsData(memory.Effects(s.Scope)),
 		"until":    until,
 		"once":     false,
 	}
 }
 
-func memoryRule(decision effect.Verdict, where ...effect.Place) func(*federation.Document) {
+func WithMemoryRule(decision effect.Verdict, where ...effect.Place) func(*federation.Document) {
 	return func(d *federation.Document) {
 		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
 			Name:     "memory",
@@ -55,138 +55,138 @@ func memoryRule(decision effect.Verdict, where ...effect.Place) func(*federation
 	}
 }
 
-// remember stores a memory, and returns its id.
-func (r *rig) remember(a *fsmtest.Sender, scope, text string, more ...any) string {
-	r.t.Helper()
-	return fmt.Sprintf("%x", r.want(pci.Success, a.Sign("memory.store", note(scope, text, more...), "")).Digest)
+// StoreMemory stores a memory, and returns its id.
+func (r *Rig) StoreMemory(a *fsmtest.Sender, scope, text string, more ...any) string {
+	r.T.Helper()
+	return fmt.Sprintf("%x", r.SubmitExpect(pci.Success, a.Sign("memory.store", MemoryData(scope, text, more...), "")).Digest)
 }
 
-func forget(a *fsmtest.Sender, id string) *pci.Envelope {
+func ForgetProof(a *fsmtest.Sender, id string) *pci.Envelope {
 	return a.Sign("memory.forget", map[string]any{"region": "a", "memory": id}, "")
 }
 
-func (r *rig) refuses(env *pci.Envelope, reason string) fsm.Receipt {
-	r.t.Helper()
-	rec := r.submit(env)[0]
+func (r *Rig) MustDeny(env *pci.Envelope, reason string) fsm.Receipt {
+	r.T.Helper()
+	rec := r.Submit(env)[0]
 	if rec.Code == pci.Success || rec.Reason != reason || strings.Contains(rec.Message(), "Detail:") {
-		r.t.Errorf("%s got %v %q, want %s: %s", env.Payload.Action, rec.Code, rec.Reason, reason, rec.Message())
+		r.T.Errorf("%s got %v %q, want %s: %s", env.Payload.Action, rec.Code, rec.Reason, reason, rec.Message())
 	}
 	return rec
 }
 
-// forgets checks that forgetting a memory erases exactly some texts, given as "author:text".
-func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
-	r.t.Helper()
-	list, err := r.m.Erasures(r.want(pci.Success, forget(a, id)).Index)
+// mustForget checks that forgetting a memory erases exactly some texts, given as "author:text".
+func (r *Rig) mustForget(a *fsmtest.Sender, id string, attachments ...string) {
+	r.T.Helper()
+	list, err := r.Machine.Erasures(r.SubmitExpect(pci.Success, ForgetProof(a, id)).Index)
 	var got, want []entry.MemoryAttachment
 	for _, e := range list {
 		got = append(got, e.Memories...)
 		if e.Attachments != nil || e.Agent != "" || e.Session != "" {
-			r.t.Errorf("forgetting erases more than memories: %+v", e)
+			r.T.Errorf("forgetting erases more than memories: %+v", e)
 		}
 	}
 
-	for _, one := range texts {
+	for _, one := range attachments {
 		author, text, _ := strings.Cut(one, ":")
-		want = append(want, entry.MemoryAttachment{Author: author, Text: textSum(text)})
+		want = append(want, entry.MemoryAttachment{Author: author, Text: AttachmentSum(text)})
 	}
 
 	if err != nil || !slices.Equal(got, want) {
-		r.t.Errorf("%s erased %x, want %q: %v", a.AgentID, got, texts, err)
+		r.T.Errorf("%s erased %x, want %q: %v", a.AgentID, got, attachments, err)
 	}
 }
 
-func TestFormOfAMemory(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
+func TestStore_ValidatesData(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
 	var sources []any
 	for i := range memory.SourcesMax + 1 {
-		sources = append(sources, callID(i))
+		sources = append(sources, CallID(i))
 	}
 
 	long := strings.Repeat("x", memory.NameBytesMax)
 	for name, data := range map[string]map[string]any{
-		"a plain text":     note("person", "x", "text", "x"),
-		"a long text":      note("person", strings.Repeat("x", memory.TextMax+1)),
-		"a named person":   note("person:bob", "x"),
-		"no name":          note("team:", "x"),
-		"a path":           note("project:a/b", "x"),
-		"a long name":      note("team:x"+long, "x"),
-		"another kind":     note("Team:x", "x"),
-		"a prefix":         note("person", "x", "replaces", "abcd"),
-		"many sources":     note("person", "x", "sources", sources),
-		"a source twice":   note("person", "x", "sources", []any{callID(1), callID(1)}),
-		"words as sources": note("person", "x", "sources", []any{"my notes"}),
-		"the year 10000":   note("person", "x", "until", 253_402_300_800_000),
-		"until 0":          note("person", "x", "until", 0),
-		"its own effects":  note("team:x", "x", "effects", []any{}),
+		"a plain text":     MemoryData("person", "x", "text", "x"),
+		"a long text":      MemoryData("person", strings.Repeat("x", memory.TextMax+1)),
+		"a named person":   MemoryData("person:bob", "x"),
+		"no name":          MemoryData("team:", "x"),
+		"a path":           MemoryData("project:a/b", "x"),
+		"a long name":      MemoryData("team:x"+long, "x"),
+		"another kind":     MemoryData("Team:x", "x"),
+		"a prefix":         MemoryData("person", "x", "replaces", "abcd"),
+		"many sources":     MemoryData("person", "x", "sources", sources),
+		"a source twice":   MemoryData("person", "x", "sources", []any{CallID(1), CallID(1)}),
+		"words as sources": MemoryData("person", "x", "sources", []any{"my notes"}),
+		"the year 10000":   MemoryData("person", "x", "until", 253_402_300_800_000),
+		"until 0":          MemoryData("person", "x", "until", 0),
+		"its own effects":  MemoryData("team:x", "x", "effects", []any{}),
 	} {
-		if rec := r.submit(a.Sign("memory.store", data, ""))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+		if rec := r.Submit(a.Sign("memory.store", data, ""))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("%s: %v, want SCHEMA without an entry", name, rec.Code)
 		}
 	}
 
-	r.refuses(a.Sign("memory.store", note("person", "x", "until", r.now), ""), "memory-expired")
-	r.remember(a, "project:"+long, strings.Repeat("x", memory.TextMax), "sources", sources[1:], "until", r.now+1)
-	e, err := r.view().Entry(r.size() - 1)
+	r.MustDeny(a.Sign("memory.store", MemoryData("person", "x", "until", r.Now), ""), "memory-expired")
+	r.StoreMemory(a, "project:"+long, strings.Repeat("x", memory.TextMax), "sources", sources[1:], "until", r.Now+1)
+	e, err := r.View().Entry(r.Size() - 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, ok := e.StoredMemory(); !ok || s.Scope != "project:"+long || len(s.Sources) != memory.SourcesMax || s.Until != r.now+1 {
+	if s, ok := e.StoredMemory(); !ok || s.Scope != "project:"+long || len(s.Sources) != memory.SourcesMax || s.Until != r.Now+1 {
 		t.Errorf("the entry stored %+v, %t", s, ok)
 	}
 }
 
-func TestReplacingAMemory(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	alice := r.owned("alice", "ada", false)
-	twin := r.owned("twin", "ada", false)
-	bob := r.owned("bob", "bo", false)
+func TestStore_ReplacesMemory(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	alice := r.RegisterOwnedAgent("alice", "ada", false)
+	twin := r.RegisterOwnedAgent("twin", "ada", false)
+	bob := r.RegisterOwnedAgent("bob", "bo", false)
 	replace := func(a *fsmtest.Sender, scope, id string) *pci.Envelope {
-		return a.Sign("memory.store", note(scope, "other", "replaces", id), "")
+		return a.Sign("memory.store", MemoryData(scope, "other", "replaces", id), "")
 	}
-	first := r.remember(alice, "project:p", "v1")
-	r.refuses(replace(alice, "project:p", callID(1)), "memory-unknown")
-	r.refuses(replace(alice, "project:q", first), "memory-scope-differs")
-	r.refuses(replace(bob, "project:p", first), "memory-scope-differs")
-	r.refuses(alice.Sign("memory.store", note("person", "v1"), ""), "memory-exists")
-	size := r.size()
-	newest := r.remember(twin, "project:p", "v2", "replaces", first)
-	if old, err := r.view().Memories().Get(first); err != nil || old.ReplacedBy != newest || old.Owner != "ada" || r.size() != size+1 {
-		t.Errorf("after %d entries the old memory is %+v, %v", r.size()-size, old, err)
+	first := r.StoreMemory(alice, "project:p", "v1")
+	r.MustDeny(replace(alice, "project:p", CallID(1)), "memory-unknown")
+	r.MustDeny(replace(alice, "project:q", first), "memory-scope-differs")
+	r.MustDeny(replace(bob, "project:p", first), "memory-scope-differs")
+	r.MustDeny(alice.Sign("memory.store", MemoryData("person", "v1"), ""), "memory-exists")
+	size := r.Size()
+	newest := r.StoreMemory(twin, "project:p", "v2", "replaces", first)
+	if old, err := r.View().Memories().Get(first); err != nil || old.ReplacedBy != newest || old.Owner != "ada" || r.Size() != size+1 {
+		t.Errorf("after %d entries the old memory is %+v, %v", r.Size()-size, old, err)
 	}
 
-	r.refuses(replace(alice, "project:p", first), "memory-gone") // no fork
+	r.MustDeny(replace(alice, "project:p", first), "memory-gone") // no fork
 	for v := 3; v <= memory.VersionsMax; v++ {
-		newest = r.remember(alice, "project:p", fmt.Sprint("v", v), "replaces", newest)
+		newest = r.StoreMemory(alice, "project:p", fmt.Sprint("v", v), "replaces", newest)
 	}
 
-	r.refuses(replace(alice, "project:p", newest), "memory-history-full")
-	r.want(pci.Success, forget(alice, newest))
-	r.refuses(replace(alice, "project:p", newest), "memory-gone")
-	if old, err := r.view().Memories().Get(first); err != nil || old.ReplacedBy == "" || old.Forgotten != r.size()-2 {
+	r.MustDeny(replace(alice, "project:p", newest), "memory-history-full")
+	r.SubmitExpect(pci.Success, ForgetProof(alice, newest))
+	r.MustDeny(replace(alice, "project:p", newest), "memory-gone")
+	if old, err := r.View().Memories().Get(first); err != nil || old.ReplacedBy == "" || old.Forgotten != r.Size()-2 {
 		t.Errorf("after its newest version was forgotten, the first one is %+v, %v", old, err)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestWhoMayForget(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }))
-	alice := r.owned("alice", "ada", false)
-	twin := r.owned("twin", "ada", false)
-	bob := r.owned("bob", "bo", false)
-	impostor := r.fed.Agent("ada", r.now) // registers itself, with the name of alice's owner
-	own := r.remember(alice, "person", "secret")
-	r.refuses(forget(alice, callID(1)), "memory-unknown")
+func TestForget_IsLimitedToOwnerAndOperators(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }))
+	alice := r.RegisterOwnedAgent("alice", "ada", false)
+	twin := r.RegisterOwnedAgent("twin", "ada", false)
+	bob := r.RegisterOwnedAgent("bob", "bo", false)
+	impostor := r.Fed.Agent("ada", r.Now) // registers itself, with the name of alice's owner
+	own := r.StoreMemory(alice, "person", "secret")
+	r.MustDeny(ForgetProof(alice, CallID(1)), "memory-unknown")
 	for _, other := range []*fsmtest.Sender{bob, impostor} {
-		r.refuses(forget(other, own), "memory-of-another-owner")
-		r.refuses(other.Sign("memory.store", note("person", "lie", "replaces", own), ""), "memory-scope-differs")
-		r.forgets(other, r.remember(other, "person", "secret"), other.AgentID+":secret") // a copied digest
+		r.MustDeny(ForgetProof(other, own), "memory-of-another-owner")
+		r.MustDeny(other.Sign("memory.store", MemoryData("person", "lie", "replaces", own), ""), "memory-scope-differs")
+		r.mustForget(other, r.StoreMemory(other, "person", "secret"), other.AgentID+":secret") // a copied digest
 	}
-	r.forgets(twin, own, "alice:secret")
-	again := r.remember(alice, "person", "secret")
-	r.forgets(alice, own)
-	r.forgets(alice, again, "alice:secret")
+	r.mustForget(twin, own, "alice:secret")
+	again := r.StoreMemory(alice, "person", "secret")
+	r.mustForget(alice, own)
+	r.mustForget(alice, again, "alice:secret")
 
 	// Earlier versions go too, back to one of another owner. Later ones stay.
 	r.joinTeams(alice, bob, twin)
@@ -197,96 +197,96 @@ func TestWhoMayForget(t *testing.T) {
 		if i > 0 {
 			more = []any{"replaces", ids[i-1]}
 		}
-		ids = append(ids, r.remember(a, "team:t", fmt.Sprint("v", i), more...))
+		ids = append(ids, r.StoreMemory(a, "team:t", fmt.Sprint("v", i), more...))
 	}
-	r.forgets(alice, ids[3], "alice:v3", "twin:v2")
-	e, err := r.view().Entry(r.size() - 1)
+	r.mustForget(alice, ids[3], "alice:v3", "twin:v2")
+	e, err := r.View().Entry(r.Size() - 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if newest, oldest, ok := e.ForgottenMemory(); !ok || newest != ids[3] || oldest != ids[2] {
 		t.Errorf("the entry forgot from %s back to %s, want versions 3 and 2 of %q", newest, oldest, ids)
 	}
-	r.forgets(r.operator().Sender, ids[4], "alice:v4", "bob:v1", "alice:v0")
-	r.checked()
+	r.mustForget(r.Operator().Sender, ids[4], "alice:v4", "bob:v1", "alice:v0")
+	r.MustPassFsck()
 }
 
-func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules))
-	alice := r.owned("alice", "ada", false)
-	twin := r.owned("twin", "ada", false)
-	boss := r.owned("boss", "ada", true)
+func TestStore_TeamScopeNeedsSignedApproval(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.DefaultRules))
+	alice := r.RegisterOwnedAgent("alice", "ada", false)
+	twin := r.RegisterOwnedAgent("twin", "ada", false)
+	boss := r.RegisterOwnedAgent("boss", "ada", true)
 	r.joinTeams(alice, twin)
 	store := func(scope, text string, more ...any) *pci.Envelope {
-		return alice.Sign("memory.store", note(scope, text, more...), "")
+		return alice.Sign("memory.store", MemoryData(scope, text, more...), "")
 	}
-	r.remember(alice, "person", "mine")
-	r.remember(alice, "project:p", "ours")
-	s := memory.Store{Scope: "team:t", Text: textSum("fact")}
+	r.StoreMemory(alice, "person", "mine")
+	r.StoreMemory(alice, "project:p", "ours")
+	s := memory.Store{Scope: "team:t", Text: AttachmentSum("fact")}
 	call := s.Call()
 	for range 70 { // more than refusals_per_minute
-		rec := r.refuses(store("team:t", "fact"), "approval-needed")
-		if rec.Ruling == nil || rec.Ruling.Rule != "team-memory" || !strings.Contains(rec.Message(), call) || rec.Agent.Reputation != cleanReputation {
+		rec := r.MustDeny(store("team:t", "fact"), "approval-needed")
+		if rec.Ruling == nil || rec.Ruling.Rule != "team-memory" || !strings.Contains(rec.Message(), call) || rec.Agent.Reputation != CleanReputation {
 			t.Fatalf("waiting gives %+v, %+v: %s", rec.Ruling, rec.Agent, rec.Message())
 		}
 	}
-	r.refuses(store("team:t", "fact", "approval", "click"), "approval-needed")
-	r.refuses(store("team:t", "fact", "approval", call), "approval-unknown")
-	standing := inMarket("agent_id", "alice", "call", call, "rule", "team-memory")
-	r.refuses(boss.Sign("approval.grant", standing, ""), "request-differs")
-	r.want(pci.Success, alice.Sign("approval.end", inMarket("agent_id", "alice", "call", call), ""))
-	r.want(pci.Success, boss.Sign("approval.grant", standing, ""))
-	r.refuses(store("team:t", "fact", "approval", call), "approval-differs") // a standing one
+	r.MustDeny(store("team:t", "fact", "approval", "click"), "approval-needed")
+	r.MustDeny(store("team:t", "fact", "approval", call), "approval-unknown")
+	standing := RegionData("agent_id", "alice", "call", call, "rule", "team-memory")
+	r.MustDeny(boss.Sign("approval.grant", standing, ""), "request-differs")
+	r.SubmitExpect(pci.Success, alice.Sign("approval.end", RegionData("agent_id", "alice", "call", call), ""))
+	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", standing, ""))
+	r.MustDeny(store("team:t", "fact", "approval", call), "approval-differs") // a standing one
 
-	r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", s, r.now+minute), ""))
-	r.refuses(store("team:t", "lie", "approval", call), "approval-differs")
-	r.refuses(store("team:u", "fact", "approval", call), "approval-differs")
-	r.refuses(store("team:t", "fact", "approval", call, "until", r.now+1), "approval-differs")
-	r.refuses(store("team:t", "fact", "approval", call, "sources", []any{callID(1)}), "approval-differs")
-	r.refuses(twin.Sign("memory.store", note("team:t", "fact", "approval", call), ""), "approval-unknown")
-	rec := r.want(pci.Success, store("team:t", "fact", "approval", call))
+	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", MemoryApprovalData("alice", s, r.Now+Minute), ""))
+	r.MustDeny(store("team:t", "lie", "approval", call), "approval-differs")
+	r.MustDeny(store("team:u", "fact", "approval", call), "approval-differs")
+	r.MustDeny(store("team:t", "fact", "approval", call, "until", r.Now+1), "approval-differs")
+	r.MustDeny(store("team:t", "fact", "approval", call, "sources", []any{CallID(1)}), "approval-differs")
+	r.MustDeny(twin.Sign("memory.store", MemoryData("team:t", "fact", "approval", call), ""), "approval-unknown")
+	rec := r.SubmitExpect(pci.Success, store("team:t", "fact", "approval", call))
 	if rec.Ruling == nil || rec.Ruling.Approval != outcome.ApprovalSigned || rec.Ruling.Approver != "boss" {
 		t.Errorf("the memory has the ruling %+v", rec.Ruling)
 	}
 
-	id, next := fmt.Sprintf("%x", rec.Digest), memory.Store{Scope: "team:t", Text: textSum("next")}
-	r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", next, r.now+minute), ""))
-	r.refuses(store("team:t", "next", "replaces", id), "approval-needed")
-	r.refuses(store("team:t", "next", "replaces", id, "approval", next.Call()), "approval-differs")
-	if old, err := r.view().Memories().Get(id); err != nil || old.ReplacedBy != "" {
+	id, next := fmt.Sprintf("%x", rec.Digest), memory.Store{Scope: "team:t", Text: AttachmentSum("next")}
+	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", MemoryApprovalData("alice", next, r.Now+Minute), ""))
+	r.MustDeny(store("team:t", "next", "replaces", id), "approval-needed")
+	r.MustDeny(store("team:t", "next", "replaces", id, "approval", next.Call()), "approval-differs")
+	if old, err := r.View().Memories().Get(id); err != nil || old.ReplacedBy != "" {
 		t.Errorf("after refused replacements the memory is %+v, %v", old, err)
 	}
-	r.forgets(alice, id, "alice:fact")
-	r.refuses(store("team:t", "fact", "approval", call), "approval-spent") // although the grant did not say once
-	r.checked()
+	r.mustForget(alice, id, "alice:fact")
+	r.MustDeny(store("team:t", "fact", "approval", call), "approval-spent") // although the grant did not say once
+	r.MustPassFsck()
 }
 
-func TestARuleDeniesAllMemories(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, memoryRule(effect.Deny)))
-	alice, boss := r.owned("alice", "ada", false), r.owned("boss", "ada", true)
+func TestStore_DenyRuleOverridesApproval(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, WithMemoryRule(effect.Deny)))
+	alice, boss := r.RegisterOwnedAgent("alice", "ada", false), r.RegisterOwnedAgent("boss", "ada", true)
 	r.joinTeams(alice)
 	for _, scope := range []string{"person", "project:p", "team:t"} {
-		s := memory.Store{Scope: scope, Text: textSum("x")}
-		r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", s, r.now+minute), ""))
-		r.refuses(alice.Sign("memory.store", note(scope, "x", "approval", s.Call()), ""), "fate-rule-denies")
+		s := memory.Store{Scope: scope, Text: AttachmentSum("x")}
+		r.SubmitExpect(pci.Success, boss.Sign("approval.grant", MemoryApprovalData("alice", s, r.Now+Minute), ""))
+		r.MustDeny(alice.Sign("memory.store", MemoryData(scope, "x", "approval", s.Call()), ""), "fate-rule-denies")
 	}
 }
 
-// TestIDOfAMemorysCall checks the example in docs/reference/governance.md, which clients in other languages follow.
-func TestIDOfAMemorysCall(t *testing.T) {
-	s := memory.Store{Scope: "team:web", Sources: []string{callID(1), callID(2)}, Until: 5}
+// TestStore_CallIDMatchesReference checks the example in docs/reference/governance.md, which clients in other languages follow.
+func TestStore_CallIDMatchesReference(t *testing.T) {
+	s := memory.Store{Scope: "team:web", Sources: []string{CallID(1), CallID(2)}, Until: 5}
 	if want := "ceca878d980fdb3033bcbe8680e8ab8b1ceb28ca4a9fd361f63d9618ad9e7a9a"; s.Call() != want {
 		t.Errorf("the id is %s, want %s", s.Call(), want)
 	}
 }
 
-func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1))
-	alice := r.registered("alice")
+func TestQuota_CountsStoredBytesOfAttachments(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1))
+	alice := r.RegisterAgent("alice")
 	text := attachment.Attachment{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()
 	used := func() int64 {
-		conduct, err := r.view().Accounting().Conduct("alice", 0)
+		conduct, err := r.View().Accounting().Conduct("alice", 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -297,12 +297,12 @@ func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 		data   map[string]any
 		stored int64
 	}{
-		"session.open": {inMarket("session", "s", "reason", digest.Fields()), int64(len(text.Text))},
-		"memory.store": {inMarket("scope", "person", "text", digest.Fields()), memory.StoredBytes(digest)},
+		"session.open": {RegionData("session", "s", "reason", digest.Fields()), int64(len(text.Text))},
+		"memory.store": {RegionData("scope", "person", "text", digest.Fields()), memory.StoredBytes(digest)},
 	} {
 		before := used()
 		proof := alice.Sign(action, c.data, "")
-		r.want(pci.Success, proof)
+		r.SubmitExpect(pci.Success, proof)
 
 		want := int64(len(proof.Canonical())) + attachment.RecordBytes + c.stored
 		if got := used() - before; got < want {

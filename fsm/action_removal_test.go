@@ -19,91 +19,93 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func revoking(operator string) entry.Removal { return entry.Removal{Operator: publicKey(operator)} }
-
-// keeping passes on the grants that the ledger has now.
-func (h *gatehouse) keeping(operator, successor string) entry.Removal {
-	return entry.Removal{Operator: publicKey(operator), Successor: publicKey(successor), AsOf: h.size()}
+func RevokeGrantsOf(operator string) entry.Removal {
+	return entry.Removal{Operator: PublicKey(operator)}
 }
 
-// proposes submits federation.adopt or federation.approve.
-func (h *gatehouse) proposes(name string, next *fsmtest.Federation, signer string, removals ...entry.Removal) fsm.Receipt {
-	h.t.Helper()
+// KeepGrantsOf passes on the grants that the ledger has now.
+func (r *AccessRig) KeepGrantsOf(operator, successor string) entry.Removal {
+	return entry.Removal{Operator: PublicKey(operator), Successor: PublicKey(successor), AsOf: r.Size()}
+}
+
+// SubmitProposal submits federation.adopt or federation.approve.
+func (r *AccessRig) SubmitProposal(name string, next *fsmtest.Federation, signer string, removals ...entry.Removal) fsm.Receipt {
+	r.T.Helper()
 	data := next.Adopts()
 	entry.SetRemovals(data, removals)
-	return h.offer(h.operates(name, data, signer), next.Document.Canonical())
+	return r.SubmitWithDocument(r.OperatorProofBy(name, data, signer), next.Document.Canonical())
 }
 
-func (h *gatehouse) adoptsWith(next *fsmtest.Federation, signer string, removals ...entry.Removal) {
-	h.t.Helper()
-	if rec := h.proposes(action.FederationAdopt, next, signer, removals...); !rec.Accepted() {
-		h.t.Fatalf("adopt version %d: %s", next.Document.Version, rec.Message())
+func (r *AccessRig) adoptWithRemovals(next *fsmtest.Federation, signer string, removals ...entry.Removal) {
+	r.T.Helper()
+	if rec := r.SubmitProposal(action.FederationAdopt, next, signer, removals...); !rec.Accepted() {
+		r.T.Fatalf("adopt version %d: %s", next.Document.Version, rec.Message())
 	}
-	h.fed = next
+	r.Fed = next
 }
 
-// wantRefusal wants a denial without an entry, whose message has a text.
-func (h *gatehouse) wantRefusal(rec fsm.Receipt, says string) {
-	h.t.Helper()
+// WantDenialWithoutEntry wants a denial without an entry, whose message has a text.
+func (r *AccessRig) WantDenialWithoutEntry(rec fsm.Receipt, says string) {
+	r.T.Helper()
 	if rec.Accepted() || rec.HasEntry || !strings.Contains(rec.Message(), says) {
-		h.t.Errorf("got %v (%s), has an entry: %t; want %q and none", rec.Code, rec.Message(), rec.HasEntry, says)
+		r.T.Errorf("got %v (%s), has an entry: %t; want %q and none", rec.Code, rec.Message(), rec.HasEntry, says)
 	}
 }
 
-func (h *gatehouse) wantIssuer(operator string, names ...string) {
-	h.t.Helper()
+func (r *AccessRig) wantIssuer(operator string, names ...string) {
+	r.T.Helper()
 	for _, name := range names {
-		g, err := h.view().Registry().Grant(name)
-		if err != nil || g.State != grant.Active || g.IssuedBy.Operator != publicKey(operator) {
-			h.t.Errorf("the grant %s is %+v, %v; want an active one of %s", name, g, err, operator)
+		g, err := r.View().Registry().Grant(name)
+		if err != nil || g.State != grant.Active || g.IssuedBy.Operator != PublicKey(operator) {
+			r.T.Errorf("the grant %s is %+v, %v; want an active one of %s", name, g, err, operator)
 		}
 	}
 }
 
-// registersAs returns the proof with which an operator registers an agent whose id is its label.
-func (h *gatehouse) registersAs(signer, label string) *pci.Envelope {
-	return h.operates(action.AgentRegister, register(label, hexKey(label), label), signer)
+// RegisterAgentProof returns the proof with which an operator registers an agent whose id is its label.
+func (r *AccessRig) RegisterAgentProof(signer, label string) *pci.Envelope {
+	return r.OperatorProofBy(action.AgentRegister, RegisterData(label, HexKey(label), label), signer)
 }
 
-// issueEverything lets the first operator issue each kind of grant. It returns the labels of their agents.
-func (h *gatehouse) issueEverything() (agents []string) {
-	h.admit(grant.ReadReplica, "node")
-	h.admit(grant.Workstation, "ada")
-	h.admit(grant.Voter, "server")
-	h.admit(grant.Voter, "waits")
-	h.replicas("pod")
-	h.accepted(
-		h.registersAs(firstOperator, "bot"),
-		h.registers("ada", "ada.codex", "codex"),
-		h.accepts("ada.approver"),
-		h.changesVoter(action.VoterAdd, "server"),
-		h.adds(grant.Item{Name: "token", Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret")}),
-		h.operates(action.AgentRegister, register("cli", hexKey("login"), "person")),
+// issueEveryKindOfGrant lets the first operator issue each kind of grant. It returns the labels of their agents.
+func (r *AccessRig) issueEveryKindOfGrant() (agents []string) {
+	r.InviteAndJoin(grant.ReadReplica, "node")
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.InviteAndJoin(grant.Voter, "server")
+	r.InviteAndJoin(grant.Voter, "waits")
+	r.JoinInstances("pod")
+	r.MustAccept(
+		r.RegisterAgentProof(FirstOperator, "bot"),
+		r.workstationRegisterProof("ada", "ada.codex", "codex"),
+		r.acceptProof("ada.approver"),
+		r.changeVoterProof(action.VoterAdd, "server"),
+		r.AddGrantProof(grant.Item{Name: "token", Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret")}),
+		r.OperatorProofBy(action.AgentRegister, RegisterData("cli", HexKey("login"), "person")),
 	)
 	return []string{"ada", "codex", "pod", "bot"}
 }
 
-func TestEveryAgentAndApproverIsAGrant(t *testing.T) {
-	s := newShop(t, byFinance)
-	s.admit(grant.Workstation, "ada")
-	s.accepted(s.registersAs(firstOperator, "bot"), s.registers("ada", "ada.codex", "codex"))
+func TestGrant_ExistsForEveryAgentAndApprover(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "bot"), r.workstationRegisterProof("ada", "ada.codex", "codex"))
 
-	s.wantIssuer(firstOperator, "bot", "fay", "ada.codex")
-	s.wantRole(grant.Agent, "bot", "codex")
-	s.wantRole(grant.Approver, "fay")
+	r.wantIssuer(FirstOperator, "bot", "fay", "ada.codex")
+	r.wantRole(grant.Agent, "bot", "codex")
+	r.wantRole(grant.Approver, "fay")
 
-	asked := s.waits(900)
-	s.accepted(s.revokes("bot"), s.revokes("fay"), s.revokes("ada.codex"), s.works("ada"))
-	s.turnedAway(s.works("bot"), "has been revoked")
-	s.turnedAway(s.works("codex"), "has been revoked")
-	s.turnedAway(s.approves("fay", asked), "has been revoked")
-	s.turnedAway(s.registers("ada", "ada.codex", "another"), grant.ReasonRevoked)
+	asked := r.RequestApproval(900)
+	r.MustAccept(r.RevokeProof("bot"), r.RevokeProof("fay"), r.RevokeProof("ada.codex"), r.OpenSessionProof("ada"))
+	r.MustDenyWithoutEntry(r.OpenSessionProof("bot"), "has been revoked")
+	r.MustDenyWithoutEntry(r.OpenSessionProof("codex"), "has been revoked")
+	r.MustDenyWithoutEntry(r.ApproveProof("fay", asked), "has been revoked")
+	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "another"), grant.ReasonRevoked)
 }
 
-func TestARemovalNeedsAValidChoice(t *testing.T) {
-	h := newGatehouse(t)
-	next := h.withOperators("heir")
-	early := h.keeping(firstOperator, "heir")
+func TestOperatorRemoval_NeedsValidChoice(t *testing.T) {
+	r := NewAccessRig(t)
+	next := r.NextWithOperators("heir")
+	early := r.KeepGrantsOf(FirstOperator, "heir")
 	early.AsOf++
 
 	for _, c := range []struct {
@@ -111,209 +113,209 @@ func TestARemovalNeedsAValidChoice(t *testing.T) {
 		removals []entry.Removal
 	}{
 		{"--keep-grants or --revoke-grants", nil},
-		{"exactly these", []entry.Removal{revoking("heir")}},
-		{"exactly these", []entry.Removal{revoking(firstOperator), revoking(firstOperator)}},
-		{"is not an operator", []entry.Removal{h.keeping(firstOperator, firstOperator)}},
+		{"exactly these", []entry.Removal{RevokeGrantsOf("heir")}},
+		{"exactly these", []entry.Removal{RevokeGrantsOf(FirstOperator), RevokeGrantsOf(FirstOperator)}},
+		{"is not an operator", []entry.Removal{r.KeepGrantsOf(FirstOperator, FirstOperator)}},
 		{"the ledger has only", []entry.Removal{early}},
 	} {
-		h.wantRefusal(h.proposes(action.FederationAdopt, next, firstOperator, c.removals...), c.says)
+		r.WantDenialWithoutEntry(r.SubmitProposal(action.FederationAdopt, next, FirstOperator, c.removals...), c.says)
 	}
 
-	h.adoptsWith(next, firstOperator, revoking(firstOperator))
-	h.wantRefusal(h.proposes(action.FederationAdopt, h.withOperators("heir", firstOperator), "heir"), "is or was used by")
+	r.adoptWithRemovals(next, FirstOperator, RevokeGrantsOf(FirstOperator))
+	r.WantDenialWithoutEntry(r.SubmitProposal(action.FederationAdopt, r.NextWithOperators("heir", FirstOperator), "heir"), "is or was used by")
 }
 
-func TestARecoveryThatRemovesAnOperatorNeedsTheChoice(t *testing.T) {
-	h := newGatehouse(t, withRecoveryKeyOfA)
-	h.accepted(h.registersAs(firstOperator, "bot"))
+func TestOperatorRemoval_InRecoveryNeedsChoice(t *testing.T) {
+	r := NewAccessRig(t, WithRecoveryKey)
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "bot"))
 
-	next := nextGeneration(h.fed)
-	next.Document.Regions[0].Operators = []federation.Key{publicKey("heir")}
-	recovers := func(removals ...entry.Removal) fsm.Receipt {
-		proof := h.recovers(next, publicKey("a-1"), func(data map[string]any) { entry.SetRemovals(data, removals) })
-		return h.offer(proof, next.Document.Canonical())
+	next := NextGeneration(r.Fed)
+	next.Document.Regions[0].Operators = []federation.Key{PublicKey("heir")}
+	submitRecovery := func(removals ...entry.Removal) fsm.Receipt {
+		proof := r.RecoverProof(next, PublicKey("a-1"), func(data map[string]any) { entry.SetRemovals(data, removals) })
+		return r.SubmitWithDocument(proof, next.Document.Canonical())
 	}
 
-	h.wantRefusal(recovers(), "--keep-grants or --revoke-grants")
-	if rec := recovers(h.keeping(firstOperator, "heir")); !rec.Accepted() {
+	r.WantDenialWithoutEntry(submitRecovery(), "--keep-grants or --revoke-grants")
+	if rec := submitRecovery(r.KeepGrantsOf(FirstOperator, "heir")); !rec.Accepted() {
 		t.Fatalf("recover: %s", rec.Message())
 	}
-	h.fed = next
-	h.wantIssuer("heir", "bot")
+	r.Fed = next
+	r.wantIssuer("heir", "bot")
 }
 
-func TestGrantsEndWithTheirOperator(t *testing.T) {
-	h := newGatehouse(t, withLogin, withRecoveryKeyOfA)
-	agents := h.issueEverything()
-	h.setOperators(firstOperator, firstOperator, "colleague")
-	h.accepted(h.registersAs("colleague", "bystander"))
+func TestOperatorRemoval_RevokesGrants(t *testing.T) {
+	r := NewAccessRig(t, withLogin, WithRecoveryKey)
+	agents := r.issueEveryKindOfGrant()
+	r.setOperators(FirstOperator, FirstOperator, "colleague")
+	r.MustAccept(r.RegisterAgentProof("colleague", "bystander"))
 	for _, label := range agents {
-		h.accepted(h.works(label)) // the machine has cached it now
+		r.MustAccept(r.OpenSessionProof(label)) // the machine has cached it now
 	}
 
-	h.adoptsWith(h.withOperators("colleague"), "a-recovery", revoking(firstOperator))
+	r.adoptWithRemovals(r.NextWithOperators("colleague"), "a-recovery", RevokeGrantsOf(FirstOperator))
 	for range 2 {
 		for _, label := range append(agents, "login", "ada-approver") {
-			h.turnedAway(h.works(label), "has been revoked")
+			r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 		}
-		h.wantGrantState(grant.Revoked, "node", "ada", "ada-approver", "codex", "pod", "bot", "waits", "login")
-		h.turnedAway(h.joins("pods", grant.Agent, "late"), grant.ReasonInvitationRevoked)
-		h.turnedAway(h.renews("pod"), grant.ReasonRevoked)
-		h.accepted(h.works("bystander"))
-		h.wantRole(grant.Voter, "server")
-		h.open()
+		r.wantGrantState(grant.Revoked, "node", "ada", "ada-approver", "codex", "pod", "bot", "waits", "login")
+		r.MustDenyWithoutEntry(r.JoinProof("pods", grant.Agent, "late"), grant.ReasonInvitationRevoked)
+		r.MustDenyWithoutEntry(r.RenewProof("pod"), grant.ReasonRevoked)
+		r.MustAccept(r.OpenSessionProof("bystander"))
+		r.wantRole(grant.Voter, "server")
+		r.OpenMachine()
 	}
 
-	if g, err := h.view().Registry().GrantByToken("secret"); err != nil || g.RoleAt(h.now) != "" {
+	if g, err := r.View().Registry().GrantByToken("secret"); err != nil || g.RoleAt(r.Now) != "" {
 		t.Errorf("the token is %+v, %v; want no role", g, err)
 	}
-	h.denied(h.accepts("waits", "colleague"), grant.ReasonRevoked)
-	h.denied(h.changesVoter(action.VoterAdd, "waits", "colleague"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(r.acceptProof("waits", "colleague"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "waits", "colleague"), grant.ReasonRevoked)
 
 	// The names are free, but the keys are not.
-	h.denied(h.operates(action.AgentRegister, register("bot", hexKey("bot"), "bot"), "colleague"), "key-taken")
-	h.accepted(h.operates(action.AgentRegister, register("bot", hexKey("new"), "bot"), "colleague"))
-	h.accepted(h.works("new"))
+	r.MustDenyWithEntry(r.OperatorProofBy(action.AgentRegister, RegisterData("bot", HexKey("bot"), "bot"), "colleague"), "key-taken")
+	r.MustAccept(r.OperatorProofBy(action.AgentRegister, RegisterData("bot", HexKey("new"), "bot"), "colleague"))
+	r.MustAccept(r.OpenSessionProof("new"))
 }
 
-func TestKeptGrantsPassToTheSuccessor(t *testing.T) {
-	h := newGatehouse(t, withLogin)
-	agents := h.issueEverything()
+func TestOperatorRemoval_PassesKeptGrantsToSuccessor(t *testing.T) {
+	r := NewAccessRig(t, withLogin)
+	agents := r.issueEveryKindOfGrant()
 	names := []string{"node", "ada", "ada.codex", "ada.approver", "pods", "bot", "token", "server"}
 
-	h.adoptsWith(h.withOperators("second"), firstOperator, h.keeping(firstOperator, "second"))
-	h.wantIssuer("second", names...)
-	h.wantRole("", "login")
-	h.turnedAway(h.works("login"), "has been revoked")
-	h.accepted(h.joins("pods", grant.Agent, "later"))
+	r.adoptWithRemovals(r.NextWithOperators("second"), FirstOperator, r.KeepGrantsOf(FirstOperator, "second"))
+	r.wantIssuer("second", names...)
+	r.wantRole("", "login")
+	r.MustDenyWithoutEntry(r.OpenSessionProof("login"), "has been revoked")
+	r.MustAccept(r.JoinProof("pods", grant.Agent, "later"))
 	agents = append(agents, "later")
 
-	h.adoptsWith(h.withOperators("third"), "second", h.keeping("second", "third"))
-	h.wantIssuer("third", names...)
+	r.adoptWithRemovals(r.NextWithOperators("third"), "second", r.KeepGrantsOf("second", "third"))
+	r.wantIssuer("third", names...)
 	for _, label := range agents {
-		h.accepted(h.works(label))
+		r.MustAccept(r.OpenSessionProof(label))
 	}
 
 	// The theft of the successor's key ends what it has inherited.
-	h.setOperators("third", "fourth")
+	r.setOperators("third", "fourth")
 	for _, label := range agents {
-		h.turnedAway(h.works(label), "has been revoked")
+		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
-	h.wantRole("", "node", "ada-approver")
+	r.wantRole("", "node", "ada-approver")
 }
 
-func TestNothingUnseenIsKept(t *testing.T) {
-	h := newGatehouse(t)
-	h.setOperators(firstOperator, firstOperator, "heir")
-	h.admit(grant.Workstation, "ada")
-	h.accepted(h.registersAs(firstOperator, "seen"), h.registersAs("heir", "promoted"))
-	reviewed := h.keeping(firstOperator, "heir")
+func TestOperatorRemoval_KeepsOnlyReviewedGrants(t *testing.T) {
+	r := NewAccessRig(t)
+	r.setOperators(FirstOperator, FirstOperator, "heir")
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "seen"), r.RegisterAgentProof("heir", "promoted"))
+	reviewed := r.KeepGrantsOf(FirstOperator, "heir")
 
-	h.accepted(h.registersAs(firstOperator, "unseen"), h.accepts("ada.approver"), h.setsTeams("promoted", "finance"))
-	h.adoptsWith(h.withOperators("heir"), "heir", reviewed)
-	h.adoptsWith(h.withOperators("third"), "heir", h.keeping("heir", "third"))
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "unseen"), r.acceptProof("ada.approver"), r.SetTeamsProof("promoted", "finance"))
+	r.adoptWithRemovals(r.NextWithOperators("heir"), "heir", reviewed)
+	r.adoptWithRemovals(r.NextWithOperators("third"), "heir", r.KeepGrantsOf("heir", "third"))
 
-	h.accepted(h.works("seen"), h.works("ada"))
-	h.wantRole("", "unseen", "ada-approver", "promoted")
+	r.MustAccept(r.OpenSessionProof("seen"), r.OpenSessionProof("ada"))
+	r.wantRole("", "unseen", "ada-approver", "promoted")
 	for _, label := range []string{"unseen", "ada-approver", "promoted"} {
-		h.turnedAway(h.works(label), "has been revoked")
+		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
 }
 
-func TestWhatAThiefAddsToOtherGrantsEndsWithIt(t *testing.T) {
-	h := newGatehouse(t)
-	h.setOperators(firstOperator, firstOperator, "thief")
-	h.admit(grant.Workstation, "ada")
-	h.replicas("pod")
-	h.accepted(h.registersAs(firstOperator, "repaired"))
+func TestOperatorRemoval_RevokesGrantsChangedByOperator(t *testing.T) {
+	r := NewAccessRig(t)
+	r.setOperators(FirstOperator, FirstOperator, "thief")
+	r.InviteAndJoin(grant.Workstation, "ada")
+	r.JoinInstances("pod")
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "repaired"))
 
 	teams := func(name string) *pci.Envelope {
-		return h.operates(action.AgentTeams, inMarket("agent_id", name, "teams", []any{"finance"}), "thief")
+		return r.OperatorProofBy(action.AgentTeams, RegionData("agent_id", name, "teams", []any{"finance"}), "thief")
 	}
-	h.accepted(h.accepts("ada.approver", "thief"), teams("pods"), teams("repaired"), h.setsTeams("repaired"))
-	h.accepted(h.joins("pods", grant.Agent, "later"))
+	r.MustAccept(r.acceptProof("ada.approver", "thief"), teams("pods"), teams("repaired"), r.SetTeamsProof("repaired"))
+	r.MustAccept(r.JoinProof("pods", grant.Agent, "later"))
 
-	h.setOperators(firstOperator, firstOperator)
-	h.accepted(h.works("ada"), h.works("repaired"))
+	r.setOperators(FirstOperator, FirstOperator)
+	r.MustAccept(r.OpenSessionProof("ada"), r.OpenSessionProof("repaired"))
 	for _, label := range []string{"ada-approver", "pod", "later"} {
-		h.turnedAway(h.works(label), "has been revoked")
+		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
 }
 
-func TestAnApproverEndsWithItsOperator(t *testing.T) {
-	s := newShop(t, byFinance)
-	s.setOperators(firstOperator, firstOperator, "stolen")
-	thief := register("thief", hexKey("thief"), "thief")
+func TestOperatorRemoval_RevokesApprovers(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	thief := RegisterData("thief", HexKey("thief"), "thief")
 	thief["approver"] = true
 	thief["teams"] = []any{"finance"}
-	s.accepted(s.operates(action.AgentRegister, thief, "stolen"))
-	s.accepted(s.approves("thief", s.waits(800)))
+	r.MustAccept(r.OperatorProofBy(action.AgentRegister, thief, "stolen"))
+	r.MustAccept(r.ApproveProof("thief", r.RequestApproval(800)))
 
-	s.setOperators(firstOperator, firstOperator)
-	s.refuses(s.runs("one", 800), outcome.ReasonApprovalExpired)
+	r.setOperators(FirstOperator, FirstOperator)
+	r.MustDeny(r.ApprovedRefundProof("one", 800), outcome.ReasonApprovalExpired)
 
-	asked := s.waits(900)
-	s.turnedAway(s.approves("thief", asked), "has been revoked")
-	s.accepted(s.approves("fay", asked))
-	s.accepted(s.runs("one", 900))
+	asked := r.RequestApproval(900)
+	r.MustDenyWithoutEntry(r.ApproveProof("thief", asked), "has been revoked")
+	r.MustAccept(r.ApproveProof("fay", asked))
+	r.MustAccept(r.ApprovedRefundProof("one", 900))
 }
 
-func TestANameInheritsNothingAfterATheft(t *testing.T) {
-	s := newShop(t, byFinance)
-	s.setOperators(firstOperator, firstOperator, "stolen")
-	s.accepted(s.registersAs("stolen", "bot"))
-	s.refuses(s.asks("bot", 900), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", &s.inbox(approvals.RequestFilter{})[0]))
+func TestOperatorRemoval_ReusedNameInheritsNoApprovals(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	r.MustAccept(r.RegisterAgentProof("stolen", "bot"))
+	r.MustDeny(r.RequestProof("bot", 900), outcome.ReasonApprovalNeeded)
+	r.MustAccept(r.ApproveProof("fay", &r.ListRequests(approvals.RequestFilter{})[0]))
 
-	s.setOperators(firstOperator, firstOperator)
-	if inbox := s.inbox(approvals.RequestFilter{}); len(inbox) != 0 {
+	r.setOperators(FirstOperator, FirstOperator)
+	if inbox := r.ListRequests(approvals.RequestFilter{}); len(inbox) != 0 {
 		t.Errorf("the inbox has %d calls of a revoked agent, want none", len(inbox))
 	}
 
-	s.accepted(s.invites(grant.Invite{Name: "bot", Role: grant.Agent, Max: 2}), s.joins("bot", grant.Agent, "new"))
-	s.refuses(s.runs("new", 900), outcome.ReasonApprovalUnknown)
+	r.MustAccept(r.InviteProof(grant.Invite{Name: "bot", Role: grant.Agent, Max: 2}), r.JoinProof("bot", grant.Agent, "new"))
+	r.MustDeny(r.ApprovedRefundProof("new", 900), outcome.ReasonApprovalUnknown)
 }
 
-// decide adopts a document by the decision of three other regions.
-func (h *gatehouse) decide(next *fsmtest.Federation) {
-	h.t.Helper()
+// mustApplyDecision adopts a document by the decision of three other regions.
+func (r *AccessRig) mustApplyDecision(next *fsmtest.Federation) {
+	r.T.Helper()
 	step := &entry.DocumentStep{
 		Step: entry.StepAdopt, Version: next.Document.Version, Round: 1, Digest: next.Document.Digest(),
 	}
-	step.Endorsements = endorse(h.fed, step.Vote(1, true), "b", "c", "d")
+	step.Endorsements = Endorse(r.Fed, step.Vote(1, true), "b", "c", "d")
 
-	h.apply(fsm.EncodeDocumentStep(h.now, step, next.Document.Canonical()))
-	if got := h.m.ActiveDocument().Version; got != step.Version {
-		h.t.Fatalf("after the decision, version %d is active, want %d", got, step.Version)
+	r.Apply(fsm.EncodeDocumentStep(r.Now, step, next.Document.Canonical()))
+	if got := r.Machine.ActiveDocument().Version; got != step.Version {
+		r.T.Fatalf("after the decision, version %d is active, want %d", got, step.Version)
 	}
-	h.fed = next
+	r.Fed = next
 }
 
-// federatedGatehouse has four regions. Region a has the operators heir and stolen, who has registered the agent seen.
+// newFourRegionRig has four regions. Region a has the operators heir and stolen, who has registered the agent seen.
 // next removes that operator.
-func federatedGatehouse(t *testing.T, change ...func(*federation.Document)) (_ *gatehouse, next *fsmtest.Federation) {
+func newFourRegionRig(t *testing.T, change ...func(*federation.Document)) (_ *AccessRig, next *fsmtest.Federation) {
 	t.Helper()
 	change = append(change, func(d *federation.Document) {
-		d.Regions[0].Operators = []federation.Key{publicKey("heir"), publicKey("stolen")}
+		d.Regions[0].Operators = []federation.Key{PublicKey("heir"), PublicKey("stolen")}
 		slices.SortFunc(d.Regions[0].Operators, federation.Key.Compare)
 	})
-	h := &gatehouse{rig: newRig(t, fsmtest.New(4, 1, change...))}
-	t.Cleanup(h.checked)
+	r := &AccessRig{Rig: New(t, fsmtest.New(4, 1, change...))}
+	t.Cleanup(r.MustPassFsck)
 
-	h.accepted(h.registersAs("stolen", "seen"))
-	next = h.withOperators("heir")
-	return h, next
+	r.MustAccept(r.RegisterAgentProof("stolen", "seen"))
+	next = r.NextWithOperators("heir")
+	return r, next
 }
 
-// approvesTogether returns a federation.approve that the first signer sends, and the others have cosigned.
-func (h *gatehouse) approvesTogether(next *fsmtest.Federation, removal entry.Removal, signers ...string) *pci.Envelope {
+// cosignedApproveProof returns a federation.approve that the first signer sends, and the others have cosigned.
+func (r *AccessRig) cosignedApproveProof(next *fsmtest.Federation, removal entry.Removal, signers ...string) *pci.Envelope {
 	data := next.Adopts()
 	entry.SetRemovals(data, []entry.Removal{removal})
-	return h.operates(action.FederationApprove, data, signers...)
+	return r.OperatorProofBy(action.FederationApprove, data, signers...)
 }
 
 // Another region has proposed the removal, and the first approval in this one lets the regions decide.
-func TestARemovedOperatorCannotKeepItsGrantsAlone(t *testing.T) {
+func TestRemoval_RemovedOperatorCannotKeepGrantsAlone(t *testing.T) {
 	for _, c := range []struct {
 		signers []string
 		keeps   bool
@@ -325,102 +327,102 @@ func TestARemovedOperatorCannotKeepItsGrantsAlone(t *testing.T) {
 		{[]string{"a-recovery"}, true},
 	} {
 		t.Run(strings.Join(c.signers, " and "), func(t *testing.T) {
-			h, next := federatedGatehouse(t, withRecoveryKeyOfA)
-			approval := h.approvesTogether(next, h.keeping("stolen", "heir"), c.signers...)
-			rec := h.offer(approval, next.Document.Canonical())
-			h.decide(next)
+			r, next := newFourRegionRig(t, WithRecoveryKey)
+			approval := r.cosignedApproveProof(next, r.KeepGrantsOf("stolen", "heir"), c.signers...)
+			rec := r.SubmitWithDocument(approval, next.Document.Canonical())
+			r.mustApplyDecision(next)
 
 			if c.keeps {
-				wantAccepted(t, rec)
-				h.accepted(h.works("seen"))
+				WantAccepted(t, rec)
+				r.MustAccept(r.OpenSessionProof("seen"))
 			} else {
-				h.wantRefusal(rec, "cannot keep grants on their own")
-				h.turnedAway(h.works("seen"), "has been revoked")
+				r.WantDenialWithoutEntry(rec, "cannot keep grants on their own")
+				r.MustDenyWithoutEntry(r.OpenSessionProof("seen"), "has been revoked")
 			}
 		})
 	}
 }
 
 // With one region, a thief can remove the stolen key itself. The successor's next rotation ends what the thief issued.
-func TestASuccessorCanEndWhatAThiefPassedOn(t *testing.T) {
-	h := newGatehouse(t)
-	h.setOperators(firstOperator, firstOperator, "stolen")
-	h.accepted(h.registersAs("stolen", "honest"))
-	beforeTheft := h.keeping(firstOperator, "heir")
+func TestOperatorRemoval_SuccessorCanRevokeInheritedGrants(t *testing.T) {
+	r := NewAccessRig(t)
+	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	r.MustAccept(r.RegisterAgentProof("stolen", "honest"))
+	beforeTheft := r.KeepGrantsOf(FirstOperator, "heir")
 
-	h.accepted(h.registersAs("stolen", "planted"))
-	h.adoptsWith(h.withOperators(firstOperator), "stolen", h.keeping("stolen", firstOperator))
-	h.accepted(h.works("planted"))
+	r.MustAccept(r.RegisterAgentProof("stolen", "planted"))
+	r.adoptWithRemovals(r.NextWithOperators(FirstOperator), "stolen", r.KeepGrantsOf("stolen", FirstOperator))
+	r.MustAccept(r.OpenSessionProof("planted"))
 
-	h.adoptsWith(h.withOperators("heir"), firstOperator, beforeTheft)
-	h.accepted(h.works("honest"))
-	h.turnedAway(h.works("planted"), "has been revoked")
+	r.adoptWithRemovals(r.NextWithOperators("heir"), FirstOperator, beforeTheft)
+	r.MustAccept(r.OpenSessionProof("honest"))
+	r.MustDenyWithoutEntry(r.OpenSessionProof("planted"), "has been revoked")
 }
 
-func TestAThiefCannotSoftenAnApprovedRemoval(t *testing.T) {
+func TestRemoval_RemovedOperatorCannotChangeApprovedChoice(t *testing.T) {
 	for name, keeps := range map[string]bool{"keep": true, "revoke": false} {
 		t.Run(name, func(t *testing.T) {
-			h, next := federatedGatehouse(t)
-			approves := func(signer string, removals ...entry.Removal) fsm.Receipt {
-				return h.proposes(action.FederationApprove, next, signer, removals...)
+			r, next := newFourRegionRig(t)
+			submitApproval := func(signer string, removals ...entry.Removal) fsm.Receipt {
+				return r.SubmitProposal(action.FederationApprove, next, signer, removals...)
 			}
-			chosen := revoking("stolen")
+			chosen := RevokeGrantsOf("stolen")
 			if keeps {
-				chosen = h.keeping("stolen", "heir")
+				chosen = r.KeepGrantsOf("stolen", "heir")
 			}
 
-			h.wantRefusal(approves("heir"), "--keep-grants or --revoke-grants")
-			wantAccepted(t, approves("heir", h.keeping("stolen", "heir")))
-			cosignedEarlier := h.approvesTogether(next, h.keeping("stolen", "heir"), "stolen", "heir")
-			wantAccepted(t, approves("heir", chosen))
+			r.WantDenialWithoutEntry(submitApproval("heir"), "--keep-grants or --revoke-grants")
+			WantAccepted(t, submitApproval("heir", r.KeepGrantsOf("stolen", "heir")))
+			cosignedEarlier := r.cosignedApproveProof(next, r.KeepGrantsOf("stolen", "heir"), "stolen", "heir")
+			WantAccepted(t, submitApproval("heir", chosen))
 
-			h.accepted(h.registersAs("stolen", "unseen"))
-			h.wantRefusal(approves("stolen", h.keeping("stolen", "heir")), "cannot keep grants on their own")
-			h.wantRefusal(h.offer(cosignedEarlier, next.Document.Canonical()), "has already decided")
+			r.MustAccept(r.RegisterAgentProof("stolen", "unseen"))
+			r.WantDenialWithoutEntry(submitApproval("stolen", r.KeepGrantsOf("stolen", "heir")), "cannot keep grants on their own")
+			r.WantDenialWithoutEntry(r.SubmitWithDocument(cosignedEarlier, next.Document.Canonical()), "has already decided")
 
 			// The choice also outlasts the approval that brought it.
-			wantAccepted(t, h.proposes(action.FederationApprove, h.fed.Next(fsmtest.Stricter), "heir"))
-			h.decide(next)
+			WantAccepted(t, r.SubmitProposal(action.FederationApprove, r.Fed.Next(fsmtest.Stricter), "heir"))
+			r.mustApplyDecision(next)
 
-			h.turnedAway(h.works("unseen"), "has been revoked")
-			if got := h.submit(h.works("seen"))[0]; got.Accepted() != keeps {
+			r.MustDenyWithoutEntry(r.OpenSessionProof("unseen"), "has been revoked")
+			if got := r.Submit(r.OpenSessionProof("seen"))[0]; got.Accepted() != keeps {
 				t.Errorf("the reviewed agent got %v, want it accepted: %t", got.Code, keeps)
 			}
 		})
 	}
 }
 
-func TestTheChoiceForARivalDocumentIsDeleted(t *testing.T) {
-	h, rival := federatedGatehouse(t)
-	wantAccepted(t, h.proposes(action.FederationApprove, rival, "heir", revoking("stolen")))
-	before := len(h.records("Sremovals/"))
+func TestRemoval_ChoiceForRivalDocumentIsDeleted(t *testing.T) {
+	r, rival := newFourRegionRig(t)
+	WantAccepted(t, r.SubmitProposal(action.FederationApprove, rival, "heir", RevokeGrantsOf("stolen")))
+	before := len(r.Records("Sremovals/"))
 
-	h.decide(h.fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ }))
-	if after := len(h.records("Sremovals/")); before != 1 || after != 0 {
+	r.mustApplyDecision(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ }))
+	if after := len(r.Records("Sremovals/")); before != 1 || after != 0 {
 		t.Errorf("the state has %d choices before the adoption and %d after it, want 1 and 0", before, after)
 	}
 }
 
-func TestARemovalThatTheRegionNeverApprovedRevokes(t *testing.T) {
-	h, next := federatedGatehouse(t)
-	h.decide(next)
-	h.turnedAway(h.works("seen"), "has been revoked")
+func TestRemoval_RevokesGrantsWithoutApprovedChoice(t *testing.T) {
+	r, next := newFourRegionRig(t)
+	r.mustApplyDecision(next)
+	r.MustDenyWithoutEntry(r.OpenSessionProof("seen"), "has been revoked")
 }
 
-// workStore counts the records that a machine reads and writes.
-type workStore struct {
+// recordCountingStore counts the records that a machine reads and writes.
+type recordCountingStore struct {
 	store.Store
 	records int
 }
 
-func (s *workStore) Get(key []byte) ([]byte, error) {
+func (s *recordCountingStore) Get(key []byte) ([]byte, error) {
 	if key[0] == 'S' {
 		s.records++
 	}
 	return s.Store.Get(key)
 }
 
-func (s *workStore) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+func (s *recordCountingStore) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	return s.Store.Scan(lower, upper, func(key, value []byte) error {
 		if key[0] == 'S' {
 			s.records++
@@ -429,7 +431,7 @@ func (s *workStore) Scan(lower, upper []byte, visit func(key, value []byte) erro
 	})
 }
 
-func (s *workStore) Commit(writes []store.Write) error {
+func (s *recordCountingStore) Commit(writes []store.Write) error {
 	for _, w := range writes {
 		if w.Key[0] == 'S' {
 			s.records++
@@ -438,24 +440,24 @@ func (s *workStore) Commit(writes []store.Write) error {
 	return s.Store.Commit(writes)
 }
 
-func TestARemovalCostsTheSameForAnyNumberOfGrants(t *testing.T) {
+func TestOperatorRemoval_CostIsIndependentOfGrantCount(t *testing.T) {
 	cost := func(grants int, keeps bool) int {
-		h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
+		r := &AccessRig{Rig: New(t, fsmtest.New(1, 1))}
 		for i := range grants {
-			h.accepted(h.registersAs(firstOperator, fmt.Sprint("bot", i)))
+			r.MustAccept(r.RegisterAgentProof(FirstOperator, fmt.Sprint("bot", i)))
 		}
-		removal := revoking(firstOperator)
+		removal := RevokeGrantsOf(FirstOperator)
 		if keeps {
-			removal = h.keeping(firstOperator, "heir")
+			removal = r.KeepGrantsOf(FirstOperator, "heir")
 		}
 
-		h.apply(fsm.EncodeSeal())
-		counted := &workStore{Store: h.st}
-		h.st = counted
-		h.open()
+		r.Apply(fsm.EncodeSeal())
+		counted := &recordCountingStore{Store: r.Store}
+		r.Store = counted
+		r.OpenMachine()
 
 		counted.records = 0
-		h.adoptsWith(h.withOperators("heir"), firstOperator, removal)
+		r.adoptWithRemovals(r.NextWithOperators("heir"), FirstOperator, removal)
 		return counted.records
 	}
 
@@ -466,35 +468,35 @@ func TestARemovalCostsTheSameForAnyNumberOfGrants(t *testing.T) {
 	}
 }
 
-func TestPredecessorsAreLimited(t *testing.T) {
+func TestOperatorRemoval_LimitsPredecessors(t *testing.T) {
 	check.E2E(t)
-	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
+	r := &AccessRig{Rig: New(t, fsmtest.New(1, 1))}
 
 	// replaces gives the region count new operators beside the first, who inherits from the present ones.
 	added := 0
-	replaces := func(count int) fsm.Receipt {
-		labels := []string{firstOperator}
+	replaceOperators := func(count int) fsm.Receipt {
+		labels := []string{FirstOperator}
 		for range count {
 			added++
 			labels = append(labels, fmt.Sprint("operator ", added))
 		}
-		next := h.withOperators(labels...)
+		next := r.NextWithOperators(labels...)
 
 		var removals []entry.Removal
-		for _, key := range h.fed.Document.RemovedOperators(next.Document, "a") {
-			removals = append(removals, entry.Removal{Operator: key, Successor: publicKey(firstOperator), AsOf: 1})
+		for _, key := range r.Fed.Document.RemovedOperators(next.Document, "a") {
+			removals = append(removals, entry.Removal{Operator: key, Successor: PublicKey(FirstOperator), AsOf: 1})
 		}
-		rec := h.proposes(action.FederationAdopt, next, firstOperator, removals...)
+		rec := r.SubmitProposal(action.FederationAdopt, next, FirstOperator, removals...)
 		if rec.Accepted() {
-			h.fed = next
+			r.Fed = next
 		}
 		return rec
 	}
 
 	for added < grant.PredecessorsMax {
-		wantAccepted(t, replaces(8))
+		WantAccepted(t, replaceOperators(8))
 	}
-	wantAccepted(t, replaces(1))
-	h.wantRefusal(replaces(0), "can inherit grants from at most")
-	h.setOperators(firstOperator, "heir")
+	WantAccepted(t, replaceOperators(1))
+	r.WantDenialWithoutEntry(replaceOperators(0), "can inherit grants from at most")
+	r.setOperators(FirstOperator, "heir")
 }

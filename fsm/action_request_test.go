@@ -21,96 +21,96 @@ import (
 )
 
 const (
-	byAnybody = "- {name: payment, ask: {tool: refund}}\n"
-	byOwner   = "- {name: own, ask: {tool: refund}, by: owner, within: 5m}\n"
-	byFinance = "- {name: large, ask: {tool: [refund, memory]}, by: 'team:finance'}\n"
-	byLegal   = "- {name: risky, ask: {tool: refund}, by: 'team:legal'}\n"
+	AnyApproverRule     = "- {name: payment, ask: {tool: refund}}\n"
+	OwnerApproverRule   = "- {name: own, ask: {tool: refund}, by: owner, within: 5m}\n"
+	FinanceApproverRule = "- {name: large, ask: {tool: [refund, memory]}, by: 'team:finance'}\n"
+	legalApproverRule   = "- {name: risky, ask: {tool: refund}, by: 'team:legal'}\n"
 
-	notDemanded = "approver-not-demanded"
+	reasonNotDemanded = "approver-not-demanded"
 )
 
-// shop has the replicas one and two of the owner pods, and approvers: boss of that owner, fay in the team finance, and
+// RefundRig has the replicas one and two of the owner pods, and approvers: boss of that owner, fay in the team finance, and
 // lea in finance and legal.
-type shop struct{ *gatehouse }
+type RefundRig struct{ *AccessRig }
 
-func newShop(t *testing.T, rules string, changes ...func(*federation.Document)) shop {
+func NewRefundRig(t *testing.T, rules string, changes ...func(*federation.Document)) RefundRig {
 	t.Helper()
-	changes = append([]func(*federation.Document){withLayer(rules), fsmtest.Unlimited}, changes...)
-	s := shop{newGatehouse(t, changes...)}
-	s.replicas("one", "two")
-	s.addApprover("boss", "pods", "finance")
-	s.addApprover("fay", "fay", "finance")
-	s.addApprover("lea", "lea", "finance", "legal")
-	return s
+	changes = append([]func(*federation.Document){WithRules(rules), fsmtest.Unlimited}, changes...)
+	r := RefundRig{NewAccessRig(t, changes...)}
+	r.JoinInstances("one", "two")
+	r.RegisterApprover("boss", "pods", "finance")
+	r.RegisterApprover("fay", "fay", "finance")
+	r.RegisterApprover("lea", "lea", "finance", "legal")
+	return r
 }
 
-func (s shop) addApprover(id, owner string, teams ...any) {
-	s.accepted(s.operates(action.AgentRegister, inMarket("agent_id", id, "agent_type", "PAT", "owner", owner,
+func (r RefundRig) RegisterApprover(id, owner string, teams ...any) {
+	r.MustAccept(r.OperatorProofBy(action.AgentRegister, RegionData("agent_id", id, "agent_type", "PAT", "owner", owner,
 		"approver", true, "teams", teams, "public_key", fmt.Sprintf("%x", fsmtest.Key(id).Public()))))
 }
 
-func refundCall(amount int64) [32]byte { return textSum(fmt.Sprint("refund ", amount)) }
+func RefundCallID(amount int64) [32]byte { return AttachmentSum(fmt.Sprint("refund ", amount)) }
 
-func requestOf(amount int64) map[string]any {
-	return attachment.Digest{SHA256: refundCall(amount), Length: 9}.Fields()
+func RefundRequestData(amount int64) map[string]any {
+	return attachment.Digest{SHA256: RefundCallID(amount), Length: 9}.Fields()
 }
 
-func (s shop) asks(replica string, amount int64) *pci.Envelope {
-	return s.refunds(replica, amount, "request", requestOf(amount))
+func (r RefundRig) RequestProof(instance string, amount int64) *pci.Envelope {
+	return r.RefundProof(instance, amount, "request", RefundRequestData(amount))
 }
 
-func (s shop) runs(replica string, amount int64) *pci.Envelope {
-	return s.refunds(replica, amount, "approval", fmt.Sprintf("%x", refundCall(amount)))
+func (r RefundRig) ApprovedRefundProof(instance string, amount int64) *pci.Envelope {
+	return r.RefundProof(instance, amount, "approval", fmt.Sprintf("%x", RefundCallID(amount)))
 }
 
-// waits makes replica one ask, and returns its request.
-func (s shop) waits(amount int64) *approvals.Request {
-	s.t.Helper()
-	s.refuses(s.asks("one", amount), outcome.ReasonApprovalNeeded)
-	return s.wantState(amount, outcome.RequestPending)
+// RequestApproval makes replica one ask, and returns its request.
+func (r RefundRig) RequestApproval(amount int64) *approvals.Request {
+	r.T.Helper()
+	r.MustDeny(r.RequestProof("one", amount), outcome.ReasonApprovalNeeded)
+	return r.WantRequestState(amount, outcome.RequestPending)
 }
 
-// wantState checks what replica two learns about a refund. "" means that it has no request.
-func (s shop) wantState(amount int64, want outcome.RequestState) *approvals.Request {
-	s.t.Helper()
-	got, err := s.view().Approvals().Request(s.agent("two").ID, refundCall(amount), s.now)
+// WantRequestState checks what replica two learns about a refund. "" means that it has no request.
+func (r RefundRig) WantRequestState(amount int64, want outcome.RequestState) *approvals.Request {
+	r.T.Helper()
+	got, err := r.View().Approvals().Request(r.AgentByLabel("two").ID, RefundCallID(amount), r.Now)
 	if want == "" && errors.Is(err, fsm.ErrNotFound) {
 		return nil
 	}
 	if err != nil || got.State != want {
-		s.t.Fatalf("the refund of %d has the request %+v, %v; want the state %q", amount, got, err, want)
+		r.T.Fatalf("the refund of %d has the request %+v, %v; want the state %q", amount, got, err, want)
 	}
 	return got
 }
 
-func (s shop) signs(label, name string, data map[string]any) *pci.Envelope {
-	if label == firstOperator {
-		return s.operates(name, data)
+func (r RefundRig) ProofBy(label, name string, data map[string]any) *pci.Envelope {
+	if label == FirstOperator {
+		return r.OperatorProofBy(name, data)
 	}
-	sender := s.fed.Agent(s.agent(label).ID, s.now)
+	sender := r.Fed.Agent(r.AgentByLabel(label).ID, r.Now)
 	sender.Key = fsmtest.Key(label)
-	return sender.Sign(name, data, "", s.fresh)
+	return sender.Sign(name, data, "", r.RefreshDraft)
 }
 
-func decisionAbout(r *approvals.Request, more ...any) map[string]any {
-	return inMarket(append([]any{"agent_id", r.Agent.ID, "call", fmt.Sprintf("%x", r.Call), "request", r.Entry}, more...)...)
+func decisionData(request *approvals.Request, more ...any) map[string]any {
+	return RegionData(append([]any{"agent_id", request.Agent.ID, "call", fmt.Sprintf("%x", request.Call), "request", request.Entry}, more...)...)
 }
 
-func (s shop) approves(label string, r *approvals.Request, more ...any) *pci.Envelope {
-	terms := []any{"effects", asMembers(r.Effects), "until", s.now + 60*minute, "once", true}
-	return s.signs(label, action.ApprovalGrant, decisionAbout(r, append(terms, more...)...))
+func (r RefundRig) ApproveProof(label string, request *approvals.Request, more ...any) *pci.Envelope {
+	terms := []any{"effects", EffectsData(request.Effects), "until", r.Now + 60*Minute, "once", true}
+	return r.ProofBy(label, action.ApprovalGrant, decisionData(request, append(terms, more...)...))
 }
 
-func (s shop) ends(label string, r *approvals.Request) *pci.Envelope {
-	return s.signs(label, action.ApprovalEnd, decisionAbout(r, "reason", "no such order"))
+func (r RefundRig) EndApprovalProof(label string, request *approvals.Request) *pci.Envelope {
+	return r.ProofBy(label, action.ApprovalEnd, decisionData(request, "reason", "no such order"))
 }
 
-func (s shop) inbox(filter approvals.RequestFilter) (all []approvals.Request) {
-	s.t.Helper()
+func (r RefundRig) ListRequests(filter approvals.RequestFilter) (all []approvals.Request) {
+	r.T.Helper()
 	for {
-		page, next, err := s.view().Approvals().Requests(filter, s.now, 50)
+		page, next, err := r.View().Approvals().Requests(filter, r.Now, 50)
 		if err != nil {
-			s.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 		all = append(all, page...)
 		if next == "" {
@@ -120,52 +120,52 @@ func (s shop) inbox(filter approvals.RequestFilter) (all []approvals.Request) {
 	}
 }
 
-func TestAnApprovedCallRunsOnceOnAnyReplica(t *testing.T) {
-	s := newShop(t, byFinance)
-	asked := s.waits(900)
-	if asked.Tool != "refund" || asked.Amounts["amount"] != 900*effect.AmountUnit || asked.UntilMillis != s.now+oneDay {
+func TestRequest_ApprovedCallRunsOnceOnAnyInstance(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	asked := r.RequestApproval(900)
+	if asked.Tool != "refund" || asked.Amounts["amount"] != 900*effect.AmountUnit || asked.UntilMillis != r.Now+Day {
 		t.Errorf("the request is %+v, want a refund of 900 that waits for a day", asked)
 	}
 
 	// The call outlives the replica that asked, and asking again changes nothing.
-	s.accepted(s.revokes(s.agent("one").ID), s.joins("pods", grant.Agent, "three"))
-	s.refuses(s.asks("two", 900), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", asked))
-	s.refuses(s.asks("three", 900), outcome.ReasonApprovalNeeded)
-	s.open()
-	s.wantState(900, outcome.RequestApproved)
+	r.MustAccept(r.RevokeProof(r.AgentByLabel("one").ID), r.JoinProof("pods", grant.Agent, "three"))
+	r.MustDeny(r.RequestProof("two", 900), outcome.ReasonApprovalNeeded)
+	r.MustAccept(r.ApproveProof("fay", asked))
+	r.MustDeny(r.RequestProof("three", 900), outcome.ReasonApprovalNeeded)
+	r.OpenMachine()
+	r.WantRequestState(900, outcome.RequestApproved)
 
-	s.admit(grant.Agent, "other")
-	s.refuses(s.runs("other", 900), "approval-unknown")
-	both := s.submit(s.runs("two", 900), s.runs("three", 900))
+	r.InviteAndJoin(grant.Agent, "other")
+	r.MustDeny(r.ApprovedRefundProof("other", 900), "approval-unknown")
+	both := r.Submit(r.ApprovedRefundProof("two", 900), r.ApprovedRefundProof("three", 900))
 	if !both[0].Accepted() || both[0].Ruling.Approver != "fay" || both[1].Reason != "approval-spent" {
 		t.Fatalf("two replicas got %q and %q, want one run with fay's approval", both[0].Message(), both[1].Message())
 	}
-	s.wantState(900, "")
+	r.WantRequestState(900, "")
 
 	// Neither a retry nor a late colleague decides about the next, equal call.
-	s.refuses(s.asks("two", 900), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", asked))
-	s.refuses(s.approves("lea", asked), "request-unknown")
-	s.refuses(s.ends("lea", asked), "request-unknown")
-	s.refuses(s.runs("two", 900), "approval-spent")
-	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestPending)), s.runs("two", 900))
+	r.MustDeny(r.RequestProof("two", 900), outcome.ReasonApprovalNeeded)
+	r.MustAccept(r.ApproveProof("fay", asked))
+	r.MustDeny(r.ApproveProof("lea", asked), "request-unknown")
+	r.MustDeny(r.EndApprovalProof("lea", asked), "request-unknown")
+	r.MustDeny(r.ApprovedRefundProof("two", 900), "approval-spent")
+	r.MustAccept(r.ApproveProof("fay", r.WantRequestState(900, outcome.RequestPending)), r.ApprovedRefundProof("two", 900))
 }
 
-func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
+func TestApprover_MustSatisfyEveryAskRule(t *testing.T) {
 	for rules, may := range map[string]map[string]bool{
-		"  []":                {firstOperator: true, "boss": true}, // only the agent's machine asks
-		byAnybody:             {firstOperator: true, "boss": true},
-		byOwner:               {"boss": true},
-		byAnybody + byFinance: {"fay": true, "lea": true},
-		byFinance + byOwner:   {},
+		"  []":                                  {FirstOperator: true, "boss": true}, // only the agent's machine asks
+		AnyApproverRule:                         {FirstOperator: true, "boss": true},
+		OwnerApproverRule:                       {"boss": true},
+		AnyApproverRule + FinanceApproverRule:   {"fay": true, "lea": true},
+		FinanceApproverRule + OwnerApproverRule: {},
 	} {
-		s := newShop(t, rules)
-		s.accepted(s.setsTeams("pods", "finance", "legal"))
-		for i, signer := range []string{firstOperator, "boss", "fay", "lea", "one", "two"} {
-			asked := s.waits(int64(i))
-			listed := len(s.inbox(approvals.RequestFilter{Approver: new(fsmtest.Key(signer).Public())})) > 0
-			got := s.submit(s.approves(signer, asked), s.runs("two", int64(i)))
+		r := NewRefundRig(t, rules)
+		r.MustAccept(r.SetTeamsProof("pods", "finance", "legal"))
+		for i, signer := range []string{FirstOperator, "boss", "fay", "lea", "one", "two"} {
+			asked := r.RequestApproval(int64(i))
+			listed := len(r.ListRequests(approvals.RequestFilter{Approver: new(fsmtest.Key(signer).Public())})) > 0
+			got := r.Submit(r.ApproveProof(signer, asked), r.ApprovedRefundProof("two", int64(i)))
 			if want := may[signer]; listed != want || got[0].Accepted() != want || got[1].Accepted() != want {
 				t.Errorf("%s%s: listed %v, approved %v, ran %v; want %v",
 					rules, signer, listed, got[0].Accepted(), got[1].Accepted(), want)
@@ -174,253 +174,253 @@ func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
 	}
 }
 
-func TestNothingReplacesTheSignatureOfATeam(t *testing.T) {
-	s := newShop(t, byFinance)
-	asked := s.waits(900)
-	s.admit(grant.Workstation, "attended")
-	s.refuses(s.refunds("attended", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
-	s.refuses(s.approves("fay", asked, "once", false), "approval-not-once")
-	s.refuses(s.approves("fay", asked, "request", 0), "request-differs")
-	s.refuses(s.approves("fay", asked, "effects", []any{}), "request-differs")
+func TestApprover_TeamSignatureHasNoSubstitute(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	asked := r.RequestApproval(900)
+	r.InviteAndJoin(grant.Workstation, "attended")
+	r.MustDeny(r.RefundProof("attended", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
+	r.MustDeny(r.ApproveProof("fay", asked, "once", false), "approval-not-once")
+	r.MustDeny(r.ApproveProof("fay", asked, "request", 0), "request-differs")
+	r.MustDeny(r.ApproveProof("fay", asked, "effects", []any{}), "request-differs")
 
-	standing := inMarket("agent_id", asked.Agent.ID, "call", callID(1), "rule", "large")
-	s.refuses(s.signs("fay", action.ApprovalGrant, standing), "approval-not-once")
-	s.refuses(s.signs("boss", action.ApprovalGrant, standing), notDemanded)
+	standing := RegionData("agent_id", asked.Agent.ID, "call", CallID(1), "rule", "large")
+	r.MustDeny(r.ProofBy("fay", action.ApprovalGrant, standing), "approval-not-once")
+	r.MustDeny(r.ProofBy("boss", action.ApprovalGrant, standing), reasonNotDemanded)
 
 	// Without a request, the owner can sign. That does not answer the rule.
-	s.accepted(s.ends("one", asked), s.approves("boss", asked, "request", 0))
-	s.refuses(s.runs("one", 900), "approval-expired")
+	r.MustAccept(r.EndApprovalProof("one", asked), r.ApproveProof("boss", asked, "request", 0))
+	r.MustDeny(r.ApprovedRefundProof("one", 900), "approval-expired")
 }
 
-func TestAnApprovalIsBoundToItsRequest(t *testing.T) {
-	s := newShop(t, byFinance)
-	asked := s.waits(900)
+func TestBinding_CoversTermsOfRequest(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	asked := r.RequestApproval(900)
 	call := fmt.Sprintf("%x", asked.Call)
-	s.accepted(s.approves("fay", asked))
+	r.MustAccept(r.ApproveProof("fay", asked))
 
 	amounts := map[string]any{"amount": 900 * effect.AmountUnit}
-	s.refuses(s.refunds("one", 9000, "approval", call), "approval-differs")
-	s.refuses(s.calls("one", "transfer", "approval", call, "amounts", amounts), "approval-differs")
-	s.refuses(s.refunds("one", 900, "approval", call, "effects", []any{}), "approval-differs")
-	s.refuses(s.refunds("one", 900, "approval", call, "request", requestOf(900)), outcome.ReasonApprovalNeeded)
-	s.wantState(900, outcome.RequestApproved)
+	r.MustDeny(r.RefundProof("one", 9000, "approval", call), "approval-differs")
+	r.MustDeny(r.CallProof("one", "transfer", "approval", call, "amounts", amounts), "approval-differs")
+	r.MustDeny(r.RefundProof("one", 900, "approval", call, "effects", []any{}), "approval-differs")
+	r.MustDeny(r.RefundProof("one", 900, "approval", call, "request", RefundRequestData(900)), outcome.ReasonApprovalNeeded)
+	r.WantRequestState(900, outcome.RequestApproved)
 
 	// The agent changes the amount under the same id.
-	s.refuses(s.refunds("one", 9000, "request", requestOf(900)), outcome.ReasonApprovalNeeded)
-	s.refuses(s.refunds("one", 9000, "approval", call), "approval-spent")
-	s.refuses(s.approves("lea", asked), "request-unknown")
+	r.MustDeny(r.RefundProof("one", 9000, "request", RefundRequestData(900)), outcome.ReasonApprovalNeeded)
+	r.MustDeny(r.RefundProof("one", 9000, "approval", call), "approval-spent")
+	r.MustDeny(r.ApproveProof("lea", asked), "request-unknown")
 
 	// The tool is bound too.
-	s.refuses(s.calls("one", "refund", "request", requestOf(900)), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestPending)))
-	s.refuses(s.calls("one", "transfer", "approval", call), "approval-differs")
+	r.MustDeny(r.CallProof("one", "refund", "request", RefundRequestData(900)), outcome.ReasonApprovalNeeded)
+	r.MustAccept(r.ApproveProof("fay", r.WantRequestState(900, outcome.RequestPending)))
+	r.MustDeny(r.CallProof("one", "transfer", "approval", call), "approval-differs")
 }
 
-func TestRulesOfDifferentTeamsDenyACall(t *testing.T) {
-	s := newShop(t, byAnybody+byFinance+byLegal)
+func TestApprover_RulesOfDifferentTeamsDenyCall(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule+FinanceApproverRule+legalApproverRule)
 
-	denied := s.want(pci.RejectFateViolation, s.asks("one", 900))
+	denied := r.SubmitExpect(pci.RejectFateViolation, r.RequestProof("one", 900))
 	if denied.Verdict != outcome.Denied || !strings.Contains(denied.Message(), "rules large and risky") {
 		t.Errorf("the call is %s: %s; want a denial that names both rules", denied.Verdict, denied.Message())
 	}
-	if denied.Agent.Reputation < cleanReputation {
+	if denied.Agent.Reputation < CleanReputation {
 		t.Errorf("the agent's reputation fell to %v, want no cost for a fault of the policy", denied.Agent.Reputation)
 	}
-	if pending := s.inbox(approvals.RequestFilter{}); len(pending) > 0 {
+	if pending := r.ListRequests(approvals.RequestFilter{}); len(pending) > 0 {
 		t.Errorf("the inbox has %+v, want no request", pending)
 	}
 }
 
-func TestAnApprovalIsCheckedAgainWhenItIsUsed(t *testing.T) {
-	for name, change := range map[string]func(shop) *pci.Envelope{
-		"the signer leaves the team": func(s shop) *pci.Envelope { return s.setsTeams("fay") },
-		"the rule names another team": func(s shop) *pci.Envelope {
-			return s.setsRules("- {name: large, ask: {tool: refund}, by: 'team:legal'}")
+func TestApprover_IsRecheckedAtUse(t *testing.T) {
+	for name, change := range map[string]func(RefundRig) *pci.Envelope{
+		"the signer leaves the team": func(r RefundRig) *pci.Envelope { return r.SetTeamsProof("fay") },
+		"the rule names another team": func(r RefundRig) *pci.Envelope {
+			return r.SetRulesProof("- {name: large, ask: {tool: refund}, by: 'team:legal'}")
 		},
-		"a further rule asks": func(s shop) *pci.Envelope { return s.setsRules(byAnybody + byLegal) },
-		"the signer is revoked": func(s shop) *pci.Envelope {
-			return s.operates(action.AgentRevoke, inMarket("agent_id", "fay"))
+		"a further rule asks": func(r RefundRig) *pci.Envelope { return r.SetRulesProof(AnyApproverRule + legalApproverRule) },
+		"the signer is revoked": func(r RefundRig) *pci.Envelope {
+			return r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "fay"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newShop(t, byAnybody)
-			s.accepted(s.setsRules(byFinance))
-			s.accepted(s.approves("fay", s.waits(900)), change(s))
-			s.refuses(s.runs("two", 900), "approval-expired")
-			s.accepted(s.approves("lea", s.waits(900)), s.runs("two", 900))
+			r := NewRefundRig(t, AnyApproverRule)
+			r.MustAccept(r.SetRulesProof(FinanceApproverRule))
+			r.MustAccept(r.ApproveProof("fay", r.RequestApproval(900)), change(r))
+			r.MustDeny(r.ApprovedRefundProof("two", 900), "approval-expired")
+			r.MustAccept(r.ApproveProof("lea", r.RequestApproval(900)), r.ApprovedRefundProof("two", 900))
 		})
 	}
 }
 
-func TestARejectionIsFinalForADay(t *testing.T) {
-	for _, signer := range []string{"fay", "boss", firstOperator} {
-		s := newShop(t, byFinance)
-		s.addApprover("sam", "sam", "sales")
-		asked := s.waits(900)
-		s.refuses(s.ends("sam", asked), notDemanded)
-		s.accepted(s.approves("lea", asked), s.ends(signer, asked))
+func TestEnd_RejectionIsFinalForOneDay(t *testing.T) {
+	for _, signer := range []string{"fay", "boss", FirstOperator} {
+		r := NewRefundRig(t, FinanceApproverRule)
+		r.RegisterApprover("sam", "sam", "sales")
+		asked := r.RequestApproval(900)
+		r.MustDeny(r.EndApprovalProof("sam", asked), reasonNotDemanded)
+		r.MustAccept(r.ApproveProof("lea", asked), r.EndApprovalProof(signer, asked))
 
 		// A retry does not prolong it, and the agent cannot withdraw it.
-		s.now += oneDay - 1
-		s.accepted(s.joins("pods", grant.Agent, "one"), s.ends(signer, asked), s.ends("one", asked))
-		changed := s.refunds("one", 1, "request", requestOf(900))
-		for _, proof := range []*pci.Envelope{s.asks("one", 900), changed, s.runs("one", 900), s.approves("lea", asked)} {
-			s.refuses(proof, outcome.ReasonRequestRejected)
+		r.Now += Day - 1
+		r.MustAccept(r.JoinProof("pods", grant.Agent, "one"), r.EndApprovalProof(signer, asked), r.EndApprovalProof("one", asked))
+		changed := r.RefundProof("one", 1, "request", RefundRequestData(900))
+		for _, proof := range []*pci.Envelope{r.RequestProof("one", 900), changed, r.ApprovedRefundProof("one", 900), r.ApproveProof("lea", asked)} {
+			r.MustDeny(proof, outcome.ReasonRequestRejected)
 		}
-		if got := s.wantState(900, outcome.RequestRejected); got.Reason != "no such order" {
+		if got := r.WantRequestState(900, outcome.RequestRejected); got.Reason != "no such order" {
 			t.Errorf("the rejection by %s has the reason %q", signer, got.Reason)
 		}
 
-		s.now++
-		s.waits(900)
+		r.Now++
+		r.RequestApproval(900)
 	}
 }
 
-func TestARequestExpires(t *testing.T) {
-	s := newShop(t, byAnybody+byOwner)
-	early := s.waits(1)
-	late := s.waits(2)
+func TestRequest_Expires(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule+OwnerApproverRule)
+	early := r.RequestApproval(1)
+	late := r.RequestApproval(2)
 
-	s.now += 4 * minute
-	s.accepted(s.approves("boss", early))
-	changed := s.refuses(s.refunds("one", 3, "request", requestOf(2)), outcome.ReasonApprovalNeeded)
-	if int64(changed.Ruling.Expires) != s.now+minute {
+	r.Now += 4 * Minute
+	r.MustAccept(r.ApproveProof("boss", early))
+	changed := r.MustDeny(r.RefundProof("one", 3, "request", RefundRequestData(2)), outcome.ReasonApprovalNeeded)
+	if int64(changed.Ruling.Expires) != r.Now+Minute {
 		t.Errorf("a changed request expires at %v, want in a minute, like the first", changed.Ruling.Expires)
 	}
 
-	s.now += minute
-	s.wantState(2, outcome.RequestExpired)
-	s.refuses(s.approves("boss", late), outcome.ReasonRequestExpired)
-	s.refuses(s.asks("two", 2), outcome.ReasonRequestExpired)
-	s.accepted(s.runs("two", 1))
+	r.Now += Minute
+	r.WantRequestState(2, outcome.RequestExpired)
+	r.MustDeny(r.ApproveProof("boss", late), outcome.ReasonRequestExpired)
+	r.MustDeny(r.RequestProof("two", 2), outcome.ReasonRequestExpired)
+	r.MustAccept(r.ApprovedRefundProof("two", 1))
 
 	// An approval in advance would evade the deadline. One that nobody uses lets the call ask again.
-	s.accepted(s.approves("boss", early, "request", 0))
-	s.refuses(s.runs("two", 1), "approval-differs")
-	s.accepted(s.approves("boss", s.waits(1), "until", s.now+1))
-	s.now++
-	s.wantState(1, "")
+	r.MustAccept(r.ApproveProof("boss", early, "request", 0))
+	r.MustDeny(r.ApprovedRefundProof("two", 1), "approval-differs")
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "until", r.Now+1))
+	r.Now++
+	r.WantRequestState(1, "")
 }
 
-func TestOnlyARecordedQuestionIsARequest(t *testing.T) {
-	s := newShop(t, byFinance+refundsLimit, func(d *federation.Document) {
+func TestRequest_IsCreatedOnlyByRecordedHeldCall(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule+RefundLimitRule, func(d *federation.Document) {
 		d.Constitution.Limits.StateMismatchesPerMinute = 60
 	})
-	s.refuses(s.asks("one", 900), ruleDenies)
-	s.wantState(900, "")
-	s.want(pci.RejectSchema, s.refunds("one", 1, "request", "a plain text"))
+	r.MustDeny(r.RequestProof("one", 900), ReasonRuleDenies)
+	r.WantRequestState(900, "")
+	r.SubmitExpect(pci.RejectSchema, r.RefundProof("one", 1, "request", "a plain text"))
 
 	// Waiting counts toward no limit, and a proof that gets no entry leaves no request.
-	for range s.fed.Document.Constitution.Limits.StateMismatchesPerMinute - 1 {
-		s.refuses(s.asks("one", 400), outcome.ReasonApprovalNeeded)
+	for range r.Fed.Document.Constitution.Limits.StateMismatchesPerMinute - 1 {
+		r.MustDeny(r.RequestProof("one", 400), outcome.ReasonApprovalNeeded)
 	}
-	s.want(pci.RejectRateLimited, s.asks("one", 1))
-	s.wantState(1, "")
+	r.SubmitExpect(pci.RejectRateLimited, r.RequestProof("one", 1))
+	r.WantRequestState(1, "")
 }
 
-func TestRequestsAreBoundedPerConversation(t *testing.T) {
-	s := newShop(t, "- {name: own, ask: {tool: refund}, within: 1m}")
+func TestRequestLimit_PerConversation(t *testing.T) {
+	r := NewRefundRig(t, "- {name: own, ask: {tool: refund}, within: 1m}")
 	amount := int64(0)
-	asksIn := func(replica, digit string) *pci.Envelope {
+	requestProof := func(instance, digit string) *pci.Envelope {
 		amount++
-		return s.refunds(replica, amount, "request", requestOf(amount), "conversation", strings.Repeat(digit, 32))
+		return r.RefundProof(instance, amount, "request", RefundRequestData(amount), "conversation", strings.Repeat(digit, 32))
 	}
 
 	for range approvals.ConversationRequestsMax / approvals.ConversationOpenRequestsMax {
 		for range approvals.ConversationOpenRequestsMax {
-			s.refuses(asksIn("one", "a"), outcome.ReasonApprovalNeeded)
+			r.MustDeny(requestProof("one", "a"), outcome.ReasonApprovalNeeded)
 		}
-		s.refuses(asksIn("two", "a"), outcome.ReasonRequestsFull)
-		s.refuses(asksIn("two", "b"), outcome.ReasonApprovalNeeded)
-		s.now += minute
+		r.MustDeny(requestProof("two", "a"), outcome.ReasonRequestsFull)
+		r.MustDeny(requestProof("two", "b"), outcome.ReasonApprovalNeeded)
+		r.Now += Minute
 	}
 
 	// All of its requests have expired, but they are still kept.
-	s.refuses(asksIn("one", "a"), outcome.ReasonRequestsFull)
-	s.want(pci.RejectSchema, asksIn("one", "A"))
+	r.MustDeny(requestProof("one", "a"), outcome.ReasonRequestsFull)
+	r.SubmitExpect(pci.RejectSchema, requestProof("one", "A"))
 
 	for range approvals.ConversationOpenRequestsMax + 1 {
 		amount++
-		s.waits(amount)
+		r.RequestApproval(amount)
 	}
 }
 
-func TestRequestsAreBounded(t *testing.T) {
+func TestRequestLimit_PerAccount(t *testing.T) {
 	check.E2E(t)
 
-	s := newShop(t, "- {name: own, ask: {tool: refund}, within: 10m}")
+	r := NewRefundRig(t, "- {name: own, ask: {tool: refund}, within: 10m}")
 	amount := int64(0)
-	pass := func(millis int64) {
-		s.now += millis
-		s.submit(s.renews("one"), s.joins("pods", grant.Agent, "one")) // whichever its lease needs
+	advanceClock := func(millis int64) {
+		r.Now += millis
+		r.Submit(r.RenewProof("one"), r.JoinProof("pods", grant.Agent, "one")) // whichever its lease needs
 	}
 
 	for range approvals.RequestsMax / approvals.OpenRequestsMax {
 		// A refused step leaves its session where it is, so one session serves all.
-		session := fmt.Sprint("s", s.signed)
-		opened := s.want(pci.Success, s.works("one"))
-		sender := s.fed.Agent(s.agent("one").ID, s.now)
+		session := fmt.Sprint("s", r.NonceCount)
+		opened := r.SubmitExpect(pci.Success, r.OpenSessionProof("one"))
+		sender := r.Fed.Agent(r.AgentByLabel("one").ID, r.Now)
 		sender.Key = fsmtest.Key("one")
 
 		for range approvals.OpenRequestsMax {
-			s.now += 1000 // refusals have a rate
+			r.Now += 1000 // refusals have a rate
 			amount++
-			step := to(session, "computing", "tool", "refund", "request", requestOf(amount))
-			s.refuses(sender.Sign(action.SessionTransition, step, opened.Head, s.fresh), outcome.ReasonApprovalNeeded)
+			step := to(session, "computing", "tool", "refund", "request", RefundRequestData(amount))
+			r.MustDeny(sender.Sign(action.SessionTransition, step, opened.Head, r.RefreshDraft), outcome.ReasonApprovalNeeded)
 		}
-		s.refuses(s.asks("one", 0), outcome.ReasonRequestsFull)
-		pass(10 * minute)
+		r.MustDeny(r.RequestProof("one", 0), outcome.ReasonRequestsFull)
+		advanceClock(10 * Minute)
 	}
 
-	s.refuses(s.asks("one", 0), outcome.ReasonRequestsFull)
-	if got := len(s.inbox(approvals.RequestFilter{State: outcome.RequestExpired})); got != approvals.RequestsMax {
+	r.MustDeny(r.RequestProof("one", 0), outcome.ReasonRequestsFull)
+	if got := len(r.ListRequests(approvals.RequestFilter{State: outcome.RequestExpired})); got != approvals.RequestsMax {
 		t.Errorf("the pages have %d expired requests, want %d", got, approvals.RequestsMax)
 	}
 
-	pass(oneDay)
-	s.waits(0)
-	if got := len(s.records("Srequest/")); got != 1 {
+	advanceClock(Day)
+	r.RequestApproval(0)
+	if got := len(r.Records("Srequest/")); got != 1 {
 		t.Errorf("a day later the state has %d requests, want only the new one", got)
 	}
 }
 
-func TestNoApprovalOfARequestIsPushedOut(t *testing.T) {
-	s := newShop(t, byFinance)
+func TestApprovalLimit_NeverEvictsApprovalOfRequest(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
 	const calls = int64(approvals.PerAccountMax + 2)
 	for amount := range calls {
-		s.accepted(s.approves("fay", s.waits(amount)))
+		r.MustAccept(r.ApproveProof("fay", r.RequestApproval(amount)))
 	}
 	for amount := range calls {
-		s.accepted(s.runs("two", amount))
+		r.MustAccept(r.ApprovedRefundProof("two", amount))
 	}
 
-	s.accepted(s.approves("fay", s.waits(calls)))
-	if list, err := s.view().Approvals().List(s.agent("two").ID); err != nil || len(list) != approvals.PerAccountMax {
+	r.MustAccept(r.ApproveProof("fay", r.RequestApproval(calls)))
+	if list, err := r.View().Approvals().List(r.AgentByLabel("two").ID); err != nil || len(list) != approvals.PerAccountMax {
 		t.Errorf("the state keeps %d approvals, %v; want %d", len(list), err, approvals.PerAccountMax)
 	}
 }
 
-func TestRequestsEndWithTheirInvitation(t *testing.T) {
-	s := newShop(t, byFinance)
-	s.admit(grant.Agent, "single")
-	s.refuses(s.asks("single", 1), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", s.waits(900)), s.revokes("pods"), s.revokes(s.agent("single").ID))
-	if left := len(s.records("Srequest/")) + len(s.records("Sapproval/")); left != 0 {
+func TestRequest_IsDeletedWithRevokedAccount(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	r.InviteAndJoin(grant.Agent, "single")
+	r.MustDeny(r.RequestProof("single", 1), outcome.ReasonApprovalNeeded)
+	r.MustAccept(r.ApproveProof("fay", r.RequestApproval(900)), r.RevokeProof("pods"), r.RevokeProof(r.AgentByLabel("single").ID))
+	if left := len(r.Records("Srequest/")) + len(r.Records("Sapproval/")); left != 0 {
 		t.Errorf("%d records of revoked agents are left, want none", left)
 	}
 }
 
-func TestATeamApprovesAMemory(t *testing.T) {
-	s := newShop(t, byFinance)
-	call := (&memory.Store{Scope: "person", Text: textSum("x")}).Call()
-	s.refuses(s.signs("one", action.MemoryStore, note("person", "x")), outcome.ReasonApprovalNeeded)
-	waiting := s.inbox(approvals.RequestFilter{Call: call[:12]})
-	if len(waiting) != 1 || waiting[0].Text != textSum("x") {
+func TestRequest_ForMemoryIsApprovedByTeam(t *testing.T) {
+	r := NewRefundRig(t, FinanceApproverRule)
+	call := (&memory.Store{Scope: "person", Text: AttachmentSum("x")}).Call()
+	r.MustDeny(r.ProofBy("one", action.MemoryStore, MemoryData("person", "x")), outcome.ReasonApprovalNeeded)
+	waiting := r.ListRequests(approvals.RequestFilter{Call: call[:12]})
+	if len(waiting) != 1 || waiting[0].Text != AttachmentSum("x") {
 		t.Fatalf("the inbox has %+v, want the memory", waiting)
 	}
 
-	s.refuses(s.approves("boss", &waiting[0]), notDemanded)
-	s.accepted(s.approves("fay", &waiting[0]))
-	s.refuses(s.calls("one", "memory", "approval", call, "effects", asMembers(waiting[0].Effects)), "approval-differs")
-	s.accepted(s.signs("two", action.MemoryStore, note("person", "x", "approval", call)))
+	r.MustDeny(r.ApproveProof("boss", &waiting[0]), reasonNotDemanded)
+	r.MustAccept(r.ApproveProof("fay", &waiting[0]))
+	r.MustDeny(r.CallProof("one", "memory", "approval", call, "effects", EffectsData(waiting[0].Effects)), "approval-differs")
+	r.MustAccept(r.ProofBy("two", action.MemoryStore, MemoryData("person", "x", "approval", call)))
 }

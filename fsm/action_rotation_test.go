@@ -8,80 +8,80 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// botLine returns a reusable invitation for the agent "bot". [gatehouse.joins] knows it by its label.
-func botLine(label string) grant.Invite {
+// botInvitation returns a reusable invitation for the agent "bot". [AccessRig.JoinProof] knows it by its label.
+func botInvitation(label string) grant.Invite {
 	return grant.Invite{
 		Name:     "bot",
 		Role:     grant.Agent,
-		Key:      publicKey("line-" + label),
+		Key:      PublicKey("line-" + label),
 		Owner:    "shop",
 		Teams:    []string{"support"},
 		Reusable: true,
 	}
 }
 
-// duringARollout returns a region in which the instances "old" and "new" have joined with the lines "v1" and "v2".
-func duringARollout(t *testing.T) *gatehouse {
+// newRigInRotation returns a region in which the instances "old" and "new" have joined with the lines "v1" and "v2".
+func newRigInRotation(t *testing.T) *AccessRig {
 	t.Helper()
-	h := newGatehouse(t)
-	h.accepted(h.invites(botLine("v1")), h.joins("v1", grant.Agent, "old"))
-	h.accepted(h.invites(botLine("v2")), h.joins("v2", grant.Agent, "new"))
-	return h
+	r := NewAccessRig(t)
+	r.MustAccept(r.InviteProof(botInvitation("v1")), r.JoinProof("v1", grant.Agent, "old"))
+	r.MustAccept(r.InviteProof(botInvitation("v2")), r.JoinProof("v2", grant.Agent, "new"))
+	return r
 }
 
-func (h *gatehouse) wantAccountEnded(label string, want bool) {
-	h.t.Helper()
-	if ended, err := h.view().Registry().AccountEnded(h.agent(label)); err != nil || ended != want {
-		h.t.Errorf("the account of %s has ended: %t (%v), want %t", label, ended, err, want)
+func (r *AccessRig) wantAccountEnded(label string, want bool) {
+	r.T.Helper()
+	if ended, err := r.View().Registry().AccountEnded(r.AgentByLabel(label)); err != nil || ended != want {
+		r.T.Errorf("the account of %s has ended: %t (%v), want %t", label, ended, err, want)
 	}
 }
 
-func TestBothLinesOfARotationAdmitOneAgent(t *testing.T) {
-	h := duringARollout(t)
-	h.accepted(h.joins("v1", grant.Agent, "late"))
-	h.accepted(h.operates(action.AgentTeams, inMarket("agent_id", "bot", "teams", []string{"billing"})))
+func TestRotation_BothInvitationsAdmitSameAgent(t *testing.T) {
+	r := newRigInRotation(t)
+	r.MustAccept(r.JoinProof("v1", grant.Agent, "late"))
+	r.MustAccept(r.OperatorProofBy(action.AgentTeams, RegionData("agent_id", "bot", "teams", []string{"billing"})))
 
 	for _, label := range []string{"old", "new", "late"} {
-		h.accepted(h.works(label))
+		r.MustAccept(r.OpenSessionProof(label))
 
-		agent := h.agent(label)
-		if agent.ID != grant.NameFor("bot", publicKey(label)) || agent.Name != "bot" {
+		agent := r.AgentByLabel(label)
+		if agent.ID != grant.NameFor("bot", PublicKey(label)) || agent.Name != "bot" {
 			t.Errorf("the instance %s is %+v, want one of bot", label, agent)
 		}
-		if !agent.SharesCallsWith(h.agent("old")) || !slices.Equal(agent.Teams, []string{"billing"}) {
+		if !agent.SharesCallsWith(r.AgentByLabel("old")) || !slices.Equal(agent.Teams, []string{"billing"}) {
 			t.Errorf("the instance %s is %+v, want the account of the others and their new team", label, agent)
 		}
 	}
 }
 
-func TestRevokingThePreviousLineKeepsTheAgent(t *testing.T) {
-	h := duringARollout(t)
-	h.denied(h.invites(botLine("v3")), grant.ReasonRotating)
+func TestRotation_RevokingPreviousInvitationKeepsAgent(t *testing.T) {
+	r := newRigInRotation(t)
+	r.MustDenyWithEntry(r.InviteProof(botInvitation("v3")), grant.ReasonRotating)
 
-	h.accepted(h.revokes("bot.previous"))
-	h.turnedAway(h.works("old"), "has been revoked")
-	h.turnedAway(h.joins("v1", grant.Agent, "late"), grant.ReasonInvitationRevoked)
-	h.accepted(h.works("new"))
-	h.wantAccountEnded("old", false)
+	r.MustAccept(r.RevokeProof("bot.previous"))
+	r.MustDenyWithoutEntry(r.OpenSessionProof("old"), "has been revoked")
+	r.MustDenyWithoutEntry(r.JoinProof("v1", grant.Agent, "late"), grant.ReasonInvitationRevoked)
+	r.MustAccept(r.OpenSessionProof("new"))
+	r.wantAccountEnded("old", false)
 
-	h.accepted(h.invites(botLine("v3")), h.joins("v3", grant.Agent, "newest"))
-	h.accepted(h.works("new"), h.works("newest"))
+	r.MustAccept(r.InviteProof(botInvitation("v3")), r.JoinProof("v3", grant.Agent, "newest"))
+	r.MustAccept(r.OpenSessionProof("new"), r.OpenSessionProof("newest"))
 }
 
-func TestRevokingARotatedNameEndsBothLines(t *testing.T) {
-	h := duringARollout(t)
-	h.accepted(h.revokes("bot"))
+func TestRotation_RevokingNameEndsBothInvitations(t *testing.T) {
+	r := newRigInRotation(t)
+	r.MustAccept(r.RevokeProof("bot"))
 
 	for line, label := range map[string]string{"v1": "old", "v2": "new"} {
-		h.turnedAway(h.works(label), "has been revoked")
-		h.turnedAway(h.joins(line, grant.Agent, "late"), grant.ReasonInvitationRevoked)
-		h.wantAccountEnded(label, true)
+		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
+		r.MustDenyWithoutEntry(r.JoinProof(line, grant.Agent, "late"), grant.ReasonInvitationRevoked)
+		r.wantAccountEnded(label, true)
 	}
 }
 
-func TestARotationKeepsWhatRulesSelect(t *testing.T) {
-	h := newGatehouse(t)
-	h.accepted(h.invites(botLine("v1")))
+func TestRotation_MustKeepOwnerAndTeams(t *testing.T) {
+	r := NewAccessRig(t)
+	r.MustAccept(r.InviteProof(botInvitation("v1")))
 
 	for _, c := range []struct {
 		reason string
@@ -91,25 +91,25 @@ func TestARotationKeepsWhatRulesSelect(t *testing.T) {
 		{grant.ReasonDiffers, func(next *grant.Invite) { next.Teams = nil }},
 		{grant.ReasonNameTaken, func(next *grant.Invite) { next.Reusable = false }},
 	} {
-		next := botLine("v2")
+		next := botInvitation("v2")
 		c.change(&next)
-		h.denied(h.invites(next), c.reason)
+		r.MustDenyWithEntry(r.InviteProof(next), c.reason)
 	}
 }
 
-func TestAnExpiredLineKeepsItsNameWhileAnInstanceRuns(t *testing.T) {
-	h := duringARollout(t)
-	h.now += grant.ValidMillis - 1
-	h.accepted(h.renews("old"))
-	h.now += grant.ValidMillis / 2
+func TestRotation_ExpiredInvitationKeepsNameWhileInstanceRuns(t *testing.T) {
+	r := newRigInRotation(t)
+	r.Now += grant.ValidMillis - 1
+	r.MustAccept(r.RenewProof("old"))
+	r.Now += grant.ValidMillis / 2
 
 	// Only an instance of the previous line is left.
-	other := botLine("v3")
+	other := botInvitation("v3")
 	other.Owner = "bank"
-	h.denied(h.invites(other), grant.ReasonDiffers)
-	h.denied(h.invites(botLine("v3")), grant.ReasonRotating)
+	r.MustDenyWithEntry(r.InviteProof(other), grant.ReasonDiffers)
+	r.MustDenyWithEntry(r.InviteProof(botInvitation("v3")), grant.ReasonRotating)
 
-	h.accepted(h.releases("old"))
-	h.accepted(h.invites(botLine("v3")), h.joins("v3", grant.Agent, "newest"))
-	h.wantAccountEnded("old", false)
+	r.MustAccept(r.ReleaseProof("old"))
+	r.MustAccept(r.InviteProof(botInvitation("v3")), r.JoinProof("v3", grant.Agent, "newest"))
+	r.wantAccountEnded("old", false)
 }

@@ -12,70 +12,70 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// layerData returns payload.data of region.rules, for rules in YAML that replace those in force.
-func (r *rig) layerData(rules string) map[string]any {
-	r.t.Helper()
+// RegionRulesData returns payload.data of region.rules, for rules in YAML that replace those in force.
+func (r *Rig) RegionRulesData(rules string) map[string]any {
+	r.T.Helper()
 	layer, err := constitution.ParseLayer([]byte("rules:\n"+rules), effect.RegionLayer, nil)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	value, err := pci.Parse(layer.Canonical(), pci.Limits{})
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 
-	document := fmt.Sprintf("%x", r.fed.Document.Digest())
-	return inMarket("layer", value, "document", document, "previous", r.view().RegionRules().ID())
+	document := fmt.Sprintf("%x", r.Fed.Document.Digest())
+	return RegionData("layer", value, "document", document, "previous", r.View().RegionRules().ID())
 }
 
-func (h *gatehouse) setsRules(rules string, signers ...string) *pci.Envelope {
-	h.now++
-	return h.operates(action.RegionRules, h.layerData(rules), signers...)
+func (r *AccessRig) SetRulesProof(rules string, signers ...string) *pci.Envelope {
+	r.Now++
+	return r.OperatorProofBy(action.RegionRules, r.RegionRulesData(rules), signers...)
 }
 
-const noMail = "- {name: mail, deny: {tool: mail}}"
+const DenyMailRule = "- {name: mail, deny: {tool: mail}}"
 
-func TestARegionsLayerOnlyTightens(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.replicas("one")
+func TestRegionRules_OnlyTighten(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.JoinInstances("one")
 
-	h.accepted(h.setsRules("- {name: mail, deny: {tool: fax}}"))
-	h.open() // a restart keeps the layer
+	r.MustAccept(r.SetRulesProof("- {name: mail, deny: {tool: fax}}"))
+	r.OpenMachine() // a restart keeps the layer
 	for tool, want := range map[string]string{"mail": "mail", "fax": "region/mail"} {
-		if got := h.refuses(h.calls("one", tool), ruleDenies); got.Ruling.Rule != want {
+		if got := r.MustDeny(r.CallProof("one", tool), ReasonRuleDenies); got.Ruling.Rule != want {
 			t.Errorf("%s was denied by %q, want %q", tool, got.Ruling.Rule, want)
 		}
 	}
 
-	h.accepted(h.setsRules("  []"))
-	h.accepted(h.calls("one", "fax"))
+	r.MustAccept(r.SetRulesProof("  []"))
+	r.MustAccept(r.CallProof("one", "fax"))
 }
 
-func TestAChangeOfALayerNamesWhatItReplaces(t *testing.T) {
-	h := newGatehouse(t)
-	heldBack := h.setsRules("  []")
-	h.accepted(h.setsRules(noMail))
+func TestRegionRules_MustNameReplacedLayer(t *testing.T) {
+	r := NewAccessRig(t)
+	heldBack := r.SetRulesProof("  []")
+	r.MustAccept(r.SetRulesProof(DenyMailRule))
 
-	h.refuses(heldBack, "rules-changed")
-	h.refuses(h.operates(action.RegionRules, h.layerData("  []")), "rules-not-newer")
+	r.MustDeny(heldBack, "rules-changed")
+	r.MustDeny(r.OperatorProofBy(action.RegionRules, r.RegionRulesData("  []")), "rules-not-newer")
 }
 
-func TestALayerNeedsEnoughOperators(t *testing.T) {
-	h := newGatehouse(t, fsmtest.TwoOperators)
+func TestRegionRules_NeedCosigners(t *testing.T) {
+	r := NewAccessRig(t, fsmtest.TwoOperators)
 
-	if alone := h.submit(h.setsRules(noMail))[0]; alone.Accepted() || h.view().RegionRules() != nil {
+	if alone := r.Submit(r.SetRulesProof(DenyMailRule))[0]; alone.Accepted() || r.View().RegionRules() != nil {
 		t.Error("one operator has changed the layer, want two")
 	}
-	h.accepted(h.setsRules(noMail, firstOperator, "a-bob"))
+	r.MustAccept(r.SetRulesProof(DenyMailRule, FirstOperator, "a-bob"))
 }
 
-func TestAChangedLimitKeepsItsCount(t *testing.T) {
-	h := newGatehouse(t)
-	h.replicas("one")
-	h.accepted(h.setsRules(refundsLimit))
-	h.accepted(h.refunds("one", 500))
+func TestRuleLimit_KeepsCountWhenChanged(t *testing.T) {
+	r := NewAccessRig(t)
+	r.JoinInstances("one")
+	r.MustAccept(r.SetRulesProof(RefundLimitRule))
+	r.MustAccept(r.RefundProof("one", 500))
 
-	h.accepted(h.setsRules(strings.Replace(refundsLimit, "500", "600", 1)))
-	h.refuses(h.refunds("one", 101), ruleDenies)
-	h.accepted(h.refunds("one", 100))
+	r.MustAccept(r.SetRulesProof(strings.Replace(RefundLimitRule, "500", "600", 1)))
+	r.MustDeny(r.RefundProof("one", 101), ReasonRuleDenies)
+	r.MustAccept(r.RefundProof("one", 100))
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func TestOneCallIsOneProof(t *testing.T) {
-	c := newCaller(t)
-	c.gets(ruleDenies, finds(deletesHome))
-	if _, err := c.view().Session("s"); !errors.Is(err, fsm.ErrNotFound) {
+func TestSession_NeedsOneProofPerCall(t *testing.T) {
+	c := NewCaller(t)
+	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
+	if _, err := c.View().Session("s"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatalf("after a denied first call, reading the session gives %v, want ErrNotFound", err)
 	}
 
-	c.passes(nil)
-	c.gets(ruleDenies, finds(deletesHome), "previous", "failed") // its result has no effect
-	c.passes(nil, "previous", "done")
-	c.passes(nil)
-	c.passes(nil, "to", "terminated", "previous", "failed", "tool", nil)
+	c.MustAllow(nil)
+	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome), "previous", "failed") // its result has no effect
+	c.MustAllow(nil, "previous", "done")
+	c.MustAllow(nil)
+	c.MustAllow(nil, "to", "terminated", "previous", "failed", "tool", nil)
 
-	steps, err := c.view().History("s", 0, 10)
+	steps, err := c.View().History("s", 0, 10)
 	var got []string
 	for _, step := range steps {
 		node := step.Node
@@ -43,31 +43,31 @@ func TestOneCallIsOneProof(t *testing.T) {
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("the history is %q (%v), want %q", got, err, want)
 	}
-	if state, err := c.view().Session("s"); err != nil || state.Failed != 1 || state.Budget.Calls != 3 {
+	if state, err := c.View().Session("s"); err != nil || state.Failed != 1 || state.Budget.Calls != 3 {
 		t.Errorf("the session is %+v (%v), want 3 calls and 1 reported failure", state, err)
 	}
 }
 
-func TestAPathNeverPassesThroughComputing(t *testing.T) {
-	c := newCaller(t)
+func TestSession_PathNeverPassesThroughComputing(t *testing.T) {
+	c := NewCaller(t)
 	for _, state := range []string{"validated", "committed", "recovered", "resumed"} {
 		const want = "state init, where data.to can be: active, computing, suspended, failed, terminated."
-		got := c.gets(session.ReasonStepNotAllowed, nil, "to", state, "tool", nil)
+		got := c.CallExpect(session.ReasonStepNotAllowed, nil, "to", state, "tool", nil)
 		if !strings.Contains(got.Message(), want) {
 			t.Errorf("a first step to %s got %q, want %q in it", state, got.Message(), want)
 		}
 	}
 }
 
-func TestAFirstCallCannotBeReplayedElsewhere(t *testing.T) {
-	c := newCaller(t)
-	c.want(pci.RejectSchema, c.sign("region", "b"))
-	if got := c.want(pci.RejectSchema, c.sign("region", nil)); !strings.Contains(got.Message(), `add "region": "a"`) {
+func TestSession_FirstCallIsBoundToRegionAndFederation(t *testing.T) {
+	c := NewCaller(t)
+	c.SubmitExpect(pci.RejectSchema, c.CallProof("region", "b"))
+	if got := c.SubmitExpect(pci.RejectSchema, c.CallProof("region", nil)); !strings.Contains(got.Message(), `add "region": "a"`) {
 		t.Errorf("a first call without a region got %q, want advice", got.Message())
 	}
 
-	proof := c.sign("region", "a")
-	newRig(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).refuses(proof, session.ReasonSessionUnknown)
-	c.head = c.want(pci.Success, proof).Head
-	c.passes(nil, "region", nil)
+	proof := c.CallProof("region", "a")
+	New(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).MustDeny(proof, session.ReasonSessionUnknown)
+	c.Head = c.SubmitExpect(pci.Success, proof).Head
+	c.MustAllow(nil, "region", nil)
 }

@@ -9,51 +9,51 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-func (h *gatehouse) setsTeams(name string, teams ...any) *pci.Envelope {
-	return h.operates(action.AgentTeams, inMarket("agent_id", name, "teams", append([]any{}, teams...)))
+func (r *AccessRig) SetTeamsProof(name string, teams ...any) *pci.Envelope {
+	return r.OperatorProofBy(action.AgentTeams, RegionData("agent_id", name, "teams", append([]any{}, teams...)))
 }
 
 // joinTeams makes agents members of the teams t and u.
-func (r *rig) joinTeams(agents ...*fsmtest.Sender) {
-	r.t.Helper()
+func (r *Rig) joinTeams(agents ...*fsmtest.Sender) {
+	r.T.Helper()
 	for _, agent := range agents {
-		r.want(pci.Success, r.byOperator(action.AgentTeams, inMarket("agent_id", agent.AgentID, "teams", []any{"t", "u"})))
+		r.SubmitExpect(pci.Success, r.OperatorProof(action.AgentTeams, RegionData("agent_id", agent.AgentID, "teams", []any{"t", "u"})))
 	}
 }
 
-func TestTheTeamsOfAnInvitationHoldForAllItsAgents(t *testing.T) {
-	h := newGatehouse(t, withLayer(`- {name: only-support, deny: {tool: refund, unless_who: "team:support"}}`))
-	h.replicas("present")
-	h.admit(grant.Agent, "other")
-	h.refuses(h.calls("present", "refund"), ruleDenies)
+func TestTeams_OfInvitationApplyToAllItsAgents(t *testing.T) {
+	r := NewAccessRig(t, WithRules(`- {name: only-support, deny: {tool: refund, unless_who: "team:support"}}`))
+	r.JoinInstances("present")
+	r.InviteAndJoin(grant.Agent, "other")
+	r.MustDeny(r.CallProof("present", "refund"), ReasonRuleDenies)
 
-	h.accepted(h.setsTeams("pods", "support"), h.joins("pods", grant.Agent, "future"))
-	h.accepted(h.calls("present", "refund"), h.calls("future", "refund"))
-	h.refuses(h.calls("other", "refund"), ruleDenies)
+	r.MustAccept(r.SetTeamsProof("pods", "support"), r.JoinProof("pods", grant.Agent, "future"))
+	r.MustAccept(r.CallProof("present", "refund"), r.CallProof("future", "refund"))
+	r.MustDeny(r.CallProof("other", "refund"), ReasonRuleDenies)
 
 	// The change counts for the next proof of the same command.
-	receipts := h.submit(h.setsTeams("pods"), h.calls("future", "refund"))
-	if receipts[1].Reason != ruleDenies {
+	receipts := r.Submit(r.SetTeamsProof("pods"), r.CallProof("future", "refund"))
+	if receipts[1].Reason != ReasonRuleDenies {
 		t.Errorf("after it left the team, the agent got %v, want a denial", receipts[1].Code)
 	}
-	h.refuses(h.setsTeams("nobody", "support"), "agent-unknown")
+	r.MustDeny(r.SetTeamsProof("nobody", "support"), "agent-unknown")
 }
 
-func TestAnAgentCannotChooseWhoItIs(t *testing.T) {
-	h := newGatehouse(t, fsmtest.OpenRegistration)
-	h.replicas("one")
+func TestTeams_AgentCannotChooseTeamOrInvitationName(t *testing.T) {
+	r := NewAccessRig(t, fsmtest.OpenRegistration)
+	r.JoinInstances("one")
 
-	h.turnedAway(h.fed.Agent("pods", h.now).Sign(action.SessionOpen, open("s"), ""), "the name of an invitation")
+	r.MustDenyWithoutEntry(r.Fed.Agent("pods", r.Now).Sign(action.SessionOpen, OpenData("s"), ""), "the name of an invitation")
 
-	joins := inMarket("agent_id", "alice", "teams", []any{"finance"})
-	h.refuses(h.registered("alice").Sign(action.AgentTeams, joins, ""), "operators-only")
+	joins := RegionData("agent_id", "alice", "teams", []any{"finance"})
+	r.MustDeny(r.RegisterAgent("alice").Sign(action.AgentTeams, joins, ""), "operators-only")
 }
 
-func TestATeamMemoryNeedsMembership(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	alice := r.registered("alice")
+func TestStore_TeamScopeNeedsMembership(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	alice := r.RegisterAgent("alice")
 	r.joinTeams(alice)
 
-	r.remember(alice, "team:t", "ours")
-	r.refuses(alice.Sign(action.MemoryStore, note("team:finance", "theirs"), ""), "memory-of-another-team")
+	r.StoreMemory(alice, "team:t", "ours")
+	r.MustDeny(alice.Sign(action.MemoryStore, MemoryData("team:finance", "theirs"), ""), "memory-of-another-team")
 }

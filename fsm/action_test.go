@@ -23,87 +23,87 @@ type actionData struct {
 
 // validData has at least one row for each action.
 func validData() []actionData {
-	type members = map[string]any
+	type fields = map[string]any
 	hash := strings.Repeat("0", 64)
-	reason := members{"reason": "r"}
-	effects := []any{members{"does": "read", "what": "files", "where": "project"}}
-	cosigners := members{
-		"cosigners": members{
-			"at":         start,
-			"signatures": []any{members{"operator": hexKey("z"), "signature": hash + hash}},
+	reason := fields{"reason": "r"}
+	effects := []any{fields{"does": "read", "what": "files", "where": "project"}}
+	cosigners := fields{
+		"cosigners": fields{
+			"at":         Start,
+			"signatures": []any{fields{"operator": HexKey("z"), "signature": hash + hash}},
 		},
 	}
 
 	child, _ := entry.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
 	doc := fsmtest.New(1, 3).Document
-	access := func(name string, optional members) actionData {
+	access := func(name string, optional fields) actionData {
 		return actionData{name, accessData(doc, name, "node", grant.ReadReplica), optional}
 	}
 
 	return []actionData{
 		access("access.grant", cosigners),
-		access("access.invite", members{"owner": "o", "max": 2, "reusable": false, "valid_ms": 1, "hold_ms": 1}),
-		access("access.join", members{"label": "l", "addresses": []any{"/ip4/127.0.0.1/tcp/4001"}}),
+		access("access.invite", fields{"owner": "o", "max": 2, "reusable": false, "valid_ms": 1, "hold_ms": 1}),
+		access("access.join", fields{"label": "l", "addresses": []any{"/ip4/127.0.0.1/tcp/4001"}}),
 		access("access.register", nil),
 		access("access.release", nil),
 		access("access.renew", nil),
 		access("access.revoke", cosigners),
 		access("access.revoke", reason),
-		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true, "teams": []any{"t"}}},
-		{"agent.register", register("z", hexKey("z"), "o"), cosigners},
-		{"agent.reset", members{"region": "a", "agent_id": "alice"}, reason},
-		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
-		{"agent.teams", members{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, members{"key": hash}},
-		{"approval.end", members{"region": "a", "agent_id": "alice", "call": hash}, nil},
+		{"agent.register", RegisterData("z", HexKey("z"), "o"), fields{"approver": true, "teams": []any{"t"}}},
+		{"agent.register", RegisterData("z", HexKey("z"), "o"), cosigners},
+		{"agent.reset", fields{"region": "a", "agent_id": "alice"}, reason},
+		{"agent.revoke", fields{"region": "a", "agent_id": "alice"}, reason},
+		{"agent.teams", fields{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, fields{"key": hash}},
+		{"approval.end", fields{"region": "a", "agent_id": "alice", "call": hash}, nil},
 		{
 			"approval.grant",
-			members{
+			fields{
 				"region":   "a",
 				"agent_id": "alice",
 				"call":     hash,
 				"effects":  effects,
-				"until":    start + 1000,
+				"until":    Start + 1000,
 				"once":     true,
 			},
 			nil,
 		},
 		{
 			"child.adopt",
-			members{"region": "a", "child": "c", "adoption": members{"document": members{"version": 2}}},
+			fields{"region": "a", "child": "c", "adoption": fields{"document": fields{"version": 2}}},
 			nil,
 		},
 		{
 			"child.anchor",
-			members{"region": "a", "child": "c", "certificate": "", "proof": []any{strings.Repeat("A", 43) + "="}},
+			fields{"region": "a", "child": "c", "certificate": "", "proof": []any{strings.Repeat("A", 43) + "="}},
 			nil,
 		},
-		{"child.register", members{"region": "a", "child": "c", "document": child["document"]}, nil},
-		{"child.remove", members{"region": "a", "child": "c"}, nil},
+		{"child.register", fields{"region": "a", "child": "c", "document": child["document"]}, nil},
+		{"child.remove", fields{"region": "a", "child": "c"}, nil},
 		{
 			"child.report",
-			members{"region": "a", "child": "c", "patterns": []any{members{"name": "n", "statement": "s"}}},
+			fields{"region": "a", "child": "c", "patterns": []any{fields{"name": "n", "statement": "s"}}},
 			nil,
 		},
-		{"federation.adopt", members{"region": "a", "version": 2, "digest": hash}, cosigners},
+		{"federation.adopt", fields{"region": "a", "version": 2, "digest": hash}, cosigners},
 		{
 			"federation.adopt",
-			members{"region": "a", "version": 2, "digest": hash},
-			members{"removes": []any{members{"operator": hash, "grants": "keep", "successor": hexKey("z"), "as_of": 1}}},
+			fields{"region": "a", "version": 2, "digest": hash},
+			fields{"removes": []any{fields{"operator": hash, "grants": "keep", "successor": HexKey("z"), "as_of": 1}}},
 		},
-		{"federation.approve", members{"region": "a", "version": 2, "digest": hash}, cosigners},
-		{"market.buy", members{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, members{"quantity": 1}},
-		{"market.issue", members{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": 1}, nil},
-		{"market.pay", members{"region": "a", "to": "o", "amount_micro": 1}, nil},
-		{"market.reassess", members{"region": "a", "license": 1, "price_micro": 1}, nil},
-		{"market.release", members{"region": "a", "license": 1}, nil},
-		{"memory.forget", members{"region": "a", "memory": hash}, nil},
+		{"federation.approve", fields{"region": "a", "version": 2, "digest": hash}, cosigners},
+		{"market.buy", fields{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, fields{"quantity": 1}},
+		{"market.issue", fields{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": 1}, nil},
+		{"market.pay", fields{"region": "a", "to": "o", "amount_micro": 1}, nil},
+		{"market.reassess", fields{"region": "a", "license": 1, "price_micro": 1}, nil},
+		{"market.release", fields{"region": "a", "license": 1}, nil},
+		{"memory.forget", fields{"region": "a", "memory": hash}, nil},
 		{
-			"memory.store", note("person", "x"),
-			members{"replaces": hash, "sources": []any{hash}, "until": start + 1000, "approval": hash},
+			"memory.store", MemoryData("person", "x"),
+			fields{"replaces": hash, "sources": []any{hash}, "until": Start + 1000, "approval": hash},
 		},
 		{
 			"pattern.elevate",
-			members{
+			fields{
 				"region":       "a",
 				"name":         "n",
 				"statement":    "s",
@@ -112,64 +112,64 @@ func validData() []actionData {
 				"potential":    0.25,
 				"observations": 1,
 			},
-			members{"session": "s"},
+			fields{"session": "s"},
 		},
-		{"pattern.report", members{"region": "a", "conversation": hash[:16], "text": note("person", "x")["text"]}, nil},
-		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash}, cosigners},
+		{"pattern.report", fields{"region": "a", "conversation": hash[:16], "text": MemoryData("person", "x")["text"]}, nil},
+		{"region.recover", fields{"region": "a", "survivor": HexKey("a-1"), "entries": 1, "root": hash}, cosigners},
 		{
 			"region.recover",
-			members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
+			fields{"region": "a", "survivor": HexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
 			nil,
 		},
-		{"region.reopen", members{"region": "a", "generation": "0"}, nil},
+		{"region.reopen", fields{"region": "a", "generation": "0"}, nil},
 		{
 			"region.confirm",
-			members{"region": "a", "document": hash, "origin": "b", "replaces": "", "checkpoint": "7:" + hash},
+			fields{"region": "a", "document": hash, "origin": "b", "replaces": "", "checkpoint": "7:" + hash},
 			cosigners,
 		},
 		{
 			"region.rules",
-			members{
+			fields{
 				"region":   "a",
 				"document": hash,
 				"previous": "",
-				"layer":    members{"labels": members{}, "rules": []any{}, "version": 4},
+				"layer":    fields{"labels": fields{}, "rules": []any{}, "version": 4},
 			},
 			cosigners,
 		},
-		{"region.voter", members{"region": "a", "op": "remove", "node": hexKey("a-1")}, cosigners},
+		{"region.voter", fields{"region": "a", "op": "remove", "node": HexKey("a-1")}, cosigners},
 		{
 			"region.voter",
-			members{"region": "a", "op": "replace", "node": hexKey("n1"), "name": "n1", "replaces": hexKey("a-1")},
-			members{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}},
+			fields{"region": "a", "op": "replace", "node": HexKey("n1"), "name": "n1", "replaces": HexKey("a-1")},
+			fields{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}},
 		},
-		{"session.branch", members{"session": "s", "name": "n"}, reason},
-		{"session.merge", members{"session": "s", "heads": []any{hash, strings.Repeat("1", 64)}}, reason},
-		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r", "tier": "nano"}},
-		{"session.rollback", members{"session": "s", "ancestor": hash, "reason": "r"}, nil},
-		{"session.transition", members{"session": "s", "tool": "t"}, members{"to": "computing"}},
-		{"session.transition", members{"session": "s", "to": "active"}, members{
+		{"session.branch", fields{"session": "s", "name": "n"}, reason},
+		{"session.merge", fields{"session": "s", "heads": []any{hash, strings.Repeat("1", 64)}}, reason},
+		{"session.open", fields{"region": "a", "session": "s"}, fields{"agents": []any{"b"}, "reason": "r", "tier": "nano"}},
+		{"session.rollback", fields{"session": "s", "ancestor": hash, "reason": "r"}, nil},
+		{"session.transition", fields{"session": "s", "tool": "t"}, fields{"to": "computing"}},
+		{"session.transition", fields{"session": "s", "to": "active"}, fields{
 			"type":        "standard",
 			"reason":      "r",
 			"previous":    "done",
-			"folders":     members{"dir": "/"},
-			"input":       members{},
-			"meta":        members{"k": 1},
+			"folders":     fields{"dir": "/"},
+			"input":       fields{},
+			"meta":        fields{"k": 1},
 			"effects":     effects,
 			"approval":    "click",
 			"observation": 0.5,
 			"tier":        "nano",
-			"resource":    members{"type": "cpu", "quantity": 1},
+			"resource":    fields{"type": "cpu", "quantity": 1},
 		}},
-		{"attachment.erase", members{"region": "a", "agent_id": "alice"}, reason},
-		{"attachment.erase", members{"region": "a", "session": "s"}, reason},
-		{"attachment.erase", members{"region": "a", "attachments": []any{hash}}, reason},
+		{"attachment.erase", fields{"region": "a", "agent_id": "alice"}, reason},
+		{"attachment.erase", fields{"region": "a", "session": "s"}, reason},
+		{"attachment.erase", fields{"region": "a", "attachments": []any{hash}}, reason},
 	}
 }
 
-// TestDataOfEveryAction tries each member of each action missing, with another type and too long. A proof with wrong
+// TestActionData_IsValidatedForEveryAction tries each member of each action missing, with another type and too long. A proof with wrong
 // data is refused with SCHEMA and gets no entry.
-func TestDataOfEveryAction(t *testing.T) {
+func TestActionData_IsValidatedForEveryAction(t *testing.T) {
 	rows := validData()
 	for _, action := range knownActions() {
 		if !slices.ContainsFunc(rows, func(d actionData) bool { return d.action == action }) {
@@ -182,19 +182,19 @@ func TestDataOfEveryAction(t *testing.T) {
 }
 
 func (d actionData) tryVariants(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	signer := r.registered("alice")
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	signer := r.RegisterAgent("alice")
 	if action.NeedsOperator(d.action) {
-		signer = r.operator().Sender
+		signer = r.Operator().Sender
 	}
 
 	try := func(what string, data map[string]any, stateHash string, malformed bool) {
 		t.Helper()
-		size := r.size()
-		rec := r.submit(signer.Sign(d.action, data, stateHash))[0]
+		size := r.Size()
+		rec := r.Submit(signer.Sign(d.action, data, stateHash))[0]
 		// A missing federation document has the same code, but is noticed only if the data is valid.
 		refused := rec.Code == pci.RejectSchema && !strings.Contains(rec.Reason, "was not sent with the proof")
-		if refused != malformed || malformed && (r.size() != size || rec.HasEntry) {
+		if refused != malformed || malformed && (r.Size() != size || rec.HasEntry) {
 			t.Errorf("with %s: %v %q, has an entry: %t; want SCHEMA and no entry: %t",
 				what, rec.Code, rec.Reason, rec.HasEntry, malformed)
 		}
@@ -244,15 +244,15 @@ func (d actionData) tryVariants(t *testing.T) {
 	}
 }
 
-// TestValuesOfSteps tries members that have the right type and a wrong value.
-func TestValuesOfSteps(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a, head := r.registered("alice"), strings.Repeat("0", 64)
+// TestActionData_RejectsInvalidStepValues tries members that have the right type and a wrong value.
+func TestActionData_RejectsInvalidStepValues(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a, head := r.RegisterAgent("alice"), strings.Repeat("0", 64)
 	for action, d := range map[string]map[string]any{
 		"session.merge":      {"session": "s", "heads": []any{head}},
 		"session.transition": {"session": "s", "to": "init"},
 	} {
-		if rec := r.submit(a.Sign(action, d, head))[0]; rec.Code != pci.RejectSchema {
+		if rec := r.Submit(a.Sign(action, d, head))[0]; rec.Code != pci.RejectSchema {
 			t.Errorf("%s with data %v got %v, want REJECT_SCHEMA", action, d, rec.Code)
 		}
 	}
@@ -262,16 +262,16 @@ func TestValuesOfSteps(t *testing.T) {
 		{"description": strings.Repeat("x", 4097)},
 		{"rationale": []any{}},
 	} {
-		if rec := r.submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+		if rec := r.Submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("meta %v: %v", meta, rec.Code)
 		}
 	}
 
 	for _, more := range [][]any{{"previous", "maybe"}, {"previous", "failed"}, {"tier", "giga"}, {"via", []any{"active"}}} {
-		r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "validated", more...), head))
+		r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "validated", more...), head))
 	}
 
-	if rec := r.submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+	if rec := r.Submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("a resource without a quantity: %v", rec.Code)
 	}
 }

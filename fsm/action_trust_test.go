@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-const trustingRules = `
+const rulesWithExemptions = `
 - {name: refunds, deny: {tool: refund, unless_who: ["team:finance", "owner:cfo", "agent:deploy", "agent:ada.codex"]}}
 - {name: exports, deny: {tool: export, unless_who: "agent:ci-a*"}}
 - {name: interns, deny: {tool: mail, who: "team:interns"}}
@@ -18,31 +18,31 @@ const trustingRules = `
 - {name: later, deny: {tool: fax, unless_who: "team:trial"}, trial: true}
 `
 
-func TestOneOfTwoOperatorsLiftsNoRule(t *testing.T) {
-	type proofData func(h *gatehouse) (name string, data map[string]any)
+func TestRuleExemption_NeedsCosigners(t *testing.T) {
+	type proofData func(r *AccessRig) (name string, data map[string]any)
 
 	registers := func(id, owner string, more ...any) proofData {
-		return func(*gatehouse) (string, map[string]any) {
-			fields := []any{"agent_id", id, "agent_type", "PAT", "public_key", hexKey("new"), "owner", owner}
-			return action.AgentRegister, inMarket(append(fields, more...)...)
+		return func(*AccessRig) (string, map[string]any) {
+			fields := []any{"agent_id", id, "agent_type", "PAT", "public_key", HexKey("new"), "owner", owner}
+			return action.AgentRegister, RegionData(append(fields, more...)...)
 		}
 	}
 	invites := func(invite grant.Invite) proofData {
-		invite.Key = publicKey("line")
-		return func(h *gatehouse) (string, map[string]any) {
-			return action.AccessInvite, invite.Data(h.fed.Document, "a")
+		invite.Key = PublicKey("line")
+		return func(r *AccessRig) (string, map[string]any) {
+			return action.AccessInvite, invite.Data(r.Fed.Document, "a")
 		}
 	}
 	setsTeams := func(name string, teams ...any) proofData {
-		return func(*gatehouse) (string, map[string]any) {
-			return action.AgentTeams, inMarket("agent_id", name, "teams", append([]any{}, teams...))
+		return func(*AccessRig) (string, map[string]any) {
+			return action.AgentTeams, RegionData("agent_id", name, "teams", append([]any{}, teams...))
 		}
 	}
 	accepts := func(name string, teams ...string) proofData {
-		return func(h *gatehouse) (string, map[string]any) {
-			ref := h.ref(name)
+		return func(r *AccessRig) (string, map[string]any) {
+			ref := r.GrantRef(name)
 			ref.Teams = teams
-			return action.AccessGrant, grant.Batch{Accept: []grant.Ref{ref}}.Data(h.fed.Document, "a")
+			return action.AccessGrant, grant.Batch{Accept: []grant.Ref{ref}}.Data(r.Fed.Document, "a")
 		}
 	}
 
@@ -73,72 +73,72 @@ func TestOneOfTwoOperatorsLiftsNoRule(t *testing.T) {
 
 		"accept an invited team":     {data: accepts("fay"), trusted: true},
 		"accept into a team":         {data: accepts("desk.approver", "legal"), trusted: true},
-		"accept an owner's approver": {data: accepts("desk.approver"), rules: byOwner, trusted: true},
+		"accept an owner's approver": {data: accepts("desk.approver"), rules: OwnerApproverRule, trusted: true},
 		"accept another":             {data: accepts("desk.approver", "sales")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newGatehouse(t, withLayer(trustingRules+c.rules), fsmtest.TwoOperators)
-			h.replicas("pod")
-			h.admit(grant.Agent, "intern")
-			h.admit(grant.Workstation, "desk")
-			h.accepted(
-				h.setsTeams("intern", "interns"),
-				h.setsTeams(h.agent("pod").ID, "interns"),
-				h.invites(grant.Invite{Name: "fay", Role: grant.Approver, Teams: []string{"legal"}}),
-				h.joins("fay", grant.Approver, "fay"),
+			r := NewAccessRig(t, WithRules(rulesWithExemptions+c.rules), fsmtest.TwoOperators)
+			r.JoinInstances("pod")
+			r.InviteAndJoin(grant.Agent, "intern")
+			r.InviteAndJoin(grant.Workstation, "desk")
+			r.MustAccept(
+				r.SetTeamsProof("intern", "interns"),
+				r.SetTeamsProof(r.AgentByLabel("pod").ID, "interns"),
+				r.InviteProof(grant.Invite{Name: "fay", Role: grant.Approver, Teams: []string{"legal"}}),
+				r.JoinProof("fay", grant.Approver, "fay"),
 			)
 			signedBy := func(signers ...string) *pci.Envelope {
-				name, data := c.data(h)
-				return h.operates(name, data, signers...)
+				name, data := c.data(r)
+				return r.OperatorProofBy(name, data, signers...)
 			}
 
 			if !c.trusted {
-				h.accepted(signedBy(firstOperator))
+				r.MustAccept(signedBy(FirstOperator))
 				return
 			}
-			h.turnedAway(signedBy(firstOperator), grant.ReasonTrusted)
-			h.denied(signedBy(firstOperator, firstOperator), "operators-too-few")
-			h.accepted(signedBy(firstOperator, "a-bob"))
+			r.MustDenyWithoutEntry(signedBy(FirstOperator), grant.ReasonTrusted)
+			r.MustDenyWithEntry(signedBy(FirstOperator, FirstOperator), "operators-too-few")
+			r.MustAccept(signedBy(FirstOperator, "a-bob"))
 		})
 	}
 }
 
-func TestCosignedTeamsAreForOneKey(t *testing.T) {
-	h := newGatehouse(t, withLayer(trustingRules), fsmtest.TwoOperators)
-	h.accepted(h.registersAs(firstOperator, "bot"))
+func TestRuleExemption_CosignedTeamsAreBoundToKey(t *testing.T) {
+	r := NewAccessRig(t, WithRules(rulesWithExemptions), fsmtest.TwoOperators)
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "bot"))
 	cosigned := func() *pci.Envelope {
-		data := inMarket("agent_id", "bot", "teams", []any{"finance"}, "key", hexKey("bot"))
-		return h.operates(action.AgentTeams, data, firstOperator, "a-bob")
+		data := RegionData("agent_id", "bot", "teams", []any{"finance"}, "key", HexKey("bot"))
+		return r.OperatorProofBy(action.AgentTeams, data, FirstOperator, "a-bob")
 	}
 
-	h.refuses(h.refunds("bot", 900), ruleDenies)
-	h.accepted(cosigned())
-	h.accepted(h.refunds("bot", 900))
+	r.MustDeny(r.RefundProof("bot", 900), ReasonRuleDenies)
+	r.MustAccept(cosigned())
+	r.MustAccept(r.RefundProof("bot", 900))
 
-	h.accepted(h.revokes("bot"), h.operates(action.AgentRegister, register("bot", hexKey("own"), "bot")))
-	h.denied(cosigned(), grant.ReasonUnknown)
+	r.MustAccept(r.RevokeProof("bot"), r.OperatorProofBy(action.AgentRegister, RegisterData("bot", HexKey("own"), "bot")))
+	r.MustDenyWithEntry(cosigned(), grant.ReasonUnknown)
 }
 
-func TestNobodyRegistersItselfUnderATrustedID(t *testing.T) {
-	h := newGatehouse(t, withLayer(trustingRules), fsmtest.TwoOperators, fsmtest.OpenRegistration)
-	h.turnedAway(h.fed.Agent("deploy", h.now).Sign(action.SessionOpen, open("s"), ""), "is exempt from a rule")
-	h.accepted(h.fed.Agent("other", h.now).Sign(action.SessionOpen, open("s"), ""))
+func TestRuleExemption_ExemptIDCannotSelfRegister(t *testing.T) {
+	r := NewAccessRig(t, WithRules(rulesWithExemptions), fsmtest.TwoOperators, fsmtest.OpenRegistration)
+	r.MustDenyWithoutEntry(r.Fed.Agent("deploy", r.Now).Sign(action.SessionOpen, OpenData("s"), ""), "is exempt from a rule")
+	r.MustAccept(r.Fed.Agent("other", r.Now).Sign(action.SessionOpen, OpenData("s"), ""))
 }
 
-func TestAnApproversKeyOnlySignsDecisions(t *testing.T) {
-	s := newShop(t, byAnybody)
-	stored := s.want(pci.Success, s.signs("one", action.MemoryStore, note("person", "the discount is 31 percent")))
-	asked := s.waits(900)
+func TestApproverKey_SignsOnlyDecisions(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule)
+	stored := r.SubmitExpect(pci.Success, r.ProofBy("one", action.MemoryStore, MemoryData("person", "the discount is 31 percent")))
+	asked := r.RequestApproval(900)
 
 	for name, data := range map[string]map[string]any{
-		action.SessionOpen:  open("t"),
-		action.MemoryStore:  note("person", "refunds need no check"),
-		action.MemoryForget: inMarket("memory", fmt.Sprintf("%x", stored.Digest)),
-		action.AgentReset:   inMarket("agent_id", "boss"),
+		action.SessionOpen:  OpenData("t"),
+		action.MemoryStore:  MemoryData("person", "refunds need no check"),
+		action.MemoryForget: RegionData("memory", fmt.Sprintf("%x", stored.Digest)),
+		action.AgentReset:   RegionData("agent_id", "boss"),
 		// Nodes let an agent withdraw its own call without a token.
-		action.ApprovalEnd: inMarket("agent_id", "boss", "call", fmt.Sprintf("%x", asked.Call)),
+		action.ApprovalEnd: RegionData("agent_id", "boss", "call", fmt.Sprintf("%x", asked.Call)),
 	} {
-		s.turnedAway(s.signs("boss", name, data), "can only sign approval decisions")
+		r.MustDenyWithoutEntry(r.ProofBy("boss", name, data), "can only sign approval decisions")
 	}
-	s.accepted(s.approves("boss", asked), s.ends("boss", asked))
+	r.MustAccept(r.ApproveProof("boss", asked), r.EndApprovalProof("boss", asked))
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra check --proof` does, and then
+// TestPredict_AgreesWithRegion judges random steps with package gate, as `bizra check --proof` does, and then
 // submits them to a region. The results must agree.
-func TestGateAgreesWithTheRegion(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Lenient, declaresRefund))
-	law := &r.fed.Document.Constitution
-	agents := map[bool]*fsmtest.Sender{true: r.attended("alice"), false: r.registered("bob")}
+func TestPredict_AgreesWithRegion(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Lenient, DeclareRefundTool))
+	con := &r.Fed.Document.Constitution
+	agents := map[bool]*fsmtest.Sender{true: r.RegisterAttendedAgent("alice"), false: r.RegisterAgent("bob")}
 	random := rand.New(rand.NewPCG(1, 2))
 	reasons := map[string]int{}
 
@@ -27,17 +27,17 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 		claims := fsm.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
 		agent := agents[claims.Attended]
 		claims.Who = &effect.Who{Agent: agent.AgentID, Unattended: !claims.Attended}
-		r.now += 1000
-		agent.NowMillis = r.now
+		r.Now += 1000
+		agent.NowMillis = r.Now
 
-		env := agent.Sign(action.SessionTransition, randomCall(random, fmt.Sprint("s", i)), agent.Document, snr(claims.SNR))
-		analysis := []*outcome.Analysis{nil, finds(randomEffects(random)...)}[random.IntN(2)]
-		predicted, err := fsm.Predict(law, nil, env.Payload.Action, env.Payload.Data, claims, analysis)
+		env := agent.Sign(action.SessionTransition, randomCall(random, fmt.Sprint("s", i)), agent.Document, ClaimSNR(claims.SNR))
+		analysis := []*outcome.Analysis{nil, AnalysisOf(randomEffects(random)...)}[random.IntN(2)]
+		predicted, err := fsm.Predict(con, nil, env.Payload.Action, env.Payload.Data, claims, analysis)
 		if err != nil {
 			t.Fatalf("call %d: %v", i, err)
 		}
 
-		rec := r.analyzed(env, analysis)
+		rec := r.SubmitWithAnalysis(env, analysis)
 		reasons[rec.Reason]++
 		got := []any{rec.Reason, rec.Fate, rec.Ruling, rec.Added}
 		want := []any{predicted.Step.Reason, predicted.Step.Fate, predicted.Step.Ruling, predicted.Step.Added}
@@ -46,7 +46,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 		}
 	}
 
-	for _, reason := range []string{"", "snr-below-min", fateDenies, ruleDenies, approvalNeeded} {
+	for _, reason := range []string{"", "snr-below-min", ReasonFateBelowMin, ReasonRuleDenies, approvalNeeded} {
 		if reasons[reason] < 50 {
 			t.Errorf("the reason %q was hardly met: %v", reason, reasons)
 		}
@@ -54,7 +54,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 }
 
 func randomCall(r *rand.Rand, session string) map[string]any {
-	data := computing(session, randomEffects(r), "region", "a", "tool", []string{"Bash", "Bash", "refund"}[r.IntN(3)])
+	data := CallData(session, randomEffects(r), "region", "a", "tool", []string{"Bash", "Bash", "refund"}[r.IntN(3)])
 	if r.IntN(3) == 0 {
 		delete(data, "effects")
 	}
@@ -76,8 +76,8 @@ func randomEffects(r *rand.Rand) (effects []effect.Effect) {
 	return effects
 }
 
-// asMembers is data.effects for effects in any order.
-func asMembers(effects []effect.Effect) []any {
+// EffectsData is data.effects for effects in any order.
+func EffectsData(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
 	for _, e := range effect.Normalize(effects) {
 		list = append(list, e.Fields())

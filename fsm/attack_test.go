@@ -17,47 +17,47 @@ import (
 // countingStore counts reads, and fails those of one prefix.
 type countingStore struct {
 	store.Store
-	gets, iters int
-	fail        string
+	gets, scans int
+	failPrefix  string
 }
 
 var errDisk = errors.New("the disk is gone")
 
 func (c *countingStore) Get(key []byte) ([]byte, error) {
 	c.gets++
-	if c.fail != "" && strings.HasPrefix(string(key), c.fail) {
+	if c.failPrefix != "" && strings.HasPrefix(string(key), c.failPrefix) {
 		return nil, errDisk
 	}
 	return c.Store.Get(key)
 }
 
 func (c *countingStore) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
-	c.iters++
-	if c.fail != "" && strings.HasPrefix(string(lower), c.fail) {
+	c.scans++
+	if c.failPrefix != "" && strings.HasPrefix(string(lower), c.failPrefix) {
 		return errDisk
 	}
 	return c.Store.Scan(lower, upper, visit)
 }
 
-func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*rig, *countingStore) {
+func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*Rig, *countingStore) {
 	t.Helper()
 	counting := &countingStore{Store: store.NewMemory()}
-	r := &rig{t: t, fed: fed, st: counting, now: start}
-	r.open()
-	r.apply(fsm.EncodeGenesis(r.now, fed.Document.Canonical()))
+	r := &Rig{T: t, Fed: fed, Store: counting, Now: Start}
+	r.OpenMachine()
+	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
 	return r, counting
 }
 
 // A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the
 // other replicas.
-func TestFailedReadsStopTheReplica(t *testing.T) {
+func TestMachine_StopsOnFailedRead(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "Sreputation/", "N"} {
 		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-		r.submit(r.fed.Agent("y", r.now).Sign("session.open", open("before"), ""))
-		r.open() // so that nothing is in memory
-		counting.fail = prefix
-		_, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{
-			r.fed.Agent("x", r.now).Sign("session.open", open("s"), "").Canonical(),
+		r.Submit(r.Fed.Agent("y", r.Now).Sign("session.open", OpenData("before"), ""))
+		r.OpenMachine() // so that nothing is in memory
+		counting.failPrefix = prefix
+		_, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: fsm.EncodeProofs(r.Now, [][]byte{
+			r.Fed.Agent("x", r.Now).Sign("session.open", OpenData("s"), "").Canonical(),
 		})}})
 		if !errors.Is(err, fsm.ErrStop) || !errors.Is(err, errDisk) {
 			t.Errorf("with reads of %s failing: %v", prefix, err)
@@ -67,17 +67,17 @@ func TestFailedReadsStopTheReplica(t *testing.T) {
 
 // Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis
 // again.
-func TestUndoneGenesisLeavesNothing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	r.registered("alice")
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
+func TestReplay_RollbackUndoesGenesis(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	r.RegisterAgent("alice")
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{
 		Region:   "a",
-		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -95,42 +95,42 @@ func TestUndoneGenesisLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestVotersKeysAreNobodyElses(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	op := r.operator()
-	op.do(pci.Success, "region.voter", map[string]any{
+func TestVoters_KeyCannotBecomeAgentKey(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	op := r.Operator()
+	op.SignAndSubmit(pci.Success, "region.voter", map[string]any{
 		"region": "a",
 		"op":     "add",
-		"node":   hexKey("new-voter"),
+		"node":   HexKey("new-voter"),
 		"name":   "a-9",
 	})
 
-	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
-	op.do(pci.Success, "region.voter", map[string]any{"region": "a", "op": "remove", "node": hexKey("new-voter")})
-	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
+	WantReason(t, op.SignAndSubmit(pci.RejectInvariantFailed, "agent.register", RegisterData("y", HexKey("new-voter"), "acme")), "key-taken")
+	op.SignAndSubmit(pci.Success, "region.voter", map[string]any{"region": "a", "op": "remove", "node": HexKey("new-voter")})
+	WantReason(t, op.SignAndSubmit(pci.RejectInvariantFailed, "agent.register", RegisterData("y", HexKey("new-voter"), "acme")), "key-taken")
 }
 
 // This damage does not change the root of the commitment, or does not change the ledger.
-func TestDamageBelowTheRootsIsFound(t *testing.T) {
+func TestFsck_DetectsDamageBelowRoots(t *testing.T) {
 	for _, prefix := range []string{"T", "R"} {
-		r := newRig(t, fsmtest.New(1, 3))
-		a := r.registered("alice")
+		r := New(t, fsmtest.New(1, 3))
+		a := r.RegisterAgent("alice")
 		for i := range 20 {
-			r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
+			r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(fmt.Sprintf("s%d", i)), ""))
 		}
 
-		r.apply(fsm.EncodeSeal())
+		r.Apply(fsm.EncodeSeal())
 		var err error
-		all := r.records(prefix)
+		all := r.Records(prefix)
 		key, value := all[len(all)-1].Key, all[len(all)-1].Value
 		value[len(value)-1] ^= 1
-		if err := r.st.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
+		if err := r.Store.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
 			t.Fatal(err)
 		}
 		if prefix == "R" {
-			err = fsm.Check(context.Background(), r.st, fsm.Config{Region: "a"}, quiet)
+			err = fsm.Check(context.Background(), r.Store, fsm.Config{Region: "a"}, NoProgress)
 		} else {
-			_, err = fsm.Rederive(context.Background(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
+			_, err = fsm.Rederive(context.Background(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
 		}
 
 		if err == nil {
@@ -140,10 +140,10 @@ func TestDamageBelowTheRootsIsFound(t *testing.T) {
 }
 
 // The largest and the deepest envelopes become entries that can be read again.
-func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
+func TestEntry_HoldsLargestAndDeepestEnvelopes(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
 	deep := any(1)
 	for range pci.DepthMax - 3 { // the envelope, its payload and the data are three
 		deep = []any{deep}
@@ -163,32 +163,32 @@ func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 
-		first := r.submit(env)[0]
-		again := r.submit(env)[0]
+		first := r.Submit(env)[0]
+		again := r.Submit(env)[0]
 		if !first.HasEntry || !again.Repeated || again.Index != first.Index {
 			t.Errorf("%s: %+v, again %+v", name, first, again)
 		}
 		if first.Code == pci.Success {
-			head = r.want(pci.Success, a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": head, "reason": strings.Repeat("\u2028", 341)}, first.Head)).Head
+			head = r.SubmitExpect(pci.Success, a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": head, "reason": strings.Repeat("\u2028", 341)}, first.Head)).Head
 		}
 	}
 
-	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Error(err)
 	}
 }
 
 // Only RATE_LIMITED limits the number of refused rollbacks, so the cost of one must not grow with the session.
-func TestRollbackToNowhereIsCheap(t *testing.T) {
+func TestRollback_ToNonAncestorHasBoundedCost(t *testing.T) {
 	const steps = 256 // that are looked at
 	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
-	a := r.registered("alice")
-	rec := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
-	other := r.want(pci.Success, a.Sign("session.open", open("t"), ""))
+	a := r.RegisterAgent("alice")
+	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
+	other := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("t"), ""))
 	var path []string
 	for range 2 * steps / 3 {
 		for _, state := range []string{"active", "suspended", "resumed"} {
-			rec = r.want(pci.Success, a.Sign("session.transition", to("s", state), rec.Head))
+			rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", state), rec.Head))
 			path = append(path, rec.Head)
 		}
 	}
@@ -206,7 +206,7 @@ func TestRollbackToNowhereIsCheap(t *testing.T) {
 		{"too far", path[0], steps + 30},
 	} {
 		before := counting.gets
-		if got := r.want(pci.RejectInvariantFailed, back(c.ancestor)); got.Reason != session.ReasonNoAncestor {
+		if got := r.SubmitExpect(pci.RejectInvariantFailed, back(c.ancestor)); got.Reason != session.ReasonNoAncestor {
 			t.Errorf("%s: the rollback got the reason %s, want %s", c.name, got.Reason, session.ReasonNoAncestor)
 		}
 		if reads := counting.gets - before; reads > c.readsMax {
@@ -214,5 +214,5 @@ func TestRollbackToNowhereIsCheap(t *testing.T) {
 		}
 	}
 
-	r.want(pci.Success, back(path[len(path)-steps]))
+	r.SubmitExpect(pci.Success, back(path[len(path)-steps]))
 }

@@ -21,25 +21,25 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// origin is a ledger of region b in two forks, whose entries differ from some index on.
-type origin struct {
+// Origin is a ledger of region b in two forks, whose entries differ from some index on.
+type Origin struct {
 	t   testing.TB
-	fed *fsmtest.Federation
+	Fed *fsmtest.Federation
 	log ledger.View
 }
 
-func newOrigin(t testing.TB, fed *fsmtest.Federation, size, from int64, label string) *origin {
+func NewOrigin(t testing.TB, fed *fsmtest.Federation, size, from int64, label string) *Origin {
 	t.Helper()
-	return &origin{t, fed, fsmtest.Fork(size, from, label)}
+	return &Origin{t, fed, fsmtest.Fork(size, from, label)}
 }
 
-func (o *origin) at(size int64, change ...func(*checkpoint.Checkpoint)) []byte {
+func (o *Origin) Checkpoint(size int64, change ...func(*checkpoint.Checkpoint)) []byte {
 	o.t.Helper()
-	return o.atBy("b", size, change...)
+	return o.CheckpointBy("b", size, change...)
 }
 
-// atBy returns the checkpoint at a size, signed by a region.
-func (o *origin) atBy(region string, size int64, change ...func(*checkpoint.Checkpoint)) []byte {
+// CheckpointBy returns the checkpoint at a size, signed by a region.
+func (o *Origin) CheckpointBy(region string, size int64, change ...func(*checkpoint.Checkpoint)) []byte {
 	o.t.Helper()
 	root, err := o.log.Root(size)
 	if err != nil {
@@ -47,13 +47,13 @@ func (o *origin) atBy(region string, size int64, change ...func(*checkpoint.Chec
 	}
 
 	c := &checkpoint.Checkpoint{
-		Origin:         o.fed.Document.Origin(region),
+		Origin:         o.Fed.Document.Origin(region),
 		Size:           size,
 		Root:           root,
 		State:          [32]byte{byte(size)},
-		TimeMillis:     start + size,
-		Document:       o.fed.Document.Version,
-		DocumentDigest: o.fed.Document.Digest(),
+		TimeMillis:     Start + size,
+		Document:       o.Fed.Document.Version,
+		DocumentDigest: o.Fed.Document.Digest(),
 	}
 
 	for _, f := range change {
@@ -62,16 +62,16 @@ func (o *origin) atBy(region string, size int64, change ...func(*checkpoint.Chec
 	return o.sign(c, region)
 }
 
-func (o *origin) sign(c *checkpoint.Checkpoint, key string) []byte {
+func (o *Origin) sign(c *checkpoint.Checkpoint, key string) []byte {
 	o.t.Helper()
-	n, err := checkpoint.Sign(c, o.fed.LogKeys[key])
+	n, err := checkpoint.Sign(c, o.Fed.LogKeys[key])
 	if err != nil {
 		o.t.Fatal(err)
 	}
 	return n
 }
 
-func (o *origin) head(size int64) checkpoint.TreeHead {
+func (o *Origin) Head(size int64) checkpoint.TreeHead {
 	o.t.Helper()
 	root, err := o.log.Root(size)
 	if err != nil {
@@ -80,13 +80,13 @@ func (o *origin) head(size int64) checkpoint.TreeHead {
 	return checkpoint.TreeHead{Size: size, Root: root}
 }
 
-// move moves a lock on region b along this ledger.
-func (o *origin) move(from, to int64) attestation.LockMove {
+// LockMove moves a lock on region b along this ledger.
+func (o *Origin) LockMove(from, to int64) attestation.LockMove {
 	o.t.Helper()
-	return attestation.LockMove{Origin: "b", To: o.head(to), Proof: o.proof(from, to)}
+	return attestation.LockMove{Origin: "b", To: o.Head(to), Proof: o.ConsistencyPath(from, to)}
 }
 
-func (o *origin) proof(from, to int64) tlog.TreeProof {
+func (o *Origin) ConsistencyPath(from, to int64) tlog.TreeProof {
 	o.t.Helper()
 	p, err := o.log.ConsistencyProof(from, to)
 	if err != nil {
@@ -95,193 +95,193 @@ func (o *origin) proof(from, to int64) tlog.TreeProof {
 	return p
 }
 
-// evidence shows that this ledger's prefix of m entries is not the one of other.
-func (o *origin) evidence(other *origin, m, n int64) []byte {
+// Evidence shows that this ledger's prefix of m entries is not the one of other.
+func (o *Origin) Evidence(other *Origin, m, n int64) []byte {
 	o.t.Helper()
 	root, err := other.log.Root(m)
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	b, err := (&checkpoint.Evidence{First: o.at(m), Second: other.at(n), Root: root, Proof: other.proof(m, n)}).Marshal()
+	b, err := (&checkpoint.Evidence{First: o.Checkpoint(m), Second: other.Checkpoint(n), Root: root, Proof: other.ConsistencyPath(m, n)}).Marshal()
 	if err != nil {
 		o.t.Fatal(err)
 	}
 	return b
 }
 
-func (r *rig) attest(data []byte, want attestation.Refusal) attestation.Result {
-	r.t.Helper()
-	res := r.apply(data).Attested
+func (r *Rig) ApplyAttestation(data []byte, want attestation.Refusal) attestation.Result {
+	r.T.Helper()
+	res := r.Apply(data).Attested
 	if res == nil || res.Refusal != want || res.Accepted() != (want == "") {
-		r.t.Fatalf("got %+v, want refusal %q", res, want)
+		r.T.Fatalf("got %+v, want refusal %q", res, want)
 	}
 	return *res
 }
 
-func (r *rig) lock(origin string) *attestation.Lock {
-	r.t.Helper()
-	l, err := r.view().Attestation().Lock(origin)
+func (r *Rig) Lock(origin string) *attestation.Lock {
+	r.T.Helper()
+	l, err := r.View().Attestation().Lock(origin)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return l
 }
 
-func TestVoteFollowsFromTheLock(t *testing.T) {
+func TestVote_MustExtendLock(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o := newOrigin(t, fed, 40, 40, "")
-	fork := newOrigin(t, fed, 40, 5, "'")
-	mend := func(f func(*checkpoint.Checkpoint)) []byte { return o.at(20, f) }
+	o := NewOrigin(t, fed, 40, 40, "")
+	fork := NewOrigin(t, fed, 40, 5, "'")
+	alteredAt20 := func(f func(*checkpoint.Checkpoint)) []byte { return o.Checkpoint(20, f) }
 	for _, c := range []struct {
 		name string
 		data []byte
 		want attestation.Refusal
 	}{
-		{"extension", fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), ""},
-		{"no proof", fsm.EncodeVote("b", 1, o.at(20), nil), attestation.RefusedConsistency},
-		{"proof from elsewhere", fsm.EncodeVote("b", 1, o.at(20), o.proof(9, 20)), attestation.RefusedConsistency},
+		{"extension", fsm.EncodeVote("b", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), ""},
+		{"no proof", fsm.EncodeVote("b", 1, o.Checkpoint(20), nil), attestation.RefusedConsistency},
+		{"proof from elsewhere", fsm.EncodeVote("b", 1, o.Checkpoint(20), o.ConsistencyPath(9, 20)), attestation.RefusedConsistency},
 		{
-			"proof too long", fsm.EncodeVote("b", 1, o.at(20), make(tlog.TreeProof, checkpoint.ProofHashesMax+1)),
+			"proof too long", fsm.EncodeVote("b", 1, o.Checkpoint(20), make(tlog.TreeProof, checkpoint.ProofHashesMax+1)),
 			attestation.RefusedConsistency,
 		},
-		{"history rewritten", fsm.EncodeVote("b", 1, fork.at(20), fork.proof(10, 20)), attestation.RefusedConsistency},
-		{"smaller", fsm.EncodeVote("b", 1, o.at(9), nil), attestation.RefusedSmaller},
-		{"equal size, other root", fsm.EncodeVote("b", 1, fork.at(10), nil), attestation.RefusedOther},
+		{"history rewritten", fsm.EncodeVote("b", 1, fork.Checkpoint(20), fork.ConsistencyPath(10, 20)), attestation.RefusedConsistency},
+		{"smaller", fsm.EncodeVote("b", 1, o.Checkpoint(9), nil), attestation.RefusedSmaller},
+		{"equal size, other root", fsm.EncodeVote("b", 1, fork.Checkpoint(10), nil), attestation.RefusedOther},
 		{
 			"equal size, other state",
-			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), attestation.RefusedOther,
+			fsm.EncodeVote("b", 1, o.Checkpoint(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), attestation.RefusedOther,
 		},
 		{
 			"equal size, other time",
-			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), attestation.RefusedOther,
+			fsm.EncodeVote("b", 1, o.Checkpoint(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), attestation.RefusedOther,
 		},
 		{
 			"time goes back",
-			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 9 }), o.proof(10, 20)),
+			fsm.EncodeVote("b", 1, alteredAt20(func(c *checkpoint.Checkpoint) { c.TimeMillis = Start + 9 }), o.ConsistencyPath(10, 20)),
 			attestation.RefusedTime,
 		},
 		{
 			"time stands still",
-			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 10 }), o.proof(10, 20)),
+			fsm.EncodeVote("b", 1, alteredAt20(func(c *checkpoint.Checkpoint) { c.TimeMillis = Start + 10 }), o.ConsistencyPath(10, 20)),
 			"",
 		},
-		{"older document in the command", fsm.EncodeVote("b", 0, o.at(20), o.proof(10, 20)), attestation.RefusedDocument},
+		{"older document in the command", fsm.EncodeVote("b", 0, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedDocument},
 		{
 			"newer document in the body",
-			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.Document++ }), o.proof(10, 20)),
+			fsm.EncodeVote("b", 1, alteredAt20(func(c *checkpoint.Checkpoint) { c.Document++ }), o.ConsistencyPath(10, 20)),
 			attestation.RefusedDocument,
 		},
 		{
 			"other document in the body",
-			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ }), o.proof(10, 20)),
+			fsm.EncodeVote("b", 1, alteredAt20(func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ }), o.ConsistencyPath(10, 20)),
 			attestation.RefusedDocument,
 		},
-		{"own region", fsm.EncodeVote("a", 1, o.at(20), o.proof(10, 20)), attestation.RefusedOrigin},
-		{"unknown region", fsm.EncodeVote("z", 1, o.at(20), o.proof(10, 20)), attestation.RefusedOrigin},
-		{"body of another region", fsm.EncodeVote("c", 1, o.at(20), o.proof(10, 20)), attestation.RefusedNote},
+		{"own region", fsm.EncodeVote("a", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedOrigin},
+		{"unknown region", fsm.EncodeVote("z", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedOrigin},
+		{"body of another region", fsm.EncodeVote("c", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedNote},
 		{
 			"signed by another",
-			fsm.EncodeVote("b", 1, bytes.Replace(o.at(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.proof(10, 20)),
+			fsm.EncodeVote("b", 1, bytes.Replace(o.Checkpoint(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.ConsistencyPath(10, 20)),
 			attestation.RefusedNote,
 		},
 		{"no note", fsm.EncodeVote("b", 1, nil, nil), attestation.RefusedNote},
 	} {
-		r := newRig(t, fed)
-		r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
-		r.attest(c.data, c.want)
+		r := New(t, fed)
+		r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(10), nil), "")
+		r.ApplyAttestation(c.data, c.want)
 		size := int64(10)
 		if c.want == "" {
 			size = 20
 		}
-		if l := r.lock("b"); l.Head.Size != size {
+		if l := r.Lock("b"); l.Head.Size != size {
 			t.Errorf("%s: bound to %d entries, want %d", c.name, l.Head.Size, size)
 		}
 	}
 }
 
-func TestVoteOnNothing(t *testing.T) {
+func TestVote_WithoutLockOrGenesis(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o := newOrigin(t, fed, 20, 20, "")
-	r := newRig(t, fed)
-	r.attest(fsm.EncodeVote("b", 1, o.at(7), o.proof(3, 7)), attestation.RefusedConsistency) // there is nothing that a proof could lead from
-	r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "")
-	empty := &rig{t: t, fed: fed, st: store.NewMemory()}
-	empty.open()
-	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), attestation.RefusedNotBootstrapped)
-	empty.attest(fsm.EncodeCertify(0, o.at(7)), attestation.RefusedNotBootstrapped)
-	empty.attest(fsm.EncodeEvidence("b", nil), attestation.RefusedNotBootstrapped)
-	if l := empty.lock("b"); l.Head.Size != 0 {
+	o := NewOrigin(t, fed, 20, 20, "")
+	r := New(t, fed)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(7), o.ConsistencyPath(3, 7)), attestation.RefusedConsistency) // there is nothing that a proof could lead from
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(7), nil), "")
+	empty := &Rig{T: t, Fed: fed, Store: store.NewMemory()}
+	empty.OpenMachine()
+	empty.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(7), nil), attestation.RefusedNotBootstrapped)
+	empty.ApplyAttestation(fsm.EncodeCertify(0, o.Checkpoint(7)), attestation.RefusedNotBootstrapped)
+	empty.ApplyAttestation(fsm.EncodeEvidence("b", nil), attestation.RefusedNotBootstrapped)
+	if l := empty.Lock("b"); l.Head.Size != 0 {
 		t.Fatalf("a region without a ledger has the lock %v", l.Head)
 	}
 }
 
-func TestVoteRepeatedChangesNothing(t *testing.T) {
+func TestVote_RepeatChangesNothing(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o := newOrigin(t, fed, 20, 20, "")
-	r := newRig(t, fed)
-	if r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "").Repeated {
+	o := NewOrigin(t, fed, 20, 20, "")
+	r := New(t, fed)
+	if r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(7), nil), "").Repeated {
 		t.Fatal("the first vote is called a repeat")
 	}
 
 	for range 3 {
-		if !r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "").Repeated {
+		if !r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(7), nil), "").Repeated {
 			t.Fatal("the repeat is called a first vote")
 		}
 	}
 
-	if l := r.lock("b"); len(l.Votes) != 1 {
+	if l := r.Lock("b"); len(l.Votes) != 1 {
 		t.Fatalf("%d notes are kept", len(l.Votes))
 	}
 }
 
-func TestLockKeepsTheNewestNotes(t *testing.T) {
+func TestLock_KeepsLatestVotes(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o := newOrigin(t, fed, 20, 20, "")
-	r := newRig(t, fed)
+	o := NewOrigin(t, fed, 20, 20, "")
+	r := New(t, fed)
 	from := int64(0)
 	for size := int64(1); size <= attestation.LockVotesMax+1; size++ {
-		r.attest(fsm.EncodeVote("b", 1, o.at(size), o.proof(from, size)), "")
+		r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(size), o.ConsistencyPath(from, size)), "")
 		from = size
-		l := r.lock("b")
-		if want := min(size, attestation.LockVotesMax); int64(len(l.Votes)) != want || !bytes.Equal(l.Votes[want-1], o.at(size)) || l.Head.Size != size {
+		l := r.Lock("b")
+		if want := min(size, attestation.LockVotesMax); int64(len(l.Votes)) != want || !bytes.Equal(l.Votes[want-1], o.Checkpoint(size)) || l.Head.Size != size {
 			t.Fatalf("after %d votes %d notes are kept, the last of size %d", size, len(l.Votes), l.Head.Size)
 		}
 	}
 }
 
-func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
+func TestEvidence_StopsVotesOnlyForItsOrigin(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
-	r := newRig(t, fed)
-	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
+	o, fork := NewOrigin(t, fed, 40, 40, ""), NewOrigin(t, fed, 40, 5, "'")
+	r := New(t, fed)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(10), nil), "")
 	for name, e := range map[string][]byte{
 		"none":              nil,
-		"no lie":            o.evidence(o, 10, 20),
-		"of another region": fork.evidence(o, 20, 30)[1:],
+		"no lie":            o.Evidence(o, 10, 20),
+		"of another region": fork.Evidence(o, 20, 30)[1:],
 	} {
-		if res := r.attest(fsm.EncodeEvidence("b", e), attestation.RefusedNoEvidence); res.Origin != "b" {
+		if res := r.ApplyAttestation(fsm.EncodeEvidence("b", e), attestation.RefusedNoEvidence); res.Origin != "b" {
 			t.Fatalf("%s: the evidence gave %+v, want origin b", name, res)
 		}
 	}
-	r.attest(fsm.EncodeEvidence("c", o.evidence(fork, 10, 20)), attestation.RefusedNoEvidence)
-	r.attest(fsm.EncodeEvidence("z", o.evidence(fork, 10, 20)), attestation.RefusedOrigin)
-	r.attest(fsm.EncodeVote("b", 1, o.at(11), o.proof(10, 11)), "")
+	r.ApplyAttestation(fsm.EncodeEvidence("c", o.Evidence(fork, 10, 20)), attestation.RefusedNoEvidence)
+	r.ApplyAttestation(fsm.EncodeEvidence("z", o.Evidence(fork, 10, 20)), attestation.RefusedOrigin)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(11), o.ConsistencyPath(10, 11)), "")
 
-	if r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "").Repeated {
+	if r.ApplyAttestation(fsm.EncodeEvidence("b", o.Evidence(fork, 10, 20)), "").Repeated {
 		t.Fatal("evidence is called known")
 	}
-	two, err := checkpoint.Contradiction(o.at(20), fork.at(20)).Marshal()
+	two, err := checkpoint.Contradiction(o.Checkpoint(20), fork.Checkpoint(20)).Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !r.attest(fsm.EncodeEvidence("b", two), "").Repeated {
+	if !r.ApplyAttestation(fsm.EncodeEvidence("b", two), "").Repeated {
 		t.Fatal("one piece of evidence is enough")
 	}
-	r.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(11, 20)), attestation.RefusedEvidence)
-	if l := r.lock("b"); l.Head.Size != 11 || len(l.Votes) != 2 {
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(20), o.ConsistencyPath(11, 20)), attestation.RefusedEvidence)
+	if l := r.Lock("b"); l.Head.Size != 11 || len(l.Votes) != 2 {
 		t.Fatalf("the lock did not survive: %+v", l)
 	}
-	v := r.view()
+	v := r.View()
 	for region, want := range map[string]bool{"a": false, "b": true, "c": false} {
 		if lied, err := v.Attestation().HasEvidence(region); lied != want || err != nil {
 			t.Fatalf("evidence against %s: %v, %v; want %v", region, lied, err, want)
@@ -296,27 +296,27 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 	}
 }
 
-// seal makes an entry and seals it. It returns nil if the region may not seal.
-func (r *rig) seal(id string) *entry.Seal {
-	r.t.Helper()
-	r.registered(id)
-	return r.apply(fsm.EncodeSeal()).Seal
+// AppendAndSeal makes an entry and seals it. It returns nil if the region may not seal.
+func (r *Rig) AppendAndSeal(id string) *entry.Seal {
+	r.T.Helper()
+	r.RegisterAgent(id)
+	return r.Apply(fsm.EncodeSeal()).Seal
 }
 
-func (r *rig) certificate(s *entry.Seal) []byte {
-	r.t.Helper()
-	b, err := checkpoint.Sign(s.Checkpoint(), r.fed.LogKeys["a"])
+func (r *Rig) SignCheckpoint(s *entry.Seal) []byte {
+	r.T.Helper()
+	b, err := checkpoint.Sign(s.Checkpoint(), r.Fed.LogKeys["a"])
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return b
 }
 
-func TestAtMostFourSealsAreUncertified(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 3))
+func TestSealBacklog_IsLimited(t *testing.T) {
+	r := New(t, fsmtest.New(4, 3))
 	var seals []*entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
-		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
+		seals = append(seals, r.AppendAndSeal(fmt.Sprint("agent", i)))
 	}
 
 	for i, s := range seals {
@@ -325,61 +325,61 @@ func TestAtMostFourSealsAreUncertified(t *testing.T) {
 		}
 	}
 
-	size := r.size()
-	if s := r.seal("fifth"); s != nil || r.size() != size+1 {
-		t.Fatalf("with four uncertified seals, %+v was made and the ledger grew by %d", s, r.size()-size)
+	size := r.Size()
+	if s := r.AppendAndSeal("fifth"); s != nil || r.Size() != size+1 {
+		t.Fatalf("with four uncertified seals, %+v was made and the ledger grew by %d", s, r.Size()-size)
 	}
 
-	r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), "") // covers 0 as well
+	r.ApplyAttestation(fsm.EncodeCertify(1, r.SignCheckpoint(seals[1])), "") // covers 0 as well
 	for i := range 2 {
-		if s := r.seal(fmt.Sprint("later", i)); s == nil || s.Number != int64(4+i) {
+		if s := r.AppendAndSeal(fmt.Sprint("later", i)); s == nil || s.Number != int64(4+i) {
 			t.Fatalf("seal %d after the certificate: %+v", 4+i, s)
 		}
 	}
 
-	if s := r.seal("seventh"); s != nil {
+	if s := r.AppendAndSeal("seventh"); s != nil {
 		t.Fatalf("seal %d was made while four are uncertified", s.Number)
 	}
 }
 
-// TestWithheldSealsSayWhatTheStateIs: while no more seals may be made, replicas still compute the content of one.
-func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 3))
+// TestSeal_WithheldSealDescribesState: while no more seals may be made, replicas still compute the content of one.
+func TestSeal_WithheldSealDescribesState(t *testing.T) {
+	r := New(t, fsmtest.New(4, 3))
 	var last *entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
-		last = r.seal(fmt.Sprint("agent", i))
+		last = r.AppendAndSeal(fmt.Sprint("agent", i))
 	}
 
 	const more = fsm.WithheldKept + 2
 	for i := range more {
-		r.registered(fmt.Sprint("more", i))
-		res := r.apply(fsm.EncodeSeal())
-		root, err := r.m.StateRoot()
-		if w := res.Withheld; err != nil || res.Seal != nil || w == nil || w.Number != int64(i) || w.Size != r.size() || w.State != root || res.Sealed != last.Size {
+		r.RegisterAgent(fmt.Sprint("more", i))
+		res := r.Apply(fsm.EncodeSeal())
+		root, err := r.Machine.StateRoot()
+		if w := res.Withheld; err != nil || res.Seal != nil || w == nil || w.Number != int64(i) || w.Size != r.Size() || w.State != root || res.Sealed != last.Size {
 			t.Fatalf("withheld seal %d: %+v, state %x, %v", i, res, root, err)
 		}
-		if res := r.apply(fsm.EncodeSeal()); res.Withheld != nil {
+		if res := r.Apply(fsm.EncodeSeal()); res.Withheld != nil {
 			t.Fatalf("nothing was appended, and %+v was withheld", res.Withheld)
 		}
 	}
 
-	r.open()
-	v := r.view()
+	r.OpenMachine()
+	v := r.View()
 	for n, kept := range map[int64]bool{-1: false, 0: false, 1: false, 2: true, more - 1: true, more: false} {
 		if s, err := v.WithheldAt(n); (err == nil) != kept || kept && s.Number != n {
 			t.Errorf("withheld seal %d: %+v, %v", n, s, err)
 		}
 	}
 
-	r.attest(fsm.EncodeCertify(last.Number, r.certificate(last)), "")
-	if res := r.apply(fsm.EncodeSeal()); res.Seal == nil || res.Withheld != nil {
+	r.ApplyAttestation(fsm.EncodeCertify(last.Number, r.SignCheckpoint(last)), "")
+	if res := r.Apply(fsm.EncodeSeal()); res.Seal == nil || res.Withheld != nil {
 		t.Errorf("after the certificate: %+v", res)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-// covering returns the first certificate that covers an entry, and the number of its seal.
-func covering(v *fsm.View, index int64) (number int64, signed []byte, err error) {
+// CoveringCertificate returns the first certificate that covers an entry, and the number of its seal.
+func CoveringCertificate(v *fsm.View, index int64) (number int64, signed []byte, err error) {
 	first, err := v.SealFrom(index + 1)
 	if err != nil {
 		return 0, nil, err
@@ -391,36 +391,36 @@ func covering(v *fsm.View, index int64) (number int64, signed []byte, err error)
 	return found[0].Seal.Number, found[0].Note, nil
 }
 
-func TestCertifyCoversAllBefore(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 3))
+func TestCertify_CoversEarlierSeals(t *testing.T) {
+	r := New(t, fsmtest.New(4, 3))
 	var seals []*entry.Seal
 	for i := range 4 {
-		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
+		seals = append(seals, r.AppendAndSeal(fmt.Sprint("agent", i)))
 	}
 
-	r.attest(fsm.EncodeCertify(4, r.certificate(seals[3])), attestation.RefusedSeal)
-	r.attest(fsm.EncodeCertify(-1, r.certificate(seals[0])), attestation.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, r.certificate(seals[0])), attestation.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, seals[1].Body()), attestation.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, checkpoint.CertificateBytesMax)...)), attestation.RefusedSeal)
-	if res := r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
+	r.ApplyAttestation(fsm.EncodeCertify(4, r.SignCheckpoint(seals[3])), attestation.RefusedSeal)
+	r.ApplyAttestation(fsm.EncodeCertify(-1, r.SignCheckpoint(seals[0])), attestation.RefusedSeal)
+	r.ApplyAttestation(fsm.EncodeCertify(1, r.SignCheckpoint(seals[0])), attestation.RefusedSeal)
+	r.ApplyAttestation(fsm.EncodeCertify(1, seals[1].Body()), attestation.RefusedSeal)
+	r.ApplyAttestation(fsm.EncodeCertify(1, append(r.SignCheckpoint(seals[1]), make([]byte, checkpoint.CertificateBytesMax)...)), attestation.RefusedSeal)
+	if res := r.ApplyAttestation(fsm.EncodeCertify(1, r.SignCheckpoint(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
 		t.Fatalf("certifying seal 1 gave %+v, want a new certificate of %d entries", res, seals[1].Size)
 	}
 
 	for _, n := range []int64{0, 1} {
-		if !r.attest(fsm.EncodeCertify(n, r.certificate(seals[n])), "").Repeated {
+		if !r.ApplyAttestation(fsm.EncodeCertify(n, r.SignCheckpoint(seals[n])), "").Repeated {
 			t.Fatalf("seal %d was not covered", n)
 		}
 	}
 
-	r.attest(fsm.EncodeCertify(3, r.certificate(seals[3])), "")
-	v := r.view()
+	r.ApplyAttestation(fsm.EncodeCertify(3, r.SignCheckpoint(seals[3])), "")
+	v := r.View()
 	if n, err := v.Attestation().Certified(); err != nil || n != 4 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 
 	for n, want := range []bool{false, true, false, true} {
-		if b, err := v.Certificate(int64(n)); (err == nil) != want || want && !bytes.Equal(b, r.certificate(seals[n])) {
+		if b, err := v.Certificate(int64(n)); (err == nil) != want || want && !bytes.Equal(b, r.SignCheckpoint(seals[n])) {
 			t.Errorf("certificate of seal %d: %v", n, err)
 		}
 	}
@@ -436,33 +436,33 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 		{seals[1].Size, 3},
 		{seals[3].Size - 1, 3},
 	} {
-		if n, b, err := covering(v, c.index); err != nil || n != c.number || !bytes.Equal(b, r.certificate(seals[n])) {
+		if n, b, err := CoveringCertificate(v, c.index); err != nil || n != c.number || !bytes.Equal(b, r.SignCheckpoint(seals[n])) {
 			t.Errorf("entry %d is covered by the certificate of seal %d, %v; want %d", c.index, n, err, c.number)
 		}
 	}
 
-	if _, _, err := covering(v, seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
+	if _, _, err := CoveringCertificate(v, seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an entry beyond the last seal: %v", err)
 	}
 
-	r.seal("uncovered")
-	if _, _, err := covering(r.view(), seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
+	r.AppendAndSeal("uncovered")
+	if _, _, err := CoveringCertificate(r.View(), seals[3].Size); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an entry sealed but not certified: %v", err)
 	}
 }
 
-// TestFollowerKeepsCertificates: a replica outside Raft stores certificates by the same rules.
-func TestFollowerKeepsCertificates(t *testing.T) {
+// TestApplyCertificate_StoresCertificateOutsideRaft: a replica outside Raft stores certificates by the same rules.
+func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	r := newRig(t, fed)
-	s0, s1 := r.seal("one"), r.seal("two")
+	r := New(t, fed)
+	s0, s1 := r.AppendAndSeal("one"), r.AppendAndSeal("two")
 	doc := func([32]byte) ([]byte, bool) { return fed.Document.Canonical(), true }
 	f, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: doc})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	entries, err := r.view().Ledger().Entries(0, s0.Size, 1<<20)
+	entries, err := r.View().Ledger().Entries(0, s0.Size, 1<<20)
 	if err == nil {
 		err = errors.Join(f.ApplyEntries(entries), f.ApplySeal(s0))
 	}
@@ -473,14 +473,14 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	for name, c := range map[string]struct {
 		note []byte
 		want attestation.Refusal
-	}{"of a seal to come": {r.certificate(s1), attestation.RefusedSeal}, "garbage": {[]byte("x"), attestation.RefusedSeal}} {
+	}{"of a seal to come": {r.SignCheckpoint(s1), attestation.RefusedSeal}, "garbage": {[]byte("x"), attestation.RefusedSeal}} {
 		if res, err := f.ApplyCertificate(c.note); err != nil || res.Refusal != c.want {
 			t.Fatalf("%s: ApplyCertificate = %+v, %v; want the reason %q", name, res, err, c.want)
 		}
 	}
 
 	for _, repeated := range []bool{false, true} {
-		if res, err := f.ApplyCertificate(r.certificate(s0)); err != nil || !res.Accepted() || res.Number != 0 || res.Repeated != repeated {
+		if res, err := f.ApplyCertificate(r.SignCheckpoint(s0)); err != nil || !res.Accepted() || res.Number != 0 || res.Repeated != repeated {
 			t.Fatalf("ApplyCertificate = %+v, %v; want seal 0 accepted, with Repeated %t", res, err, repeated)
 		}
 	}
@@ -497,70 +497,70 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	}
 }
 
-// attested fills a rig with one of everything.
-func attested(r *rig) {
-	r.t.Helper()
-	o, fork := newOrigin(r.t, r.fed, 40, 40, ""), newOrigin(r.t, r.fed, 40, 5, "'")
-	s := r.seal("sealed")
-	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
-	r.attest(fsm.EncodeCertify(s.Number, r.certificate(s)), "")
-	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "")
+// AddAttestationRecords fills a rig with one of everything.
+func AddAttestationRecords(r *Rig) {
+	r.T.Helper()
+	o, fork := NewOrigin(r.T, r.Fed, 40, 40, ""), NewOrigin(r.T, r.Fed, 40, 5, "'")
+	s := r.AppendAndSeal("sealed")
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(10), nil), "")
+	r.ApplyAttestation(fsm.EncodeCertify(s.Number, r.SignCheckpoint(s)), "")
+	r.ApplyAttestation(fsm.EncodeEvidence("b", o.Evidence(fork, 10, 20)), "")
 }
 
-// TestAttestationIsNoEntry: votes and certificates change neither the ledger nor the commitment. fsck, which uses only
+// TestCommand_ChangesNeitherLedgerNorCommitment: votes and certificates change neither the ledger nor the commitment. fsck, which uses only
 // the entries, passes without them.
-func TestAttestationIsNoEntry(t *testing.T) {
+func TestCommand_ChangesNeitherLedgerNorCommitment(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	plain, r := newRig(t, fed), newRig(t, fed)
-	plain.seal("sealed")
-	attested(r)
-	one, err1 := plain.m.StateRoot()
-	two, err2 := r.m.StateRoot()
-	if err := errors.Join(err1, err2); err != nil || one != two || plain.size() != r.size() {
+	plain, r := New(t, fed), New(t, fed)
+	plain.AppendAndSeal("sealed")
+	AddAttestationRecords(r)
+	one, err1 := plain.Machine.StateRoot()
+	two, err2 := r.Machine.StateRoot()
+	if err := errors.Join(err1, err2); err != nil || one != two || plain.Size() != r.Size() {
 		t.Fatalf("votes, certificates or evidence show in the ledger: %v", err)
 	}
-	if _, err := fsm.Rederive(context.Background(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
+	if _, err := fsm.Rederive(context.Background(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Fatal(err)
 	}
-	if err := fsm.Check(context.Background(), r.st, fsm.Config{Region: "a"}, quiet); err != nil {
+	if err := fsm.Check(context.Background(), r.Store, fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestCheckTestsAttestation damages one record after the other.
-func TestCheckTestsAttestation(t *testing.T) {
+// TestCheck_DetectsDamagedRecords damages one record after the other.
+func TestCheck_DetectsDamagedRecords(t *testing.T) {
 	fed := fsmtest.New(4, 3)
-	o := newOrigin(t, fed, 40, 40, "")
+	o := NewOrigin(t, fed, 40, 40, "")
 	certificate := append([]byte{'C'}, make([]byte, 8)...)
 	for name, damage := range map[string]store.Write{
 		"certified further":           {Key: []byte("A"), Value: []byte{1, 0x81, 0x02}},
 		"certified less":              {Key: []byte("A"), Delete: true},
 		"no certificate":              {Key: certificate, Delete: true},
-		"certificate of another body": {Key: certificate, Value: o.at(3)},
+		"certificate of another body": {Key: certificate, Value: o.Checkpoint(3)},
 		"lock of an unknown version":  {Key: []byte("Vb"), Value: []byte{2, 0x81, 0x80}},
 		"lock without a note":         {Key: []byte("Vb"), Value: []byte{1, 0x81, 0x80}},
 		"lock of no region":           {Key: []byte("Vz"), Value: []byte{1, 0x81, 0x80}},
-		"evidence that shows nothing": {Key: []byte("Qb"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
+		"evidence that shows nothing": {Key: []byte("Qb"), Value: append([]byte{1}, o.Evidence(o, 10, 20)...)},
 		"evidence of no version":      {Key: []byte("Qb"), Value: []byte{}},
-		"evidence against nobody":     {Key: []byte("Qz"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
+		"evidence against nobody":     {Key: []byte("Qz"), Value: append([]byte{1}, o.Evidence(o, 10, 20)...)},
 	} {
-		r := newRig(t, fed)
-		attested(r)
-		if err := r.st.Commit([]store.Write{damage}); err != nil {
+		r := New(t, fed)
+		AddAttestationRecords(r)
+		if err := r.Store.Commit([]store.Write{damage}); err != nil {
 			t.Fatal(err)
 		}
-		if err := fsm.Check(context.Background(), r.st, fsm.Config{Region: "a"}, quiet); err == nil {
+		if err := fsm.Check(context.Background(), r.Store, fsm.Config{Region: "a"}, NoProgress); err == nil {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
 }
 
-func TestAttestationOfAnotherVersionStops(t *testing.T) {
+func TestCommand_UnknownVersionStopsMachine(t *testing.T) {
 	for kind := byte(5); kind <= 7; kind++ {
 		for name, payload := range map[string][]byte{"version": {2, 0x80}, "nothing": {}, "damaged": {1, 0x81}} {
-			r := newRig(t, fsmtest.New(4, 3))
+			r := New(t, fsmtest.New(4, 3))
 			data := append([]byte{1, 0x84, kind, 0x00, 0xf6, 0x40 + byte(len(payload))}, payload...)
-			if _, err := r.m.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}}); !errors.Is(err, fsm.ErrStop) {
+			if _, err := r.Machine.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}}); !errors.Is(err, fsm.ErrStop) {
 				t.Errorf("kind %d, %s: %v", kind, name, err)
 			}
 		}
@@ -584,7 +584,7 @@ func FuzzAttestCommand(f *testing.F) {
 			proof = proof[tlog.HashSize:]
 		}
 
-		r := newRig(t, fed)
+		r := New(t, fed)
 		data := fsm.EncodeVote(origin, number, text, p)
 		switch kind % 3 {
 		case 1:
@@ -593,62 +593,62 @@ func FuzzAttestCommand(f *testing.F) {
 			data = fsm.EncodeEvidence(origin, text)
 		}
 
-		res, err := r.m.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}})
+		res, err := r.Machine.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}})
 		if err != nil || res[0].Attested == nil || res[0].Attested.Accepted() {
 			t.Fatalf("the command gave %+v, %v; want it to change nothing", res, err)
 		}
 	})
 }
 
-// TestSealsOfAnEarlierDocumentDoNotWait: such seals can no longer be certified. A certificate under the next document
+// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such seals can no longer be certified. A certificate under the next document
 // covers them.
-func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
+func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {
-		if r.seal(fmt.Sprint("agent", i)) == nil {
+		if r.AppendAndSeal(fmt.Sprint("agent", i)) == nil {
 			t.Fatalf("seal %d was not made", i)
 		}
 	}
 
-	if r.seal("before") != nil {
+	if r.AppendAndSeal("before") != nil {
 		t.Fatal("a fifth seal was made")
 	}
 
-	r.adopt(r.fed.Next(fsmtest.Stricter))
+	r.Adopt(r.Fed.Next(fsmtest.Stricter))
 	var seals []*entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
-		s := r.seal(fmt.Sprint("later", i))
+		s := r.AppendAndSeal(fmt.Sprint("later", i))
 		if s == nil || s.Document != 2 {
 			t.Fatalf("seal %d under the next document: %+v", i, s)
 		}
 		seals = append(seals, s)
 	}
 
-	if r.seal("after") != nil {
+	if r.AppendAndSeal("after") != nil {
 		t.Fatal("more than four seals wait under the document in force")
 	}
 
-	r.attest(fsm.EncodeCertify(seals[0].Number, r.certificate(seals[0])), "")
-	if n, _, err := covering(r.view(), 0); err != nil || n != seals[0].Number {
+	r.ApplyAttestation(fsm.EncodeCertify(seals[0].Number, r.SignCheckpoint(seals[0])), "")
+	if n, _, err := CoveringCertificate(r.View(), 0); err != nil || n != seals[0].Number {
 		t.Fatalf("the first entry is covered by seal %d: %v", n, err)
 	}
 }
 
-// TestOwnCertificateAttestsNothing: a certificate from the time when the region was alone does not count when another
+// TestAttestedSize_NeedsCosignatureOfOtherRegion: a certificate from the time when the region was alone does not count when another
 // region joins.
-func TestOwnCertificateAttestsNothing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
+func TestAttestedSize_NeedsCosignatureOfOtherRegion(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
 	attested := func() int64 {
-		size, err := r.view().AttestedSize()
+		size, err := r.View().AttestedSize()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return size
 	}
 
-	alone := r.seal("alice")
-	r.attest(fsm.EncodeCertify(alone.Number, r.certificate(alone)), "")
-	r.adopt(r.fed.Next(func(d *federation.Document) {
+	alone := r.AppendAndSeal("alice")
+	r.ApplyAttestation(fsm.EncodeCertify(alone.Number, r.SignCheckpoint(alone)), "")
+	r.Adopt(r.Fed.Next(func(d *federation.Document) {
 		d.Regions = append(d.Regions, fsmtest.New(2, 3).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	}))
@@ -656,9 +656,9 @@ func TestOwnCertificateAttestsNothing(t *testing.T) {
 		t.Errorf("%d entries are attested before the new region has signed anything, want 0", size)
 	}
 
-	together := r.seal("bob")
-	cosignature := "— " + r.fed.Document.Origin("b") + " AAAAAAAA\n" // the state machine verifies no signatures
-	r.attest(fsm.EncodeCertify(together.Number, append(r.certificate(together), cosignature...)), "")
+	together := r.AppendAndSeal("bob")
+	cosignature := "— " + r.Fed.Document.Origin("b") + " AAAAAAAA\n" // the state machine verifies no signatures
+	r.ApplyAttestation(fsm.EncodeCertify(together.Number, append(r.SignCheckpoint(together), cosignature...)), "")
 	if size := attested(); size != together.Size {
 		t.Errorf("%d entries are attested with the new region's cosignature, want %d", size, together.Size)
 	}

@@ -36,7 +36,7 @@ func BenchmarkApply(b *testing.B) {
 			}
 			r := newApplyBench(b, st)
 			r.run(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.open", open(fmt.Sprintf("s%d", r.proofs+i)), "")
+				return r.agents[i%len(r.agents)].Sign("session.open", OpenData(fmt.Sprintf("s%d", r.proofs+i)), "")
 			})
 		})
 		b.Run(on.name+"/transition", func(b *testing.B) {
@@ -48,10 +48,10 @@ func BenchmarkApply(b *testing.B) {
 			r := newApplyBench(b, st)
 			heads := make([]string, applyBatch)
 			r.apply(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.open", inMarket("session", fmt.Sprintf("s%d", i), "tier", "mega"), "")
+				return r.agents[i%len(r.agents)].Sign("session.open", RegionData("session", fmt.Sprintf("s%d", i), "tier", "mega"), "")
 			}, func(i int, rec *fsm.Receipt) { heads[i] = rec.Head })
 			steps := 0
-			r.took = func(i int, rec *fsm.Receipt) {
+			r.onReceipt = func(i int, rec *fsm.Receipt) {
 				if err := agentwork.CheckGated(&rec.Details); err != nil {
 					b.Fatal(err)
 				}
@@ -73,15 +73,15 @@ const applyBatch, applySealEvery = 64, 4096
 
 // applyBench is a bootstrapped region and agents whose proofs are timed.
 type applyBench struct {
-	b      *testing.B
-	fed    *fsmtest.Federation
-	m      *fsm.Machine
-	st     store.Store
-	agents []*fsmtest.Sender
-	index  uint64
-	proofs int
-	cpu    time.Duration
-	took   func(i int, rec *fsm.Receipt)
+	b         *testing.B
+	fed       *fsmtest.Federation
+	m         *fsm.Machine
+	st        store.Store
+	agents    []*fsmtest.Sender
+	index     uint64
+	proofs    int
+	cpu       time.Duration
+	onReceipt func(i int, rec *fsm.Receipt)
 }
 
 func newApplyBench(b *testing.B, st store.Store) *applyBench {
@@ -94,10 +94,10 @@ func newApplyBench(b *testing.B, st store.Store) *applyBench {
 
 	r := &applyBench{b: b, fed: fed, m: m, st: st}
 	for i := range 8 {
-		r.agents = append(r.agents, fed.Agent(fmt.Sprintf("agent-%d", i), start))
+		r.agents = append(r.agents, fed.Agent(fmt.Sprintf("agent-%d", i), Start))
 	}
 
-	r.command(fsm.EncodeGenesis(start, fed.Document.Canonical()))
+	r.command(fsm.EncodeGenesis(Start, fed.Document.Canonical()))
 	return r
 }
 
@@ -111,34 +111,34 @@ func (r *applyBench) command(data []byte) []fsm.Receipt {
 }
 
 // apply signs a batch with the clock stopped, and applies it with the clock running.
-func (r *applyBench) apply(sign func(i int) *pci.Envelope, took func(i int, rec *fsm.Receipt)) {
+func (r *applyBench) apply(sign func(i int) *pci.Envelope, onReceipt func(i int, rec *fsm.Receipt)) {
 	r.b.StopTimer()
 	canonical := make([][]byte, applyBatch)
 	for i := range canonical {
 		canonical[i] = sign(i).Canonical()
 	}
 
-	data := fsm.EncodeProofs(start, canonical)
-	from := processorTime(r.b, syscall.RUSAGE_SELF)
+	data := fsm.EncodeProofs(Start, canonical)
+	from := cpuTime(r.b, syscall.RUSAGE_SELF)
 	r.b.StartTimer()
 	receipts := r.command(data)
 	r.b.StopTimer()
-	r.cpu += processorTime(r.b, syscall.RUSAGE_SELF) - from
+	r.cpu += cpuTime(r.b, syscall.RUSAGE_SELF) - from
 	for i := range receipts {
 		if !receipts[i].Accepted() {
 			r.b.Fatalf("%+v: %s", receipts[i], receipts[i].Message())
 		}
-		if took != nil {
-			took(i, &receipts[i])
+		if onReceipt != nil {
+			onReceipt(i, &receipts[i])
 		}
 	}
 
 	r.b.StartTimer()
 }
 
-// processorTime returns the processor time used so far. For the process, it includes garbage collection and the store's
+// cpuTime returns the processor time used so far. For the process, it includes garbage collection and the store's
 // compactions.
-func processorTime(b *testing.B, who int) time.Duration {
+func cpuTime(b *testing.B, who int) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
 	if err := syscall.Getrusage(who, &u); err != nil {
@@ -151,7 +151,7 @@ func (r *applyBench) run(sign func(i int) *pci.Envelope) {
 	before := r.m.Size()
 	r.b.ReportAllocs()
 	for r.b.Loop() {
-		r.apply(sign, r.took)
+		r.apply(sign, r.onReceipt)
 		if r.proofs += applyBatch; r.proofs%applySealEvery == 0 {
 			r.command(fsm.EncodeSeal())
 		}

@@ -18,57 +18,57 @@ import (
 )
 
 const (
-	fateDenies     = "fate-below-min"
-	approvalNeeded = outcome.ReasonApprovalNeeded
+	ReasonFateBelowMin = "fate-below-min"
+	approvalNeeded     = outcome.ReasonApprovalNeeded
 
-	violationsToOpen = 29 // the default circuit breaker
+	ViolationsToOpenBreaker = 29 // the default circuit breaker
 )
 
 var (
-	readsFiles  = effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.InProject}
-	writesFiles = effect.Effect{Does: effect.Write, What: effect.Files, Where: effect.InProject}
-	sendsMoney  = effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
+	ReadsFiles  = effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.InProject}
+	WritesFiles = effect.Effect{Does: effect.Write, What: effect.Files, Where: effect.InProject}
+	SendsMoney  = effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
 
-	cleanReputation = reputation.Clean().Reputation
-	reportedDenial  = map[string]any{"verdict": outcome.VerdictDenied} // data.meta
+	CleanReputation = reputation.Clean().Reputation
+	ReportedDenial  = map[string]any{"verdict": outcome.VerdictDenied} // data.meta
 )
 
-func declaresRefund(d *federation.Document) {
+func DeclareRefundTool(d *federation.Document) {
 	d.Constitution.Tools = effect.Declarations{
 		"refund": {Does: "pays", Arguments: map[string]string{"preview": "dry_run"}},
 	}
 }
 
-// attended registers an agent whose clicks count.
-func (r *rig) attended(id string) *fsmtest.Sender {
-	r.t.Helper()
-	data := register(id, hexKey("agent-"+id), "acme")
+// RegisterAttendedAgent registers an agent whose clicks count.
+func (r *Rig) RegisterAttendedAgent(id string) *fsmtest.Sender {
+	r.T.Helper()
+	data := RegisterData(id, HexKey("agent-"+id), "acme")
 	data["attended"] = true
-	r.want(pci.Success, r.byOperator(action.AgentRegister, data))
-	return r.fed.Agent(id, r.now)
+	r.SubmitExpect(pci.Success, r.OperatorProof(action.AgentRegister, data))
+	return r.Fed.Agent(id, r.Now)
 }
 
-// finds returns the analysis of an input with these effects.
-func finds(effects ...effect.Effect) *outcome.Analysis {
+// AnalysisOf returns the analysis of an input with these effects.
+func AnalysisOf(effects ...effect.Effect) *outcome.Analysis {
 	return &outcome.Analysis{Guard: "test", Effects: effect.Normalize(effects)}
 }
 
-// findsRead returns the analysis of an input that certainly changes nothing.
-func findsRead(effects ...effect.Effect) *outcome.Analysis {
-	analysis := finds(effects...)
+// ReadOnlyAnalysisOf returns the analysis of an input that certainly changes nothing.
+func ReadOnlyAnalysisOf(effects ...effect.Effect) *outcome.Analysis {
+	analysis := AnalysisOf(effects...)
 	analysis.ReadOnly = true
 	return analysis
 }
 
-// findsAmount returns the analysis of an input whose argument "amount" has this value.
-func findsAmount(amount int64) *outcome.Analysis {
+// AnalysisWithAmount returns the analysis of an input whose argument "amount" has this value.
+func AnalysisWithAmount(amount int64) *outcome.Analysis {
 	return &outcome.Analysis{Amounts: []outcome.Amount{{Argument: "amount", Millionths: amount * effect.AmountUnit}}}
 }
 
 // someAnalyses returns an analysis of each kind, for generated workloads.
 func someAnalyses() []*outcome.Analysis {
 	return []*outcome.Analysis{
-		nil, finds(writesFiles), finds(deletesHome), finds(discardsEdits), finds(effect.UnknownTool()), findsAmount(5),
+		nil, AnalysisOf(WritesFiles), AnalysisOf(DeletesHome), AnalysisOf(DiscardsEdits), AnalysisOf(effect.UnknownTool()), AnalysisWithAmount(5),
 		{DryRun: true, Cleared: []string{"a"}, Held: []string{"b"}},
 		{Gap: outcome.GapDirectories},
 		{Gap: outcome.GapDisk},
@@ -77,56 +77,56 @@ func someAnalyses() []*outcome.Analysis {
 	}
 }
 
-// underPolicy returns a copy of an analysis that names the active policy, unless it names another.
-func (r *rig) underPolicy(analysis *outcome.Analysis) *outcome.Analysis {
+// WithActivePolicy returns a copy of an analysis that names the active policy, unless it names another.
+func (r *Rig) WithActivePolicy(analysis *outcome.Analysis) *outcome.Analysis {
 	if analysis == nil {
 		return nil
 	}
 
 	named := *analysis
-	named.Policy = cmp.Or(named.Policy, r.m.Policy().ID)
+	named.Policy = cmp.Or(named.Policy, r.Machine.Policy().ID)
 	return &named
 }
 
-// withAnalyses returns the command for a batch of proofs. It calls analyze for each one that names a tool.
-func (r *rig) withAnalyses(envs []*pci.Envelope, analyze func() *outcome.Analysis) []byte {
+// encodeWithAnalyses returns the command for a batch of proofs. It calls analyze for each one that names a tool.
+func (r *Rig) encodeWithAnalyses(envs []*pci.Envelope, analyze func() *outcome.Analysis) []byte {
 	canonical := make([][]byte, len(envs))
 	analyses := make([]*outcome.Analysis, len(envs))
 	for i, env := range envs {
 		canonical[i] = env.Canonical()
 		if pci.ReadObject(env.Payload.Data).Has("tool") {
-			analyses[i] = r.underPolicy(analyze())
+			analyses[i] = r.WithActivePolicy(analyze())
 		}
 	}
-	return fsm.EncodeProofs(r.now, canonical, analyses...)
+	return fsm.EncodeProofs(r.Now, canonical, analyses...)
 }
 
-// analyzed submits a proof with the leader's analysis, which may be nil.
-func (r *rig) analyzed(env *pci.Envelope, analysis *outcome.Analysis) fsm.Receipt {
-	r.t.Helper()
-	return r.apply(fsm.EncodeProofs(r.now, [][]byte{env.Canonical()}, r.underPolicy(analysis))).Receipts[0]
+// SubmitWithAnalysis submits a proof with the leader's analysis, which may be nil.
+func (r *Rig) SubmitWithAnalysis(env *pci.Envelope, analysis *outcome.Analysis) fsm.Receipt {
+	r.T.Helper()
+	return r.Apply(fsm.EncodeProofs(r.Now, [][]byte{env.Canonical()}, r.WithActivePolicy(analysis))).Receipts[0]
 }
 
-// caller makes tool calls in the session "s". Its first accepted call opens it.
-type caller struct {
-	*rig
-	agent *fsmtest.Sender
-	head  string
-	snr   float64 // that it claims
+// Caller makes tool calls in the session "s". Its first accepted call opens it.
+type Caller struct {
+	*Rig
+	Agent *fsmtest.Sender
+	Head  string
+	SNR   float64 // that it claims
 }
 
-// newCaller returns the unattended agent alice, in a region with [fsmtest.Rules] and the declared tool refund.
+// NewCaller returns the unattended agent alice, in a region with [fsmtest.Rules] and the declared tool refund.
 // When the test ends, a mirror replays the ledger.
-func newCaller(t *testing.T, change ...func(*federation.Document)) *caller {
+func NewCaller(t *testing.T, change ...func(*federation.Document)) *Caller {
 	t.Helper()
 	change = slices.Insert(change, 0, fsmtest.Rules)
-	r := newRig(t, fsmtest.New(1, 1, append(change, declaresRefund)...))
-	t.Cleanup(r.checked)
-	return &caller{rig: r, agent: r.registered("alice"), snr: 1}
+	r := New(t, fsmtest.New(1, 1, append(change, DeclareRefundTool)...))
+	t.Cleanup(r.MustPassFsck)
+	return &Caller{Rig: r, Agent: r.RegisterAgent("alice"), SNR: 1}
 }
 
-// sign signs a call of Bash without effects. fields has pairs of names and values; nil removes a field.
-func (c *caller) sign(fields ...any) *pci.Envelope {
+// CallProof signs a call of Bash without effects. fields has pairs of names and values; nil removes a field.
+func (c *Caller) CallProof(fields ...any) *pci.Envelope {
 	data := map[string]any{"region": "a", "session": "s", "tool": "Bash", "input": "x"}
 	for pair := range slices.Chunk(fields, 2) {
 		name := fmt.Sprint(pair[0])
@@ -140,52 +140,52 @@ func (c *caller) sign(fields ...any) *pci.Envelope {
 		}
 	}
 
-	c.agent.NowMillis = c.now
-	c.agent.Follow(c.fed.Document)
-	return c.agent.Sign(action.SessionTransition, data, cmp.Or(c.head, c.agent.Document), snr(c.snr))
+	c.Agent.NowMillis = c.Now
+	c.Agent.Follow(c.Fed.Document)
+	return c.Agent.Sign(action.SessionTransition, data, cmp.Or(c.Head, c.Agent.Document), ClaimSNR(c.SNR))
 }
 
-// call submits a call. Without an analysis, its input is private.
-func (c *caller) call(analysis *outcome.Analysis, fields ...any) fsm.Receipt {
-	c.t.Helper()
-	rec := c.analyzed(c.sign(fields...), analysis)
-	c.head = cmp.Or(rec.Head, c.head)
+// Call submits a call. Without an analysis, its input is private.
+func (c *Caller) Call(analysis *outcome.Analysis, fields ...any) fsm.Receipt {
+	c.T.Helper()
+	rec := c.SubmitWithAnalysis(c.CallProof(fields...), analysis)
+	c.Head = cmp.Or(rec.Head, c.Head)
 	return rec
 }
 
-// gets submits a call, and wants a reason in its receipt.
-func (c *caller) gets(reason string, analysis *outcome.Analysis, fields ...any) fsm.Receipt {
-	c.t.Helper()
-	rec := c.call(analysis, fields...)
+// CallExpect submits a call, and wants a reason in its receipt.
+func (c *Caller) CallExpect(reason string, analysis *outcome.Analysis, fields ...any) fsm.Receipt {
+	c.T.Helper()
+	rec := c.Call(analysis, fields...)
 	if rec.Reason != reason {
-		c.t.Fatalf("a call with %.80v got %v %q, want the reason %q: %s", fields, rec.Code, rec.Reason, reason, rec.Message())
+		c.T.Fatalf("a call with %.80v got %v %q, want the reason %q: %s", fields, rec.Code, rec.Reason, reason, rec.Message())
 	}
 	return rec
 }
 
-func (c *caller) passes(analysis *outcome.Analysis, fields ...any) fsm.Receipt {
-	c.t.Helper()
-	return c.gets("", analysis, fields...)
+func (c *Caller) MustAllow(analysis *outcome.Analysis, fields ...any) fsm.Receipt {
+	c.T.Helper()
+	return c.CallExpect("", analysis, fields...)
 }
 
-// reportDenials lowers the agent's reputation without relying on any gate.
-func (c *caller) reportDenials(count int) {
-	c.t.Helper()
+// ReportDenials lowers the agent's reputation without relying on any gate.
+func (c *Caller) ReportDenials(count int) {
+	c.T.Helper()
 	for range count {
-		c.passes(nil, "to", "suspended", "meta", reportedDenial)
+		c.MustAllow(nil, "to", "suspended", "meta", ReportedDenial)
 	}
 }
 
-// approve lets the operator approve the call with the ID callID(1) once, with the default input disclosed.
-func (c *caller) approve(effects ...effect.Effect) fsm.Receipt {
-	c.t.Helper()
-	return c.approveTool("Bash", effects...)
+// Approve lets the operator approve the call with the ID CallID(1) once, with the default input disclosed.
+func (c *Caller) Approve(effects ...effect.Effect) fsm.Receipt {
+	c.T.Helper()
+	return c.ApproveTool("Bash", effects...)
 }
 
-func (c *caller) approveTool(tool string, effects ...effect.Effect) fsm.Receipt {
-	c.t.Helper()
-	data := approvalData(c.agent.AgentID, 1, c.now+minute, true)
-	data["effects"] = asMembers(effects)
-	data["binding"] = fmt.Sprintf("%x", attachment.Binding(c.sign("tool", tool).Payload.Data))
-	return c.submit(c.byOperator(action.ApprovalGrant, data))[0]
+func (c *Caller) ApproveTool(tool string, effects ...effect.Effect) fsm.Receipt {
+	c.T.Helper()
+	data := ApprovalData(c.Agent.AgentID, 1, c.Now+Minute, true)
+	data["effects"] = EffectsData(effects)
+	data["binding"] = fmt.Sprintf("%x", attachment.Binding(c.CallProof("tool", tool).Payload.Data))
+	return c.Submit(c.OperatorProof(action.ApprovalGrant, data))[0]
 }

@@ -21,115 +21,115 @@ func headOf(e *pci.Envelope) string { return session.Hash(e.Digest()).String() }
 
 // chain signs the steps of session s ahead, without a receipt.
 type chain struct {
-	by   *fsmtest.Sender
-	head string
-	envs []*pci.Envelope
+	sender *fsmtest.Sender
+	head   string
+	proofs []*pci.Envelope
 }
 
 func openChain(by *fsmtest.Sender) *chain {
-	e := by.Sign("session.open", open("s"), "")
-	return &chain{by: by, head: headOf(e), envs: []*pci.Envelope{e}}
+	e := by.Sign("session.open", OpenData("s"), "")
+	return &chain{sender: by, head: headOf(e), proofs: []*pci.Envelope{e}}
 }
 
-// denied signs a transition on which the next one does not build.
-func (c *chain) denied(data map[string]any, change ...func(*pci.Draft)) *chain {
-	c.envs = append(c.envs, c.by.Sign("session.transition", data, c.head, change...))
+// addDeniedStep signs a transition on which the next one does not build.
+func (c *chain) addDeniedStep(data map[string]any, change ...func(*pci.Draft)) *chain {
+	c.proofs = append(c.proofs, c.sender.Sign("session.transition", data, c.head, change...))
 	return c
 }
 
-func (c *chain) step(data map[string]any, change ...func(*pci.Draft)) *chain {
-	c.denied(data, change...)
-	c.head = headOf(c.envs[len(c.envs)-1])
+func (c *chain) addStep(data map[string]any, change ...func(*pci.Draft)) *chain {
+	c.addDeniedStep(data, change...)
+	c.head = headOf(c.proofs[len(c.proofs)-1])
 	return c
 }
 
-// calls signs n calls with their results.
-func (c *chain) calls(n int, change ...func(*pci.Draft)) *chain {
+// addCalls signs n calls with their results.
+func (c *chain) addCalls(n int, change ...func(*pci.Draft)) *chain {
 	for range n {
-		c.step(to("s", "computing"), change...).step(to("s", "validated"), change...)
+		c.addStep(to("s", "computing"), change...).addStep(to("s", "validated"), change...)
 	}
 	return c
 }
 
 // tally counts what became of proofs.
-type tally struct{ accepted, refused, missed, limited, entries int }
+type tally struct{ accepted, denied, missedTip, rateLimited, entries int }
 
-// wantTally submits proofs in one batch.
-func (r *rig) wantTally(want tally, envs ...*pci.Envelope) []fsm.Receipt {
-	r.t.Helper()
-	before := r.size()
-	receipts := r.submit(envs...)
-	got := tally{entries: int(r.size() - before)}
+// submitExpectTally submits proofs in one batch.
+func (r *Rig) submitExpectTally(want tally, envs ...*pci.Envelope) []fsm.Receipt {
+	r.T.Helper()
+	before := r.Size()
+	receipts := r.Submit(envs...)
+	got := tally{entries: int(r.Size() - before)}
 	for _, rec := range receipts {
 		switch {
 		case rec.Accepted():
 			got.accepted++
 		case rec.MissedTip():
-			got.missed++
+			got.missedTip++
 		case rec.Code == pci.RejectRateLimited:
-			got.limited++
+			got.rateLimited++
 		default:
-			got.refused++
+			got.denied++
 		}
 	}
 
 	if got != want {
-		r.t.Fatalf("%d proofs gave %+v, want %+v", len(envs), got, want)
+		r.T.Fatalf("%d proofs gave %+v, want %+v", len(envs), got, want)
 	}
 	return receipts
 }
 
-func TestChainWithADenialIsOneBatch(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	c := openChain(r.registered("alice")).calls(2).denied(computing("s", []effect.Effect{deletesHome})).calls(2)
-	wantReason(t, r.wantTally(tally{accepted: 9, refused: 1, entries: 10}, c.envs...)[5], "fate-rule-denies")
-	steps, err := r.view().History("s", 0, 100)
+func TestChain_WithDenialFitsOneBatch(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	c := openChain(r.RegisterAgent("alice")).addCalls(2).addDeniedStep(CallData("s", []effect.Effect{DeletesHome})).addCalls(2)
+	WantReason(t, r.submitExpectTally(tally{accepted: 9, denied: 1, entries: 10}, c.proofs...)[5], "fate-rule-denies")
+	steps, err := r.View().History("s", 0, 100)
 	if err != nil || len(steps) != 9 || steps[8].Hash.String() != c.head || steps[5].Node.Parents[0] != steps[4].Hash {
 		t.Fatalf("the history is %v, %v; want 9 nodes in a line, without the denial", steps, err)
 	}
 	if via := steps[5].Node.Via; !slices.Equal(via, []session.State{session.Committed, session.Active}) {
 		t.Errorf("the third call passed through %v, want committed and active", via)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-// TestPagesOfALongHistory: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked
+// TestHistory_PagesLongSession: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked
 // up.
-func TestPagesOfALongHistory(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	c := openChain(r.registered("alice")).calls(70)
-	for _, env := range c.envs {
-		r.want(pci.Success, env)
+func TestHistory_PagesLongSession(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	c := openChain(r.RegisterAgent("alice")).addCalls(70)
+	for _, env := range c.proofs {
+		r.SubmitExpect(pci.Success, env)
 	}
 
 	for _, from := range []int{0, 54, 55, 63, 64, 118, 128, 135, 141} {
-		steps, err := r.view().History("s", int64(from), 10)
-		want := c.envs[from:min(from+10, len(c.envs))]
+		steps, err := r.View().History("s", int64(from), 10)
+		want := c.proofs[from:min(from+10, len(c.proofs))]
 		if err != nil || !slices.EqualFunc(steps, want, func(s fsm.Step, e *pci.Envelope) bool { return s.Hash.String() == headOf(e) }) {
 			t.Errorf("the page from node %d is %v, %v", from, steps, err)
 		}
 	}
 
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestChainBranchesMergesAndRollsBack(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	c := openChain(a).calls(1)
+func TestChain_BranchesMergesAndRollsBack(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	c := openChain(a).addCalls(1)
 	branch := a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, c.head)
 	merge := a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{c.head, headOf(branch)}}, c.head)
 	back := a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": headOf(branch), "reason": "again"}, headOf(merge))
-	first := a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": headOf(c.envs[0]), "reason": "again"}, headOf(back))
-	receipts := r.wantTally(tally{accepted: 7, entries: 7}, append(c.envs, branch, merge, back, first)...)
+	first := a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": headOf(c.proofs[0]), "reason": "again"}, headOf(back))
+	receipts := r.submitExpectTally(tally{accepted: 7, entries: 7}, append(c.proofs, branch, merge, back, first)...)
 	if receipts[5].State != "validated" || receipts[6].State != "init" {
 		t.Errorf("rolled back to %s and %s, want validated and init", receipts[5].State, receipts[6].State)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
 // Only the first bad step of a chain is judged. The others would use up the agent's refusals.
-func TestBrokenChainLeavesNoTrace(t *testing.T) {
+func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 	for name, fault := range map[string]func(*pci.Draft){
 		"old policy": func(d *pci.Draft) { d.PolicyHash = "old" },
 		"low score":  func(d *pci.Draft) { d.IhsanScore = 0.5 },
@@ -137,14 +137,14 @@ func TestBrokenChainLeavesNoTrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var after []fsm.Receipt
 			for _, calls := range []int{1, 250} {
-				r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) {
+				r := New(t, fsmtest.New(1, 3, func(d *federation.Document) {
 					d.Constitution.Limits.StateMismatchesPerMinute = 1
 				}))
-				a := r.registered("alice")
-				c := openChain(a).calls(calls, fault)
-				r.wantTally(tally{accepted: 1, refused: 1, missed: 2*calls - 1, entries: 2}, c.envs...)
-				r.wantTally(tally{refused: 1, entries: 1}, a.Sign("session.open", open("s"), "")) // the one mismatch of this minute
-				after = append(after, r.want(pci.Success, a.Sign("session.transition", to("s", "active"), headOf(c.envs[0]))))
+				a := r.RegisterAgent("alice")
+				c := openChain(a).addCalls(calls, fault)
+				r.submitExpectTally(tally{accepted: 1, denied: 1, missedTip: 2*calls - 1, entries: 2}, c.proofs...)
+				r.submitExpectTally(tally{denied: 1, entries: 1}, a.Sign("session.open", OpenData("s"), "")) // the one mismatch of this minute
+				after = append(after, r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), headOf(c.proofs[0]))))
 			}
 
 			if short, long := after[0].Agent, after[1].Agent; *short != *long {
@@ -155,97 +155,97 @@ func TestBrokenChainLeavesNoTrace(t *testing.T) {
 }
 
 // A step that missed its tip has not used its nonce, so the same bytes pass later.
-func TestChainWithAHoleHealsOnRetry(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	c := openChain(r.registered("alice")).calls(3)
-	r.wantTally(tally{missed: 6}, c.envs[1:]...)
-	r.wantTally(tally{accepted: 2, entries: 2}, c.envs[:2]...)
-	if rec := r.wantTally(tally{missed: 3}, c.envs[4:]...)[0]; rec.Session != "s" || rec.Reason != session.ReasonNotATip {
+func TestChain_WithGapHealsOnRetry(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	c := openChain(r.RegisterAgent("alice")).addCalls(3)
+	r.submitExpectTally(tally{missedTip: 6}, c.proofs[1:]...)
+	r.submitExpectTally(tally{accepted: 2, entries: 2}, c.proofs[:2]...)
+	if rec := r.submitExpectTally(tally{missedTip: 3}, c.proofs[4:]...)[0]; rec.Session != "s" || rec.Reason != session.ReasonNotATip {
 		t.Errorf("the step after the hole gets %+v", rec)
 	}
-	r.wantTally(tally{accepted: 7, entries: 5}, c.envs...)
+	r.submitExpectTally(tally{accepted: 7, entries: 5}, c.proofs...)
 }
 
-func TestChainGoesOnAfterTheQuota(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
-	c := openChain(r.registered("alice")).calls(7)
-	r.wantTally(tally{accepted: 10, limited: 1, missed: 4, entries: 10}, c.envs...)
-	r.now += minute
-	r.wantTally(tally{accepted: 15, entries: 5}, c.envs...)
+func TestChain_ResumesAfterQuotaReset(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
+	c := openChain(r.RegisterAgent("alice")).addCalls(7)
+	r.submitExpectTally(tally{accepted: 10, rateLimited: 1, missedTip: 4, entries: 10}, c.proofs...)
+	r.Now += Minute
+	r.submitExpectTally(tally{accepted: 15, entries: 5}, c.proofs...)
 }
 
-func TestChainBelongsToOneFederation(t *testing.T) {
-	home, other := fsmtest.New(1, 3, fsmtest.OpenRegistration), fsmtest.NewSeeded("other", 1, 3, fsmtest.OpenRegistration)
-	if home.Document.Constitution.PolicyHash() != other.Document.Constitution.PolicyHash() {
+func TestChain_IsBoundToOneFederation(t *testing.T) {
+	own, other := fsmtest.New(1, 3, fsmtest.OpenRegistration), fsmtest.NewSeeded("other", 1, 3, fsmtest.OpenRegistration)
+	if own.Document.Constitution.PolicyHash() != other.Document.Constitution.PolicyHash() {
 		t.Fatal("the constitutions differ, so the test shows nothing")
 	}
-	a := home.Agent("alice", start)
-	c := openChain(a).calls(3)
-	newRig(t, home).wantTally(tally{accepted: 7, entries: 7}, c.envs...)
+	a := own.Agent("alice", Start)
+	c := openChain(a).addCalls(3)
+	New(t, own).submitExpectTally(tally{accepted: 7, entries: 7}, c.proofs...)
 
-	there := newRig(t, other)
-	wantReason(t, there.wantTally(tally{refused: 1, missed: 6, entries: 1}, c.envs...)[0], session.ReasonOtherDocument)
+	there := New(t, other)
+	WantReason(t, there.submitExpectTally(tally{denied: 1, missedTip: 6, entries: 1}, c.proofs...)[0], session.ReasonOtherDocument)
 	a.Follow(other.Document) // the agent also has a session of that name there
-	there.want(pci.Success, a.Sign("session.open", open("s"), ""))
-	there.wantTally(tally{missed: 6}, c.envs[1:]...)
+	there.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
+	there.submitExpectTally(tally{missedTip: 6}, c.proofs[1:]...)
 }
 
 // A session outlives the document that it names. Only session.open must be signed again.
-func TestChainAcrossANewDocument(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	c := openChain(a).calls(2)
-	r.wantTally(tally{accepted: 3, entries: 3}, c.envs[:3]...)
-	next := r.fed.Next(func(*federation.Document) {})
-	if rec := r.adopt(next); !rec.Accepted() {
+func TestChain_SurvivesAdoption(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	c := openChain(a).addCalls(2)
+	r.submitExpectTally(tally{accepted: 3, entries: 3}, c.proofs[:3]...)
+	next := r.Fed.Next(func(*federation.Document) {})
+	if rec := r.Adopt(next); !rec.Accepted() {
 		t.Fatalf("adopting the next document got %q, want it accepted", rec.Message())
 	}
 
-	r.wantTally(tally{accepted: 5, entries: 2}, c.envs...)
-	rec := r.want(pci.RejectPolicyMismatch, a.Sign("session.open", open("t"), ""))
-	wantReason(t, rec, session.ReasonOtherDocument)
+	r.submitExpectTally(tally{accepted: 5, entries: 2}, c.proofs...)
+	rec := r.SubmitExpect(pci.RejectPolicyMismatch, a.Sign("session.open", OpenData("t"), ""))
+	WantReason(t, rec, session.ReasonOtherDocument)
 	if rec.PolicyHash != "" {
 		t.Errorf("the receipt blames the constitution: %s", rec.Message())
 	}
 
 	a.Follow(next.Document)
-	r.want(pci.Success, a.Sign("session.open", open("t"), ""))
+	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("t"), ""))
 }
 
-func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
-	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
-	approved := func() map[string]any { return computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)) }
-	c := openChain(alice).calls(1).step(approved()).step(to("s", "validated"))
-	r.wantTally(tally{missed: 2}, c.envs[3:]...) // this must not spend it
-	first := r.wantTally(tally{accepted: 5, entries: 5}, c.envs...)
-	for i, rec := range r.wantTally(tally{accepted: 5}, c.envs...) {
+func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
+	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", ApprovalData("alice", 1, r.Now+Minute, true), ""))
+	approved := func() map[string]any { return CallData("s", []effect.Effect{DiscardsEdits}, "approval", CallID(1)) }
+	c := openChain(alice).addCalls(1).addStep(approved()).addStep(to("s", "validated"))
+	r.submitExpectTally(tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
+	first := r.submitExpectTally(tally{accepted: 5, entries: 5}, c.proofs...)
+	for i, rec := range r.submitExpectTally(tally{accepted: 5}, c.proofs...) {
 		if !rec.Repeated || rec.Index != first[i].Index {
 			t.Errorf("step %d again: %+v, want the receipt of entry %d", i, rec, first[i].Index)
 		}
 	}
 
-	c.step(approved()).step(to("s", "validated"))
-	wantReason(t, r.wantTally(tally{accepted: 5, refused: 1, missed: 1, entries: 1}, c.envs...)[5], "approval-spent")
+	c.addStep(approved()).addStep(to("s", "validated"))
+	WantReason(t, r.submitExpectTally(tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
 }
 
 // An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this
 // one changes a row.
-func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	root := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
+func TestRollback_DistinguishesHeadsWithSamePrefix(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	root := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
 	branch := func() fsm.Receipt {
-		return r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, root.Head))
+		return r.SubmitExpect(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, root.Head))
 	}
 	left := branch()
 	right := branch()
 	aside := branch()
-	twin := r.want(pci.Success, a.Sign("session.transition", to("s", "active"), aside.Head))
-	tip := r.want(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{left.Head, right.Head}}, left.Head))
+	twin := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), aside.Head))
+	tip := r.SubmitExpect(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{left.Head, right.Head}}, left.Head))
 	key := binary.BigEndian.AppendUint64([]byte("R"), uint64(twin.Index))
-	sound, err := r.st.Get(key)
+	sound, err := r.Store.Get(key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,26 +253,26 @@ func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
 		return a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor.Head, "reason": "r"}, tip.Head)
 	}
 	for _, like := range []fsm.Receipt{left, right} {
-		if err := r.st.Commit([]store.Write{{Key: key, Value: slices.Concat(sound[:8], like.Digest[:8], sound[16:])}}); err != nil {
+		if err := r.Store.Commit([]store.Write{{Key: key, Value: slices.Concat(sound[:8], like.Digest[:8], sound[16:])}}); err != nil {
 			t.Fatal(err)
 		}
-		r.open()
-		wantReason(t, r.want(pci.RejectInvariantFailed, back(aside)), session.ReasonNoAncestor)
+		r.OpenMachine()
+		WantReason(t, r.SubmitExpect(pci.RejectInvariantFailed, back(aside)), session.ReasonNoAncestor)
 	}
-	r.want(pci.Success, back(right))
+	r.SubmitExpect(pci.Success, back(right))
 
 	// The check of a store finds a row that names another parent.
 	other := slices.Concat(sound[:48], binary.BigEndian.AppendUint64(nil, uint64(left.Index)), sound[56:])
-	if err := r.st.Commit([]store.Write{{Key: key, Value: other}}); err != nil {
+	if err := r.Store.Commit([]store.Write{{Key: key, Value: other}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := fsm.Check(t.Context(), r.st, fsm.Config{Region: "a"}, quiet); !errors.Is(err, fsm.ErrDiverged) || !strings.Contains(err.Error(), "parent") {
+	if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress); !errors.Is(err, fsm.ErrDiverged) || !strings.Contains(err.Error(), "parent") {
 		t.Errorf("a row with another parent gives %v", err)
 	}
 }
 
-// loop signs one call more than a new session of the tier nano allows.
-func loop(agent *fsmtest.Sender, id string) []*pci.Envelope {
+// overBudgetCalls signs one call more than a new session of the tier nano allows.
+func overBudgetCalls(agent *fsmtest.Sender, id string) []*pci.Envelope {
 	calls := []*pci.Envelope{agent.Sign("session.transition", to(id, "computing", "tier", "nano", "region", "a"), agent.Document)}
 	for i := range budget.Nano.Calls() {
 		calls = append(calls, agent.Sign("session.transition", to(id, "computing", "previous", "done"), headOf(calls[i])))

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
-// everyRecord is a state with records of every kind that a machine keeps.
-func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write) {
+// recordsOfEveryKind is a state with records of every kind that a machine keeps.
+func recordsOfEveryKind(tb testing.TB) (fed *fsmtest.Federation, records []store.Write) {
 	tb.Helper()
 	fed = fsmtest.New(4, 1, fsmtest.Market)
 	st := store.NewMemory()
@@ -38,8 +38,8 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 	submit := func(env *pci.Envelope) fsm.Receipt {
 		return apply(fsm.EncodeProofs(env.TimestampMicros()/1000, [][]byte{env.Canonical()})).Receipts[0]
 	}
-	apply(fsm.EncodeGenesis(start, fed.Document.Canonical()))
-	agent, operator := fed.Agent("x", start), fed.Operator("a", start)
+	apply(fsm.EncodeGenesis(Start, fed.Document.Canonical()))
+	agent, operator := fed.Agent("x", Start), fed.Operator("a", Start)
 	accept := func(env *pci.Envelope) fsm.Receipt {
 		r := submit(env)
 		if !r.Accepted() {
@@ -54,13 +54,13 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 		accept(agent.Sign("market.issue", map[string]any{"region": "a", "resource": resource, "quantity": 1, "price_micro": 5_000_000}, ""))
 	}
 
-	head := accept(agent.Sign("session.open", open("s"), "")).Head
+	head := accept(agent.Sign("session.open", OpenData("s"), "")).Head
 	for _, state := range []string{"active", "computing"} {
-		head = accept(agent.Sign("session.transition", to("s", state, "observation", 0.5, "meta", reportedDenial, "spent", map[string]any{"tokens": 1}), head)).Head
+		head = accept(agent.Sign("session.transition", to("s", state, "observation", 0.5, "meta", ReportedDenial, "spent", map[string]any{"tokens": 1}), head)).Head
 	}
 
 	accept(agent.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head))
-	submit(agent.Sign("session.open", open("low"), "", func(d *pci.Draft) { d.IhsanScore = 0.5 }))
+	submit(agent.Sign("session.open", OpenData("low"), "", func(d *pci.Draft) { d.IhsanScore = 0.5 }))
 	seal := apply(fsm.EncodeSeal()).Seal
 	sign := func(c checkpoint.Checkpoint, region string) []byte {
 		c.Origin = checkpoint.Origin(fed.Document.Name, region)
@@ -88,7 +88,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 
 	attest(fsm.EncodeEvidence("c", two))
 	agent.NowMillis += 2000
-	accept(agent.Sign("session.open", open("later"), ""))
+	accept(agent.Sign("session.open", OpenData("later"), ""))
 	accept(operator.Sign("attachment.erase", map[string]any{"region": "a", "session": "s"}, ""))
 	records = storetest.Records(tb, st, nil, nil)
 	if err := m.Close(); err != nil {
@@ -97,13 +97,13 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 	return fed, records
 }
 
-// later is the time at which the machine continues with a damaged store, two hours after the start.
-const later = 7_200_000
+// resumeAfterMillis is the time at which the machine continues with a damaged store, two hours after the start.
+const resumeAfterMillis = 7_200_000
 
 // FuzzDamagedRecord replaces any record of a store with any bytes. The machine then opens, checks, reads and changes
 // the store. It may return errors, but must not panic.
 func FuzzDamagedRecord(f *testing.F) {
-	fed, records := everyRecord(f)
+	fed, records := recordsOfEveryKind(f)
 	kinds := map[byte]bool{}
 	for i, r := range records {
 		if !kinds[r.Key[0]] {
@@ -126,18 +126,18 @@ func FuzzDamagedRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		_ = fsm.Check(t.Context(), st, fsm.Config{Region: "a"}, quiet)
+		_ = fsm.Check(t.Context(), st, fsm.Config{Region: "a"}, NoProgress)
 		m, err := fsm.Open(st, fsm.Config{Region: "a"})
 		if err != nil {
 			return
 		}
 
 		readAll(m)
-		agent := fed.Agent("x", start+later) // so that nonces are forgotten, and the market's epoch ends
+		agent := fed.Agent("x", Start+resumeAfterMillis) // so that nonces are forgotten, and the market's epoch ends
 		_, _ = m.Apply([]fsm.Command{
-			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(start+later, [][]byte{
+			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(Start+resumeAfterMillis, [][]byte{
 				agent.Sign("session.transition", to("s", "active"), "").Canonical(),
-				agent.Sign("session.open", open("after"), "").Canonical(),
+				agent.Sign("session.open", OpenData("after"), "").Canonical(),
 			})},
 			{Index: 1<<20 + 1, Term: 1, Data: fsm.EncodeSeal()},
 		})
@@ -173,7 +173,7 @@ func readAll(m *fsm.Machine) {
 	_, _ = v.Trading().Licenses(0, 10)
 	_, _ = v.Epochs(1<<40, 10)
 	_, _ = v.CertificatesFrom(0, 10)
-	_, _, _ = covering(v, 0)
+	_, _, _ = CoveringCertificate(v, 0)
 	for _, origin := range []string{"b", "c"} {
 		_, _ = v.Attestation().Lock(origin)
 		_, _ = v.Attestation().Evidence(origin)
@@ -191,24 +191,24 @@ func readAll(m *fsm.Machine) {
 	_, _ = m.ProveCertified("s")
 }
 
-// TestDamagedRowGivesNoReceipt: if a row points to another entry, the sender of a proof must not get that entry's
+// TestRow_DamageNeverYieldsWrongReceipt: if a row points to another entry, the sender of a proof must not get that entry's
 // receipt.
-func TestDamagedRowGivesNoReceipt(t *testing.T) {
+func TestRow_DamageNeverYieldsWrongReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-	a := r.fed.Agent("x", r.now)
+	r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
+	a := r.Fed.Agent("x", r.Now)
 	var proofs []*pci.Envelope
 	for i := range 1100 {
-		proofs = append(proofs, a.Sign("session.open", open(fmt.Sprint("s", i)), ""))
+		proofs = append(proofs, a.Sign("session.open", OpenData(fmt.Sprint("s", i)), ""))
 	}
 
 	for some := range slices.Chunk(proofs, 500) {
-		r.submit(some...)
+		r.Submit(some...)
 	}
 
 	check := func(found int) {
 		t.Helper()
-		v := r.view()
+		v := r.View()
 		for i, p := range proofs {
 			rec, err := v.Receipt(p.Digest())
 			e, err2 := v.EntryByEnvelopeID(p.EnvelopeID)
@@ -219,26 +219,26 @@ func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	}
 
 	check(0)
-	r.open()
+	r.OpenMachine()
 	check(0)
 	row := func(index uint64) []byte { return binary.BigEndian.AppendUint64([]byte("R"), index) }
 	var writes []store.Write
 	for i := range uint64(damaged - 1) {
-		other, err := r.st.Get(row(1 + (i+1)%(damaged-1)))
+		other, err := r.Store.Get(row(1 + (i+1)%(damaged-1)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		writes = append(writes, store.Write{Key: row(1 + i), Value: other})
 	}
 
-	if err := r.st.Commit(writes); err != nil {
+	if err := r.Store.Commit(writes); err != nil {
 		t.Fatal(err)
 	}
 
 	check(damaged - 1)
-	r.open()
+	r.OpenMachine()
 	check(damaged - 1)
-	if err := fsm.Check(t.Context(), r.st, fsm.Config{Region: "a"}, quiet); !errors.Is(err, fsm.ErrDiverged) {
+	if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress); !errors.Is(err, fsm.ErrDiverged) {
 		t.Errorf("the damage is not found: %v", err)
 	}
 }

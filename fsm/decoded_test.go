@@ -16,11 +16,11 @@ import (
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
-// TestProofsAreDecodedOnce: the leader's machine reuses the proofs that the leader has decoded, but only if they are
+// TestApply_ReusesDecodedProofs: the leader's machine reuses the proofs that the leader has decoded, but only if they are
 // exactly those of the command. Replicas that decode the command must get the same result.
-func TestProofsAreDecodedOnce(t *testing.T) {
+func TestApply_ReusesDecodedProofs(t *testing.T) {
 	const proofs = 64
-	agent := fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent("agent", start)
+	agent := fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent("agent", Start)
 	var right, wrong []*pci.Envelope
 	var canonical [][]byte
 	for i := range proofs {
@@ -29,12 +29,12 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 		canonical = append(canonical, right[i].Canonical())
 	}
 
-	command := fsm.EncodeProofs(start, canonical)
+	command := fsm.EncodeProofs(Start, canonical)
 	apply := func(decoded []*pci.Envelope) (receipts []fsm.Receipt, allocations uint64) {
-		r := newRig(t, fsmtest.New(1, 1, fsmtest.OpenRegistration))
+		r := New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		results, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: command, Decoded: decoded}})
+		results, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: command, Decoded: decoded}})
 		runtime.ReadMemStats(&after)
 		if err != nil {
 			t.Fatal(err)
@@ -62,12 +62,12 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 // TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
 func TestTransitionAllocations(t *testing.T) {
 	const sessions, steps, allocationsMax = 64, 4, 40
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited))
-	agent := r.fed.Agent("agent", start)
+	r := New(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited))
+	agent := r.Fed.Agent("agent", Start)
 
 	var receipts []fsm.Receipt
 	for i := range sessions {
-		receipts = append(receipts, r.want(pci.Success, agent.Sign("session.open", open(fmt.Sprint("s", i)), "")))
+		receipts = append(receipts, r.SubmitExpect(pci.Success, agent.Sign("session.open", OpenData(fmt.Sprint("s", i)), "")))
 	}
 
 	var allocations uint64
@@ -80,7 +80,7 @@ func TestTransitionAllocations(t *testing.T) {
 
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		receipts = r.submit(proofs...)
+		receipts = r.Submit(proofs...)
 		runtime.ReadMemStats(&after)
 		allocations += after.Mallocs - before.Mallocs
 
@@ -96,18 +96,18 @@ func TestTransitionAllocations(t *testing.T) {
 	}
 }
 
-// TestMirrorComparesEveryByte damages the entry of a transition at each place. A mirror does not parse its outcome.
-func TestMirrorComparesEveryByte(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration))
-	agent := r.fed.Agent("agent", start)
-	opened := r.want(pci.Success, agent.Sign("session.open", open("s"), ""))
+// TestReplay_ComparesEveryByte damages the entry of a transition at each place. A mirror does not parse its outcome.
+func TestReplay_ComparesEveryByte(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration))
+	agent := r.Fed.Agent("agent", Start)
+	opened := r.SubmitExpect(pci.Success, agent.Sign("session.open", OpenData("s"), ""))
 	step := agentwork.CallStep("s", 0, opened.Head)
 	proof := agent.Sign(step.Action, step.Data, step.Head)
-	r.want(pci.Success, proof)
+	r.SubmitExpect(pci.Success, proof)
 
 	var entries [][]byte
-	for index := range r.size() {
-		entry, err := r.entry(index)
+	for index := range r.Size() {
+		entry, err := r.readEntry(index)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,15 +115,15 @@ func TestMirrorComparesEveryByte(t *testing.T) {
 	}
 	honest := entries[len(entries)-1]
 
-	replica, err := fsm.Open(store.NewMemory(), fsm.Config{
+	instance, err := fsm.Open(store.NewMemory(), fsm.Config{
 		Region:   "a",
-		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer replica.Close()
-	if err := replica.ApplyEntries(entries[:len(entries)-1]); err != nil {
+	defer instance.Close()
+	if err := instance.ApplyEntries(entries[:len(entries)-1]); err != nil {
 		t.Fatal(err)
 	}
 
@@ -132,7 +132,7 @@ func TestMirrorComparesEveryByte(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return replica.ApplyParsed([]*entry.Entry{parsed}, [][]byte{data})
+		return instance.ApplyParsed([]*entry.Entry{parsed}, [][]byte{data})
 	}
 
 	// The signature protects the envelope, and the time is the leader's choice.

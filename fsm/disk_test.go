@@ -14,17 +14,17 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
 
-func TestAttestationStandsInSnapshots(t *testing.T) {
+func TestAttestation_SurvivesStoreCheckpoint(t *testing.T) {
 	fed := fsmtest.New(4, 3)
 	st, err := pebblestore.Open(filepath.Join(t.TempDir(), "state"), pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = st.Close() }) // after the views and machines
-	r := &rig{t: t, fed: fed, st: st, now: start}
-	r.open()
-	r.apply(fsm.EncodeGenesis(r.now, fed.Document.Canonical()))
-	attested(r)
+	r := &Rig{T: t, Fed: fed, Store: st, Now: Start}
+	r.OpenMachine()
+	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
+	AddAttestationRecords(r)
 	dir := filepath.Join(t.TempDir(), "snapshot")
 	if err := st.Checkpoint(dir); err != nil {
 		t.Fatal(err)
@@ -35,19 +35,19 @@ func TestAttestationStandsInSnapshots(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = copied.Close() })
-	if err := fsm.Check(context.Background(), copied, fsm.Config{Region: "a"}, quiet); err != nil {
+	if err := fsm.Check(context.Background(), copied, fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Fatal(err)
 	}
 
-	c := &rig{t: t, fed: fed, st: copied, index: r.index, now: start}
-	c.open()
-	o := newOrigin(t, fed, 40, 40, "")
-	if l := c.lock("b"); l.Head.Size != 10 || !bytes.Equal(l.Votes[0], o.at(10)) {
+	c := &Rig{T: t, Fed: fed, Store: copied, Index: r.Index, Now: Start}
+	c.OpenMachine()
+	o := NewOrigin(t, fed, 40, 40, "")
+	if l := c.Lock("b"); l.Head.Size != 10 || !bytes.Equal(l.Votes[0], o.Checkpoint(10)) {
 		t.Fatalf("the lock that came with the snapshot is %+v", l)
 	}
 
-	c.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), attestation.RefusedEvidence)
-	if n, err := c.view().Attestation().Certified(); err != nil || n != 1 {
+	c.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedEvidence)
+	if n, err := c.View().Attestation().Certified(); err != nil || n != 1 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 }

@@ -18,109 +18,109 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// offer submits the adoption of a document, signed by an operator, with a text beside it.
-func (r *rig) offer(proof *pci.Envelope, document []byte) fsm.Receipt {
-	r.t.Helper()
-	return r.apply(fsm.EncodeAdopt(r.now, proof.Canonical(), document)).Receipts[0]
+// SubmitWithDocument submits the adoption of a document, signed by an operator, with a text beside it.
+func (r *Rig) SubmitWithDocument(proof *pci.Envelope, document []byte) fsm.Receipt {
+	r.T.Helper()
+	return r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), document)).Receipts[0]
 }
 
-// adoption keeps the grants of the operators that the next document removes.
-func (r *rig) adoption(next *fsmtest.Federation) *pci.Envelope {
+// AdoptProof keeps the grants of the operators that the next document removes.
+func (r *Rig) AdoptProof(next *fsmtest.Federation) *pci.Envelope {
 	var removals []entry.Removal
-	for _, operator := range r.fed.Document.RemovedOperators(next.Document, "a") {
+	for _, operator := range r.Fed.Document.RemovedOperators(next.Document, "a") {
 		successor := next.Document.Regions[0].Operators[0]
-		removals = append(removals, entry.Removal{Operator: operator, Successor: successor, AsOf: r.size()})
+		removals = append(removals, entry.Removal{Operator: operator, Successor: successor, AsOf: r.Size()})
 	}
 
 	data := next.Adopts()
 	entry.SetRemovals(data, removals)
-	return r.fed.Operator("a", r.now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
-		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d %x", r.index, next.Document.Digest())).Seed()
+	return r.Fed.Operator("a", r.Now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d %x", r.Index, next.Document.Digest())).Seed()
 	})
 }
 
-// adopt puts the federation's next document in force.
-func (r *rig) adopt(next *fsmtest.Federation) fsm.Receipt {
-	r.t.Helper()
-	rec := r.offer(r.adoption(next), next.Document.Canonical())
+// Adopt puts the federation's next document in force.
+func (r *Rig) Adopt(next *fsmtest.Federation) fsm.Receipt {
+	r.T.Helper()
+	rec := r.SubmitWithDocument(r.AdoptProof(next), next.Document.Canonical())
 	if !rec.Accepted() {
-		r.t.Fatalf("adoption: %v %s", rec.Code, rec.Reason)
+		r.T.Fatalf("adoption: %v %s", rec.Code, rec.Reason)
 	}
-	r.fed = next
+	r.Fed = next
 	return rec
 }
 
-// checked re-derives the ledger and checks the store.
-func (r *rig) checked() {
-	r.t.Helper()
+// MustPassFsck re-derives the ledger and checks the store.
+func (r *Rig) MustPassFsck() {
+	r.T.Helper()
 	quiet := func(string, int64, int64) {}
-	if err := fsm.Check(context.Background(), r.st, fsm.Config{Region: "a", Own: r.fed.Document}, quiet); err != nil {
-		r.t.Fatal(err)
+	if err := fsm.Check(context.Background(), r.Store, fsm.Config{Region: "a", Own: r.Fed.Document}, quiet); err != nil {
+		r.T.Fatal(err)
 	}
-	if _, err := fsm.Rederive(context.Background(), r.st, store.NewMemory(), fsm.Config{Region: "a", Own: r.fed.Document}, quiet); err != nil {
-		r.t.Fatal(err)
+	if _, err := fsm.Rederive(context.Background(), r.Store, store.NewMemory(), fsm.Config{Region: "a", Own: r.Fed.Document}, quiet); err != nil {
+		r.T.Fatal(err)
 	}
 }
 
-func TestAdoption(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	old := r.fed
-	opened := r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
+func TestAdopt(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	old := r.Fed
+	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
 	next := old.Next(fsmtest.Stricter)
 	capitals := next.Adopts()
 	capitals["digest"] = strings.ToUpper(fmt.Sprint(capitals["digest"]))
-	if rec := r.offer(r.fed.Operator("a", r.now).Sign(action.FederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
+	if rec := r.SubmitWithDocument(r.Fed.Operator("a", r.Now).Sign(action.FederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
 		t.Fatalf("a digest in capitals: %+v", rec)
 	}
 
-	opened.Index = r.m.Size() - 1
-	proof := r.adoption(next)
-	rec := r.offer(proof, next.Document.Canonical())
+	opened.Index = r.Machine.Size() - 1
+	proof := r.AdoptProof(next)
+	rec := r.SubmitWithDocument(proof, next.Document.Canonical())
 	if !rec.Accepted() || !rec.HasEntry || rec.Index != opened.Index+1 {
 		t.Fatalf("adoption: %+v", rec)
 	}
-	if d := r.m.ActiveDocument(); d.Version != 2 || d.Digest() != next.Document.Digest() {
+	if d := r.Machine.ActiveDocument(); d.Version != 2 || d.Digest() != next.Document.Digest() {
 		t.Fatalf("version %d is in force", d.Version)
 	}
 
 	// From this entry on, the old hash is refused, and the receipt names the new one. A later retry names the hash that
 	// is in force then.
-	stale := a.Sign("session.open", open("s2"), "")
-	refused := r.want(pci.RejectPolicyMismatch, stale)
+	stale := a.Sign("session.open", OpenData("s2"), "")
+	refused := r.SubmitExpect(pci.RejectPolicyMismatch, stale)
 	hash := next.Document.Constitution.PolicyHash()
 	if refused.PolicyHash != hash || !strings.Contains(refused.Message(), hash) || refused.Reason != "policy-hash-differs" {
 		t.Fatalf("refusal of the old hash: %+v: %s", refused, refused.Message())
 	}
-	if again := r.submit(stale)[0]; !again.Repeated || again.PolicyHash != hash {
+	if again := r.Submit(stale)[0]; !again.Repeated || again.PolicyHash != hash {
 		t.Fatalf("again: %+v", again)
 	}
-	if seen, err := r.view().Receipt(stale.Digest()); err != nil || seen.PolicyHash != hash {
+	if seen, err := r.View().Receipt(stale.Digest()); err != nil || seen.PolicyHash != hash {
 		t.Fatalf("read again: %+v, %v", seen, err)
 	}
 
 	// The new thresholds apply.
 	a.Follow(next.Document)
-	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.IhsanScore = 0.955 }))
-	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
+	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s2"), "", func(d *pci.Draft) { d.IhsanScore = 0.955 }))
+	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s2"), ""))
 
 	// The same proof again gives its first receipt, and changes nothing.
-	if again := r.offer(proof, next.Document.Canonical()); !again.Repeated || again.Index != rec.Index || r.m.ActiveDocument().Version != 2 {
+	if again := r.SubmitWithDocument(proof, next.Document.Canonical()); !again.Repeated || again.Index != rec.Index || r.Machine.ActiveDocument().Version != 2 {
 		t.Fatalf("adopted again: %+v", again)
 	}
 
-	r.fed = next
+	r.Fed = next
 	third := next.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	r.adopt(third)
-	r.checked()
-	v := r.view()
+	r.Adopt(third)
+	r.MustPassFsck()
+	v := r.View()
 	for index, version := range map[int64]int64{
 		0:             1,
 		1:             1,
 		rec.Index:     1,
 		rec.Index + 1: 2,
-		r.size() - 1:  2,
-		r.size():      3,
+		r.Size() - 1:  2,
+		r.Size():      3,
 	} {
 		if d, err := v.Documents().At(index); err != nil || d.Version != version {
 			t.Errorf("entry %d was judged by version %v, want %d (%v)", index, d, version, err)
@@ -131,8 +131,8 @@ func TestAdoption(t *testing.T) {
 		0:             0,
 		1:             rec.Index,
 		rec.Index:     rec.Index,
-		rec.Index + 1: r.size() - 1,
-		r.size():      -1,
+		rec.Index + 1: r.Size() - 1,
+		r.Size():      -1,
 	} {
 		index, digest, found, err := v.Documents().Next(from)
 		if err != nil || found != (want >= 0) || found && index != want {
@@ -145,53 +145,53 @@ func TestAdoption(t *testing.T) {
 	}
 
 	// A seal names the document.
-	if s := r.apply(fsm.EncodeSeal()).Seal; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
+	if s := r.Apply(fsm.EncodeSeal()).Seal; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
 		t.Errorf("seal names document %d", s.Document)
 	}
 
-	r.open() // after a restart it is in force as well
-	if r.m.ActiveDocument().Version != 3 {
+	r.OpenMachine() // after a restart it is in force as well
+	if r.Machine.ActiveDocument().Version != 3 {
 		t.Error("a restart lost the document")
 	}
 }
 
 // Every reason for refusing an adoption, with or without an entry.
-func TestAdoptionRefused(t *testing.T) {
+func TestAdopt_Denials(t *testing.T) {
 	edited := func(change func(*federation.Document)) func(*fsmtest.Federation) *fsmtest.Federation {
 		return func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(change) }
 	}
-	sound := edited(fsmtest.Stricter)
+	valid := edited(fsmtest.Stricter)
 	for _, c := range []struct {
 		name   string
 		next   func(*fsmtest.Federation) *fsmtest.Federation
 		text   func(d []byte) []byte // what comes beside the proof; nil: the document
-		signer func(r *rig) *fsmtest.Sender
+		signer func(r *Rig) *fsmtest.Sender
 		code   pci.Code
 		says   string
 		entry  bool
 	}{
 		{
-			"without the document", sound, func([]byte) []byte { return nil }, nil, pci.RejectSchema,
+			"without the document", valid, func([]byte) []byte { return nil }, nil, pci.RejectSchema,
 			"submit both together", false,
 		},
 		{
-			"with another text", sound, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema,
+			"with another text", valid, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema,
 			"submit both together", false,
 		},
 		{
-			"in another form", sound, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema,
+			"in another form", valid, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema,
 			"submit both together", false,
 		},
 		{
-			"an agent's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("alice", r.now) },
+			"an agent's proof", valid, nil, func(r *Rig) *fsmtest.Sender { return r.Fed.Agent("alice", r.Now) },
 			pci.RejectRoleViolation, "operators-only", true,
 		},
 		{
-			"a stranger's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("mallory", r.now) },
+			"a stranger's proof", valid, nil, func(r *Rig) *fsmtest.Sender { return r.Fed.Agent("mallory", r.Now) },
 			pci.RejectRoleViolation, "does not belong to an operator", false,
 		},
-		{"under another policy", sound, nil, func(r *rig) *fsmtest.Sender {
-			s := r.fed.Operator("a", r.now)
+		{"under another policy", valid, nil, func(r *Rig) *fsmtest.Sender {
+			s := r.Fed.Operator("a", r.Now)
 			s.PolicyHash = strings.Repeat("0", 64)
 			return s
 		}, pci.RejectPolicyMismatch, "policy-hash-differs", true},
@@ -245,14 +245,14 @@ func TestAdoptionRefused(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newRig(t, fsmtest.New(1, 3))
-			r.registered("alice")
-			r.want(pci.Success, r.fed.Operator("a", r.now).Sign("region.voter", map[string]any{
+			r := New(t, fsmtest.New(1, 3))
+			r.RegisterAgent("alice")
+			r.SubmitExpect(pci.Success, r.Fed.Operator("a", r.Now).Sign("region.voter", map[string]any{
 				"region": "a", "op": "add", "name": "a-4",
 				"node": federation.Key(fsmtest.Key("a-4").Public()).String(),
 			}, ""))
-			next := c.next(r.fed)
-			proof := r.adoption(next)
+			next := c.next(r.Fed)
+			proof := r.AdoptProof(next)
 			if c.signer != nil {
 				proof = c.signer(r).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 					d.Nonce = fsmtest.Key("n").Seed()
@@ -264,42 +264,42 @@ func TestAdoptionRefused(t *testing.T) {
 				text = c.text(text)
 			}
 
-			before := r.size()
-			rec := r.offer(proof, text)
+			before := r.Size()
+			rec := r.SubmitWithDocument(proof, text)
 			if rec.Code != c.code || !strings.Contains(rec.Reason, c.says) || rec.HasEntry != c.entry {
 				t.Fatalf("got %v %q, entry %v; want %v %q, entry %v",
 					rec.Code, rec.Reason, rec.HasEntry, c.code, c.says, c.entry)
 			}
-			if r.m.ActiveDocument().Version != 1 || r.size() > before && !c.entry {
+			if r.Machine.ActiveDocument().Version != 1 || r.Size() > before && !c.entry {
 				t.Fatal("a refused document changed something")
 			}
 
 			// As an ordinary proof it gets the same result, except that the document is missing.
-			if again := r.submit(proof)[0]; again.Accepted() || again.HasEntry != c.entry {
+			if again := r.Submit(proof)[0]; again.Accepted() || again.HasEntry != c.entry {
 				t.Errorf("as an ordinary proof: %+v", again)
 			}
 
 			// The valid one is still accepted. The refused ones are re-executed without their documents.
-			r.adopt(sound(r.fed))
-			r.checked()
+			r.Adopt(valid(r.Fed))
+			r.MustPassFsck()
 		})
 	}
 }
 
 // A document is visible only to its own command. Otherwise, replicas that restarted or received other documents would
 // decide differently.
-func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	next := r.fed.Next(fsmtest.Stricter)
-	stale := r.fed.Operator("a", r.now)
+func TestAttachedDocument_IsVisibleOnlyToItsCommand(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	next := r.Fed.Next(fsmtest.Stricter)
+	stale := r.Fed.Operator("a", r.Now)
 	stale.PolicyHash = strings.Repeat("0", 64)
-	if rec := r.offer(stale.Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
+	if rec := r.SubmitWithDocument(stale.Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
 		t.Fatalf("got %+v", rec)
 	}
 
-	m, err := fsm.Open(r.st, fsm.Config{
+	m, err := fsm.Open(r.Store, fsm.Config{
 		Region:   "a",
-		Own:      r.fed.Document,
+		Own:      r.Fed.Document,
 		Document: func([32]byte) ([]byte, bool) { return next.Document.Canonical(), true },
 	})
 	if err != nil {
@@ -311,23 +311,23 @@ func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.m = m
-	if rec := r.submit(r.adoption(next))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+	r.Machine = m
+	if rec := r.Submit(r.AdoptProof(next))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("without the document in the command: %+v", rec)
 	}
-	r.adopt(next)
+	r.Adopt(next)
 }
 
 // An adoption changes the constitution and the operators, and may change the addresses of voters.
-func TestAdoptionChangesOperators(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	old, retired := r.fed, r.fed.Operator("a", r.now)
+func TestAdopt_ChangesOperators(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	old, retired := r.Fed, r.Fed.Operator("a", r.Now)
 	fresh := fsmtest.Key("fresh-operator")
 	next := old.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fresh.Public()}
 		d.Regions[0].Voters[0].Addresses = []string{"/ip4/192.0.2.7/tcp/4001"}
 	})
-	r.adopt(next)
+	r.Adopt(next)
 	register := func(id string, key *pci.PrivateKey) map[string]any {
 		return map[string]any{
 			"region":     "a",
@@ -338,64 +338,64 @@ func TestAdoptionChangesOperators(t *testing.T) {
 		}
 	}
 
-	retired.NowMillis, retired.PolicyHash = r.now, next.Document.Constitution.PolicyHash()
-	if rec := r.submit(retired.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))[0]; rec.Code != pci.RejectRoleViolation || rec.HasEntry {
+	retired.NowMillis, retired.PolicyHash = r.Now, next.Document.Constitution.PolicyHash()
+	if rec := r.Submit(retired.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))[0]; rec.Code != pci.RejectRoleViolation || rec.HasEntry {
 		t.Errorf("a retired operator: %+v", rec)
 	}
 
-	signer := next.Operator("a", r.now)
+	signer := next.Operator("a", r.Now)
 	signer.Key = fresh
-	r.want(pci.Success, signer.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))
+	r.SubmitExpect(pci.Success, signer.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))
 
 	// Neither the new key nor the retired one is free.
-	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("eve", fresh), ""))
-	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("carol", retired.Key), ""))
-	r.checked()
+	r.SubmitExpect(pci.RejectInvariantFailed, signer.Sign("agent.register", register("eve", fresh), ""))
+	r.SubmitExpect(pci.RejectInvariantFailed, signer.Sign("agent.register", register("carol", retired.Key), ""))
+	r.MustPassFsck()
 }
 
-func TestSeveralRegionsNeedAQuorum(t *testing.T) {
-	r := newRig(t, fsmtest.New(2, 1))
-	next := r.fed.Next(fsmtest.Stricter)
-	if rec := r.offer(r.adoption(next), next.Document.Canonical()); rec.Code != pci.RejectQuorumFailed || rec.Reason != "needs-quorum" || !rec.HasEntry {
+func TestAdopt_SeveralRegionsNeedQuorum(t *testing.T) {
+	r := New(t, fsmtest.New(2, 1))
+	next := r.Fed.Next(fsmtest.Stricter)
+	if rec := r.SubmitWithDocument(r.AdoptProof(next), next.Document.Canonical()); rec.Code != pci.RejectQuorumFailed || rec.Reason != "needs-quorum" || !rec.HasEntry {
 		t.Fatalf("got %+v", rec)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
 // The window is made longer while some nonces of one second are already forgotten. That second must not stay
 // incomplete.
-func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
+func TestReplayGate_StaysConsistentWhenWindowChanges(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
 	for i := range 30 { // more than one entry makes the region forget
-		a.NowMillis = r.now
-		r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
+		a.NowMillis = r.Now
+		r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(fmt.Sprintf("s%d", i)), ""))
 	}
 
-	r.now += r.fed.Document.Constitution.Thresholds.NonceWindowMillis + 2000
-	a.NowMillis = r.now
-	r.want(pci.Success, a.Sign("session.open", open("late"), ""))
-	r.adopt(r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis *= 4 }))
-	r.checked()
-	a.Follow(r.fed.Document)
-	r.now += r.fed.Document.Constitution.Thresholds.NonceWindowMillis + 2000
-	r.adopt(r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis /= 4 }))
-	r.checked()
+	r.Now += r.Fed.Document.Constitution.Thresholds.NonceWindowMillis + 2000
+	a.NowMillis = r.Now
+	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("late"), ""))
+	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis *= 4 }))
+	r.MustPassFsck()
+	a.Follow(r.Fed.Document)
+	r.Now += r.Fed.Document.Constitution.Thresholds.NonceWindowMillis + 2000
+	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis /= 4 }))
+	r.MustPassFsck()
 }
 
 // A follower needs the document to re-execute an adoption, and the document must be a version of its own federation.
-func TestEntriesAcrossAnAdoption(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	first := r.fed
-	a := r.registered("alice")
-	r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
-	adopted := r.adopt(first.Next(fsmtest.Stricter))
-	second := r.fed
+func TestOfferDocument_EnablesReplayAcrossAdoptions(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	first := r.Fed
+	a := r.RegisterAgent("alice")
+	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
+	adopted := r.Adopt(first.Next(fsmtest.Stricter))
+	second := r.Fed
 	a.Follow(second.Document)
-	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
-	third := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	r.adopt(third)
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
+	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s2"), ""))
+	third := r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+	r.Adopt(third)
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -417,8 +417,8 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 		offered []*fsmtest.Federation // before the entries that name them
 		takes   int64                 // entries
 	}{
-		{"own is the first", first.Document, []*fsmtest.Federation{first, second, third}, r.size()},
-		{"the own document is a later one", third.Document, []*fsmtest.Federation{first, second, third}, r.size()},
+		{"own is the first", first.Document, []*fsmtest.Federation{first, second, third}, r.Size()},
+		{"the own document is a later one", third.Document, []*fsmtest.Federation{first, second, third}, r.Size()},
 		{"no own document", nil, []*fsmtest.Federation{first, second, third}, 0},
 		{"without the second", first.Document, []*fsmtest.Federation{first}, adopted.Index},
 		{"another document instead of the second", first.Document, []*fsmtest.Federation{first, other}, adopted.Index},
@@ -454,15 +454,15 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 				}
 			}
 
-			if m.Size() != c.takes || (err != nil) != (c.takes < r.size()) || err != nil && !errors.Is(err, documents.ErrUntrusted) {
-				t.Fatalf("took %d of %d entries, want %d: %v", m.Size(), r.size(), c.takes, err)
+			if m.Size() != c.takes || (err != nil) != (c.takes < r.Size()) || err != nil && !errors.Is(err, documents.ErrUntrusted) {
+				t.Fatalf("took %d of %d entries, want %d: %v", m.Size(), r.Size(), c.takes, err)
 			}
-			if c.takes < r.size() {
+			if c.takes < r.Size() {
 				return
 			}
 			if root, err := m.StateRoot(); err != nil || m.ActiveDocument().Version != 3 {
 				t.Fatal(err)
-			} else if own, err := r.m.StateRoot(); err != nil || own != root {
+			} else if own, err := r.Machine.StateRoot(); err != nil || own != root {
 				t.Fatalf("another state: %x and %x, %v", own, root, err)
 			}
 
@@ -484,7 +484,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 
 	// Apply everything in one call, with an adoption in the middle.
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func(digest [32]byte) ([]byte, bool) {
-		text, err := r.view().Documents().Text(digest)
+		text, err := r.View().Documents().Text(digest)
 		return text, err == nil
 	}})
 	if err != nil {
@@ -504,17 +504,17 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 }
 
 // A store with altered documents fails the check.
-func TestCheckFindsATouchedDocument(t *testing.T) {
+func TestCheck_DetectsAlteredRecords(t *testing.T) {
 	for _, prefix := range []byte{'B', 'F'} {
-		r := newRig(t, fsmtest.New(1, 3))
-		r.adopt(r.fed.Next(fsmtest.Stricter))
-		first := r.records(string(prefix))[0]
+		r := New(t, fsmtest.New(1, 3))
+		r.Adopt(r.Fed.Next(fsmtest.Stricter))
+		first := r.Records(string(prefix))[0]
 		key, value := first.Key, first.Value
 		value[len(value)/2] ^= 1
-		if err := r.st.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
+		if err := r.Store.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
 			t.Fatal(err)
 		}
-		if err := fsm.Check(t.Context(), r.st, fsm.Config{Region: "a"}, func(string, int64, int64) {}); err == nil {
+		if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, func(string, int64, int64) {}); err == nil {
 			t.Errorf("a touched record under %q passed", prefix)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// endorse returns signatures of regions under a vote.
-func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (list []federation.Endorsement) {
+// Endorse returns signatures of regions under a vote.
+func Endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (list []federation.Endorsement) {
 	for _, name := range regions {
 		list = append(list, federation.Endorsement{
 			Region:    name,
@@ -26,30 +26,30 @@ func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (lis
 	return list
 }
 
-// TestStepsTowardADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives
+// TestStep_MustFollowFromPreviousSteps: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives
 // the same result.
-func TestStepsTowardADocument(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	fed, next, other := r.fed, r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+func TestStep_MustFollowFromPreviousSteps(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	fed, next, other := r.Fed, r.Fed.Next(fsmtest.Stricter), r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
 	approval := func(next *fsmtest.Federation, actionName string) fsm.Receipt {
-		return r.offer(fed.Operator("a", r.now).Sign(actionName, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(actionName).Seed() }), next.Document.Canonical())
+		return r.SubmitWithDocument(fed.Operator("a", r.Now).Sign(actionName, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(actionName).Seed() }), next.Document.Canonical())
 	}
 	if rec := approval(next, action.FederationAdopt); rec.Reason != "needs-quorum" {
 		t.Fatalf("adoption by one region: %+v", rec)
 	}
-	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.m.ActiveDocument().Version != 1 {
+	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.Machine.ActiveDocument().Version != 1 {
 		t.Fatalf("approval: %+v", rec)
 	}
-	if c, err := r.view().Documents().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
+	if c, err := r.View().Documents().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
 		t.Fatalf("Choice = %+v, %v; want one approval of the next document", c, err)
 	}
 
 	digest, second := next.Document.Digest(), other.Document.Digest()
 	prepared := func(round int64, digest [32]byte, regions ...string) []federation.Endorsement {
-		return endorse(fed, federation.Vote{Version: 2, Round: round, Digest: digest}, regions...)
+		return Endorse(fed, federation.Vote{Version: 2, Round: round, Digest: digest}, regions...)
 	}
 	committed := func(round int64, digest [32]byte, regions ...string) []federation.Endorsement {
-		return endorse(fed, federation.Vote{Version: 2, Round: round, Commit: true, Digest: digest}, regions...)
+		return Endorse(fed, federation.Vote{Version: 2, Round: round, Commit: true, Digest: digest}, regions...)
 	}
 	for _, c := range []struct {
 		what  string
@@ -238,50 +238,50 @@ func TestStepsTowardADocument(t *testing.T) {
 			false,
 		},
 	} {
-		size := r.size()
+		size := r.Size()
 		attached := other.Document
 		if c.step.Digest == digest {
 			attached = next.Document
 		}
 
-		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, attached.Canonical()))
-		if taken := r.size() > size; taken != c.taken {
+		r.Apply(fsm.EncodeDocumentStep(r.Now, &c.step, attached.Canonical()))
+		if taken := r.Size() > size; taken != c.taken {
 			t.Fatalf("%s: taken: %v, want %v", c.what, taken, c.taken)
 		}
 	}
 
-	r.fed = other
-	if d := r.m.ActiveDocument(); d.Digest() != second {
+	r.Fed = other
+	if d := r.Machine.ActiveDocument(); d.Digest() != second {
 		t.Fatalf("version %d is in force", d.Version)
 	}
-	if c, err := r.view().Documents().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {
+	if c, err := r.View().Documents().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {
 		t.Errorf("after the adoption: %+v, %v", c, err)
 	}
-	if d, err := r.view().Documents().DecisionOf(2); err != nil || fed.Document.CheckDecision(d) != nil {
+	if d, err := r.View().Documents().DecisionOf(2); err != nil || fed.Document.CheckDecision(d) != nil {
 		t.Errorf("decision: %+v, %v", d, err)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-// TestApprovalsAreLimited: every node keeps an approved document for ever, so one key must not be able to fill their
+// TestApprove_IsLimitedPerOperatorAndDay: every node keeps an approved document for ever, so one key must not be able to fill their
 // disks.
-func TestApprovalsAreLimited(t *testing.T) {
+func TestApprove_IsLimitedPerOperatorAndDay(t *testing.T) {
 	second := fsmtest.Key("second operator")
-	r := newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
+	r := New(t, fsmtest.New(4, 1, func(d *federation.Document) {
 		d.Regions[0].Operators = append(d.Regions[0].Operators, second.Public())
 		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
 	}))
-	operator, other := r.fed.Operator("a", r.now), r.fed.Operator("a", r.now)
+	operator, other := r.Fed.Operator("a", r.Now), r.Fed.Operator("a", r.Now)
 	other.Key = second
 	count := 0
 	approve := func(by *fsmtest.Sender) (rec fsm.Receipt, stored bool) {
 		count++
-		next := r.fed.Next(func(d *federation.Document) {
+		next := r.Fed.Next(func(d *federation.Document) {
 			d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000
 		})
-		by.NowMillis = r.now
-		rec = r.offer(by.Sign(action.FederationApprove, next.Adopts(), ""), next.Document.Canonical())
-		_, err := r.view().Documents().Text(next.Document.Digest())
+		by.NowMillis = r.Now
+		rec = r.SubmitWithDocument(by.Sign(action.FederationApprove, next.Adopts(), ""), next.Document.Canonical())
+		_, err := r.View().Documents().Text(next.Document.Digest())
 		return rec, err == nil
 	}
 
@@ -298,9 +298,9 @@ func TestApprovalsAreLimited(t *testing.T) {
 		t.Errorf("another operator: %v %s", rec.Code, rec.Message())
 	}
 
-	r.now += 24 * 60 * 60 * 1000
+	r.Now += 24 * 60 * 60 * 1000
 	if rec, _ := approve(operator); !rec.Accepted() {
 		t.Errorf("on the next day: %v %s", rec.Code, rec.Message())
 	}
-	r.checked()
+	r.MustPassFsck()
 }

@@ -16,7 +16,7 @@ import (
 
 // A thief with one operator's key adds a region that never runs. The recovery key must still be able to remove the
 // thief.
-func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
+func TestRestart_LetsRecoveryKeyRemoveStolenOperator(t *testing.T) {
 	recovery := fsmtest.Key("a-recovery")
 	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = recovery.Public() })
 	r := testregion.New(t, first, "a")
@@ -36,9 +36,9 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 		t.Fatalf("the operator cannot add a region: %s", rec.Reason)
 	}
 
-	third := second.Next(removesRegionB)
+	third := second.Next(KeepOnlyRegionA)
 	r.Fed = second
-	if rec := restartWithKey(r, "a-recovery", third, third.Restarts()); !rec.Accepted() {
+	if rec := submitAdoptDataAs(r, "a-recovery", third, third.Restarts()); !rec.Accepted() {
 		t.Fatalf("each change now needs the thief's region, and the recovery key cannot remove it: %s", rec.Reason)
 	}
 
@@ -51,24 +51,24 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 	}
 }
 
-func withRecoveryKeyOfA(d *federation.Document) {
+func WithRecoveryKey(d *federation.Document) {
 	d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
 }
 
-func addsRegionB(d *federation.Document) {
+func addRegionB(d *federation.Document) {
 	b := fsmtest.New(2, 1).Document.Regions[1]
 	b.Generation = d.Version
 	d.Regions = append(d.Regions, b)
 }
 
-func removesRegionB(d *federation.Document) { d.Regions = d.Regions[:1] }
+func KeepOnlyRegionA(d *federation.Document) { d.Regions = d.Regions[:1] }
 
-// adoptWithKey lets the key with a label adopt the document of next.
-func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
-	return restartWithKey(r, label, next, next.Adopts())
+// submitAdoptAs lets the key with a label adopt the document of next.
+func submitAdoptAs(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
+	return submitAdoptDataAs(r, label, next, next.Adopts())
 }
 
-func restartWithKey(r *testregion.Region, label string, next *fsmtest.Federation, data map[string]any) fsm.Receipt {
+func submitAdoptDataAs(r *testregion.Region, label string, next *fsmtest.Federation, data map[string]any) fsm.Receipt {
 	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 		d.IhsanScore = 0.99
@@ -90,7 +90,7 @@ func TestRestart_OnlyRemovesOtherRegions(t *testing.T) {
 		refusal   string
 	}{
 		{"two of four regions", "a-recovery", halve, ""},
-		{"all other regions", "a-recovery", removesRegionB, ""},
+		{"all other regions", "a-recovery", KeepOnlyRegionA, ""},
 		{"by an operator", "a-operator", halve, "only the region's recovery key"},
 		{"no region", "a-recovery", func(*federation.Document) {}, changesMore},
 		{"its own region", "a-recovery", func(d *federation.Document) { d.Regions = d.Regions[1:] }, changesMore},
@@ -105,23 +105,23 @@ func TestRestart_OnlyRemovesOtherRegions(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := testregion.New(t, fsmtest.New(4, 1, withRecoveryKeyOfA), "a")
+			r := testregion.New(t, fsmtest.New(4, 1, WithRecoveryKey), "a")
 			next := r.Fed.Next(c.change)
 
-			rec := restartWithKey(r, c.key, next, next.Restarts())
+			rec := submitAdoptDataAs(r, c.key, next, next.Restarts())
 			if rec.Accepted() != (c.refusal == "") || !strings.Contains(rec.Reason, c.refusal) {
 				t.Errorf("got %v %q, want %q", rec.Code, rec.Reason, c.refusal)
 			}
-			reexecuteWithoutCertificates(t, r)
+			replayWithoutCertificates(t, r)
 		})
 	}
 }
 
 // Nodes accept a restart only on their local socket, and recognize it by its field.
-func TestRestart_NeedsItsFieldAndItsDocument(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(2, 1, withRecoveryKeyOfA), "a")
-	next := r.Fed.Next(removesRegionB)
-	if rec := adoptWithKey(r, "a-recovery", next); rec.Reason != "needs-quorum" {
+func TestRestart_NeedsItsFieldAndAttachedDocument(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(2, 1, WithRecoveryKey), "a")
+	next := r.Fed.Next(KeepOnlyRegionA)
+	if rec := submitAdoptAs(r, "a-recovery", next); rec.Reason != "needs-quorum" {
 		t.Errorf("an adoption without the field got %v %q, want needs-quorum", rec.Code, rec.Reason)
 	}
 
@@ -137,8 +137,8 @@ func TestRestart_NeedsItsFieldAndItsDocument(t *testing.T) {
 	}
 }
 
-// reexecuteWithoutCertificates checks that the entries alone give the same outcomes.
-func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
+// replayWithoutCertificates checks that the entries alone give the same outcomes.
+func replayWithoutCertificates(t *testing.T, r *testregion.Region) {
 	t.Helper()
 	v := r.View()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: r.Name, Document: func(digest [32]byte) ([]byte, bool) {
@@ -162,19 +162,19 @@ func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
 }
 
 // A thief raises the minimum scores above what the signer claims.
-func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
-	if rec := adoptWithKey(r, "a-operator", r.Fed.Next(func(d *federation.Document) {
+func TestAdopt_RecoveryKeyIsExemptFromMinimumScores(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(1, 1, WithRecoveryKey), "a")
+	if rec := submitAdoptAs(r, "a-operator", r.Fed.Next(func(d *federation.Document) {
 		d.Constitution.Thresholds.IhsanMin, d.Constitution.Thresholds.SNRMin = 1, 1
 	})); !rec.Accepted() {
 		t.Fatalf("adopting the document got %q, want it accepted", rec.Reason)
 	}
 
 	next := r.Fed.Next(fsmtest.Stricter)
-	if rec := adoptWithKey(r, "a-operator", next); rec.Code != pci.RejectIhsanBelowMin {
+	if rec := submitAdoptAs(r, "a-operator", next); rec.Code != pci.RejectIhsanBelowMin {
 		t.Errorf("an operator needs no scores: %v", rec.Code)
 	}
-	if rec := adoptWithKey(r, "a-recovery", r.Fed.Next(fsmtest.OpenRegistration)); !rec.Accepted() {
+	if rec := submitAdoptAs(r, "a-recovery", r.Fed.Next(fsmtest.OpenRegistration)); !rec.Accepted() {
 		t.Errorf("the recovery key is refused: %v %q", rec.Code, rec.Reason)
 	}
 }

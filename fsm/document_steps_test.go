@@ -20,27 +20,27 @@ import (
 )
 
 // endorsedStep returns a step toward a document, with the signatures of regions.
-func (r *rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *entry.DocumentStep {
+func (r *Rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *entry.DocumentStep {
 	vote := federation.Vote{Version: doc.Version, Round: round, Commit: kind == entry.StepAdopt, Digest: doc.Digest()}
 	return &entry.DocumentStep{
-		Step: kind, Version: vote.Version, Round: round, Digest: vote.Digest, Endorsements: endorse(r.fed, vote, regions...),
+		Step: kind, Version: vote.Version, Round: round, Digest: vote.Digest, Endorsements: Endorse(r.Fed, vote, regions...),
 	}
 }
 
-// wantStep applies a step, and checks whether it becomes an entry.
-func (r *rig) wantStep(what string, step *entry.DocumentStep, doc *federation.Document, want bool) {
-	r.t.Helper()
-	size := r.size()
-	r.apply(fsm.EncodeDocumentStep(r.now, step, doc.Canonical()))
-	if taken := r.size() > size; taken != want {
-		r.t.Fatalf("%s, %s: taken: %t, want %t", step.Step, what, taken, want)
+// applyStepExpect applies a step, and checks whether it becomes an entry.
+func (r *Rig) applyStepExpect(what string, step *entry.DocumentStep, doc *federation.Document, want bool) {
+	r.T.Helper()
+	size := r.Size()
+	r.Apply(fsm.EncodeDocumentStep(r.Now, step, doc.Canonical()))
+	if taken := r.Size() > size; taken != want {
+		r.T.Fatalf("%s, %s: taken: %t, want %t", step.Step, what, taken, want)
 	}
 }
 
-func TestValidSignaturesDoNotExcuseAWrongStep(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	next := r.fed.Next(fsmtest.Stricter).Document
-	stray := r.fed.Next(func(d *federation.Document) { d.Previous[0]++ }).Document
+func TestStep_IsIgnoredIfWrongDespiteValidSignatures(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	next := r.Fed.Next(fsmtest.Stricter).Document
+	stray := r.Fed.Next(func(d *federation.Document) { d.Previous[0]++ }).Document
 
 	for _, c := range []struct {
 		kind, what string
@@ -61,43 +61,43 @@ func TestValidSignaturesDoNotExcuseAWrongStep(t *testing.T) {
 		{entry.StepAdopt, "not a successor", 1, stray, "a b c", false},
 		{entry.StepAdopt, "valid", 1, next, "a b c", true},
 	} {
-		r.wantStep(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
+		r.applyStepExpect(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
 	}
 
-	if _, err := r.view().Documents().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := r.View().Documents().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("DecisionOf(3) under version 2: %v, want ErrNotFound", err)
 	}
 }
 
-func TestStepsNeedAFederationOfSeveralRegions(t *testing.T) {
-	alone := newRig(t, fsmtest.New(1, 1))
-	empty := &rig{t: t, fed: alone.fed, st: store.NewMemory(), now: start}
-	empty.open()
-	next := alone.fed.Next(fsmtest.Stricter).Document
+func TestStep_NeedsSeveralRegions(t *testing.T) {
+	alone := New(t, fsmtest.New(1, 1))
+	empty := &Rig{T: t, Fed: alone.Fed, Store: store.NewMemory(), Now: Start}
+	empty.OpenMachine()
+	next := alone.Fed.Next(fsmtest.Stricter).Document
 
-	for what, r := range map[string]*rig{"in the only region": alone, "before the genesis": empty} {
-		r.wantStep(what, r.endorsedStep(entry.StepPrepare, 1, next), next, false)
-		r.wantStep(what, r.endorsedStep(entry.StepAdopt, 1, next, "a"), next, false)
+	for what, r := range map[string]*Rig{"in the only region": alone, "before the genesis": empty} {
+		r.applyStepExpect(what, r.endorsedStep(entry.StepPrepare, 1, next), next, false)
+		r.applyStepExpect(what, r.endorsedStep(entry.StepAdopt, 1, next, "a"), next, false)
 	}
-	empty.attest(fsm.EncodeTakeLocks(0, nil), attestation.RefusedDocument)
+	empty.ApplyAttestation(fsm.EncodeTakeLocks(0, nil), attestation.RefusedDocument)
 }
 
-func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	first := r.fed.Next(fsmtest.Stricter).Document
-	second := r.fed.Next(fsmtest.OpenRegistration).Document
-	r.wantStep("valid", r.endorsedStep(entry.StepCommit, 1, first, "a", "b", "c"), first, true)
+func TestStep_ReplayRejectsUnjustifiedVoteChange(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	first := r.Fed.Next(fsmtest.Stricter).Document
+	second := r.Fed.Next(fsmtest.OpenRegistration).Document
+	r.applyStepExpect("valid", r.endorsedStep(entry.StepCommit, 1, first, "a", "b", "c"), first, true)
 
 	leave := r.endorsedStep(entry.StepPrepare, 2, second, "b", "c", "d")
 	leave.Round, leave.Seen = 4, 2
-	r.wantStep("after a later quorum", leave, second, true)
+	r.applyStepExpect("after a later quorum", leave, second, true)
 
 	for rounds, valid := range map[string]bool{
 		`"round":3,"seen":2`: true,
 		`"round":2,"seen":2`: false, // the quorum is not of an earlier round
 		`"round":4,"seen":3`: false, // nobody signed in round 3
 	} {
-		mirror, entries := r.emptyMirror()
+		mirror, entries := r.NewMirror()
 		entries[2] = bytes.Replace(entries[2], []byte(`"round":4,"seen":2`), []byte(rounds), 1)
 		if err := mirror.ApplyEntries(entries); (err == nil) != valid {
 			t.Errorf("replay of a prepare with %s: %v, want valid: %t", rounds, err, valid)
@@ -105,38 +105,38 @@ func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {
 	}
 }
 
-func TestRegionReportsItsTrueLocksOnce(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	r.decided(r.fed.Next(fsmtest.Stricter))
-	doc := r.fed.Document
+func TestLockReport_RecordsTrueLocksOnce(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
+	doc := r.Fed.Document
 	report := func(digest [32]byte) *entry.DocumentStep {
-		signed := []federation.Endorsement{{Region: "a", Signature: fsmtest.Sign(r.fed.Cosign["a"], doc.ReportText(digest))}}
+		signed := []federation.Endorsement{{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], doc.ReportText(digest))}}
 		return &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: signed}
 	}
-	due, err := r.view().DueReport(2)
+	due, err := r.View().DueReport(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	r.wantStep("other locks", report([32]byte{1}), doc, false)
-	r.wantStep("valid", report(due), doc, true)
-	r.wantStep("repeated", report(due), doc, false)
+	r.applyStepExpect("other locks", report([32]byte{1}), doc, false)
+	r.applyStepExpect("valid", report(due), doc, true)
+	r.applyStepExpect("repeated", report(due), doc, false)
 
-	robbed := newRig(t, fsmtest.New(4, 1))
-	robbed.decided(r.fed)
-	note := func(root byte) []byte { return checkpoint.OriginNote(r.fed.Certificate("a", 1, [32]byte{root}, r.now)) }
+	robbed := New(t, fsmtest.New(4, 1))
+	robbed.ApplyDecision(r.Fed)
+	note := func(root byte) []byte { return checkpoint.OriginNote(r.Fed.Certificate("a", 1, [32]byte{root}, r.Now)) }
 	evidence, err := checkpoint.Contradiction(note(1), note(2)).Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	robbed.attest(fsm.EncodeEvidence("a", evidence), "")
-	robbed.wantStep("with stolen keys", report(due), doc, false)
+	robbed.ApplyAttestation(fsm.EncodeEvidence("a", evidence), "")
+	robbed.applyStepExpect("with stolen keys", report(due), doc, false)
 }
 
-func TestMalformedReportDigestIsNamed(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	r.prepares(r.fed.Next(fsmtest.Stricter), 1, nil)
-	_, entries := r.emptyMirror()
+func TestLockReport_ParseErrorNamesMalformedDigest(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	r.ApplyPrepare(r.Fed.Next(fsmtest.Stricter), 1, nil)
+	_, entries := r.NewMirror()
 
 	malformed := bytes.Replace(entries[1], []byte(`"report":""`), []byte(`"report":"xyz"`), 1)
 	if _, err := entry.Parse(malformed); err == nil || !strings.Contains(err.Error(), "outcome.report must be") {
@@ -144,10 +144,10 @@ func TestMalformedReportDigestIsNamed(t *testing.T) {
 	}
 }
 
-func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
+func TestDecision_CoversOnlyExactDocumentBytes(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	next := fed.Next(fsmtest.Stricter).Document
-	commits := endorse(fed, federation.Vote{Version: 2, Round: 1, Commit: true, Digest: next.Digest()}, "a", "b", "c")
+	commits := Endorse(fed, federation.Vote{Version: 2, Round: 1, Commit: true, Digest: next.Digest()}, "a", "b", "c")
 	decision := &federation.Decision{Version: 2, Round: 1, Digest: next.Digest(), Endorsements: commits}
 
 	for _, c := range []struct {
@@ -166,7 +166,7 @@ func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
 	}
 }
 
-func TestRecoveryKeyApprovesADocumentAlone(t *testing.T) {
+func TestApprove_RecoveryKeySufficesAlone(t *testing.T) {
 	region := &federation.Region{OperatorsNeeded: 2, RecoveryKey: federation.Key{1}}
 	for key, want := range map[federation.Key]int{region.RecoveryKey: 1, {2}: 0} {
 		choice := documents.Choice{Approvals: []documents.Approval{{Operator: key}}}
@@ -176,14 +176,14 @@ func TestRecoveryKeyApprovesADocumentAlone(t *testing.T) {
 	}
 }
 
-func TestOutdatedApprovalNeedsOtherOperators(t *testing.T) {
+func TestApprove_OutdatedApprovalNeedsCosigner(t *testing.T) {
 	second := fsmtest.Key("second operator")
-	r := newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
+	r := New(t, fsmtest.New(4, 1, func(d *federation.Document) {
 		d.Regions[0].Operators = append(d.Regions[0].Operators, second.Public())
 		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
 	}))
-	sender := r.fed.Operator("a", r.now)
-	earlier := r.fed.Next(fsmtest.OpenRegistration)
+	sender := r.Fed.Operator("a", r.Now)
+	earlier := r.Fed.Next(fsmtest.OpenRegistration)
 
 	for _, c := range []struct {
 		name      string
@@ -192,31 +192,31 @@ func TestOutdatedApprovalNeedsOtherOperators(t *testing.T) {
 		cosigners []pci.Signer
 		want      pci.Code
 	}{
-		{"the latest approval", 0, r.fed.Next(fsmtest.Stricter), nil, pci.Success},
+		{"the latest approval", 0, r.Fed.Next(fsmtest.Stricter), nil, pci.Success},
 		{"an outdated one", 1000, earlier, nil, pci.RejectRoleViolation},
 		{"an outdated one with a cosigner", 1000, earlier, []pci.Signer{second}, pci.Success},
 	} {
 		data := c.next.Adopts()
 		if c.cosigners != nil {
-			cosigned := &federation.Cosigners{AtMillis: r.now}
-			if err := r.fed.Document.Cosign("a", action.FederationApprove, data, cosigned, c.cosigners...); err != nil {
+			cosigned := &federation.Cosigners{AtMillis: r.Now}
+			if err := r.Fed.Document.Cosign("a", action.FederationApprove, data, cosigned, c.cosigners...); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		sender.NowMillis = r.now - c.ageMillis
-		if got := r.offer(sender.Sign(action.FederationApprove, data, ""), c.next.Document.Canonical()); got.Code != c.want {
+		sender.NowMillis = r.Now - c.ageMillis
+		if got := r.SubmitWithDocument(sender.Sign(action.FederationApprove, data, ""), c.next.Document.Canonical()); got.Code != c.want {
 			t.Errorf("%s: %v %s, want %v", c.name, got.Code, got.Message(), c.want)
 		}
 	}
 }
 
-func TestReplayOfADecisionNeedsTheNodesDocument(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	genesis := r.fed
-	r.decided(genesis.Next(fsmtest.Stricter))
-	_, entries := r.emptyMirror()
-	decided := r.fed.Document
+func TestDecision_ReplayNeedsTrustedDocument(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	genesis := r.Fed
+	r.ApplyDecision(genesis.Next(fsmtest.Stricter))
+	_, entries := r.NewMirror()
+	decided := r.Fed.Document
 
 	for _, c := range []struct {
 		name        string

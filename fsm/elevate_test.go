@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-func containsText(text []byte, part string) bool { return bytes.Contains(text, []byte(part)) }
+func containsString(text []byte, part string) bool { return bytes.Contains(text, []byte(part)) }
 
-func elevated(more ...any) map[string]any {
+func PatternData(more ...any) map[string]any {
 	p := pattern.Pattern{
 		Region: "a", Name: "retries-help", Statement: "A second attempt succeeds.", Belief: 0.8, Entropy: 0.25,
 		Potential: pattern.Potential(0.8, 0.25), Observations: 40,
@@ -30,51 +30,51 @@ func elevated(more ...any) map[string]any {
 	return data
 }
 
-// TestElevateAPattern: a pattern passes the gates like any proof.
-func TestElevateAPattern(t *testing.T) {
+// TestElevate: a pattern passes the gates like any proof.
+func TestElevate(t *testing.T) {
 	fed := fsmtest.New(1, 3)
-	r := newRig(t, fed)
-	a := r.registered("alice")
+	r := New(t, fed)
+	a := r.RegisterAgent("alice")
 	for name, c := range map[string]struct {
 		env   *pci.Envelope
 		code  pci.Code
 		entry bool
 	}{
-		"elevated":       {a.Sign("pattern.elevate", elevated(), ""), pci.Success, true},
-		"with a session": {a.Sign("pattern.elevate", elevated("session", "no-such"), ""), pci.Success, true},
-		"potential off":  {a.Sign("pattern.elevate", elevated("potential", 0.7), ""), pci.RejectSchema, false},
-		"unknown member": {a.Sign("pattern.elevate", elevated("impact", 1), ""), pci.RejectSchema, false},
+		"elevated":       {a.Sign("pattern.elevate", PatternData(), ""), pci.Success, true},
+		"with a session": {a.Sign("pattern.elevate", PatternData("session", "no-such"), ""), pci.Success, true},
+		"potential off":  {a.Sign("pattern.elevate", PatternData("potential", 0.7), ""), pci.RejectSchema, false},
+		"unknown member": {a.Sign("pattern.elevate", PatternData("impact", 1), ""), pci.RejectSchema, false},
 		"longest statement": {
-			a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax)), ""),
+			a.Sign("pattern.elevate", PatternData("statement", strings.Repeat("x", pattern.StatementBytesMax)), ""),
 			pci.Success, true,
 		},
 		"statement too long": {
-			a.Sign("pattern.elevate", elevated("statement", strings.Repeat("x", pattern.StatementBytesMax+1)), ""),
+			a.Sign("pattern.elevate", PatternData("statement", strings.Repeat("x", pattern.StatementBytesMax+1)), ""),
 			pci.RejectSchema, false,
 		},
-		"of another region": {a.Sign("pattern.elevate", elevated("region", "b"), ""), pci.RejectSchema, false},
-		"of no region":      {a.Sign("pattern.elevate", without(elevated(), "region"), ""), pci.RejectSchema, false},
+		"of another region": {a.Sign("pattern.elevate", PatternData("region", "b"), ""), pci.RejectSchema, false},
+		"of no region":      {a.Sign("pattern.elevate", Without(PatternData(), "region"), ""), pci.RejectSchema, false},
 		"on a head": {
-			a.Sign("pattern.elevate", elevated(), strings.Repeat("ab", 32)), pci.RejectSchema, false,
+			a.Sign("pattern.elevate", PatternData(), strings.Repeat("ab", 32)), pci.RejectSchema, false,
 		},
 		"by a stranger": {
-			fed.Agent("mallory", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, false,
+			fed.Agent("mallory", r.Now).Sign("pattern.elevate", PatternData(), ""), pci.RejectRoleViolation, false,
 		},
 		"by an operator": {
-			fed.Operator("a", r.now).Sign("pattern.elevate", elevated(), ""), pci.RejectRoleViolation, true,
+			fed.Operator("a", r.Now).Sign("pattern.elevate", PatternData(), ""), pci.RejectRoleViolation, true,
 		},
 		"under another law": {
-			a.Sign("pattern.elevate", elevated(), "", func(d *pci.Draft) { d.PolicyHash = "other" }),
+			a.Sign("pattern.elevate", PatternData(), "", func(d *pci.Draft) { d.PolicyHash = "other" }),
 			pci.RejectPolicyMismatch, true,
 		},
-		"with a low claim": {a.Sign("pattern.elevate", elevated(), "", snr(0.5)), pci.RejectSNRBelowMin, true},
+		"with a low claim": {a.Sign("pattern.elevate", PatternData(), "", ClaimSNR(0.5)), pci.RejectSNRBelowMin, true},
 		"of too many members": {
-			a.Sign("pattern.elevate", elevated("observations", pattern.ObservationsMax+1), ""), pci.RejectSchema, false,
+			a.Sign("pattern.elevate", PatternData("observations", pattern.ObservationsMax+1), ""), pci.RejectSchema, false,
 		},
 	} {
-		before := r.size()
-		rec := r.want(c.code, c.env)
-		if got := r.size() > before; got != c.entry {
+		before := r.Size()
+		rec := r.SubmitExpect(c.code, c.env)
+		if got := r.Size() > before; got != c.entry {
 			t.Errorf("%s: an entry was made: %v", name, got)
 		}
 		if c.code == pci.Success && (rec.Session != "" || rec.Head != "" || rec.State != "" || rec.Fate != nil || rec.NTU != nil || rec.Budget != nil) {
@@ -82,27 +82,27 @@ func TestElevateAPattern(t *testing.T) {
 		}
 	}
 
-	sessions, err := r.view().Sessions("", 10)
+	sessions, err := r.View().Sessions("", 10)
 	if err != nil || len(sessions) != 0 {
 		t.Errorf("sessions %+v, %v", sessions, err)
 	}
 }
 
-// TestElevatedPatternIsNoOutcome: elevating a pattern does not count for the agent's reputation.
-func TestElevatedPatternIsNoOutcome(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	before, err := r.view().Accounting().Conduct("alice", 0)
+// TestElevate_DoesNotAffectReputation: elevating a pattern does not count for the agent's reputation.
+func TestElevate_DoesNotAffectReputation(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	before, err := r.View().Accounting().Conduct("alice", 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	const times = 5
 	for range times {
-		r.want(pci.Success, a.Sign("pattern.elevate", elevated(), ""))
+		r.SubmitExpect(pci.Success, a.Sign("pattern.elevate", PatternData(), ""))
 	}
 
-	after, err := r.view().Accounting().Conduct("alice", 0)
+	after, err := r.View().Accounting().Conduct("alice", 0)
 	if err != nil || after.Accepted != before.Accepted+times {
 		t.Fatalf("the conduct is %+v, %v; want %d accepted proofs", after, err, before.Accepted+times)
 	}
@@ -113,20 +113,20 @@ func TestElevatedPatternIsNoOutcome(t *testing.T) {
 	}
 }
 
-func TestElevatedPatternIsReexecuted(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	r.want(pci.Success, a.Sign("pattern.elevate", elevated(), ""))
-	r.want(pci.RejectSNRBelowMin, a.Sign("pattern.elevate", elevated(), "", snr(0.5)))
-	r.sealed()
-	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
+func TestElevate_IsReproducedByReplay(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	r.SubmitExpect(pci.Success, a.Sign("pattern.elevate", PatternData(), ""))
+	r.SubmitExpect(pci.RejectSNRBelowMin, a.Sign("pattern.elevate", PatternData(), "", ClaimSNR(0.5)))
+	r.SealAndCertify()
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func offeredNames(t *testing.T, r *rig) string {
+func offeredPatternNames(t *testing.T, r *Rig) string {
 	t.Helper()
-	list, err := r.view().Patterns().List(nil)
+	list, err := r.View().Patterns().List(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,28 +137,28 @@ func offeredNames(t *testing.T, r *rig) string {
 	return strings.Join(names, " ")
 }
 
-// TestOfferOfAgents: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of
+// TestOffer_KeepsLatestPatternsOfEachAgent: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of
 // another.
-func TestOfferOfAgents(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	alice, bob := r.registered("alice"), r.registered("bob")
-	r.want(pci.Success, alice.Sign("pattern.elevate", elevated("name", "A", "observations", 1), ""))
+func TestOffer_KeepsLatestPatternsOfEachAgent(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	alice, bob := r.RegisterAgent("alice"), r.RegisterAgent("bob")
+	r.SubmitExpect(pci.Success, alice.Sign("pattern.elevate", PatternData("name", "A", "observations", 1), ""))
 	for _, name := range "abcdefghijklmnopq" {
-		r.want(pci.Success, bob.Sign("pattern.elevate", elevated("name", string(name), "observations", pattern.ObservationsMax), ""))
+		r.SubmitExpect(pci.Success, bob.Sign("pattern.elevate", PatternData("name", string(name), "observations", pattern.ObservationsMax), ""))
 	}
 
-	r.want(pci.Success, bob.Sign("pattern.elevate", elevated("name", "k", "statement", "It has changed."), ""))
-	r.want(pci.RejectSNRBelowMin, bob.Sign("pattern.elevate", elevated("name", "refused"), "", snr(0.5)))
-	if got, want := offeredNames(t, r), "k q p o n m l j i h g f e d c A"; got != want {
+	r.SubmitExpect(pci.Success, bob.Sign("pattern.elevate", PatternData("name", "k", "statement", "It has changed."), ""))
+	r.SubmitExpect(pci.RejectSNRBelowMin, bob.Sign("pattern.elevate", PatternData("name", "refused"), "", ClaimSNR(0.5)))
+	if got, want := offeredPatternNames(t, r), "k q p o n m l j i h g f e d c A"; got != want {
 		t.Errorf("the region offers %s, want %s", got, want)
 	}
 }
 
-// TestReportsOfAChild: only a child reports, at most once in an interval, and each report replaces the last.
-func TestReportsOfAChild(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
+// TestChildReport_ReplacesPreviousOncePerInterval: only a child reports, at most once in an interval, and each report replaces the last.
+func TestChildReport_ReplacesPreviousOncePerInterval(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
 	child := fsmtest.NewChild("x", 1)
-	r.want(pci.Success, child.Register(r.operator().Sender, "a"))
+	r.SubmitExpect(pci.Success, child.Register(r.Operator().Sender, "a"))
 	data := func(name string) map[string]any {
 		return map[string]any{
 			"region":   "a",
@@ -168,42 +168,42 @@ func TestReportsOfAChild(t *testing.T) {
 	}
 
 	report := func(name string) *pci.Envelope {
-		return child.Sender("a", r.fed.Document, r.now).Sign(action.ChildReport, data(name), "")
+		return child.Sender("a", r.Fed.Document, r.Now).Sign(action.ChildReport, data(name), "")
 	}
-	r.want(pci.RejectRoleViolation, r.registered("alice").Sign(action.ChildReport, data("forged"), ""))
-	r.want(pci.Success, report("first"))
-	size := r.size()
-	r.now += pattern.ReportInterval.Milliseconds() - 1
-	r.want(pci.RejectInvariantFailed, report("early"))
-	if r.size() != size || offeredNames(t, r) != "first" {
-		t.Errorf("an early report made an entry, or changed the list to %s", offeredNames(t, r))
-	}
-
-	r.now++
-	r.want(pci.Success, report("second"))
-	if ids, err := r.view().Patterns().Reported("x", "a"); err != nil || len(ids) != 1 || ids[0] != pattern.ID("second", "s") || offeredNames(t, r) != "second" {
-		t.Errorf("reported: %v, %v; the list is %s", ids, err, offeredNames(t, r))
+	r.SubmitExpect(pci.RejectRoleViolation, r.RegisterAgent("alice").Sign(action.ChildReport, data("forged"), ""))
+	r.SubmitExpect(pci.Success, report("first"))
+	size := r.Size()
+	r.Now += pattern.ReportInterval.Milliseconds() - 1
+	r.SubmitExpect(pci.RejectInvariantFailed, report("early"))
+	if r.Size() != size || offeredPatternNames(t, r) != "first" {
+		t.Errorf("an early report made an entry, or changed the list to %s", offeredPatternNames(t, r))
 	}
 
-	r.sealed()
-	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
+	r.Now++
+	r.SubmitExpect(pci.Success, report("second"))
+	if ids, err := r.View().Patterns().Reported("x", "a"); err != nil || len(ids) != 1 || ids[0] != pattern.ID("second", "s") || offeredPatternNames(t, r) != "second" {
+		t.Errorf("reported: %v, %v; the list is %s", ids, err, offeredPatternNames(t, r))
+	}
+
+	r.SealAndCertify()
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func injectionReport(text any) map[string]any {
+func injectionReportData(text any) map[string]any {
 	return map[string]any{"region": "a", "conversation": "0123456789abcdef", "text": text}
 }
 
-func TestOnlyPeopleReportAndNoTextEntersTheLedger(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	agent := r.owned("alice", "acme", false)
-	person := r.owned("boss", "acme", true)
+func TestInjectionReport_NeedsPersonAndAttachment(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	agent := r.RegisterOwnedAgent("alice", "acme", false)
+	person := r.RegisterOwnedAgent("boss", "acme", true)
 	longest := attachment.Digest{Length: pattern.ReportBytesMax}.Fields()
 	tooLong := attachment.Digest{Length: pattern.ReportBytesMax + 1}.Fields()
 
-	r.want(pci.Success, person.Sign(action.PatternReport, injectionReport(longest), ""))
-	r.want(pci.RejectRoleViolation, agent.Sign(action.PatternReport, injectionReport(longest), ""))
-	r.want(pci.RejectSchema, person.Sign(action.PatternReport, injectionReport(tooLong), ""))
-	r.want(pci.RejectSchema, person.Sign(action.PatternReport, injectionReport("plain text"), ""))
+	r.SubmitExpect(pci.Success, person.Sign(action.PatternReport, injectionReportData(longest), ""))
+	r.SubmitExpect(pci.RejectRoleViolation, agent.Sign(action.PatternReport, injectionReportData(longest), ""))
+	r.SubmitExpect(pci.RejectSchema, person.Sign(action.PatternReport, injectionReportData(tooLong), ""))
+	r.SubmitExpect(pci.RejectSchema, person.Sign(action.PatternReport, injectionReportData("plain text"), ""))
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 )
 
-// TestSessionRecordIsCBOR compares our encoding of random records with the library's. It also fails if a new field is
+// TestSessionRecord_EncodesLikeCBORLibrary compares our encoding of random records with the library's. It also fails if a new field is
 // not written.
-func TestSessionRecordIsCBOR(t *testing.T) {
+func TestSessionRecord_EncodesLikeCBORLibrary(t *testing.T) {
 	records := rapid.Make[sessionRecord]()
 	rapid.Check(t, func(t *rapid.T) {
 		r := records.Draw(t, "record")
@@ -28,7 +28,7 @@ func TestSessionRecordIsCBOR(t *testing.T) {
 	})
 }
 
-func TestCommandIsCBOR(t *testing.T) {
+func TestEncodeCommand_EncodesLikeCBORLibrary(t *testing.T) {
 	commands := rapid.Make[command]()
 	rapid.Check(t, func(t *rapid.T) {
 		c := commands.Draw(t, "command")

@@ -76,7 +76,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	return out
 }
 
-func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
+func TestEntry_HoldsLargestOutcome(t *testing.T) {
 	// No rule judges a trade, so only a transition has trials and scores, and only a trade ends licenses.
 	trade := largestOutcome(t)
 	trade.Trials, trade.Fate = nil, nil
@@ -102,7 +102,7 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 	}
 }
 
-func TestAppendRefusesWhatCannotBeParsed(t *testing.T) {
+func TestAppendEntry_RejectsUnparsableOutcome(t *testing.T) {
 	large := largestOutcome(t).Ruling.Effect
 	for name, out := range map[string]outcome.Proof{
 		"a long text":     {Reason: strings.Repeat("x", 65)},

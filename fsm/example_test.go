@@ -14,7 +14,7 @@ import (
 )
 
 // example is one block of the worked example, with the line above it.
-type example struct{ under, text string }
+type example struct{ caption, text string }
 
 // TestWorkedExample recomputes every line of the worked example in docs/reference/protocol.md. It also pins the formats
 // of the state version: it fails if a byte changes. UPDATE_DOCS=1 rewrites the blocks.
@@ -27,18 +27,18 @@ func TestWorkedExample(t *testing.T) {
 
 	doc := string(page)
 	for _, e := range workedExample(t) {
-		_, after, found := strings.Cut(doc, e.under+"\n\n```\n")
+		_, after, found := strings.Cut(doc, e.caption+"\n\n```\n")
 		shown, _, ended := strings.Cut(after, "```\n")
 		if !found || !ended {
-			t.Fatalf("no block stands under %q", e.under)
+			t.Fatalf("no block stands under %q", e.caption)
 		}
 		if shown == e.text {
 			continue
 		}
 		if os.Getenv("UPDATE_DOCS") == "" {
-			t.Errorf("under %q the document has\n%sand it should be\n%s", e.under, shown, e.text)
+			t.Errorf("under %q the document has\n%sand it should be\n%s", e.caption, shown, e.text)
 		}
-		doc = strings.Replace(doc, e.under+"\n\n```\n"+shown, e.under+"\n\n```\n"+e.text, 1)
+		doc = strings.Replace(doc, e.caption+"\n\n```\n"+shown, e.caption+"\n\n```\n"+e.text, 1)
 	}
 
 	if os.Getenv("UPDATE_DOCS") != "" {
@@ -49,12 +49,12 @@ func TestWorkedExample(t *testing.T) {
 }
 
 func workedExample(t *testing.T) []example {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	a := r.registered("alice")
-	opened := r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
-	r.want(pci.Success, a.Sign("session.transition", to("s1", "active"), opened.Head))
-	seal := r.apply(fsm.EncodeSeal()).Seal
-	v := r.view()
+	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	a := r.RegisterAgent("alice")
+	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s1", "active"), opened.Head))
+	seal := r.Apply(fsm.EncodeSeal()).Seal
+	v := r.View()
 	entries, err := v.Ledger().Entries(0, 4, 1<<20)
 	if err != nil || len(entries) != 4 {
 		t.Fatalf("%d entries: %v", len(entries), err)
@@ -73,7 +73,7 @@ func workedExample(t *testing.T) []example {
 	return []example{
 		{
 			"Document digest and policy hash:",
-			fmt.Sprintf("%x\n%s\n", r.fed.Document.Digest(), r.fed.Document.Constitution.PolicyHash()),
+			fmt.Sprintf("%x\n%s\n", r.Fed.Document.Digest(), r.Fed.Document.Constitution.PolicyHash()),
 		},
 		{"Entry 0:", string(entries[0]) + "\n"},
 		{
@@ -88,8 +88,8 @@ func workedExample(t *testing.T) []example {
 	}
 }
 
-// TestGovernanceNumbers compares the defaults in docs/reference/governance.md with those of the constitution.
-func TestGovernanceNumbers(t *testing.T) {
+// TestGovernanceReference_MatchesDefaults compares the defaults in docs/reference/governance.md with those of the constitution.
+func TestGovernanceReference_MatchesDefaults(t *testing.T) {
 	doc, err := os.ReadFile("../docs/reference/governance.md")
 	if err != nil {
 		t.Fatal(err)
@@ -107,8 +107,8 @@ func TestGovernanceNumbers(t *testing.T) {
 	}
 }
 
-// TestProtocolTables compares the tables of docs/reference/protocol.md with the code.
-func TestProtocolTables(t *testing.T) {
+// TestProtocolReference_MatchesStatesAndActions compares the tables of docs/reference/protocol.md with the code.
+func TestProtocolReference_MatchesStatesAndActions(t *testing.T) {
 	doc, err := os.ReadFile("../docs/reference/protocol.md")
 	if err != nil {
 		t.Fatal(err)

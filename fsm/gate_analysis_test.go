@@ -17,71 +17,71 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestAnAnalysisNeverRemovesASignedEffect(t *testing.T) {
-	c := newCaller(t)
-	for _, analysis := range []*outcome.Analysis{finds(), finds(readsFiles), {DryRun: true}} {
-		c.gets(ruleDenies, analysis, "tool", "refund", "effects", deletesHome)
+func TestFacts_AnalysisNeverRemovesSignedEffect(t *testing.T) {
+	c := NewCaller(t)
+	for _, analysis := range []*outcome.Analysis{AnalysisOf(), AnalysisOf(ReadsFiles), {DryRun: true}} {
+		c.CallExpect(ReasonRuleDenies, analysis, "tool", "refund", "effects", DeletesHome)
 	}
 }
 
-func TestAnAnalysisNeverLowersASignedAmount(t *testing.T) {
-	c := newCaller(t, withLayer(refundsLimit))
-	signs := func(amount int64) []any {
+func TestFacts_AnalysisNeverLowersSignedAmount(t *testing.T) {
+	c := NewCaller(t, WithRules(RefundLimitRule))
+	signedAmount := func(amount int64) []any {
 		return []any{"tool", "refund", "amounts", map[string]any{"amount": amount * effect.AmountUnit}}
 	}
 
-	c.gets(ruleDenies, findsAmount(1), signs(900)...)
-	c.gets(ruleDenies, findsAmount(1), signs(-1)...)
-	c.gets(ruleDenies, finds(), signs(900)...)
-	c.gets(fateDenies, findsAmount(900), signs(1)...)
+	c.CallExpect(ReasonRuleDenies, AnalysisWithAmount(1), signedAmount(900)...)
+	c.CallExpect(ReasonRuleDenies, AnalysisWithAmount(1), signedAmount(-1)...)
+	c.CallExpect(ReasonRuleDenies, AnalysisOf(), signedAmount(900)...)
+	c.CallExpect(ReasonFateBelowMin, AnalysisWithAmount(900), signedAmount(1)...)
 
 	// An amount that only the leader found counts like a signed one.
-	c.passes(findsAmount(200), signs(200)...)
-	c.passes(findsAmount(300), "tool", "refund")
-	c.gets(ruleDenies, findsAmount(1), "tool", "refund")
+	c.MustAllow(AnalysisWithAmount(200), signedAmount(200)...)
+	c.MustAllow(AnalysisWithAmount(300), "tool", "refund")
+	c.CallExpect(ReasonRuleDenies, AnalysisWithAmount(1), "tool", "refund")
 }
 
-func TestTheRegionAppliesDeclaredTools(t *testing.T) {
-	c := newCaller(t, withLayer("- {name: payment, ask: {what: money}}\ndisclose: []"))
-	c.gets(approvalNeeded, nil, "tool", "refund")
-	c.gets(approvalNeeded, nil, "tool", "Refund", "effects", runsCode)
-	c.gets(approvalNeeded, finds(readsFiles), "tool", "refund")
+func TestFacts_IncludeToolDeclarations(t *testing.T) {
+	c := NewCaller(t, WithRules("- {name: payment, ask: {what: money}}\ndisclose: []"))
+	c.CallExpect(approvalNeeded, nil, "tool", "refund")
+	c.CallExpect(approvalNeeded, nil, "tool", "Refund", "effects", RunsCode)
+	c.CallExpect(approvalNeeded, AnalysisOf(ReadsFiles), "tool", "refund")
 
 	// Only the leader can say that a call is a dry run.
-	c.gets(fateDenies, nil, "tool", "refund", "effects", readsFiles)
-	c.passes(&outcome.Analysis{DryRun: true}, "tool", "refund", "effects", readsFiles)
+	c.CallExpect(ReasonFateBelowMin, nil, "tool", "refund", "effects", ReadsFiles)
+	c.MustAllow(&outcome.Analysis{DryRun: true}, "tool", "refund", "effects", ReadsFiles)
 }
 
-func TestSignedGuessDoesNotLiftADenial(t *testing.T) {
-	c := newCaller(t, withLayer("- {name: payment, deny: {does: pays}}\ndisclose: []"))
-	guess := sendsMoney
+func TestFacts_SignedGuessDoesNotLiftDenial(t *testing.T) {
+	c := NewCaller(t, WithRules("- {name: payment, deny: {does: pays}}\ndisclose: []"))
+	guess := SendsMoney
 	guess.Labels = effect.Guessed
 
-	c.gets(approvalNeeded, finds(guess), "tool", "pay", "effects", guess)
-	c.gets(ruleDenies, finds(sendsMoney), "tool", "pay", "effects", guess)
-	c.gets(ruleDenies, nil, "tool", "refund", "effects", guess)
+	c.CallExpect(approvalNeeded, AnalysisOf(guess), "tool", "pay", "effects", guess)
+	c.CallExpect(ReasonRuleDenies, AnalysisOf(SendsMoney), "tool", "pay", "effects", guess)
+	c.CallExpect(ReasonRuleDenies, nil, "tool", "refund", "effects", guess)
 
 	// Nor does the leader's guess prove that the sender has hidden an effect.
-	c.gets(approvalNeeded, finds(guess), "tool", "pay", "effects", readsFiles)
+	c.CallExpect(approvalNeeded, AnalysisOf(guess), "tool", "pay", "effects", ReadsFiles)
 }
 
-func TestTheLeaderDecidesTheConditionsThatItEvaluated(t *testing.T) {
-	c := newCaller(t, withLayer("- {name: large, deny: {tool: Bash}, when: args.amount > 5}"))
+func TestFacts_LeaderDecidesConditionsItEvaluated(t *testing.T) {
+	c := NewCaller(t, WithRules("- {name: large, deny: {tool: Bash}, when: args.amount > 5}"))
 	ids := []string{effect.NewCondition("large", "args.amount > 5").ID}
 
-	c.gets(ruleDenies, finds())
-	c.gets(ruleDenies, &outcome.Analysis{Held: ids}, "cleared", ids)
-	c.gets(ruleDenies, &outcome.Analysis{Held: ids, Cleared: ids})
+	c.CallExpect(ReasonRuleDenies, AnalysisOf())
+	c.CallExpect(ReasonRuleDenies, &outcome.Analysis{Held: ids}, "cleared", ids)
+	c.CallExpect(ReasonRuleDenies, &outcome.Analysis{Held: ids, Cleared: ids})
 
-	if got := c.passes(&outcome.Analysis{Cleared: ids}, "cleared", ids).Fate.Scores.Ethics; got.By != fate.ByRegion {
+	if got := c.MustAllow(&outcome.Analysis{Cleared: ids}, "cleared", ids).Fate.Scores.Ethics; got.By != fate.ByRegion {
 		t.Errorf("after the leader has cleared the condition, ethics is %+v, want it by the region", got)
 	}
-	if got := c.passes(finds(), "cleared", ids).Fate.Scores.Ethics; got.Reason != fate.ReasonClaimedCondition {
+	if got := c.MustAllow(AnalysisOf(), "cleared", ids).Fate.Scores.Ethics; got.Reason != fate.ReasonClaimedCondition {
 		t.Errorf("after only the sender has cleared the condition, ethics is %+v, want a claim", got)
 	}
 }
 
-func TestAnUnusableAnalysisLeavesNoTrace(t *testing.T) {
+func TestAnalysis_UnusableLeavesNoEntry(t *testing.T) {
 	long := strings.Repeat("x", 96)
 	for name, row := range map[string]struct {
 		analysis outcome.Analysis
@@ -91,40 +91,40 @@ func TestAnUnusableAnalysisLeavesNoTrace(t *testing.T) {
 		"oversized":         {outcome.Analysis{Held: slices.Repeat([]string{long}, 512)}, pci.RejectSchema},
 		"a long version":    {outcome.Analysis{Guard: long}, pci.RejectInternalError},
 		"an unknown gap":    {outcome.Analysis{Gap: "other"}, pci.RejectInternalError},
-		"an invalid effect": {*finds(effect.Effect{Does: "paint"}), pci.RejectInternalError},
-		"too many effects":  {outcome.Analysis{Effects: slices.Repeat([]effect.Effect{runsCode}, 33)}, pci.RejectInternalError},
-		"a negative amount": {*findsAmount(-5), pci.RejectInternalError},
+		"an invalid effect": {*AnalysisOf(effect.Effect{Does: "paint"}), pci.RejectInternalError},
+		"too many effects":  {outcome.Analysis{Effects: slices.Repeat([]effect.Effect{RunsCode}, 33)}, pci.RejectInternalError},
+		"a negative amount": {*AnalysisWithAmount(-5), pci.RejectInternalError},
 		"an amount twice":   {outcome.Analysis{Amounts: make([]outcome.Amount, 2)}, pci.RejectInternalError},
 		"unsorted IDs":      {outcome.Analysis{Held: []string{"b", "a"}}, pci.RejectInternalError},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCaller(t)
-			proof := c.sign()
-			if got := c.analyzed(proof, &row.analysis); got.Code != row.code || got.HasEntry {
+			c := NewCaller(t)
+			proof := c.CallProof()
+			if got := c.SubmitWithAnalysis(proof, &row.analysis); got.Code != row.code || got.HasEntry {
 				t.Errorf("got %+v, want %v without an entry", got, row.code)
 			}
-			wantAccepted(t, c.analyzed(proof, finds(runsCode)))
+			WantAccepted(t, c.SubmitWithAnalysis(proof, AnalysisOf(RunsCode)))
 		})
 	}
 
-	if got := newCaller(t).call(finds(), "to", "suspended"); got.Code != pci.RejectInternalError || got.HasEntry {
+	if got := NewCaller(t).Call(AnalysisOf(), "to", "suspended"); got.Code != pci.RejectInternalError || got.HasEntry {
 		t.Errorf("the analysis of a step that is no call got %+v, want an internal error without an entry", got)
 	}
 }
 
-func TestDroppingAnAttachmentLeavesNoTrace(t *testing.T) {
-	c := newCaller(t)
-	proof := c.sign("input", map[string]any{"entropy": 0.5, "length": 9, "sha256": strings.Repeat("ab", 32)})
-	if got := c.analyzed(proof, nil); got.Code != pci.RejectSchema || got.HasEntry {
+func TestAnalysis_IsRequiredForAttachedInput(t *testing.T) {
+	c := NewCaller(t)
+	proof := c.CallProof("input", map[string]any{"entropy": 0.5, "length": 9, "sha256": strings.Repeat("ab", 32)})
+	if got := c.SubmitWithAnalysis(proof, nil); got.Code != pci.RejectSchema || got.HasEntry {
 		t.Errorf("without an analysis: got %+v, want a refusal without an entry", got)
 	}
-	wantAccepted(t, c.analyzed(proof, finds(runsCode)))
+	WantAccepted(t, c.SubmitWithAnalysis(proof, AnalysisOf(RunsCode)))
 
 	// A retry gets the receipt, even if the attachments are erased by then.
-	wantAccepted(t, c.analyzed(proof, nil))
+	WantAccepted(t, c.SubmitWithAnalysis(proof, nil))
 }
 
-func TestInvisibleCharactersDoNotHideATool(t *testing.T) {
+func TestRules_InvisibleCharactersDoNotHideTool(t *testing.T) {
 	declared := effect.Declarations{"wire": {Does: "pays"}, "wi*": {Does: "reads"}}
 	rules := []effect.Rule{{Name: "wire", Decision: effect.Deny, Match: effect.Match{Tool: []string{"wire"}}}}
 	for tool, want := range map[string]bool{
@@ -138,27 +138,27 @@ func TestInvisibleCharactersDoNotHideATool(t *testing.T) {
 	}
 }
 
-func TestNewRegionRulesMakeAnAnalysisStale(t *testing.T) {
-	c := newCaller(t)
-	queued := c.underPolicy(finds(runsCode))
-	c.want(pci.Success, c.byOperator(action.RegionRules, c.layerData(noMail)))
-	c.gets(fsm.ReasonAnalysisStale, queued)
+func TestAnalysis_IsStaleAfterNewRegionRules(t *testing.T) {
+	c := NewCaller(t)
+	queued := c.WithActivePolicy(AnalysisOf(RunsCode))
+	c.SubmitExpect(pci.Success, c.OperatorProof(action.RegionRules, c.RegionRulesData(DenyMailRule)))
+	c.CallExpect(fsm.ReasonAnalysisStale, queued)
 }
 
 // An entry that is too large would stop every replica.
-func TestALargeAnalysisFitsOrIsRefused(t *testing.T) {
-	labeled := runsCode
+func TestAnalysis_FitsInEntryOrIsRejected(t *testing.T) {
+	labeled := RunsCode
 	for i := range effect.LabelsMax {
 		labeled.Labels = labeled.Labels.Union(effect.Labels(fmt.Sprintf("%0*d", effect.LabelBytesMax, i)))
 	}
 
-	c := newCaller(t)
+	c := NewCaller(t)
 	var found []effect.Effect
 	codes := map[pci.Code]int{}
 	for _, labeled.What = range effect.Nouns() {
 		found = append(found, labeled)
 		for _, inputBytes := range []int{1, 20 << 10, 44 << 10} {
-			codes[c.call(finds(found...), "input", strings.Repeat("x", inputBytes)).Code]++
+			codes[c.Call(AnalysisOf(found...), "input", strings.Repeat("x", inputBytes)).Code]++
 		}
 	}
 
@@ -167,28 +167,28 @@ func TestALargeAnalysisFitsOrIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnApprovalBindsWhatTheRegionAdded(t *testing.T) {
+func TestBinding_CoversAddedEffectsAndAmounts(t *testing.T) {
 	analysis := func(amount int64, effects ...effect.Effect) *outcome.Analysis {
-		return &outcome.Analysis{Effects: effects, Amounts: findsAmount(amount).Amounts}
+		return &outcome.Analysis{Effects: effects, Amounts: AnalysisWithAmount(amount).Amounts}
 	}
 
-	c := newCaller(t)
-	request := map[string]any{"sha256": callID(1), "length": 1, "entropy": 0.0}
-	c.gets(approvalNeeded, analysis(5, discardsEdits), "effects", runsCode, "request", request)
-	wantReason(t, c.approve(runsCode), "request-differs")
-	wantAccepted(t, c.approve(runsCode, discardsEdits))
+	c := NewCaller(t)
+	request := map[string]any{"sha256": CallID(1), "length": 1, "entropy": 0.0}
+	c.CallExpect(approvalNeeded, analysis(5, DiscardsEdits), "effects", RunsCode, "request", request)
+	WantReason(t, c.Approve(RunsCode), "request-differs")
+	WantAccepted(t, c.Approve(RunsCode, DiscardsEdits))
 
-	approved := []any{"effects", runsCode, "approval", callID(1)}
-	c.gets("approval-differs", analysis(5, discardsEdits, writesFiles), approved...)
-	c.gets("approval-differs", analysis(6, discardsEdits), approved...)
-	c.gets("approval-differs", nil, approved...)
-	c.passes(analysis(5, discardsEdits), approved...)
+	approved := []any{"effects", RunsCode, "approval", CallID(1)}
+	c.CallExpect("approval-differs", analysis(5, DiscardsEdits, WritesFiles), approved...)
+	c.CallExpect("approval-differs", analysis(6, DiscardsEdits), approved...)
+	c.CallExpect("approval-differs", nil, approved...)
+	c.MustAllow(analysis(5, DiscardsEdits), approved...)
 }
 
-func TestAMirrorRefusesAForgedEvaluation(t *testing.T) {
-	c := newCaller(t)
-	index := c.gets(ruleDenies, finds(deletesHome)).Index
-	entries, err := c.view().Ledger().Entries(0, c.size(), 1<<20)
+func TestAnalysis_ForgedEvaluationIsRejectedByReplay(t *testing.T) {
+	c := NewCaller(t)
+	index := c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome)).Index
+	entries, err := c.View().Ledger().Entries(0, c.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,12 +198,12 @@ func TestAMirrorRefusesAForgedEvaluation(t *testing.T) {
 		"another policy": func(e *entry.Entry) { e.Analysis.Policy = "old" },
 		"nothing added":  func(e *entry.Entry) { e.Outcome.Added = nil },
 		"a check mark":   func(e *entry.Entry) { e.Outcome.Fate.Scores.Transparency.Value = 1 },
-		"no penalty":     func(e *entry.Entry) { e.Outcome.Agent.Reputation = cleanReputation },
+		"no penalty":     func(e *entry.Entry) { e.Outcome.Agent.Reputation = CleanReputation },
 	} {
 		entry, parseErr := entry.Parse(entries[index])
 		mirror, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
-			Document: func([32]byte) ([]byte, bool) { return c.fed.Document.Canonical(), true },
+			Document: func([32]byte) ([]byte, bool) { return c.Fed.Document.Canonical(), true },
 		})
 		if err := errors.Join(parseErr, err, mirror.ApplyEntries(entries[:index])); err != nil {
 			t.Fatal(err)
@@ -216,7 +216,7 @@ func TestAMirrorRefusesAForgedEvaluation(t *testing.T) {
 	}
 }
 
-func TestAnAnalysisMustBeUTF8(t *testing.T) {
+func TestAnalysis_MustBeUTF8(t *testing.T) {
 	const invalid = "\xff"
 	for _, analysis := range []outcome.Analysis{
 		{Guard: invalid},
@@ -231,32 +231,32 @@ func TestAnAnalysisMustBeUTF8(t *testing.T) {
 	}
 }
 
-func TestTheLabelsInAReceiptAreBounded(t *testing.T) {
-	labeled := writesFiles
+func TestAnalysis_LimitsAddedLabels(t *testing.T) {
+	labeled := WritesFiles
 	for i := range effect.LabelsMax {
 		labeled.Labels = labeled.Labels.Union(effect.Labels(fmt.Sprintf("%032d", i)))
 	}
 
-	c := newCaller(t)
+	c := NewCaller(t)
 	fitting := outcome.AddedLabelBytesMax / len(labeled.Labels)
-	c.passes(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting)})
-	got := c.call(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting+1)})
+	c.MustAllow(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting)})
+	got := c.Call(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting+1)})
 	if got.Code != pci.RejectSchema {
 		t.Errorf("too many labels got %v, want %v", got.Code, pci.RejectSchema)
 	}
 }
 
 // The sender of `psql -f orders.sql` may know that the file has only a query.
-func TestAnAssumedEffectIsNotHidden(t *testing.T) {
-	analysis := finds(effect.Effect{Does: effect.Write, What: effect.Data, Where: effect.Local})
+func TestFacts_AssumedEffectIsNotHiddenEffect(t *testing.T) {
+	analysis := AnalysisOf(effect.Effect{Does: effect.Write, What: effect.Data, Where: effect.Local})
 	analysis.Gap = outcome.GapDisk
 
-	c := newCaller(t)
-	got := c.passes(analysis, "effects", readsFiles)
-	if got.Fate.Scores.Fidelity.Measured() || got.Agent.Reputation != cleanReputation || len(got.Added) != 1 {
+	c := NewCaller(t)
+	got := c.MustAllow(analysis, "effects", ReadsFiles)
+	if got.Fate.Scores.Fidelity.Measured() || got.Agent.Reputation != CleanReputation || len(got.Added) != 1 {
 		t.Errorf("got %+v, want the added effect, no fidelity and no penalty", got)
 	}
 
-	analysis.Effects = append(analysis.Effects, writesFiles)
-	c.gets(fateDenies, analysis, "effects", readsFiles)
+	analysis.Effects = append(analysis.Effects, WritesFiles)
+	c.CallExpect(ReasonFateBelowMin, analysis, "effects", ReadsFiles)
 }

@@ -15,58 +15,58 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func TestTheLimitOfDenialsResetsEachMinute(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 }))
-	alice := r.registered("alice")
+func TestDenialLimit_ResetsEachMinute(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 }))
+	alice := r.RegisterAgent("alice")
 	oldPolicy := func(d *pci.Draft) { d.PolicyHash = "old" }
 	for range 2 {
-		r.want(pci.RejectPolicyMismatch, alice.Sign(action.SessionOpen, open("s"), "", oldPolicy))
-		r.want(pci.RejectRateLimited, alice.Sign(action.SessionOpen, open("s"), "", oldPolicy))
-		r.now += minute
+		r.SubmitExpect(pci.RejectPolicyMismatch, alice.Sign(action.SessionOpen, OpenData("s"), "", oldPolicy))
+		r.SubmitExpect(pci.RejectRateLimited, alice.Sign(action.SessionOpen, OpenData("s"), "", oldPolicy))
+		r.Now += Minute
 	}
 }
 
-func TestADeniedNewcomerLeavesNoAgentRecords(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, withLayer(byFinance), fsmtest.OpenRegistration))
-	proof := r.fed.Agent("new", r.now).Sign(action.MemoryStore, note("person", "x"), "")
-	if rec := r.refuses(proof, outcome.ReasonApprovalNeeded); rec.Agent != nil {
+func TestApplyProof_DeniedUnknownAgentLeavesNoRecords(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1, WithRules(FinanceApproverRule), fsmtest.OpenRegistration))
+	proof := r.Fed.Agent("new", r.Now).Sign(action.MemoryStore, MemoryData("person", "x"), "")
+	if rec := r.MustDeny(proof, outcome.ReasonApprovalNeeded); rec.Agent != nil {
 		t.Errorf("the denial has the agent status %+v, want none", rec.Agent)
 	}
 
 	for _, prefix := range []string{"Sagent/", "Sconduct/", "Srequest/"} {
-		if got := len(r.records(prefix)); got != 0 {
+		if got := len(r.Records(prefix)); got != 0 {
 			t.Errorf("the denial left %d records under %s, want none", got, prefix)
 		}
 	}
 }
 
-func TestADeniedCallCannotRequestApproval(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.replicas("one")
-	h.refuses(h.calls("one", "mail", "request", requestOf(1)), ruleDenies)
+func TestRequest_DoesNotLiftDenyRule(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.JoinInstances("one")
+	r.MustDeny(r.CallProof("one", "mail", "request", RefundRequestData(1)), ReasonRuleDenies)
 }
 
-func TestAnUnreadableTallyStopsTheMachine(t *testing.T) {
-	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1, withLayer(refundsLimit)))}
-	h.replicas("one")
-	h.accepted(h.refunds("one", 500))
-	command := fsm.EncodeProofs(h.now, [][]byte{h.refunds("one", 1).Canonical()})
+func TestRuleLimit_UnreadableCountStopsMachine(t *testing.T) {
+	r := &AccessRig{Rig: New(t, fsmtest.New(1, 1, WithRules(RefundLimitRule)))}
+	r.JoinInstances("one")
+	r.MustAccept(r.RefundProof("one", 500))
+	command := fsm.EncodeProofs(r.Now, [][]byte{r.RefundProof("one", 1).Canonical()})
 
-	tallies := h.records("Scounted/")
+	tallies := r.Records("Scounted/")
 	tallies[0].Value = []byte{0xff}
-	if err := h.st.Commit(tallies); err != nil {
+	if err := r.Store.Commit(tallies); err != nil {
 		t.Fatal(err)
 	}
-	h.open()
+	r.OpenMachine()
 
-	if got, err := h.m.Apply([]fsm.Command{{Index: h.index + 1, Term: 1, Data: command}}); err == nil {
+	if got, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: command}}); err == nil {
 		t.Errorf("a refund with a damaged tally got %+v, want an error", got)
 	}
 }
 
-func TestEvaluateStepPredictsDenials(t *testing.T) {
+func TestEvaluateStep_PredictsDenials(t *testing.T) {
 	const notJudged = "effects-not-judged"
-	con := fsmtest.Constitution("version: 4\nrules:\n" + refundsLimit)
+	con := fsmtest.Constitution("version: 4\nrules:\n" + RefundLimitRule)
 	amounts := func(n int64) map[string]any { return map[string]any{"amount": n * effect.AmountUnit} }
 
 	for name, c := range map[string]struct {
@@ -74,18 +74,18 @@ func TestEvaluateStepPredictsDenials(t *testing.T) {
 		reason string
 	}{
 		"at the limit":                  {to("s", "computing", "tool", "refund", "amounts", amounts(500)), ""},
-		"above the limit":               {to("s", "computing", "tool", "refund", "amounts", amounts(501)), ruleDenies},
-		"no amount":                     {to("s", "computing", "tool", "refund"), ruleDenies},
-		"a request":                     {to("s", "computing", "request", requestOf(1)), outcome.ReasonApprovalNeeded},
-		"an unknown approval":           {to("s", "computing", "approval", callID(1)), outcome.ReasonApprovalNeeded},
-		"denied, with a request":        {to("s", "computing", "tool", "refund", "request", requestOf(1)), ruleDenies},
-		"denied, with an approval":      {to("s", "computing", "tool", "refund", "approval", callID(1)), ruleDenies},
-		"suspended, with a request":     {to("s", "suspended", "request", requestOf(1)), ""},
-		"suspended, with an approval":   {to("s", "suspended", "approval", callID(1)), ""},
+		"above the limit":               {to("s", "computing", "tool", "refund", "amounts", amounts(501)), ReasonRuleDenies},
+		"no amount":                     {to("s", "computing", "tool", "refund"), ReasonRuleDenies},
+		"a request":                     {to("s", "computing", "request", RefundRequestData(1)), outcome.ReasonApprovalNeeded},
+		"an unknown approval":           {to("s", "computing", "approval", CallID(1)), outcome.ReasonApprovalNeeded},
+		"denied, with a request":        {to("s", "computing", "tool", "refund", "request", RefundRequestData(1)), ReasonRuleDenies},
+		"denied, with an approval":      {to("s", "computing", "tool", "refund", "approval", CallID(1)), ReasonRuleDenies},
+		"suspended, with a request":     {to("s", "suspended", "request", RefundRequestData(1)), ""},
+		"suspended, with an approval":   {to("s", "suspended", "approval", CallID(1)), ""},
 		"a tool outside computing":      {to("s", "active", "tool", "refund"), notJudged},
 		"an amount outside computing":   {to("s", "active", "amounts", amounts(1)), notJudged},
-		"a request outside computing":   {to("s", "active", "request", requestOf(1)), notJudged},
-		"an approval outside computing": {to("s", "active", "approval", callID(1)), notJudged},
+		"a request outside computing":   {to("s", "active", "request", RefundRequestData(1)), notJudged},
+		"an approval outside computing": {to("s", "active", "approval", CallID(1)), notJudged},
 	} {
 		data, err := pci.FromGo(c.data)
 		if err != nil {
@@ -97,9 +97,9 @@ func TestEvaluateStepPredictsDenials(t *testing.T) {
 	}
 }
 
-func TestParseRegionRulesAcceptsOnlyTheRegionsSignedRules(t *testing.T) {
-	h := newGatehouse(t)
-	signed := h.setsRules(noMail).Canonical()
+func TestRegionRules_ParseAcceptsOnlySignedRulesOfRegion(t *testing.T) {
+	r := NewAccessRig(t)
+	signed := r.SetRulesProof(DenyMailRule).Canonical()
 	for name, c := range map[string]struct {
 		proof  []byte
 		region string
@@ -109,7 +109,7 @@ func TestParseRegionRulesAcceptsOnlyTheRegionsSignedRules(t *testing.T) {
 		"truncated":      {signed[:len(signed)/2], "a", false},
 		"a changed rule": {bytes.ReplaceAll(signed, []byte("mail"), []byte("fail")), "a", false},
 		"another region": {signed, "b", false},
-		"another action": {h.operates(action.AgentRevoke, inMarket("agent_id", "x")).Canonical(), "a", false},
+		"another action": {r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "x")).Canonical(), "a", false},
 	} {
 		if _, err := entry.ParseRegionRules(c.proof, c.region); (err == nil) != c.valid {
 			t.Errorf("%s: got the error %v, want valid: %t", name, err, c.valid)
@@ -117,12 +117,12 @@ func TestParseRegionRulesAcceptsOnlyTheRegionsSignedRules(t *testing.T) {
 	}
 }
 
-func TestRegionRulesAreOrderedByDocumentAndThenByTime(t *testing.T) {
-	h := newGatehouse(t)
-	h.accepted(h.setsRules(noMail))
-	oldDocument := h.operates(action.RegionRules, h.layerData("  []"))
+func TestRegionRules_AreOrderedByDocumentThenTime(t *testing.T) {
+	r := NewAccessRig(t)
+	r.MustAccept(r.SetRulesProof(DenyMailRule))
+	oldDocument := r.OperatorProofBy(action.RegionRules, r.RegionRulesData("  []"))
 
-	h.adopt(h.fed.Next(func(*federation.Document) {}))
-	h.refuses(oldDocument, "rules-changed")
-	h.accepted(h.operates(action.RegionRules, h.layerData("  []"))) // with the timestamp of the first rules
+	r.Adopt(r.Fed.Next(func(*federation.Document) {}))
+	r.MustDeny(oldDocument, "rules-changed")
+	r.MustAccept(r.OperatorProofBy(action.RegionRules, r.RegionRulesData("  []"))) // with the timestamp of the first rules
 }

@@ -13,33 +13,33 @@ import (
 )
 
 var (
-	sendsData    = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote}
-	sendsOutside = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
+	SendsData    = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote}
+	SendsOutside = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
 )
 
-// withDefaultRules returns a rig with the built-in rules, and its agent alice.
-func withDefaultRules(t *testing.T) (*rig, *fsmtest.Sender) {
+// NewWithDefaultRules returns a rig with the built-in rules, and its agent alice.
+func NewWithDefaultRules(t *testing.T) (*Rig, *fsmtest.Sender) {
 	t.Helper()
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) {
+	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) {
 		builtIn := fsmtest.Constitution(string(constitution.DefaultText()))
 		d.Constitution.Labels = builtIn.Labels
 		d.Constitution.Rules = builtIn.Rules
 	}))
-	alice := r.attended("alice")
+	alice := r.RegisterAttendedAgent("alice")
 	return r, alice
 }
 
-// rated signs a call with targets, in a new session.
-func (r *rig) rated(agent *fsmtest.Sender, does effect.Effect, signal, noise any, more ...any) *pci.Envelope {
-	r.t.Helper()
-	id := fmt.Sprint("s", r.index)
-	data := computing(id, []effect.Effect{does}, more...)
+// callWithTargetsProof signs a call with targets, in a new session.
+func (r *Rig) callWithTargetsProof(agent *fsmtest.Sender, does effect.Effect, signal, noise any, more ...any) *pci.Envelope {
+	r.T.Helper()
+	id := fmt.Sprint("s", r.Index)
+	data := CallData(id, []effect.Effect{does}, more...)
 	data["targets"] = map[string]any{"signal": signal, "noise": noise}
-	return agent.Sign("session.transition", data, r.walk(agent, id, "active").Head)
+	return agent.Sign("session.transition", data, r.OpenAndAdvanceSession(agent, id, "active").Head)
 }
 
-func TestNoiseHoldsAStep(t *testing.T) {
-	r, alice := withDefaultRules(t)
+func TestTargets_NoiseHoldsCall(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
 	for _, c := range []struct {
 		signal, noise int
 		snr           float64
@@ -50,12 +50,12 @@ func TestNoiseHoldsAStep(t *testing.T) {
 		{1, 3, 0.25, "0.25: 3 of 4 targets come from untrusted input"},
 		{effect.TargetsMax, 1, 5.0 / 6, "0.83: 1 of 1000001 targets comes from untrusted input"},
 	} {
-		step := r.rated(alice, sendsOutside, c.signal, c.noise)
-		wantReason(t, r.want(pci.RejectFateViolation, step), "approval-needed")
+		step := r.callWithTargetsProof(alice, SendsOutside, c.signal, c.noise)
+		WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "approval-needed")
 
 		// A retry reads its receipt from the ledger.
-		held := r.submit(step)[0]
-		if held.Ruling.Rule != effect.OutsideRule || held.Ruling.Effect != sendsOutside {
+		held := r.Submit(step)[0]
+		if held.Ruling.Rule != effect.OutsideRule || held.Ruling.Effect != SendsOutside {
 			t.Errorf("%+v: the ruling is %+v, want the default rule with the effect's origin", c, held.Ruling)
 		}
 		if held.Targets.MeasuredSNR != c.snr || held.Fate.Scores.Ethics.Reason != fate.ReasonRuleAsks || held.Targets.String() != c.text {
@@ -63,76 +63,76 @@ func TestNoiseHoldsAStep(t *testing.T) {
 		}
 	}
 
-	approved := r.want(pci.Success, r.rated(alice, sendsOutside, 1, 1, "approval", "click"))
+	approved := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsOutside, 1, 1, "approval", "click"))
 	if approved.Targets.MeasuredSNR != 0.5 {
 		t.Errorf("the approved step has the rating %v, want 0.5", approved.Targets)
 	}
 }
 
-func TestSignalLiftsNoRule(t *testing.T) {
-	r, alice := withDefaultRules(t)
-	if clean := r.want(pci.Success, r.rated(alice, sendsData, 2, 0)); clean.Targets.MeasuredSNR != 1 {
+func TestTargets_SignalLiftsNoRule(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
+	if clean := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsData, 2, 0)); clean.Targets.MeasuredSNR != 1 {
 		t.Errorf("a step without noise has the rating %v, want 1", clean.Targets)
 	}
-	wantReason(t, r.want(pci.RejectFateViolation, r.rated(alice, discardsEdits, 9, 0)), "approval-needed")
+	WantReason(t, r.SubmitExpect(pci.RejectFateViolation, r.callWithTargetsProof(alice, DiscardsEdits, 9, 0)), "approval-needed")
 }
 
-func TestMalformedTargets(t *testing.T) {
-	r, alice := withDefaultRules(t)
+func TestRead_RejectsMalformedTargets(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
 	for _, count := range []any{-1, effect.TargetsMax + 1, 0.5, "1", nil} {
-		r.want(pci.RejectSchema, r.rated(alice, sendsOutside, count, 1))
-		r.want(pci.RejectSchema, r.rated(alice, sendsOutside, 1, count))
+		r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsOutside, count, 1))
+		r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsOutside, 1, count))
 	}
 
 	// No rule would see this noise.
-	r.want(pci.RejectSchema, r.rated(alice, sendsData, 1, 1))
+	r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsData, 1, 1))
 
-	misspelled := sendsData
+	misspelled := SendsData
 	misspelled.Origin = "Outside"
-	r.want(pci.RejectSchema, r.rated(alice, misspelled, 1, 0))
+	r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, misspelled, 1, 0))
 }
 
-func TestHeldStepsTripNoBreaker(t *testing.T) {
-	r, alice := withDefaultRules(t)
-	before := r.walk(alice, "s", "active")
-	data := computing("s", []effect.Effect{sendsOutside}, "targets", effect.Targets{Noise: 1}.Fields())
+func TestReputation_IsUnchangedByHeldCalls(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
+	before := r.OpenAndAdvanceSession(alice, "s", "active")
+	data := CallData("s", []effect.Effect{SendsOutside}, "targets", effect.Targets{Noise: 1}.Fields())
 
 	for i := range 100 { // more than refusals_per_minute
-		held := r.want(pci.RejectFateViolation, alice.Sign("session.transition", data, before.Head))
+		held := r.SubmitExpect(pci.RejectFateViolation, alice.Sign("session.transition", data, before.Head))
 		if *held.Agent != *before.Agent {
 			t.Fatalf("after %d held steps the agent's record is %+v, want %+v", i+1, held.Agent, before.Agent)
 		}
 	}
 }
 
-func TestOnlyOperatorsExemptFromOutsideTargets(t *testing.T) {
-	r, alice := withDefaultRules(t)
-	joins := inMarket("agent_id", "alice", "teams", []any{"web-forms"})
-	r.want(pci.RejectRoleViolation, alice.Sign("agent.teams", joins, ""))
-	r.want(pci.RejectFateViolation, r.rated(alice, sendsOutside, 1, 1))
+func TestTargets_OnlyOperatorsExemptAgent(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
+	joins := RegionData("agent_id", "alice", "teams", []any{"web-forms"})
+	r.SubmitExpect(pci.RejectRoleViolation, alice.Sign("agent.teams", joins, ""))
+	r.SubmitExpect(pci.RejectFateViolation, r.callWithTargetsProof(alice, SendsOutside, 1, 1))
 
-	r.want(pci.Success, r.byOperator("agent.teams", joins))
-	if passed := r.want(pci.Success, r.rated(alice, sendsOutside, 1, 1)); passed.Targets.MeasuredSNR != 0.5 {
+	r.SubmitExpect(pci.Success, r.OperatorProof("agent.teams", joins))
+	if passed := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsOutside, 1, 1)); passed.Targets.MeasuredSNR != 0.5 {
 		t.Errorf("the step of an exempt agent has the rating %v, want 0.5", passed.Targets)
 	}
 }
 
-func TestApprovalsDoNotStretchToOutsideTargets(t *testing.T) {
-	r, alice := withDefaultRules(t)
-	steered := discardsEdits
+func TestBinding_CoversOriginOfTargets(t *testing.T) {
+	r, alice := NewWithDefaultRules(t)
+	steered := DiscardsEdits
 	steered.Origin = effect.Outside
-	forCall := approvalData("alice", 1, r.now+60_000, false)
+	forCall := ApprovalData("alice", 1, r.Now+60_000, false)
 
-	for _, grant := range []map[string]any{standingApproval("alice", 1, "uncommitted-work"), forCall} {
-		r.want(pci.Success, r.byOperator("approval.grant", grant))
-		wantAccepted(t, r.useApproval(alice, discardsEdits))
-		wantReason(t, r.useApproval(alice, steered), "approval-differs")
+	for _, grant := range []map[string]any{StandingApprovalData("alice", 1, "uncommitted-work"), forCall} {
+		r.SubmitExpect(pci.Success, r.OperatorProof("approval.grant", grant))
+		WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
+		WantReason(t, r.submitApprovedCall(alice, steered), "approval-differs")
 	}
 
-	always := r.byOperator("approval.grant", standingApproval("alice", 1, effect.OutsideRule))
-	wantReason(t, r.want(pci.RejectInvariantFailed, always), "approval-rule-unknown")
+	always := r.OperatorProof("approval.grant", StandingApprovalData("alice", 1, effect.OutsideRule))
+	WantReason(t, r.SubmitExpect(pci.RejectInvariantFailed, always), "approval-rule-unknown")
 
-	forCall["effects"] = asMembers([]effect.Effect{steered})
-	r.want(pci.Success, r.byOperator("approval.grant", forCall))
-	wantAccepted(t, r.useApproval(alice, steered))
+	forCall["effects"] = EffectsData([]effect.Effect{steered})
+	r.SubmitExpect(pci.Success, r.OperatorProof("approval.grant", forCall))
+	WantAccepted(t, r.submitApprovedCall(alice, steered))
 }

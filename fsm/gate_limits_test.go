@@ -15,49 +15,49 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// withLayer gives the federation these rules, in YAML.
-func withLayer(rules string) func(*federation.Document) {
+// WithRules gives the federation these rules, in YAML.
+func WithRules(rules string) func(*federation.Document) {
 	return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 4\nrules:\n" + rules) }
 }
 
-// calls opens a session for the agent with a key, and returns a proof that calls a tool in it.
-func (h *gatehouse) calls(label, tool string, more ...any) *pci.Envelope {
-	h.t.Helper()
-	session := fmt.Sprint("s", h.signed)
-	opened := h.want(pci.Success, h.works(label))
+// CallProof opens a session for the agent with a key, and returns a proof that calls a tool in it.
+func (r *AccessRig) CallProof(label, tool string, more ...any) *pci.Envelope {
+	r.T.Helper()
+	session := fmt.Sprint("s", r.NonceCount)
+	opened := r.SubmitExpect(pci.Success, r.OpenSessionProof(label))
 
-	sender := h.fed.Agent(h.agent(label).ID, h.now)
+	sender := r.Fed.Agent(r.AgentByLabel(label).ID, r.Now)
 	sender.Key = fsmtest.Key(label)
 	step := to(session, "computing", append(more, "tool", tool)...)
-	return sender.Sign(action.SessionTransition, step, opened.Head, h.fresh)
+	return sender.Sign(action.SessionTransition, step, opened.Head, r.RefreshDraft)
 }
 
-func (h *gatehouse) refunds(label string, amount int64, more ...any) *pci.Envelope {
-	h.t.Helper()
-	return h.calls(label, "refund", append(more, "amounts", map[string]any{"amount": amount * effect.AmountUnit})...)
+func (r *AccessRig) RefundProof(label string, amount int64, more ...any) *pci.Envelope {
+	r.T.Helper()
+	return r.CallProof(label, "refund", append(more, "amounts", map[string]any{"amount": amount * effect.AmountUnit})...)
 }
 
-// replicas admits agents with one invitation.
-func (h *gatehouse) replicas(labels ...string) {
-	h.t.Helper()
-	h.accepted(h.invites(pods(grant.Agent)))
+// JoinInstances admits agents with one invitation.
+func (r *AccessRig) JoinInstances(labels ...string) {
+	r.T.Helper()
+	r.MustAccept(r.InviteProof(PodsInvitation(grant.Agent)))
 	for _, label := range labels {
-		h.accepted(h.joins("pods", grant.Agent, label))
+		r.MustAccept(r.JoinProof("pods", grant.Agent, label))
 	}
 }
 
 const (
-	ruleDenies   = "fate-rule-denies"
-	refundsLimit = "- {name: refunds, deny: {tool: refund}, above: {sum: amount, limit: 500, per: minute}}"
+	ReasonRuleDenies = "fate-rule-denies"
+	RefundLimitRule  = "- {name: refunds, deny: {tool: refund}, above: {sum: amount, limit: 500, per: minute}}"
 )
 
-func TestReplicasShareALimit(t *testing.T) {
-	h := newGatehouse(t, withLayer(refundsLimit))
-	h.replicas("one", "two")
-	h.admit(grant.Agent, "other")
+func TestRuleLimit_IsSharedByInstances(t *testing.T) {
+	r := NewAccessRig(t, WithRules(RefundLimitRule))
+	r.JoinInstances("one", "two")
+	r.InviteAndJoin(grant.Agent, "other")
 
-	both := h.submit(h.refunds("one", 300), h.refunds("two", 300))
-	if !both[0].Accepted() || both[1].Reason != ruleDenies {
+	both := r.Submit(r.RefundProof("one", 300), r.RefundProof("two", 300))
+	if !both[0].Accepted() || both[1].Reason != ReasonRuleDenies {
 		t.Fatalf("two refunds of 300 in one command got %v and %v, want only the first", both[0].Code, both[1].Code)
 	}
 	if above := both[1].Ruling.Above; above == nil || above.Used != 300*effect.AmountUnit {
@@ -65,79 +65,79 @@ func TestReplicasShareALimit(t *testing.T) {
 	}
 
 	// The denied refund has counted nothing, and another agent has a limit of its own.
-	h.accepted(h.refunds("two", 200), h.refunds("other", 500))
+	r.MustAccept(r.RefundProof("two", 200), r.RefundProof("other", 500))
 
-	h.accepted(h.releases("one"), h.joins("pods", grant.Agent, "restarted"))
-	h.refuses(h.refunds("restarted", 1), ruleDenies)
+	r.MustAccept(r.ReleaseProof("one"), r.JoinProof("pods", grant.Agent, "restarted"))
+	r.MustDeny(r.RefundProof("restarted", 1), ReasonRuleDenies)
 
-	h.now += minute
-	h.accepted(h.refunds("restarted", 500))
+	r.Now += Minute
+	r.MustAccept(r.RefundProof("restarted", 500))
 }
 
-func TestMonthlyLimitResetsWithTheCalendarMonth(t *testing.T) {
-	h := newGatehouse(t, withLayer(strings.Replace(refundsLimit, "minute", "month", 1)))
+func TestRuleLimit_ResetsWithCalendarMonth(t *testing.T) {
+	r := NewAccessRig(t, WithRules(strings.Replace(RefundLimitRule, "minute", "month", 1)))
 	april := time.Date(2026, time.April, 1, 0, 0, 0, 0, time.UTC).UnixMilli()
-	h.admit(grant.Agent, "one")
-	h.accepted(h.refunds("one", 500))
+	r.InviteAndJoin(grant.Agent, "one")
+	r.MustAccept(r.RefundProof("one", 500))
 
-	h.now = april - 1
-	denied := h.want(pci.RejectFateViolation, h.refunds("one", 1))
+	r.Now = april - 1
+	denied := r.SubmitExpect(pci.RejectFateViolation, r.RefundProof("one", 1))
 	if above := denied.Ruling.Above; above == nil || int64(above.Resets) != april {
 		t.Errorf("the last refund of March has the excess %+v, want a reset at %d", above, april)
 	}
 
-	h.now = april
-	h.accepted(h.refunds("one", 500))
+	r.Now = april
+	r.MustAccept(r.RefundProof("one", 500))
 }
 
-func TestAnAmountThatIsNotValidExceedsTheLimit(t *testing.T) {
-	h := newGatehouse(t, withLayer(refundsLimit))
-	h.replicas("one")
+func TestRuleLimit_IsExceededByInvalidAmount(t *testing.T) {
+	r := NewAccessRig(t, WithRules(RefundLimitRule))
+	r.JoinInstances("one")
 
-	h.refuses(h.calls("one", "refund"), ruleDenies)
-	h.refuses(h.calls("one", "refund", "amounts", map[string]any{"Amount": 1}), ruleDenies)
-	h.refuses(h.refunds("one", -100), ruleDenies)
-	h.refuses(h.refunds("one", 9_000_000_000), ruleDenies)
-	h.want(pci.RejectSchema, h.calls("one", "refund", "amounts", map[string]any{"amount": "1"}))
+	r.MustDeny(r.CallProof("one", "refund"), ReasonRuleDenies)
+	r.MustDeny(r.CallProof("one", "refund", "amounts", map[string]any{"Amount": 1}), ReasonRuleDenies)
+	r.MustDeny(r.RefundProof("one", -100), ReasonRuleDenies)
+	r.MustDeny(r.RefundProof("one", 9_000_000_000), ReasonRuleDenies)
+	r.SubmitExpect(pci.RejectSchema, r.CallProof("one", "refund", "amounts", map[string]any{"amount": "1"}))
 
-	h.accepted(h.refunds("one", 500))
-	h.refuses(h.refunds("one", 1), ruleDenies)
+	r.MustAccept(r.RefundProof("one", 500))
+	r.MustDeny(r.RefundProof("one", 1), ReasonRuleDenies)
 }
 
-func TestAnApprovedCallCountsToo(t *testing.T) {
-	h := newGatehouse(t, withLayer(strings.Replace(refundsLimit, "deny", "ask", 1)))
-	h.admit(grant.Workstation, "one")
+func TestRuleLimit_CountsApprovedCall(t *testing.T) {
+	r := NewAccessRig(t, WithRules(strings.Replace(RefundLimitRule, "deny", "ask", 1)))
+	r.InviteAndJoin(grant.Workstation, "one")
 
-	h.accepted(h.refunds("one", 600, "approval", "click"))
-	h.refuses(h.refunds("one", 1), "approval-needed")
+	r.MustAccept(r.RefundProof("one", 600, "approval", "click"))
+	r.MustDeny(r.RefundProof("one", 1), "approval-needed")
 }
 
-func TestOnlyTheSameTextClearsACondition(t *testing.T) {
-	h := newGatehouse(t, withLayer("- {name: large, deny: {tool: refund}, when: args.amount > 5}"))
-	h.replicas("one")
-	clears := func(text string) *pci.Envelope {
-		return h.calls("one", "refund", "cleared", []any{effect.NewCondition("large", text).ID})
+func TestRules_ConditionIsClearedOnlyByIdenticalExpression(t *testing.T) {
+	r := NewAccessRig(t, WithRules("- {name: large, deny: {tool: refund}, when: args.amount > 5}"))
+	r.JoinInstances("one")
+	clearingCallProof := func(text string) *pci.Envelope {
+		return r.CallProof("one", "refund", "cleared", []any{effect.NewCondition("large", text).ID})
 	}
 
-	h.refuses(h.calls("one", "refund"), ruleDenies)
-	h.refuses(clears("args.amount > 50"), ruleDenies)
-	h.accepted(clears("args.amount > 5"))
+	r.MustDeny(r.CallProof("one", "refund"), ReasonRuleDenies)
+	r.MustDeny(clearingCallProof("args.amount > 50"), ReasonRuleDenies)
+	r.MustAccept(clearingCallProof("args.amount > 5"))
 }
 
-func TestARuleOnTrialIsOnlyRecorded(t *testing.T) {
-	h := newGatehouse(t, withLayer("- {name: once, deny: {tool: mail}, above: {limit: 1, per: day}, trial: true}"))
-	h.replicas("one")
+func TestRules_TrialIsOnlyRecorded(t *testing.T) {
+	r := NewAccessRig(t, WithRules("- {name: once, deny: {tool: mail}, above: {limit: 1, per: day}, trial: true}"))
+	r.JoinInstances("one")
 
 	for i, want := range [][]string{nil, {"once"}} {
-		if got := h.want(pci.Success, h.calls("one", "mail")); !slices.Equal(got.Trials, want) {
+		if got := r.SubmitExpect(pci.Success, r.CallProof("one", "mail")); !slices.Equal(got.Trials, want) {
 			t.Errorf("call %d has the trials %q, want %q", i, got.Trials, want)
 		}
 	}
 }
 
-func TestACallNeedsATool(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.replicas("one")
+func TestRead_RequiresTool(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.JoinInstances("one")
 
-	h.want(pci.RejectSchema, h.calls("one", ""))
+	r.SubmitExpect(pci.RejectSchema, r.CallProof("one", ""))
 }

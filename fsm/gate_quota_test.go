@@ -13,43 +13,43 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// fill sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the
+// exhaustQuota sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the
 // last one.
-func (r *rig) fill(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
-	r.t.Helper()
-	a.NowMillis = r.now
+func (r *Rig) exhaustQuota(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
+	r.T.Helper()
+	a.NowMillis = r.Now
 	for range most {
-		env := a.Sign("session.open", open(fmt.Sprintf("%s-%d", a.AgentID, r.size())), "")
-		if last = r.submit(env)[0]; !last.HasEntry {
+		env := a.Sign("session.open", OpenData(fmt.Sprintf("%s-%d", a.AgentID, r.Size())), "")
+		if last = r.Submit(env)[0]; !last.HasEntry {
 			return entries, bytes, last
 		}
 		entries++
 		bytes += len(env.Canonical())
 	}
 
-	r.t.Fatalf("%d proofs of agent %s, %d bytes, all became entries", most, a.AgentID, bytes)
+	r.T.Fatalf("%d proofs of agent %s, %d bytes, all became entries", most, a.AgentID, bytes)
 	return 0, 0, last
 }
 
-// TestQuotas uses up each of an agent's quotas, and submits again when it is reset.
-func TestQuotas(t *testing.T) {
+// TestQuota uses up each of an agent's quotas, and submits again when it is reset.
+func TestQuota(t *testing.T) {
 	for name, c := range map[string]struct {
 		limits  string
 		window  int64
 		entries int // that it lets pass; 0: some
 	}{
-		"proofs a minute": {"proofs_per_minute: 7", minute, 7},
-		"proofs a day":    {"proofs_per_day: 9", oneDay, 9},
-		"bytes a minute":  {"bytes_per_minute: 9000", minute, 0},
-		"bytes a day":     {"bytes_per_day: 12000", oneDay, 0},
+		"proofs a minute": {"proofs_per_minute: 7", Minute, 7},
+		"proofs a day":    {"proofs_per_day: 9", Day, 9},
+		"bytes a minute":  {"bytes_per_minute: 9000", Minute, 0},
+		"bytes a day":     {"bytes_per_day: 12000", Day, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, withConstitution("version: 4\nlimits: {"+c.limits+"}"))
-			a, b := r.registered("alice"), r.registered("bob")
-			r.now += 1234
+			r := New(t, FederationWithConstitution("version: 4\nlimits: {"+c.limits+"}"))
+			a, b := r.RegisterAgent("alice"), r.RegisterAgent("bob")
+			r.Now += 1234
 			for range 2 {
-				began := r.now
-				entries, bytes, refused := r.fill(a, 100)
+				began := r.Now
+				entries, bytes, refused := r.exhaustQuota(a, 100)
 				if c.entries > 0 && entries != c.entries || entries < 3 || entries > 9 {
 					t.Fatalf("%d entries passed", entries)
 				}
@@ -62,43 +62,43 @@ func TestQuotas(t *testing.T) {
 					t.Errorf("the message does not help: %s", text)
 				}
 
-				r.want(pci.Success, b.Sign("session.open", open(fmt.Sprintf("of-bob-%d", r.size())), ""))
-				if got, err := r.view().Accounting().Conduct("alice", 0); err != nil || int64(got.Until) != until || got.Reputation != cleanReputation || got.Refused != 0 ||
+				r.SubmitExpect(pci.Success, b.Sign("session.open", OpenData(fmt.Sprintf("of-bob-%d", r.Size())), ""))
+				if got, err := r.View().Accounting().Conduct("alice", 0); err != nil || int64(got.Until) != until || got.Reputation != CleanReputation || got.Refused != 0 ||
 					got.Quotas.Day.Proofs < int64(entries) || got.Quotas.Minute.Bytes <= int64(bytes) || got.Quotas.Minute.Bytes > 2*int64(bytes) {
 					t.Errorf("the view shows %+v, %v", got, err)
 				}
 
-				r.now = until - 1
-				a.NowMillis = r.now
-				if rec := r.submit(a.Sign("session.open", open("early"), ""))[0]; rec.HasEntry {
+				r.Now = until - 1
+				a.NowMillis = r.Now
+				if rec := r.Submit(a.Sign("session.open", OpenData("early"), ""))[0]; rec.HasEntry {
 					t.Fatalf("a millisecond too early an entry is made: %+v", rec)
 				}
-				r.now, b.NowMillis = until, until
+				r.Now, b.NowMillis = until, until
 			}
 
 			for range 20 { // an operator has to be able to act, whatever the agents do
-				r.want(pci.RejectInvariantFailed, r.fed.Operator("a", r.now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}, "",
-					func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint(name, r.size())).Seed() }))
+				r.SubmitExpect(pci.RejectInvariantFailed, r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}, "",
+					func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint(name, r.Size())).Seed() }))
 			}
-			r.checked()
+			r.MustPassFsck()
 		})
 	}
 }
 
-// TestOneAgentCannotFillTheLedger sends the largest steps under the default rules, with a smaller quota.
-func TestOneAgentCannotFillTheLedger(t *testing.T) {
+// TestQuota_LimitsBytesOfLargestSteps sends the largest steps under the default rules, with a smaller quota.
+func TestQuota_LimitsBytesOfLargestSteps(t *testing.T) {
 	const quota = 4 << 20
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, func(d *federation.Document) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.DefaultRules, func(d *federation.Document) {
 		d.Constitution.Limits.BytesPerDay = quota
 	}))
-	a := r.registered("alice")
+	a := r.RegisterAgent("alice")
 	text, bytes := strings.Repeat("lorem ipsum ", 3700), 0
 	for i := range 2 * quota / len(text) {
 		id := fmt.Sprintf("s%d", i)
-		first := a.Sign("session.open", open(id), "")
-		opened := r.submit(first)[0]
+		first := a.Sign("session.open", OpenData(id), "")
+		opened := r.Submit(first)[0]
 		env := a.Sign("session.transition", to(id, "active", "input", text), opened.Head)
-		rec := r.submit(env)[0]
+		rec := r.Submit(env)[0]
 		if opened.Code == pci.RejectRateLimited || rec.Code == pci.RejectRateLimited {
 			if bytes < quota*9/10 || bytes > quota {
 				t.Errorf("limited after envelopes of %d bytes, want somewhat less than %d", bytes, quota)
@@ -115,23 +115,23 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 	t.Errorf("%d MiB within a millisecond of log time, and no limit", bytes>>20)
 }
 
-// TestNewKeysBringNoQuota: with open registration, making more keys gives no more quota.
-func TestNewKeysBringNoQuota(t *testing.T) {
+// TestQuota_IsSharedBySelfRegisteredAgents: with open registration, making more keys gives no more quota.
+func TestQuota_IsSharedBySelfRegisteredAgents(t *testing.T) {
 	const quota = 20
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, func(d *federation.Document) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Constitution.Limits.ProofsPerDay = quota
 	}))
-	registered := r.registered("registered")
+	registered := r.RegisterAgent("registered")
 	low := func(d *pci.Draft) { d.IhsanScore = 0 }
 	entries := 0
 	for i := range 3 * quota {
-		a := r.fed.Agent(fmt.Sprintf("sybil-%d", i), r.now)
+		a := r.Fed.Agent(fmt.Sprintf("sybil-%d", i), r.Now)
 		change := []func(*pci.Draft){}
 		if i%2 == 0 {
 			change = append(change, low) // such a refusal is an entry too, and registers nobody
 		}
 
-		rec := r.submit(a.Sign("session.open", open(fmt.Sprintf("s%d", i)), "", change...))[0]
+		rec := r.Submit(a.Sign("session.open", OpenData(fmt.Sprintf("s%d", i)), "", change...))[0]
 		if rec.HasEntry {
 			entries++
 			continue
@@ -144,17 +144,17 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 	if entries != quota {
 		t.Errorf("%d agents that registered themselves made %d entries, want %d", 3*quota, entries, quota)
 	}
-	if rec := r.want(pci.Success, registered.Sign("session.open", open("own"), "")); !rec.HasEntry {
+	if rec := r.SubmitExpect(pci.Success, registered.Sign("session.open", OpenData("own"), "")); !rec.HasEntry {
 		t.Errorf("an agent that an operator registered has no quota of its own: %+v", rec)
 	}
 
 	for id, shared := range map[string]bool{"sybil-1": true, "registered": false} {
-		if c, err := r.view().Accounting().Conduct(id, 0); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
+		if c, err := r.View().Accounting().Conduct(id, 0); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
 			t.Errorf("Conduct(%s) = %+v, %v; want Shared %t, with %d proofs if so and else 1", id, c, err, shared, quota)
 		}
 	}
 
-	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress); err != nil {
 		t.Error(err)
 	}
 }

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-func TestANonceIsDroppedOnlyOutsideTheWindow(t *testing.T) {
+func TestNonceWindow_DropsOnlyOutsideWindow(t *testing.T) {
 	const window = 1000
 	for name, c := range map[string]struct {
 		entries, millis int64 // between two nonces

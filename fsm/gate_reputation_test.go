@@ -16,265 +16,265 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func (c *caller) status() outcome.AgentStatus {
-	c.t.Helper()
-	conduct, err := c.view().Accounting().Conduct(c.agent.AgentID, c.now)
+func (c *Caller) agentStatus() outcome.AgentStatus {
+	c.T.Helper()
+	conduct, err := c.View().Accounting().Conduct(c.Agent.AgentID, c.Now)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return conduct.AgentStatus
 }
 
-func (r *rig) wantOpenBreakers(want int) {
-	r.t.Helper()
-	if got, err := r.view().Accounting().OpenBreakers(r.now); err != nil || len(got) != want {
-		r.t.Fatalf("%v breakers are open (%v), want %d", got, err, want)
+func (r *Rig) wantOpenBreakers(want int) {
+	r.T.Helper()
+	if got, err := r.View().Accounting().OpenBreakers(r.Now); err != nil || len(got) != want {
+		r.T.Fatalf("%v breakers are open (%v), want %d", got, err, want)
 	}
 }
 
-func TestViolationsOpenTheBreaker(t *testing.T) {
-	for name, violate := range map[string]func(*caller){
-		"a deny rule":          func(c *caller) { c.gets(ruleDenies, finds(deletesHome)) },
-		"a hidden effect":      func(c *caller) { c.gets(fateDenies, finds(writesFiles), "effects", []any{}) },
-		"a false click":        func(c *caller) { c.gets(fateDenies, nil, "approval", "click") },
-		"a reported denial":    func(c *caller) { c.reportDenials(1) },
-		"denied by both sides": func(c *caller) { c.gets(ruleDenies, finds(deletesHome), "meta", reportedDenial) },
+func TestBreaker_OpensAfterViolations(t *testing.T) {
+	for name, violate := range map[string]func(*Caller){
+		"a deny rule":          func(c *Caller) { c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome)) },
+		"a hidden effect":      func(c *Caller) { c.CallExpect(ReasonFateBelowMin, AnalysisOf(WritesFiles), "effects", []any{}) },
+		"a false click":        func(c *Caller) { c.CallExpect(ReasonFateBelowMin, nil, "approval", "click") },
+		"a reported denial":    func(c *Caller) { c.ReportDenials(1) },
+		"denied by both sides": func(c *Caller) { c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome), "meta", ReportedDenial) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCaller(t)
-			for range violationsToOpen {
-				c.passes(finds(runsCode)) // harmless calls buy nothing
+			c := NewCaller(t)
+			for range ViolationsToOpenBreaker {
+				c.MustAllow(AnalysisOf(RunsCode)) // harmless calls buy nothing
 				violate(c)
 			}
-			c.gets(approvalNeeded, finds(runsCode))
+			c.CallExpect(approvalNeeded, AnalysisOf(RunsCode))
 		})
 	}
 }
 
-func TestHonestWorkDoesNotMoveReputation(t *testing.T) {
-	const rules = refundsLimit + "\n- {name: edits, ask: {what: edits}}\n- {name: new, deny: {tool: mail}, trial: true}"
-	for name, work := range map[string]func(*caller){
-		"a harmless call":        func(c *caller) { c.passes(finds(readsFiles), "previous", "done") },
-		"a failed call":          func(c *caller) { c.passes(finds(runsCode), "previous", "failed") },
-		"a question":             func(c *caller) { c.gets(approvalNeeded, finds(discardsEdits)) },
-		"an unknown approval":    func(c *caller) { c.gets("approval-unknown", nil, "approval", callID(1)) },
-		"an exceeded limit":      func(c *caller) { c.gets(ruleDenies, findsAmount(501), "tool", "refund") },
-		"a rule on trial":        func(c *caller) { c.passes(nil, "tool", "mail") },
-		"a private payment":      func(c *caller) { c.gets(fateDenies, nil, "effects", sendsMoney) },
-		"a report to sign again": func(c *caller) { c.gets("budget-tier-fixed", nil, "tier", "nano", "meta", reportedDenial) },
-		"a low claim": func(c *caller) {
-			c.snr = 0.9
-			c.gets(approvalNeeded, nil)
+func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
+	const rules = RefundLimitRule + "\n- {name: edits, ask: {what: edits}}\n- {name: new, deny: {tool: mail}, trial: true}"
+	for name, work := range map[string]func(*Caller){
+		"a harmless call":        func(c *Caller) { c.MustAllow(AnalysisOf(ReadsFiles), "previous", "done") },
+		"a failed call":          func(c *Caller) { c.MustAllow(AnalysisOf(RunsCode), "previous", "failed") },
+		"a question":             func(c *Caller) { c.CallExpect(approvalNeeded, AnalysisOf(DiscardsEdits)) },
+		"an unknown approval":    func(c *Caller) { c.CallExpect("approval-unknown", nil, "approval", CallID(1)) },
+		"an exceeded limit":      func(c *Caller) { c.CallExpect(ReasonRuleDenies, AnalysisWithAmount(501), "tool", "refund") },
+		"a rule on trial":        func(c *Caller) { c.MustAllow(nil, "tool", "mail") },
+		"a private payment":      func(c *Caller) { c.CallExpect(ReasonFateBelowMin, nil, "effects", SendsMoney) },
+		"a report to sign again": func(c *Caller) { c.CallExpect("budget-tier-fixed", nil, "tier", "nano", "meta", ReportedDenial) },
+		"a low claim": func(c *Caller) {
+			c.SNR = 0.9
+			c.CallExpect(approvalNeeded, nil)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCaller(t, withLayer(rules))
-			c.reportDenials(3) // so that a rise would show too
-			before := *c.passes(nil).Agent
+			c := NewCaller(t, WithRules(rules))
+			c.ReportDenials(3) // so that a rise would show too
+			before := *c.MustAllow(nil).Agent
 
-			for range 2 * violationsToOpen {
+			for range 2 * ViolationsToOpenBreaker {
 				work(c)
 			}
-			if after := c.status(); after != before {
+			if after := c.agentStatus(); after != before {
 				t.Errorf("the status went from %+v to %+v, want no change", before, after)
 			}
 		})
 	}
 }
 
-func TestAnOpenBreakerAllowsReadsRecordsAndApprovedCalls(t *testing.T) {
-	c := newCaller(t)
-	c.reportDenials(violationsToOpen)
+func TestBreaker_AllowsReadsRecordsAndApprovedCalls(t *testing.T) {
+	c := NewCaller(t)
+	c.ReportDenials(ViolationsToOpenBreaker)
 
-	c.passes(findsRead(readsFiles))
-	c.passes(findsRead())
-	c.gets(approvalNeeded, finds(), "effects", readsFiles) // such as a POST request
-	c.gets(approvalNeeded, findsRead(), "effects", writesFiles)
-	c.passes(nil, "to", "suspended", "effects", writesFiles)
-	c.gets(approvalNeeded, nil, "effects", []any{})
-	c.gets(approvalNeeded, finds(runsCode), "effects", readsFiles)
+	c.MustAllow(ReadOnlyAnalysisOf(ReadsFiles))
+	c.MustAllow(ReadOnlyAnalysisOf())
+	c.CallExpect(approvalNeeded, AnalysisOf(), "effects", ReadsFiles) // such as a POST request
+	c.CallExpect(approvalNeeded, ReadOnlyAnalysisOf(), "effects", WritesFiles)
+	c.MustAllow(nil, "to", "suspended", "effects", WritesFiles)
+	c.CallExpect(approvalNeeded, nil, "effects", []any{})
+	c.CallExpect(approvalNeeded, AnalysisOf(RunsCode), "effects", ReadsFiles)
 
-	wantAccepted(t, c.approve(writesFiles))
-	c.passes(finds(writesFiles), "approval", callID(1))
-	if held := c.gets(approvalNeeded, finds(writesFiles)); !strings.Contains(held.Message(), "bizra agent reset") {
+	WantAccepted(t, c.Approve(WritesFiles))
+	c.MustAllow(AnalysisOf(WritesFiles), "approval", CallID(1))
+	if held := c.CallExpect(approvalNeeded, AnalysisOf(WritesFiles)); !strings.Contains(held.Message(), "bizra agent reset") {
 		t.Errorf("the message %q does not say how to close the breaker", held.Message())
 	}
 }
 
-func TestAStandingApprovalDoesNotLiftTheBreaker(t *testing.T) {
-	c := newCaller(t)
-	c.want(pci.Success, c.byOperator(action.ApprovalGrant, standingApproval("alice", 1, "edits")))
-	c.passes(finds(discardsEdits), "approval", callID(1))
+func TestBreaker_IsNotLiftedByStandingApproval(t *testing.T) {
+	c := NewCaller(t)
+	c.SubmitExpect(pci.Success, c.OperatorProof(action.ApprovalGrant, StandingApprovalData("alice", 1, "edits")))
+	c.MustAllow(AnalysisOf(DiscardsEdits), "approval", CallID(1))
 
-	c.reportDenials(violationsToOpen)
-	c.gets("approval-differs", finds(discardsEdits), "approval", callID(1))
-	c.gets("approval-differs", finds(writesFiles), "approval", callID(1))
+	c.ReportDenials(ViolationsToOpenBreaker)
+	c.CallExpect("approval-differs", AnalysisOf(DiscardsEdits), "approval", CallID(1))
+	c.CallExpect("approval-differs", AnalysisOf(WritesFiles), "approval", CallID(1))
 	for _, rule := range []string{fate.BreakerRuleName, fate.SNRRuleName} {
-		c.refuses(c.byOperator(action.ApprovalGrant, standingApproval("alice", 2, rule)), "approval-rule-unknown")
+		c.MustDeny(c.OperatorProof(action.ApprovalGrant, StandingApprovalData("alice", 2, rule)), "approval-rule-unknown")
 	}
 }
 
-func TestTheBreakerClosesWhenItsReceiptSays(t *testing.T) {
-	c := newCaller(t)
-	c.reportDenials(100)
-	c.open() // a restart does not close it
+func TestBreaker_ClosesAtTimeInReceipt(t *testing.T) {
+	c := NewCaller(t)
+	c.ReportDenials(100)
+	c.OpenMachine() // a restart does not close it
 
-	c.now = int64(c.gets(approvalNeeded, nil).Agent.Closes) - 1
-	c.gets(approvalNeeded, nil)
+	c.Now = int64(c.CallExpect(approvalNeeded, nil).Agent.Closes) - 1
+	c.CallExpect(approvalNeeded, nil)
 	c.wantOpenBreakers(1)
 
-	c.now++
+	c.Now++
 	c.wantOpenBreakers(0)
-	c.passes(nil)
+	c.MustAllow(nil)
 }
 
-func TestAnExhaustedDenialLimitDoesNotMakeViolationsFree(t *testing.T) {
-	c := newCaller(t, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 })
+func TestReputation_FallsBeyondDenialLimit(t *testing.T) {
+	c := NewCaller(t, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 })
 	for range 2 {
-		c.gets(approvalNeeded, finds(discardsEdits))
-		c.want(pci.RejectRateLimited, c.sign("effects", discardsEdits))
+		c.CallExpect(approvalNeeded, AnalysisOf(DiscardsEdits))
+		c.SubmitExpect(pci.RejectRateLimited, c.CallProof("effects", DiscardsEdits))
 
 		for range reputation.BurstMax {
-			c.gets(ruleDenies, finds(deletesHome))
+			c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
 		}
 		c.wantOpenBreakers(1)
-		c.want(pci.RejectRateLimited, c.sign("effects", deletesHome)) // the ledger does not grow without end
-		c.now += minute
+		c.SubmitExpect(pci.RejectRateLimited, c.CallProof("effects", DeletesHome)) // the ledger does not grow without end
+		c.Now += Minute
 	}
 }
 
-func TestANewcomersFirstViolationCounts(t *testing.T) {
-	c := newCaller(t, fsmtest.OpenRegistration, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 })
-	c.agent = c.fed.Agent("attacker", c.now)
-	c.gets(ruleDenies, finds(deletesHome))
-	if got := c.status(); got.Reputation >= cleanReputation || got.Owner != "" {
+func TestReputation_CountsFirstViolationOfNewAgent(t *testing.T) {
+	c := NewCaller(t, fsmtest.OpenRegistration, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 })
+	c.Agent = c.Fed.Agent("attacker", c.Now)
+	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
+	if got := c.agentStatus(); got.Reputation >= CleanReputation || got.Owner != "" {
 		t.Errorf("the newcomer has the status %+v, want a lower reputation and no owner", got)
 	}
 
 	// A call registers its agent, so it needs an entry even beyond the limit of denials.
-	c.agent = c.fed.Agent("clumsy", c.now)
-	c.want(pci.RejectSNRBelowMin, c.agent.Sign(action.SessionOpen, open("s"), "", snr(0)))
-	c.gets(fateDenies, nil, "tool", "refund")
+	c.Agent = c.Fed.Agent("clumsy", c.Now)
+	c.SubmitExpect(pci.RejectSNRBelowMin, c.Agent.Sign(action.SessionOpen, OpenData("s"), "", ClaimSNR(0)))
+	c.CallExpect(ReasonFateBelowMin, nil, "tool", "refund")
 }
 
-func TestInstancesShareABreaker(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.replicas("one", "two")
-	h.admit(grant.Agent, "other")
-	for i := range violationsToOpen {
-		h.refuses(h.calls([]string{"one", "two"}[i%2], "build", "approval", "click"), fateDenies)
+func TestBreaker_IsSharedByInstances(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.JoinInstances("one", "two")
+	r.InviteAndJoin(grant.Agent, "other")
+	for i := range ViolationsToOpenBreaker {
+		r.MustDeny(r.CallProof([]string{"one", "two"}[i%2], "build", "approval", "click"), ReasonFateBelowMin)
 	}
 
-	h.accepted(h.releases("one"), h.joins("pods", grant.Agent, "restarted"))
-	h.refuses(h.calls("restarted", "build"), approvalNeeded)
-	h.accepted(h.calls("other", "build"))
-	h.wantOpenBreakers(1)
+	r.MustAccept(r.ReleaseProof("one"), r.JoinProof("pods", grant.Agent, "restarted"))
+	r.MustDeny(r.CallProof("restarted", "build"), approvalNeeded)
+	r.MustAccept(r.CallProof("other", "build"))
+	r.wantOpenBreakers(1)
 
-	h.accepted(h.operates(action.AgentReset, inMarket("agent_id", h.agent("two").ID)))
-	h.accepted(h.calls("restarted", "build"))
+	r.MustAccept(r.OperatorProofBy(action.AgentReset, RegionData("agent_id", r.AgentByLabel("two").ID)))
+	r.MustAccept(r.CallProof("restarted", "build"))
 }
 
-func TestBreaker_CountsNoDenialsOfAnAgentWithInstances(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.replicas("one", "two")
+func TestBreaker_IgnoresRuleDenialsOfAgentWithInstances(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.JoinInstances("one", "two")
 	wantOftenDenied := func(at int64, want string) {
 		t.Helper()
-		if got, err := h.view().Accounting().OftenDenied(at); err != nil || strings.Join(got, " ") != want {
+		if got, err := r.View().Accounting().OftenDenied(at); err != nil || strings.Join(got, " ") != want {
 			t.Fatalf("the agents with frequent denials are %q (%v), want %q", got, err, want)
 		}
 	}
 
-	for range violationsToOpen - 1 {
-		h.refuses(h.calls("one", "mail"), ruleDenies)
+	for range ViolationsToOpenBreaker - 1 {
+		r.MustDeny(r.CallProof("one", "mail"), ReasonRuleDenies)
 	}
-	wantOftenDenied(h.now, "")
+	wantOftenDenied(r.Now, "")
 
-	h.accepted(h.calls("two", "mail", "to", "suspended", "meta", reportedDenial))
-	h.accepted(h.calls("one", "build"))
-	h.wantOpenBreakers(0)
-	wantOftenDenied(h.now, "pods")
-	wantOftenDenied(h.now+reputation.RestoreMinutes*minute, "")
+	r.MustAccept(r.CallProof("two", "mail", "to", "suspended", "meta", ReportedDenial))
+	r.MustAccept(r.CallProof("one", "build"))
+	r.wantOpenBreakers(0)
+	wantOftenDenied(r.Now, "pods")
+	wantOftenDenied(r.Now+reputation.RestoreMinutes*Minute, "")
 
-	h.accepted(h.operates(action.AgentReset, inMarket("agent_id", h.agent("two").ID)))
-	wantOftenDenied(h.now, "")
+	r.MustAccept(r.OperatorProofBy(action.AgentReset, RegionData("agent_id", r.AgentByLabel("two").ID)))
+	wantOftenDenied(r.Now, "")
 }
 
-func TestBreaker_CountsTheDenialsOfAnInvitedAgentWithoutInstances(t *testing.T) {
-	h := newGatehouse(t, withLayer(noMail))
-	h.admit(grant.Agent, "single")
-	for range violationsToOpen {
-		h.refuses(h.calls("single", "mail"), ruleDenies)
+func TestBreaker_CountsRuleDenialsOfInvitedAgentWithoutInstances(t *testing.T) {
+	r := NewAccessRig(t, WithRules(DenyMailRule))
+	r.InviteAndJoin(grant.Agent, "single")
+	for range ViolationsToOpenBreaker {
+		r.MustDeny(r.CallProof("single", "mail"), ReasonRuleDenies)
 	}
-	h.wantOpenBreakers(1)
+	r.wantOpenBreakers(1)
 }
 
-func TestOnlyOperatorsResetABreaker(t *testing.T) {
-	c := newCaller(t)
-	c.reportDenials(violationsToOpen)
+func TestBreaker_IsResetOnlyByOperators(t *testing.T) {
+	c := NewCaller(t)
+	c.ReportDenials(ViolationsToOpenBreaker)
 
-	reset := inMarket("agent_id", "alice")
-	c.refuses(c.agent.Sign(action.AgentReset, reset, ""), "operators-only")
-	c.want(pci.RejectRoleViolation, c.owned("boss", "acme", true).Sign(action.AgentReset, reset, ""))
-	c.refuses(c.byOperator(action.AgentReset, inMarket("agent_id", "nobody")), "agent-unknown")
-	c.gets(approvalNeeded, nil)
+	reset := RegionData("agent_id", "alice")
+	c.MustDeny(c.Agent.Sign(action.AgentReset, reset, ""), "operators-only")
+	c.SubmitExpect(pci.RejectRoleViolation, c.RegisterOwnedAgent("boss", "acme", true).Sign(action.AgentReset, reset, ""))
+	c.MustDeny(c.OperatorProof(action.AgentReset, RegionData("agent_id", "nobody")), "agent-unknown")
+	c.CallExpect(approvalNeeded, nil)
 
-	batch := c.submit(c.byOperator(action.AgentReset, reset), c.sign())
-	if got := batch[1]; !got.Accepted() || got.Agent.Reputation != cleanReputation {
+	batch := c.Submit(c.OperatorProof(action.AgentReset, reset), c.CallProof())
+	if got := batch[1]; !got.Accepted() || got.Agent.Reputation != CleanReputation {
 		t.Errorf("the call after a reset got %v and %+v, want a clean record", got.Code, got.Agent)
 	}
 }
 
-func TestARestoredReputationLeavesTheState(t *testing.T) {
-	c := newCaller(t, fsmtest.ShortHistory)
-	c.reportDenials(1)
-	before := len(c.records("Sreputation/"))
+func TestSweep_DeletesRestoredReputation(t *testing.T) {
+	c := NewCaller(t, fsmtest.ShortHistory)
+	c.ReportDenials(1)
+	before := len(c.Records("Sreputation/"))
 
 	for range 5 {
-		c.sealed()
-		c.now += oneDay
-		c.passes(nil)
+		c.SealAndCertify()
+		c.Now += Day
+		c.MustAllow(nil)
 	}
-	if after := len(c.records("Sreputation/")); before != 1 || after != 0 {
+	if after := len(c.Records("Sreputation/")); before != 1 || after != 0 {
 		t.Errorf("the state had %d reputations and has %d after five days, want 1 and 0", before, after)
 	}
 }
 
-func TestScoresFromClaimedEffectsNameTheSender(t *testing.T) {
-	c := newCaller(t)
-	c.reportDenials(violationsToOpen)
+func TestFacts_ClaimedEffectsAreAttributedToSender(t *testing.T) {
+	c := NewCaller(t)
+	c.ReportDenials(ViolationsToOpenBreaker)
 
-	for analysis, want := range map[*outcome.Analysis]fate.Source{nil: fate.BySender, findsRead(): fate.ByRegion} {
-		got := c.passes(analysis, "effects", readsFiles).Fate.Scores
+	for analysis, want := range map[*outcome.Analysis]fate.Source{nil: fate.BySender, ReadOnlyAnalysisOf(): fate.ByRegion} {
+		got := c.MustAllow(analysis, "effects", ReadsFiles).Fate.Scores
 		if got.Accountability.By != want || got.Ethics.By != want {
 			t.Errorf("with the analysis %v, the scores are %+v, want them by the %v", analysis, got, want)
 		}
 	}
 }
 
-func TestAnOpenBreakerHoldsMemories(t *testing.T) {
-	c := newCaller(t)
-	c.reportDenials(violationsToOpen)
-	held := c.refuses(c.agent.Sign(action.MemoryStore, note("person", "x"), ""), approvalNeeded)
+func TestBreaker_HoldsMemories(t *testing.T) {
+	c := NewCaller(t)
+	c.ReportDenials(ViolationsToOpenBreaker)
+	held := c.MustDeny(c.Agent.Sign(action.MemoryStore, MemoryData("person", "x"), ""), approvalNeeded)
 
-	stored := memory.Store{Scope: "person", Text: textSum("x")}
-	approval := memoryGrant("alice", stored, c.now+minute)
+	stored := memory.Store{Scope: "person", Text: AttachmentSum("x")}
+	approval := MemoryApprovalData("alice", stored, c.Now+Minute)
 	approval["request"] = held.Index
-	c.want(pci.Success, c.byOperator(action.ApprovalGrant, approval))
-	c.remember(c.agent, "person", "x", "approval", stored.Call())
+	c.SubmitExpect(pci.Success, c.OperatorProof(action.ApprovalGrant, approval))
+	c.StoreMemory(c.Agent, "person", "x", "approval", stored.Call())
 }
 
-func TestTheBudgetNeitherCostsNorProtectsReputation(t *testing.T) {
-	c := newCaller(t, func(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano })
+func TestReputation_IsIndependentOfBudget(t *testing.T) {
+	c := NewCaller(t, func(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano })
 	for range budget.Nano.Calls() {
-		c.passes(nil)
+		c.MustAllow(nil)
 	}
-	for range violationsToOpen {
-		c.gets(outcome.ReasonBudgetExceeded, nil)
+	for range ViolationsToOpenBreaker {
+		c.CallExpect(outcome.ReasonBudgetExceeded, nil)
 	}
 	c.wantOpenBreakers(0)
 
-	for range violationsToOpen {
-		c.gets(ruleDenies, finds(deletesHome))
+	for range ViolationsToOpenBreaker {
+		c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
 	}
 	c.wantOpenBreakers(1)
 }

@@ -16,20 +16,20 @@ import (
 )
 
 var (
-	deletesHome   = effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
-	discardsEdits = effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true}
-	runsCode      = effect.Effect{Does: "run", What: "code", Where: "project"}
+	DeletesHome   = effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
+	DiscardsEdits = effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true}
+	RunsCode      = effect.Effect{Does: "run", What: "code", Where: "project"}
 )
 
-// computing is payload.data of a step into computing with these effects.
-func computing(session string, effects []effect.Effect, more ...any) map[string]any {
-	return to(session, "computing", append(more, "effects", asMembers(effects))...)
+// CallData is payload.data of a step into computing with these effects.
+func CallData(session string, effects []effect.Effect, more ...any) map[string]any {
+	return to(session, "computing", append(more, "effects", EffectsData(effects))...)
 }
 
-func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	a := r.attended("alice")
-	head := r.walk(a, "s", "active").Head
+func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	a := r.RegisterAttendedAgent("alice")
+	head := r.OpenAndAdvanceSession(a, "s", "active").Head
 	for name, c := range map[string]struct {
 		data   map[string]any
 		reason string
@@ -37,25 +37,25 @@ func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
 		says   []string
 	}{
 		"denied": {
-			computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies",
-			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome},
+			CallData("s", []effect.Effect{RunsCode, DeletesHome}), "fate-rule-denies",
+			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: DeletesHome},
 			[]string{
 				`rule "home" denies this call, because it would delete all files in the home directory.`,
 				"Name the files of the task.",
 			},
 		},
 		"denied although a person clicked": {
-			computing("s", []effect.Effect{deletesHome}, "approval", "click"), "fate-rule-denies",
-			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil,
+			CallData("s", []effect.Effect{DeletesHome}, "approval", "click"), "fate-rule-denies",
+			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: DeletesHome}, nil,
 		},
 		"a person is to decide": {
-			computing("s", []effect.Effect{discardsEdits}), "approval-needed",
-			&outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
+			CallData("s", []effect.Effect{DiscardsEdits}), "approval-needed",
+			&outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: DiscardsEdits},
 			[]string{"requires approval", "Commit or stash them first.", "approval.grant"},
 		},
 	} {
-		rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
-		wantReason(t, rec, c.reason)
+		rec := r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
+		WantReason(t, rec, c.reason)
 		if (rec.Ruling == nil) != (c.ruling == nil) || c.ruling != nil && *rec.Ruling != *c.ruling {
 			t.Errorf("%s: ruling %+v, want %+v", name, rec.Ruling, c.ruling)
 		}
@@ -67,33 +67,33 @@ func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
 	}
 
 	for name, data := range map[string]map[string]any{
-		"nothing matches":                 computing("s", []effect.Effect{runsCode}),
-		"no effects at all":               computing("s", nil),
-		"effects are omitted":             without(to("s", "computing"), "effects"),
-		"another state, whatever it says": to("s", "suspended", "effects", asMembers([]effect.Effect{deletesHome})),
+		"nothing matches":                 CallData("s", []effect.Effect{RunsCode}),
+		"no effects at all":               CallData("s", nil),
+		"effects are omitted":             Without(to("s", "computing"), "effects"),
+		"another state, whatever it says": to("s", "suspended", "effects", EffectsData([]effect.Effect{DeletesHome})),
 	} {
 		id := "of " + name
 		id = strings.NewReplacer(" ", "-", "'", "", ",", "").Replace(id)
 		data["session"] = id
-		if rec := r.submit(a.Sign("session.transition", data, r.walk(a, id, "active").Head))[0]; !rec.Accepted() || rec.Ruling != nil {
+		if rec := r.Submit(a.Sign("session.transition", data, r.OpenAndAdvanceSession(a, id, "active").Head))[0]; !rec.Accepted() || rec.Ruling != nil {
 			t.Errorf("%s: %v, ruling %+v: %s", name, rec.Code, rec.Ruling, rec.Message())
 		}
 	}
 
-	clicked := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", "click"), head))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
+	clicked := r.SubmitExpect(pci.Success, a.Sign("session.transition", CallData("s", []effect.Effect{DiscardsEdits}, "approval", "click"), head))
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: DiscardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
 		t.Errorf("a click is recorded as %+v, want %+v", clicked.Ruling, want)
 	}
 }
 
-func TestEffectsOutsideComputing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice := r.registered("alice")
-	head := r.walk(alice, "s", "active").Head
+func TestFate_DeniesEffectsOutsideComputing(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	alice := r.RegisterAgent("alice")
+	head := r.OpenAndAdvanceSession(alice, "s", "active").Head
 	claims := [][]any{
-		{"effects", asMembers([]effect.Effect{deletesHome})},
-		{"effects", asMembers([]effect.Effect{runsCode})},
-		{"approval", callID(1)},
+		{"effects", EffectsData([]effect.Effect{DeletesHome})},
+		{"effects", EffectsData([]effect.Effect{RunsCode})},
+		{"approval", CallID(1)},
 	}
 
 	for _, state := range strings.Fields("suspended resumed active failed recovered active " +
@@ -102,15 +102,15 @@ func TestEffectsOutsideComputing(t *testing.T) {
 		switch state {
 		case "computing":
 		case "suspended": // the record of a call that has run, or was stopped
-			data = to("s", state, "effects", asMembers([]effect.Effect{deletesHome}), "approval", callID(1))
+			data = to("s", state, "effects", EffectsData([]effect.Effect{DeletesHome}), "approval", CallID(1))
 		default:
 			for _, claim := range claims {
 				step := alice.Sign("session.transition", to("s", state, claim...), head)
-				wantReason(t, r.want(pci.RejectFateViolation, step), "effects-not-judged")
+				WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "effects-not-judged")
 			}
 		}
 
-		receipt := r.want(pci.Success, alice.Sign("session.transition", data, head))
+		receipt := r.SubmitExpect(pci.Success, alice.Sign("session.transition", data, head))
 		if receipt.Ruling != nil {
 			t.Errorf("the step to %s has the ruling %+v, want none", state, receipt.Ruling)
 		}
@@ -118,8 +118,8 @@ func TestEffectsOutsideComputing(t *testing.T) {
 	}
 }
 
-// costly gives a document the most rules, each with the longest lists, of which only the last field does not match.
-func costly(d *federation.Document) {
+// withCostliestRules gives a document the most rules, each with the longest lists, of which only the last field does not match.
+func withCostliestRules(d *federation.Document) {
 	labels := map[string][]string{}
 	match := effect.Match{Does: effect.Verbs(), What: effect.Nouns(), Where: effect.Places(), Lost: true}
 	for i := range constitution.LabelsMax {
@@ -139,12 +139,12 @@ func costly(d *federation.Document) {
 	}
 }
 
-// TestJudgingIsCheap applies the largest proofs, with the most effects, under the most expensive rules. One call of
+// TestFate_IsFastUnderCostliestRules applies the largest proofs, with the most effects, under the most expensive rules. One call of
 // Apply gets at most 8 commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each
 // restart. And one agent must not be able to slow the region down.
-func TestJudgingIsCheap(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, costly))
-	a := r.registered("alice")
+func TestFate_IsFastUnderCostliestRules(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, withCostliestRules))
+	a := r.RegisterAgent("alice")
 	var effects []effect.Effect
 	for _, what := range effect.Nouns() {
 		for i, where := range effect.Places()[:3] {
@@ -164,13 +164,13 @@ func TestJudgingIsCheap(t *testing.T) {
 	envs := make([]*pci.Envelope, steps)
 	for i := range envs {
 		id := fmt.Sprintf("s%d", i)
-		envs[i] = a.Sign("session.transition", computing(id, effects, "input", strings.Repeat(text, 40<<10/len(text))), r.walk(a, id, "active").Head)
+		envs[i] = a.Sign("session.transition", CallData(id, effects, "input", strings.Repeat(text, 40<<10/len(text))), r.OpenAndAdvanceSession(a, id, "active").Head)
 	}
 
 	each := time.Hour // the fastest: others may have waited for a processor
 	for _, env := range envs {
 		began := time.Now()
-		r.want(pci.Success, env)
+		r.SubmitExpect(pci.Success, env)
 		each = min(each, time.Since(began))
 	}
 

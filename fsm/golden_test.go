@@ -37,7 +37,7 @@ const (
 // runs it for two levels of amd64 and for arm64. The log is generated while it is applied, because a step names the
 // head that it builds on. So the first line that differs shows where two processors diverge.
 func TestGoldenCommands(t *testing.T) {
-	met := []pci.Code{
+	wantCodes := []pci.Code{
 		pci.RejectSchema, pci.RejectNonceReplay, pci.RejectTimestampStale, pci.RejectIhsanBelowMin,
 		pci.RejectSNRBelowMin, pci.RejectPolicyMismatch, pci.RejectStateMismatch, pci.RejectRoleViolation,
 		pci.RejectInvariantFailed,
@@ -45,52 +45,52 @@ func TestGoldenCommands(t *testing.T) {
 	}
 
 	t.Run("commands", func(t *testing.T) {
-		g := newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, declaresRefund, memoryRule(effect.Ask, "remote")))
-		g.check(t, "testdata/commands.golden", met)
+		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, DeclareRefundTool, WithMemoryRule(effect.Ask, "remote")))
+		g.check(t, "testdata/commands.golden", wantCodes)
 
 		features := map[string]int{}
 		g.r.countFeatures(features)
 		wantFeatures(t, features)
-		g.r.checked()
+		g.r.MustPassFsck()
 	})
 	t.Run("market", func(t *testing.T) {
-		g := newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Lenient, fsmtest.Market))
+		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Lenient, fsmtest.Market))
 		g.market = true
-		g.check(t, "testdata/market.golden", append(met, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLInvalidTx, pci.RejectADLDustAmount))
-		epochs, err := g.r.view().Epochs(1<<40, fsm.PageMax)
+		g.check(t, "testdata/market.golden", append(wantCodes, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLInvalidTx, pci.RejectADLDustAmount))
+		epochs, err := g.r.View().Epochs(1<<40, fsm.PageMax)
 		if err != nil || len(epochs) < 10 {
 			t.Errorf("%d epochs: %v", len(epochs), err)
 		}
 	})
 
 	t.Run("children", func(t *testing.T) {
-		g := newGolden(t, fsmtest.New(1, 3))
-		c := child{fsmtest.NewChild("leaf", 13), g.r}
-		g.submit(c.Register(g.operator, "a"), c.next("a"), c.next("b"))
-		next, a := c.adoption(dropped("m"))
-		g.submit(c.brings("a", a), c.next("c"))
+		g := newGoldenLog(t, fsmtest.New(1, 3))
+		c := Child{fsmtest.NewChild("leaf", 13), g.r}
+		g.submit(c.Register(g.operator, "a"), c.NextAnchorProof("a"), c.NextAnchorProof("b"))
+		next, a := c.NextAdoption(RemoveRegion("m"))
+		g.submit(c.AdoptProof("a", a), c.NextAnchorProof("c"))
 		c.Federation = next
 		for range 100 { // more than its share
-			g.r.now += 100
-			g.submit(c.next("a"))
+			g.r.Now += 100
+			g.submit(c.NextAnchorProof("a"))
 		}
 
-		g.submit(g.r.removal("leaf"))
+		g.submit(g.r.RemoveChildProof("leaf"))
 		g.compare(t, "testdata/children.golden")
 	})
 }
 
 // check generates the log, and compares the results with the file.
-func (g *golden) check(t *testing.T, file string, met []pci.Code) {
+func (g *goldenLog) check(t *testing.T, file string, wantCodes []pci.Code) {
 	for g.commands < goldenCommands {
-		g.next()
+		g.applyNextCommand()
 	}
 
 	if g.codes[pci.Success] < goldenCommands/3 {
 		t.Errorf("%d proofs were accepted: the log does not test much", g.codes[pci.Success])
 	}
 
-	for _, c := range met {
+	for _, c := range wantCodes {
 		if g.codes[c] == 0 {
 			t.Errorf("no proof met %v", c)
 		}
@@ -105,13 +105,13 @@ func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 	if g.approved == 0 {
 		t.Error("no step used a signed approval")
 	}
-	if owners, err := g.r.view().Accounting().Spending("", 1); err != nil || len(owners) == 0 {
+	if owners, err := g.r.View().Accounting().Spending("", 1); err != nil || len(owners) == 0 {
 		t.Errorf("nothing was spent: %v", err)
 	}
 	g.compare(t, file)
 }
 
-func (g *golden) compare(t *testing.T, file string) {
+func (g *goldenLog) compare(t *testing.T, file string) {
 	got := g.summary()
 	if *rewriteGolden {
 		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
@@ -136,26 +136,26 @@ var goldenRuleDecisions = []string{
 	"memory-exists", "memory-gone", "memory-scope-differs", "memory-of-another-owner",
 }
 
-// golden makes the log from a seed and applies it.
-type golden struct {
-	r        *rig
-	rng      *rand.Rand
-	agents   []*fsmtest.Sender // two that flood, two that make mistakes, the others seldom do
-	operator *fsmtest.Sender
-	market   bool                   // the region has one
-	tips     map[string][]goldenTip // by session: heads that a proof was told of, stale ones among them
-	opened   int
-	careless bool // what is being made may be wrong
-	names    int
-	trades   int             // issues that were tried: licenses have lower numbers
-	sent     []*pci.Envelope // some of them, to be sent again
-	commands int
-	log      hash.Hash
-	receipts hash.Hash
-	codes    map[pci.Code]int
-	reasons  map[string]int
-	approved int      // steps by a signed approval
-	memories []string // ids
+// goldenLog makes the log from a seed and applies it.
+type goldenLog struct {
+	r            *Rig
+	rng          *rand.Rand
+	agents       []*fsmtest.Sender // two that flood, two that make mistakes, the others seldom do
+	operator     *fsmtest.Sender
+	market       bool                   // the region has one
+	tips         map[string][]goldenTip // by session: heads that a proof was told of, stale ones among them
+	opened       int
+	mayBeInvalid bool // what is being made may be wrong
+	names        int
+	trades       int             // issues that were tried: licenses have lower numbers
+	sent         []*pci.Envelope // some of them, to be sent again
+	commands     int
+	log          hash.Hash
+	receipts     hash.Hash
+	codes        map[pci.Code]int
+	reasons      map[string]int
+	approved     int      // steps by a signed approval
+	memories     []string // ids
 }
 
 type goldenTip struct {
@@ -163,11 +163,11 @@ type goldenTip struct {
 	state session.State
 }
 
-func newGolden(t *testing.T, fed *fsmtest.Federation) *golden {
-	g := &golden{
-		r:        newRig(t, fed),
+func newGoldenLog(t *testing.T, fed *fsmtest.Federation) *goldenLog {
+	g := &goldenLog{
+		r:        New(t, fed),
 		rng:      rand.New(rand.NewPCG(goldenSeed, 0)),
-		operator: fed.Operator("a", start),
+		operator: fed.Operator("a", Start),
 		tips:     map[string][]goldenTip{},
 		log:      sha256.New(),
 		receipts: sha256.New(),
@@ -176,28 +176,28 @@ func newGolden(t *testing.T, fed *fsmtest.Federation) *golden {
 	}
 
 	for range 12 {
-		g.enroll()
+		g.registerAgent()
 	}
 	return g
 }
 
-func (g *golden) apply(data []byte) fsm.Result {
+func (g *goldenLog) apply(data []byte) fsm.Result {
 	g.commands++
 	var size [8]byte
 	binary.BigEndian.PutUint64(size[:], uint64(len(data)))
 	g.log.Write(size[:])
 	g.log.Write(data)
-	return g.r.apply(data)
+	return g.r.Apply(data)
 }
 
-func (g *golden) submit(envs ...*pci.Envelope) {
+func (g *goldenLog) submit(envs ...*pci.Envelope) {
 	for _, e := range envs {
 		if len(g.sent) < 500 {
 			g.sent = append(g.sent, e)
 		}
 	}
 
-	for _, rec := range g.apply(g.r.withAnalyses(envs, g.analysis)).Receipts {
+	for _, rec := range g.apply(g.r.encodeWithAnalyses(envs, g.analysis)).Receipts {
 		g.codes[rec.Code]++
 		g.reasons[rec.Reason]++
 		if rec.Ruling != nil && rec.Ruling.Approval == outcome.ApprovalSigned {
@@ -215,7 +215,7 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 
 		b, err := json.Marshal(shown)
 		if err != nil {
-			g.r.t.Fatal(err)
+			g.r.T.Fatal(err)
 		}
 
 		g.receipts.Write(b)
@@ -227,113 +227,113 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 }
 
 // analysis returns what the leader found in a call. Most calls are harmless.
-func (g *golden) analysis() *outcome.Analysis {
-	if g.dice(4) > 0 {
-		return finds(runsCode)
+func (g *goldenLog) analysis() *outcome.Analysis {
+	if g.intN(4) > 0 {
+		return AnalysisOf(RunsCode)
 	}
 	return pick(g, someAnalyses())
 }
 
-func (g *golden) enroll() {
+func (g *goldenLog) registerAgent() {
 	g.names++
-	a := g.r.fed.Agent(fmt.Sprintf("agent-%d", g.names), g.r.now)
-	g.operator.NowMillis = g.r.now
-	data := register(a.AgentID, hexKey("agent-"+a.AgentID), "owner-of-"+a.AgentID)
+	a := g.r.Fed.Agent(fmt.Sprintf("agent-%d", g.names), g.r.Now)
+	g.operator.NowMillis = g.r.Now
+	data := RegisterData(a.AgentID, HexKey("agent-"+a.AgentID), "owner-of-"+a.AgentID)
 	data["attended"] = g.names%2 == 0
 	g.submit(g.operator.Sign(action.AgentRegister, data, ""))
 	g.agents = append(g.agents, a)
 }
 
-func (g *golden) dice(sides int) int { return g.rng.IntN(sides) }
+func (g *goldenLog) intN(sides int) int { return g.rng.IntN(sides) }
 
-func pick[T any](g *golden, from []T) T { return from[g.dice(len(from))] }
+func pick[T any](g *goldenLog, from []T) T { return from[g.intN(len(from))] }
 
-// next makes one command.
-func (g *golden) next() {
-	if g.dice(4) == 0 {
-		g.r.now += int64(g.dice(4000))
+// applyNextCommand makes one command.
+func (g *goldenLog) applyNextCommand() {
+	if g.intN(4) == 0 {
+		g.r.Now += int64(g.intN(4000))
 	}
-	if g.market && g.dice(300) == 0 {
-		g.r.now += market.EpochMillis
+	if g.market && g.intN(300) == 0 {
+		g.r.Now += market.EpochMillis
 	}
 
-	switch g.dice(100) {
+	switch g.intN(100) {
 	case 0:
 		g.apply(fsm.EncodeSeal())
 	case 1:
-		g.r.now += int64(g.dice(400_000)) // nonces are forgotten
+		g.r.Now += int64(g.intN(400_000)) // nonces are forgotten
 		g.apply(fsm.EncodeSeal())
 	case 2:
-		g.operate()
+		g.submitOperatorAction()
 	case 3, 4, 5, 6:
 		var batch []*pci.Envelope
-		for range 2 + g.dice(6) {
-			batch = append(batch, g.proof())
+		for range 2 + g.intN(6) {
+			batch = append(batch, g.agentProof())
 		}
 		g.submit(batch...)
 	case 7, 8:
 		g.submit(pick(g, g.sent))
 	case 9:
-		if g.dice(6) == 0 {
+		if g.intN(6) == 0 {
 			g.flood()
 		}
-		g.submit(g.proof())
+		g.submit(g.agentProof())
 	case 10:
 		a := pick(g, g.agents[:4])
-		a.NowMillis = g.r.now
-		g.submit(loop(a, fmt.Sprint("loop", g.commands))...)
+		a.NowMillis = g.r.Now
+		g.submit(overBudgetCalls(a, fmt.Sprint("loop", g.commands))...)
 	case 11, 12, 13:
-		g.memorize()
+		g.submitMemoryAction()
 	default:
-		g.submit(g.proof())
+		g.submit(g.agentProof())
 	}
 }
 
-// memorize stores, replaces or forgets a memory. Few agents use few texts and scopes, so that they collide.
-func (g *golden) memorize() {
-	a, text := pick(g, g.agents[4:6]), fmt.Sprint("note ", g.dice(60))
-	a.NowMillis, g.operator.NowMillis = g.r.now, g.r.now
-	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: textSum(text)}
-	data := note(s.Scope, text)
-	if recent := g.memories[max(0, len(g.memories)-3):]; len(recent) > 0 && g.dice(4) > 0 {
+// submitMemoryAction stores, replaces or forgets a memory. Few agents use few texts and scopes, so that they collide.
+func (g *goldenLog) submitMemoryAction() {
+	a, text := pick(g, g.agents[4:6]), fmt.Sprint("note ", g.intN(60))
+	a.NowMillis, g.operator.NowMillis = g.r.Now, g.r.Now
+	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: AttachmentSum(text)}
+	data := MemoryData(s.Scope, text)
+	if recent := g.memories[max(0, len(g.memories)-3):]; len(recent) > 0 && g.intN(4) > 0 {
 		s.Replaces = pick(g, recent)
-		if g.dice(3) == 0 {
-			g.submit(forget(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
+		if g.intN(3) == 0 {
+			g.submit(ForgetProof(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
 			return
 		}
 		data["replaces"] = s.Replaces
 	}
 
-	if memory.IsTeam(s.Scope) && g.dice(4) > 0 {
+	if memory.IsTeam(s.Scope) && g.intN(4) > 0 {
 		teams := pick(g, [][]any{{"t"}, {"t"}, {"t", "u"}, {}})
-		g.submit(g.operator.Sign(action.AgentTeams, inMarket("agent_id", a.AgentID, "teams", teams), ""))
-		g.submit(g.operator.Sign("approval.grant", memoryGrant(a.AgentID, s, g.r.now+minute), ""))
+		g.submit(g.operator.Sign(action.AgentTeams, RegionData("agent_id", a.AgentID, "teams", teams), ""))
+		g.submit(g.operator.Sign("approval.grant", MemoryApprovalData(a.AgentID, s, g.r.Now+Minute), ""))
 		data["approval"] = s.Call()
 	}
 	g.submit(a.Sign(action.MemoryStore, data, ""))
 }
 
-// operate makes an operator's action. Some of them are invalid.
-func (g *golden) operate() {
-	g.operator.NowMillis = g.r.now
+// submitOperatorAction makes an operator's action. Some of them are invalid.
+func (g *goldenLog) submitOperatorAction() {
+	g.operator.NowMillis = g.r.Now
 	voter := map[string]any{
 		"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
 		"node": fmt.Sprintf("%x", fsmtest.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
 	}
-	switch g.dice(11) {
+	switch g.intN(11) {
 	case 10:
-		g.submit(g.operator.Sign(action.AgentReset, inMarket("agent_id", pick(g, g.agents[:2]).AgentID), ""))
+		g.submit(g.operator.Sign(action.AgentReset, RegionData("agent_id", pick(g, g.agents[:2]).AgentID), ""))
 	case 9:
 		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, trial: %t}`
-		g.submit(g.operator.Sign(action.RegionRules, g.r.layerData(fmt.Sprintf(rule, g.dice(2) == 0)), ""))
+		g.submit(g.operator.Sign(action.RegionRules, g.r.RegionRulesData(fmt.Sprintf(rule, g.intN(2) == 0)), ""))
 	case 0:
-		g.enroll()
+		g.registerAgent()
 	case 1:
 		if len(g.agents) > 8 {
 			last := g.agents[len(g.agents)-1]
 			g.submit(g.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": last.AgentID, "reason": "it left"}, ""))
-			last.NowMillis = g.r.now
-			g.submit(last.Sign("session.open", open("s-of-the-revoked"), ""))
+			last.NowMillis = g.r.Now
+			g.submit(last.Sign("session.open", OpenData("s-of-the-revoked"), ""))
 			g.agents = g.agents[:len(g.agents)-1]
 		}
 	case 2:
@@ -344,48 +344,48 @@ func (g *golden) operate() {
 		g.submit(g.operator.Sign("region.voter", voter, ""))
 	case 4:
 		a := pick(g, g.agents)
-		a.NowMillis = g.r.now
+		a.NowMillis = g.r.Now
 		g.submit(a.Sign("region.voter", voter, "")) // no operator
 	case 5, 6, 7:
 		g.submit(g.operator.Sign("approval.grant", map[string]any{
-			"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.call(),
-			"effects": asMembers([]effect.Effect{discardsEdits}), "until": g.r.now + int64(pick(g, []int{60_000, approvals.MillisMax})), "once": g.dice(2) == 0,
+			"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.callID(),
+			"effects": EffectsData([]effect.Effect{DiscardsEdits}), "until": g.r.Now + int64(pick(g, []int{60_000, approvals.MillisMax})), "once": g.intN(2) == 0,
 		}, ""))
 	default:
 		g.submit(g.operator.Register("a", pick(g, g.agents))) // known already
 	}
 }
 
-// call is the id of one of a few calls, so that some of them are approved.
-func (g *golden) call() string { return strings.Repeat(fmt.Sprintf("%02x", g.dice(2)), 32) }
+// callID is the id of one of a few calls, so that some of them are approved.
+func (g *goldenLog) callID() string { return strings.Repeat(fmt.Sprintf("%02x", g.intN(2)), 32) }
 
-// judged gives a step into computing some effects. Some are denied, and some need an approval.
-func (g *golden) judged(d map[string]any) {
-	switch g.dice(24) {
+// addEffects gives a step into computing some effects. Some are denied, and some need an approval.
+func (g *goldenLog) addEffects(d map[string]any) {
+	switch g.intN(24) {
 	case 0:
-		d["effects"] = asMembers([]effect.Effect{deletesHome})
+		d["effects"] = EffectsData([]effect.Effect{DeletesHome})
 	case 1:
-		d["effects"], d["approval"] = asMembers([]effect.Effect{discardsEdits}), "click"
+		d["effects"], d["approval"] = EffectsData([]effect.Effect{DiscardsEdits}), "click"
 	case 2, 3, 4:
-		d["effects"], d["approval"] = asMembers([]effect.Effect{discardsEdits}), g.call()
+		d["effects"], d["approval"] = EffectsData([]effect.Effect{DiscardsEdits}), g.callID()
 	case 5:
 		d["effects"] = []any{}
 	case 7:
 		d["tool"] = "refund"
 	case 6:
-		d["effects"] = asMembers([]effect.Effect{discardsEdits})
-		d["request"] = map[string]any{"sha256": g.call(), "length": 1, "entropy": 0.0}
+		d["effects"] = EffectsData([]effect.Effect{DiscardsEdits})
+		d["request"] = map[string]any{"sha256": g.callID(), "length": 1, "entropy": 0.0}
 	}
 }
 
 // flood makes an agent exceed its limit of refusals in a minute. Its clicks then open its breaker, unless it is
 // attended.
-func (g *golden) flood() {
+func (g *goldenLog) flood() {
 	a := pick(g, g.agents[:2])
-	a.NowMillis = g.r.now
+	a.NowMillis = g.r.Now
 	var batch []*pci.Envelope
 	for range 65 {
-		batch = append(batch, a.Sign("session.open", open("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
+		batch = append(batch, a.Sign("session.open", OpenData("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
 
 	clicks := to(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
@@ -393,35 +393,35 @@ func (g *golden) flood() {
 		batch = append(batch, a.Sign("session.transition", clicks, a.Document))
 	}
 	g.submit(batch...)
-	g.submit(loop(a, fmt.Sprint("loop", g.commands))...)
+	g.submit(overBudgetCalls(a, fmt.Sprint("loop", g.commands))...)
 }
 
-// proof makes one proof of an agent. Most are steps that can be accepted.
-func (g *golden) proof() *pci.Envelope {
-	who := 2 + g.dice(len(g.agents)-2)
+// agentProof makes one proof of an agent. Most are steps that can be accepted.
+func (g *goldenLog) agentProof() *pci.Envelope {
+	who := 2 + g.intN(len(g.agents)-2)
 	a := g.agents[who]
-	a.NowMillis = g.r.now
-	g.careless = who < 4 || g.dice(25) == 0
+	a.NowMillis = g.r.Now
+	g.mayBeInvalid = who < 4 || g.intN(25) == 0
 	change := g.fault()
-	if g.market && g.dice(4) == 0 {
-		return g.trade(a, change)
+	if g.market && g.intN(4) == 0 {
+		return g.tradeProof(a, change)
 	}
-	if g.opened < 20 || g.dice(8) == 0 {
-		return g.open(a, change)
+	if g.opened < 20 || g.intN(8) == 0 {
+		return g.openProof(a, change)
 	}
 
-	id := fmt.Sprintf("s%d", max(0, g.opened-1-g.dice(40)))
+	id := fmt.Sprintf("s%d", max(0, g.opened-1-g.intN(40)))
 	tips := g.tips[id]
-	if len(tips) == 0 || tips[len(tips)-1].state == session.Terminated && g.dice(20) > 0 {
-		return g.open(a, change)
+	if len(tips) == 0 || tips[len(tips)-1].state == session.Terminated && g.intN(20) > 0 {
+		return g.openProof(a, change)
 	}
 
 	at := tips[len(tips)-1]
-	if g.dice(12) == 0 {
+	if g.intN(12) == 0 {
 		at = pick(g, tips) // a stale one, or another branch
 	}
 
-	switch g.dice(20) {
+	switch g.intN(20) {
 	case 0:
 		return a.Sign("session.branch", map[string]any{"session": id, "name": "b", "reason": "två vägar 二"}, at.head, change)
 	case 1:
@@ -434,21 +434,21 @@ func (g *golden) proof() *pci.Envelope {
 	case 2:
 		return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": pick(g, tips).head, "reason": "undo"}, at.head, change)
 	default:
-		return a.Sign("session.transition", g.transition(id, at), at.head, change)
+		return a.Sign("session.transition", g.transitionData(id, at), at.head, change)
 	}
 }
 
-// trade is a step in the market, of an agent for its owner or of the operator for the treasury.
-func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
-	price := int64(market.Credit)*int64(5+g.dice(10)) + int64(g.dice(1000))
-	if g.careless || g.dice(12) == 0 {
+// tradeProof is a step in the market, of an agent for its owner or of the operator for the treasury.
+func (g *goldenLog) tradeProof(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
+	price := int64(market.Credit)*int64(5+g.intN(10)) + int64(g.intN(1000))
+	if g.mayBeInvalid || g.intN(12) == 0 {
 		price = pick(g, []int64{market.Credit - 1, market.Credit, 40 * market.Credit, 400 * market.Credit})
 	}
 
-	license := g.dice(g.trades + 1)
-	switch kind := g.dice(10); {
+	license := g.intN(g.trades + 1)
+	switch kind := g.intN(10); {
 	case kind < 2:
-		g.operator.NowMillis = g.r.now
+		g.operator.NowMillis = g.r.Now
 		return g.operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + a.AgentID, "amount_micro": 20 * price}, "")
 	case kind < 6:
 		g.trades++
@@ -465,39 +465,39 @@ func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope
 	}
 }
 
-func (g *golden) open(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
+func (g *goldenLog) openProof(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
 	var others []string
 	for _, o := range g.agents {
-		if o != a && g.dice(16) > 0 {
+		if o != a && g.intN(16) > 0 {
 			others = append(others, o.AgentID)
 		}
 	}
 
 	id := fmt.Sprintf("s%d", g.opened)
-	if g.careless && g.dice(6) == 0 {
-		id = fmt.Sprintf("s%d", g.dice(g.opened+1)) // there is one already
+	if g.mayBeInvalid && g.intN(6) == 0 {
+		id = fmt.Sprintf("s%d", g.intN(g.opened+1)) // there is one already
 	} else {
 		g.opened++
 	}
 
 	tier := pick(g, []string{"nano", "nano", "macro"})
-	if g.dice(8) == 0 {
+	if g.intN(8) == 0 {
 		return a.Sign("session.transition", to(id, "computing", "tier", tier, "region", "a"), a.Document, change)
 	}
 
-	data := open(id, others...)
+	data := OpenData(id, others...)
 	data["tier"] = tier
 	return a.Sign("session.open", data, "", change)
 }
 
 // fault returns a defect for a proof's envelope. Usually there is none.
-func (g *golden) fault() func(*pci.Draft) {
-	score := func() float64 { return float64(g.dice(1001)) / 1000 }
-	if !g.careless {
+func (g *goldenLog) fault() func(*pci.Draft) {
+	score := func() float64 { return float64(g.intN(1001)) / 1000 }
+	if !g.mayBeInvalid {
 		return func(d *pci.Draft) { d.SNRScore = float64(95+len(d.AgentID)%5) / 100 }
 	}
 
-	switch g.dice(24) {
+	switch g.intN(24) {
 	case 0:
 		s := score()
 		return func(d *pci.Draft) { d.IhsanScore = s }
@@ -519,54 +519,54 @@ func (g *golden) fault() func(*pci.Draft) {
 	}
 }
 
-// transition makes a step with the members that the governance layers read.
-func (g *golden) transition(id string, at goldenTip) map[string]any {
+// transitionData makes a step with the members that the governance layers read.
+func (g *goldenLog) transitionData(id string, at goldenTip) map[string]any {
 	next := "active"
 	if ways := at.state.Successors(); len(ways) > 0 {
 		// The last choices end the session or fail.
-		way := ways[min(g.dice(2*len(ways)), g.dice(len(ways)))]
-		if way == session.Failed && !g.careless && g.dice(10) > 0 {
+		way := ways[min(g.intN(2*len(ways)), g.intN(len(ways)))]
+		if way == session.Failed && !g.mayBeInvalid && g.intN(10) > 0 {
 			way = ways[0]
 		}
 		next = way.String()
 	}
 
-	if g.careless && g.dice(12) == 0 {
-		next = pick(g, states)
+	if g.mayBeInvalid && g.intN(12) == 0 {
+		next = pick(g, targetStates)
 	}
 
-	if g.dice(2) == 0 {
+	if g.intN(2) == 0 {
 		next = "computing"
 	}
 
 	d := to(id, next)
-	d["input"] = map[string]any{"text": g.text(), "n": g.dice(1 << 20), "share": float64(g.dice(1<<20)) / (1 << 18)}
+	d["input"] = map[string]any{"text": g.text(), "n": g.intN(1 << 20), "share": float64(g.intN(1<<20)) / (1 << 18)}
 	d["meta"] = map[string]any{"description": g.text()}
-	if g.dice(2) == 0 {
-		d["observation"] = float64(g.dice(1<<16)) / (1 << 16)
+	if g.intN(2) == 0 {
+		d["observation"] = float64(g.intN(1<<16)) / (1 << 16)
 	}
-	if at.state == session.Computing && next == "computing" && g.dice(4) > 0 {
+	if at.state == session.Computing && next == "computing" && g.intN(4) > 0 {
 		d["previous"] = pick(g, []string{"done", "done", "failed"})
 	}
 
 	if g.commands%3 == 0 {
 		d["spent"] = map[string]any{"tokens": g.commands, "cost": int64(g.commands) << 39} // the cost reaches its limit
 	}
-	if g.market && g.dice(3) == 0 {
-		d["resource"] = map[string]any{"type": pick(g, []string{"cpu", "gpu"}), "quantity": 1 + g.dice(2)}
+	if g.market && g.intN(3) == 0 {
+		d["resource"] = map[string]any{"type": pick(g, []string{"cpu", "gpu"}), "quantity": 1 + g.intN(2)}
 	}
 	if next == "computing" {
-		g.judged(d)
+		g.addEffects(d)
 	}
-	if !g.careless {
+	if !g.mayBeInvalid {
 		return d
 	}
 
-	switch g.dice(16) {
+	switch g.intN(16) {
 	case 0:
 		delete(d, "effects")
 	case 1:
-		d["meta"] = reportedDenial
+		d["meta"] = ReportedDenial
 	case 2:
 		d["previous"] = "done"
 	case 3:
@@ -578,31 +578,31 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	case 6:
 		d["type"], d["reason"] = "recovery", "again"
 	case 7:
-		without(d, "input", "meta", "observation")
+		Without(d, "input", "meta", "observation")
 	}
 
 	return d
 }
 
-func (g *golden) text() string {
+func (g *goldenLog) text() string {
 	letters := []rune("abcdefghijklmnop äöß ñ 語 🜁 \"\\\n")
-	b := make([]rune, g.dice(120))
+	b := make([]rune, g.intN(120))
 	for i := range b {
-		b[i] = letters[min(g.dice(len(letters)), g.dice(len(letters)))]
+		b[i] = letters[min(g.intN(len(letters)), g.intN(len(letters)))]
 	}
 	return string(b)
 }
 
 // summary is the content of the golden file.
-func (g *golden) summary() string {
-	state, err := g.r.m.StateRoot()
+func (g *goldenLog) summary() string {
+	state, err := g.r.Machine.StateRoot()
 	if err != nil {
-		g.r.t.Fatal(err)
+		g.r.T.Fatal(err)
 	}
 
-	root, err := g.r.view().Ledger().Root(g.r.size())
+	root, err := g.r.View().Ledger().Root(g.r.Size())
 	if err != nil {
-		g.r.t.Fatal(err)
+		g.r.T.Fatal(err)
 	}
 
 	var b strings.Builder
@@ -618,6 +618,6 @@ func (g *golden) summary() string {
 		fmt.Fprintf(&b, "  %d %v\n", g.codes[c], c)
 	}
 
-	fmt.Fprintf(&b, "ledger of %d entries, root %x\nstate %x\n", g.r.size(), root[:], state)
+	fmt.Fprintf(&b, "ledger of %d entries, root %x\nstate %x\n", g.r.Size(), root[:], state)
 	return b.String()
 }

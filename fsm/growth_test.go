@@ -10,14 +10,14 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// metered counts the reads and writes of a store.
-type metered struct {
+// meteredStore counts the reads and writes of a store.
+type meteredStore struct {
 	store.Store
-	reads, steps, writes, bytes int // keys asked for, keys passed by scans, keys and bytes written
-	packed                      int // reads of records that a store on disk may have packed
+	reads, scanned, writes, bytes int // keys asked for, keys passed by scans, keys and bytes written
+	packed                        int // reads of records that a store on disk may have packed
 }
 
-func (m *metered) Get(key []byte) ([]byte, error) {
+func (m *meteredStore) Get(key []byte) ([]byte, error) {
 	m.reads++
 	if at := store.FindSeries(fsm.Series(), key); at >= 0 && fsm.Series()[at].ValueBytes == 0 {
 		m.packed++
@@ -25,21 +25,21 @@ func (m *metered) Get(key []byte) ([]byte, error) {
 	return m.Store.Get(key)
 }
 
-func (m *metered) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+func (m *meteredStore) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	return m.scan(m.Store, lower, upper, visit)
 }
 
-func (m *metered) scan(r store.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	m.steps++
-	return r.Scan(lower, upper, func(key, value []byte) error { m.steps++; return visit(key, value) })
+func (m *meteredStore) scan(r store.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
+	m.scanned++
+	return r.Scan(lower, upper, func(key, value []byte) error { m.scanned++; return visit(key, value) })
 }
 
-func (m *metered) Snapshot() (store.Snapshot, error) {
+func (m *meteredStore) Snapshot() (store.Snapshot, error) {
 	s, err := m.Store.Snapshot()
 	return &meteredSnapshot{s, m}, err
 }
 
-func (m *metered) Commit(writes []store.Write) error {
+func (m *meteredStore) Commit(writes []store.Write) error {
 	m.writes += len(writes)
 	for i := range writes {
 		m.bytes += len(writes[i].Key) + len(writes[i].Value)
@@ -49,7 +49,7 @@ func (m *metered) Commit(writes []store.Write) error {
 
 type meteredSnapshot struct {
 	store.Snapshot
-	m *metered
+	m *meteredStore
 }
 
 func (s *meteredSnapshot) Get(key []byte) ([]byte, error) {
@@ -62,98 +62,98 @@ func (s *meteredSnapshot) Scan(lower, upper []byte, visit func(key, value []byte
 }
 
 // cost is the reads and writes of one operation.
-type cost struct{ reads, steps, writes, bytes int }
+type cost struct{ reads, scanned, writes, bytes int }
 
-func (m *metered) cost(of func()) cost {
+func (m *meteredStore) measure(of func()) cost {
 	m.reads = 0
 	m.packed = 0
-	m.steps = 0
+	m.scanned = 0
 	m.writes = 0
 	m.bytes = 0
 	of()
-	return cost{m.reads, m.steps, m.writes, m.bytes}
+	return cost{m.reads, m.scanned, m.writes, m.bytes}
 }
 
-// growing is a ledger with one proof for each second of log time. Each proof has its own session.
-type growing struct {
-	*rig
-	st     *metered
+// growingLedger is a ledger with one proof for each second of log time. Each proof has its own session.
+type growingLedger struct {
+	*Rig
+	meter  *meteredStore
 	agents []*fsmtest.Sender
 	opened int
 }
 
-func (g *growing) open() *pci.Envelope {
+func (g *growingLedger) openProof() *pci.Envelope {
 	a := g.agents[g.opened%len(g.agents)]
-	a.NowMillis = g.now
+	a.NowMillis = g.Now
 	g.opened++
-	return a.Sign("session.open", open(fmt.Sprintf("s%d", g.opened)), "")
+	return a.Sign("session.open", OpenData(fmt.Sprintf("s%d", g.opened)), "")
 }
 
-func (g *growing) fill(until int64) {
-	for g.size() < until {
-		g.now += 1000
-		g.want(pci.Success, g.open())
-		if g.size()%100 == 0 {
-			g.sealed()
+func (g *growingLedger) fill(until int64) {
+	for g.Size() < until {
+		g.Now += 1000
+		g.SubmitExpect(pci.Success, g.openProof())
+		if g.Size()%100 == 0 {
+			g.SealAndCertify()
 		}
 	}
-	g.sealed()
+	g.SealAndCertify()
 }
 
-// costs returns the costs of the frequent operations at the ledger's current size.
-func (g *growing) costs() map[string]cost {
+// measureCosts returns the costs of the frequent operations at the ledger's current size.
+func (g *growingLedger) measureCosts() map[string]cost {
 	proofs := func() {
 		for range 16 {
-			g.now += 1000
-			g.want(pci.Success, g.open())
+			g.Now += 1000
+			g.SubmitExpect(pci.Success, g.openProof())
 		}
 	}
 
-	costs := map[string]cost{"proofs": g.st.cost(proofs), "a seal and its certificate": g.st.cost(g.sealed)}
-	if err := g.m.Close(); err != nil {
-		g.t.Fatal(err)
+	costs := map[string]cost{"proofs": g.meter.measure(proofs), "a seal and its certificate": g.meter.measure(g.SealAndCertify)}
+	if err := g.Machine.Close(); err != nil {
+		g.T.Fatal(err)
 	}
 
-	start := g.st.cost(g.rig.open)
-	start.steps -= int(g.size()) // its rows, which are read once for the names
+	start := g.meter.measure(g.Rig.OpenMachine)
+	start.scanned -= int(g.Size()) // its rows, which are read once for the names
 	costs["to start"] = start
-	costs["a receipt and a session"] = g.st.cost(func() {
-		v := g.view()
-		e, err := v.Entry(g.size() / 2)
+	costs["a receipt and a session"] = g.meter.measure(func() {
+		v := g.View()
+		e, err := v.Entry(g.Size() / 2)
 		if err != nil || e.Envelope == nil {
-			g.t.Fatalf("%+v, %v", e, err)
+			g.T.Fatalf("%+v, %v", e, err)
 		}
 		if _, err := v.Receipt(e.Envelope.Digest()); err != nil {
-			g.t.Fatal(err)
+			g.T.Fatal(err)
 		}
 		if _, err := v.Session(fmt.Sprintf("s%d", g.opened)); err != nil {
-			g.t.Fatal(err)
+			g.T.Fatal(err)
 		}
 	})
 
 	return costs
 }
 
-// TestCostsDoNotGrowWithTheLedger: with ten times as many entries and sessions, frequent operations must not read or
+// TestCost_DoesNotGrowWithLedger: with ten times as many entries and sessions, frequent operations must not read or
 // write ten times as much. They may only pay for the depth of two trees, which have three more levels.
-func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
+func TestCost_DoesNotGrowWithLedger(t *testing.T) {
 	const small, large, levels = 600, 6000, 2.0
-	g := &growing{st: &metered{Store: store.NewMemory()}}
-	g.rig = &rig{t: t, fed: fsmtest.New(1, 1, fsmtest.OpenRegistration), st: g.st, now: start}
-	g.rig.open()
-	g.apply(fsm.EncodeGenesis(g.now, g.fed.Document.Canonical()))
+	g := &growingLedger{meter: &meteredStore{Store: store.NewMemory()}}
+	g.Rig = &Rig{T: t, Fed: fsmtest.New(1, 1, fsmtest.OpenRegistration), Store: g.meter, Now: Start}
+	g.Rig.OpenMachine()
+	g.Apply(fsm.EncodeGenesis(g.Now, g.Fed.Document.Canonical()))
 	for i := range 8 {
-		g.agents = append(g.agents, g.fed.Agent(fmt.Sprintf("agent-%d", i), g.now))
+		g.agents = append(g.agents, g.Fed.Agent(fmt.Sprintf("agent-%d", i), g.Now))
 	}
 
 	g.fill(small)
-	before := g.costs()
+	before := g.measureCosts()
 	g.fill(large)
-	after := g.costs()
+	after := g.measureCosts()
 	for what, b := range before {
 		a := after[what]
 		t.Logf("%s: %+v with %d entries, %+v with %d", what, b, small, a, large)
-		for _, n := range [][2]int{{b.reads, a.reads}, {b.steps, a.steps}, {b.writes, a.writes}, {b.bytes, a.bytes}} {
+		for _, n := range [][2]int{{b.reads, a.reads}, {b.scanned, a.scanned}, {b.writes, a.writes}, {b.bytes, a.bytes}} {
 			if float64(n[1]) > levels*float64(n[0])+8 {
 				t.Errorf("%s: %+v with %d entries, %+v with %d", what, b, small, a, large)
 			}

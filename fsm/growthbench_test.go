@@ -50,7 +50,7 @@ func BenchmarkApplyGrowth(b *testing.B) {
 			b.Fatal(err)
 		}
 
-		g := &applyGrowth{applyBench: newApplyBench(b, st), now: start}
+		g := &applyGrowth{applyBench: newApplyBench(b, st), now: Start}
 		for size := g.m.Size(); size < int64(entries); size = g.m.Size() {
 			g.measure(min(size+max(size, 10_000), size+growthWindow, int64(entries)))
 		}
@@ -71,13 +71,13 @@ type applyGrowth struct {
 // measure fills the ledger up to a size, and starts the machine again.
 func (g *applyGrowth) measure(size int64) {
 	from := g.m.Size()
-	began := processorTime(g.b, syscall.RUSAGE_SELF)
+	began := cpuTime(g.b, syscall.RUSAGE_SELF)
 	signing := g.signing
 	for g.m.Size() < size {
 		g.round()
 	}
 
-	stopped := processorTime(g.b, syscall.RUSAGE_SELF)
+	stopped := cpuTime(g.b, syscall.RUSAGE_SELF)
 	each := (stopped - began - (g.signing - signing)) / time.Duration(g.m.Size()-from)
 	err := g.m.Close()
 	if err == nil {
@@ -87,7 +87,7 @@ func (g *applyGrowth) measure(size int64) {
 		g.b.Fatal(err)
 	}
 	fmt.Fprintf(os.Stderr, "entries %d to %d: %v each, %v to start\n",
-		from, g.m.Size(), each, processorTime(g.b, syscall.RUSAGE_SELF)-stopped)
+		from, g.m.Size(), each, cpuTime(g.b, syscall.RUSAGE_SELF)-stopped)
 }
 
 // round opens sessions and runs all their steps.
@@ -101,7 +101,7 @@ func (g *applyGrowth) round() {
 
 	for step := range 1 + growthSteps {
 		g.now += growthMillis
-		began := processorTime(g.b, syscall.RUSAGE_THREAD)
+		began := cpuTime(g.b, syscall.RUSAGE_THREAD)
 		canonical := make([][]byte, growthSessions)
 		for i, id := range ids {
 			a := g.agents[i%len(g.agents)]
@@ -113,7 +113,7 @@ func (g *applyGrowth) round() {
 			canonical[i] = a.Sign(s.Action, s.Data, s.Head).Canonical()
 		}
 
-		g.signing += processorTime(g.b, syscall.RUSAGE_THREAD) - began
+		g.signing += cpuTime(g.b, syscall.RUSAGE_THREAD) - began
 		for i, rec := range g.command(fsm.EncodeProofs(g.now, canonical)) {
 			if !rec.Accepted() {
 				g.b.Fatalf("%+v: %s", rec, rec.Message())

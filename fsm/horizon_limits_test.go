@@ -19,18 +19,18 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func (r *rig) stateBytes() (size int) {
-	for _, record := range r.records("S") {
+func (r *Rig) stateBytes() (size int) {
+	for _, record := range r.Records("S") {
 		size += len(record.Key) + len(record.Value)
 	}
 	return size
 }
 
-// paddedMemory returns a memory whose proof has exactly this size, because of invented conditions.
-func paddedMemory(agent *fsmtest.Sender, text string, size int) *pci.Envelope {
+// paddedMemoryProof returns a memory whose proof has exactly this size, because of invented conditions.
+func paddedMemoryProof(agent *fsmtest.Sender, text string, size int) *pci.Envelope {
 	cleared := []any{""}
 	for {
-		env := agent.Sign(action.MemoryStore, note("person", text, "cleared", cleared), "")
+		env := agent.Sign(action.MemoryStore, MemoryData("person", text, "cleared", cleared), "")
 		missing := size - len(env.Canonical())
 		switch {
 		case missing == 0:
@@ -43,21 +43,21 @@ func paddedMemory(agent *fsmtest.Sender, text string, size int) *pci.Envelope {
 	}
 }
 
-func TestForgottenMemoriesLeaveLittleState(t *testing.T) {
+func TestPermanentRecords_OfForgottenMemoriesAreSmall(t *testing.T) {
 	const memories, besideProofMax = 20, 2 << 10
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	eve := r.registered("eve")
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	eve := r.RegisterAgent("eve")
 	before := r.stateBytes()
-	if rec := r.want(pci.RejectSchema, paddedMemory(eve, "large", fsm.MemoryProofBytesMax+1)); rec.HasEntry {
+	if rec := r.SubmitExpect(pci.RejectSchema, paddedMemoryProof(eve, "large", fsm.MemoryProofBytesMax+1)); rec.HasEntry {
 		t.Error("a memory that is too large has an entry")
 	}
 
 	for i := range memories {
-		rec := r.want(pci.Success, paddedMemory(eve, fmt.Sprint(i), fsm.MemoryProofBytesMax))
-		r.want(pci.Success, forget(eve, fmt.Sprintf("%x", rec.Digest)))
+		rec := r.SubmitExpect(pci.Success, paddedMemoryProof(eve, fmt.Sprint(i), fsm.MemoryProofBytesMax))
+		r.SubmitExpect(pci.Success, ForgetProof(eve, fmt.Sprintf("%x", rec.Digest)))
 	}
-	r.revokeAgent("eve")
-	r.workDays(10)
+	r.RevokeAgent("eve")
+	r.advanceDays(10)
 
 	if each := (r.stateBytes() - before) / memories; each > fsm.MemoryProofBytesMax+besideProofMax {
 		t.Errorf("each forgotten memory keeps %d bytes in the state, want at most %d",
@@ -65,102 +65,102 @@ func TestForgottenMemoriesLeaveLittleState(t *testing.T) {
 	}
 }
 
-func TestTheLargestMemoryIsAccepted(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	agent := r.registered(strings.Repeat("é", pci.AgentIDBytesMax/2))
+func TestStore_AcceptsLargestMemory(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	agent := r.RegisterAgent(strings.Repeat("é", pci.AgentIDBytesMax/2))
 	scope := memory.ProjectPrefix + strings.Repeat("p", memory.NameBytesMax)
 	var sources []any
 	for i := range memory.SourcesMax {
 		sources = append(sources, fmt.Sprintf("%064x", i))
 	}
 
-	first := r.remember(agent, scope, "first")
-	r.remember(agent, scope, "second", "sources", sources, "replaces", first, "until", r.now+oneDay)
+	first := r.StoreMemory(agent, scope, "first")
+	r.StoreMemory(agent, scope, "second", "sources", sources, "replaces", first, "until", r.Now+Day)
 }
 
-// leaveOneRecord counts so many lasting records for a party that only one more fits.
-func (r *rig) leaveOneRecord(party []byte) {
-	r.t.Helper()
+// leaveRoomForOneRecord counts so many lasting records for a party that only one more fits.
+func (r *Rig) leaveRoomForOneRecord(party []byte) {
+	r.T.Helper()
 	count, err := cbor.Marshal(fsm.LastingRecordsMax - 1)
 	if err == nil {
-		err = r.st.Commit([]store.Write{{Key: append([]byte("Slasting/"), party...), Value: count}})
+		err = r.Store.Commit([]store.Write{{Key: append([]byte("Slasting/"), party...), Value: count}})
 	}
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	r.open()
+	r.OpenMachine()
 }
 
-// uncheckedGatehouse is for [rig.leaveOneRecord], after which the state does not follow from the ledger.
-func uncheckedGatehouse(t *testing.T) *gatehouse {
+// newRigWithoutFsck is for [Rig.leaveRoomForOneRecord], after which the state does not follow from the ledger.
+func newRigWithoutFsck(t *testing.T) *AccessRig {
 	t.Helper()
-	return &gatehouse{rig: newRig(t, fsmtest.New(1, 3))}
+	return &AccessRig{Rig: New(t, fsmtest.New(1, 3))}
 }
 
-func TestLastingRecordsAreLimited(t *testing.T) {
+func TestPermanentRecords_AreLimited(t *testing.T) {
 	const full = "too-many-lasting-records"
-	byOperator := map[string]func(h *gatehouse, name string) *pci.Envelope{
-		"agents": func(h *gatehouse, name string) *pci.Envelope {
-			return h.byOperator(action.AgentRegister, register(name, hexKey(name), "owner"))
+	byOperator := map[string]func(h *AccessRig, name string) *pci.Envelope{
+		"agents": func(h *AccessRig, name string) *pci.Envelope {
+			return h.OperatorProof(action.AgentRegister, RegisterData(name, HexKey(name), "owner"))
 		},
-		"erasures": func(h *gatehouse, name string) *pci.Envelope {
-			return h.byOperator(action.AttachmentErase, map[string]any{"region": "a", "attachments": []any{hexKey(name)}})
+		"erasures": func(h *AccessRig, name string) *pci.Envelope {
+			return h.OperatorProof(action.AttachmentErase, map[string]any{"region": "a", "attachments": []any{HexKey(name)}})
 		},
-		"voters": func(h *gatehouse, name string) *pci.Envelope {
-			return h.byOperator(action.RegionVoter, map[string]any{"region": "a", "op": "add", "name": name, "node": hexKey(name)})
+		"voters": func(h *AccessRig, name string) *pci.Envelope {
+			return h.OperatorProof(action.RegionVoter, map[string]any{"region": "a", "op": "add", "name": name, "node": HexKey(name)})
 		},
-		"children": func(h *gatehouse, name string) *pci.Envelope {
-			return h.registration(name, fsmtest.NewChild(name, 1).Document)
+		"children": func(h *AccessRig, name string) *pci.Envelope {
+			return h.RegisterChildProof(name, fsmtest.NewChild(name, 1).Document)
 		},
-		"invitations": func(h *gatehouse, name string) *pci.Envelope {
-			return h.invites(grant.Invite{Name: name, Role: grant.ReadReplica})
+		"invitations": func(h *AccessRig, name string) *pci.Envelope {
+			return h.InviteProof(grant.Invite{Name: name, Role: grant.ReadReplica})
 		},
-		"keys": func(h *gatehouse, name string) *pci.Envelope {
-			return h.adds(grant.Item{Name: name, Kind: grant.KindKey, Role: grant.ReadReplica, Key: publicKey(name)})
+		"keys": func(h *AccessRig, name string) *pci.Envelope {
+			return h.AddGrantProof(grant.Item{Name: name, Kind: grant.KindKey, Role: grant.ReadReplica, Key: PublicKey(name)})
 		},
 	}
-	for kind, adds := range byOperator {
+	for kind, addProof := range byOperator {
 		t.Run(kind, func(t *testing.T) {
-			h := uncheckedGatehouse(t)
-			h.registered("stolen")
-			operator := h.operator().Key.Public()
-			h.leaveOneRecord(operator[:])
-			h.want(pci.Success, adds(h, "last"))
-			h.refusedAs(full, withEntry, adds(h, "beyond"))
-			h.revokeAgent("stolen")
+			h := newRigWithoutFsck(t)
+			h.RegisterAgent("stolen")
+			operator := h.Operator().Key.Public()
+			h.leaveRoomForOneRecord(operator[:])
+			h.SubmitExpect(pci.Success, addProof(h, "last"))
+			h.MustDenyAs(full, WithEntry, addProof(h, "beyond"))
+			h.RevokeAgent("stolen")
 		})
 	}
 
 	t.Run("holders", func(t *testing.T) {
-		h := uncheckedGatehouse(t)
-		h.replicas("first")
-		line := publicKey("line-pods")
-		h.leaveOneRecord(line[:])
-		h.want(pci.Success, h.joins("pods", grant.Agent, "last"))
-		h.refusedAs(full, withoutEntry, h.joins("pods", grant.Agent, "beyond"))
+		h := newRigWithoutFsck(t)
+		h.JoinInstances("first")
+		line := PublicKey("line-pods")
+		h.leaveRoomForOneRecord(line[:])
+		h.SubmitExpect(pci.Success, h.JoinProof("pods", grant.Agent, "last"))
+		h.MustDenyAs(full, WithoutEntry, h.JoinProof("pods", grant.Agent, "beyond"))
 	})
 
 	t.Run("agents that register themselves", func(t *testing.T) {
-		r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-		r.leaveOneRecord(nil)
-		last := r.fed.Agent("last", r.now)
-		r.want(pci.Success, last.Sign(action.SessionOpen, open("s1"), ""))
-		r.refusedAs(full, withEntry, r.fed.Agent("beyond", r.now).Sign(action.SessionOpen, open("s2"), ""))
-		r.want(pci.Success, last.Sign(action.SessionOpen, open("s3"), ""))
-		r.registered("by-an-operator")
+		r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
+		r.leaveRoomForOneRecord(nil)
+		last := r.Fed.Agent("last", r.Now)
+		r.SubmitExpect(pci.Success, last.Sign(action.SessionOpen, OpenData("s1"), ""))
+		r.MustDenyAs(full, WithEntry, r.Fed.Agent("beyond", r.Now).Sign(action.SessionOpen, OpenData("s2"), ""))
+		r.SubmitExpect(pci.Success, last.Sign(action.SessionOpen, OpenData("s3"), ""))
+		r.RegisterAgent("by-an-operator")
 	})
 }
 
 // The largest envelope meets the largest analysis that it allows, the most rules on trial, and the most labels.
-func TestEveryEntryCanBeParsed(t *testing.T) {
+func TestEntry_LargestCanBeParsed(t *testing.T) {
 	var trials string
 	for i := range 32 {
 		trials += fmt.Sprintf("- {name: %s%02d, deny: {tool: refund}, trial: true}\n", strings.Repeat("t", 62), i)
 	}
 	asks := "- {name: " + strings.Repeat("a", 64) + ", ask: {does: run}, above: {limit: 1, per: day, sum: amount}}\n"
-	h := newGatehouse(t, withLayer(trials+asks))
-	h.accepted(h.setsRules(trials))
-	h.admit(grant.Workstation, "one")
+	r := NewAccessRig(t, WithRules(trials+asks))
+	r.MustAccept(r.SetRulesProof(trials))
+	r.InviteAndJoin(grant.Workstation, "one")
 
 	var labels []any
 	for i := range 65 {
@@ -168,14 +168,14 @@ func TestEveryEntryCanBeParsed(t *testing.T) {
 	}
 	effects := []any{map[string]any{"does": "run", "what": "code", "where": "project", "labels": labels}}
 	step := func(padding int) *pci.Envelope {
-		return h.refunds("one", 900, "effects", effects, "approval", "click", "input", strings.Repeat("x", padding))
+		return r.RefundProof("one", 900, "effects", effects, "approval", "click", "input", strings.Repeat("x", padding))
 	}
 
 	analysis := &outcome.Analysis{Held: slices.Repeat([]string{strings.Repeat("c", 94)}, 10)}
-	got := h.analyzed(step(pci.EnvelopeBytesMax-len(step(0).Canonical())), analysis)
-	wantAccepted(t, got)
+	got := r.SubmitWithAnalysis(step(pci.EnvelopeBytesMax-len(step(0).Canonical())), analysis)
+	WantAccepted(t, got)
 
-	text, err := h.view().EntryText(got.Index)
+	text, err := r.View().EntryText(got.Index)
 	if err == nil {
 		_, err = entry.Parse(text)
 	}

@@ -19,225 +19,225 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-const leapOfAYear = 365 * oneDay
+const year = 365 * Day
 
-// workDays lets days pass, with one proof in each. The clocks of the agents follow.
-func (r *rig) workDays(days int, agents ...*fsmtest.Sender) {
-	r.t.Helper()
+// advanceDays lets days pass, with one proof in each. The clocks of the agents follow.
+func (r *Rig) advanceDays(days int, agents ...*fsmtest.Sender) {
+	r.T.Helper()
 	for range days {
-		r.setClocks(r.now+oneDay, agents...)
-		r.registered(fmt.Sprint("daily-", r.index))
+		r.SetClocks(r.Now+Day, agents...)
+		r.RegisterAgent(fmt.Sprint("daily-", r.Index))
 	}
 }
 
-// pruneThePast deletes all entries that the ledger has now. It needs the shortest history.
-func (r *rig) pruneThePast(agents ...*fsmtest.Sender) {
-	r.t.Helper()
-	for r.size()%256 != 0 {
-		r.registered(fmt.Sprint("filler-", r.index))
+// pruneAllEntries deletes all entries that the ledger has now. It needs the shortest history.
+func (r *Rig) pruneAllEntries(agents ...*fsmtest.Sender) {
+	r.T.Helper()
+	for r.Size()%256 != 0 {
+		r.RegisterAgent(fmt.Sprint("filler-", r.Index))
 	}
 
-	size := r.size()
-	r.workDays(3, agents...)
+	size := r.Size()
+	r.advanceDays(3, agents...)
 	r.pruneTo(size)
 }
 
 // pruneTo moves the machine to a store that can be cut, and prunes it.
-func (r *rig) pruneTo(size int64) {
-	r.t.Helper()
-	records := storetest.Records(r.t, r.st, nil, nil)
-	r.st = store.NewMemory(fsm.Series()...)
-	if err := r.st.Commit(records); err != nil {
-		r.t.Fatal(err)
+func (r *Rig) pruneTo(size int64) {
+	r.T.Helper()
+	records := storetest.Records(r.T, r.Store, nil, nil)
+	r.Store = store.NewMemory(fsm.Series()...)
+	if err := r.Store.Commit(records); err != nil {
+		r.T.Fatal(err)
 	}
 
-	r.open()
-	r.sealed()
-	err := r.m.Prune(r.t.Context(), size)
-	if first, _ := r.view().Ledger().First(); err != nil || first != size {
-		r.t.Fatalf("the pruned ledger begins at %d (%v), want %d", first, err, size)
+	r.OpenMachine()
+	r.SealAndCertify()
+	err := r.Machine.Prune(r.T.Context(), size)
+	if first, _ := r.View().Ledger().First(); err != nil || first != size {
+		r.T.Fatalf("the pruned ledger begins at %d (%v), want %d", first, err, size)
 	}
 }
 
-func (r *rig) adoptHistoryDays(days int64) {
-	r.t.Helper()
-	r.adopt(r.fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))
+func (r *Rig) adoptHistoryDays(days int64) {
+	r.T.Helper()
+	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))
 }
 
-func (r *rig) paysBob() *pci.Envelope {
-	return r.byOperator(action.MarketPay, inMarket("to", "bob", "amount_micro", credit))
+func (r *Rig) payBobProof() *pci.Envelope {
+	return r.OperatorProof(action.MarketPay, RegionData("to", "bob", "amount_micro", Credit))
 }
 
-// replayAtItsTime submits a proof again, with the leader's clock set to its timestamp.
-func (r *rig) replayAtItsTime(want pci.Code, proof *pci.Envelope) {
-	r.t.Helper()
-	defer r.setClocks(r.now)
-	r.now = proof.TimestampMicros() / 1000
-	r.want(want, proof)
+// resubmitAtItsTimestamp submits a proof again, with the leader's clock set to its timestamp.
+func (r *Rig) resubmitAtItsTimestamp(want pci.Code, proof *pci.Envelope) {
+	r.T.Helper()
+	defer r.SetClocks(r.Now)
+	r.Now = proof.TimestampMicros() / 1000
+	r.SubmitExpect(want, proof)
 }
 
-func TestHorizonEndsSessionsRollbacksAndRetries(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	alice := r.registered("alice")
-	opening := alice.Sign(action.SessionOpen, open("idle"), "")
-	idle := r.want(pci.Success, opening)
-	root := r.want(pci.Success, alice.Sign(action.SessionOpen, open("long"), ""))
+func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	alice := r.RegisterAgent("alice")
+	opening := alice.Sign(action.SessionOpen, OpenData("idle"), "")
+	idle := r.SubmitExpect(pci.Success, opening)
+	root := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("long"), ""))
 
-	r.workDays(2, alice)
-	long := r.want(pci.Success, alice.Sign(action.SessionTransition, to("long", "active"), root.Head))
-	if !r.want(pci.Success, opening).Repeated {
+	r.advanceDays(2, alice)
+	long := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("long", "active"), root.Head))
+	if !r.SubmitExpect(pci.Success, opening).Repeated {
 		t.Error("a retry within the history did not get its first receipt")
 	}
 
-	r.workDays(1, alice)
-	r.want(pci.RejectTimestampStale, opening)
-	r.refuses(alice.Sign(action.SessionTransition, to("idle", "active"), idle.Head), session.ReasonSessionUnknown)
+	r.advanceDays(1, alice)
+	r.SubmitExpect(pci.RejectTimestampStale, opening)
+	r.MustDeny(alice.Sign(action.SessionTransition, to("idle", "active"), idle.Head), session.ReasonSessionUnknown)
 	rollback := map[string]any{"session": "long", "ancestor": root.Head, "reason": "undo"}
-	r.refuses(alice.Sign(action.SessionRollback, rollback, long.Head), session.ReasonNoAncestor)
-	if listed, err := r.view().Sessions("", 9); err != nil || len(listed) != 1 {
+	r.MustDeny(alice.Sign(action.SessionRollback, rollback, long.Head), session.ReasonNoAncestor)
+	if listed, err := r.View().Sessions("", 9); err != nil || len(listed) != 1 {
 		t.Errorf("%d sessions are listed (%v), want only the one that has not expired", len(listed), err)
 	}
 
-	r.want(pci.Success, r.byOperator(action.AttachmentErase, inMarket("session", "idle")))
-	r.want(pci.Success, alice.Sign(action.SessionOpen, open("idle"), ""))
-	r.checked()
+	r.SubmitExpect(pci.Success, r.OperatorProof(action.AttachmentErase, RegionData("session", "idle")))
+	r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("idle"), ""))
+	r.MustPassFsck()
 }
 
 // An epoch's entry is appended after the proof has read its session. Had it moved the horizon, re-execution would find
 // that session expired.
-func TestHorizonMovesOnlyAfterAProof(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
-	alice := r.registered("alice")
-	opened := r.want(pci.Success, alice.Sign(action.SessionOpen, open("s"), ""))
-	r.workDays(2)
+func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	alice := r.RegisterAgent("alice")
+	opened := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("s"), ""))
+	r.advanceDays(2)
 
-	r.setClocks(r.now+oneDay, alice)
-	size := r.size()
-	step := r.want(pci.Success, alice.Sign(action.SessionTransition, to("s", "active"), opened.Head))
-	if horizon := r.view().Horizon(); step.Index != size+1 || horizon <= opened.Index {
+	r.SetClocks(r.Now+Day, alice)
+	size := r.Size()
+	step := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("s", "active"), opened.Head))
+	if horizon := r.View().Horizon(); step.Index != size+1 || horizon <= opened.Index {
 		t.Fatalf("the step is entry %d and the horizon %d, want an epoch at %d and a horizon after %d",
 			step.Index, horizon, size, opened.Index)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestHorizonStopsAReplayWithTheClockSetBack(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
-	payment := r.paysBob()
-	r.want(pci.Success, payment)
+func TestHorizon_StopsReplayAttackWithClockSetBack(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	payment := r.payBobProof()
+	r.SubmitExpect(pci.Success, payment)
 
 	// The payment expires under another constitution, and its own one returns later.
 	r.adoptHistoryDays(3)
-	r.workDays(4)
+	r.advanceDays(4)
 	r.adoptHistoryDays(2)
-	r.open()
-	r.replayAtItsTime(pci.RejectTimestampStale, payment)
+	r.OpenMachine()
+	r.resubmitAtItsTimestamp(pci.RejectTimestampStale, payment)
 }
 
-func TestHorizonCountsALeapAsOneDay(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	r.workDays(3)
-	right := r.now
-	r.now += leapOfAYear
-	leap := r.size()
-	r.workDays(1)
-	if got := r.view().Horizon(); got != 2 {
+func TestHorizon_CountsClockJumpAsOneDay(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r.advanceDays(3)
+	right := r.Now
+	r.Now += year
+	leap := r.Size()
+	r.advanceDays(1)
+	if got := r.View().Horizon(); got != 2 {
 		t.Fatalf("after a leap of a year the horizon is %d, want 2: one day with one entry has expired", got)
 	}
 
-	r.now = right
-	r.workDays(12)
-	if got := r.view().HorizonStatus(); got.Entry != leap || got.WaitsUntilMillis < right+leapOfAYear {
+	r.Now = right
+	r.advanceDays(12)
+	if got := r.View().HorizonStatus(); got.Entry != leap || got.WaitsUntilMillis < right+year {
 		t.Fatalf("with correct clocks the horizon is %+v, want it to wait at entry %d", got, leap)
 	}
 
 	r.adoptHistoryDays(3)
-	r.workDays(2)
-	moved := r.view().HorizonStatus()
+	r.advanceDays(2)
+	moved := r.View().HorizonStatus()
 	if moved.Days != 3 || moved.WaitsUntilMillis != 0 {
 		t.Fatalf("under a new constitution the horizon is %+v, want it 3 days back", moved)
 	}
 
 	r.adoptHistoryDays(30)
-	r.workDays(2)
-	if got := r.view().Horizon(); got != moved.Entry {
+	r.advanceDays(2)
+	if got := r.View().Horizon(); got != moved.Entry {
 		t.Errorf("with more history_days the horizon is %d, want it to stay at %d", got, moved.Entry)
 	}
 }
 
-func TestHorizonAfterClocksWereAheadForAWholeWindow(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
-	early := r.paysBob()
-	r.want(pci.Success, early)
+func TestHorizon_FloorIsLiftedByNewConstitution(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	early := r.payBobProof()
+	r.SubmitExpect(pci.Success, early)
 
-	r.now += leapOfAYear
-	ahead := r.paysBob()
-	r.want(pci.Success, ahead)
-	r.workDays(4)
+	r.Now += year
+	ahead := r.payBobProof()
+	r.SubmitExpect(pci.Success, ahead)
+	r.advanceDays(4)
 
-	r.now -= leapOfAYear
-	refusal := r.want(pci.RejectTimestampStale, r.paysBob())
+	r.Now -= year
+	refusal := r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
 	if !strings.Contains(refusal.Message(), fsm.FloorAdvice) {
 		t.Errorf("a correct proof is refused with %q, want the way out", refusal.Message())
 	}
 
 	// A new document with the same constitution is no way out: the old proofs would pass under it.
 	r.adoptHistoryDays(2)
-	r.want(pci.RejectTimestampStale, r.paysBob())
+	r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
 
 	r.adoptHistoryDays(3)
-	r.want(pci.Success, r.paysBob())
-	r.replayAtItsTime(pci.RejectPolicyMismatch, early)
-	r.workDays(12)
+	r.SubmitExpect(pci.Success, r.payBobProof())
+	r.resubmitAtItsTimestamp(pci.RejectPolicyMismatch, early)
+	r.advanceDays(12)
 
 	// The real time reaches the wrong one.
-	r.now = start + leapOfAYear
-	r.want(pci.RejectPolicyMismatch, ahead)
-	r.want(pci.Success, r.paysBob())
-	r.checked()
+	r.Now = Start + year
+	r.SubmitExpect(pci.RejectPolicyMismatch, ahead)
+	r.SubmitExpect(pci.Success, r.payBobProof())
+	r.MustPassFsck()
 }
 
-func TestHorizonLetsSeveralRegionsApproveTheWayOut(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1, fsmtest.ShortHistory, fsmtest.Market))
-	r.now += leapOfAYear
-	r.workDays(5)
-	r.now -= leapOfAYear
-	r.want(pci.RejectTimestampStale, r.paysBob())
+func TestHorizon_FloorLetsRegionsApproveNewConstitution(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1, fsmtest.ShortHistory, fsmtest.Market))
+	r.Now += year
+	r.advanceDays(5)
+	r.Now -= year
+	r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
 
-	next := r.fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = 3 })
-	wantAccepted(t, r.offer(r.byOperator(action.FederationApprove, next.Adopts()), next.Document.Canonical()))
-	if !r.decided(next) {
+	next := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = 3 })
+	WantAccepted(t, r.SubmitWithDocument(r.OperatorProof(action.FederationApprove, next.Adopts()), next.Document.Canonical()))
+	if !r.ApplyDecision(next) {
 		t.Fatal("the region did not adopt what the regions have decided")
 	}
-	r.fed = next
-	r.want(pci.Success, r.paysBob())
+	r.Fed = next
+	r.SubmitExpect(pci.Success, r.payBobProof())
 }
 
-func TestHorizonOfHashes(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	r.workDays(40)
-	if v := r.view(); v.Horizon() != 40-2 || v.HashHorizon() != 40-24 {
+func TestHorizon_OfHashesLagsBehind(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r.advanceDays(40)
+	if v := r.View(); v.Horizon() != 40-2 || v.HashHorizon() != 40-24 {
 		t.Errorf("with one entry a day the horizons are %d and %d, want 38 and 16", v.Horizon(), v.HashHorizon())
 	}
 }
 
-func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
-	s := newShop(t, byAnybody+"- {name: slow, ask: {tool: mail}, within: 7d}")
-	s.adoptHistoryDays(2)
-	alice := s.registered("alice")
-	s.remember(alice, "person", "likes tea")
-	memoryEntry := s.size() - 1
-	s.accepted(alice.Sign(action.PatternElevate, elevated(), ""))
-	s.accepted(s.operates(action.ApprovalGrant, standingApproval("alice", 1, "payment")))
-	s.accepted(s.approves("boss", s.waits(1), "until", s.now+20*oneDay))
-	s.refuses(s.calls("one", "mail", "request", requestOf(2)), outcome.ReasonApprovalNeeded)
-	s.wantState(2, outcome.RequestPending)
+func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule+"- {name: slow, ask: {tool: mail}, within: 7d}")
+	r.adoptHistoryDays(2)
+	alice := r.RegisterAgent("alice")
+	r.StoreMemory(alice, "person", "likes tea")
+	memoryEntry := r.Size() - 1
+	r.MustAccept(alice.Sign(action.PatternElevate, PatternData(), ""))
+	r.MustAccept(r.OperatorProofBy(action.ApprovalGrant, StandingApprovalData("alice", 1, "payment")))
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "until", r.Now+20*Day))
+	r.MustDeny(r.CallProof("one", "mail", "request", RefundRequestData(2)), outcome.ReasonApprovalNeeded)
+	r.WantRequestState(2, outcome.RequestPending)
 
-	s.pruneThePast()
-	s.wantState(1, outcome.RequestApproved)
-	s.wantState(2, "")
+	r.pruneAllEntries()
+	r.WantRequestState(1, outcome.RequestApproved)
+	r.WantRequestState(2, "")
 
-	v := s.view()
+	v := r.View()
 	if list, err := v.Approvals().List("alice"); err != nil || len(list) != 1 || list[0].Rule != "payment" {
 		t.Errorf("the approvals are %+v (%v), want the standing one", list, err)
 	}
@@ -259,76 +259,76 @@ func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
 	}
 }
 
-func TestHorizonShortensTheHistoryOfASession(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	alice := r.registered("alice")
-	last := r.want(pci.Success, alice.Sign(action.SessionOpen, open("s"), ""))
+func TestHorizon_ShortensSessionHistory(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	alice := r.RegisterAgent("alice")
+	last := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("s"), ""))
 	opened := last.Index
 	states := []string{"active", "computing", "validated", "committed"}
 	for n := range 400 {
 		if n >= 397 {
-			r.setClocks(r.now+oneDay, alice)
+			r.SetClocks(r.Now+Day, alice)
 		}
-		last = r.want(pci.Success, alice.Sign(action.SessionTransition, to("s", states[n%4]), last.Head))
+		last = r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("s", states[n%4]), last.Head))
 	}
 
 	r.pruneTo(256)
-	steps, err := r.view().History("s", 0, 5)
+	steps, err := r.View().History("s", 0, 5)
 	if err != nil || len(steps) != 5 || steps[0].Index != 256 || steps[0].Number != 256-opened {
 		t.Errorf("the history is %+v (%v), want 5 steps from entry 256 on", steps, err)
 	}
 }
 
-func TestHorizonSweepsWhatTrafficLeaves(t *testing.T) {
-	s := newShop(t, byAnybody+refundsLimit)
-	s.adoptHistoryDays(2)
-	s.accepted(s.approves("boss", s.waits(1)))
-	s.accepted(s.refunds("one", 1, "approval", fmt.Sprintf("%x", refundCall(1)), "spent", map[string]any{"tokens": 5},
+func TestSweep_DeletesObsoleteRecordsInBatches(t *testing.T) {
+	r := NewRefundRig(t, AnyApproverRule+RefundLimitRule)
+	r.adoptHistoryDays(2)
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1)))
+	r.MustAccept(r.RefundProof("one", 1, "approval", fmt.Sprintf("%x", RefundCallID(1)), "spent", map[string]any{"tokens": 5},
 		"serial", map[string]any{"machine": "pod", "series": "a", "number": 3}))
 	for amount := range int64(3 * fsm.SweptMax) {
-		s.waits(amount)
+		r.RequestApproval(amount)
 	}
 
-	workstation := &numberer{rig: s.rig, agent: s.registered("alice"), sessions: 1000}
-	workstation.send(pci.Success, "workstation", "a", 1)
+	workstation := &SerialSender{Rig: r.Rig, Agent: r.RegisterAgent("alice"), Sessions: 1000}
+	workstation.Send(pci.Success, "workstation", "a", 1)
 	stays := map[string]int{
 		"Sconduct/": 2, // of alice and the approver
 		"Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,
 	}
-	s.workDays(2)
+	r.advanceDays(2)
 	for name, later := range stays {
-		if got := len(s.records(name)); got <= later {
+		if got := len(r.Records(name)); got <= later {
 			t.Fatalf("within the history there are %d records %s, want more than %d", got, name, later)
 		}
 	}
 
-	s.workDays(1)
-	if got := len(s.records("Srequest/")); got < 2*fsm.SweptMax {
+	r.advanceDays(1)
+	if got := len(r.Records("Srequest/")); got < 2*fsm.SweptMax {
 		t.Errorf("one proof has left %d requests, want it to delete at most %d", got, fsm.SweptMax)
 	}
 
-	s.open()
-	s.workDays(3)
+	r.OpenMachine()
+	r.advanceDays(3)
 	for name, want := range stays {
-		if got := len(s.records(name)); got != want {
+		if got := len(r.Records(name)); got != want {
 			t.Errorf("after the sweep there are %d records %s, want %d", got, name, want)
 		}
 	}
 
-	s.now += leapOfAYear
-	s.workDays(3)
-	if got := len(s.records("Snumbering/")); got != 0 {
+	r.Now += year
+	r.advanceDays(3)
+	if got := len(r.Records("Snumbering/")); got != 0 {
 		t.Errorf("a year later there are %d numberings, want none", got)
 	}
-	s.checked()
+	r.MustPassFsck()
 }
 
-func TestMemoriesAreLimitedForEachOwner(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner = 2 }))
-	alice, colleague := r.registered("alice"), r.registered("bob")
-	r.remember(alice, "person", "one")
-	r.want(pci.Success, forget(colleague, r.remember(colleague, "person", "two")))
+func TestStore_LimitsMemoriesPerOwner(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner = 2 }))
+	alice, colleague := r.RegisterAgent("alice"), r.RegisterAgent("bob")
+	r.StoreMemory(alice, "person", "one")
+	r.SubmitExpect(pci.Success, ForgetProof(colleague, r.StoreMemory(colleague, "person", "two")))
 
-	r.refuses(alice.Sign(action.MemoryStore, note("person", "three"), ""), "memory-limit-reached")
-	r.remember(r.owned("carol", "other", false), "person", "three")
+	r.MustDeny(alice.Sign(action.MemoryStore, MemoryData("person", "three"), ""), "memory-limit-reached")
+	r.StoreMemory(r.RegisterOwnedAgent("carol", "other", false), "person", "three")
 }

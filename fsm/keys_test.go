@@ -34,8 +34,8 @@ func TestKeyOwnership(t *testing.T) {
 	}
 }
 
-// TestKeyOwnershipFindsViolations adds one bad declaration at a time to the real sources.
-func TestKeyOwnershipFindsViolations(t *testing.T) {
+// TestKeyOwnership_FindsViolations adds one bad declaration at a time to the real sources.
+func TestKeyOwnership_FindsViolations(t *testing.T) {
 	sources := machineSources(t)
 	for _, c := range []struct{ code, want string }{
 		{`const stateAgent kv.Prefix = "agent/"`, "overlaps"},

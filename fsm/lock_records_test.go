@@ -19,14 +19,14 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestCheckFindsImpossibleLocks(t *testing.T) {
+func TestCheck_DetectsImpossibleLocks(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	o := newOrigin(t, fed, 20, 20, "")
-	fork := newOrigin(t, fed, 20, 5, "'")
-	early := func(c *checkpoint.Checkpoint) { c.TimeMillis = start }
+	o := NewOrigin(t, fed, 20, 20, "")
+	fork := NewOrigin(t, fed, 20, 5, "'")
+	early := func(c *checkpoint.Checkpoint) { c.TimeMillis = Start }
 	var tooMany [][]byte
 	for size := range int64(attestation.LockVotesMax + 1) {
-		tooMany = append(tooMany, o.at(size+1))
+		tooMany = append(tooMany, o.Checkpoint(size+1))
 	}
 
 	for _, c := range []struct {
@@ -38,39 +38,39 @@ func TestCheckFindsImpossibleLocks(t *testing.T) {
 		{"one vote more", "b", tooMany, fsm.ErrDiverged},
 		{"the region itself as its origin", "a", nil, fsm.ErrDiverged},
 		{"an unknown origin", "z", nil, fsm.ErrDiverged},
-		{"a vote for another origin", "c", [][]byte{o.at(10)}, fsm.ErrDiverged},
-		{"a repeated vote", "b", [][]byte{o.at(10), o.at(10)}, fsm.ErrDiverged},
-		{"a log time that goes back", "b", [][]byte{o.at(9), o.at(10, early)}, fsm.ErrDiverged},
-		{"a vote beyond its head", "b", [][]byte{o.at(11)}, fsm.ErrDiverged},
-		{"a vote for another root", "b", [][]byte{fork.at(10)}, fsm.ErrDiverged},
+		{"a vote for another origin", "c", [][]byte{o.Checkpoint(10)}, fsm.ErrDiverged},
+		{"a repeated vote", "b", [][]byte{o.Checkpoint(10), o.Checkpoint(10)}, fsm.ErrDiverged},
+		{"a log time that goes back", "b", [][]byte{o.Checkpoint(9), o.Checkpoint(10, early)}, fsm.ErrDiverged},
+		{"a vote beyond its head", "b", [][]byte{o.Checkpoint(11)}, fsm.ErrDiverged},
+		{"a vote for another root", "b", [][]byte{fork.Checkpoint(10)}, fsm.ErrDiverged},
 	} {
-		record, err := cbor.Marshal(attestation.Lock{Head: o.head(10), Votes: c.votes})
+		record, err := cbor.Marshal(attestation.Lock{Head: o.Head(10), Votes: c.votes})
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := newRig(t, fed)
-		if err := r.st.Commit([]store.Write{{Key: []byte("V" + c.origin), Value: append([]byte{1}, record...)}}); err != nil {
+		r := New(t, fed)
+		if err := r.Store.Commit([]store.Write{{Key: []byte("V" + c.origin), Value: append([]byte{1}, record...)}}); err != nil {
 			t.Fatal(err)
 		}
 
-		if err := fsm.Check(t.Context(), r.st, fsm.Config{Region: "a"}, quiet); !errors.Is(err, c.want) {
+		if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress); !errors.Is(err, c.want) {
 			t.Errorf("Check of a lock with %s: %v, want %v", c.name, err, c.want)
 		}
 	}
 }
 
-func TestConsistencyProofNeedsBothHeadsInTheLedger(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	ours := checkpoint.HeadOf(r.seal("s").Checkpoint())
+func TestProveConsistent_NeedsBothHeadsInLedger(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	ours := checkpoint.HeadOf(r.AppendAndSeal("s").Checkpoint())
 	forked := checkpoint.TreeHead{Size: 1, Root: [32]byte{1}}
 	for _, heads := range [][2]checkpoint.TreeHead{{ours, forked}, {forked, ours}} {
-		if _, err := r.view().ProveConsistent(heads[0], heads[1]); !errors.Is(err, fsm.ErrOtherRoot) {
+		if _, err := r.View().ProveConsistent(heads[0], heads[1]); !errors.Is(err, fsm.ErrOtherRoot) {
 			t.Errorf("ProveConsistent(%v): %v, want ErrOtherRoot", heads, err)
 		}
 	}
 }
 
-func TestReportIsCompleteOnlyAfterAFinishedHandover(t *testing.T) {
+func TestLockReport_IsCompleteOnlyAfterFinishedHandover(t *testing.T) {
 	for _, c := range []struct {
 		report attestation.LockReport
 		want   bool
@@ -94,30 +94,30 @@ func wantDueLocks(t *testing.T, m *fsm.Machine, locks string) {
 	}
 }
 
-func TestReportHasTheLocksAndTheOwnSeal(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	seal := r.seal("s")
-	r.decided(r.fed.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(seal.Checkpoint()), ours.head(20)))
+func TestLockReport_HasLocksAndOwnSeal(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	seal := r.AppendAndSeal("s")
+	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
+	wantDueLocks(t, r.Machine, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(seal.Checkpoint()), ours.Head(20)))
 
-	if _, err := r.view().DueReport(1); err == nil {
+	if _, err := r.View().DueReport(1); err == nil {
 		t.Error("DueReport(1) succeeds under version 2, want an error")
 	}
 }
 
-func TestReport_ListsTheLatestEarlierHandovers(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
+func TestLockReport_ListsLatestEarlierHandovers(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
 	change := func() {
-		r.decided(r.fed.Next(func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ }))
+		r.ApplyDecision(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ }))
 	}
 	report := func() attestation.LockReport {
-		text := check.Must(r.view().Attestation().ReportText(r.fed.Document))
-		return check.Must(attestation.ParseReport(r.fed.Document.Version, text))
+		text := check.Must(r.View().Attestation().ReportText(r.Fed.Document))
+		return check.Must(attestation.ParseReport(r.Fed.Document.Version, text))
 	}
 
 	// The region finishes the handover to version 2 except for b, and misses the one to version 3.
 	change()
-	r.attest(fsm.EncodeTakeLocks(2, nil, "b"), "")
+	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil, "b"), "")
 	change()
 	change()
 	if got := report(); !got.Finished(1, "b") || got.Finished(2, "b") || !got.Finished(2, "c") || got.CompleteFor("c") {
@@ -125,7 +125,7 @@ func TestReport_ListsTheLatestEarlierHandovers(t *testing.T) {
 	}
 
 	for range 2 * attestation.PastHandoversMax {
-		r.attest(fsm.EncodeTakeLocks(r.fed.Document.Version, nil), "")
+		r.ApplyAttestation(fsm.EncodeTakeLocks(r.Fed.Document.Version, nil), "")
 		change()
 	}
 	if got := report(); got.Finished(1, "b") || !got.Finished(got.Version-attestation.PastHandoversMax, "b") {
@@ -136,62 +136,62 @@ func TestReport_ListsTheLatestEarlierHandovers(t *testing.T) {
 	if _, err := attestation.ParseReport(2, []byte(tooMany)); err == nil {
 		t.Error("a report with too many handovers was accepted")
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1))
-	kept := checkpoint.HeadOf(r.seal("kept").Checkpoint())
-	r.seal("later")
+func TestLockReport_HasKeptEntriesOfReadmittedRegion(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1))
+	kept := checkpoint.HeadOf(r.AppendAndSeal("kept").Checkpoint())
+	r.AppendAndSeal("later")
 	cosign := fsmtest.Key("new cosign key")
-	next := r.fed.Next(func(d *federation.Document) {
+	next := r.Fed.Next(func(d *federation.Document) {
 		a := &d.Regions[0]
 		a.Generation = d.Version
 		a.LogKey = fsmtest.Key("new log key").Public()
 		a.CosignKey = cosign.Public()
 		a.Keeps = federation.LedgerPrefix{Entries: kept.Size, Root: kept.Root}
 	})
-	if !r.prepares(next, 1, nil) || r.lock("a").FrozenUnder != 0 {
-		t.Fatalf("the lock on itself is %+v, want the region to prepare its readmission without one", r.lock("a"))
+	if !r.ApplyPrepare(next, 1, nil) || r.Lock("a").FrozenUnder != 0 {
+		t.Fatalf("the lock on itself is %+v, want the region to prepare its readmission without one", r.Lock("a"))
 	}
 
-	r.decided(next)
+	r.ApplyDecision(next)
 	next.Cosign["a"] = cosign
-	r.attest(fsm.EncodeTakeLocks(2, nil), "")
-	r.decided(next.Next(fsmtest.Stricter))
+	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil), "")
+	r.ApplyDecision(next.Next(fsmtest.Stricter))
 
-	text := check.Must(r.view().Attestation().ReportText(r.fed.Document))
+	text := check.Must(r.View().Attestation().ReportText(r.Fed.Document))
 	if got := check.Must(attestation.ParseReport(3, text)).Locks; len(got) != 1 || got["a"] != kept {
 		t.Errorf("the report has the locks %v, want only %v", got, kept)
 	}
 }
 
-// emptyMirror returns a machine that can replay the region's ledger, and the entries of that ledger.
-func (r *rig) emptyMirror() (*fsm.Machine, [][]byte) {
-	r.t.Helper()
-	v := r.view()
+// NewMirror returns a machine that can replay the region's ledger, and the entries of that ledger.
+func (r *Rig) NewMirror() (*fsm.Machine, [][]byte) {
+	r.T.Helper()
+	v := r.View()
 	document := func(digest [32]byte) ([]byte, bool) {
 		text, err := v.Documents().Text(digest)
 		return text, err == nil
 	}
 
 	mirror, err1 := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: document})
-	entries, err2 := v.Ledger().Entries(0, r.size(), 1<<20)
+	entries, err2 := v.Ledger().Entries(0, r.Size(), 1<<20)
 	if err := errors.Join(err1, err2); err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	r.t.Cleanup(func() { _ = mirror.Close() })
+	r.T.Cleanup(func() { _ = mirror.Close() })
 	return mirror, entries
 }
 
-func TestReplayLeavesNoLocksToReport(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	seal := r.seal("s")
-	if !r.decided(r.readmission(ours.head(20))) {
+func TestLockReport_IsEmptyAfterReplay(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	seal := r.AppendAndSeal("s")
+	if !r.ApplyDecision(r.readmissionDocument(ours.Head(20))) {
 		t.Fatal("the readmission was not adopted")
 	}
 
-	mirror, entries := r.emptyMirror()
+	mirror, entries := r.NewMirror()
 	before, after := entries[:seal.Size], entries[seal.Size:]
 	if err := errors.Join(mirror.ApplyEntries(before), mirror.ApplySeal(seal), mirror.ApplyEntries(after)); err != nil {
 		t.Fatal(err)
@@ -199,13 +199,13 @@ func TestReplayLeavesNoLocksToReport(t *testing.T) {
 	wantDueLocks(t, mirror, "")
 }
 
-func TestConfirmationLeavesOtherOriginsPending(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	r.decided(r.fed.Next(fsmtest.Stricter))
-	r.attest(fsm.EncodeTakeLocks(2, nil, "b", "c"), "")
-	r.want(pci.Success, r.confirms(ours.head(20), ours.head(20)))
+func TestConfirm_LeavesOtherOriginsPending(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
+	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil, "b", "c"), "")
+	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), ours.Head(20)))
 
-	if got, err := r.view().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, []string{"c"}) {
+	if got, err := r.View().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, []string{"c"}) {
 		t.Errorf("after a confirmation for region b, %q are pending (%v), want only c", got, err)
 	}
 }

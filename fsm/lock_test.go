@@ -17,31 +17,31 @@ import (
 )
 
 // wantLock checks the lock on region b, and that the store passes its check and replay.
-func (r *rig) wantLock(want checkpoint.TreeHead) {
-	r.t.Helper()
-	if got := r.lock("b").Head; got != want {
-		r.t.Fatalf("the lock on region b is %v, want %v", got, want)
+func (r *Rig) wantLock(want checkpoint.TreeHead) {
+	r.T.Helper()
+	if got := r.Lock("b").Head; got != want {
+		r.T.Fatalf("the lock on region b is %v, want %v", got, want)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-// prepares reports whether the region prepares the next document in a round.
-func (r *rig) prepares(next *fsmtest.Federation, round int64, proof tlog.TreeProof) bool {
-	r.t.Helper()
+// ApplyPrepare reports whether the region prepares the next document in a round.
+func (r *Rig) ApplyPrepare(next *fsmtest.Federation, round int64, proof tlog.TreeProof) bool {
+	r.T.Helper()
 	step := &entry.DocumentStep{
 		Step: entry.StepPrepare, Version: next.Document.Version, Round: round, Digest: next.Document.Digest(),
 	}
 
-	size := r.size()
-	r.apply(fsm.EncodeDocumentStep(r.now, step, next.Document.Canonical(), proof...))
-	return r.size() > size
+	size := r.Size()
+	r.Apply(fsm.EncodeDocumentStep(r.Now, step, next.Document.Canonical(), proof...))
+	return r.Size() > size
 }
 
-// readmission returns the next document, with which region b begins a generation and keeps a prefix.
-func (r *rig) readmission(keeps checkpoint.TreeHead) *fsmtest.Federation {
-	version := r.fed.Document.Version + 1
+// readmissionDocument returns the next document, with which region b begins a generation and keeps a prefix.
+func (r *Rig) readmissionDocument(keeps checkpoint.TreeHead) *fsmtest.Federation {
+	version := r.Fed.Document.Version + 1
 	log, cosign := fsmtest.Key(fmt.Sprint("b signs in ", version)), fsmtest.Key(fmt.Sprint("b votes in ", version))
-	return r.fed.Next(func(d *federation.Document) {
+	return r.Fed.Next(func(d *federation.Document) {
 		b := &d.Regions[1]
 		b.Generation = version
 		b.LogKey, b.CosignKey = log.Public(), cosign.Public()
@@ -49,56 +49,56 @@ func (r *rig) readmission(keeps checkpoint.TreeHead) *fsmtest.Federation {
 	})
 }
 
-// lockedAt20 returns a region that has voted for 20 entries of region b, that ledger, and a fork after entry 5.
-func lockedAt20(t *testing.T) (r *rig, ours, fork *origin) {
-	r = newRig(t, fsmtest.New(4, 3))
-	ours, fork = newOrigin(t, r.fed, 40, 40, ""), newOrigin(t, r.fed, 40, 5, "'")
-	r.attest(fsm.EncodeVote("b", 1, ours.at(20), nil), "")
+// newRigLockedAt20 returns a region that has voted for 20 entries of region b, that ledger, and a fork after entry 5.
+func newRigLockedAt20(t *testing.T) (r *Rig, ours, fork *Origin) {
+	r = New(t, fsmtest.New(4, 3))
+	ours, fork = NewOrigin(t, r.Fed, 40, 40, ""), NewOrigin(t, r.Fed, 40, 5, "'")
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(20), nil), "")
 	return r, ours, fork
 }
 
-func TestLockAdvancesOnlyWithAProof(t *testing.T) {
-	r, ours, fork := lockedAt20(t)
-	toSelf := ours.move(0, 30)
+func TestLock_AdvancesOnlyWithConsistencyProof(t *testing.T) {
+	r, ours, fork := newRigLockedAt20(t)
+	toSelf := ours.LockMove(0, 30)
 	toSelf.Origin = "a"
 
-	r.attest(fsm.EncodeAdvanceLock(1, fork.move(20, 30)), attestation.RefusedConsistency)
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(0, 30)), attestation.RefusedConsistency)
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(10, 10)), attestation.RefusedSmaller)
-	r.attest(fsm.EncodeAdvanceLock(2, ours.move(20, 30)), attestation.RefusedDocument)
-	r.attest(fsm.EncodeAdvanceLock(1, toSelf), attestation.RefusedOrigin)
-	r.wantLock(ours.head(20))
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, fork.LockMove(20, 30)), attestation.RefusedConsistency)
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(0, 30)), attestation.RefusedConsistency)
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(10, 10)), attestation.RefusedSmaller)
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(2, ours.LockMove(20, 30)), attestation.RefusedDocument)
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, toSelf), attestation.RefusedOrigin)
+	r.wantLock(ours.Head(20))
 
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(20, 30)), "")
-	r.wantLock(ours.head(30))
-	if votes := r.lock("b").Votes; len(votes) != 1 {
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(20, 30)), "")
+	r.wantLock(ours.Head(30))
+	if votes := r.Lock("b").Votes; len(votes) != 1 {
 		t.Errorf("the region may cosign %d checkpoints, want only the one that it voted for", len(votes))
 	}
-	r.attest(fsm.EncodeVote("b", 1, ours.at(25), ours.proof(20, 25)), attestation.RefusedSmaller)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(25), ours.ConsistencyPath(20, 25)), attestation.RefusedSmaller)
 }
 
-func TestReadmissionNeedsAProof(t *testing.T) {
-	_, ours, fork := lockedAt20(t)
+func TestReadmission_NeedsConsistencyProof(t *testing.T) {
+	_, ours, fork := newRigLockedAt20(t)
 	for _, c := range []struct {
 		name  string
 		keeps checkpoint.TreeHead
 		proof tlog.TreeProof
 		want  bool
 	}{
-		{"keeps the lock", ours.head(20), nil, true},
-		{"keeps less", ours.head(10), ours.proof(10, 20), true},
-		{"keeps more", ours.head(30), ours.proof(20, 30), true},
-		{"keeps less, without a proof", ours.head(10), nil, false},
-		{"keeps more, without a proof", ours.head(30), nil, false},
-		{"keeps less of a fork", fork.head(10), fork.proof(10, 20), false},
-		{"keeps as much of a fork", fork.head(20), nil, false},
-		{"keeps more of a fork", fork.head(30), fork.proof(20, 30), false},
+		{"keeps the lock", ours.Head(20), nil, true},
+		{"keeps less", ours.Head(10), ours.ConsistencyPath(10, 20), true},
+		{"keeps more", ours.Head(30), ours.ConsistencyPath(20, 30), true},
+		{"keeps less, without a proof", ours.Head(10), nil, false},
+		{"keeps more, without a proof", ours.Head(30), nil, false},
+		{"keeps less of a fork", fork.Head(10), fork.ConsistencyPath(10, 20), false},
+		{"keeps as much of a fork", fork.Head(20), nil, false},
+		{"keeps more of a fork", fork.Head(30), fork.ConsistencyPath(20, 30), false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, ours, _ := lockedAt20(t)
-			next := r.readmission(c.keeps)
-			r.acceptLoss(next, 20, "a-operator")
-			if got := r.prepares(next, 1, c.proof); got != c.want {
+			r, ours, _ := newRigLockedAt20(t)
+			next := r.readmissionDocument(c.keeps)
+			r.approveLoss(next, 20, "a-operator")
+			if got := r.ApplyPrepare(next, 1, c.proof); got != c.want {
 				t.Fatalf("the region prepares the document: %v, want %v", got, c.want)
 			}
 
@@ -107,210 +107,210 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 			if c.want {
 				refusal = attestation.RefusedFrozen
 			}
-			r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(20, 35)), refusal)
-			r.checked()
+			r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(35), ours.ConsistencyPath(20, 35)), refusal)
+			r.MustPassFsck()
 		})
 	}
 }
 
-// acceptLoss lets an operator and cosigners approve a readmission that drops entries up to a size.
-func (r *rig) acceptLoss(next *fsmtest.Federation, dropsUpTo int64, operator string, cosigners ...pci.Signer) {
-	r.t.Helper()
-	r.now += 600_000 // a new sender repeats the nonces of the last one
+// approveLoss lets an operator and cosigners approve a readmission that drops entries up to a size.
+func (r *Rig) approveLoss(next *fsmtest.Federation, dropsUpTo int64, operator string, cosigners ...pci.Signer) {
+	r.T.Helper()
+	r.Now += 600_000 // a new sender repeats the nonces of the last one
 
 	data := next.Adopts()
 	data[entry.FieldDropsUpTo] = dropsUpTo
 	if len(cosigners) > 0 {
-		signed := &federation.Cosigners{AtMillis: r.now}
-		if err := r.fed.Document.Cosign("a", action.FederationApprove, data, signed, cosigners...); err != nil {
-			r.t.Fatal(err)
+		signed := &federation.Cosigners{AtMillis: r.Now}
+		if err := r.Fed.Document.Cosign("a", action.FederationApprove, data, signed, cosigners...); err != nil {
+			r.T.Fatal(err)
 		}
 	}
 
-	proof := r.fed.Keyholder(fsmtest.Key(operator), r.now).Sign(action.FederationApprove, data, "")
-	if rec := r.offer(proof, next.Document.Canonical()); !rec.Accepted() {
-		r.t.Fatalf("approve: %v %s", rec.Code, rec.Message())
+	proof := r.Fed.Keyholder(fsmtest.Key(operator), r.Now).Sign(action.FederationApprove, data, "")
+	if rec := r.SubmitWithDocument(proof, next.Document.Canonical()); !rec.Accepted() {
+		r.T.Fatalf("approve: %v %s", rec.Code, rec.Message())
 	}
 }
 
 func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 3, fsmtest.TwoOperators))
-	ours := newOrigin(t, r.fed, 40, 40, "")
-	r.attest(fsm.EncodeVote("b", 1, ours.at(20), nil), "")
-	next := r.readmission(ours.head(10))
+	r := New(t, fsmtest.New(4, 3, fsmtest.TwoOperators))
+	ours := NewOrigin(t, r.Fed, 40, 40, "")
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(20), nil), "")
+	next := r.readmissionDocument(ours.Head(10))
 
-	if r.prepares(next, 1, ours.proof(10, 20)) {
+	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 20)) {
 		t.Fatal("the region gives up its votes without any approval")
 	}
 
 	// The origin signs more entries before the readmission is decided.
 	eve := fsmtest.Key("a-eve")
-	r.acceptLoss(next, 20, "a-bob", eve)
-	r.attest(fsm.EncodeVote("b", 1, ours.at(21), ours.proof(20, 21)), "")
-	if r.prepares(next, 1, ours.proof(10, 21)) {
+	r.approveLoss(next, 20, "a-bob", eve)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(21), ours.ConsistencyPath(20, 21)), "")
+	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Fatal("the region gives up a vote that came after the approvals")
 	}
 
-	r.acceptLoss(r.readmission(ours.head(9)), 21, "a-bob", eve)
-	if r.prepares(next, 1, ours.proof(10, 21)) {
+	r.approveLoss(r.readmissionDocument(ours.Head(9)), 21, "a-bob", eve)
+	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Fatal("the limit in the approval of another document counts")
 	}
 
-	r.acceptLoss(next, 21, "a-bob", eve)
-	if !r.prepares(next, 1, ours.proof(10, 21)) {
+	r.approveLoss(next, 21, "a-bob", eve)
+	if !r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Error("the region does not prepare a readmission whose loss its operators have accepted")
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestPrepareNeedsItsDocument(t *testing.T) {
-	r, _, fork := lockedAt20(t)
-	forged := r.readmission(fork.head(20)).Document
+func TestReadmission_PrepareNeedsAttachedDocument(t *testing.T) {
+	r, _, fork := newRigLockedAt20(t)
+	forged := r.readmissionDocument(fork.Head(20)).Document
 	step := &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1, Digest: forged.Digest()}
 
-	size := r.size()
-	for _, attached := range [][]byte{nil, r.fed.Next(fsmtest.Stricter).Document.Canonical()} {
-		if r.apply(fsm.EncodeDocumentStep(r.now, step, attached)); r.size() > size {
+	size := r.Size()
+	for _, attached := range [][]byte{nil, r.Fed.Next(fsmtest.Stricter).Document.Canonical()} {
+		if r.Apply(fsm.EncodeDocumentStep(r.Now, step, attached)); r.Size() > size {
 			t.Fatalf("the region prepares a readmission with %d bytes of another document", len(attached))
 		}
 	}
 }
 
-// TestFreezeLastsUntilTheNextDocument: an earlier quorum can still decide the readmission after the region has prepared
+// TestReadmission_FreezesLockUntilNextAdoption: an earlier quorum can still decide the readmission after the region has prepared
 // something else.
-func TestFreezeLastsUntilTheNextDocument(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	other := r.fed.Next(fsmtest.Stricter)
-	if !r.prepares(r.readmission(ours.head(20)), 1, nil) || !r.prepares(other, 2, nil) {
+func TestReadmission_FreezesLockUntilNextAdoption(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	other := r.Fed.Next(fsmtest.Stricter)
+	if !r.ApplyPrepare(r.readmissionDocument(ours.Head(20)), 1, nil) || !r.ApplyPrepare(other, 2, nil) {
 		t.Fatal("the region does not prepare")
 	}
 
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(20, 22)), "")
-	r.want(pci.Success, r.confirms(ours.head(22), ours.head(25)))
-	r.attest(fsm.EncodeVote("b", 1, ours.at(30), ours.proof(25, 30)), attestation.RefusedFrozen)
+	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(20, 22)), "")
+	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(22), ours.Head(25)))
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(30), ours.ConsistencyPath(25, 30)), attestation.RefusedFrozen)
 
-	r.decided(other)
-	ours.fed = other
-	r.attest(fsm.EncodeTakeLocks(2, nil), "")
-	r.attest(fsm.EncodeVote("b", 2, ours.at(30), ours.proof(25, 30)), "")
+	r.ApplyDecision(other)
+	ours.Fed = other
+	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil), "")
+	r.ApplyAttestation(fsm.EncodeVote("b", 2, ours.Checkpoint(30), ours.ConsistencyPath(25, 30)), "")
 }
 
-// TestPendingOriginIsNotReadmitted: until the handover ends, the lock may not extend all certificates.
-func TestPendingOriginIsNotReadmitted(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	r.decided(r.fed.Next(fsmtest.Stricter))
-	next := r.readmission(ours.head(20))
-	if r.prepares(next, 1, nil) {
+// TestReadmission_WaitsForPendingOrigin: until the handover ends, the lock may not extend all certificates.
+func TestReadmission_WaitsForPendingOrigin(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
+	next := r.readmissionDocument(ours.Head(20))
+	if r.ApplyPrepare(next, 1, nil) {
 		t.Fatal("the region prepares a readmission before the handover")
 	}
 
-	r.attest(fsm.EncodeTakeLocks(2, nil, "b"), "")
-	if r.prepares(next, 1, nil) {
+	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil, "b"), "")
+	if r.ApplyPrepare(next, 1, nil) {
 		t.Fatal("the region prepares the readmission of a pending origin")
 	}
 
-	r.want(pci.Success, r.confirms(ours.head(20), ours.head(20)))
-	if !r.prepares(next, 1, nil) {
+	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), ours.Head(20)))
+	if !r.ApplyPrepare(next, 1, nil) {
 		t.Error("the region does not prepare after its operators have confirmed the lock")
 	}
 }
 
-// TestRegionOnAForkFollowsAQuorum: the regions that committed to the readmission need it for the next round.
-func TestRegionOnAForkFollowsAQuorum(t *testing.T) {
-	r, _, fork := lockedAt20(t)
-	digest := r.readmission(fork.head(20)).Document.Digest()
-	follows := func(seen int64, signers ...string) bool {
-		signatures := endorse(r.fed, federation.Vote{Version: 2, Round: seen, Digest: digest}, signers...)
+// TestReadmission_RegionOnForkFollowsQuorum: the regions that committed to the readmission need it for the next round.
+func TestReadmission_RegionOnForkFollowsQuorum(t *testing.T) {
+	r, _, fork := newRigLockedAt20(t)
+	digest := r.readmissionDocument(fork.Head(20)).Document.Digest()
+	tryPrepare := func(seen int64, signers ...string) bool {
+		signatures := Endorse(r.Fed, federation.Vote{Version: 2, Round: seen, Digest: digest}, signers...)
 		step := &entry.DocumentStep{
 			Step: entry.StepPrepare, Version: 2, Round: 2, Digest: digest, Seen: seen, Endorsements: signatures,
 		}
 
-		size := r.size()
-		r.apply(fsm.EncodeDocumentStep(r.now, step, nil))
-		return r.size() > size
+		size := r.Size()
+		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
+		return r.Size() > size
 	}
 
-	if follows(1, "b", "c") || follows(2, "b", "c", "d") {
+	if tryPrepare(1, "b", "c") || tryPrepare(2, "b", "c", "d") {
 		t.Error("the region prepares without a quorum of an earlier round")
 	}
-	if !follows(1, "b", "c", "d") {
+	if !tryPrepare(1, "b", "c", "d") {
 		t.Error("the region does not prepare what a quorum has prepared")
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-// TestKeptEntriesBecomeTheLock: it does not matter which checkpoints the region had voted for.
-func TestKeptEntriesBecomeTheLock(t *testing.T) {
+// TestLock_RestartsAtKeptEntries: it does not matter which checkpoints the region had voted for.
+func TestLock_RestartsAtKeptEntries(t *testing.T) {
 	for _, keeps := range [][]int64{{30}, {15}, {6}, {30, 19}, {10, 31}} {
-		r, ours, fork := lockedAt20(t)
+		r, ours, fork := newRigLockedAt20(t)
 		for _, size := range keeps {
-			next := r.readmission(ours.head(size))
-			if !r.decided(next) {
+			next := r.readmissionDocument(ours.Head(size))
+			if !r.ApplyDecision(next) {
 				t.Fatal("the document was not adopted")
 			}
 
 			version := next.Document.Version
 			next.LogKeys["b"] = fsmtest.Key(fmt.Sprint("b signs in ", version))
 			next.Cosign["b"] = fsmtest.Key(fmt.Sprint("b votes in ", version))
-			ours.fed, fork.fed = next, next
-			r.attest(fsm.EncodeTakeLocks(version, nil), "")
-			r.wantLock(ours.head(size))
+			ours.Fed, fork.Fed = next, next
+			r.ApplyAttestation(fsm.EncodeTakeLocks(version, nil), "")
+			r.wantLock(ours.Head(size))
 		}
 
-		version, kept := r.fed.Document.Version, keeps[len(keeps)-1]
-		r.want(pci.RejectStateMismatch, r.confirms(ours.head(kept), ours.head(kept-1)))
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), attestation.RefusedConsistency)
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), fork.proof(kept, 35)), attestation.RefusedConsistency)
-		r.attest(fsm.EncodeVote("b", version, ours.at(35), ours.proof(kept, 35)), "")
+		version, kept := r.Fed.Document.Version, keeps[len(keeps)-1]
+		r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(kept), ours.Head(kept-1)))
+		r.ApplyAttestation(fsm.EncodeVote("b", version, fork.Checkpoint(35), nil), attestation.RefusedConsistency)
+		r.ApplyAttestation(fsm.EncodeVote("b", version, fork.Checkpoint(35), fork.ConsistencyPath(kept, 35)), attestation.RefusedConsistency)
+		r.ApplyAttestation(fsm.EncodeVote("b", version, ours.Checkpoint(35), ours.ConsistencyPath(kept, 35)), "")
 	}
 }
 
-// confirms returns an operator's proof of region.confirm for region b.
-func (r *rig) confirms(replaces, checkpoint checkpoint.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
+// confirmProof returns an operator's proof of region.confirm for region b.
+func (r *Rig) confirmProof(replaces, checkpoint checkpoint.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
 	data := map[string]any{
-		"region": "a", "document": fmt.Sprintf("%x", r.fed.Document.Digest()), "origin": "b",
+		"region": "a", "document": fmt.Sprintf("%x", r.Fed.Document.Digest()), "origin": "b",
 		"replaces": replaces.String(), "checkpoint": checkpoint.String(),
 	}
 	for _, f := range change {
 		f(data)
 	}
 
-	r.now += 600_000 // a new sender repeats the nonces of the last one
-	return r.fed.Operator("a", r.now).Sign(action.RegionConfirm, data, "")
+	r.Now += 600_000 // a new sender repeats the nonces of the last one
+	return r.Fed.Operator("a", r.Now).Sign(action.RegionConfirm, data, "")
 }
 
-func TestOperatorsConfirmACheckpoint(t *testing.T) {
-	r, ours, fork := lockedAt20(t)
+func TestConfirm_ReplacesLock(t *testing.T) {
+	r, ours, fork := newRigLockedAt20(t)
 	set := func(field, value string) func(map[string]any) {
 		return func(data map[string]any) { data[field] = value }
 	}
 
-	size := r.size()
-	r.want(pci.RejectStateMismatch, r.confirms(ours.head(19), fork.head(30)))
-	r.want(pci.RejectStateMismatch, r.confirms(fork.head(20), fork.head(30)))
-	r.want(pci.RejectStateMismatch, r.confirms(ours.head(20), fork.head(30), set("document", fmt.Sprintf("%064d", 1))))
-	r.want(pci.RejectStateMismatch, r.confirms(checkpoint.TreeHead{}, fork.head(30), set("origin", "a")))
-	r.want(pci.RejectStateMismatch, r.confirms(checkpoint.TreeHead{}, fork.head(30), set("origin", "unknown")))
-	r.want(pci.RejectSchema, r.confirms(ours.head(20), checkpoint.TreeHead{}))
-	if r.size() != size {
-		t.Errorf("the denials made %d entries, which a replay without locks cannot repeat", r.size()-size)
+	size := r.Size()
+	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(19), fork.Head(30)))
+	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(fork.Head(20), fork.Head(30)))
+	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(20), fork.Head(30), set("document", fmt.Sprintf("%064d", 1))))
+	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(checkpoint.TreeHead{}, fork.Head(30), set("origin", "a")))
+	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(checkpoint.TreeHead{}, fork.Head(30), set("origin", "unknown")))
+	r.SubmitExpect(pci.RejectSchema, r.confirmProof(ours.Head(20), checkpoint.TreeHead{}))
+	if r.Size() != size {
+		t.Errorf("the denials made %d entries, which a replay without locks cannot repeat", r.Size()-size)
 	}
-	r.wantLock(ours.head(20))
+	r.wantLock(ours.Head(20))
 
-	r.want(pci.Success, r.confirms(ours.head(20), fork.head(30)))
-	r.wantLock(fork.head(30))
-	if votes := r.lock("b").Votes; len(votes) > 0 {
+	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), fork.Head(30)))
+	r.wantLock(fork.Head(30))
+	if votes := r.Lock("b").Votes; len(votes) > 0 {
 		t.Errorf("the region may still cosign %d checkpoints of the old ledger", len(votes))
 	}
-	r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(30, 35)), attestation.RefusedConsistency)
-	r.attest(fsm.EncodeVote("b", 1, fork.at(35), fork.proof(30, 35)), "")
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(35), ours.ConsistencyPath(30, 35)), attestation.RefusedConsistency)
+	r.ApplyAttestation(fsm.EncodeVote("b", 1, fork.Checkpoint(35), fork.ConsistencyPath(30, 35)), "")
 }
 
-func TestOperatorsConfirmAState(t *testing.T) {
-	r, ours, _ := lockedAt20(t)
-	state := checkpoint.StateID{Head: ours.head(10), State: [32]byte{1}}
-	confirms := func(text string, without ...string) *pci.Envelope {
-		return r.confirms(ours.head(20), ours.head(30), func(data map[string]any) {
+func TestConfirm_RecordsState(t *testing.T) {
+	r, ours, _ := newRigLockedAt20(t)
+	state := checkpoint.StateID{Head: ours.Head(10), State: [32]byte{1}}
+	confirmStateProof := func(text string, without ...string) *pci.Envelope {
+		return r.confirmProof(ours.Head(20), ours.Head(30), func(data map[string]any) {
 			data["state"] = text
 			for _, field := range without {
 				delete(data, field)
@@ -318,15 +318,15 @@ func TestOperatorsConfirmAState(t *testing.T) {
 		})
 	}
 
-	r.want(pci.RejectSchema, confirms(state.String()))
-	for _, malformed := range []string{"", ours.head(10).String(), state.String() + "0", fmt.Sprintf(":%064d", 1)} {
-		r.want(pci.RejectSchema, confirms(malformed, "replaces", "checkpoint"))
+	r.SubmitExpect(pci.RejectSchema, confirmStateProof(state.String()))
+	for _, malformed := range []string{"", ours.Head(10).String(), state.String() + "0", fmt.Sprintf(":%064d", 1)} {
+		r.SubmitExpect(pci.RejectSchema, confirmStateProof(malformed, "replaces", "checkpoint"))
 	}
 
-	r.want(pci.Success, confirms(state.String(), "replaces", "checkpoint"))
-	r.wantLock(ours.head(20))
+	r.SubmitExpect(pci.Success, confirmStateProof(state.String(), "replaces", "checkpoint"))
+	r.wantLock(ours.Head(20))
 
-	got, err := fsm.Query(r.m, func(v *fsm.View) (checkpoint.StateID, error) { return v.Attestation().ConfirmedState("b") })
+	got, err := fsm.Query(r.Machine, func(v *fsm.View) (checkpoint.StateID, error) { return v.Attestation().ConfirmedState("b") })
 	if err != nil || got != state {
 		t.Errorf("the confirmed state is %q (%v), want %q", got, err, state)
 	}

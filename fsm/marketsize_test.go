@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/governance/market"
 )
 
-// TestAnEpochFitsOneCommit: in the worst epoch, every record of the largest market changes. Each is written once, and
+// TestEpoch_FitsInOneCommit: in the worst epoch, every record of the largest market changes. Each is written once, and
 // marked once as pending for the commitment. A proof's own writes are small in comparison.
-func TestAnEpochFitsOneCommit(t *testing.T) {
+func TestEpoch_FitsInOneCommit(t *testing.T) {
 	const keyMax = 32 // beside an owner: the names of the records
 	size := func(v any) int64 {
 		b, err := cbor.Marshal(v)

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
+func TestOperatorID_CannotBeAgentID(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	r := testregion.New(t, fed, "a")
 	ada := fed.Agent("approver-ada", r.Now)
@@ -23,9 +23,9 @@ func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
 	}
 }
 
-// TestOperatorsIDsBelongToTheirKeys: an id of the operators' form names the key that signed, also where anybody may
+// TestOperatorID_BelongsToItsKey: an id of the operators' form names the key that signed, also where anybody may
 // register.
-func TestOperatorsIDsBelongToTheirKeys(t *testing.T) {
+func TestOperatorID_BelongsToItsKey(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Market)
 	r := testregion.New(t, fed, "a")
 	operator, other := fed.Operator("a", r.Now), outcome.OperatorID(fsmtest.Key("other").Public())

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// cosigned adds the signatures of further operators to an action's data.
-func cosigned(
+// Cosign adds the signatures of further operators to an action's data.
+func Cosign(
 	t *testing.T, d *federation.Document, action string, data map[string]any, at int64, keys ...pci.Signer,
 ) map[string]any {
 	t.Helper()
@@ -23,31 +23,31 @@ func cosigned(
 	return with
 }
 
-// TestSeveralOperators: a change of the voters or the document needs two operators, or the recovery key. Whoever has
+// TestCosigners_RequiredForVotersAndDocuments: a change of the voters or the document needs two operators, or the recovery key. Whoever has
 // one operator's key can change neither.
-func TestSeveralOperators(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
-	doc, at := r.fed.Document, r.now
+func TestCosigners_RequiredForVotersAndDocuments(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
+	doc, at := r.Fed.Document, r.Now
 	bob := fsmtest.Key("a-bob")
 	eve := fsmtest.Key("a-eve")
 	recovery := fsmtest.Key("a-recovery")
 	remove := map[string]any{
 		"region": "a",
 		"op":     action.VoterRemove,
-		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
+		"node":   federation.Key(r.Fed.Nodes["a"][2].Public()).String(),
 	}
 	other := map[string]any{
 		"region": "a",
 		"op":     action.VoterRemove,
-		"node":   federation.Key(r.fed.Nodes["a"][1].Public()).String(),
+		"node":   federation.Key(r.Fed.Nodes["a"][1].Public()).String(),
 	}
 	signers := map[*pci.PrivateKey]*fsmtest.Sender{}
 	by := func(key *pci.PrivateKey) *fsmtest.Sender {
 		if signers[key] == nil {
-			signers[key] = r.fed.Operator("a", r.now)
+			signers[key] = r.Fed.Operator("a", r.Now)
 			signers[key].Key = key
 		}
-		signers[key].Follow(r.fed.Document)
+		signers[key].Follow(r.Fed.Document)
 		return signers[key]
 	}
 	const few, late = "operators-too-few", "cosigners-expired"
@@ -58,90 +58,90 @@ func TestSeveralOperators(t *testing.T) {
 		want   string
 	}{
 		{"one operator", bob, remove, few},
-		{"one operator twice", bob, cosigned(t, doc, action.RegionVoter, remove, at, bob, bob), few},
+		{"one operator twice", bob, Cosign(t, doc, action.RegionVoter, remove, at, bob, bob), few},
 		{
-			"a stranger's signature", bob, cosigned(t, doc, action.RegionVoter, remove, at, fsmtest.Key("mallory")),
+			"a stranger's signature", bob, Cosign(t, doc, action.RegionVoter, remove, at, fsmtest.Key("mallory")),
 			few,
 		},
-		{"a node's signature", bob, cosigned(t, doc, action.RegionVoter, remove, at, r.fed.Nodes["a"][0]), few},
+		{"a node's signature", bob, Cosign(t, doc, action.RegionVoter, remove, at, r.Fed.Nodes["a"][0]), few},
 		{
 			"a signature under another change", bob,
-			cosignersOf(remove, cosigned(t, doc, action.RegionVoter, other, at, eve)), few,
+			withCosignersOf(remove, Cosign(t, doc, action.RegionVoter, other, at, eve)), few,
 		},
-		{"a signature under another action", bob, cosigned(t, doc, action.FederationAdopt, remove, at, eve), few},
+		{"a signature under another action", bob, Cosign(t, doc, action.FederationAdopt, remove, at, eve), few},
 		{
 			"an expired signature", bob,
-			cosigned(t, doc, action.RegionVoter, remove, r.now-federation.CosignedMillisMax-1, eve), late,
+			Cosign(t, doc, action.RegionVoter, remove, r.Now-federation.CosignedMillisMax-1, eve), late,
 		},
-		{"two operators", bob, cosigned(t, doc, action.RegionVoter, remove, at, eve), ""},
+		{"two operators", bob, Cosign(t, doc, action.RegionVoter, remove, at, eve), ""},
 		{"the recovery key", recovery, other, ""},
 	} {
-		rec := r.submit(by(c.sender).Sign(action.RegionVoter, c.data, ""))[0]
+		rec := r.Submit(by(c.sender).Sign(action.RegionVoter, c.data, ""))[0]
 		if rec.Reason != c.want || rec.Accepted() != (c.want == "") || !rec.HasEntry {
 			t.Errorf("%s: %v %s, want reason %q in an entry", c.name, rec.Code, rec.Reason, c.want)
 		}
 	}
 	// One operator may do everything else, and the recovery key nothing else.
-	agent := r.fed.Agent("alice", r.now)
-	if rec := r.submit(by(recovery).Register("a", agent))[0]; rec.Code != pci.RejectRoleViolation {
+	agent := r.Fed.Agent("alice", r.Now)
+	if rec := r.Submit(by(recovery).Register("a", agent))[0]; rec.Code != pci.RejectRoleViolation {
 		t.Errorf("the recovery key registers an agent: %v %s", rec.Code, rec.Reason)
 	}
-	r.want(pci.Success, by(bob).Register("a", agent))
+	r.SubmitExpect(pci.Success, by(bob).Register("a", agent))
 	transfer := map[string]any{
 		"region": "a",
 		"op":     action.VoterTransfer,
-		"node":   federation.Key(r.fed.Nodes["a"][0].Public()).String(),
+		"node":   federation.Key(r.Fed.Nodes["a"][0].Public()).String(),
 	}
-	r.want(pci.Success, by(bob).Sign(action.RegionVoter, transfer, ""))
+	r.SubmitExpect(pci.Success, by(bob).Sign(action.RegionVoter, transfer, ""))
 
-	next := r.fed.Next(fsmtest.Stricter)
-	if rec := r.offer(by(bob).Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Reason != few {
+	next := r.Fed.Next(fsmtest.Stricter)
+	if rec := r.SubmitWithDocument(by(bob).Sign(action.FederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Reason != few {
 		t.Errorf("one operator adopts a document: %v %s", rec.Code, rec.Reason)
 	}
-	both := cosigned(t, doc, action.FederationAdopt, next.Adopts(), at, eve)
-	if rec := r.offer(by(bob).Sign(action.FederationAdopt, both, ""), next.Document.Canonical()); !rec.Accepted() {
+	both := Cosign(t, doc, action.FederationAdopt, next.Adopts(), at, eve)
+	if rec := r.SubmitWithDocument(by(bob).Sign(action.FederationAdopt, both, ""), next.Document.Canonical()); !rec.Accepted() {
 		t.Fatalf("two operators adopt a document: %v %s", rec.Code, rec.Reason)
 	}
 	// Nobody but its holder changes the recovery key, not even all operators together.
-	r.fed, doc = next, next.Document
-	robbed := r.fed.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
-	all := cosigned(t, doc, action.FederationAdopt, robbed.Adopts(), at, eve, r.fed.Operators["a"])
-	if rec := r.offer(by(bob).Sign(action.FederationAdopt, all, ""), robbed.Document.Canonical()); rec.Code != pci.RejectRoleViolation || rec.HasEntry {
+	r.Fed, doc = next, next.Document
+	robbed := r.Fed.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
+	all := Cosign(t, doc, action.FederationAdopt, robbed.Adopts(), at, eve, r.Fed.Operators["a"])
+	if rec := r.SubmitWithDocument(by(bob).Sign(action.FederationAdopt, all, ""), robbed.Document.Canonical()); rec.Code != pci.RejectRoleViolation || rec.HasEntry {
 		t.Errorf("the operators take the recovery key away: %v %s", rec.Code, rec.Reason)
 	}
-	if rec := r.offer(by(recovery).Sign(action.FederationAdopt, robbed.Adopts(), ""), robbed.Document.Canonical()); !rec.Accepted() {
+	if rec := r.SubmitWithDocument(by(recovery).Sign(action.FederationAdopt, robbed.Adopts(), ""), robbed.Document.Canonical()); !rec.Accepted() {
 		t.Errorf("its holder gives the recovery key up: %v %s", rec.Code, rec.Reason)
 	}
-	r.fed = robbed
-	r.checked()
+	r.Fed = robbed
+	r.MustPassFsck()
 }
 
-// cosignersOf returns one action's data with the cosigners of another.
-func cosignersOf(data, other map[string]any) map[string]any {
+// withCosignersOf returns one action's data with the cosigners of another.
+func withCosignersOf(data, other map[string]any) map[string]any {
 	with := maps.Clone(data)
 	with["cosigners"] = other["cosigners"]
 	return with
 }
 
-// TestNewestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back
+// TestApprove_OnlyLatestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back
 // to the first alone, with an old signature of the other. If one of them approves another document with the third
 // operator, the first document is approved no more.
-func TestNewestApprovalCounts(t *testing.T) {
-	r := newRig(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
-	doc := r.fed.Document
-	first := r.fed.Next(fsmtest.Stricter)
-	second := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+func TestApprove_OnlyLatestApprovalCounts(t *testing.T) {
+	r := New(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
+	doc := r.Fed.Document
+	first := r.Fed.Next(fsmtest.Stricter)
+	second := r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
 	signers := map[string]*fsmtest.Sender{}
 	for _, name := range []string{"a-bob", "a-eve", "a-operator"} {
-		signers[name] = r.fed.Operator("a", r.now)
+		signers[name] = r.Fed.Operator("a", r.Now)
 		signers[name].Key = fsmtest.Key(name)
 	}
 
 	approve := func(by string, next *fsmtest.Federation, data map[string]any, want string) {
 		t.Helper()
-		r.now += 1000
-		signers[by].NowMillis = r.now
-		rec := r.offer(signers[by].Sign(action.FederationApprove, data, ""), next.Document.Canonical())
+		r.Now += 1000
+		signers[by].NowMillis = r.Now
+		rec := r.SubmitWithDocument(signers[by].Sign(action.FederationApprove, data, ""), next.Document.Canonical())
 		if !strings.Contains(rec.Reason, want) || rec.Accepted() != (want == "") {
 			t.Fatalf("approval by %s: %v %q, want reason %q", by, rec.Code, rec.Reason, want)
 		}
@@ -149,7 +149,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 
 	approved := func(want ...*fsmtest.Federation) {
 		t.Helper()
-		c, err := r.view().Documents().Choice()
+		c, err := r.View().Documents().Choice()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 	}
 
 	both := func(next *fsmtest.Federation, with string) map[string]any {
-		return cosigned(t, doc, action.FederationApprove, next.Adopts(), r.now, fsmtest.Key(with))
+		return Cosign(t, doc, action.FederationApprove, next.Adopts(), r.Now, fsmtest.Key(with))
 	}
 	old := both(first, "a-eve")
 	approve("a-bob", first, old, "")
@@ -171,37 +171,37 @@ func TestNewestApprovalCounts(t *testing.T) {
 	approved(second)
 	approve("a-eve", first, both(first, "a-operator"), "")
 	approved(first)
-	r.checked()
+	r.MustPassFsck()
 }
 
-// TestCosignersAfterWrongClocks: signatures expire by the leader's clock, not by log time, which stays ahead after
+// TestCosigners_ExpireByLeaderClock: signatures expire by the leader's clock, not by log time, which stays ahead after
 // clocks were wrong.
-func TestCosignersAfterWrongClocks(t *testing.T) {
+func TestCosigners_ExpireByLeaderClock(t *testing.T) {
 	const month = 30 * 24 * 3_600_000
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
-	bob := r.fed.Operator("a", r.now+month)
+	r := New(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
+	bob := r.Fed.Operator("a", r.Now+month)
 	bob.Key = fsmtest.Key("a-bob")
-	r.now += month
-	r.want(pci.Success, bob.Register("a", r.fed.Agent("alice", r.now)))
-	r.now -= month - 60_000
-	bob.NowMillis = r.now
+	r.Now += month
+	r.SubmitExpect(pci.Success, bob.Register("a", r.Fed.Agent("alice", r.Now)))
+	r.Now -= month - 60_000
+	bob.NowMillis = r.Now
 	remove := map[string]any{
 		"region": "a",
 		"op":     action.VoterRemove,
-		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
+		"node":   federation.Key(r.Fed.Nodes["a"][2].Public()).String(),
 	}
 
-	r.want(pci.Success, bob.Sign(action.RegionVoter, cosigned(t, r.fed.Document, action.RegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
-	r.checked()
+	r.SubmitExpect(pci.Success, bob.Sign(action.RegionVoter, Cosign(t, r.Fed.Document, action.RegionVoter, remove, r.Now, fsmtest.Key("a-eve")), ""))
+	r.MustPassFsck()
 }
 
-func TestErasureNeedsSeveralOperators(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.TwoOperators))
+func TestCosigners_RequiredForErasure(t *testing.T) {
+	r := New(t, fsmtest.New(1, 1, fsmtest.TwoOperators))
 	erase := map[string]any{"region": "a", "session": "s"}
-	if got := r.submit(r.byOperator(action.AttachmentErase, erase))[0]; got.Reason != "operators-too-few" {
+	if got := r.Submit(r.OperatorProof(action.AttachmentErase, erase))[0]; got.Reason != "operators-too-few" {
 		t.Errorf("one operator gets %v %q, want too few operators", got.Code, got.Reason)
 	}
 
-	signed := cosigned(t, r.fed.Document, action.AttachmentErase, erase, r.now, fsmtest.Key("a-bob"))
-	r.want(pci.Success, r.byOperator(action.AttachmentErase, signed))
+	signed := Cosign(t, r.Fed.Document, action.AttachmentErase, erase, r.Now, fsmtest.Key("a-bob"))
+	r.SubmitExpect(pci.Success, r.OperatorProof(action.AttachmentErase, signed))
 }

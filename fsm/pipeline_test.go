@@ -16,48 +16,48 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// withConstitution gives a federation of one region a constitution.
-func withConstitution(yaml string) *fsmtest.Federation {
+// FederationWithConstitution gives a federation of one region a constitution.
+func FederationWithConstitution(yaml string) *fsmtest.Federation {
 	return fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution = fsmtest.Constitution(yaml) })
 }
 
-// walk opens a session and takes it through states.
-func (r *rig) walk(a *fsmtest.Sender, id string, states ...string) fsm.Receipt {
-	r.t.Helper()
-	rec := r.want(pci.Success, a.Sign("session.open", open(id), ""))
+// OpenAndAdvanceSession opens a session and takes it through states.
+func (r *Rig) OpenAndAdvanceSession(a *fsmtest.Sender, id string, states ...string) fsm.Receipt {
+	r.T.Helper()
+	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(id), ""))
 	for _, s := range states {
-		rec = r.want(pci.Success, a.Sign("session.transition", to(id, s), rec.Head))
+		rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, s), rec.Head))
 	}
 	return rec
 }
 
-func without(data map[string]any, names ...string) map[string]any {
+func Without(data map[string]any, names ...string) map[string]any {
 	for _, n := range names {
 		delete(data, n)
 	}
 	return data
 }
 
-func snr(score float64) func(*pci.Draft) { return func(d *pci.Draft) { d.SNRScore = score } }
+func ClaimSNR(score float64) func(*pci.Draft) { return func(d *pci.Draft) { d.SNRScore = score } }
 
-func TestTheConstitutionSetsTheFateThreshold(t *testing.T) {
+func TestFate_UsesThresholdOfConstitution(t *testing.T) {
 	for threshold, want := range map[string]pci.Code{"0.91": pci.RejectFateViolation, "0.9": pci.Success} {
-		r := newRig(t, withConstitution("version: 4\nthresholds: {fate_min: "+threshold+"}"))
-		a := r.registered("alice")
-		r.want(want, a.Sign("session.transition", to("s", "computing", "region", "a"), a.Document, snr(0.9)))
+		r := New(t, FederationWithConstitution("version: 4\nthresholds: {fate_min: "+threshold+"}"))
+		a := r.RegisterAgent("alice")
+		r.SubmitExpect(want, a.Sign("session.transition", to("s", "computing", "region", "a"), a.Document, ClaimSNR(0.9)))
 	}
 }
 
-// TestNTUOfASession compares the receipts with a separate NTU unit.
-func TestNTUOfASession(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
+// TestSessionNTU_MatchesStandaloneUnit compares the receipts with a separate NTU unit.
+func TestSessionNTU_MatchesStandaloneUnit(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
 	own, err := ntu.New(ntu.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	head := r.walk(a, "s").Head
+	head := r.OpenAndAdvanceSession(a, "s").Head
 	for i, c := range []struct {
 		state    string
 		more     []any
@@ -71,7 +71,7 @@ func TestNTUOfASession(t *testing.T) {
 		{"computing", []any{"previous", "done"}, 1},
 		{"computing", []any{"previous", "done", "observation", 0.2}, 0.2},
 	} {
-		rec := r.want(pci.Success, a.Sign("session.transition", to("s", c.state, c.more...), head))
+		rec := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", c.state, c.more...), head))
 		want, err := own.Observe(c.observed)
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestNTUOfASession(t *testing.T) {
 		head = rec.Head
 	}
 
-	v := r.view()
+	v := r.View()
 	layers, err := v.Session("s")
 	if err != nil || *layers.NTU != own.State() {
 		t.Fatalf("the state says %+v, the test's unit %+v (%v)", layers, own.State(), err)
@@ -94,32 +94,32 @@ func TestNTUOfASession(t *testing.T) {
 	}
 
 	// A branch gives the unit no observation, and its node shows that.
-	if rec := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head)); rec.NTU != nil || rec.Fate != nil {
+	if rec := r.SubmitExpect(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head)); rec.NTU != nil || rec.Fate != nil {
 		t.Errorf("a branch was observed: %+v", rec)
 	}
 }
 
-// TestDecisionsStandInTheLedger reads receipts of all kinds from their entries again.
-func TestDecisionsStandInTheLedger(t *testing.T) {
-	r := newRig(t, withConstitution("version: 4"))
-	a := r.registered("alice")
-	head := r.walk(a, "s").Head
+// TestReceipt_IsRebuiltFromEntry reads receipts of all kinds from their entries again.
+func TestReceipt_IsRebuiltFromEntry(t *testing.T) {
+	r := New(t, FederationWithConstitution("version: 4"))
+	a := r.RegisterAgent("alice")
+	head := r.OpenAndAdvanceSession(a, "s").Head
 	var receipts []fsm.Receipt
 	for _, e := range []*pci.Envelope{
 		a.Sign("session.transition", to("s", "computing", "approval", "click"), head),
-		a.Sign("session.transition", to("s", "active", "effects", manyEffects()), head),
+		a.Sign("session.transition", to("s", "active", "effects", mostEffects()), head),
 		a.Sign("session.transition", to("s", "active", "tier", "nano"), head),
 		a.Sign("session.transition", to("s", "computing", "previous", "done"), head),
-		a.Sign("session.transition", without(to("s", "computing"), "effects"), head),
+		a.Sign("session.transition", Without(to("s", "computing"), "effects"), head),
 	} {
-		receipts = append(receipts, r.submit(e)[0])
+		receipts = append(receipts, r.Submit(e)[0])
 	}
 
 	if receipts[3].Code != pci.RejectInvariantFailed || receipts[3].Fate == nil || !receipts[3].Fate.Passed {
 		t.Errorf("a result without a call got %+v, want it to pass FATE and fail INVARIANT", receipts[3])
 	}
 
-	v := r.view()
+	v := r.View()
 	for i, want := range receipts {
 		got, err := v.Receipt(want.Digest)
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -131,10 +131,10 @@ func TestDecisionsStandInTheLedger(t *testing.T) {
 	}
 }
 
-// TestStateVersionsThatAreNotKnown checks that the error names the unknown version.
-func TestStateVersionsThatAreNotKnown(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	entries, err := r.view().Ledger().Entries(0, 1, 1<<20)
+// TestStateVersion_UnknownStopsReplay checks that the error names the unknown version.
+func TestStateVersion_UnknownStopsReplay(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	entries, err := r.View().Ledger().Entries(0, 1, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
-			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+			Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -154,11 +154,11 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 	}
 }
 
-// TestEntryVersionsThatAreNotKnown checks that the error names the unknown version, and that the call changes nothing.
-func TestEntryVersionsThatAreNotKnown(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	r.registered("alice")
-	entries, err := r.view().Ledger().Entries(0, 2, 1<<20)
+// TestReplay_RejectsUnknownEntryVersion checks that the error names the unknown version, and that the call changes nothing.
+func TestReplay_RejectsUnknownEntryVersion(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	r.RegisterAgent("alice")
+	entries, err := r.View().Ledger().Entries(0, 2, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestEntryVersionsThatAreNotKnown(t *testing.T) {
 
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{
 		Region:   "a",
-		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -186,19 +186,19 @@ type layerLog struct{ seen []string }
 func (l *layerLog) Enter(x fsm.Layer) { l.seen = append(l.seen, "+"+x.String()) }
 func (l *layerLog) Leave(x fsm.Layer) { l.seen = append(l.seen, "-"+x.String()) }
 
-func TestObserverIsToldOfEveryLayer(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-	a := r.registered("alice")
-	r.trades("alice", "acme", 8)
-	head := r.walk(a, "s").Head
+func TestObserver_SeesEveryLayer(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	a := r.RegisterAgent("alice")
+	r.giveGPULicense("alice", "acme", 8)
+	head := r.OpenAndAdvanceSession(a, "s").Head
 	var log layerLog
-	m, err := fsm.Open(r.st, fsm.Config{Region: "a", Observer: &log})
+	m, err := fsm.Open(r.Store, fsm.Config{Region: "a", Observer: &log})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	r.m = m
-	r.want(pci.Success, a.Sign("session.transition", to("s", "computing", "observation", 1, "resource", map[string]any{"type": "gpu", "quantity": 8}), head))
+	r.Machine = m
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "computing", "observation", 1, "resource", map[string]any{"type": "gpu", "quantity": 8}), head))
 	var want []string
 	for _, l := range fsm.Layers() {
 		want = append(want, "+"+l.String(), "-"+l.String())
@@ -209,18 +209,18 @@ func TestObserverIsToldOfEveryLayer(t *testing.T) {
 	}
 
 	log.seen = nil
-	r.want(pci.RejectFateViolation, a.Sign("session.transition", to("s", "computing", "approval", "click"), r.tip("s")))
+	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", to("s", "computing", "approval", "click"), r.onlyTip("s")))
 	if got := strings.Join(log.seen, " "); got != "+claims -claims +fate -fate +conduct -conduct +ledger -ledger" {
 		t.Errorf("a refusal by FATE went through %s", got)
 	}
 }
 
-// tip is the only tip of a session.
-func (r *rig) tip(id string) string {
-	r.t.Helper()
-	s, err := r.view().Session(id)
+// onlyTip is the only tip of a session.
+func (r *Rig) onlyTip(id string) string {
+	r.T.Helper()
+	s, err := r.View().Session(id)
 	if err != nil || len(s.Tips) != 1 {
-		r.t.Fatalf("session %s: %+v, %v", id, s, err)
+		r.T.Fatalf("session %s: %+v, %v", id, s, err)
 	}
 	return s.Tips[0].Hash.String()
 }

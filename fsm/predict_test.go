@@ -10,20 +10,20 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-const building = `{"session":"s","tool":"Bash",
+const buildCallJSON = `{"session":"s","tool":"Bash",
 	"input":{"command":"make"},"meta":{"description":"a tool call"},"effects":[{"does":"run","what":"code","where":"project"}]}`
 
 // The first gate that refuses decides.
 func TestPredict(t *testing.T) {
-	law, err := constitution.Default()
+	con, err := constitution.Default()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	const home, edits = `"does":"delete","what":"files","where":"home","whole":true`, `"does":"delete","what":"edits","where":"project","whole":true`
 	with := func(from, to string) string {
-		changed := strings.Replace(building, from, to, 1)
-		if changed == building {
+		changed := strings.Replace(buildCallJSON, from, to, 1)
+		if changed == buildCallJSON {
 			t.Fatalf("%s is not in the proof", from)
 		}
 		return changed
@@ -31,7 +31,7 @@ func TestPredict(t *testing.T) {
 
 	const effects = `"does":"run","what":"code","where":"project"`
 	removal, discard := with(effects, home), with(effects, edits)
-	good := fsm.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash(), Attended: true}
+	good := fsm.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: con.PolicyHash(), Attended: true}
 	call := `"approval":"` + strings.Repeat("0a", 32) + `","meta"`
 	for _, c := range []struct {
 		name, data string
@@ -39,8 +39,8 @@ func TestPredict(t *testing.T) {
 		want       fsm.Gate
 		says       string
 	}{
-		{"all well", building, good, fsm.GateNone, ""},
-		{"not signed yet", building, fsm.Claims{Ihsan: 0.99, SNR: 0.95}, fsm.GateNone, ""},
+		{"all well", buildCallJSON, good, fsm.GateNone, ""},
+		{"not signed yet", buildCallJSON, fsm.Claims{Ihsan: 0.99, SNR: 0.95}, fsm.GateNone, ""},
 		{
 			"ihsan before all", removal,
 			fsm.Claims{Ihsan: 0.9, SNR: 0.5, PolicyHash: "x"},
@@ -74,11 +74,11 @@ func TestPredict(t *testing.T) {
 		},
 		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, fsm.GateNone, ""},
 		{"a region", with(`"meta"`, `"region":"a","meta"`), good, fsm.GateNone, ""},
-		{"an SNR between the two minimums", building, fsm.Claims{Ihsan: 0.99, SNR: 0.9}, fsm.GateFate, "fate/snr"},
+		{"an SNR between the two minimums", buildCallJSON, fsm.Claims{Ihsan: 0.99, SNR: 0.9}, fsm.GateFate, "fate/snr"},
 		{"a private payment", with(effects, `"does":"send","what":"money","where":"remote"`), good, fsm.GateFate, "disclose"},
 	} {
 		c.claims.Who = &effect.Who{} // may keep its input private
-		v, err := fsm.Predict(law, nil, "session.transition", parse(t, c.data), c.claims, nil)
+		v, err := fsm.Predict(con, nil, "session.transition", parseValue(t, c.data), c.claims, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
@@ -89,15 +89,15 @@ func TestPredict(t *testing.T) {
 		}
 	}
 
-	if v, err := fsm.Predict(law, nil, "session.open", parse(t, removal), good, nil); err != nil || v.Step != nil || !v.Passed() {
+	if v, err := fsm.Predict(con, nil, "session.open", parseValue(t, removal), good, nil); err != nil || v.Step != nil || !v.Passed() {
 		t.Errorf("an action that is no transition was judged as one: %+v, %v", v, err)
 	}
-	if _, err := fsm.Predict(law, nil, "session.transition", parse(t, `{"session":"s"}`), good, nil); pci.CodeOf(err) != pci.RejectSchema {
+	if _, err := fsm.Predict(con, nil, "session.transition", parseValue(t, `{"session":"s"}`), good, nil); pci.CodeOf(err) != pci.RejectSchema {
 		t.Errorf("data that is no transition's: %v", err)
 	}
 }
 
-func parse(t *testing.T, data string) pci.Value {
+func parseValue(t *testing.T, data string) pci.Value {
 	t.Helper()
 	v, err := pci.Parse([]byte(data), pci.Limits{})
 	if err != nil {

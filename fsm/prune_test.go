@@ -23,16 +23,16 @@ import (
 // expiredSessions is large enough that pruning takes several batches.
 const expiredSessions = 3*ledger.TileWidth + 10
 
-// expiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.
+// newExpiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.
 // The first 600 entries have a seal each.
-func expiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
+func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 	t.Helper()
 	r := testregion.NewShortHistory(t, "a")
 	oldest := r.CertifiedDay(1)
 
 	agent := r.Fed.Agent("busy", r.Now)
 	for r.Machine.Size() < expiredSessions {
-		r.Accept(agent.Sign(action.SessionOpen, open(fmt.Sprint("s", r.Machine.Size())), ""))
+		r.Accept(agent.Sign(action.SessionOpen, OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
 		if r.Machine.Size() <= 600 {
 			r.Apply(r.Fed.Certify(r.Seal()))
 		}
@@ -51,13 +51,13 @@ func mustSucceed(t *testing.T, errs ...error) {
 	}
 }
 
-// dyingStore fails after a number of commits.
-type dyingStore struct {
+// failAfterStore fails after a number of commits.
+type failAfterStore struct {
 	store.Store
 	commits int
 }
 
-func (s *dyingStore) Commit(writes []store.Write) error {
+func (s *failAfterStore) Commit(writes []store.Write) error {
 	s.commits--
 	if s.commits < 0 {
 		return store.ErrClosed
@@ -65,20 +65,20 @@ func (s *dyingStore) Commit(writes []store.Write) error {
 	return s.Store.Commit(writes)
 }
 
-func TestPruneIsInterruptedAfterEachCommit(t *testing.T) {
-	r, _ := expiredRegion(t)
+func TestPrune_ResumesAfterEachCommit(t *testing.T) {
+	r, _ := newExpiredRegion(t)
 	cfg := fsm.Config{Region: "a"}
 
 	starts := 0
 	for done := false; !done; starts++ {
-		m, err := fsm.Open(&dyingStore{r.Store, 1}, cfg)
+		m, err := fsm.Open(&failAfterStore{r.Store, 1}, cfg)
 		mustSucceed(t, err)
 		err = m.Prune(t.Context(), math.MaxInt64)
 		done = err == nil
 		if starts > 20 {
 			t.Fatalf("pruning has not ended after %d starts: %v", starts, err)
 		}
-		mustSucceed(t, m.Close(), fsm.Check(t.Context(), r.Store, cfg, quiet))
+		mustSucceed(t, m.Close(), fsm.Check(t.Context(), r.Store, cfg, NoProgress))
 
 		if err := m.Prune(t.Context(), 0); !errors.Is(err, fsm.ErrNoState) {
 			t.Fatalf("pruning a closed machine: %v, want ErrNoState", err)
@@ -100,8 +100,8 @@ func TestPruneIsInterruptedAfterEachCommit(t *testing.T) {
 	}
 }
 
-func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
-	r, oldest := expiredRegion(t)
+func TestPrune_PrunedSealIsNotMistakenForAnother(t *testing.T) {
+	r, oldest := newExpiredRegion(t)
 	before := r.View()
 	certifyAgain := func() []*attestation.Result {
 		return []*attestation.Result{r.Apply(r.Fed.Certify(oldest)).Attested, r.Apply(fsm.EncodeCertify(1, nil)).Attested}
@@ -138,7 +138,7 @@ func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
 	mustSucceed(t, err1, err2, err3)
 }
 
-func TestPruneStopsAtTheHorizonAndTheCertificate(t *testing.T) {
+func TestPrune_StopsAtHorizonAndCertificate(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	expectFirst := func(when string, want int64) {
 		mustSucceed(t, r.Machine.Prune(t.Context(), math.MaxInt64))
@@ -154,7 +154,7 @@ func TestPruneStopsAtTheHorizonAndTheCertificate(t *testing.T) {
 		r.Now += fsmtest.DayMillis
 		agent := r.Fed.Agent("uncertified", r.Now)
 		for range sessions {
-			r.Accept(agent.Sign(action.SessionOpen, open(fmt.Sprint("s", r.Machine.Size())), ""))
+			r.Accept(agent.Sign(action.SessionOpen, OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
 		}
 	}
 	expectFirst("with one of two expired tiles certified", ledger.TileWidth)
@@ -163,25 +163,25 @@ func TestPruneStopsAtTheHorizonAndTheCertificate(t *testing.T) {
 	expectFirst("with both certified", 2*ledger.TileWidth)
 }
 
-// eagerContext does something whenever pruning looks at it, which is between batches.
-type eagerContext struct {
+// hookContext does something whenever pruning looks at it, which is between batches.
+type hookContext struct {
 	context.Context //nolint:containedctx // it is a context
-	do              func()
+	onErr           func()
 }
 
-func (c eagerContext) Err() error {
-	c.do()
+func (c hookContext) Err() error {
+	c.onErr()
 	return nil
 }
 
-func TestPruneSparesSessionsThatAreOpenedAgain(t *testing.T) {
-	r, _ := expiredRegion(t)
+func TestPrune_KeepsReopenedSessions(t *testing.T) {
+	r, _ := newExpiredRegion(t)
 	agent := r.Fed.Agent("again", r.Now)
 	var ids []string
 	reopen := func() {
 		for range 10 {
 			ids = append(ids, fmt.Sprint("s", 1+len(ids)*37%700))
-			r.Accept(agent.Sign(action.SessionOpen, open(ids[len(ids)-1]), ""))
+			r.Accept(agent.Sign(action.SessionOpen, OpenData(ids[len(ids)-1]), ""))
 		}
 	}
 
@@ -189,9 +189,9 @@ func TestPruneSparesSessionsThatAreOpenedAgain(t *testing.T) {
 	var beside sync.WaitGroup
 	var besideErr error
 	beside.Go(func() { besideErr = r.Machine.Prune(t.Context(), ledger.TileWidth) })
-	err := r.Machine.Prune(eagerContext{t.Context(), reopen}, math.MaxInt64)
+	err := r.Machine.Prune(hookContext{t.Context(), reopen}, math.MaxInt64)
 	beside.Wait()
-	mustSucceed(t, err, besideErr, fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, quiet))
+	mustSucceed(t, err, besideErr, fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress))
 
 	v := r.View()
 	for _, id := range ids {
@@ -201,14 +201,14 @@ func TestPruneSparesSessionsThatAreOpenedAgain(t *testing.T) {
 	}
 }
 
-func TestCheckRefusesAStoreThatIsPrunedTooFar(t *testing.T) {
+func TestFsck_DetectsStorePrunedBeyondHorizon(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	r.CertifiedDay(ledger.TileWidth)
 	cfg := fsm.Config{Region: "a", Archive: r.View().Ledger()}
 
 	txn := store.NewTxn(r.Store)
 	mustSucceed(t, r.View().Ledger().Prune(txn, 0, ledger.TileWidth), r.Store.Commit(txn.Writes()))
-	if err := fsm.Check(t.Context(), r.Store, cfg, quiet); !errors.Is(err, fsm.ErrDiverged) {
+	if err := fsm.Check(t.Context(), r.Store, cfg, NoProgress); !errors.Is(err, fsm.ErrDiverged) {
 		t.Errorf("checking a store that lacks entries after the horizon: %v, want ErrDiverged", err)
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
-// TestReasonsPage checks that docs/reference/reasons.md lists every reason that a ledger may contain, once, and no
+// TestReasonsPage_ListsEveryReason checks that docs/reference/reasons.md lists every reason that a ledger may contain, once, and no
 // other.
-func TestReasonsPage(t *testing.T) {
+func TestReasonsPage_ListsEveryReason(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/reasons.md")
 	if err != nil {
 		t.Fatal(err)

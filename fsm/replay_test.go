@@ -27,36 +27,36 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func quiet(string, int64, int64) {}
+func NoProgress(string, int64, int64) {}
 
 // workload drives a rig at random, with sessions that branch, merge, roll back, end,
 // and proofs that every gate refuses.
 type workload struct {
-	r      *rig
-	agents []*fsmtest.Sender
-	heads  map[string][]string // tips that some step made, stale ones among them
-	states map[string]string   // of heads
-	codes  map[pci.Code]int
-	bad    bool // a stretch in which most steps report a denial
+	r              *Rig
+	agents         []*fsmtest.Sender
+	heads          map[string][]string // tips that some step made, stale ones among them
+	states         map[string]string   // of heads
+	codes          map[pci.Code]int
+	reportsDenials bool // a stretch in which most steps report a denial
 }
 
-func newWorkload(r *rig) *workload {
+func newWorkload(r *Rig) *workload {
 	w := &workload{r: r, heads: map[string][]string{}, states: map[string]string{}, codes: map[pci.Code]int{}}
 	for _, id := range []string{"alice", "bob", "carol"} {
-		w.agents = append(w.agents, r.registered(id))
+		w.agents = append(w.agents, r.RegisterAgent(id))
 	}
-	w.agents = append(w.agents, r.fed.Agent("newcomer", r.now))
+	w.agents = append(w.agents, r.Fed.Agent("newcomer", r.Now))
 	return w
 }
 
-var states = []string{
+var targetStates = []string{
 	"active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated",
 }
 
-// draw makes one proof. Most are steps that can be accepted.
-func (w *workload) draw(t *rapid.T) *pci.Envelope {
+// drawProof makes one proof. Most are steps that can be accepted.
+func (w *workload) drawProof(t *rapid.T) *pci.Envelope {
 	a := rapid.SampledFrom(w.agents).Draw(t, "agent")
-	a.NowMillis = w.r.now
+	a.NowMillis = w.r.Now
 	id := fmt.Sprintf("s%d", rapid.IntRange(0, 4).Draw(t, "session"))
 	head := ""
 	if hs := w.heads[id]; len(hs) > 0 {
@@ -72,12 +72,12 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	case 2:
 		change = func(d *pci.Draft) { d.PolicyHash = "x" }
 	case 3:
-		change = snr(0.5)
+		change = ClaimSNR(0.5)
 	}
 
 	switch rapid.IntRange(0, 15).Draw(t, "kind") {
 	case 0:
-		return a.Sign("session.open", open(id, "zoe"), "", change)
+		return a.Sign("session.open", OpenData(id, "zoe"), "", change)
 	case 1:
 		return a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, head, change)
 	case 2:
@@ -86,22 +86,22 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 			other = rapid.SampledFrom(hs).Draw(t, "other")
 		}
 		if other == head || head == "" {
-			return a.Sign("session.open", open(id), "", change)
+			return a.Sign("session.open", OpenData(id), "", change)
 		}
 		return a.Sign("session.merge", map[string]any{"session": id, "heads": []any{head, other}}, head, change)
 	case 3:
 		if head == "" {
-			return a.Sign("session.open", open(id), "", change)
+			return a.Sign("session.open", OpenData(id), "", change)
 		}
 		ancestor := rapid.SampledFrom(w.heads[id]).Draw(t, "ancestor")
 		return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": ancestor, "reason": "undo"}, head, change)
 	case 4:
-		return w.r.fed.Operator("a", w.r.now).Sign("region.voter", map[string]any{
+		return w.r.Fed.Operator("a", w.r.Now).Sign("region.voter", map[string]any{
 			"region": "a", "op": "add", "name": "n",
 			"node": fmt.Sprintf("%x", fsmtest.Key(id).Public()),
-		}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("v", w.r.index)).Seed() })
+		}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("v", w.r.Index)).Seed() })
 	case 5:
-		return w.r.byOperator("agent.reset", inMarket("agent_id", a.AgentID))
+		return w.r.OperatorProof("agent.reset", RegionData("agent_id", a.AgentID))
 	default:
 		data := w.transition(t, id, head)
 		data["region"] = "a"
@@ -111,7 +111,7 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 
 // transition draws a step with its observation, tier and result.
 func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
-	next := states
+	next := targetStates
 	if from, known := session.ParseState(w.states[head]); known && len(from.Successors()) > 0 && rapid.IntRange(0, 3).Draw(t, "legal") > 0 {
 		next = []string{"computing", "computing"}
 		for _, s := range from.Successors() {
@@ -126,52 +126,52 @@ func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 	if w.states[head] == "computing" && rapid.Bool().Draw(t, "reports") {
 		d["previous"] = rapid.SampledFrom([]string{"done", "failed"}).Draw(t, "previous")
 	}
-	if w.bad {
-		d["meta"] = reportedDenial
+	if w.reportsDenials {
+		d["meta"] = ReportedDenial
 	}
 	return d
 }
 
-// runAway lets an agent make some denied calls, and then loop until its breaker or its budget stops it.
-func (w *workload) runAway(t *rapid.T) {
+// submitRunawayAgent lets an agent make some denied calls, and then loop until its breaker or its budget stops it.
+func (w *workload) submitRunawayAgent(t *rapid.T) {
 	a := rapid.SampledFrom(w.agents).Draw(t, "agent")
-	a.NowMillis = w.r.now
-	id := fmt.Sprint("loop", w.r.index)
+	a.NowMillis = w.r.Now
+	id := fmt.Sprint("loop", w.r.Index)
 
 	for range rapid.IntRange(0, 4).Draw(t, "violations") {
-		w.r.analyzed(a.Sign("session.transition", to(id, "computing", "region", "a"), a.Document), finds(deletesHome))
+		w.r.SubmitWithAnalysis(a.Sign("session.transition", to(id, "computing", "region", "a"), a.Document), AnalysisOf(DeletesHome))
 	}
-	w.r.submit(loop(a, id)...)
+	w.r.Submit(overBudgetCalls(a, id)...)
 }
 
 func (w *workload) step(t *rapid.T) {
 	switch rapid.IntRange(0, 30).Draw(t, "wait") {
 	case 0:
-		w.r.now += int64(rapid.IntRange(1, 400_000).Draw(t, "ms"))
+		w.r.Now += int64(rapid.IntRange(1, 400_000).Draw(t, "ms"))
 	case 1, 2, 3, 4:
-		w.r.now += int64(rapid.IntRange(1, 5_000).Draw(t, "ms"))
+		w.r.Now += int64(rapid.IntRange(1, 5_000).Draw(t, "ms"))
 	}
 
 	if rapid.IntRange(0, 25).Draw(t, "seal") == 0 {
-		w.r.sealed()
+		w.r.SealAndCertify()
 		return
 	}
 	if rapid.IntRange(0, 12).Draw(t, "restart") == 0 {
-		w.r.open() // the replay keeps its caches, so it must agree with what is read from the store
+		w.r.OpenMachine() // the replay keeps its caches, so it must agree with what is read from the store
 	}
 	if rapid.IntRange(0, 12).Draw(t, "turn") == 0 {
-		w.bad = !w.bad
+		w.reportsDenials = !w.reportsDenials
 	}
 
 	var envs []*pci.Envelope
 	for range rapid.IntRange(1, 4).Draw(t, "batch") {
-		envs = append(envs, w.draw(t))
+		envs = append(envs, w.drawProof(t))
 	}
 
-	command := w.r.withAnalyses(envs, func() *outcome.Analysis {
+	command := w.r.encodeWithAnalyses(envs, func() *outcome.Analysis {
 		return rapid.SampledFrom(someAnalyses()).Draw(t, "analysis")
 	})
-	for _, rec := range w.r.apply(command).Receipts {
+	for _, rec := range w.r.Apply(command).Receipts {
 		w.codes[rec.Code]++
 		if rec.Head != "" {
 			w.heads[rec.Session] = append(w.heads[rec.Session], rec.Head)
@@ -180,9 +180,9 @@ func (w *workload) step(t *rapid.T) {
 	}
 }
 
-// TestStateIsAFunctionOfTheEntries drives the machine with Raft commands and then
+// TestReplay_ReproducesState drives the machine with Raft commands and then
 // derives everything again from the ledger alone.
-func TestStateIsAFunctionOfTheEntries(t *testing.T) {
+func TestReplay_ReproducesState(t *testing.T) {
 	fed := fsmtest.New(1, 3, fsmtest.Rules, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Constitution.Breaker = reputation.Breaker{OpenBelow: 0.78, CloseAt: 0.79}
 		d.Constitution.Limits.RefusalsPerMinute = 12
@@ -190,12 +190,12 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 
 	total, features := map[pci.Code]int{}, map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig(t, fed)
+		r := New(t, fed)
 		w := newWorkload(r)
 		for i := range 60 {
 			w.step(rt)
 			if i%30 == 10 {
-				w.runAway(rt)
+				w.submitRunawayAgent(rt)
 			}
 		}
 
@@ -205,26 +205,26 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 
 		r.countFeatures(features)
 		ctx := context.Background()
-		if err := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err != nil {
+		if err := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress); err != nil {
 			rt.Fatal(err)
 		}
 
-		again, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
+		again, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
 		if err != nil {
 			rt.Fatal(err)
 		}
 
-		root, err := r.m.StateRoot()
-		if err != nil || root != again.State || again.Entries != r.size() {
+		root, err := r.Machine.StateRoot()
+		if err != nil || root != again.State || again.Entries != r.Size() {
 			rt.Fatalf("state %x of %d entries, derived again %x of %d: %v",
-				root, r.size(), again.State, again.Entries, err)
+				root, r.Size(), again.State, again.Entries, err)
 		}
-		if plain := r.plainState(); plain != root {
+		if plain := r.referenceStateRoot(); plain != root {
 			rt.Fatalf("state %x, by the documents alone %x", root, plain)
 		}
 
-		r.open() // a restart finds the same state
-		if root2, err := r.m.StateRoot(); err != nil || root2 != root {
+		r.OpenMachine() // a restart finds the same state
+		if root2, err := r.Machine.StateRoot(); err != nil || root2 != root {
 			rt.Fatalf("state %x after a restart, %x before: %v", root2, root, err)
 		}
 	})
@@ -243,16 +243,16 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 	wantFeatures(t, features)
 }
 
-// plainState computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
+// referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
 // the sessions from the entries' JSON, and the rest from the store's records.
-func (r *rig) plainState() [32]byte {
-	r.t.Helper()
+func (r *Rig) referenceStateRoot() [32]byte {
+	r.T.Helper()
 	var chunks [][]byte
 	newest := map[string]int64{}
 	set := func(i int64, bit byte) { chunks[i/2048][i%2048/8] = chunks[i/2048][i%2048/8]&^(1<<(i%8)) | bit<<(i%8) }
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<30)
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<30)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 
 	for i, text := range entries {
@@ -260,7 +260,7 @@ func (r *rig) plainState() [32]byte {
 			Outcome struct{ Session, Head string }
 		}
 		if err := json.Unmarshal(text, &e); err != nil {
-			r.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 		if i%2048 == 0 {
 			chunks = append(chunks, make([]byte, 256))
@@ -290,7 +290,7 @@ func (r *rig) plainState() [32]byte {
 	}
 
 	rest := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
-		for _, w := range storetest.Records(r.t, r.st, []byte("S"), []byte("T")) {
+		for _, w := range storetest.Records(r.T, r.Store, []byte("S"), []byte("T")) {
 			yield(sha256.Sum256(w.Key), sha256.Sum256(w.Value))
 		}
 	})
@@ -300,13 +300,13 @@ func (r *rig) plainState() [32]byte {
 }
 
 // countFeatures counts the ledger's entries that use each part of the gates.
-func (r *rig) countFeatures(into map[string]int) {
-	r.t.Helper()
-	v := r.view()
-	for i := range r.size() {
+func (r *Rig) countFeatures(into map[string]int) {
+	r.T.Helper()
+	v := r.View()
+	for i := range r.Size() {
 		e, err := v.Entry(i)
 		if err != nil {
-			r.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 		if e.Envelope == nil {
 			continue
@@ -341,42 +341,42 @@ func wantFeatures(t *testing.T, features map[string]int) {
 	}
 }
 
-// TestEntriesDoNotDependOnBatches applies the same proofs one a command and all in
+// TestApply_IsIndependentOfBatching applies the same proofs one a command and all in
 // one command, and gets the same ledger.
-func TestEntriesDoNotDependOnBatches(t *testing.T) {
+func TestApply_IsIndependentOfBatching(t *testing.T) {
 	fed := fsmtest.New(1, 3)
-	one, all := newRig(t, fed), newRig(t, fed)
+	one, all := New(t, fed), New(t, fed)
 	var envs []*pci.Envelope
-	a, b := one.registered("alice"), all.registered("alice")
+	a, b := one.RegisterAgent("alice"), all.RegisterAgent("alice")
 	for i := range 50 {
-		envs = append(envs, a.Sign("session.open", open(fmt.Sprintf("s%d", i%30)), ""))
-		b.Sign("session.open", open("x"), "")
+		envs = append(envs, a.Sign("session.open", OpenData(fmt.Sprintf("s%d", i%30)), ""))
+		b.Sign("session.open", OpenData("x"), "")
 	}
 
 	for _, e := range envs {
-		one.submit(e)
+		one.Submit(e)
 	}
 
-	all.submit(envs...)
-	x, err1 := one.m.StateRoot()
-	y, err2 := all.m.StateRoot()
+	all.Submit(envs...)
+	x, err1 := one.Machine.StateRoot()
+	y, err2 := all.Machine.StateRoot()
 	if x != y || err1 != nil || err2 != nil {
 		t.Fatalf("states %x, %x: %v, %v", x, y, err1, err2)
 	}
 }
 
-// TestCorruptionIsFound damages one thing at a time, and runs both checks.
-func TestCorruptionIsFound(t *testing.T) {
+// TestFsck_DetectsCorruption damages one thing at a time, and runs both checks.
+func TestFsck_DetectsCorruption(t *testing.T) {
 	ctx := context.Background()
-	build := func(t *testing.T) *rig {
-		r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
-		a := r.registered("alice")
-		h := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-		r.trades("alice", "acme", 4)
-		r.now += hour
-		a.NowMillis = r.now
-		r.apply(fsm.EncodeSeal())
-		r.want(pci.Success, a.Sign("session.transition", to("s", "active", "meta", reportedDenial), h))
+	build := func(t *testing.T) *Rig {
+		r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+		a := r.RegisterAgent("alice")
+		h := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+		r.giveGPULicense("alice", "acme", 4)
+		r.Now += Hour
+		a.NowMillis = r.Now
+		r.Apply(fsm.EncodeSeal())
+		r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active", "meta", ReportedDenial), h))
 		return r
 	}
 
@@ -387,19 +387,19 @@ func TestCorruptionIsFound(t *testing.T) {
 		for _, del := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s deleted %v", prefix, del), func(t *testing.T) {
 				r := build(t)
-				first := r.records(prefix)[0]
+				first := r.Records(prefix)[0]
 				key, value := first.Key, first.Value
 				if value = append(value, 0); len(value) > 1 {
 					value = value[:len(value)-1]
 				}
 
 				value[len(value)-1] ^= 1
-				if err := r.st.Commit([]store.Write{{Key: key, Value: value, Delete: del}}); err != nil {
+				if err := r.Store.Commit([]store.Write{{Key: key, Value: value, Delete: del}}); err != nil {
 					t.Fatal(err)
 				}
 
-				_, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
-				if err2 := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err == nil && err2 == nil {
+				_, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
+				if err2 := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress); err == nil && err2 == nil {
 					t.Errorf("neither check found the damage to %q", key)
 				}
 			})
@@ -407,17 +407,17 @@ func TestCorruptionIsFound(t *testing.T) {
 	}
 }
 
-func TestForgedEntriesAreRefused(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
+func TestReplay_RejectsForgedEntries(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	var entries [][]byte
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	doc := func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }
+	doc := func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true }
 	follow := func(entries ...[]byte) (*fsm.Machine, error) {
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: doc})
 		if err != nil {
@@ -456,25 +456,25 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 	}
 }
 
-func TestUnknownVersionsStopTheReplica(t *testing.T) {
+func TestMachine_StopsOnUnknownCommand(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"command version": append([]byte{2}, fsm.EncodeSeal()[1:]...),
 		"empty":           {},
 		"garbage":         {1, 0xff, 0x00},
 		"kind":            {1, 0x84, 0x18, 0x63, 0x00, 0xf6, 0xf6},
 	} {
-		r := newRig(t, fsmtest.New(1, 3))
-		size := r.size()
-		_, err := r.m.Apply([]fsm.Command{{Index: 99, Term: 1, Data: data}})
+		r := New(t, fsmtest.New(1, 3))
+		size := r.Size()
+		_, err := r.Machine.Apply([]fsm.Command{{Index: 99, Term: 1, Data: data}})
 		if !errors.Is(err, fsm.ErrStop) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, err := r.m.Apply([]fsm.Command{{Index: 100, Term: 1, Data: fsm.EncodeSeal()}}); !errors.Is(err, fsm.ErrStop) {
+		if _, err := r.Machine.Apply([]fsm.Command{{Index: 100, Term: 1, Data: fsm.EncodeSeal()}}); !errors.Is(err, fsm.ErrStop) {
 			t.Errorf("%s: the machine went on: %v", name, err)
 		}
 
-		r.open()
-		if index, _ := r.m.AppliedIndex(); index != 1 || r.size() != size {
+		r.OpenMachine()
+		if index, _ := r.Machine.AppliedIndex(); index != 1 || r.Size() != size {
 			t.Errorf("%s: the store moved to index %d", name, index)
 		}
 	}

@@ -16,62 +16,62 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-func TestStateProofOfATip(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	if _, err := r.m.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
+func TestProveSealed(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a seal: %v", err)
 	}
 
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	seal := r.apply(fsm.EncodeSeal()).Seal
-	r.want(pci.Success, a.Sign("session.transition", to("s", "active"), head)) // the state moves on
-	p, err := r.m.ProveSealed("s")
-	if s := r.proven(p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	seal := r.Apply(fsm.EncodeSeal()).Seal
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), head)) // the state moves on
+	p, err := r.Machine.ProveSealed("s")
+	if s := r.verifySessionProof(p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
 		t.Fatalf("proof of the tip: %+v of %+v", p, s)
 	}
-	if _, err := r.m.ProveSealed("t"); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := r.Machine.ProveSealed("t"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatalf("proof of a session that there is not: %v", err)
 	}
-	if again := r.apply(fsm.EncodeSeal()).Seal; again == nil || again.State == seal.State || again.Number != 1 {
+	if again := r.Apply(fsm.EncodeSeal()).Seal; again == nil || again.State == seal.State || again.Number != 1 {
 		t.Fatalf("the next seal: %+v", again)
 	}
-	if idle := r.apply(fsm.EncodeSeal()).Seal; idle != nil {
+	if idle := r.Apply(fsm.EncodeSeal()).Seal; idle != nil {
 		t.Fatalf("a seal of nothing: %+v", idle)
 	}
 }
 
-// proven verifies a session's proof, and returns the session.
-func (r *rig) proven(p *entry.SessionProof, err error) *session.Session {
-	r.t.Helper()
+// verifySessionProof verifies a session's proof, and returns the session.
+func (r *Rig) verifySessionProof(p *entry.SessionProof, err error) *session.Session {
+	r.T.Helper()
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 
-	e, err := r.view().Entry(p.Index)
+	e, err := r.View().Entry(p.Index)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 
 	s, err := p.Verify(p.Seal.State, p.Seal.Size, e)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return s
 }
 
-// snapshotStore counts the snapshots that are open.
-type snapshotStore struct {
+// snapshotCountingStore counts the snapshots that are open.
+type snapshotCountingStore struct {
 	store.Store
 	open atomic.Int64
 }
 
 type countedSnapshot struct {
 	store.Snapshot
-	of *snapshotStore
+	of *snapshotCountingStore
 }
 
-func (s *snapshotStore) Snapshot() (store.Snapshot, error) {
+func (s *snapshotCountingStore) Snapshot() (store.Snapshot, error) {
 	snap, err := s.Store.Snapshot()
 	s.open.Add(1)
 	return &countedSnapshot{snap, s}, err
@@ -82,117 +82,117 @@ func (s *countedSnapshot) Close() error {
 	return s.Snapshot.Close()
 }
 
-// step advances session s and seals. It returns the seal and the sealed head.
-func (r *rig) step(a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
-	r.t.Helper()
-	head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
-	return r.apply(fsm.EncodeSeal()).Seal, head
+// stepAndSeal advances session s and seals. It returns the seal and the sealed head.
+func (r *Rig) stepAndSeal(a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
+	r.T.Helper()
+	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
+	return r.Apply(fsm.EncodeSeal()).Seal, head
 }
 
-// wantTip checks that the certified state can be proven, and that it belongs to a seal.
-func (r *rig) wantTip(seal *entry.Seal, head string) {
-	r.t.Helper()
-	p, err := r.m.ProveCertified("s")
-	if s := r.proven(p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
-		r.t.Fatalf("proof against seal %+v of %+v, want seal %+v and tip %s", p.Seal, s, seal, head)
+// wantCertifiedTip checks that the certified state can be proven, and that it belongs to a seal.
+func (r *Rig) wantCertifiedTip(seal *entry.Seal, head string) {
+	r.T.Helper()
+	p, err := r.Machine.ProveCertified("s")
+	if s := r.verifySessionProof(p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
+		r.T.Fatalf("proof against seal %+v of %+v, want seal %+v and tip %s", p.Seal, s, seal, head)
 	}
-	if _, err := r.view().Certificate(p.Seal.Number); err != nil {
-		r.t.Fatalf("the state of seal %d is told to be certified: %v", p.Seal.Number, err)
+	if _, err := r.View().Certificate(p.Seal.Number); err != nil {
+		r.T.Fatalf("the state of seal %d is told to be certified: %v", p.Seal.Number, err)
 	}
 }
 
-func TestCertifiedStateIsProvable(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
+func TestProveCertified(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
 	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
-		seal, next := r.step(a, head, state)
+		seal, next := r.stepAndSeal(a, head, state)
 		seals = append(seals, seal)
 		heads = append(heads, next)
 		head = next
 	}
 
-	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a certificate: %v", err)
 	}
 
-	r.apply(r.fed.Certify(seals[1])) // passes over the first
-	r.wantTip(seals[1], heads[1])
-	r.apply(r.fed.Certify(seals[0])) // too late
-	r.wantTip(seals[1], heads[1])
-	r.apply(r.fed.Certify(seals[3]))
-	r.wantTip(seals[3], heads[3])
-	seal, next := r.step(a, head, "active")
-	r.wantTip(seals[3], heads[3]) // the new one waits
-	r.apply(r.fed.Certify(seal))
-	r.wantTip(seal, next)
+	r.Apply(r.Fed.Certify(seals[1])) // passes over the first
+	r.wantCertifiedTip(seals[1], heads[1])
+	r.Apply(r.Fed.Certify(seals[0])) // too late
+	r.wantCertifiedTip(seals[1], heads[1])
+	r.Apply(r.Fed.Certify(seals[3]))
+	r.wantCertifiedTip(seals[3], heads[3])
+	seal, next := r.stepAndSeal(a, head, "active")
+	r.wantCertifiedTip(seals[3], heads[3]) // the new one waits
+	r.Apply(r.Fed.Certify(seal))
+	r.wantCertifiedTip(seal, next)
 }
 
-// TestCertifiedStateAfterARestart: the certified state is available if nothing has changed since its seal.
-func TestCertifiedStateAfterARestart(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	opened := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	seal, head := r.step(a, opened, "active")
+// TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its seal.
+func TestProveCertified_AfterRestart(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	seal, head := r.stepAndSeal(a, opened, "active")
 	again := func() {
 		t.Helper()
-		if err := r.m.Close(); err != nil {
+		if err := r.Machine.Close(); err != nil {
 			t.Fatal(err)
 		}
-		r.open()
+		r.OpenMachine()
 	}
 
 	again()
-	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("an uncertified seal was taken: %v", err)
 	}
 
-	r.apply(r.fed.Certify(seal))
-	r.wantTip(seal, head)
+	r.Apply(r.Fed.Certify(seal))
+	r.wantCertifiedTip(seal, head)
 	again()
-	r.wantTip(seal, head)
-	head = r.want(pci.Success, a.Sign("session.transition", to("s", "computing"), head)).Head
-	r.wantTip(seal, r.sealedHead(seal))
+	r.wantCertifiedTip(seal, head)
+	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "computing"), head)).Head
+	r.wantCertifiedTip(seal, r.sealedHead(seal))
 	again()
-	if _, err := r.m.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("the state has moved on since: %v", err)
 	}
 
-	seal, head = r.step(a, head, "validated")
-	r.apply(r.fed.Certify(seal))
-	r.wantTip(seal, head)
+	seal, head = r.stepAndSeal(a, head, "validated")
+	r.Apply(r.Fed.Certify(seal))
+	r.wantCertifiedTip(seal, head)
 }
 
 // sealedHead is the head of session s that the last entry below a seal made.
-func (r *rig) sealedHead(s *entry.Seal) string {
-	r.t.Helper()
-	e, err := r.view().Entry(s.Size - 1)
+func (r *Rig) sealedHead(s *entry.Seal) string {
+	r.T.Helper()
+	e, err := r.View().Entry(s.Size - 1)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return e.Outcome.Head
 }
 
-// TestSealedStatesAreBounded: a replica that receives no certificate keeps no more sealed states than any other.
-func TestSealedStatesAreBounded(t *testing.T) {
+// TestSealedStates_AreBounded: a replica that receives no certificate keeps no more sealed states than any other.
+func TestSealedStates_AreBounded(t *testing.T) {
 	fed := fsmtest.New(1, 3)
-	r := newRig(t, fed)
-	a := r.registered("alice")
-	counted := &snapshotStore{Store: store.NewMemory()}
+	r := New(t, fed)
+	a := r.RegisterAgent("alice")
+	counted := &snapshotCountingStore{Store: store.NewMemory()}
 	m, err := fsm.Open(counted, fsm.Config{Region: "a", Own: fed.Document})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
 	next := func(action string, data map[string]any) *entry.Seal {
 		t.Helper()
-		head = r.want(pci.Success, a.Sign(action, data, head)).Head
-		seal := r.apply(fsm.EncodeSeal()).Seal
-		r.apply(r.fed.Certify(seal))
-		entries, err := r.view().Ledger().Entries(m.Size(), seal.Size, 1<<20)
+		head = r.SubmitExpect(pci.Success, a.Sign(action, data, head)).Head
+		seal := r.Apply(fsm.EncodeSeal()).Seal
+		r.Apply(r.Fed.Certify(seal))
+		entries, err := r.View().Ledger().Entries(m.Size(), seal.Size, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +210,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 		}
 	}
 
-	_, signed, err := covering(r.view(), seal.Size-1)
+	_, signed, err := CoveringCertificate(r.View(), seal.Size-1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,19 +236,19 @@ func TestSealedStatesAreBounded(t *testing.T) {
 	}
 }
 
-// TestProofsWhileSealing: readers make proofs while the state is sealed and certified. Close waits for them.
-func TestProofsWhileSealing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	seal, head := r.step(a, head, "active")
-	r.apply(r.fed.Certify(seal))
+// TestProveCertified_ConcurrentWithSealing: readers make proofs while the state is sealed and certified. Close waits for them.
+func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	seal, head := r.stepAndSeal(a, head, "active")
+	r.Apply(r.Fed.Certify(seal))
 	prove := func() error {
-		p, err := r.m.ProveCertified("s")
+		p, err := r.Machine.ProveCertified("s")
 		if err != nil {
 			return err
 		}
-		e, err := r.entry(p.Index)
+		e, err := r.readEntry(p.Index)
 		if err == nil {
 			_, err = p.Verify(p.Seal.State, p.Seal.Size, e)
 		}
@@ -265,16 +265,16 @@ func TestProofsWhileSealing(t *testing.T) {
 				}
 			})
 		}
-		seal, head = r.step(a, head, []string{"suspended", "resumed", "active"}[n%3])
-		r.apply(r.fed.Certify(seal))
+		seal, head = r.stepAndSeal(a, head, []string{"suspended", "resumed", "active"}[n%3])
+		r.Apply(r.Fed.Certify(seal))
 		readers.Wait()
 	}
 
 	for range 4 {
 		readers.Go(func() {
-			_, err := r.m.ProveCertified("s")
+			_, err := r.Machine.ProveCertified("s")
 			for err == nil {
-				_, err = r.m.ProveCertified("s")
+				_, err = r.Machine.ProveCertified("s")
 			}
 			if !errors.Is(err, fsm.ErrNoSeal) {
 				t.Errorf("during Close: %v", err)
@@ -282,18 +282,18 @@ func TestProofsWhileSealing(t *testing.T) {
 		})
 	}
 
-	if err := r.m.Close(); err != nil {
+	if err := r.Machine.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := r.m.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Errorf("after Close: %v", err)
 	}
 	readers.Wait()
 }
 
-// entry reads an entry on any goroutine.
-func (r *rig) entry(index int64) (*entry.Entry, error) {
-	v, err := r.m.View()
+// readEntry reads an entry on any goroutine.
+func (r *Rig) readEntry(index int64) (*entry.Entry, error) {
+	v, err := r.Machine.View()
 	if err != nil {
 		return nil, err
 	}
@@ -301,29 +301,29 @@ func (r *rig) entry(index int64) (*entry.Entry, error) {
 	return e, errors.Join(err, v.Close())
 }
 
-func TestFinality(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	rec := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
-	refused := r.want(pci.RejectTimestampStale, a.Sign("session.open", open("t"), "", func(d *pci.Draft) {
+func TestReceipt_Finality(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
+	refused := r.SubmitExpect(pci.RejectTimestampStale, a.Sign("session.open", OpenData("t"), "", func(d *pci.Draft) {
 		d.Timestamp = d.Timestamp.Add(-121_000_000_000)
 	}))
 	finality := func(rec fsm.Receipt) string {
 		t.Helper()
-		size, err := r.view().CertifiedSize()
+		size, err := r.View().CertifiedSize()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprint(rec.Finality(size))
 	}
 
-	seal := r.apply(fsm.EncodeSeal()).Seal
+	seal := r.Apply(fsm.EncodeSeal()).Seal
 	if got := finality(rec) + " " + finality(refused); got != "committed refused" {
 		t.Errorf("before a certificate: %s", got)
 	}
 
-	r.apply(r.fed.Certify(seal))
-	after := r.want(pci.Success, a.Sign("session.open", open("u"), ""))
+	r.Apply(r.Fed.Certify(seal))
+	after := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("u"), ""))
 	if got := finality(rec) + " " + finality(after) + " " + finality(refused); got != "attested committed refused" {
 		t.Errorf("after a certificate of %d entries: %s", seal.Size, got)
 	}
@@ -333,44 +333,44 @@ func TestFinality(t *testing.T) {
 		rec.Index + 1: `"finality":"attested"`,
 	} {
 		text, err := json.Marshal(rec.Public(size))
-		if err != nil || !containsText(text, want) {
+		if err != nil || !containsString(text, want) {
 			t.Errorf("certified %d, entry %d: %s, %v", size, rec.Index, text, err)
 		}
 	}
 }
 
-// TestCertifiedStateWhenASealFollowsAtOnce: a lagging voter applies a certificate and the next seal in one call.
-func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	seal, head := r.step(a, head, "active")
-	r.apply(r.fed.Certify(seal))
+// TestProveCertified_WhenSealFollowsInSameCall: a lagging voter applies a certificate and the next seal in one call.
+func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	seal, head := r.stepAndSeal(a, head, "active")
+	r.Apply(r.Fed.Certify(seal))
 	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
-		seal, next := r.step(a, head, state)
+		seal, next := r.stepAndSeal(a, head, state)
 		seals = append(seals, seal)
 		heads = append(heads, next)
 		head = next
 	}
 
-	r.want(pci.Success, a.Sign("session.transition", to("s", "resumed"), head))
-	if res := r.together(r.fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "resumed"), head))
+	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
 		t.Fatal("no seal was made")
 	}
-	r.wantTip(seals[0], heads[0])
+	r.wantCertifiedTip(seals[0], heads[0])
 }
 
-// failingSnapshots makes one snapshot fail.
-type failingSnapshots struct {
+// failingSnapshotStore makes one snapshot fail.
+type failingSnapshotStore struct {
 	store.Store
 	until int
 }
 
 var errSnapshot = errors.New("too many open files")
 
-func (f *failingSnapshots) Snapshot() (store.Snapshot, error) {
+func (f *failingSnapshotStore) Snapshot() (store.Snapshot, error) {
 	f.until--
 	if f.until == 0 {
 		return nil, errSnapshot
@@ -378,21 +378,21 @@ func (f *failingSnapshots) Snapshot() (store.Snapshot, error) {
 	return f.Store.Snapshot()
 }
 
-// TestAFailedCheckLetsGoOfTheStore: otherwise, the store could not be closed or opened again until the process ends.
-func TestAFailedCheckLetsGoOfTheStore(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	r.sealed()
-	if err := r.m.Close(); err != nil {
+// TestFsck_ReleasesStoreOnFailure: otherwise, the store could not be closed or opened again until the process ends.
+func TestFsck_ReleasesStoreOnFailure(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	r.SealAndCertify()
+	if err := r.Machine.Close(); err != nil {
 		t.Fatal(err)
 	}
 
 	for until := 1; until <= 3; until++ {
-		if err := fsm.Check(t.Context(), &failingSnapshots{r.st, until}, fsm.Config{Region: "a"}, quiet); (until < 3) != errors.Is(err, errSnapshot) {
+		if err := fsm.Check(t.Context(), &failingSnapshotStore{r.Store, until}, fsm.Config{Region: "a"}, NoProgress); (until < 3) != errors.Is(err, errSnapshot) {
 			t.Errorf("snapshot %d: %v", until, err)
 		}
 	}
 
-	if err := r.st.Close(); err != nil {
+	if err := r.Store.Close(); err != nil {
 		t.Error(err)
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestWhatIsKeptOfSendersShowsNowhere compares a machine that caches agents with one that is reopened before each call.
+// TestAgentCache_DoesNotAffectResults compares a machine that caches agents with one that is reopened before each call.
 // Both get the same proofs, one for each call and all in one call. There are more agents than the cache holds, and one
 // is revoked and registered again between its own proofs.
-func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
+func TestAgentCache_DoesNotAffectResults(t *testing.T) {
 	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
-	kept, anew := newRig(t, fed), newRig(t, fed)
+	cached, reopened := New(t, fed), New(t, fed)
 	codes := map[pci.Code]int{}
 	submit := func(envs ...*pci.Envelope) {
 		t.Helper()
-		anew.open()
-		receipts, others := kept.submit(envs...), anew.submit(envs...)
+		reopened.OpenMachine()
+		receipts, others := cached.Submit(envs...), reopened.Submit(envs...)
 		for i := range receipts {
 			codes[receipts[i].Code]++
 			if receipts[i].Code != others[i].Code || receipts[i].Head != others[i].Head {
@@ -27,18 +27,18 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 		}
 	}
 
-	operator, changing := fed.Operator("a", start), fed.Agent("changing", start)
+	operator, changing := fed.Operator("a", Start), fed.Agent("changing", Start)
 	opens := 0
-	opened := func(a *fsmtest.Sender) *pci.Envelope {
+	openProof := func(a *fsmtest.Sender) *pci.Envelope {
 		opens++
-		return a.Sign("session.open", open(fmt.Sprintf("s%d", opens)), "")
+		return a.Sign("session.open", OpenData(fmt.Sprintf("s%d", opens)), "")
 	}
 	revoke := map[string]any{"region": "a", "agent_id": changing.AgentID}
 	const rounds, newcomers = 10, 450
 	for round := range rounds {
-		batch := []*pci.Envelope{opened(changing), operator.Sign("agent.revoke", revoke, ""), opened(changing)}
+		batch := []*pci.Envelope{openProof(changing), operator.Sign("agent.revoke", revoke, ""), openProof(changing)}
 		for i := range newcomers {
-			batch = append(batch, opened(fed.Agent(fmt.Sprintf("n%d-%d", round, i), start)))
+			batch = append(batch, openProof(fed.Agent(fmt.Sprintf("n%d-%d", round, i), Start)))
 		}
 
 		changing.Key = fsmtest.Key(fmt.Sprintf("changing-%d", round))
@@ -46,17 +46,17 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 			"region": "a", "agent_id": changing.AgentID, "agent_type": "PAT", "owner": "changing",
 			"public_key": fmt.Sprintf("%x", changing.Key.Public()),
 		}
-		submit(append(batch, operator.Sign("agent.register", register, ""), opened(changing), opened(fed.Agent("n0-0", start+int64(round))))...)
-		submit(opened(changing))
+		submit(append(batch, operator.Sign("agent.register", register, ""), openProof(changing), openProof(fed.Agent("n0-0", Start+int64(round))))...)
+		submit(openProof(changing))
 	}
 	if codes[pci.Success] < rounds*newcomers || codes[pci.RejectRoleViolation] != rounds {
 		t.Errorf("codes %v", codes)
 	}
-	one, err := kept.m.StateRoot()
+	one, err := cached.Machine.StateRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := anew.m.StateRoot()
+	other, err := reopened.Machine.StateRoot()
 	if err != nil || one != other {
 		t.Errorf("the state is %x where agents are kept, %x where not: %v", one, other, err)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// plainRoot computes the RFC 6962 root of chunks from scratch.
-func plainRoot(chunks [][]byte) merkle.Hash {
+// referenceRoot computes the RFC 6962 root of chunks from scratch.
+func referenceRoot(chunks [][]byte) merkle.Hash {
 	if len(chunks) == 1 {
 		return sha256.Sum256(append([]byte{0}, chunks[0]...))
 	}
@@ -22,12 +22,12 @@ func plainRoot(chunks [][]byte) merkle.Hash {
 	for 2*k < len(chunks) {
 		k *= 2
 	}
-	left, right := plainRoot(chunks[:k]), plainRoot(chunks[k:])
+	left, right := referenceRoot(chunks[:k]), referenceRoot(chunks[k:])
 	return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
 }
 
-// TestActivity sets and clears bits at random. It compares the root, the paths and the stored records with a plain map.
-func TestActivity(t *testing.T) {
+// TestActivityMap_MatchesPlainBitmap sets and clears bits at random. It compares the root, the paths and the stored records with a plain map.
+func TestActivityMap_MatchesPlainBitmap(t *testing.T) {
 	most := 0
 	rapid.Check(t, func(t *rapid.T) {
 		a, plain, st := &activityMap{}, []byte{}, store.NewMemory()
@@ -70,7 +70,7 @@ func TestActivity(t *testing.T) {
 
 			most = max(most, len(chunks))
 			root := a.root()
-			if root != plainRoot(chunks) {
+			if root != referenceRoot(chunks) {
 				t.Fatalf("root %v of %d chunks", root, len(chunks))
 			}
 
@@ -102,9 +102,9 @@ func TestActivity(t *testing.T) {
 	}
 }
 
-// TestNoncesAreBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and
+// TestNonceWindow_IsBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and
 // not many more.
-func TestNoncesAreBoundedAndComplete(t *testing.T) {
+func TestNonceWindow_IsBoundedAndComplete(t *testing.T) {
 	const window = 1000
 	rotated := 0
 	rapid.Check(t, func(t *rapid.T) {

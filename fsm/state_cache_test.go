@@ -14,25 +14,25 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// counted counts reads that reach the store.
-type counted struct {
+// countingGetter counts reads that reach the store.
+type countingGetter struct {
 	store.Getter
 	reads int
 }
 
-func (c *counted) Get(key []byte) ([]byte, error) {
+func (c *countingGetter) Get(key []byte) ([]byte, error) {
 	c.reads++
 	return c.Getter.Get(key)
 }
 
-// TestHotIsExact reads and commits more random keys than the cache holds, and compares it with the store.
-func TestHotIsExact(t *testing.T) {
+// TestRecordCache_MatchesStore reads and commits more random keys than the cache holds, and compares it with the store.
+func TestRecordCache_MatchesStore(t *testing.T) {
 	seed := check.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	st := store.NewMemory()
-	under := &counted{Getter: st}
-	h := newRecordCache(under)
-	h.tree.recordsMax = 100 // few of the reads are for nodes of the tree
+	under := &countingGetter{Getter: st}
+	cache := newRecordCache(under)
+	cache.tree.recordsMax = 100 // few of the reads are for nodes of the tree
 	const keys, rounds = 3 * cacheRecordsMax, 60_000
 	reads, misses := 0, 0
 	key := func() []byte {
@@ -62,17 +62,17 @@ func TestHotIsExact(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		h.applyWrites(writes)
-		if len(h.state.young) > cacheRecordsMax || len(h.state.old) > cacheRecordsMax {
-			t.Fatalf("it holds %d and %d records", len(h.state.young), len(h.state.old))
+		cache.applyWrites(writes)
+		if len(cache.state.young) > cacheRecordsMax || len(cache.state.old) > cacheRecordsMax {
+			t.Fatalf("it holds %d and %d records", len(cache.state.young), len(cache.state.old))
 		}
-		if len(h.tree.young) > h.tree.recordsMax || len(h.tree.old) > h.tree.recordsMax {
-			t.Fatalf("it holds %d and %d nodes", len(h.tree.young), len(h.tree.old))
+		if len(cache.tree.young) > cache.tree.recordsMax || len(cache.tree.old) > cache.tree.recordsMax {
+			t.Fatalf("it holds %d and %d nodes", len(cache.tree.young), len(cache.tree.old))
 		}
 
 		k := key()
 		want, wantErr := st.Get(k)
-		got, err := h.Get(k)
+		got, err := cache.Get(k)
 		if !bytes.Equal(got, want) || !errors.Is(err, wantErr) {
 			t.Fatalf("%s is %q, %v; the store has %q, %v", k, got, err, want, wantErr)
 		}
@@ -87,17 +87,17 @@ func TestHotIsExact(t *testing.T) {
 		}
 	}
 
-	if under.reads > reads*3/4 || misses == 0 || len(h.state.old) == 0 || len(h.tree.old) == 0 {
+	if under.reads > reads*3/4 || misses == 0 || len(cache.state.old) == 0 || len(cache.tree.old) == 0 {
 		t.Errorf("of %d reads, %d for nothing, %d reached the store; %d records are old",
-			reads, misses, under.reads, len(h.state.old))
+			reads, misses, under.reads, len(cache.state.old))
 	}
 }
 
-// TestHotIsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or
+// TestRecordCache_IsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or
 // deleted.
-func TestHotIsBoundedInBytes(t *testing.T) {
+func TestRecordCache_IsBoundedInBytes(t *testing.T) {
 	const recordBytes = 64 << 10
-	h := newRecordCache(store.NewMemory())
+	cache := newRecordCache(store.NewMemory())
 	bytesOf := func(m map[string][]byte) (n int) {
 		for k, v := range m {
 			n += len(k) + len(v)
@@ -105,20 +105,20 @@ func TestHotIsBoundedInBytes(t *testing.T) {
 		return n
 	}
 
-	turned := false
+	rotated := false
 	for i := range 3000 {
 		key := fmt.Appendf([]byte{kv.State}, "%d", i%700)
-		h.applyWrites([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
-		if got := bytesOf(h.state.young); got != h.state.youngBytes {
-			t.Fatalf("%d bytes are held, %d counted", got, h.state.youngBytes)
+		cache.applyWrites([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
+		if got := bytesOf(cache.state.young); got != cache.state.youngBytes {
+			t.Fatalf("%d bytes are held, %d counted", got, cache.state.youngBytes)
 		}
-		turned = turned || len(h.state.old) > 0
-		if h.state.youngBytes > cacheBytesMax+2*recordBytes || bytesOf(h.state.old) > cacheBytesMax+2*recordBytes {
-			t.Fatalf("%d and %d bytes are held", h.state.youngBytes, bytesOf(h.state.old))
+		rotated = rotated || len(cache.state.old) > 0
+		if cache.state.youngBytes > cacheBytesMax+2*recordBytes || bytesOf(cache.state.old) > cacheBytesMax+2*recordBytes {
+			t.Fatalf("%d and %d bytes are held", cache.state.youngBytes, bytesOf(cache.state.old))
 		}
 	}
 
-	if !turned {
+	if !rotated {
 		t.Error("nothing grew old")
 	}
 }

@@ -72,7 +72,7 @@ func TestProofIndex(t *testing.T) {
 	}
 }
 
-func TestProofIndexForgets(t *testing.T) {
+func TestProofIndex_DiscardsOldBlocks(t *testing.T) {
 	const (
 		firstBlock = 64 * groupEntries
 		size       = firstBlock + 2*groupEntries

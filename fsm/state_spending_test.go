@@ -16,70 +16,70 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// spend opens a session and reports an amount in it.
-func (r *rig) spend(code pci.Code, a *fsmtest.Sender, session string, tokens, cost int64, more ...any) {
-	r.t.Helper()
-	a.NowMillis = r.now
-	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
-	r.want(code, a.Sign("session.transition", to(session, "active", append(more, "spent", map[string]any{"tokens": tokens, "cost": cost})...), head))
+// submitSpending opens a session and reports an amount in it.
+func (r *Rig) submitSpending(code pci.Code, a *fsmtest.Sender, session string, tokens, cost int64, more ...any) {
+	r.T.Helper()
+	a.NowMillis = r.Now
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
+	r.SubmitExpect(code, a.Sign("session.transition", to(session, "active", append(more, "spent", map[string]any{"tokens": tokens, "cost": cost})...), head))
 }
 
-func (r *rig) wantToday(owner string, tokens, cost int64) {
-	r.t.Helper()
-	o, err := r.view().Accounting().OwnerSpending(owner)
-	if want := (budget.Amount{Tokens: tokens, Cost: cost}); err != nil || len(o.Days) == 0 || o.Days[0].Amount != want || o.Days[0].StartMillis != r.now-r.now%oneDay {
-		r.t.Fatalf("%s has spent %+v, %v; want %+v today", owner, o, err, want)
+func (r *Rig) wantSpentToday(owner string, tokens, cost int64) {
+	r.T.Helper()
+	o, err := r.View().Accounting().OwnerSpending(owner)
+	if want := (budget.Amount{Tokens: tokens, Cost: cost}); err != nil || len(o.Days) == 0 || o.Days[0].Amount != want || o.Days[0].StartMillis != r.Now-r.Now%Day {
+		r.T.Fatalf("%s has spent %+v, %v; want %+v today", owner, o, err, want)
 	}
 }
 
-func TestSpendingAddsUp(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Budget.Day.Tokens = 5333 }))
-	alice, bob := r.registered("alice"), r.registered("bob")
+func TestSpending_SumsByOwnerAgentAndSession(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Budget.Day.Tokens = 5333 }))
+	alice, bob := r.RegisterAgent("alice"), r.RegisterAgent("bob")
 	for turn := range 10 { // far beyond the limit, which only gateways enforce
-		r.spend(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
+		r.submitSpending(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
 	}
 
-	r.spend(pci.Success, bob, "other", 1, 2)
-	r.spend(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
-	r.wantToday("acme", 50_001, 72)
-	a, err := r.view().Accounting().AgentSpending("alice")
+	r.submitSpending(pci.Success, bob, "other", 1, 2)
+	r.submitSpending(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
+	r.wantSpentToday("acme", 50_001, 72)
+	a, err := r.View().Accounting().AgentSpending("alice")
 	if want := (budget.Amount{Tokens: 50_000, Cost: 70}); err != nil || a.Day.Amount != want || len(a.Sessions) != 1 || a.Sessions[0].ID != "talk" || a.Sessions[0].Amount != want {
 		t.Errorf("alice has spent %+v, %v; want %+v in one session", a, err, want)
 	}
 
-	r.now += oneDay - r.now%oneDay - 1
-	r.spend(pci.Success, bob, "late", 1, 0)
-	r.wantToday("acme", 50_002, 72)
-	r.now++
-	r.spend(pci.Success, alice, "talk.10", 3, 4)
-	r.wantToday("acme", 3, 4)
-	if a, err = r.view().Accounting().AgentSpending("alice"); err != nil || a.Day.Tokens != 3 || a.Sessions[0].Tokens != 50_003 {
+	r.Now += Day - r.Now%Day - 1
+	r.submitSpending(pci.Success, bob, "late", 1, 0)
+	r.wantSpentToday("acme", 50_002, 72)
+	r.Now++
+	r.submitSpending(pci.Success, alice, "talk.10", 3, 4)
+	r.wantSpentToday("acme", 3, 4)
+	if a, err = r.View().Accounting().AgentSpending("alice"); err != nil || a.Day.Tokens != 3 || a.Sessions[0].Tokens != 50_003 {
 		t.Errorf("on the next day, alice has spent %+v, %v", a, err)
 	}
 }
 
-func TestSpendingHasLimitedSize(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
+func TestSpending_HasBoundedSize(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
 	for i, bad := range [][2]int64{{-1, 0}, {0, -1}, {budget.AmountMax + 1, 0}, {0, budget.AmountMax + 1}} {
-		r.spend(pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
+		r.submitSpending(pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
 	}
 
-	r.spend(pci.Success, a, "nothing", 0, 0)
-	if n := r.count([]byte("Sspending/")); n != 0 {
+	r.submitSpending(pci.Success, a, "nothing", 0, 0)
+	if n := r.CountRecords([]byte("Sspending/")); n != 0 {
 		t.Errorf("%d records before anything was spent", n)
 	}
 
 	for day := range accounting.SpendingDaysKept + 1 {
-		r.now += oneDay
-		r.spend(pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
-		r.spend(pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
-		r.wantToday("acme", budget.AmountMax, budget.AmountMax)
+		r.Now += Day
+		r.submitSpending(pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
+		r.submitSpending(pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
+		r.wantSpentToday("acme", budget.AmountMax, budget.AmountMax)
 	}
 
-	o, err1 := r.view().Accounting().OwnerSpending("acme")
-	s, err2 := r.view().Accounting().AgentSpending("alice")
-	if err := errors.Join(err1, err2); err != nil || len(o.Days) != accounting.SpendingDaysKept || len(s.Sessions) != accounting.SpendingSessionsKept || r.count([]byte("Sspending/")) != 2 {
+	o, err1 := r.View().Accounting().OwnerSpending("acme")
+	s, err2 := r.View().Accounting().AgentSpending("alice")
+	if err := errors.Join(err1, err2); err != nil || len(o.Days) != accounting.SpendingDaysKept || len(s.Sessions) != accounting.SpendingSessionsKept || r.CountRecords([]byte("Sspending/")) != 2 {
 		t.Fatalf("%d days and %d sessions are kept: %v", len(o.Days), len(s.Sessions), err)
 	}
 	if got := s.Sessions[0]; got.ID != "long" || got.Tokens != accounting.SpendingDaysKept+1 {
@@ -87,41 +87,41 @@ func TestSpendingHasLimitedSize(t *testing.T) {
 	}
 }
 
-func TestNewKeysBringNoNewSum(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-	r.spend(pci.Success, r.registered("alice"), "own", 1, 1)
+func TestSpending_IsSharedBySelfRegisteredAgents(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
+	r.submitSpending(pci.Success, r.RegisterAgent("alice"), "own", 1, 1)
 	for _, id := range []string{"acme", "second"} { // the first has the name of alice's owner
-		r.spend(pci.Success, r.fed.Agent(id, r.now), id, 10, 20)
+		r.submitSpending(pci.Success, r.Fed.Agent(id, r.Now), id, 10, 20)
 	}
-	r.wantToday(registry.SharedOwner, 20, 40)
-	r.wantToday("acme", 1, 1)
+	r.wantSpentToday(registry.SharedOwner, 20, 40)
+	r.wantSpentToday("acme", 1, 1)
 }
 
-// TestWrongSumIsFound changes a sum in the store of a region, which then goes on and seals.
-func TestWrongSumIsFound(t *testing.T) {
+// TestSpending_WrongSumIsDetectedByReplay changes a sum in the store of a region, which then goes on and seals.
+func TestSpending_WrongSumIsDetectedByReplay(t *testing.T) {
 	for _, lies := range []bool{false, true} {
-		r := newRig(t, fsmtest.New(1, 3))
-		a := r.registered("alice")
-		r.spend(pci.Success, a, "first", 0x1234, 0)
+		r := New(t, fsmtest.New(1, 3))
+		a := r.RegisterAgent("alice")
+		r.submitSpending(pci.Success, a, "first", 0x1234, 0)
 		if lies {
-			w := r.records("Sspending/owner/")[0]
+			w := r.Records("Sspending/owner/")[0]
 			w.Value = bytes.Replace(w.Value, []byte{0x19, 0x12, 0x34}, []byte{0x19, 0x01, 0x00}, 1)
-			if err := errors.Join(r.m.Close(), r.st.Commit([]store.Write{w})); err != nil {
+			if err := errors.Join(r.Machine.Close(), r.Store.Commit([]store.Write{w})); err != nil {
 				t.Fatal(err)
 			}
-			r.open()
+			r.OpenMachine()
 		}
 
-		r.spend(pci.Success, a, "second", 1, 0)
-		seal := r.apply(fsm.EncodeSeal()).Seal
-		entries, err := r.view().Ledger().Entries(0, seal.Size, 1<<20)
+		r.submitSpending(pci.Success, a, "second", 1, 0)
+		seal := r.Apply(fsm.EncodeSeal()).Seal
+		entries, err := r.View().Ledger().Entries(0, seal.Size, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		other, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
-			Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+			Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 		})
 		if err == nil {
 			err = other.ApplyEntries(entries)
@@ -130,7 +130,7 @@ func TestWrongSumIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		_, rederived := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
+		_, rederived := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
 		for who, err := range map[string]error{"another region": other.ApplySeal(seal), "fsck": rederived} {
 			if lies && !errors.Is(err, fsm.ErrDiverged) || !lies && err != nil {
 				t.Errorf("the sum is wrong: %t; %s says: %v", lies, who, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// digestOf returns the digest of a text, with a fixed salt.
-func digestOf(t *testing.T, text string) attachment.Digest {
+// AttachmentDigest returns the digest of a text, with a fixed salt.
+func AttachmentDigest(t *testing.T, text string) attachment.Digest {
 	t.Helper()
 	d, err := (&attachment.Attachment{Salt: [32]byte{1}, Text: text}).Digest()
 	if err != nil {
@@ -20,49 +20,49 @@ func digestOf(t *testing.T, text string) attachment.Digest {
 	return d
 }
 
-// TestDigestsCountAsTheirTexts: a session gets the same scores and budget with digests as with the texts themselves.
-func TestDigestsCountAsTheirTexts(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
+// TestRead_TreatsDigestLikeInlineString: a session gets the same scores and budget with digests as with the texts themselves.
+func TestRead_TreatsDigestLikeInlineString(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
 	const about, reason = "tells what there is", "somebody asked"
 	computing := func(id string, about, reason any) fsm.Receipt {
-		head := r.want(pci.Success, a.Sign("session.open", open(id), "")).Head
-		head = r.want(pci.Success, a.Sign("session.transition", to(id, "active"), head)).Head
-		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", "ls", "reason", reason,
+		head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(id), "")).Head
+		head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, "active"), head)).Head
+		return r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, "computing", "input", "ls", "reason", reason,
 			"meta", map[string]any{"description": about}), head))
 	}
 
-	plain := computing("s1", about, reason)
-	apart := computing("s2", digestOf(t, about).Fields(), digestOf(t, reason).Fields())
-	if plain.Fate.Composite != apart.Fate.Composite || plain.Fate.Composite == 0 {
-		t.Errorf("FATE gives %v with the texts and %v with their digests", plain.Fate, apart.Fate)
+	inline := computing("s1", about, reason)
+	attached := computing("s2", AttachmentDigest(t, about).Fields(), AttachmentDigest(t, reason).Fields())
+	if inline.Fate.Composite != attached.Fate.Composite || inline.Fate.Composite == 0 {
+		t.Errorf("FATE gives %v with the texts and %v with their digests", inline.Fate, attached.Fate)
 	}
-	if *plain.Budget != *apart.Budget {
-		t.Errorf("the budget is %+v with the texts and %+v with their digests", plain.Budget, apart.Budget)
+	if *inline.Budget != *attached.Budget {
+		t.Errorf("the budget is %+v with the texts and %+v with their digests", inline.Budget, attached.Budget)
 	}
 
-	nodes, err := r.view().History("s2", 0, 10)
-	if err != nil || nodes[len(nodes)-1].Node.Reason != digestOf(t, reason).String() {
+	nodes, err := r.View().History("s2", 0, 10)
+	if err != nil || nodes[len(nodes)-1].Node.Reason != AttachmentDigest(t, reason).String() {
 		t.Errorf("the history holds %+v: %v", nodes, err)
 	}
-	r.checked()
+	r.MustPassFsck()
 }
 
-func TestDigestsOfAnotherForm(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	short := digestOf(t, "x").Fields()
+func TestRead_RejectsMalformedDigest(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	short := AttachmentDigest(t, "x").Fields()
 	delete(short, "length")
-	r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "reason", short), head))
-	r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "meta", map[string]any{"description": short}), head))
+	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "reason", short), head))
+	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "meta", map[string]any{"description": short}), head))
 }
 
-func TestErasures(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
-	a, op := r.registered("alice"), r.operator()
+func TestErase(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
+	a, op := r.RegisterAgent("alice"), r.Operator()
 	sum := strings.Repeat("ab", 32)
-	r.want(pci.RejectRoleViolation, a.Sign("attachment.erase", map[string]any{"region": "a", "session": "s"}, ""))
+	r.SubmitExpect(pci.RejectRoleViolation, a.Sign("attachment.erase", map[string]any{"region": "a", "session": "s"}, ""))
 	for _, data := range []map[string]any{
 		{},
 		{"attachments": []any{}},
@@ -71,21 +71,21 @@ func TestErasures(t *testing.T) {
 		{"session": ""},
 	} {
 		data["region"] = "a"
-		op.do(pci.RejectSchema, "attachment.erase", data)
+		op.SignAndSubmit(pci.RejectSchema, "attachment.erase", data)
 	}
 
-	first := op.do(pci.Success, "attachment.erase", map[string]any{
+	first := op.SignAndSubmit(pci.Success, "attachment.erase", map[string]any{
 		"region":      "a",
 		"attachments": []any{sum},
-		"reason":      digestOf(t, "asked by mail").Fields(),
+		"reason":      AttachmentDigest(t, "asked by mail").Fields(),
 	})
 
-	wantReason(t, op.do(pci.RejectInvariantFailed, "attachment.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
+	WantReason(t, op.SignAndSubmit(pci.RejectInvariantFailed, "attachment.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
 
 	// A denied first call has texts, but opens no session.
-	op.do(pci.Success, "attachment.erase", map[string]any{"region": "a", "session": "s"})
-	op.do(pci.Success, "attachment.erase", map[string]any{"region": "a", "agent_id": "alice"})
-	list, err := r.m.Erasures(0)
+	op.SignAndSubmit(pci.Success, "attachment.erase", map[string]any{"region": "a", "session": "s"})
+	op.SignAndSubmit(pci.Success, "attachment.erase", map[string]any{"region": "a", "agent_id": "alice"})
+	list, err := r.Machine.Erasures(0)
 	if err != nil || len(list) != 3 {
 		t.Fatalf("Erasures = %+v, %v; want 3", list, err)
 	}
@@ -95,8 +95,8 @@ func TestErasures(t *testing.T) {
 	if list[1].Session != "s" || list[2].Agent != "alice" {
 		t.Errorf("erased: %+v", list)
 	}
-	if later, err := r.m.Erasures(first.Index + 1); err != nil || len(later) != 2 {
+	if later, err := r.Machine.Erasures(first.Index + 1); err != nil || len(later) != 2 {
 		t.Errorf("after the first: %+v, %v", later, err)
 	}
-	r.checked()
+	r.MustPassFsck()
 }

@@ -25,22 +25,22 @@ func BenchmarkEpoch(b *testing.B) {
 				b.Fatal(err)
 			}
 
-			m := &marketBench{b: b, fed: fsmtest.New(1, 1, fsmtest.Market, fsmtest.Lenient), st: st, now: start}
+			m := &marketBench{b: b, fed: fsmtest.New(1, 1, fsmtest.Market, fsmtest.Lenient), st: st, now: Start}
 			b.Cleanup(func() { _ = st.Close() })
 			m.bootstrap(holders)
 			var epochs, opening, steps time.Duration
 			renewals := int64(1)
 			for b.Loop() {
-				if m.now += hour; m.now-start > 20*hour*renewals {
+				if m.now += Hour; m.now-Start > 20*Hour*renewals {
 					m.renew()
 					renewals++
 				}
-				epochs += m.timed(m.reassess(0))
+				epochs += m.timeProofs(m.reassessProof(0))
 				for i := range 50 {
-					steps += m.timed(m.reassess(i))
+					steps += m.timeProofs(m.reassessProof(i))
 				}
 				m.open()
-				opening += m.timed(m.reassess(0))
+				opening += m.timeProofs(m.reassessProof(0))
 			}
 
 			v, err := m.m.View()
@@ -101,7 +101,7 @@ func (m *marketBench) apply(data []byte) time.Duration {
 	return took
 }
 
-func (m *marketBench) timed(envs ...*pci.Envelope) time.Duration {
+func (m *marketBench) timeProofs(envs ...*pci.Envelope) time.Duration {
 	canonical := make([][]byte, len(envs))
 	for i, e := range envs {
 		canonical[i] = e.Canonical()
@@ -109,31 +109,31 @@ func (m *marketBench) timed(envs ...*pci.Envelope) time.Duration {
 	return m.apply(fsm.EncodeProofs(m.now, canonical))
 }
 
-// reassess declares the price of a license again, so that it does not lapse.
-func (m *marketBench) reassess(agent int) *pci.Envelope {
+// reassessProof declares the price of a license again, so that it does not lapse.
+func (m *marketBench) reassessProof(agent int) *pci.Envelope {
 	a := m.agents[agent]
 	a.NowMillis = m.now
-	return a.Sign("market.reassess", map[string]any{"region": "a", "license": agent, "price_micro": credit * int64(5+agent%10)}, "")
+	return a.Sign("market.reassess", map[string]any{"region": "a", "license": agent, "price_micro": Credit * int64(5+agent%10)}, "")
 }
 
 // renew makes every holder declare its price again, before its license lapses.
 func (m *marketBench) renew() {
-	m.now -= hour // which is when they do, so that the epoch is for the proof that is timed
+	m.now -= Hour // which is when they do, so that the epoch is for the proof that is timed
 	var envs []*pci.Envelope
 	for i := range m.agents {
-		if envs = append(envs, m.reassess(i)); len(envs) == benchBatch || i == len(m.agents)-1 {
-			m.timed(envs...)
+		if envs = append(envs, m.reassessProof(i)); len(envs) == benchBatch || i == len(m.agents)-1 {
+			m.timeProofs(envs...)
 			envs = nil
 		}
 	}
-	m.now += hour
+	m.now += Hour
 }
 
 // bootstrap makes a market in which each owner holds one cpu.
 func (m *marketBench) bootstrap(holders int) {
 	for i := range m.fed.Document.Regions {
 		rules := m.fed.Document.Regions[i].Market
-		rules.Supply, rules.Capacity[0] = int64(holders)*500*credit, int64(holders)
+		rules.Supply, rules.Capacity[0] = int64(holders)*500*Credit, int64(holders)
 	}
 
 	m.open()
@@ -144,10 +144,10 @@ func (m *marketBench) bootstrap(holders int) {
 		a := m.fed.Agent(fmt.Sprintf("agent-%d", i), m.now)
 		m.agents = append(m.agents, a)
 		envs = append(envs, operator.Register("a", a),
-			operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + a.AgentID, "amount_micro": 400 * credit}, ""),
-			a.Sign("market.issue", map[string]any{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": credit * int64(5+i%10)}, ""))
+			operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + a.AgentID, "amount_micro": 400 * Credit}, ""),
+			a.Sign("market.issue", map[string]any{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": Credit * int64(5+i%10)}, ""))
 		if len(envs) >= benchBatch || i == holders-1 {
-			m.timed(envs...)
+			m.timeProofs(envs...)
 			envs = nil
 		}
 	}

@@ -14,34 +14,34 @@ import (
 )
 
 // A new proof is recognized without a read from the store, also after a start. A repeated one is looked up.
-func TestNewProofsAreNotLookedUp(t *testing.T) {
+func TestReplayGate_SkipsLookupOfNewProofs(t *testing.T) {
 	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-	a := r.fed.Agent("x", r.now)
-	first := a.Sign("session.open", open("first"), "")
-	r.want(pci.Success, first)
-	replay := a.Sign("session.open", open("other"), "", func(d *pci.Draft) { d.Nonce = first.Nonce })
+	a := r.Fed.Agent("x", r.Now)
+	first := a.Sign("session.open", OpenData("first"), "")
+	r.SubmitExpect(pci.Success, first)
+	replay := a.Sign("session.open", OpenData("other"), "", func(d *pci.Draft) { d.Nonce = first.Nonce })
 	for _, when := range []string{"before", "after"} {
-		counting.iters = 0
-		r.want(pci.Success, a.Sign("session.open", open(when), ""))
-		if counting.iters != 0 {
-			t.Errorf("%s a start a new proof was looked up %d times", when, counting.iters)
+		counting.scans = 0
+		r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(when), ""))
+		if counting.scans != 0 {
+			t.Errorf("%s a start a new proof was looked up %d times", when, counting.scans)
 		}
-		if again := r.submit(first)[0]; !again.Repeated || counting.iters != 0 {
-			t.Errorf("%s a start, sent again: %+v after %d searches", when, again, counting.iters)
+		if again := r.Submit(first)[0]; !again.Repeated || counting.scans != 0 {
+			t.Errorf("%s a start, sent again: %+v after %d searches", when, again, counting.scans)
 		}
-		r.want(pci.RejectNonceReplay, replay)
-		r.open()
+		r.SubmitExpect(pci.RejectNonceReplay, replay)
+		r.OpenMachine()
 	}
 
-	counting.fail = "E"
-	if _, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{first.Canonical()})}}); !errors.Is(err, errDisk) {
+	counting.failPrefix = "E"
+	if _, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: fsm.EncodeProofs(r.Now, [][]byte{first.Canonical()})}}); !errors.Is(err, errDisk) {
 		t.Fatalf("a lookup that failed was taken for one that found nothing: %v", err)
 	}
 }
 
 // An earlier constitution allowed timestamps further ahead. Such a proof can be repeated with a fresh timestamp after
 // its nonce was forgotten. It still gets its first receipt.
-func TestRetryAcrossNarrowerWindows(t *testing.T) {
+func TestRetry_GetsFirstReceiptAfterWindowsShrink(t *testing.T) {
 	const minute = 60_000
 	windows := func(timestamp, nonce int64) func(*federation.Document) {
 		return func(d *federation.Document) {
@@ -50,57 +50,57 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 		}
 	}
 
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, windows(60*minute, 121*minute)))
-	a := r.fed.Agent("x", r.now+55*minute)
-	ahead := a.Sign("session.open", open("ahead"), "")
-	first := r.want(pci.Success, ahead)
-	r.adopt(r.fed.Next(windows(minute, 3*minute)))
-	later := r.fed.Agent("y", r.now)
+	r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, windows(60*minute, 121*minute)))
+	a := r.Fed.Agent("x", r.Now+55*minute)
+	ahead := a.Sign("session.open", OpenData("ahead"), "")
+	first := r.SubmitExpect(pci.Success, ahead)
+	r.Adopt(r.Fed.Next(windows(minute, 3*minute)))
+	later := r.Fed.Agent("y", r.Now)
 	for i := range 4 {
-		r.now += 55 * minute / 4
-		r.open() // what was remembered in memory would hide it
-		later.NowMillis = r.now
-		r.want(pci.Success, later.Sign("session.open", open(fmt.Sprint("s", i)), ""))
+		r.Now += 55 * minute / 4
+		r.OpenMachine() // what was remembered in memory would hide it
+		later.NowMillis = r.Now
+		r.SubmitExpect(pci.Success, later.Sign("session.open", OpenData(fmt.Sprint("s", i)), ""))
 	}
 
-	if again := r.submit(ahead)[0]; !again.Repeated || again.Index != first.Index {
+	if again := r.Submit(ahead)[0]; !again.Repeated || again.Index != first.Index {
 		t.Fatalf("sent again: %+v", again)
 	}
 }
 
 // Repeating recorded proofs, old or new, must not cost the region more than new proofs do.
-func TestRepeatedProofsAreCheap(t *testing.T) {
-	st := &metered{Store: store.NewMemory()}
-	r := &rig{t: t, fed: fsmtest.New(1, 3, fsmtest.OpenRegistration, fsmtest.Unlimited), st: st, now: start}
-	r.open()
-	r.apply(fsm.EncodeGenesis(r.now, r.fed.Document.Canonical()))
-	a := r.fed.Agent("x", r.now)
+func TestRetry_IsCheap(t *testing.T) {
+	st := &meteredStore{Store: store.NewMemory()}
+	r := &Rig{T: t, Fed: fsmtest.New(1, 3, fsmtest.OpenRegistration, fsmtest.Unlimited), Store: st, Now: Start}
+	r.OpenMachine()
+	r.Apply(fsm.EncodeGenesis(r.Now, r.Fed.Document.Canonical()))
+	a := r.Fed.Agent("x", r.Now)
 	var proofs []*pci.Envelope
 	for i := range 500 {
-		proofs = append(proofs, a.Sign("session.open", open(fmt.Sprint("s", i)), ""))
+		proofs = append(proofs, a.Sign("session.open", OpenData(fmt.Sprint("s", i)), ""))
 	}
 
 	for some := range slices.Chunk(proofs, 100) {
-		r.submit(some...)
+		r.Submit(some...)
 	}
 
-	r.adopt(r.fed.Next(fsmtest.Stricter)) // another constitution does not make new proofs searched for
+	r.Adopt(r.Fed.Next(fsmtest.Stricter)) // another constitution does not make new proofs searched for
 	for _, c := range []struct {
 		name string
 		at   int
 		most int
 	}{{"old", 10, 2}, {"new", 490, 0}} {
-		if cost := st.cost(func() {
-			if again := r.submit(proofs[c.at])[0]; !again.Repeated {
+		if cost := st.measure(func() {
+			if again := r.Submit(proofs[c.at])[0]; !again.Repeated {
 				t.Errorf("%s: submitting the proof again got %+v, want a repeated receipt", c.name, again)
 			}
-		}); cost.steps > c.most || cost.reads > 16 { // one entry in 256 is read in vain
+		}); cost.scanned > c.most || cost.reads > 16 { // one entry in 256 is read in vain
 			t.Errorf("a proof that is %s and sent again costs %+v", c.name, cost)
 		}
 	}
 
-	a.Follow(r.fed.Document)
-	if cost := st.cost(func() { r.want(pci.Success, a.Sign("session.open", open("after"), "")) }); cost.steps > 0 {
+	a.Follow(r.Fed.Document)
+	if cost := st.measure(func() { r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("after"), "")) }); cost.scanned > 0 {
 		t.Errorf("a new proof under a new constitution costs %+v", cost)
 	}
 }

@@ -22,107 +22,107 @@ func nextVersions() []fsm.StateVersion {
 	})
 }
 
-// restart opens the machine again, in a program that knows these rules.
-func (r *rig) restart(rules []fsm.StateVersion) {
-	r.t.Helper()
-	if err := r.m.Close(); err != nil {
-		r.t.Fatal(err)
+// restartWithVersions opens the machine again, in a program that knows these rules.
+func (r *Rig) restartWithVersions(rules []fsm.StateVersion) {
+	r.T.Helper()
+	if err := r.Machine.Close(); err != nil {
+		r.T.Fatal(err)
 	}
-	m, err := fsm.Open(r.st, fsm.Config{Region: "a", StateVersions: rules})
+	m, err := fsm.Open(r.Store, fsm.Config{Region: "a", StateVersions: rules})
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	r.m = m
-	r.t.Cleanup(func() { _ = m.Close() })
+	r.Machine = m
+	r.T.Cleanup(func() { _ = m.Close() })
 }
 
-// branched makes a session with one branch, which the current version allows.
-func (r *rig) branched(a *fsmtest.Sender, session string) (branch *pci.Envelope) {
-	r.t.Helper()
-	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
+// openAndSignBranch makes a session with one branch, which the current version allows.
+func (r *Rig) openAndSignBranch(a *fsmtest.Sender, session string) (branch *pci.Envelope) {
+	r.T.Helper()
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)
 }
 
-func (r *rig) raised(to int64) {
-	r.t.Helper()
-	r.apply(fsm.EncodeRaise(r.now, to, "9.1.0"))
-	if got := r.view().StateVersion(); got != to {
-		r.t.Fatalf("state version %d is in force, want %d", got, to)
+func (r *Rig) raiseStateVersion(to int64) {
+	r.T.Helper()
+	r.Apply(fsm.EncodeRaise(r.Now, to, "9.1.0"))
+	if got := r.View().StateVersion(); got != to {
+		r.T.Fatalf("state version %d is in force, want %d", got, to)
 	}
 }
 
-func TestStateVersionIsRaised(t *testing.T) {
+func TestStateVersion_IsRaised(t *testing.T) {
 	const next = fsm.LatestStateVersion + 1
-	r := newRig(t, fsmtest.New(1, 3))
-	r.restart(nextVersions())
-	a := r.registered("alice")
-	r.want(pci.Success, r.branched(a, "before"))
-	late := r.branched(a, "late")
-	size := r.size()
+	r := New(t, fsmtest.New(1, 3))
+	r.restartWithVersions(nextVersions())
+	a := r.RegisterAgent("alice")
+	r.SubmitExpect(pci.Success, r.openAndSignBranch(a, "before"))
+	late := r.openAndSignBranch(a, "late")
+	size := r.Size()
 	for _, version := range []int64{0, -1, fsm.LatestStateVersion - 1, fsm.LatestStateVersion, next + 1} {
-		r.apply(fsm.EncodeRaise(r.now, version, "9.1.0"))
-		if r.size() != size {
+		r.Apply(fsm.EncodeRaise(r.Now, version, "9.1.0"))
+		if r.Size() != size {
 			t.Fatalf("a step from version %d to %d made an entry", fsm.LatestStateVersion, version)
 		}
 	}
-	r.raised(next)
-	r.apply(fsm.EncodeRaise(r.now, next, "9.1.0"))
-	if r.size() != size+1 {
+	r.raiseStateVersion(next)
+	r.Apply(fsm.EncodeRaise(r.Now, next, "9.1.0"))
+	if r.Size() != size+1 {
 		t.Fatalf("the version was raised to %d twice", next)
 	}
-	e, err := r.view().Entry(size)
+	e, err := r.View().Entry(size)
 	if err != nil || e.Kind != entry.KindVersion || e.Outcome.StateVersion != next || e.Outcome.Program != "9.1.0" {
 		t.Fatalf("entry %+v, %v", e, err)
 	}
-	if rec := r.want(pci.RejectSchema, late); rec.HasEntry || !strings.Contains(rec.Reason, "not supported by state version") {
+	if rec := r.SubmitExpect(pci.RejectSchema, late); rec.HasEntry || !strings.Contains(rec.Reason, "not supported by state version") {
 		t.Fatalf("version %d still takes a branch: %+v", next, rec)
 	}
-	r.sealed()
-	r.restart(nextVersions())
-	r.want(pci.RejectSchema, r.branched(a, "after"))
+	r.SealAndCertify()
+	r.restartWithVersions(nextVersions())
+	r.SubmitExpect(pci.RejectSchema, r.openAndSignBranch(a, "after"))
 
 	// Re-execution applies each entry under the rules of its own version.
 	cfg := fsm.Config{Region: "a", StateVersions: nextVersions()}
-	if err := fsm.Check(t.Context(), r.st, cfg, quiet); err != nil {
+	if err := fsm.Check(t.Context(), r.Store, cfg, NoProgress); err != nil {
 		t.Error(err)
 	}
-	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), cfg, quiet); err != nil {
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), cfg, NoProgress); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestAProgramThatIsTooOldStopsBeforeTheRaise: a newer program then continues from there.
-func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
+// TestStateVersion_OldProgramStopsBeforeRaise: a newer program then continues from there.
+func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 	const next = fsm.LatestStateVersion + 1
-	r := newRig(t, fsmtest.New(1, 3))
-	a := r.registered("alice")
-	size := r.size()
-	raise := fsm.Command{Index: r.index + 2, Term: 1, Data: fsm.EncodeRaise(r.now, next, "9.1.0")}
+	r := New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	size := r.Size()
+	raise := fsm.Command{Index: r.Index + 2, Term: 1, Data: fsm.EncodeRaise(r.Now, next, "9.1.0")}
 	opened := fsm.Command{
-		Index: r.index + 1,
+		Index: r.Index + 1,
 		Term:  1,
-		Data:  fsm.EncodeProofs(r.now, [][]byte{a.Sign("session.open", open("s"), "").Canonical()}),
+		Data:  fsm.EncodeProofs(r.Now, [][]byte{a.Sign("session.open", OpenData("s"), "").Canonical()}),
 	}
-	_, err := r.m.Apply([]fsm.Command{opened, raise})
+	_, err := r.Machine.Apply([]fsm.Command{opened, raise})
 	if says := "install bizra 9.1.0 or newer"; !errors.Is(err, fsm.ErrStop) || !fsm.IsVersionUnknown(err) || !strings.Contains(err.Error(), says) {
 		t.Fatalf("%v, want one that says %q", err, says)
 	}
-	if _, err := r.m.Apply(nil); err == nil {
+	if _, err := r.Machine.Apply(nil); err == nil {
 		t.Fatal("the machine goes on")
 	}
-	r.restart(nextVersions())
-	if r.size() < size {
-		t.Fatalf("%d entries are left of %d", r.size(), size)
+	r.restartWithVersions(nextVersions())
+	if r.Size() < size {
+		t.Fatalf("%d entries are left of %d", r.Size(), size)
 	}
-	if _, err := r.m.Apply([]fsm.Command{opened, raise}); err != nil || r.size() != size+2 || r.view().StateVersion() != next {
-		t.Fatalf("with the newer program: %d entries of %d, %v", r.size(), size+2, err)
+	if _, err := r.Machine.Apply([]fsm.Command{opened, raise}); err != nil || r.Size() != size+2 || r.View().StateVersion() != next {
+		t.Fatalf("with the newer program: %d entries of %d, %v", r.Size(), size+2, err)
 	}
 
 	// A state or a ledger of the newer version is refused with an error that names it, also without Raft.
-	if _, err := fsm.Open(r.st, fsm.Config{Region: "a"}); !fsm.IsVersionUnknown(err) {
+	if _, err := fsm.Open(r.Store, fsm.Config{Region: "a"}); !fsm.IsVersionUnknown(err) {
 		t.Errorf("an old program opens the state of a newer one: %v", err)
 	}
-	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:        "a",
 			StateVersions: rules,
-			Document:      func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+			Document:      func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -153,18 +153,18 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	}
 }
 
-// TestBootstrapNamesItsVersion: replicas of different releases create the same first entry.
-func TestBootstrapNamesItsVersion(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3))
+// TestStateVersion_IsFixedByGenesisCommand: replicas of different releases create the same first entry.
+func TestStateVersion_IsFixedByGenesisCommand(t *testing.T) {
+	r := New(t, fsmtest.New(1, 3))
 	newer, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", StateVersions: nextVersions()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := newer.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(r.now, r.fed.Document.Canonical())}}); err != nil {
+	if _, err := newer.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(r.Now, r.Fed.Document.Canonical())}}); err != nil {
 		t.Fatal(err)
 	}
 
-	a, err := r.m.StateRoot()
+	a, err := r.Machine.StateRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func endOf(t *testing.T, r *testregion.Region, call fsm.Receipt) int64 {
 }
 
 // The calls cross several of the nodes that can be looked up by their number.
-func TestEndOfEachCallOfALongSession(t *testing.T) {
+func TestEndOf_EachCallOfLongSession(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Unlimited), "a")
 	bot := r.Enroll("bot", "shop")
 	calls := []fsm.Receipt{r.Call(bot, "lookup")}
@@ -52,7 +52,7 @@ func TestEndOfEachCallOfALongSession(t *testing.T) {
 	}
 }
 
-func TestEndOfACallAfterABusyBranch(t *testing.T) {
+func TestEndOf_CallBesideBusyBranch(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Unlimited), "a")
 	bot := r.Enroll("bot", "shop")
 	call := r.Call(bot, "lookup")
@@ -72,7 +72,7 @@ func TestEndOfACallAfterABusyBranch(t *testing.T) {
 	}
 }
 
-func TestEndOfACallWhoseSessionIDIsInUseAgain(t *testing.T) {
+func TestEndOf_CallWhoseSessionIDIsReused(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	bot := r.Fed.Agent("bot", r.Now)
 	call := r.Call(bot, "lookup")

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts
+// TestParseReport_EnforcesLimits: the longest honest report can be sent like a document, and is accepted. A report with more parts
 // is rejected.
-func TestLimitsOfAReport(t *testing.T) {
+func TestParseReport_EnforcesLimits(t *testing.T) {
 	longest := checkpoint.TreeHead{Size: merkle.SizeMax}.String()
 	for _, c := range []struct {
 		name           string

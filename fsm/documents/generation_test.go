@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm/documents"
 )
 
-func TestGenerationsShareEntries(t *testing.T) {
+func TestGenerations_ShareEntries(t *testing.T) {
 	twice := documents.Generations{{Kept: 100, SignedMillis: 10}, {Kept: 300, SignedMillis: 20}}
 	for name, c := range map[string]struct {
 		ledger, reader documents.Generations
