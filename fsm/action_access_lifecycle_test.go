@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-func (r *AccessRig) wantGrantState(want grant.State, labels ...string) {
+func wantGrantState(r *AccessRig, want grant.State, labels ...string) {
 	r.T.Helper()
 	for _, label := range labels {
 		g, err := r.View().Registry().GrantByKey(PublicKey(label))
@@ -73,8 +73,8 @@ func TestOperatorLogin_RequiresCurrentOperator(t *testing.T) {
 	item := grant.Item{Role: grant.Operator, Key: PublicKey("new"), Operator: PublicKey("former")}
 	r.MustDenyWithEntry(r.AddGrantProof(item), grant.ReasonByDocument)
 
-	r.setOperators(FirstOperator, "successor")
-	r.wantGrantState(grant.Revoked, "login")
+	setOperators(r, FirstOperator, "successor")
+	wantGrantState(r, grant.Revoked, "login")
 }
 
 func TestAdopt_ActivatesAndRevokesRegionGrant(t *testing.T) {
@@ -85,8 +85,8 @@ func TestAdopt_ActivatesAndRevokesRegionGrant(t *testing.T) {
 	r.MustAccept(r.InviteProof(grant.Invite{Name: "impostor", Role: grant.Region}), r.JoinProofFor("impostor", impostor))
 
 	r.Adopt(r.Fed.Next(addRegionB))
-	r.wantGrantState(grant.Active, "b")
-	r.wantGrantState(grant.Pending, "impostor")
+	wantGrantState(r, grant.Active, "b")
+	wantGrantState(r, grant.Pending, "impostor")
 
 	next := r.Fed.Next(KeepOnlyRegionA)
 	proof := r.OperatorProofBy(action.FederationAdopt, next.Restarts(), "a-recovery")
@@ -94,19 +94,19 @@ func TestAdopt_ActivatesAndRevokesRegionGrant(t *testing.T) {
 		t.Fatalf("remove region b: %s", rec.Message())
 	}
 	r.Fed = next
-	r.wantGrantState(grant.Revoked, "b")
+	wantGrantState(r, grant.Revoked, "b")
 }
 
 func TestAdopt_LeavesFinalizedAndRevokedGrantsUnchanged(t *testing.T) {
 	r := NewAccessRig(t)
 	r.InviteAndJoin(grant.Region, "a") // with a second region, the documents would need a vote
 	r.InviteAndJoin(grant.Reader, "reader")
-	r.setOperators(FirstOperator, "successor")
+	setOperators(r, FirstOperator, "successor")
 	before := r.View().AccessVersion()
 
-	r.setOperators("successor", "successor", "colleague")
-	r.wantGrantState(grant.Active, "a")
-	r.wantGrantState(grant.Revoked, "reader")
+	setOperators(r, "successor", "successor", "colleague")
+	wantGrantState(r, grant.Active, "a")
+	wantGrantState(r, grant.Revoked, "reader")
 	if got := r.View().AccessVersion(); got != before {
 		t.Errorf("after an unrelated document the access version is %d, want %d", got, before)
 	}
@@ -203,10 +203,10 @@ func TestWorkstation_CannotRestoreRevokedKey(t *testing.T) {
 
 	approver := r.DraftSigner("ada")(grant.ApproverDraft(r.Fed.Document, "a", PublicKey("ada"), fsmtest.Key("ada-approver")))
 	r.MustDenyWithoutEntry(approver, "key-taken")
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "old"), "key-taken")
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.codex", "old"), "key-taken")
 
 	// The id is free, because the revoked agent was not this workstation's.
-	r.MustAccept(r.workstationRegisterProof("ada", "ada.codex", "new"))
+	r.MustAccept(workstationRegisterProof(r, "ada", "ada.codex", "new"))
 }
 
 func TestLease_FixedTermCannotBeRenewedOrReleased(t *testing.T) {

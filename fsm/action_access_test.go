@@ -35,7 +35,7 @@ func (r *AccessRig) AddGrantProof(item grant.Item, signers ...string) *pci.Envel
 	return r.AccessGrantProof(grant.Batch{Add: []grant.Item{item}}, signers...)
 }
 
-func (r *AccessRig) acceptProof(name string, signers ...string) *pci.Envelope {
+func acceptProof(r *AccessRig, name string, signers ...string) *pci.Envelope {
 	return r.AccessGrantProof(grant.Batch{Accept: []grant.Ref{r.GrantRef(name)}}, signers...)
 }
 
@@ -43,7 +43,7 @@ func (r *AccessRig) RevokeProof(name string, signers ...string) *pci.Envelope {
 	return r.OperatorProofBy(action.AccessRevoke, grant.RevokeData(r.Fed.Document, "a", r.GrantRef(name)), signers...)
 }
 
-func (r *AccessRig) changeVoterProof(op, label string, signers ...string) *pci.Envelope {
+func changeVoterProof(r *AccessRig, op, label string, signers ...string) *pci.Envelope {
 	data := RegionData("op", op, "node", HexKey(label))
 	if op == action.VoterAdd {
 		data["name"] = label
@@ -74,7 +74,7 @@ func (r *AccessRig) NextWithOperators(labels ...string) *fsmtest.Federation {
 }
 
 // setOperators adopts a document with these operators, and revokes the grants of the others.
-func (r *AccessRig) setOperators(signer string, labels ...string) {
+func setOperators(r *AccessRig, signer string, labels ...string) {
 	r.T.Helper()
 	next := r.NextWithOperators(labels...)
 
@@ -82,7 +82,7 @@ func (r *AccessRig) setOperators(signer string, labels ...string) {
 	for _, operator := range r.Fed.Document.RemovedOperators(next.Document, "a") {
 		removals = append(removals, entry.Removal{Operator: operator})
 	}
-	r.adoptWithRemovals(next, signer, removals...)
+	adoptWithRemovals(r, next, signer, removals...)
 }
 
 func withLogin(d *federation.Document) {
@@ -94,20 +94,20 @@ func TestAccessRevoke_EndsAllHoldersOfInvitation(t *testing.T) {
 	r.InviteAndJoin(grant.Workstation, "bystander")
 	r.MustAccept(r.InviteProof(grant.Invite{Name: "team", Role: grant.Workstation, Max: 3}), r.JoinProof("team", grant.Workstation, "ada"))
 	ada := grant.NameFor("team", PublicKey("ada"))
-	r.MustAccept(r.acceptProof(grant.ApproverName(ada)), r.workstationRegisterProof("ada", ada+".codex", "codex"))
+	r.MustAccept(acceptProof(r, grant.ApproverName(ada)), workstationRegisterProof(r, "ada", ada+".codex", "codex"))
 
 	r.MustAccept(r.OpenSessionProof("codex"), r.JoinProof("team", grant.Workstation, "bob"), r.RevokeProof("team"), r.RevokeProof("team"))
-	r.wantRole("", "ada", "bob", "ada-approver")
+	wantRole(r, "", "ada", "bob", "ada-approver")
 	for _, label := range []string{"ada", "bob", "codex", "ada-approver"} {
 		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", ada+".new", "new"), grant.ReasonRevoked)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", ada+".new", "new"), grant.ReasonRevoked)
 	r.MustAccept(r.OpenSessionProof("bystander"))
 
 	// A thief uses an invitation while its revocation is on the way.
 	r.MustAccept(r.InviteProof(grant.Invite{Name: "once", Role: grant.Reader}))
 	r.MustAccept(r.JoinProof("once", grant.Reader, "thief"), r.RevokeProof("once"))
-	r.wantRole("", "thief")
+	wantRole(r, "", "thief")
 }
 
 func TestGrant_NameIsFreedOnceUnused(t *testing.T) {
@@ -130,7 +130,7 @@ func TestGrant_NameIsFreedOnceUnused(t *testing.T) {
 
 	r.MustAccept(r.RevokeProof("ada"), reinviteProof("ada"), r.JoinProof("new-ada", grant.Workstation, "replacement"))
 	r.MustAccept(r.OpenSessionProof("replacement"))
-	r.wantRole("", "ada")
+	wantRole(r, "", "ada")
 }
 
 func TestAccessGrant_AddsTokensAtomically(t *testing.T) {
@@ -178,18 +178,18 @@ func TestVoters_GrantFollowsMembership(t *testing.T) {
 	r.InviteAndJoin(grant.Voter, "refused")
 	r.InviteAndJoin(grant.Voter, "server")
 	r.MustAccept(r.InviteProof(PodsInvitation(grant.ReadReplica)), r.JoinProof("pods", grant.ReadReplica, "pod"), r.RevokeProof("refused"))
-	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "refused"), grant.ReasonRevoked)
-	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "reader"), "key-taken")
-	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "line-pods"), "key-taken")
+	r.MustDenyWithEntry(changeVoterProof(r, action.VoterAdd, "refused"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(changeVoterProof(r, action.VoterAdd, "reader"), "key-taken")
+	r.MustDenyWithEntry(changeVoterProof(r, action.VoterAdd, "line-pods"), "key-taken")
 
-	r.MustAccept(r.changeVoterProof(action.VoterAdd, "server"), r.changeVoterProof(action.VoterAdd, "pod"), r.RevokeProof("pods"))
+	r.MustAccept(changeVoterProof(r, action.VoterAdd, "server"), changeVoterProof(r, action.VoterAdd, "pod"), r.RevokeProof("pods"))
 	r.MustDenyWithEntry(r.RevokeProof("server"), grant.ReasonVotes)
-	r.setOperators(FirstOperator, "successor")
+	setOperators(r, FirstOperator, "successor")
 	r.Now += grant.LeaseMillis
-	r.wantRole(grant.Voter, "server", "pod")
+	wantRole(r, grant.Voter, "server", "pod")
 
-	r.MustAccept(r.changeVoterProof(action.VoterRemove, "server", "successor"))
-	r.wantRole("", "server")
+	r.MustAccept(changeVoterProof(r, action.VoterRemove, "server", "successor"))
+	wantRole(r, "", "server")
 }
 
 func TestAdopt_AcceptsPendingOperatorsAndRegions(t *testing.T) {
@@ -201,13 +201,13 @@ func TestAdopt_AcceptsPendingOperatorsAndRegions(t *testing.T) {
 		r.InviteProof(grant.Invite{Name: "regions", Role: grant.Region, Max: 2}),
 		r.JoinProof("regions", grant.Region, "b"), r.JoinProof("regions", grant.Region, "c"),
 	)
-	r.MustDenyWithEntry(r.acceptProof(grant.NameFor("people", PublicKey("bob"))), grant.ReasonByDocument)
-	r.MustDenyWithEntry(r.acceptProof("b"), grant.ReasonByDocument)
+	r.MustDenyWithEntry(acceptProof(r, grant.NameFor("people", PublicKey("bob"))), grant.ReasonByDocument)
+	r.MustDenyWithEntry(acceptProof(r, "b"), grant.ReasonByDocument)
 
-	r.setOperators(FirstOperator, FirstOperator, "bob-operator")
-	r.wantRole("", "a", "eve")
+	setOperators(r, FirstOperator, FirstOperator, "bob-operator")
+	wantRole(r, "", "a", "eve")
 	r.MustAccept(r.RevokeProof("people"))
-	r.wantRole(grant.Operator, "bob")
+	wantRole(r, grant.Operator, "bob")
 
 	r.Adopt(r.Fed.Next(func(d *federation.Document) {
 		joins := fsmtest.New(2, 1).Document.Regions[1]
@@ -232,8 +232,8 @@ func TestOperatorLogin_NeedsCosignersToAddOrRevoke(t *testing.T) {
 	}
 
 	r.InviteAndJoin(grant.Operator, "a")
-	r.MustDenyWithEntry(r.acceptProof("a"), few)
-	r.MustAccept(r.acceptProof("a", "a-eve", "a-bob"))
+	r.MustDenyWithEntry(acceptProof(r, "a"), few)
+	r.MustAccept(acceptProof(r, "a", "a-eve", "a-bob"))
 
 	seeded := outcome.OperatorID(PublicKey(FirstOperator))
 	for _, name := range []string{"key", "token", "a", seeded} {
@@ -247,15 +247,15 @@ func TestOperatorLogin_NeedsCosignersToAddOrRevoke(t *testing.T) {
 		r.OperatorProofBy(action.AgentRegister, RegisterData("person", HexKey("login"), "person")),
 		r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "person"), "a-eve"),
 	)
-	r.wantRole(grant.Operator, "key", "a", "login")
+	wantRole(r, grant.Operator, "key", "a", "login")
 
 	r.MustAccept(r.RevokeProof("a"), r.RevokeProof(seeded, "a-eve", "a-bob"))
-	r.wantRole("", "a", "login")
+	wantRole(r, "", "a", "login")
 }
 
 func TestAccessGrant_LoginNeedsConsentOfItsOperator(t *testing.T) {
 	r := NewAccessRig(t)
-	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	setOperators(r, FirstOperator, FirstOperator, "stolen")
 	for _, kind := range []grant.Kind{grant.KindKey, grant.KindToken} {
 		item := grant.Item{Kind: kind, Role: grant.Operator, Key: PublicKey(string(kind))}
 		item.Operator = PublicKey(FirstOperator)
@@ -299,7 +299,7 @@ func TestRecovery_ClosesInvitationsUnlessReusable(t *testing.T) {
 
 	r.MustDenyWithoutEntry(lost, grant.ReasonLedger)
 	r.MustDenyWithoutEntry(r.JoinProof("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
-	r.wantRole(grant.ReadReplica, "pod")
+	wantRole(r, grant.ReadReplica, "pod")
 
 	// The revocation of a reusable invitation may be among the lost entries.
 	r.MustDenyWithoutEntry(r.JoinProof("pods", grant.ReadReplica, "new"), documents.ReasonRecovered)
@@ -307,7 +307,7 @@ func TestRecovery_ClosesInvitationsUnlessReusable(t *testing.T) {
 	r.MustDenyWithoutEntry(r.JoinProof("counted", grant.ReadReplica, "other"), grant.ReasonInvitationClosed)
 
 	r.MustAccept(r.RevokeProof("pods"))
-	r.wantRole("", "pod")
+	wantRole(r, "", "pod")
 }
 
 func TestAccessProof_RejectsMalformedData(t *testing.T) {

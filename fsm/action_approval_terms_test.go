@@ -39,11 +39,11 @@ func TestRequest_ForMemoryCanComeFromStep(t *testing.T) {
 	step := r.CallProof("one", "memory", "request", request, "effects", EffectsData(memory.Effects("person")))
 	r.MustDeny(step, outcome.ReasonApprovalNeeded)
 
-	r.MustAccept(r.ApproveProof("fay", r.onlyRequest()))
+	r.MustAccept(r.ApproveProof("fay", onlyRequest(r)))
 	r.MustAccept(r.ProofBy("one", action.MemoryStore, MemoryData("person", "x", "approval", call)))
 }
 
-func (r RefundRig) onlyRequest() *approvals.Request {
+func onlyRequest(r RefundRig) *approvals.Request {
 	r.T.Helper()
 	all := r.ListRequests(approvals.RequestFilter{})
 	if len(all) != 1 {
@@ -61,7 +61,7 @@ func TestGrant_MayOmitRequest(t *testing.T) {
 	t.Run("the id of a memory binds all of it", func(t *testing.T) {
 		r := NewRefundRig(t, FinanceApproverRule)
 		r.MustDeny(r.ProofBy("one", action.MemoryStore, MemoryData("person", "x")), outcome.ReasonApprovalNeeded)
-		r.MustAccept(r.ApproveProof("fay", r.onlyRequest(), "request", 0))
+		r.MustAccept(r.ApproveProof("fay", onlyRequest(r), "request", 0))
 	})
 }
 

@@ -371,7 +371,7 @@ func TestApprovalLimit_CountsStandingApprovalsSeparately(t *testing.T) {
 }
 
 // submitApprovedCall submits a step that names the approval CallID(1), in a new session. The prediction must agree.
-func (r *Rig) submitApprovedCall(agent *fsmtest.Sender, effects ...effect.Effect) fsm.Receipt {
+func submitApprovedCall(r *Rig, agent *fsmtest.Sender, effects ...effect.Effect) fsm.Receipt {
 	r.T.Helper()
 	id := fmt.Sprint("s", r.Index)
 	head := r.OpenAndAdvanceSession(agent, id, "active").Head
@@ -393,7 +393,7 @@ func (r *Rig) RevokeAgent(id string) {
 }
 
 // registerKey registers an agent with the key that it has now.
-func (r *Rig) registerKey(agent *fsmtest.Sender, owner string, approver bool) {
+func registerKey(r *Rig, agent *fsmtest.Sender, owner string, approver bool) {
 	r.T.Helper()
 	r.SubmitExpect(pci.Success, r.OperatorProof("agent.register", map[string]any{
 		"region": "a", "agent_id": agent.AgentID, "agent_type": "PAT", "owner": owner, "approver": approver,
@@ -401,11 +401,11 @@ func (r *Rig) registerKey(agent *fsmtest.Sender, owner string, approver bool) {
 	}))
 }
 
-func (r *Rig) replaceKey(agent *fsmtest.Sender, approver bool) {
+func replaceKey(r *Rig, agent *fsmtest.Sender, approver bool) {
 	r.T.Helper()
 	r.RevokeAgent(agent.AgentID)
 	agent.Key = fsmtest.Key("a new key")
-	r.registerKey(agent, "acme", approver)
+	registerKey(r, agent, "acme", approver)
 }
 
 func TestApproval_EndsWithKeyOfSignerOrAgent(t *testing.T) {
@@ -414,9 +414,9 @@ func TestApproval_EndsWithKeyOfSignerOrAgent(t *testing.T) {
 		change     func(r *Rig, agent, signer *fsmtest.Sender)
 	}{
 		"the approver is revoked": {change: func(r *Rig, _, signer *fsmtest.Sender) { r.RevokeAgent(signer.AgentID) }},
-		"it gets a new key":       {change: func(r *Rig, _, signer *fsmtest.Sender) { r.replaceKey(signer, true) }},
-		"an agent gets its id":    {change: func(r *Rig, _, signer *fsmtest.Sender) { r.replaceKey(signer, false) }},
-		"the agent has a new key": {change: func(r *Rig, agent, _ *fsmtest.Sender) { r.replaceKey(agent, false) }},
+		"it gets a new key":       {change: func(r *Rig, _, signer *fsmtest.Sender) { replaceKey(r, signer, true) }},
+		"an agent gets its id":    {change: func(r *Rig, _, signer *fsmtest.Sender) { replaceKey(r, signer, false) }},
+		"the agent has a new key": {change: func(r *Rig, agent, _ *fsmtest.Sender) { replaceKey(r, agent, false) }},
 		"the operator is removed": {byOperator: true, change: func(r *Rig, _, _ *fsmtest.Sender) {
 			r.Adopt(r.Fed.Next(func(d *federation.Document) {
 				d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
@@ -440,11 +440,11 @@ func TestApproval_EndsWithKeyOfSignerOrAgent(t *testing.T) {
 				} else {
 					r.SubmitExpect(pci.Success, signer.Sign("approval.grant", data, ""))
 				}
-				WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
+				WantAccepted(t, submitApprovedCall(r, alice, DiscardsEdits))
 
 				c.change(r, alice, signer)
 				alice.Document = r.Fed.Agent("alice", r.Now).Document // a new session names the document in force
-				if got := r.submitApprovedCall(alice, DiscardsEdits); !strings.HasPrefix(got.Reason, "approval-") {
+				if got := submitApprovedCall(r, alice, DiscardsEdits); !strings.HasPrefix(got.Reason, "approval-") {
 					t.Errorf("a step with the old approval got %v %q, want a refusal", got.Code, got.Reason)
 				}
 				if list, err := r.View().Approvals().List("alice"); len(list) != 0 || err != nil {
@@ -452,7 +452,7 @@ func TestApproval_EndsWithKeyOfSignerOrAgent(t *testing.T) {
 				}
 
 				r.SubmitExpect(pci.Success, deputy.Sign("approval.grant", data, ""))
-				WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
+				WantAccepted(t, submitApprovedCall(r, alice, DiscardsEdits))
 			})
 		}
 	}
@@ -465,10 +465,10 @@ func TestApproval_EndsWhenOwnerChanges(t *testing.T) {
 	alice := r.Fed.Agent("alice", r.Now)
 	r.OpenAndAdvanceSession(alice, "first", "active")
 	r.SubmitExpect(pci.Success, r.RegisterOwnedAgent("boss", "alice", true).Sign("approval.grant", StandingApprovalData("alice", 1, "edits"), ""))
-	WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
+	WantAccepted(t, submitApprovedCall(r, alice, DiscardsEdits))
 
-	r.registerKey(alice, "acme", false)
-	WantReason(t, r.submitApprovedCall(alice, DiscardsEdits), "approval-unknown")
+	registerKey(r, alice, "acme", false)
+	WantReason(t, submitApprovedCall(r, alice, DiscardsEdits), "approval-unknown")
 }
 
 func TestApprover_StolenKeyDoesNotBlockOthers(t *testing.T) {
@@ -483,7 +483,7 @@ func TestApprover_StolenKeyDoesNotBlockOthers(t *testing.T) {
 	// This grant equals one of the thief's, but must outlast it.
 	r.SubmitExpect(pci.Success, deputy.Sign("approval.grant", StandingApprovalData("alice", 1, "edits"), ""))
 	r.RevokeAgent("boss")
-	WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
+	WantAccepted(t, submitApprovedCall(r, alice, DiscardsEdits))
 
 	r.SubmitExpect(pci.Success, deputy.Sign("approval.grant", StandingApprovalData("alice", approvals.StandingMax, "edits"), ""))
 }
@@ -493,22 +493,22 @@ func TestSpend_ChecksApprovalThatNoRuleRequires(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice := r.RegisterOwnedAgent("alice", "acme", false)
 	boss := r.RegisterOwnedAgent("boss", "acme", true)
-	WantReason(t, r.submitApprovedCall(alice, RunsCode), "approval-unknown")
-	WantReason(t, r.submitApprovedCall(alice), "approval-unknown")
+	WantReason(t, submitApprovedCall(r, alice, RunsCode), "approval-unknown")
+	WantReason(t, submitApprovedCall(r, alice), "approval-unknown")
 
 	once := ApprovalData("alice", 1, r.Now+Minute, true)
 	for _, forOtherEffects := range []map[string]any{StandingApprovalData("alice", 1, "edits"), once} {
 		r.SubmitExpect(pci.Success, boss.Sign("approval.grant", forOtherEffects, ""))
-		WantReason(t, r.submitApprovedCall(alice, RunsCode), "approval-differs")
+		WantReason(t, submitApprovedCall(r, alice, RunsCode), "approval-differs")
 	}
 
 	once["effects"] = EffectsData([]effect.Effect{RunsCode})
 	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", once, ""))
-	ruling := r.submitApprovedCall(alice, RunsCode).Ruling
+	ruling := submitApprovedCall(r, alice, RunsCode).Ruling
 	if ruling == nil || ruling.Approval != outcome.ApprovalSigned || ruling.Approver != "boss" || ruling.Rule != "" {
 		t.Errorf("the approved step has the ruling %+v, want the signature of boss and no rule", ruling)
 	}
-	WantReason(t, r.submitApprovedCall(alice, RunsCode), "approval-spent")
+	WantReason(t, submitApprovedCall(r, alice, RunsCode), "approval-spent")
 
 	const fact = "The tests need Docker."
 	stored := memory.Store{Scope: "person", Text: AttachmentSum(fact)}

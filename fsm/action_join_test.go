@@ -120,7 +120,7 @@ func (r *AccessRig) ReleaseProof(label string) *pci.Envelope {
 	return r.DraftSigner(label)(grant.ReleaseDraft(r.Fed.Document, "a", PublicKey(label)))
 }
 
-func (r *AccessRig) workstationRegisterProof(workstation, id, label string) *pci.Envelope {
+func workstationRegisterProof(r *AccessRig, workstation, id, label string) *pci.Envelope {
 	return r.DraftSigner(workstation)(grant.RegisterDraft(r.Fed.Document, "a", PublicKey(workstation), id, fsmtest.Key(label)))
 }
 
@@ -162,7 +162,7 @@ func (r *AccessRig) MustDenyWithoutEntry(proof *pci.Envelope, reason string) {
 	}
 }
 
-func (r *AccessRig) wantRole(want grant.Role, labels ...string) {
+func wantRole(r *AccessRig, want grant.Role, labels ...string) {
 	r.T.Helper()
 	for _, label := range labels {
 		g, err := r.View().Registry().GrantByKey(PublicKey(label))
@@ -185,16 +185,16 @@ func TestJoin_NeverGivesVote(t *testing.T) {
 	} {
 		label := "new-" + string(role)
 		r.InviteAndJoin(role, label)
-		r.wantRole(want, label)
+		wantRole(r, want, label)
 		if g, err := r.View().Registry().GrantByKey(PublicKey("line-" + label)); !errors.Is(err, fsm.ErrNotFound) {
 			t.Errorf("the key of the invitation for a %s holds %+v, %v; want nothing", role, g, err)
 		}
 	}
 
-	r.MustAccept(r.acceptProof("new-voter"))
-	r.wantRole(grant.ReadReplica, "new-voter")
+	r.MustAccept(acceptProof(r, "new-voter"))
+	wantRole(r, grant.ReadReplica, "new-voter")
 	for _, label := range []string{"line-new-voter", "new-voter", "new-operator", "new-operator-operator"} {
-		r.MustDenyWithoutEntry(r.changeVoterProof(action.VoterAdd, "new-voter", label), "does not belong to an operator")
+		r.MustDenyWithoutEntry(changeVoterProof(r, action.VoterAdd, "new-voter", label), "does not belong to an operator")
 	}
 	if voters, err := r.View().Voters(); err != nil || len(voters) != 3 {
 		t.Errorf("the voters after all joins: %+v, %v; want the 3 founders", voters, err)
@@ -291,7 +291,7 @@ func TestLease(t *testing.T) {
 	r.MustAccept(r.OpenSessionProof("one"))
 
 	r.Now++
-	r.wantRole("", "one")
+	wantRole(r, "", "one")
 	r.MustDenyWithoutEntry(r.OpenSessionProof("one"), grant.ReasonLapsed)
 	r.MustDenyWithoutEntry(r.RenewProof("one"), grant.ReasonLapsed)
 	r.MustAccept(r.JoinProof("pods", grant.Agent, "two"))
@@ -424,35 +424,35 @@ func TestWorkstation_RegistersOnlyOwnAgents(t *testing.T) {
 	r := NewAccessRig(t)
 	r.InviteAndJoin(grant.Workstation, "ada")
 	r.InviteAndJoin(grant.Agent, "pod")
-	r.MustAccept(r.workstationRegisterProof("ada", "ada.codex", "codex"))
+	r.MustAccept(workstationRegisterProof(r, "ada", "ada.codex", "codex"))
 	r.MustAccept(r.OpenSessionProof("codex"))
 	if agent := r.AgentByLabel("codex"); agent.Owner != "ada" || agent.Approver {
 		t.Errorf("the workstation's agent is %+v, want a plain agent of ada", agent)
 	}
 
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "codex"), grant.ReasonUnchanged)
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "new"), "agent-exists")
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "adam.codex", "new"), grant.ReasonPrefix)
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("pod", "pod.codex", "new"), grant.ReasonPrefix)
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("codex", "ada.codex.child", "new"), grant.ReasonPrefix)
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.person", "ada-approver"), "key-taken")
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.codex", "codex"), grant.ReasonUnchanged)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.codex", "new"), "agent-exists")
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "adam.codex", "new"), grant.ReasonPrefix)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "pod", "pod.codex", "new"), grant.ReasonPrefix)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "codex", "ada.codex.child", "new"), grant.ReasonPrefix)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.person", "ada-approver"), "key-taken")
 
 	asAda := r.DraftSigner("ada", func(d *pci.Draft) { d.AgentID = grant.SenderID(PublicKey("ada")) })
 	forOther := asAda(grant.RegisterDraft(r.Fed.Document, "a", PublicKey("other"), "ada.new", fsmtest.Key("new")))
 	r.MustDenyWithoutEntry(forOther, grant.ReasonConsent)
 
 	r.MustAccept(r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "ada.codex")))
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "new"), grant.ReasonRevoked)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.codex", "new"), grant.ReasonRevoked)
 
 	for i := range grant.AgentsMax - 2 {
 		id := fmt.Sprint("ada.", i)
-		r.MustAccept(r.workstationRegisterProof("ada", id, id))
+		r.MustAccept(workstationRegisterProof(r, "ada", id, id))
 	}
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.more", "new"), grant.ReasonAgentsFull)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r, "ada", "ada.more", "new"), grant.ReasonAgentsFull)
 
 	// Revoking the workstation's own agent is revoking the workstation.
 	r.MustAccept(r.OperatorProofBy(action.AgentRevoke, RegionData("agent_id", "ada")))
-	r.wantRole("", "ada")
+	wantRole(r, "", "ada")
 	r.MustDenyWithoutEntry(r.OpenSessionProof("ada.0"), "has been revoked")
 }
 
@@ -471,9 +471,9 @@ func TestWorkstation_ApproverCountsOnlyOnceAccepted(t *testing.T) {
 	r.MustDenyWithoutEntry(approveProof("ada-approver"), "not registered")
 	r.MustDenyWithoutEntry(addApproverProof("ada-approver"), grant.ReasonUnchanged)
 	r.MustDenyWithoutEntry(addApproverProof("second"), grant.ReasonNameTaken)
-	r.MustAccept(r.acceptProof("ada.approver"), approveProof("ada-approver"))
+	r.MustAccept(acceptProof(r, "ada.approver"), approveProof("ada-approver"))
 
-	acceptFirst := r.acceptProof("ada.approver")
+	acceptFirst := acceptProof(r, "ada.approver")
 	r.MustAccept(r.RevokeProof("ada.approver"), addApproverProof("second"))
 	r.MustDenyWithoutEntry(approveProof("ada-approver"), "has been revoked")
 	r.MustDenyWithEntry(acceptFirst, grant.ReasonRevoked)
@@ -491,11 +491,11 @@ func TestInvitedApprover_SignsWithSecondKey(t *testing.T) {
 
 	r.MustAccept(r.InviteProof(grant.Invite{Name: "fay", Role: grant.Approver, Owner: "ada", Teams: []string{"finance"}}))
 	r.MustAccept(r.JoinProof("fay", grant.Approver, "fay"))
-	r.wantRole("", "fay")
+	wantRole(r, "", "fay")
 	r.MustDenyWithoutEntry(approveProof("fay-approver"), "not registered")
 
-	r.MustAccept(r.acceptProof("fay"), approveProof("fay-approver"))
-	r.wantRole(grant.Approver, "fay")
+	r.MustAccept(acceptProof(r, "fay"), approveProof("fay-approver"))
+	wantRole(r, grant.Approver, "fay")
 	r.MustDenyWithoutEntry(approveProof("fay"), "not registered")
 	if teams := r.AgentByLabel("fay-approver").Teams; !slices.Equal(teams, []string{"finance"}) {
 		t.Errorf("the approver has the teams %q, want that of the invitation", teams)
@@ -509,6 +509,6 @@ func TestInvitedApprover_SignsWithSecondKey(t *testing.T) {
 		thief := NewInvitee(grant.Approver, name)
 		thief.Keys[grant.ApproverKey] = fsmtest.Key(taken)
 		r.MustAccept(r.InviteProof(grant.Invite{Name: name, Role: grant.Approver}), r.JoinProofFor(name, thief))
-		r.MustDenyWithEntry(r.acceptProof(name), "key-taken")
+		r.MustDenyWithEntry(acceptProof(r, name), "key-taken")
 	}
 }

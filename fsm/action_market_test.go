@@ -84,7 +84,7 @@ func (trader *Trader) FundProof(amount int64) *pci.Envelope {
 }
 
 // giveGPULicense gives an agent's owner a number of gpu licenses.
-func (r *Rig) giveGPULicense(id, owner string, gpu int64) {
+func giveGPULicense(r *Rig, id, owner string, gpu int64) {
 	r.T.Helper()
 	trader := &Trader{Rig: r, Agent: r.Fed.Agent(id, r.Now), Operator: r.Fed.Operator("a", r.Now)}
 	r.SubmitExpect(pci.Success, trader.Operator.Sign("market.pay", RegionData("to", owner, "amount_micro", 100*gpu*Credit), "", func(d *pci.Draft) {
@@ -95,7 +95,7 @@ func (r *Rig) giveGPULicense(id, owner string, gpu int64) {
 	}))
 }
 
-func (r *Rig) marketStatus() *computemarket.Status {
+func marketStatus(r *Rig) *computemarket.Status {
 	r.T.Helper()
 	s, err := r.View().Market()
 	if err != nil {
@@ -152,7 +152,7 @@ func TestMarket(t *testing.T) {
 		t.Fatalf("epoch: %+v", e)
 	}
 	r.SubmitExpect(pci.Success, b.Proof("market.release", "license", 0))
-	if s := r.marketStatus(); s.Head.Issued[market.GPU] != 0 || s.Head.Holders != 0 || s.Head.Supply != 1_000_000*Credit {
+	if s := marketStatus(r); s.Head.Issued[market.GPU] != 0 || s.Head.Holders != 0 || s.Head.Supply != 1_000_000*Credit {
 		t.Fatalf("after the release: %+v", s)
 	}
 	r.SealAndCertify()
@@ -261,7 +261,7 @@ func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 	a := r.RegisterTrader("alice")
 	r.Now += 5 * Hour
 	r.Adopt(r.Fed.Next(fsmtest.Market))
-	if s := r.marketStatus(); s.Head.StartMillis != r.Now || s.Head.Treasury != 1_000_000*Credit {
+	if s := marketStatus(r); s.Head.StartMillis != r.Now || s.Head.Treasury != 1_000_000*Credit {
 		t.Fatalf("founded as %+v", s)
 	}
 
@@ -286,7 +286,7 @@ func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 	}
 
 	r.Adopt(supply(900_000))
-	if s := r.marketStatus(); s.Head.Treasury != 0 || s.Head.Supply != 900_000*Credit || s.Rules.Capacity[market.GPU] != 32 {
+	if s := marketStatus(r); s.Head.Treasury != 0 || s.Head.Supply != 900_000*Credit || s.Rules.Capacity[market.GPU] != 32 {
 		t.Fatalf("after less supply: %+v", s)
 	}
 
@@ -295,7 +295,7 @@ func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 	r.OpenMachine() // a restart finds the new rules
 	r.Now += Hour
 	r.Adopt(supply(1_000_000)) // with an epoch before it
-	if s := r.marketStatus(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*Credit+44*Credit {
+	if s := marketStatus(r); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*Credit+44*Credit {
 		t.Fatalf("after more supply: %+v", s)
 	}
 
@@ -342,10 +342,10 @@ func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 				r.OpenMachine() // what is in memory is made again from the records
 			}
 
-			r.checkCreditsConserved(rt)
+			checkCreditsConserved(r, rt)
 		}
 
-		r.checkGiniAfterEpochs(rt, events)
+		checkGiniAfterEpochs(r, rt, events)
 		ctx := context.Background()
 		root, err := r.Machine.StateRoot()
 		if err := errors.Join(err, fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress)); err != nil {
@@ -384,7 +384,7 @@ func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 }
 
 func drawTrade(rt *rapid.T, r *Rig, trader *Trader) *pci.Envelope {
-	s := r.marketStatus()
+	s := marketStatus(r)
 	price := rapid.SampledFrom([]int64{Credit - 1, 8 * Credit, Credit, 3 * Credit, 20 * Credit, 90 * Credit}).Draw(rt, "price")
 	price = min(price, 2000*Credit)
 	license := rapid.Int64Range(0, s.Head.Next).Draw(rt, "license")
@@ -409,7 +409,7 @@ func drawTrade(rt *rapid.T, r *Rig, trader *Trader) *pci.Envelope {
 }
 
 // checkCreditsConserved sums the credits in all accounts.
-func (r *Rig) checkCreditsConserved(t interface{ Fatalf(string, ...any) }) {
+func checkCreditsConserved(r *Rig, t interface{ Fatalf(string, ...any) }) {
 	v := r.View()
 	s, err1 := v.Market()
 	holders, err2 := v.Trading().Holders("", fsm.PageMax)
@@ -432,7 +432,7 @@ func (r *Rig) checkCreditsConserved(t interface{ Fatalf(string, ...any) }) {
 	}
 }
 
-func (r *Rig) checkGiniAfterEpochs(t interface{ Fatalf(string, ...any) }, events map[string]int64) {
+func checkGiniAfterEpochs(r *Rig, t interface{ Fatalf(string, ...any) }, events map[string]int64) {
 	epochs, err := r.View().Epochs(1<<40, fsm.PageMax)
 	if err != nil {
 		t.Fatalf("read epochs: %v", err)

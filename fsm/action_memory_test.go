@@ -75,7 +75,7 @@ func (r *Rig) MustDeny(env *pci.Envelope, reason string) fsm.Receipt {
 }
 
 // mustForget checks that forgetting a memory erases exactly some texts, given as "author:text".
-func (r *Rig) mustForget(a *fsmtest.Sender, id string, attachments ...string) {
+func mustForget(r *Rig, a *fsmtest.Sender, id string, attachments ...string) {
 	r.T.Helper()
 	list, err := r.Machine.Erasures(r.SubmitExpect(pci.Success, ForgetProof(a, id)).Index)
 	var got, want []entry.MemoryAttachment
@@ -181,15 +181,15 @@ func TestForget_IsLimitedToOwnerAndOperators(t *testing.T) {
 	for _, other := range []*fsmtest.Sender{bob, impostor} {
 		r.MustDeny(ForgetProof(other, own), "memory-of-another-owner")
 		r.MustDeny(other.Sign("memory.store", MemoryData("person", "lie", "replaces", own), ""), "memory-scope-differs")
-		r.mustForget(other, r.StoreMemory(other, "person", "secret"), other.AgentID+":secret") // a copied digest
+		mustForget(r, other, r.StoreMemory(other, "person", "secret"), other.AgentID+":secret") // a copied digest
 	}
-	r.mustForget(twin, own, "alice:secret")
+	mustForget(r, twin, own, "alice:secret")
 	again := r.StoreMemory(alice, "person", "secret")
-	r.mustForget(alice, own)
-	r.mustForget(alice, again, "alice:secret")
+	mustForget(r, alice, own)
+	mustForget(r, alice, again, "alice:secret")
 
 	// Earlier versions go too, back to one of another owner. Later ones stay.
-	r.joinTeams(alice, bob, twin)
+	joinTeams(r, alice, bob, twin)
 
 	var ids []string
 	for i, a := range []*fsmtest.Sender{alice, bob, twin, alice, alice} {
@@ -199,7 +199,7 @@ func TestForget_IsLimitedToOwnerAndOperators(t *testing.T) {
 		}
 		ids = append(ids, r.StoreMemory(a, "team:t", fmt.Sprint("v", i), more...))
 	}
-	r.mustForget(alice, ids[3], "alice:v3", "twin:v2")
+	mustForget(r, alice, ids[3], "alice:v3", "twin:v2")
 	e, err := r.View().Entry(r.Size() - 1)
 	if err != nil {
 		t.Fatal(err)
@@ -207,7 +207,7 @@ func TestForget_IsLimitedToOwnerAndOperators(t *testing.T) {
 	if newest, oldest, ok := e.ForgottenMemory(); !ok || newest != ids[3] || oldest != ids[2] {
 		t.Errorf("the entry forgot from %s back to %s, want versions 3 and 2 of %q", newest, oldest, ids)
 	}
-	r.mustForget(r.Operator().Sender, ids[4], "alice:v4", "bob:v1", "alice:v0")
+	mustForget(r, r.Operator().Sender, ids[4], "alice:v4", "bob:v1", "alice:v0")
 	r.MustPassFsck()
 }
 
@@ -216,7 +216,7 @@ func TestStore_TeamScopeNeedsSignedApproval(t *testing.T) {
 	alice := r.RegisterOwnedAgent("alice", "ada", false)
 	twin := r.RegisterOwnedAgent("twin", "ada", false)
 	boss := r.RegisterOwnedAgent("boss", "ada", true)
-	r.joinTeams(alice, twin)
+	joinTeams(r, alice, twin)
 	store := func(scope, text string, more ...any) *pci.Envelope {
 		return alice.Sign("memory.store", MemoryData(scope, text, more...), "")
 	}
@@ -256,7 +256,7 @@ func TestStore_TeamScopeNeedsSignedApproval(t *testing.T) {
 	if old, err := r.View().Memories().Get(id); err != nil || old.ReplacedBy != "" {
 		t.Errorf("after refused replacements the memory is %+v, %v", old, err)
 	}
-	r.mustForget(alice, id, "alice:fact")
+	mustForget(r, alice, id, "alice:fact")
 	r.MustDeny(store("team:t", "fact", "approval", call), "approval-spent") // although the grant did not say once
 	r.MustPassFsck()
 }
@@ -264,7 +264,7 @@ func TestStore_TeamScopeNeedsSignedApproval(t *testing.T) {
 func TestStore_DenyRuleOverridesApproval(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, WithMemoryRule(effect.Deny)))
 	alice, boss := r.RegisterOwnedAgent("alice", "ada", false), r.RegisterOwnedAgent("boss", "ada", true)
-	r.joinTeams(alice)
+	joinTeams(r, alice)
 	for _, scope := range []string{"person", "project:p", "team:t"} {
 		s := memory.Store{Scope: scope, Text: AttachmentSum("x")}
 		r.SubmitExpect(pci.Success, boss.Sign("approval.grant", MemoryApprovalData("alice", s, r.Now+Minute), ""))

@@ -36,7 +36,7 @@ func (r *AccessRig) SubmitProposal(name string, next *fsmtest.Federation, signer
 	return r.SubmitWithDocument(r.OperatorProofBy(name, data, signer), next.Document.Canonical())
 }
 
-func (r *AccessRig) adoptWithRemovals(next *fsmtest.Federation, signer string, removals ...entry.Removal) {
+func adoptWithRemovals(r *AccessRig, next *fsmtest.Federation, signer string, removals ...entry.Removal) {
 	r.T.Helper()
 	if rec := r.SubmitProposal(action.FederationAdopt, next, signer, removals...); !rec.Accepted() {
 		r.T.Fatalf("adopt version %d: %s", next.Document.Version, rec.Message())
@@ -52,7 +52,7 @@ func (r *AccessRig) WantDenialWithoutEntry(rec fsm.Receipt, says string) {
 	}
 }
 
-func (r *AccessRig) wantIssuer(operator string, names ...string) {
+func wantIssuer(r *AccessRig, operator string, names ...string) {
 	r.T.Helper()
 	for _, name := range names {
 		g, err := r.View().Registry().Grant(name)
@@ -68,7 +68,7 @@ func (r *AccessRig) RegisterAgentProof(signer, label string) *pci.Envelope {
 }
 
 // issueEveryKindOfGrant lets the first operator issue each kind of grant. It returns the labels of their agents.
-func (r *AccessRig) issueEveryKindOfGrant() (agents []string) {
+func issueEveryKindOfGrant(r *AccessRig) (agents []string) {
 	r.InviteAndJoin(grant.ReadReplica, "node")
 	r.InviteAndJoin(grant.Workstation, "ada")
 	r.InviteAndJoin(grant.Voter, "server")
@@ -76,9 +76,9 @@ func (r *AccessRig) issueEveryKindOfGrant() (agents []string) {
 	r.JoinInstances("pod")
 	r.MustAccept(
 		r.RegisterAgentProof(FirstOperator, "bot"),
-		r.workstationRegisterProof("ada", "ada.codex", "codex"),
-		r.acceptProof("ada.approver"),
-		r.changeVoterProof(action.VoterAdd, "server"),
+		workstationRegisterProof(r, "ada", "ada.codex", "codex"),
+		acceptProof(r, "ada.approver"),
+		changeVoterProof(r, action.VoterAdd, "server"),
 		r.AddGrantProof(grant.Item{Name: "token", Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret")}),
 		r.OperatorProofBy(action.AgentRegister, RegisterData("cli", HexKey("login"), "person")),
 	)
@@ -88,18 +88,18 @@ func (r *AccessRig) issueEveryKindOfGrant() (agents []string) {
 func TestGrant_ExistsForEveryAgentAndApprover(t *testing.T) {
 	r := NewRefundRig(t, FinanceApproverRule)
 	r.InviteAndJoin(grant.Workstation, "ada")
-	r.MustAccept(r.RegisterAgentProof(FirstOperator, "bot"), r.workstationRegisterProof("ada", "ada.codex", "codex"))
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "bot"), workstationRegisterProof(r.AccessRig, "ada", "ada.codex", "codex"))
 
-	r.wantIssuer(FirstOperator, "bot", "fay", "ada.codex")
-	r.wantRole(grant.Agent, "bot", "codex")
-	r.wantRole(grant.Approver, "fay")
+	wantIssuer(r.AccessRig, FirstOperator, "bot", "fay", "ada.codex")
+	wantRole(r.AccessRig, grant.Agent, "bot", "codex")
+	wantRole(r.AccessRig, grant.Approver, "fay")
 
 	asked := r.RequestApproval(900)
 	r.MustAccept(r.RevokeProof("bot"), r.RevokeProof("fay"), r.RevokeProof("ada.codex"), r.OpenSessionProof("ada"))
 	r.MustDenyWithoutEntry(r.OpenSessionProof("bot"), "has been revoked")
 	r.MustDenyWithoutEntry(r.OpenSessionProof("codex"), "has been revoked")
 	r.MustDenyWithoutEntry(r.ApproveProof("fay", asked), "has been revoked")
-	r.MustDenyWithoutEntry(r.workstationRegisterProof("ada", "ada.codex", "another"), grant.ReasonRevoked)
+	r.MustDenyWithoutEntry(workstationRegisterProof(r.AccessRig, "ada", "ada.codex", "another"), grant.ReasonRevoked)
 }
 
 func TestOperatorRemoval_NeedsValidChoice(t *testing.T) {
@@ -121,7 +121,7 @@ func TestOperatorRemoval_NeedsValidChoice(t *testing.T) {
 		r.WantDenialWithoutEntry(r.SubmitProposal(action.FederationAdopt, next, FirstOperator, c.removals...), c.says)
 	}
 
-	r.adoptWithRemovals(next, FirstOperator, RevokeGrantsOf(FirstOperator))
+	adoptWithRemovals(r, next, FirstOperator, RevokeGrantsOf(FirstOperator))
 	r.WantDenialWithoutEntry(r.SubmitProposal(action.FederationAdopt, r.NextWithOperators("heir", FirstOperator), "heir"), "is or was used by")
 }
 
@@ -141,36 +141,36 @@ func TestOperatorRemoval_InRecoveryNeedsChoice(t *testing.T) {
 		t.Fatalf("recover: %s", rec.Message())
 	}
 	r.Fed = next
-	r.wantIssuer("heir", "bot")
+	wantIssuer(r, "heir", "bot")
 }
 
 func TestOperatorRemoval_RevokesGrants(t *testing.T) {
 	r := NewAccessRig(t, withLogin, WithRecoveryKey)
-	agents := r.issueEveryKindOfGrant()
-	r.setOperators(FirstOperator, FirstOperator, "colleague")
+	agents := issueEveryKindOfGrant(r)
+	setOperators(r, FirstOperator, FirstOperator, "colleague")
 	r.MustAccept(r.RegisterAgentProof("colleague", "bystander"))
 	for _, label := range agents {
 		r.MustAccept(r.OpenSessionProof(label)) // the machine has cached it now
 	}
 
-	r.adoptWithRemovals(r.NextWithOperators("colleague"), "a-recovery", RevokeGrantsOf(FirstOperator))
+	adoptWithRemovals(r, r.NextWithOperators("colleague"), "a-recovery", RevokeGrantsOf(FirstOperator))
 	for range 2 {
 		for _, label := range append(agents, "login", "ada-approver") {
 			r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 		}
-		r.wantGrantState(grant.Revoked, "node", "ada", "ada-approver", "codex", "pod", "bot", "waits", "login")
+		wantGrantState(r, grant.Revoked, "node", "ada", "ada-approver", "codex", "pod", "bot", "waits", "login")
 		r.MustDenyWithoutEntry(r.JoinProof("pods", grant.Agent, "late"), grant.ReasonInvitationRevoked)
 		r.MustDenyWithoutEntry(r.RenewProof("pod"), grant.ReasonRevoked)
 		r.MustAccept(r.OpenSessionProof("bystander"))
-		r.wantRole(grant.Voter, "server")
+		wantRole(r, grant.Voter, "server")
 		r.OpenMachine()
 	}
 
 	if g, err := r.View().Registry().GrantByToken("secret"); err != nil || g.RoleAt(r.Now) != "" {
 		t.Errorf("the token is %+v, %v; want no role", g, err)
 	}
-	r.MustDenyWithEntry(r.acceptProof("waits", "colleague"), grant.ReasonRevoked)
-	r.MustDenyWithEntry(r.changeVoterProof(action.VoterAdd, "waits", "colleague"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(acceptProof(r, "waits", "colleague"), grant.ReasonRevoked)
+	r.MustDenyWithEntry(changeVoterProof(r, action.VoterAdd, "waits", "colleague"), grant.ReasonRevoked)
 
 	// The names are free, but the keys are not.
 	r.MustDenyWithEntry(r.OperatorProofBy(action.AgentRegister, RegisterData("bot", HexKey("bot"), "bot"), "colleague"), "key-taken")
@@ -180,43 +180,43 @@ func TestOperatorRemoval_RevokesGrants(t *testing.T) {
 
 func TestOperatorRemoval_PassesKeptGrantsToSuccessor(t *testing.T) {
 	r := NewAccessRig(t, withLogin)
-	agents := r.issueEveryKindOfGrant()
+	agents := issueEveryKindOfGrant(r)
 	names := []string{"node", "ada", "ada.codex", "ada.approver", "pods", "bot", "token", "server"}
 
-	r.adoptWithRemovals(r.NextWithOperators("second"), FirstOperator, r.KeepGrantsOf(FirstOperator, "second"))
-	r.wantIssuer("second", names...)
-	r.wantRole("", "login")
+	adoptWithRemovals(r, r.NextWithOperators("second"), FirstOperator, r.KeepGrantsOf(FirstOperator, "second"))
+	wantIssuer(r, "second", names...)
+	wantRole(r, "", "login")
 	r.MustDenyWithoutEntry(r.OpenSessionProof("login"), "has been revoked")
 	r.MustAccept(r.JoinProof("pods", grant.Agent, "later"))
 	agents = append(agents, "later")
 
-	r.adoptWithRemovals(r.NextWithOperators("third"), "second", r.KeepGrantsOf("second", "third"))
-	r.wantIssuer("third", names...)
+	adoptWithRemovals(r, r.NextWithOperators("third"), "second", r.KeepGrantsOf("second", "third"))
+	wantIssuer(r, "third", names...)
 	for _, label := range agents {
 		r.MustAccept(r.OpenSessionProof(label))
 	}
 
 	// The theft of the successor's key ends what it has inherited.
-	r.setOperators("third", "fourth")
+	setOperators(r, "third", "fourth")
 	for _, label := range agents {
 		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
-	r.wantRole("", "node", "ada-approver")
+	wantRole(r, "", "node", "ada-approver")
 }
 
 func TestOperatorRemoval_KeepsOnlyReviewedGrants(t *testing.T) {
 	r := NewAccessRig(t)
-	r.setOperators(FirstOperator, FirstOperator, "heir")
+	setOperators(r, FirstOperator, FirstOperator, "heir")
 	r.InviteAndJoin(grant.Workstation, "ada")
 	r.MustAccept(r.RegisterAgentProof(FirstOperator, "seen"), r.RegisterAgentProof("heir", "promoted"))
 	reviewed := r.KeepGrantsOf(FirstOperator, "heir")
 
-	r.MustAccept(r.RegisterAgentProof(FirstOperator, "unseen"), r.acceptProof("ada.approver"), r.SetTeamsProof("promoted", "finance"))
-	r.adoptWithRemovals(r.NextWithOperators("heir"), "heir", reviewed)
-	r.adoptWithRemovals(r.NextWithOperators("third"), "heir", r.KeepGrantsOf("heir", "third"))
+	r.MustAccept(r.RegisterAgentProof(FirstOperator, "unseen"), acceptProof(r, "ada.approver"), r.SetTeamsProof("promoted", "finance"))
+	adoptWithRemovals(r, r.NextWithOperators("heir"), "heir", reviewed)
+	adoptWithRemovals(r, r.NextWithOperators("third"), "heir", r.KeepGrantsOf("heir", "third"))
 
 	r.MustAccept(r.OpenSessionProof("seen"), r.OpenSessionProof("ada"))
-	r.wantRole("", "unseen", "ada-approver", "promoted")
+	wantRole(r, "", "unseen", "ada-approver", "promoted")
 	for _, label := range []string{"unseen", "ada-approver", "promoted"} {
 		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 	}
@@ -224,7 +224,7 @@ func TestOperatorRemoval_KeepsOnlyReviewedGrants(t *testing.T) {
 
 func TestOperatorRemoval_RevokesGrantsChangedByOperator(t *testing.T) {
 	r := NewAccessRig(t)
-	r.setOperators(FirstOperator, FirstOperator, "thief")
+	setOperators(r, FirstOperator, FirstOperator, "thief")
 	r.InviteAndJoin(grant.Workstation, "ada")
 	r.JoinInstances("pod")
 	r.MustAccept(r.RegisterAgentProof(FirstOperator, "repaired"))
@@ -232,10 +232,10 @@ func TestOperatorRemoval_RevokesGrantsChangedByOperator(t *testing.T) {
 	teams := func(name string) *pci.Envelope {
 		return r.OperatorProofBy(action.AgentTeams, RegionData("agent_id", name, "teams", []any{"finance"}), "thief")
 	}
-	r.MustAccept(r.acceptProof("ada.approver", "thief"), teams("pods"), teams("repaired"), r.SetTeamsProof("repaired"))
+	r.MustAccept(acceptProof(r, "ada.approver", "thief"), teams("pods"), teams("repaired"), r.SetTeamsProof("repaired"))
 	r.MustAccept(r.JoinProof("pods", grant.Agent, "later"))
 
-	r.setOperators(FirstOperator, FirstOperator)
+	setOperators(r, FirstOperator, FirstOperator)
 	r.MustAccept(r.OpenSessionProof("ada"), r.OpenSessionProof("repaired"))
 	for _, label := range []string{"ada-approver", "pod", "later"} {
 		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
@@ -244,14 +244,14 @@ func TestOperatorRemoval_RevokesGrantsChangedByOperator(t *testing.T) {
 
 func TestOperatorRemoval_RevokesApprovers(t *testing.T) {
 	r := NewRefundRig(t, FinanceApproverRule)
-	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	setOperators(r.AccessRig, FirstOperator, FirstOperator, "stolen")
 	thief := RegisterData("thief", HexKey("thief"), "thief")
 	thief["approver"] = true
 	thief["teams"] = []any{"finance"}
 	r.MustAccept(r.OperatorProofBy(action.AgentRegister, thief, "stolen"))
 	r.MustAccept(r.ApproveProof("thief", r.RequestApproval(800)))
 
-	r.setOperators(FirstOperator, FirstOperator)
+	setOperators(r.AccessRig, FirstOperator, FirstOperator)
 	r.MustDeny(r.ApprovedRefundProof("one", 800), outcome.ReasonApprovalExpired)
 
 	asked := r.RequestApproval(900)
@@ -262,12 +262,12 @@ func TestOperatorRemoval_RevokesApprovers(t *testing.T) {
 
 func TestOperatorRemoval_ReusedNameInheritsNoApprovals(t *testing.T) {
 	r := NewRefundRig(t, FinanceApproverRule)
-	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	setOperators(r.AccessRig, FirstOperator, FirstOperator, "stolen")
 	r.MustAccept(r.RegisterAgentProof("stolen", "bot"))
 	r.MustDeny(r.RequestProof("bot", 900), outcome.ReasonApprovalNeeded)
 	r.MustAccept(r.ApproveProof("fay", &r.ListRequests(approvals.RequestFilter{})[0]))
 
-	r.setOperators(FirstOperator, FirstOperator)
+	setOperators(r.AccessRig, FirstOperator, FirstOperator)
 	if inbox := r.ListRequests(approvals.RequestFilter{}); len(inbox) != 0 {
 		t.Errorf("the inbox has %d calls of a revoked agent, want none", len(inbox))
 	}
@@ -277,7 +277,7 @@ func TestOperatorRemoval_ReusedNameInheritsNoApprovals(t *testing.T) {
 }
 
 // mustApplyDecision adopts a document by the decision of three other regions.
-func (r *AccessRig) mustApplyDecision(next *fsmtest.Federation) {
+func mustApplyDecision(r *AccessRig, next *fsmtest.Federation) {
 	r.T.Helper()
 	step := &entry.DocumentStep{
 		Step: entry.StepAdopt, Version: next.Document.Version, Round: 1, Digest: next.Document.Digest(),
@@ -308,7 +308,7 @@ func newFourRegionRig(t *testing.T, change ...func(*federation.Document)) (_ *Ac
 }
 
 // cosignedApproveProof returns a federation.approve that the first signer sends, and the others have cosigned.
-func (r *AccessRig) cosignedApproveProof(next *fsmtest.Federation, removal entry.Removal, signers ...string) *pci.Envelope {
+func cosignedApproveProof(r *AccessRig, next *fsmtest.Federation, removal entry.Removal, signers ...string) *pci.Envelope {
 	data := next.Adopts()
 	entry.SetRemovals(data, []entry.Removal{removal})
 	return r.OperatorProofBy(action.FederationApprove, data, signers...)
@@ -328,9 +328,9 @@ func TestRemoval_RemovedOperatorCannotKeepGrantsAlone(t *testing.T) {
 	} {
 		t.Run(strings.Join(c.signers, " and "), func(t *testing.T) {
 			r, next := newFourRegionRig(t, WithRecoveryKey)
-			approval := r.cosignedApproveProof(next, r.KeepGrantsOf("stolen", "heir"), c.signers...)
+			approval := cosignedApproveProof(r, next, r.KeepGrantsOf("stolen", "heir"), c.signers...)
 			rec := r.SubmitWithDocument(approval, next.Document.Canonical())
-			r.mustApplyDecision(next)
+			mustApplyDecision(r, next)
 
 			if c.keeps {
 				WantAccepted(t, rec)
@@ -346,15 +346,15 @@ func TestRemoval_RemovedOperatorCannotKeepGrantsAlone(t *testing.T) {
 // With one region, a thief can remove the stolen key itself. The successor's next rotation ends what the thief issued.
 func TestOperatorRemoval_SuccessorCanRevokeInheritedGrants(t *testing.T) {
 	r := NewAccessRig(t)
-	r.setOperators(FirstOperator, FirstOperator, "stolen")
+	setOperators(r, FirstOperator, FirstOperator, "stolen")
 	r.MustAccept(r.RegisterAgentProof("stolen", "honest"))
 	beforeTheft := r.KeepGrantsOf(FirstOperator, "heir")
 
 	r.MustAccept(r.RegisterAgentProof("stolen", "planted"))
-	r.adoptWithRemovals(r.NextWithOperators(FirstOperator), "stolen", r.KeepGrantsOf("stolen", FirstOperator))
+	adoptWithRemovals(r, r.NextWithOperators(FirstOperator), "stolen", r.KeepGrantsOf("stolen", FirstOperator))
 	r.MustAccept(r.OpenSessionProof("planted"))
 
-	r.adoptWithRemovals(r.NextWithOperators("heir"), FirstOperator, beforeTheft)
+	adoptWithRemovals(r, r.NextWithOperators("heir"), FirstOperator, beforeTheft)
 	r.MustAccept(r.OpenSessionProof("honest"))
 	r.MustDenyWithoutEntry(r.OpenSessionProof("planted"), "has been revoked")
 }
@@ -373,7 +373,7 @@ func TestRemoval_RemovedOperatorCannotChangeApprovedChoice(t *testing.T) {
 
 			r.WantDenialWithoutEntry(submitApproval("heir"), "--keep-grants or --revoke-grants")
 			WantAccepted(t, submitApproval("heir", r.KeepGrantsOf("stolen", "heir")))
-			cosignedEarlier := r.cosignedApproveProof(next, r.KeepGrantsOf("stolen", "heir"), "stolen", "heir")
+			cosignedEarlier := cosignedApproveProof(r, next, r.KeepGrantsOf("stolen", "heir"), "stolen", "heir")
 			WantAccepted(t, submitApproval("heir", chosen))
 
 			r.MustAccept(r.RegisterAgentProof("stolen", "unseen"))
@@ -382,7 +382,7 @@ func TestRemoval_RemovedOperatorCannotChangeApprovedChoice(t *testing.T) {
 
 			// The choice also outlasts the approval that brought it.
 			WantAccepted(t, r.SubmitProposal(action.FederationApprove, r.Fed.Next(fsmtest.Stricter), "heir"))
-			r.mustApplyDecision(next)
+			mustApplyDecision(r, next)
 
 			r.MustDenyWithoutEntry(r.OpenSessionProof("unseen"), "has been revoked")
 			if got := r.Submit(r.OpenSessionProof("seen"))[0]; got.Accepted() != keeps {
@@ -397,7 +397,7 @@ func TestRemoval_ChoiceForRivalDocumentIsDeleted(t *testing.T) {
 	WantAccepted(t, r.SubmitProposal(action.FederationApprove, rival, "heir", RevokeGrantsOf("stolen")))
 	before := len(r.Records("Sremovals/"))
 
-	r.mustApplyDecision(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ }))
+	mustApplyDecision(r, r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ }))
 	if after := len(r.Records("Sremovals/")); before != 1 || after != 0 {
 		t.Errorf("the state has %d choices before the adoption and %d after it, want 1 and 0", before, after)
 	}
@@ -405,7 +405,7 @@ func TestRemoval_ChoiceForRivalDocumentIsDeleted(t *testing.T) {
 
 func TestRemoval_RevokesGrantsWithoutApprovedChoice(t *testing.T) {
 	r, next := newFourRegionRig(t)
-	r.mustApplyDecision(next)
+	mustApplyDecision(r, next)
 	r.MustDenyWithoutEntry(r.OpenSessionProof("seen"), "has been revoked")
 }
 
@@ -457,7 +457,7 @@ func TestOperatorRemoval_CostIsIndependentOfGrantCount(t *testing.T) {
 		r.OpenMachine()
 
 		counted.records = 0
-		r.adoptWithRemovals(r.NextWithOperators("heir"), FirstOperator, removal)
+		adoptWithRemovals(r, r.NextWithOperators("heir"), FirstOperator, removal)
 		return counted.records
 	}
 
@@ -498,5 +498,5 @@ func TestOperatorRemoval_LimitsPredecessors(t *testing.T) {
 	}
 	WantAccepted(t, replaceOperators(1))
 	r.WantDenialWithoutEntry(replaceOperators(0), "can inherit grants from at most")
-	r.setOperators(FirstOperator, "heir")
+	setOperators(r, FirstOperator, "heir")
 }

@@ -29,7 +29,7 @@ func newRigInRotation(t *testing.T) *AccessRig {
 	return r
 }
 
-func (r *AccessRig) wantAccountEnded(label string, want bool) {
+func wantAccountEnded(r *AccessRig, label string, want bool) {
 	r.T.Helper()
 	if ended, err := r.View().Registry().AccountEnded(r.AgentByLabel(label)); err != nil || ended != want {
 		r.T.Errorf("the account of %s has ended: %t (%v), want %t", label, ended, err, want)
@@ -62,7 +62,7 @@ func TestRotation_RevokingPreviousInvitationKeepsAgent(t *testing.T) {
 	r.MustDenyWithoutEntry(r.OpenSessionProof("old"), "has been revoked")
 	r.MustDenyWithoutEntry(r.JoinProof("v1", grant.Agent, "late"), grant.ReasonInvitationRevoked)
 	r.MustAccept(r.OpenSessionProof("new"))
-	r.wantAccountEnded("old", false)
+	wantAccountEnded(r, "old", false)
 
 	r.MustAccept(r.InviteProof(botInvitation("v3")), r.JoinProof("v3", grant.Agent, "newest"))
 	r.MustAccept(r.OpenSessionProof("new"), r.OpenSessionProof("newest"))
@@ -75,7 +75,7 @@ func TestRotation_RevokingNameEndsBothInvitations(t *testing.T) {
 	for line, label := range map[string]string{"v1": "old", "v2": "new"} {
 		r.MustDenyWithoutEntry(r.OpenSessionProof(label), "has been revoked")
 		r.MustDenyWithoutEntry(r.JoinProof(line, grant.Agent, "late"), grant.ReasonInvitationRevoked)
-		r.wantAccountEnded(label, true)
+		wantAccountEnded(r, label, true)
 	}
 }
 
@@ -111,5 +111,5 @@ func TestRotation_ExpiredInvitationKeepsNameWhileInstanceRuns(t *testing.T) {
 
 	r.MustAccept(r.ReleaseProof("old"))
 	r.MustAccept(r.InviteProof(botInvitation("v3")), r.JoinProof("v3", grant.Agent, "newest"))
-	r.wantAccountEnded("old", false)
+	wantAccountEnded(r, "old", false)
 }

@@ -14,7 +14,7 @@ func (r *AccessRig) SetTeamsProof(name string, teams ...any) *pci.Envelope {
 }
 
 // joinTeams makes agents members of the teams t and u.
-func (r *Rig) joinTeams(agents ...*fsmtest.Sender) {
+func joinTeams(r *Rig, agents ...*fsmtest.Sender) {
 	r.T.Helper()
 	for _, agent := range agents {
 		r.SubmitExpect(pci.Success, r.OperatorProof(action.AgentTeams, RegionData("agent_id", agent.AgentID, "teams", []any{"t", "u"})))
@@ -52,7 +52,7 @@ func TestTeams_AgentCannotChooseTeamOrInvitationName(t *testing.T) {
 func TestStore_TeamScopeNeedsMembership(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	alice := r.RegisterAgent("alice")
-	r.joinTeams(alice)
+	joinTeams(r, alice)
 
 	r.StoreMemory(alice, "team:t", "ours")
 	r.MustDeny(alice.Sign(action.MemoryStore, MemoryData("team:finance", "theirs"), ""), "memory-of-another-team")

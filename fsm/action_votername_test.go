@@ -40,7 +40,7 @@ func TestVoterName_IsDeniedToReadReplica(t *testing.T) {
 
 func TestVoterName_SkipsRemovedBootstrapVoter(t *testing.T) {
 	r := NewAccessRig(t)
-	r.MustAccept(r.changeVoterProof(action.VoterRemove, "a-3"))
+	r.MustAccept(changeVoterProof(r, action.VoterRemove, "a-3"))
 	r.MustAccept(r.InviteProof(grant.Invite{Name: "servers", Role: grant.Voter, Max: 2}))
 	r.MustAccept(r.JoinProof("servers", grant.Voter, "server"))
 

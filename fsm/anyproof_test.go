@@ -54,7 +54,7 @@ func TestApply_NoProofStopsMachine(t *testing.T) {
 			fed.Agent("stranger", r.Now), fed.Operator("a", r.Now),
 		}
 		if fed == feds[0] {
-			r.giveGPULicense("alice", "acme", 8)
+			giveGPULicense(r, "alice", "acme", 8)
 		}
 
 		g.child = r.RegisterChild("leaf", rapid.IntRange(1, 2).Draw(rt, "regions of the child"))

@@ -21,7 +21,7 @@ func TestHandover_BindsJoiningRegionToLocks(t *testing.T) {
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, o.Checkpoint(20), nil), attestation.RefusedLocks)
 	r.ApplyAttestation(fsm.EncodeTakeLocks(1, nil), attestation.RefusedDocument)
 	r.ApplyAttestation(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.LockMove(0, 10)}), "")
-	r.wantLock(o.Head(10))
+	wantLock(r, o.Head(10))
 
 	if again := r.ApplyAttestation(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.LockMove(10, 12)}), ""); !again.Repeated {
 		t.Errorf("a second handover: %+v, want a repetition", again)
@@ -30,11 +30,11 @@ func TestHandover_BindsJoiningRegionToLocks(t *testing.T) {
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, fork.Checkpoint(20), fork.ConsistencyPath(10, 20)), attestation.RefusedConsistency)
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, fork.Checkpoint(10), nil), attestation.RefusedOther)
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, o.Checkpoint(9), nil), attestation.RefusedSmaller)
-	r.wantLock(o.Head(10))
+	wantLock(r, o.Head(10))
 
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, o.Checkpoint(10), nil), "")
 	r.ApplyAttestation(fsm.EncodeVote("b", 2, o.Checkpoint(20), o.ConsistencyPath(10, 20)), "")
-	r.wantLock(o.Head(20))
+	wantLock(r, o.Head(20))
 }
 
 // TestHandover_NeedsConsistencyProof: an origin whose move lacks a consistency proof stays pending. Other origins are not
@@ -49,7 +49,7 @@ func TestHandover_NeedsConsistencyProof(t *testing.T) {
 	for _, move := range []attestation.LockMove{fork.LockMove(10, 20), o.LockMove(0, 20), o.LockMove(9, 9), fork.LockMove(10, 10)} {
 		r.ApplyAttestation(fsm.EncodeTakeLocks(2, []attestation.LockMove{move}, "c"), "")
 		r.ApplyAttestation(fsm.EncodeVote("b", 2, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedLocks)
-		r.wantLock(o.Head(10))
+		wantLock(r, o.Head(10))
 	}
 	r.ApplyAttestation(fsm.EncodeVote("d", 2, o.CheckpointBy("d", 20), nil), "")
 

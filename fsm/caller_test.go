@@ -89,7 +89,7 @@ func (r *Rig) WithActivePolicy(analysis *outcome.Analysis) *outcome.Analysis {
 }
 
 // encodeWithAnalyses returns the command for a batch of proofs. It calls analyze for each one that names a tool.
-func (r *Rig) encodeWithAnalyses(envs []*pci.Envelope, analyze func() *outcome.Analysis) []byte {
+func encodeWithAnalyses(r *Rig, envs []*pci.Envelope, analyze func() *outcome.Analysis) []byte {
 	canonical := make([][]byte, len(envs))
 	analyses := make([]*outcome.Analysis, len(envs))
 	for i, env := range envs {

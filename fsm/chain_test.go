@@ -55,7 +55,7 @@ func (c *chain) addCalls(n int, change ...func(*pci.Draft)) *chain {
 type tally struct{ accepted, denied, missedTip, rateLimited, entries int }
 
 // submitExpectTally submits proofs in one batch.
-func (r *Rig) submitExpectTally(want tally, envs ...*pci.Envelope) []fsm.Receipt {
+func submitExpectTally(r *Rig, want tally, envs ...*pci.Envelope) []fsm.Receipt {
 	r.T.Helper()
 	before := r.Size()
 	receipts := r.Submit(envs...)
@@ -82,7 +82,7 @@ func (r *Rig) submitExpectTally(want tally, envs ...*pci.Envelope) []fsm.Receipt
 func TestChain_WithDenialFitsOneBatch(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	c := openChain(r.RegisterAgent("alice")).addCalls(2).addDeniedStep(CallData("s", []effect.Effect{DeletesHome})).addCalls(2)
-	WantReason(t, r.submitExpectTally(tally{accepted: 9, denied: 1, entries: 10}, c.proofs...)[5], "fate-rule-denies")
+	WantReason(t, submitExpectTally(r, tally{accepted: 9, denied: 1, entries: 10}, c.proofs...)[5], "fate-rule-denies")
 	steps, err := r.View().History("s", 0, 100)
 	if err != nil || len(steps) != 9 || steps[8].Hash.String() != c.head || steps[5].Node.Parents[0] != steps[4].Hash {
 		t.Fatalf("the history is %v, %v; want 9 nodes in a line, without the denial", steps, err)
@@ -121,7 +121,7 @@ func TestChain_BranchesMergesAndRollsBack(t *testing.T) {
 	merge := a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{c.head, headOf(branch)}}, c.head)
 	back := a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": headOf(branch), "reason": "again"}, headOf(merge))
 	first := a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": headOf(c.proofs[0]), "reason": "again"}, headOf(back))
-	receipts := r.submitExpectTally(tally{accepted: 7, entries: 7}, append(c.proofs, branch, merge, back, first)...)
+	receipts := submitExpectTally(r, tally{accepted: 7, entries: 7}, append(c.proofs, branch, merge, back, first)...)
 	if receipts[5].State != "validated" || receipts[6].State != "init" {
 		t.Errorf("rolled back to %s and %s, want validated and init", receipts[5].State, receipts[6].State)
 	}
@@ -142,8 +142,8 @@ func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 				}))
 				a := r.RegisterAgent("alice")
 				c := openChain(a).addCalls(calls, fault)
-				r.submitExpectTally(tally{accepted: 1, denied: 1, missedTip: 2*calls - 1, entries: 2}, c.proofs...)
-				r.submitExpectTally(tally{denied: 1, entries: 1}, a.Sign("session.open", OpenData("s"), "")) // the one mismatch of this minute
+				submitExpectTally(r, tally{accepted: 1, denied: 1, missedTip: 2*calls - 1, entries: 2}, c.proofs...)
+				submitExpectTally(r, tally{denied: 1, entries: 1}, a.Sign("session.open", OpenData("s"), "")) // the one mismatch of this minute
 				after = append(after, r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), headOf(c.proofs[0]))))
 			}
 
@@ -158,20 +158,20 @@ func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 func TestChain_WithGapHealsOnRetry(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	c := openChain(r.RegisterAgent("alice")).addCalls(3)
-	r.submitExpectTally(tally{missedTip: 6}, c.proofs[1:]...)
-	r.submitExpectTally(tally{accepted: 2, entries: 2}, c.proofs[:2]...)
-	if rec := r.submitExpectTally(tally{missedTip: 3}, c.proofs[4:]...)[0]; rec.Session != "s" || rec.Reason != session.ReasonNotATip {
+	submitExpectTally(r, tally{missedTip: 6}, c.proofs[1:]...)
+	submitExpectTally(r, tally{accepted: 2, entries: 2}, c.proofs[:2]...)
+	if rec := submitExpectTally(r, tally{missedTip: 3}, c.proofs[4:]...)[0]; rec.Session != "s" || rec.Reason != session.ReasonNotATip {
 		t.Errorf("the step after the hole gets %+v", rec)
 	}
-	r.submitExpectTally(tally{accepted: 7, entries: 5}, c.proofs...)
+	submitExpectTally(r, tally{accepted: 7, entries: 5}, c.proofs...)
 }
 
 func TestChain_ResumesAfterQuotaReset(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
 	c := openChain(r.RegisterAgent("alice")).addCalls(7)
-	r.submitExpectTally(tally{accepted: 10, rateLimited: 1, missedTip: 4, entries: 10}, c.proofs...)
+	submitExpectTally(r, tally{accepted: 10, rateLimited: 1, missedTip: 4, entries: 10}, c.proofs...)
 	r.Now += Minute
-	r.submitExpectTally(tally{accepted: 15, entries: 5}, c.proofs...)
+	submitExpectTally(r, tally{accepted: 15, entries: 5}, c.proofs...)
 }
 
 func TestChain_IsBoundToOneFederation(t *testing.T) {
@@ -181,13 +181,13 @@ func TestChain_IsBoundToOneFederation(t *testing.T) {
 	}
 	a := own.Agent("alice", Start)
 	c := openChain(a).addCalls(3)
-	New(t, own).submitExpectTally(tally{accepted: 7, entries: 7}, c.proofs...)
+	submitExpectTally(New(t, own), tally{accepted: 7, entries: 7}, c.proofs...)
 
 	there := New(t, other)
-	WantReason(t, there.submitExpectTally(tally{denied: 1, missedTip: 6, entries: 1}, c.proofs...)[0], session.ReasonOtherDocument)
+	WantReason(t, submitExpectTally(there, tally{denied: 1, missedTip: 6, entries: 1}, c.proofs...)[0], session.ReasonOtherDocument)
 	a.Follow(other.Document) // the agent also has a session of that name there
 	there.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
-	there.submitExpectTally(tally{missedTip: 6}, c.proofs[1:]...)
+	submitExpectTally(there, tally{missedTip: 6}, c.proofs[1:]...)
 }
 
 // A session outlives the document that it names. Only session.open must be signed again.
@@ -195,13 +195,13 @@ func TestChain_SurvivesAdoption(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	c := openChain(a).addCalls(2)
-	r.submitExpectTally(tally{accepted: 3, entries: 3}, c.proofs[:3]...)
+	submitExpectTally(r, tally{accepted: 3, entries: 3}, c.proofs[:3]...)
 	next := r.Fed.Next(func(*federation.Document) {})
 	if rec := r.Adopt(next); !rec.Accepted() {
 		t.Fatalf("adopting the next document got %q, want it accepted", rec.Message())
 	}
 
-	r.submitExpectTally(tally{accepted: 5, entries: 2}, c.proofs...)
+	submitExpectTally(r, tally{accepted: 5, entries: 2}, c.proofs...)
 	rec := r.SubmitExpect(pci.RejectPolicyMismatch, a.Sign("session.open", OpenData("t"), ""))
 	WantReason(t, rec, session.ReasonOtherDocument)
 	if rec.PolicyHash != "" {
@@ -218,16 +218,16 @@ func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
 	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", ApprovalData("alice", 1, r.Now+Minute, true), ""))
 	approved := func() map[string]any { return CallData("s", []effect.Effect{DiscardsEdits}, "approval", CallID(1)) }
 	c := openChain(alice).addCalls(1).addStep(approved()).addStep(to("s", "validated"))
-	r.submitExpectTally(tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
-	first := r.submitExpectTally(tally{accepted: 5, entries: 5}, c.proofs...)
-	for i, rec := range r.submitExpectTally(tally{accepted: 5}, c.proofs...) {
+	submitExpectTally(r, tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
+	first := submitExpectTally(r, tally{accepted: 5, entries: 5}, c.proofs...)
+	for i, rec := range submitExpectTally(r, tally{accepted: 5}, c.proofs...) {
 		if !rec.Repeated || rec.Index != first[i].Index {
 			t.Errorf("step %d again: %+v, want the receipt of entry %d", i, rec, first[i].Index)
 		}
 	}
 
 	c.addStep(approved()).addStep(to("s", "validated"))
-	WantReason(t, r.submitExpectTally(tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
+	WantReason(t, submitExpectTally(r, tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
 }
 
 // An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this

@@ -78,7 +78,7 @@ func (c Child) AnchorProof(region string, certificate []byte, proof []merkle.Has
 	return c.Signer(region).Sign(action.ChildAnchor, entry.AnchorData("a", c.Name, certificate, proof), "")
 }
 
-func (c Child) lastAnchor(region string) children.Anchor {
+func lastAnchor(c Child, region string) children.Anchor {
 	c.Parent.T.Helper()
 	got, err := c.Parent.View().Children().Get(c.Name)
 	if err != nil {
@@ -177,10 +177,10 @@ func TestAnchor_IsRecorded(t *testing.T) {
 	}
 
 	size := c.Anchored["b"]
-	if got, want := c.lastAnchor("b"), (children.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.Now}); got != want {
+	if got, want := lastAnchor(c, "b"), (children.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.Now}); got != want {
 		t.Errorf("the last anchor is %+v, want %+v", got, want)
 	}
-	if got := c.lastAnchor("a"); got != (children.Anchor{Origin: "leaf/a"}) {
+	if got := lastAnchor(c, "a"); got != (children.Anchor{Origin: "leaf/a"}) {
 		t.Errorf("a region without anchors has %+v", got)
 	}
 
@@ -213,7 +213,7 @@ func TestAnchor_MustExtendPreviousAnchor(t *testing.T) {
 	c, other := r.RegisterChild("leaf", 4), r.RegisterChild("other", 4)
 	r.MustDenyAs("anchor-not-extending", WithEntry, c.AnchorProof("a", c.Certificate("a", 9, c.Ledger.Root(9), r.Now), c.Ledger.Consistency(3, 9)))
 	r.SubmitExpect(pci.Success, c.NextAnchorProof("a"))
-	was := c.lastAnchor("a")
+	was := lastAnchor(c, "a")
 	size := c.Anchored["a"]
 	fork := fsmtest.Sparse{7: []byte("rewritten")}
 	of := func(f *fsmtest.Federation, region string, l fsmtest.Sparse, size int64) []byte {
@@ -269,7 +269,7 @@ func TestAnchor_MustExtendPreviousAnchor(t *testing.T) {
 		}))
 	}
 
-	if got := c.lastAnchor("a"); got != was {
+	if got := lastAnchor(c, "a"); got != was {
 		t.Fatalf("refusals changed the last anchor from %+v to %+v", was, got)
 	}
 
@@ -320,12 +320,12 @@ func TestAdopt_SingleRegionCatchesUpWithLatestKey(t *testing.T) {
 	r.MustDenyAs("child-key-differs", WithoutEntry, c.NextAnchorProof("a"))
 	clear(c.Anchored)
 
-	state := r.referenceStateRoot()
+	state := referenceStateRoot(r)
 	forged := *second
 	forged.Proof = c.Keyholder(fsmtest.Key("stranger"), r.Now).Sign(action.FederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
 	r.MustDenyAs("child-adoption-invalid", WithoutEntry, c.AdoptProof("a", &forged))
 	r.MustDenyAs("child-version-not-next", WithoutEntry, c.AdoptProof("a", third))
-	if r.referenceStateRoot() != state {
+	if referenceStateRoot(r) != state {
 		t.Error("a stranger has changed the state")
 	}
 	r.SubmitExpect(pci.Success, c.AdoptProof("a", second))
@@ -361,7 +361,7 @@ func TestAnchor_NewGenerationNeedsNewChildName(t *testing.T) {
 			r := New(t, fsmtest.New(1, 3))
 			c := r.RegisterChild("leaf", 4)
 			r.SubmitExpect(pci.Success, c.NextAnchorProof("d"))
-			was := c.lastAnchor("d")
+			was := lastAnchor(c, "d")
 			for _, change := range changes {
 				c.Adopt(change)
 				if _, listed := c.Document.Region("d"); !listed {
@@ -372,7 +372,7 @@ func TestAnchor_NewGenerationNeedsNewChildName(t *testing.T) {
 			if rec := r.MustDenyAs("anchor-of-another-generation", WithEntry, c.NextAnchorProof("d")); !strings.Contains(rec.Message(), "Register the child again") {
 				t.Errorf("the message is %q", rec.Message())
 			}
-			if got := c.lastAnchor("d"); got != was {
+			if got := lastAnchor(c, "d"); got != was {
 				t.Errorf("the last anchor is %+v, was %+v", got, was)
 			}
 			r.SubmitExpect(pci.Success, c.NextAnchorProof("a"))
@@ -391,7 +391,7 @@ func TestRegister_NeverReusesName(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	c, alice := r.RegisterChild("leaf", 2), r.RegisterAgent("alice")
 	r.SubmitExpect(pci.Success, c.NextAnchorProof("a"))
-	was := c.lastAnchor("a")
+	was := lastAnchor(c, "a")
 	r.MustDenyAs("child-exists", WithEntry, r.RegisterChildProof("leaf", fsmtest.NewChild("other", 1).Document))
 	r.MustDenyAs("operators-only", WithEntry, alice.Sign(action.ChildRemove, map[string]any{"region": "a", "child": "leaf"}, ""))
 	r.MustDenyAs("operators-only", WithEntry, fsmtest.NewChild("other", 1).Register(alice, "a"))
@@ -400,7 +400,7 @@ func TestRegister_NeverReusesName(t *testing.T) {
 	r.MustDenyAs("child-removed", WithEntry, r.RemoveChildProof("leaf"))
 	r.MustDenyAs("child-removed", WithoutEntry, c.NextAnchorProof("a"))
 	r.MustDenyAs("child-exists", WithEntry, r.RegisterChildProof("leaf", c.Document))
-	if got, err := r.View().Children().Get("leaf"); err != nil || !got.Removed || c.lastAnchor("a") != was || r.View().Children().HasKey("leaf", "a", c.Cosign["a"].Public()) {
+	if got, err := r.View().Children().Get("leaf"); err != nil || !got.Removed || lastAnchor(c, "a") != was || r.View().Children().HasKey("leaf", "a", c.Cosign["a"].Public()) {
 		t.Errorf("the removed child is %+v, %v", got, err)
 	}
 	r.MustPassFsck()
@@ -543,7 +543,7 @@ func FuzzChildProof(f *testing.F) {
 			}))
 		}
 
-		if last := c.lastAnchor("a"); last.Size < c.Anchored["a"] || last.Root != c.Ledger.Root(last.Size) {
+		if last := lastAnchor(c, "a"); last.Size < c.Anchored["a"] || last.Root != c.Ledger.Root(last.Size) {
 			t.Errorf("the last anchor is %+v", last)
 		}
 		c.Parent.MustPassFsck()

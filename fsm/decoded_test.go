@@ -107,7 +107,7 @@ func TestReplay_ComparesEveryByte(t *testing.T) {
 
 	var entries [][]byte
 	for index := range r.Size() {
-		entry, err := r.readEntry(index)
+		entry, err := readEntry(r, index)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,7 @@ import (
 )
 
 // endorsedStep returns a step toward a document, with the signatures of regions.
-func (r *Rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *entry.DocumentStep {
+func endorsedStep(r *Rig, kind string, round int64, doc *federation.Document, regions ...string) *entry.DocumentStep {
 	vote := federation.Vote{Version: doc.Version, Round: round, Commit: kind == entry.StepAdopt, Digest: doc.Digest()}
 	return &entry.DocumentStep{
 		Step: kind, Version: vote.Version, Round: round, Digest: vote.Digest, Endorsements: Endorse(r.Fed, vote, regions...),
@@ -28,7 +28,7 @@ func (r *Rig) endorsedStep(kind string, round int64, doc *federation.Document, r
 }
 
 // applyStepExpect applies a step, and checks whether it becomes an entry.
-func (r *Rig) applyStepExpect(what string, step *entry.DocumentStep, doc *federation.Document, want bool) {
+func applyStepExpect(r *Rig, what string, step *entry.DocumentStep, doc *federation.Document, want bool) {
 	r.T.Helper()
 	size := r.Size()
 	r.Apply(fsm.EncodeDocumentStep(r.Now, step, doc.Canonical()))
@@ -61,7 +61,7 @@ func TestStep_IsIgnoredIfWrongDespiteValidSignatures(t *testing.T) {
 		{entry.StepAdopt, "not a successor", 1, stray, "a b c", false},
 		{entry.StepAdopt, "valid", 1, next, "a b c", true},
 	} {
-		r.applyStepExpect(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
+		applyStepExpect(r, c.what, endorsedStep(r, c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
 	}
 
 	if _, err := r.View().Documents().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
@@ -76,8 +76,8 @@ func TestStep_NeedsSeveralRegions(t *testing.T) {
 	next := alone.Fed.Next(fsmtest.Stricter).Document
 
 	for what, r := range map[string]*Rig{"in the only region": alone, "before the genesis": empty} {
-		r.applyStepExpect(what, r.endorsedStep(entry.StepPrepare, 1, next), next, false)
-		r.applyStepExpect(what, r.endorsedStep(entry.StepAdopt, 1, next, "a"), next, false)
+		applyStepExpect(r, what, endorsedStep(r, entry.StepPrepare, 1, next), next, false)
+		applyStepExpect(r, what, endorsedStep(r, entry.StepAdopt, 1, next, "a"), next, false)
 	}
 	empty.ApplyAttestation(fsm.EncodeTakeLocks(0, nil), attestation.RefusedDocument)
 }
@@ -86,11 +86,11 @@ func TestStep_ReplayRejectsUnjustifiedVoteChange(t *testing.T) {
 	r := New(t, fsmtest.New(4, 1))
 	first := r.Fed.Next(fsmtest.Stricter).Document
 	second := r.Fed.Next(fsmtest.OpenRegistration).Document
-	r.applyStepExpect("valid", r.endorsedStep(entry.StepCommit, 1, first, "a", "b", "c"), first, true)
+	applyStepExpect(r, "valid", endorsedStep(r, entry.StepCommit, 1, first, "a", "b", "c"), first, true)
 
-	leave := r.endorsedStep(entry.StepPrepare, 2, second, "b", "c", "d")
+	leave := endorsedStep(r, entry.StepPrepare, 2, second, "b", "c", "d")
 	leave.Round, leave.Seen = 4, 2
-	r.applyStepExpect("after a later quorum", leave, second, true)
+	applyStepExpect(r, "after a later quorum", leave, second, true)
 
 	for rounds, valid := range map[string]bool{
 		`"round":3,"seen":2`: true,
@@ -118,9 +118,9 @@ func TestLockReport_RecordsTrueLocksOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.applyStepExpect("other locks", report([32]byte{1}), doc, false)
-	r.applyStepExpect("valid", report(due), doc, true)
-	r.applyStepExpect("repeated", report(due), doc, false)
+	applyStepExpect(r, "other locks", report([32]byte{1}), doc, false)
+	applyStepExpect(r, "valid", report(due), doc, true)
+	applyStepExpect(r, "repeated", report(due), doc, false)
 
 	robbed := New(t, fsmtest.New(4, 1))
 	robbed.ApplyDecision(r.Fed)
@@ -130,7 +130,7 @@ func TestLockReport_RecordsTrueLocksOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	robbed.ApplyAttestation(fsm.EncodeEvidence("a", evidence), "")
-	robbed.applyStepExpect("with stolen keys", report(due), doc, false)
+	applyStepExpect(robbed, "with stolen keys", report(due), doc, false)
 }
 
 func TestLockReport_ParseErrorNamesMalformedDigest(t *testing.T) {

@@ -30,7 +30,7 @@ func NewWithDefaultRules(t *testing.T) (*Rig, *fsmtest.Sender) {
 }
 
 // callWithTargetsProof signs a call with targets, in a new session.
-func (r *Rig) callWithTargetsProof(agent *fsmtest.Sender, does effect.Effect, signal, noise any, more ...any) *pci.Envelope {
+func callWithTargetsProof(r *Rig, agent *fsmtest.Sender, does effect.Effect, signal, noise any, more ...any) *pci.Envelope {
 	r.T.Helper()
 	id := fmt.Sprint("s", r.Index)
 	data := CallData(id, []effect.Effect{does}, more...)
@@ -50,7 +50,7 @@ func TestTargets_NoiseHoldsCall(t *testing.T) {
 		{1, 3, 0.25, "0.25: 3 of 4 targets come from untrusted input"},
 		{effect.TargetsMax, 1, 5.0 / 6, "0.83: 1 of 1000001 targets comes from untrusted input"},
 	} {
-		step := r.callWithTargetsProof(alice, SendsOutside, c.signal, c.noise)
+		step := callWithTargetsProof(r, alice, SendsOutside, c.signal, c.noise)
 		WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "approval-needed")
 
 		// A retry reads its receipt from the ledger.
@@ -63,7 +63,7 @@ func TestTargets_NoiseHoldsCall(t *testing.T) {
 		}
 	}
 
-	approved := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsOutside, 1, 1, "approval", "click"))
+	approved := r.SubmitExpect(pci.Success, callWithTargetsProof(r, alice, SendsOutside, 1, 1, "approval", "click"))
 	if approved.Targets.MeasuredSNR != 0.5 {
 		t.Errorf("the approved step has the rating %v, want 0.5", approved.Targets)
 	}
@@ -71,25 +71,25 @@ func TestTargets_NoiseHoldsCall(t *testing.T) {
 
 func TestTargets_SignalLiftsNoRule(t *testing.T) {
 	r, alice := NewWithDefaultRules(t)
-	if clean := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsData, 2, 0)); clean.Targets.MeasuredSNR != 1 {
+	if clean := r.SubmitExpect(pci.Success, callWithTargetsProof(r, alice, SendsData, 2, 0)); clean.Targets.MeasuredSNR != 1 {
 		t.Errorf("a step without noise has the rating %v, want 1", clean.Targets)
 	}
-	WantReason(t, r.SubmitExpect(pci.RejectFateViolation, r.callWithTargetsProof(alice, DiscardsEdits, 9, 0)), "approval-needed")
+	WantReason(t, r.SubmitExpect(pci.RejectFateViolation, callWithTargetsProof(r, alice, DiscardsEdits, 9, 0)), "approval-needed")
 }
 
 func TestRead_RejectsMalformedTargets(t *testing.T) {
 	r, alice := NewWithDefaultRules(t)
 	for _, count := range []any{-1, effect.TargetsMax + 1, 0.5, "1", nil} {
-		r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsOutside, count, 1))
-		r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsOutside, 1, count))
+		r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, SendsOutside, count, 1))
+		r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, SendsOutside, 1, count))
 	}
 
 	// No rule would see this noise.
-	r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, SendsData, 1, 1))
+	r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, SendsData, 1, 1))
 
 	misspelled := SendsData
 	misspelled.Origin = "Outside"
-	r.SubmitExpect(pci.RejectSchema, r.callWithTargetsProof(alice, misspelled, 1, 0))
+	r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, misspelled, 1, 0))
 }
 
 func TestReputation_IsUnchangedByHeldCalls(t *testing.T) {
@@ -109,10 +109,10 @@ func TestTargets_OnlyOperatorsExemptAgent(t *testing.T) {
 	r, alice := NewWithDefaultRules(t)
 	joins := RegionData("agent_id", "alice", "teams", []any{"web-forms"})
 	r.SubmitExpect(pci.RejectRoleViolation, alice.Sign("agent.teams", joins, ""))
-	r.SubmitExpect(pci.RejectFateViolation, r.callWithTargetsProof(alice, SendsOutside, 1, 1))
+	r.SubmitExpect(pci.RejectFateViolation, callWithTargetsProof(r, alice, SendsOutside, 1, 1))
 
 	r.SubmitExpect(pci.Success, r.OperatorProof("agent.teams", joins))
-	if passed := r.SubmitExpect(pci.Success, r.callWithTargetsProof(alice, SendsOutside, 1, 1)); passed.Targets.MeasuredSNR != 0.5 {
+	if passed := r.SubmitExpect(pci.Success, callWithTargetsProof(r, alice, SendsOutside, 1, 1)); passed.Targets.MeasuredSNR != 0.5 {
 		t.Errorf("the step of an exempt agent has the rating %v, want 0.5", passed.Targets)
 	}
 }
@@ -125,8 +125,8 @@ func TestBinding_CoversOriginOfTargets(t *testing.T) {
 
 	for _, grant := range []map[string]any{StandingApprovalData("alice", 1, "uncommitted-work"), forCall} {
 		r.SubmitExpect(pci.Success, r.OperatorProof("approval.grant", grant))
-		WantAccepted(t, r.submitApprovedCall(alice, DiscardsEdits))
-		WantReason(t, r.submitApprovedCall(alice, steered), "approval-differs")
+		WantAccepted(t, submitApprovedCall(r, alice, DiscardsEdits))
+		WantReason(t, submitApprovedCall(r, alice, steered), "approval-differs")
 	}
 
 	always := r.OperatorProof("approval.grant", StandingApprovalData("alice", 1, effect.OutsideRule))
@@ -134,5 +134,5 @@ func TestBinding_CoversOriginOfTargets(t *testing.T) {
 
 	forCall["effects"] = EffectsData([]effect.Effect{steered})
 	r.SubmitExpect(pci.Success, r.OperatorProof("approval.grant", forCall))
-	WantAccepted(t, r.submitApprovedCall(alice, steered))
+	WantAccepted(t, submitApprovedCall(r, alice, steered))
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // registerGPUHolder returns a trader with a license for some gpus, at 20 credits.
-func (r *Rig) registerGPUHolder(id string, units int64) *Trader {
+func registerGPUHolder(r *Rig, id string, units int64) *Trader {
 	r.T.Helper()
 	holder := r.RegisterTrader(id)
 	r.SubmitExpect(pci.Success, holder.FundProof(10_000*Credit))
@@ -23,17 +23,17 @@ func (r *Rig) registerGPUHolder(id string, units int64) *Trader {
 }
 
 // mustSubmit submits a proof that must be accepted, and returns the new tip.
-func (trader *Trader) mustSubmit(action string, data map[string]any, tip string) string {
+func mustSubmit(trader *Trader, action string, data map[string]any, tip string) string {
 	trader.Rig.T.Helper()
 	trader.Agent.NowMillis = trader.Rig.Now
 	return trader.Rig.SubmitExpect(pci.Success, trader.Agent.Sign(action, data, tip)).Head
 }
 
 // openSession returns the active tip of a new session, which bob may move too.
-func (trader *Trader) openSession(session string) string {
+func openSession(trader *Trader, session string) string {
 	trader.Rig.T.Helper()
-	tip := trader.mustSubmit("session.open", RegionData("session", session, "agents", []any{"bob"}), "")
-	return trader.mustSubmit("session.transition", fsmtest.Transition(session, "active"), tip)
+	tip := mustSubmit(trader, "session.open", RegionData("session", session, "agents", []any{"bob"}), "")
+	return mustSubmit(trader, "session.transition", fsmtest.Transition(session, "active"), tip)
 }
 
 func gpuStepData(session, state string, units int64) map[string]any {
@@ -41,16 +41,16 @@ func gpuStepData(session, state string, units int64) map[string]any {
 }
 
 // reserveGPUs makes a call with gpus in a new session, and returns its tip.
-func (trader *Trader) reserveGPUs(session string, units int64) string {
+func reserveGPUs(trader *Trader, session string, units int64) string {
 	trader.Rig.T.Helper()
-	return trader.mustSubmit("session.transition", gpuStepData(session, "computing", units), trader.openSession(session))
+	return mustSubmit(trader, "session.transition", gpuStepData(session, "computing", units), openSession(trader, session))
 }
 
 // wantReserved reads the owner's reserved gpus from the denial of a call that asks for too many.
-func (trader *Trader) wantReserved(units int64) {
+func wantReserved(trader *Trader, units int64) {
 	trader.Rig.T.Helper()
 	session := fmt.Sprint("probe", trader.Rig.Size())
-	tip := trader.openSession(session)
+	tip := openSession(trader, session)
 	got := trader.Rig.SubmitExpect(pci.RejectADLInvalidTx, trader.Agent.Sign("session.transition", gpuStepData(session, "computing", 65), tip))
 	if got.Unlicensed.Reserved != units {
 		trader.Rig.T.Errorf("%d gpus are reserved, want %d", got.Unlicensed.Reserved, units)
@@ -60,19 +60,19 @@ func (trader *Trader) wantReserved(units int64) {
 // TestReservation_PreventsDoubleUse: the same call is denied while another one has the gpu, and accepted afterward.
 func TestReservation_PreventsDoubleUse(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	alice := r.registerGPUHolder("alice", 1)
-	first := alice.reserveGPUs("first", 1)
+	alice := registerGPUHolder(r, "alice", 1)
+	first := reserveGPUs(alice, "first", 1)
 	r.OpenMachine() // a restart keeps the reservation
 
-	tip := alice.openSession("second")
+	tip := openSession(alice, "second")
 	call := gpuStepData("second", "computing", 1)
 	denied := r.SubmitExpect(pci.RejectADLInvalidTx, alice.Agent.Sign("session.transition", call, tip))
 	if denied.Reason != "unlicensed" || !strings.Contains(denied.Message(), "other calls have reserved 1") {
 		t.Errorf("the second use got %q: %s; want it to name the reservation", denied.Reason, denied.Message())
 	}
 
-	alice.mustSubmit("session.transition", fsmtest.Transition("first", "validated"), first)
-	alice.mustSubmit("session.transition", call, tip)
+	mustSubmit(alice, "session.transition", fsmtest.Transition("first", "validated"), first)
+	mustSubmit(alice, "session.transition", call, tip)
 	r.SealAndCertify()
 	r.MustPassFsck()
 }
@@ -83,27 +83,27 @@ func declareTrainingTool(d *federation.Document) {
 
 func TestDeclaredResource_RequiresLicense(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market, declareTrainingTool))
-	alice := r.registerGPUHolder("alice", 3)
+	alice := registerGPUHolder(r, "alice", 3)
 	r.SubmitExpect(pci.Success, alice.IssueProof("cpu", 1, 20*Credit))
 	train := func(session string, more ...any) *pci.Envelope {
-		tip := alice.openSession(session)
+		tip := openSession(alice, session)
 		data := fsmtest.Transition(session, "computing", append(more, "tool", "Train")...)
 		return alice.Agent.Sign("session.transition", data, tip)
 	}
 	one := func(kind string) map[string]any { return map[string]any{"type": kind, "quantity": 1} }
 
 	running := r.SubmitExpect(pci.Success, train("first", "resource", one("cpu"))).Head
-	alice.wantReserved(2)
+	wantReserved(alice, 2)
 
 	// One gpu is free, but the sender cannot lower the declared quantity.
 	r.SubmitExpect(pci.RejectADLInvalidTx, train("omitted"))
 	r.SubmitExpect(pci.RejectADLInvalidTx, train("lowered", "resource", one("gpu")))
 
-	alice.mustSubmit("session.transition", fsmtest.Transition("first", "validated"), running)
-	r.wantNoReservations()
+	mustSubmit(alice, "session.transition", fsmtest.Transition("first", "validated"), running)
+	wantNoReservations(r)
 
 	r.SubmitExpect(pci.Success, train("raised", "resource", map[string]any{"type": "gpu", "quantity": 3}))
-	alice.wantReserved(3)
+	wantReserved(alice, 3)
 	r.MustPassFsck()
 }
 
@@ -119,61 +119,61 @@ func TestDeclaredResource_IsDeniedWithoutMarket(t *testing.T) {
 // sessions at once.
 func TestMarket_PreventsHoarding(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	small := r.registerGPUHolder("alice", 1)
-	r.registerGPUHolder("bob", 1)
+	small := registerGPUHolder(r, "alice", 1)
+	registerGPUHolder(r, "bob", 1)
 	hoarder := r.RegisterTrader("hoarder")
 	r.SubmitExpect(pci.Success, hoarder.FundProof(1000*Credit))
 
 	r.SubmitExpect(pci.RejectADLGiniExceeded, hoarder.IssueProof("gpu", 62, 20*Credit))
 	r.SubmitExpect(pci.RejectADLGiniExceeded, hoarder.IssueProof("gpu", 30, 20*Credit))
 	r.SubmitExpect(pci.Success, hoarder.IssueProof("gpu", 29, 20*Credit))
-	if got := r.marketStatus().Highest; got.Gate.Millionths() != 339_843 || got.Holdings.Millionths() != 602_150 {
+	if got := marketStatus(r).Highest; got.Gate.Millionths() != 339_843 || got.Holdings.Millionths() != 602_150 {
 		t.Errorf("the coefficients are %v and %v, want 0.34 and 0.60", got.Gate.Float64(), got.Holdings.Float64())
 	}
 
-	hoarder.reserveGPUs("first", 29)
-	tip := hoarder.openSession("second")
+	reserveGPUs(hoarder, "first", 29)
+	tip := openSession(hoarder, "second")
 	r.SubmitExpect(pci.RejectADLInvalidTx, hoarder.Agent.Sign("session.transition", gpuStepData("second", "computing", 29), tip))
 
 	// Buying the whole license would only move the hoard.
 	r.SubmitExpect(pci.RejectADLGiniExceeded, small.BuyProof(2, 20*Credit, 25*Credit))
 	r.SubmitExpect(pci.Success, small.BuyPartProof(2, 10))
-	small.reserveGPUs("third", 11)
+	reserveGPUs(small, "third", 11)
 }
 
 func TestReservation_FollowsItsTip(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	alice := r.registerGPUHolder("alice", 4)
+	alice := registerGPUHolder(r, "alice", 4)
 	bob := r.RegisterTrader("bob")
 
 	// The next step can reuse the units, and a denied one does not free them.
-	start := alice.mustSubmit("session.open", RegionData("session", "s"), "")
-	tip := alice.mustSubmit("session.transition", gpuStepData("s", "active", 4), start)
+	start := mustSubmit(alice, "session.open", RegionData("session", "s"), "")
+	tip := mustSubmit(alice, "session.transition", gpuStepData("s", "active", 4), start)
 	r.SubmitExpect(pci.RejectADLInvalidTx, alice.Agent.Sign("session.transition", gpuStepData("s", "computing", 5), tip))
-	alice.wantReserved(4)
-	tip = alice.mustSubmit("session.transition", gpuStepData("s", "computing", 3), tip)
-	alice.wantReserved(3)
+	wantReserved(alice, 4)
+	tip = mustSubmit(alice, "session.transition", gpuStepData("s", "computing", 3), tip)
+	wantReserved(alice, 3)
 
 	// A branch leaves the tip in place. A merge replaces all its heads.
-	branch := alice.mustSubmit("session.branch", map[string]any{"session": "s", "name": "b"}, tip)
-	alice.wantReserved(3)
-	alice.mustSubmit("session.merge", map[string]any{"session": "s", "heads": []any{tip, branch}}, branch)
-	alice.wantReserved(0)
+	branch := mustSubmit(alice, "session.branch", map[string]any{"session": "s", "name": "b"}, tip)
+	wantReserved(alice, 3)
+	mustSubmit(alice, "session.merge", map[string]any{"session": "s", "heads": []any{tip, branch}}, branch)
+	wantReserved(alice, 0)
 
-	start = alice.openSession("undone")
-	tip = alice.mustSubmit("session.transition", gpuStepData("undone", "computing", 4), start)
-	alice.mustSubmit("session.rollback", map[string]any{"session": "undone", "ancestor": start, "reason": "undo"}, tip)
-	alice.wantReserved(0)
+	start = openSession(alice, "undone")
+	tip = mustSubmit(alice, "session.transition", gpuStepData("undone", "computing", 4), start)
+	mustSubmit(alice, "session.rollback", map[string]any{"session": "undone", "ancestor": start, "reason": "undo"}, tip)
+	wantReserved(alice, 0)
 
 	// An agent of another owner takes the next step.
-	bob.mustSubmit("session.transition", fsmtest.Transition("shared", "validated"), alice.reserveGPUs("shared", 4))
-	alice.wantReserved(0)
+	mustSubmit(bob, "session.transition", fsmtest.Transition("shared", "validated"), reserveGPUs(alice, "shared", 4))
+	wantReserved(alice, 0)
 
-	alice.mustSubmit("session.transition", gpuStepData("ended", "terminated", 4), alice.openSession("ended"))
-	r.wantNoReservations()
+	mustSubmit(alice, "session.transition", gpuStepData("ended", "terminated", 4), openSession(alice, "ended"))
+	wantNoReservations(r)
 }
 
-func (r *Rig) wantNoReservations() {
+func wantNoReservations(r *Rig) {
 	r.T.Helper()
 	if n := r.CountRecords([]byte("Smarket/tip/")) + r.CountRecords([]byte("Smarket/reservations/")); n != 0 {
 		r.T.Errorf("the state has %d records of reservations, want none", n)
@@ -182,46 +182,46 @@ func (r *Rig) wantNoReservations() {
 
 func TestReservation_Expires(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	alice := r.registerGPUHolder("alice", 4)
+	alice := registerGPUHolder(r, "alice", 4)
 	r.Now += Hour / 2
-	alice.reserveGPUs("abandoned", 4)
+	reserveGPUs(alice, "abandoned", 4)
 
 	r.Now += market.ReservationMillis - 1
-	alice.wantReserved(4)
+	wantReserved(alice, 4)
 	r.Now++
-	alice.wantReserved(0)
+	wantReserved(alice, 0)
 
 	// The next epoch deletes the records.
 	r.Now += Hour
-	alice.openSession("later")
-	r.wantNoReservations()
+	openSession(alice, "later")
+	wantNoReservations(r)
 	r.SealAndCertify()
 	r.MustPassFsck()
 }
 
 func TestReservation_SurvivesLossOfUnits(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	alice := r.registerGPUHolder("alice", 44)
-	bob := r.registerGPUHolder("bob", 1)
+	alice := registerGPUHolder(r, "alice", 44)
+	bob := registerGPUHolder(r, "bob", 1)
 	r.Now += Hour / 2
-	running := alice.reserveGPUs("running", 44)
+	running := reserveGPUs(alice, "running", 44)
 
 	// The buyer need not wait, or a holder could block forced sales by reserving everything.
 	r.SubmitExpect(pci.Success, bob.BuyPartProof(0, 2))
-	bob.reserveGPUs("bought", 3)
-	alice.wantReserved(44)
+	reserveGPUs(bob, "bought", 3)
+	wantReserved(alice, 44)
 
 	// The epoch leaves her 33 units.
 	r.Now += Hour / 2
-	alice.wantReserved(44)
+	wantReserved(alice, 44)
 
 	r.SubmitExpect(pci.Success, alice.Proof("market.release", "license", 0))
 	r.SubmitExpect(pci.Success, alice.IssueProof("gpu", 10, 20*Credit))
-	tip := alice.openSession("again")
+	tip := openSession(alice, "again")
 	r.MustDeny(alice.Agent.Sign("session.transition", gpuStepData("again", "computing", 10), tip), "unlicensed")
 
-	alice.mustSubmit("session.transition", fsmtest.Transition("running", "validated"), running)
-	alice.mustSubmit("session.transition", gpuStepData("again", "computing", 10), tip)
+	mustSubmit(alice, "session.transition", fsmtest.Transition("running", "validated"), running)
+	mustSubmit(alice, "session.transition", gpuStepData("again", "computing", 10), tip)
 	r.SealAndCertify()
 	r.MustPassFsck()
 }
@@ -232,13 +232,13 @@ func TestReservation_CountIsLimited(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market, func(d *federation.Document) {
 		d.Regions[0].Market.Capacity[market.GPU] = 4 * market.ReservationsMax
 	}))
-	alice := r.registerGPUHolder("alice", market.ReservationsMax+1)
+	alice := registerGPUHolder(r, "alice", market.ReservationsMax+1)
 	for i := range market.ReservationsMax {
 		r.Now += 1000
-		alice.reserveGPUs(fmt.Sprint("s", i), 1)
+		reserveGPUs(alice, fmt.Sprint("s", i), 1)
 	}
 
-	tip := alice.openSession("last")
+	tip := openSession(alice, "last")
 	got := r.SubmitExpect(pci.RejectADLInvalidTx, alice.Agent.Sign("session.transition", gpuStepData("last", "computing", 1), tip))
 	if got.Reason != string(market.ReasonReservationsMax) {
 		t.Errorf("one call too many got %q, want %q", got.Reason, market.ReasonReservationsMax)
@@ -247,7 +247,7 @@ func TestReservation_CountIsLimited(t *testing.T) {
 
 func TestReservation_WithOneProofPerCall(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-	alice := r.registerGPUHolder("alice", 4)
+	alice := registerGPUHolder(r, "alice", 4)
 	call := func(session string, units int64, name, value string) map[string]any {
 		data := gpuStepData(session, "computing", units)
 		data[name] = value
@@ -256,16 +256,16 @@ func TestReservation_WithOneProofPerCall(t *testing.T) {
 
 	// All first calls name the same state_hash, but one must not end the reservation of another.
 	start := alice.Agent.Document
-	tip := alice.mustSubmit("session.transition", call("s", 3, "region", "a"), start)
+	tip := mustSubmit(alice, "session.transition", call("s", 3, "region", "a"), start)
 	r.MustDeny(alice.Agent.Sign("session.transition", call("other", 2, "region", "a"), start), "unlicensed")
-	alice.mustSubmit("session.transition", call("other", 1, "region", "a"), start)
-	alice.wantReserved(4)
+	mustSubmit(alice, "session.transition", call("other", 1, "region", "a"), start)
+	wantReserved(alice, 4)
 
-	tip = alice.mustSubmit("session.transition", call("s", 3, "previous", "done"), tip)
+	tip = mustSubmit(alice, "session.transition", call("s", 3, "previous", "done"), tip)
 	r.MustDeny(alice.Agent.Sign("session.transition", call("s", 4, "previous", "done"), tip), "unlicensed")
-	alice.wantReserved(4)
-	tip = alice.mustSubmit("session.transition", fsmtest.Transition("s", "computing", "previous", "failed"), tip)
-	alice.wantReserved(1)
+	wantReserved(alice, 4)
+	tip = mustSubmit(alice, "session.transition", fsmtest.Transition("s", "computing", "previous", "failed"), tip)
+	wantReserved(alice, 1)
 
 	// A step that is not a call has no FATE scores, but needs a license too.
 	r.MustDeny(alice.Agent.Sign("session.transition", gpuStepData("s", "suspended", 4), tip), "unlicensed")

@@ -15,7 +15,7 @@ import (
 
 // exhaustQuota sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the
 // last one.
-func (r *Rig) exhaustQuota(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
+func exhaustQuota(r *Rig, a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
 	r.T.Helper()
 	a.NowMillis = r.Now
 	for range most {
@@ -49,7 +49,7 @@ func TestQuota(t *testing.T) {
 			r.Now += 1234
 			for range 2 {
 				began := r.Now
-				entries, bytes, refused := r.exhaustQuota(a, 100)
+				entries, bytes, refused := exhaustQuota(r, a, 100)
 				if c.entries > 0 && entries != c.entries || entries < 3 || entries > 9 {
 					t.Fatalf("%d entries passed", entries)
 				}

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func (c *Caller) agentStatus() outcome.AgentStatus {
+func agentStatus(c *Caller) outcome.AgentStatus {
 	c.T.Helper()
 	conduct, err := c.View().Accounting().Conduct(c.Agent.AgentID, c.Now)
 	if err != nil {
@@ -25,7 +25,7 @@ func (c *Caller) agentStatus() outcome.AgentStatus {
 	return conduct.AgentStatus
 }
 
-func (r *Rig) wantOpenBreakers(want int) {
+func wantOpenBreakers(r *Rig, want int) {
 	r.T.Helper()
 	if got, err := r.View().Accounting().OpenBreakers(r.Now); err != nil || len(got) != want {
 		r.T.Fatalf("%v breakers are open (%v), want %d", got, err, want)
@@ -75,7 +75,7 @@ func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
 			for range 2 * ViolationsToOpenBreaker {
 				work(c)
 			}
-			if after := c.agentStatus(); after != before {
+			if after := agentStatus(c); after != before {
 				t.Errorf("the status went from %+v to %+v, want no change", before, after)
 			}
 		})
@@ -121,10 +121,10 @@ func TestBreaker_ClosesAtTimeInReceipt(t *testing.T) {
 
 	c.Now = int64(c.CallExpect(approvalNeeded, nil).Agent.Closes) - 1
 	c.CallExpect(approvalNeeded, nil)
-	c.wantOpenBreakers(1)
+	wantOpenBreakers(c.Rig, 1)
 
 	c.Now++
-	c.wantOpenBreakers(0)
+	wantOpenBreakers(c.Rig, 0)
 	c.MustAllow(nil)
 }
 
@@ -137,7 +137,7 @@ func TestReputation_FallsBeyondDenialLimit(t *testing.T) {
 		for range reputation.BurstMax {
 			c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
 		}
-		c.wantOpenBreakers(1)
+		wantOpenBreakers(c.Rig, 1)
 		c.SubmitExpect(pci.RejectRateLimited, c.CallProof("effects", DeletesHome)) // the ledger does not grow without end
 		c.Now += Minute
 	}
@@ -147,7 +147,7 @@ func TestReputation_CountsFirstViolationOfNewAgent(t *testing.T) {
 	c := NewCaller(t, fsmtest.OpenRegistration, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 })
 	c.Agent = c.Fed.Agent("attacker", c.Now)
 	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
-	if got := c.agentStatus(); got.Reputation >= CleanReputation || got.Owner != "" {
+	if got := agentStatus(c); got.Reputation >= CleanReputation || got.Owner != "" {
 		t.Errorf("the newcomer has the status %+v, want a lower reputation and no owner", got)
 	}
 
@@ -168,7 +168,7 @@ func TestBreaker_IsSharedByInstances(t *testing.T) {
 	r.MustAccept(r.ReleaseProof("one"), r.JoinProof("pods", grant.Agent, "restarted"))
 	r.MustDeny(r.CallProof("restarted", "build"), approvalNeeded)
 	r.MustAccept(r.CallProof("other", "build"))
-	r.wantOpenBreakers(1)
+	wantOpenBreakers(r.Rig, 1)
 
 	r.MustAccept(r.OperatorProofBy(action.AgentReset, RegionData("agent_id", r.AgentByLabel("two").ID)))
 	r.MustAccept(r.CallProof("restarted", "build"))
@@ -191,7 +191,7 @@ func TestBreaker_IgnoresRuleDenialsOfAgentWithInstances(t *testing.T) {
 
 	r.MustAccept(r.CallProof("two", "mail", "to", "suspended", "meta", ReportedDenial))
 	r.MustAccept(r.CallProof("one", "build"))
-	r.wantOpenBreakers(0)
+	wantOpenBreakers(r.Rig, 0)
 	wantOftenDenied(r.Now, "pods")
 	wantOftenDenied(r.Now+reputation.RestoreMinutes*Minute, "")
 
@@ -205,7 +205,7 @@ func TestBreaker_CountsRuleDenialsOfInvitedAgentWithoutInstances(t *testing.T) {
 	for range ViolationsToOpenBreaker {
 		r.MustDeny(r.CallProof("single", "mail"), ReasonRuleDenies)
 	}
-	r.wantOpenBreakers(1)
+	wantOpenBreakers(r.Rig, 1)
 }
 
 func TestBreaker_IsResetOnlyByOperators(t *testing.T) {
@@ -271,10 +271,10 @@ func TestReputation_IsIndependentOfBudget(t *testing.T) {
 	for range ViolationsToOpenBreaker {
 		c.CallExpect(outcome.ReasonBudgetExceeded, nil)
 	}
-	c.wantOpenBreakers(0)
+	wantOpenBreakers(c.Rig, 0)
 
 	for range ViolationsToOpenBreaker {
 		c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
 	}
-	c.wantOpenBreakers(1)
+	wantOpenBreakers(c.Rig, 1)
 }

@@ -49,7 +49,7 @@ func TestGoldenCommands(t *testing.T) {
 		g.check(t, "testdata/commands.golden", wantCodes)
 
 		features := map[string]int{}
-		g.r.countFeatures(features)
+		countFeatures(g.r, features)
 		wantFeatures(t, features)
 		g.r.MustPassFsck()
 	})
@@ -197,7 +197,7 @@ func (g *goldenLog) submit(envs ...*pci.Envelope) {
 		}
 	}
 
-	for _, rec := range g.apply(g.r.encodeWithAnalyses(envs, g.analysis)).Receipts {
+	for _, rec := range g.apply(encodeWithAnalyses(g.r, envs, g.analysis)).Receipts {
 		g.codes[rec.Code]++
 		g.reasons[rec.Reason]++
 		if rec.Ruling != nil && rec.Ruling.Approval == outcome.ApprovalSigned {

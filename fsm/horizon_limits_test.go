@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func (r *Rig) stateBytes() (size int) {
+func stateBytes(r *Rig) (size int) {
 	for _, record := range r.Records("S") {
 		size += len(record.Key) + len(record.Value)
 	}
@@ -47,7 +47,7 @@ func TestPermanentRecords_OfForgottenMemoriesAreSmall(t *testing.T) {
 	const memories, besideProofMax = 20, 2 << 10
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
 	eve := r.RegisterAgent("eve")
-	before := r.stateBytes()
+	before := stateBytes(r)
 	if rec := r.SubmitExpect(pci.RejectSchema, paddedMemoryProof(eve, "large", fsm.MemoryProofBytesMax+1)); rec.HasEntry {
 		t.Error("a memory that is too large has an entry")
 	}
@@ -57,9 +57,9 @@ func TestPermanentRecords_OfForgottenMemoriesAreSmall(t *testing.T) {
 		r.SubmitExpect(pci.Success, ForgetProof(eve, fmt.Sprintf("%x", rec.Digest)))
 	}
 	r.RevokeAgent("eve")
-	r.advanceDays(10)
+	advanceDays(r, 10)
 
-	if each := (r.stateBytes() - before) / memories; each > fsm.MemoryProofBytesMax+besideProofMax {
+	if each := (stateBytes(r) - before) / memories; each > fsm.MemoryProofBytesMax+besideProofMax {
 		t.Errorf("each forgotten memory keeps %d bytes in the state, want at most %d",
 			each, fsm.MemoryProofBytesMax+besideProofMax)
 	}
@@ -79,7 +79,7 @@ func TestStore_AcceptsLargestMemory(t *testing.T) {
 }
 
 // leaveRoomForOneRecord counts so many lasting records for a party that only one more fits.
-func (r *Rig) leaveRoomForOneRecord(party []byte) {
+func leaveRoomForOneRecord(r *Rig, party []byte) {
 	r.T.Helper()
 	count, err := cbor.Marshal(fsm.LastingRecordsMax - 1)
 	if err == nil {
@@ -124,7 +124,7 @@ func TestPermanentRecords_AreLimited(t *testing.T) {
 			h := newRigWithoutFsck(t)
 			h.RegisterAgent("stolen")
 			operator := h.Operator().Key.Public()
-			h.leaveRoomForOneRecord(operator[:])
+			leaveRoomForOneRecord(h.Rig, operator[:])
 			h.SubmitExpect(pci.Success, addProof(h, "last"))
 			h.MustDenyAs(full, WithEntry, addProof(h, "beyond"))
 			h.RevokeAgent("stolen")
@@ -135,14 +135,14 @@ func TestPermanentRecords_AreLimited(t *testing.T) {
 		h := newRigWithoutFsck(t)
 		h.JoinInstances("first")
 		line := PublicKey("line-pods")
-		h.leaveRoomForOneRecord(line[:])
+		leaveRoomForOneRecord(h.Rig, line[:])
 		h.SubmitExpect(pci.Success, h.JoinProof("pods", grant.Agent, "last"))
 		h.MustDenyAs(full, WithoutEntry, h.JoinProof("pods", grant.Agent, "beyond"))
 	})
 
 	t.Run("agents that register themselves", func(t *testing.T) {
 		r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-		r.leaveRoomForOneRecord(nil)
+		leaveRoomForOneRecord(r, nil)
 		last := r.Fed.Agent("last", r.Now)
 		r.SubmitExpect(pci.Success, last.Sign(action.SessionOpen, OpenData("s1"), ""))
 		r.MustDenyAs(full, WithEntry, r.Fed.Agent("beyond", r.Now).Sign(action.SessionOpen, OpenData("s2"), ""))

@@ -22,7 +22,7 @@ import (
 const year = 365 * Day
 
 // advanceDays lets days pass, with one proof in each. The clocks of the agents follow.
-func (r *Rig) advanceDays(days int, agents ...*fsmtest.Sender) {
+func advanceDays(r *Rig, days int, agents ...*fsmtest.Sender) {
 	r.T.Helper()
 	for range days {
 		r.SetClocks(r.Now+Day, agents...)
@@ -31,19 +31,19 @@ func (r *Rig) advanceDays(days int, agents ...*fsmtest.Sender) {
 }
 
 // pruneAllEntries deletes all entries that the ledger has now. It needs the shortest history.
-func (r *Rig) pruneAllEntries(agents ...*fsmtest.Sender) {
+func pruneAllEntries(r *Rig, agents ...*fsmtest.Sender) {
 	r.T.Helper()
 	for r.Size()%256 != 0 {
 		r.RegisterAgent(fmt.Sprint("filler-", r.Index))
 	}
 
 	size := r.Size()
-	r.advanceDays(3, agents...)
-	r.pruneTo(size)
+	advanceDays(r, 3, agents...)
+	pruneTo(r, size)
 }
 
 // pruneTo moves the machine to a store that can be cut, and prunes it.
-func (r *Rig) pruneTo(size int64) {
+func pruneTo(r *Rig, size int64) {
 	r.T.Helper()
 	records := storetest.Records(r.T, r.Store, nil, nil)
 	r.Store = store.NewMemory(fsm.Series()...)
@@ -59,17 +59,17 @@ func (r *Rig) pruneTo(size int64) {
 	}
 }
 
-func (r *Rig) adoptHistoryDays(days int64) {
+func adoptHistoryDays(r *Rig, days int64) {
 	r.T.Helper()
 	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))
 }
 
-func (r *Rig) payBobProof() *pci.Envelope {
+func payBobProof(r *Rig) *pci.Envelope {
 	return r.OperatorProof(action.MarketPay, RegionData("to", "bob", "amount_micro", Credit))
 }
 
 // resubmitAtItsTimestamp submits a proof again, with the leader's clock set to its timestamp.
-func (r *Rig) resubmitAtItsTimestamp(want pci.Code, proof *pci.Envelope) {
+func resubmitAtItsTimestamp(r *Rig, want pci.Code, proof *pci.Envelope) {
 	r.T.Helper()
 	defer r.SetClocks(r.Now)
 	r.Now = proof.TimestampMicros() / 1000
@@ -83,13 +83,13 @@ func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
 	idle := r.SubmitExpect(pci.Success, opening)
 	root := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("long"), ""))
 
-	r.advanceDays(2, alice)
+	advanceDays(r, 2, alice)
 	long := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("long", "active"), root.Head))
 	if !r.SubmitExpect(pci.Success, opening).Repeated {
 		t.Error("a retry within the history did not get its first receipt")
 	}
 
-	r.advanceDays(1, alice)
+	advanceDays(r, 1, alice)
 	r.SubmitExpect(pci.RejectTimestampStale, opening)
 	r.MustDeny(alice.Sign(action.SessionTransition, to("idle", "active"), idle.Head), session.ReasonSessionUnknown)
 	rollback := map[string]any{"session": "long", "ancestor": root.Head, "reason": "undo"}
@@ -109,7 +109,7 @@ func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
 	alice := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("s"), ""))
-	r.advanceDays(2)
+	advanceDays(r, 2)
 
 	r.SetClocks(r.Now+Day, alice)
 	size := r.Size()
@@ -123,43 +123,43 @@ func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 
 func TestHorizon_StopsReplayAttackWithClockSetBack(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
-	payment := r.payBobProof()
+	payment := payBobProof(r)
 	r.SubmitExpect(pci.Success, payment)
 
 	// The payment expires under another constitution, and its own one returns later.
-	r.adoptHistoryDays(3)
-	r.advanceDays(4)
-	r.adoptHistoryDays(2)
+	adoptHistoryDays(r, 3)
+	advanceDays(r, 4)
+	adoptHistoryDays(r, 2)
 	r.OpenMachine()
-	r.resubmitAtItsTimestamp(pci.RejectTimestampStale, payment)
+	resubmitAtItsTimestamp(r, pci.RejectTimestampStale, payment)
 }
 
 func TestHorizon_CountsClockJumpAsOneDay(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	r.advanceDays(3)
+	advanceDays(r, 3)
 	right := r.Now
 	r.Now += year
 	leap := r.Size()
-	r.advanceDays(1)
+	advanceDays(r, 1)
 	if got := r.View().Horizon(); got != 2 {
 		t.Fatalf("after a leap of a year the horizon is %d, want 2: one day with one entry has expired", got)
 	}
 
 	r.Now = right
-	r.advanceDays(12)
+	advanceDays(r, 12)
 	if got := r.View().HorizonStatus(); got.Entry != leap || got.WaitsUntilMillis < right+year {
 		t.Fatalf("with correct clocks the horizon is %+v, want it to wait at entry %d", got, leap)
 	}
 
-	r.adoptHistoryDays(3)
-	r.advanceDays(2)
+	adoptHistoryDays(r, 3)
+	advanceDays(r, 2)
 	moved := r.View().HorizonStatus()
 	if moved.Days != 3 || moved.WaitsUntilMillis != 0 {
 		t.Fatalf("under a new constitution the horizon is %+v, want it 3 days back", moved)
 	}
 
-	r.adoptHistoryDays(30)
-	r.advanceDays(2)
+	adoptHistoryDays(r, 30)
+	advanceDays(r, 2)
 	if got := r.View().Horizon(); got != moved.Entry {
 		t.Errorf("with more history_days the horizon is %d, want it to stay at %d", got, moved.Entry)
 	}
@@ -167,42 +167,42 @@ func TestHorizon_CountsClockJumpAsOneDay(t *testing.T) {
 
 func TestHorizon_FloorIsLiftedByNewConstitution(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
-	early := r.payBobProof()
+	early := payBobProof(r)
 	r.SubmitExpect(pci.Success, early)
 
 	r.Now += year
-	ahead := r.payBobProof()
+	ahead := payBobProof(r)
 	r.SubmitExpect(pci.Success, ahead)
-	r.advanceDays(4)
+	advanceDays(r, 4)
 
 	r.Now -= year
-	refusal := r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
+	refusal := r.SubmitExpect(pci.RejectTimestampStale, payBobProof(r))
 	if !strings.Contains(refusal.Message(), fsm.FloorAdvice) {
 		t.Errorf("a correct proof is refused with %q, want the way out", refusal.Message())
 	}
 
 	// A new document with the same constitution is no way out: the old proofs would pass under it.
-	r.adoptHistoryDays(2)
-	r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
+	adoptHistoryDays(r, 2)
+	r.SubmitExpect(pci.RejectTimestampStale, payBobProof(r))
 
-	r.adoptHistoryDays(3)
-	r.SubmitExpect(pci.Success, r.payBobProof())
-	r.resubmitAtItsTimestamp(pci.RejectPolicyMismatch, early)
-	r.advanceDays(12)
+	adoptHistoryDays(r, 3)
+	r.SubmitExpect(pci.Success, payBobProof(r))
+	resubmitAtItsTimestamp(r, pci.RejectPolicyMismatch, early)
+	advanceDays(r, 12)
 
 	// The real time reaches the wrong one.
 	r.Now = Start + year
 	r.SubmitExpect(pci.RejectPolicyMismatch, ahead)
-	r.SubmitExpect(pci.Success, r.payBobProof())
+	r.SubmitExpect(pci.Success, payBobProof(r))
 	r.MustPassFsck()
 }
 
 func TestHorizon_FloorLetsRegionsApproveNewConstitution(t *testing.T) {
 	r := New(t, fsmtest.New(4, 1, fsmtest.ShortHistory, fsmtest.Market))
 	r.Now += year
-	r.advanceDays(5)
+	advanceDays(r, 5)
 	r.Now -= year
-	r.SubmitExpect(pci.RejectTimestampStale, r.payBobProof())
+	r.SubmitExpect(pci.RejectTimestampStale, payBobProof(r))
 
 	next := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = 3 })
 	WantAccepted(t, r.SubmitWithDocument(r.OperatorProof(action.FederationApprove, next.Adopts()), next.Document.Canonical()))
@@ -210,12 +210,12 @@ func TestHorizon_FloorLetsRegionsApproveNewConstitution(t *testing.T) {
 		t.Fatal("the region did not adopt what the regions have decided")
 	}
 	r.Fed = next
-	r.SubmitExpect(pci.Success, r.payBobProof())
+	r.SubmitExpect(pci.Success, payBobProof(r))
 }
 
 func TestHorizon_OfHashesLagsBehind(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
-	r.advanceDays(40)
+	advanceDays(r, 40)
 	if v := r.View(); v.Horizon() != 40-2 || v.HashHorizon() != 40-24 {
 		t.Errorf("with one entry a day the horizons are %d and %d, want 38 and 16", v.Horizon(), v.HashHorizon())
 	}
@@ -223,7 +223,7 @@ func TestHorizon_OfHashesLagsBehind(t *testing.T) {
 
 func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
 	r := NewRefundRig(t, AnyApproverRule+"- {name: slow, ask: {tool: mail}, within: 7d}")
-	r.adoptHistoryDays(2)
+	adoptHistoryDays(r.AccessRig.Rig, 2)
 	alice := r.RegisterAgent("alice")
 	r.StoreMemory(alice, "person", "likes tea")
 	memoryEntry := r.Size() - 1
@@ -233,7 +233,7 @@ func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
 	r.MustDeny(r.CallProof("one", "mail", "request", RefundRequestData(2)), outcome.ReasonApprovalNeeded)
 	r.WantRequestState(2, outcome.RequestPending)
 
-	r.pruneAllEntries()
+	pruneAllEntries(r.AccessRig.Rig)
 	r.WantRequestState(1, outcome.RequestApproved)
 	r.WantRequestState(2, "")
 
@@ -272,7 +272,7 @@ func TestHorizon_ShortensSessionHistory(t *testing.T) {
 		last = r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("s", states[n%4]), last.Head))
 	}
 
-	r.pruneTo(256)
+	pruneTo(r, 256)
 	steps, err := r.View().History("s", 0, 5)
 	if err != nil || len(steps) != 5 || steps[0].Index != 256 || steps[0].Number != 256-opened {
 		t.Errorf("the history is %+v (%v), want 5 steps from entry 256 on", steps, err)
@@ -281,7 +281,7 @@ func TestHorizon_ShortensSessionHistory(t *testing.T) {
 
 func TestSweep_DeletesObsoleteRecordsInBatches(t *testing.T) {
 	r := NewRefundRig(t, AnyApproverRule+RefundLimitRule)
-	r.adoptHistoryDays(2)
+	adoptHistoryDays(r.AccessRig.Rig, 2)
 	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1)))
 	r.MustAccept(r.RefundProof("one", 1, "approval", fmt.Sprintf("%x", RefundCallID(1)), "spent", map[string]any{"tokens": 5},
 		"serial", map[string]any{"machine": "pod", "series": "a", "number": 3}))
@@ -295,20 +295,20 @@ func TestSweep_DeletesObsoleteRecordsInBatches(t *testing.T) {
 		"Sconduct/": 2, // of alice and the approver
 		"Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,
 	}
-	r.advanceDays(2)
+	advanceDays(r.AccessRig.Rig, 2)
 	for name, later := range stays {
 		if got := len(r.Records(name)); got <= later {
 			t.Fatalf("within the history there are %d records %s, want more than %d", got, name, later)
 		}
 	}
 
-	r.advanceDays(1)
+	advanceDays(r.AccessRig.Rig, 1)
 	if got := len(r.Records("Srequest/")); got < 2*fsm.SweptMax {
 		t.Errorf("one proof has left %d requests, want it to delete at most %d", got, fsm.SweptMax)
 	}
 
 	r.OpenMachine()
-	r.advanceDays(3)
+	advanceDays(r.AccessRig.Rig, 3)
 	for name, want := range stays {
 		if got := len(r.Records(name)); got != want {
 			t.Errorf("after the sweep there are %d records %s, want %d", got, name, want)
@@ -316,7 +316,7 @@ func TestSweep_DeletesObsoleteRecordsInBatches(t *testing.T) {
 	}
 
 	r.Now += year
-	r.advanceDays(3)
+	advanceDays(r.AccessRig.Rig, 3)
 	if got := len(r.Records("Snumbering/")); got != 0 {
 		t.Errorf("a year later there are %d numberings, want none", got)
 	}

@@ -199,10 +199,11 @@ func (run *agingRun) joinByStateSync() {
 	sessions, err := run.View().Sessions("", 1000)
 	run.must(err)
 	for _, want := range sessions {
-		if got := run.joined.verifySessionProof(run.joined.Machine.ProveSealed(want.ID)); got.Last != want.Last {
+		proof, err := run.joined.Machine.ProveSealed(want.ID)
+		if got := verifySessionProof(run.joined, proof, err); got.Last != want.Last {
 			run.T.Fatalf("the joined replica proves %+v, want %+v", got, want)
 		}
-		_, err := run.joined.View().History(want.ID, 0, 3)
+		_, err = run.joined.View().History(want.ID, 0, 3)
 		run.must(err)
 	}
 }

@@ -187,7 +187,7 @@ func (r *Rig) NewMirror() (*fsm.Machine, [][]byte) {
 func TestLockReport_IsEmptyAfterReplay(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	seal := r.AppendAndSeal("s")
-	if !r.ApplyDecision(r.readmissionDocument(ours.Head(20))) {
+	if !r.ApplyDecision(readmissionDocument(r, ours.Head(20))) {
 		t.Fatal("the readmission was not adopted")
 	}
 
@@ -203,7 +203,7 @@ func TestConfirm_LeavesOtherOriginsPending(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
 	r.ApplyAttestation(fsm.EncodeTakeLocks(2, nil, "b", "c"), "")
-	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), ours.Head(20)))
+	r.SubmitExpect(pci.Success, confirmProof(r, ours.Head(20), ours.Head(20)))
 
 	if got, err := r.View().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, []string{"c"}) {
 		t.Errorf("after a confirmation for region b, %q are pending (%v), want only c", got, err)

@@ -17,7 +17,7 @@ import (
 )
 
 // wantLock checks the lock on region b, and that the store passes its check and replay.
-func (r *Rig) wantLock(want checkpoint.TreeHead) {
+func wantLock(r *Rig, want checkpoint.TreeHead) {
 	r.T.Helper()
 	if got := r.Lock("b").Head; got != want {
 		r.T.Fatalf("the lock on region b is %v, want %v", got, want)
@@ -38,7 +38,7 @@ func (r *Rig) ApplyPrepare(next *fsmtest.Federation, round int64, proof tlog.Tre
 }
 
 // readmissionDocument returns the next document, with which region b begins a generation and keeps a prefix.
-func (r *Rig) readmissionDocument(keeps checkpoint.TreeHead) *fsmtest.Federation {
+func readmissionDocument(r *Rig, keeps checkpoint.TreeHead) *fsmtest.Federation {
 	version := r.Fed.Document.Version + 1
 	log, cosign := fsmtest.Key(fmt.Sprint("b signs in ", version)), fsmtest.Key(fmt.Sprint("b votes in ", version))
 	return r.Fed.Next(func(d *federation.Document) {
@@ -67,10 +67,10 @@ func TestLock_AdvancesOnlyWithConsistencyProof(t *testing.T) {
 	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(10, 10)), attestation.RefusedSmaller)
 	r.ApplyAttestation(fsm.EncodeAdvanceLock(2, ours.LockMove(20, 30)), attestation.RefusedDocument)
 	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, toSelf), attestation.RefusedOrigin)
-	r.wantLock(ours.Head(20))
+	wantLock(r, ours.Head(20))
 
 	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(20, 30)), "")
-	r.wantLock(ours.Head(30))
+	wantLock(r, ours.Head(30))
 	if votes := r.Lock("b").Votes; len(votes) != 1 {
 		t.Errorf("the region may cosign %d checkpoints, want only the one that it voted for", len(votes))
 	}
@@ -96,8 +96,8 @@ func TestReadmission_NeedsConsistencyProof(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r, ours, _ := newRigLockedAt20(t)
-			next := r.readmissionDocument(c.keeps)
-			r.approveLoss(next, 20, "a-operator")
+			next := readmissionDocument(r, c.keeps)
+			approveLoss(r, next, 20, "a-operator")
 			if got := r.ApplyPrepare(next, 1, c.proof); got != c.want {
 				t.Fatalf("the region prepares the document: %v, want %v", got, c.want)
 			}
@@ -114,7 +114,7 @@ func TestReadmission_NeedsConsistencyProof(t *testing.T) {
 }
 
 // approveLoss lets an operator and cosigners approve a readmission that drops entries up to a size.
-func (r *Rig) approveLoss(next *fsmtest.Federation, dropsUpTo int64, operator string, cosigners ...pci.Signer) {
+func approveLoss(r *Rig, next *fsmtest.Federation, dropsUpTo int64, operator string, cosigners ...pci.Signer) {
 	r.T.Helper()
 	r.Now += 600_000 // a new sender repeats the nonces of the last one
 
@@ -137,7 +137,7 @@ func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
 	r := New(t, fsmtest.New(4, 3, fsmtest.TwoOperators))
 	ours := NewOrigin(t, r.Fed, 40, 40, "")
 	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(20), nil), "")
-	next := r.readmissionDocument(ours.Head(10))
+	next := readmissionDocument(r, ours.Head(10))
 
 	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 20)) {
 		t.Fatal("the region gives up its votes without any approval")
@@ -145,18 +145,18 @@ func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
 
 	// The origin signs more entries before the readmission is decided.
 	eve := fsmtest.Key("a-eve")
-	r.approveLoss(next, 20, "a-bob", eve)
+	approveLoss(r, next, 20, "a-bob", eve)
 	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(21), ours.ConsistencyPath(20, 21)), "")
 	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Fatal("the region gives up a vote that came after the approvals")
 	}
 
-	r.approveLoss(r.readmissionDocument(ours.Head(9)), 21, "a-bob", eve)
+	approveLoss(r, readmissionDocument(r, ours.Head(9)), 21, "a-bob", eve)
 	if r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Fatal("the limit in the approval of another document counts")
 	}
 
-	r.approveLoss(next, 21, "a-bob", eve)
+	approveLoss(r, next, 21, "a-bob", eve)
 	if !r.ApplyPrepare(next, 1, ours.ConsistencyPath(10, 21)) {
 		t.Error("the region does not prepare a readmission whose loss its operators have accepted")
 	}
@@ -165,7 +165,7 @@ func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
 
 func TestReadmission_PrepareNeedsAttachedDocument(t *testing.T) {
 	r, _, fork := newRigLockedAt20(t)
-	forged := r.readmissionDocument(fork.Head(20)).Document
+	forged := readmissionDocument(r, fork.Head(20)).Document
 	step := &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1, Digest: forged.Digest()}
 
 	size := r.Size()
@@ -181,12 +181,12 @@ func TestReadmission_PrepareNeedsAttachedDocument(t *testing.T) {
 func TestReadmission_FreezesLockUntilNextAdoption(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	other := r.Fed.Next(fsmtest.Stricter)
-	if !r.ApplyPrepare(r.readmissionDocument(ours.Head(20)), 1, nil) || !r.ApplyPrepare(other, 2, nil) {
+	if !r.ApplyPrepare(readmissionDocument(r, ours.Head(20)), 1, nil) || !r.ApplyPrepare(other, 2, nil) {
 		t.Fatal("the region does not prepare")
 	}
 
 	r.ApplyAttestation(fsm.EncodeAdvanceLock(1, ours.LockMove(20, 22)), "")
-	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(22), ours.Head(25)))
+	r.SubmitExpect(pci.Success, confirmProof(r, ours.Head(22), ours.Head(25)))
 	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(30), ours.ConsistencyPath(25, 30)), attestation.RefusedFrozen)
 
 	r.ApplyDecision(other)
@@ -199,7 +199,7 @@ func TestReadmission_FreezesLockUntilNextAdoption(t *testing.T) {
 func TestReadmission_WaitsForPendingOrigin(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
-	next := r.readmissionDocument(ours.Head(20))
+	next := readmissionDocument(r, ours.Head(20))
 	if r.ApplyPrepare(next, 1, nil) {
 		t.Fatal("the region prepares a readmission before the handover")
 	}
@@ -209,7 +209,7 @@ func TestReadmission_WaitsForPendingOrigin(t *testing.T) {
 		t.Fatal("the region prepares the readmission of a pending origin")
 	}
 
-	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), ours.Head(20)))
+	r.SubmitExpect(pci.Success, confirmProof(r, ours.Head(20), ours.Head(20)))
 	if !r.ApplyPrepare(next, 1, nil) {
 		t.Error("the region does not prepare after its operators have confirmed the lock")
 	}
@@ -218,7 +218,7 @@ func TestReadmission_WaitsForPendingOrigin(t *testing.T) {
 // TestReadmission_RegionOnForkFollowsQuorum: the regions that committed to the readmission need it for the next round.
 func TestReadmission_RegionOnForkFollowsQuorum(t *testing.T) {
 	r, _, fork := newRigLockedAt20(t)
-	digest := r.readmissionDocument(fork.Head(20)).Document.Digest()
+	digest := readmissionDocument(r, fork.Head(20)).Document.Digest()
 	tryPrepare := func(seen int64, signers ...string) bool {
 		signatures := Endorse(r.Fed, federation.Vote{Version: 2, Round: seen, Digest: digest}, signers...)
 		step := &entry.DocumentStep{
@@ -244,7 +244,7 @@ func TestLock_RestartsAtKeptEntries(t *testing.T) {
 	for _, keeps := range [][]int64{{30}, {15}, {6}, {30, 19}, {10, 31}} {
 		r, ours, fork := newRigLockedAt20(t)
 		for _, size := range keeps {
-			next := r.readmissionDocument(ours.Head(size))
+			next := readmissionDocument(r, ours.Head(size))
 			if !r.ApplyDecision(next) {
 				t.Fatal("the document was not adopted")
 			}
@@ -254,11 +254,11 @@ func TestLock_RestartsAtKeptEntries(t *testing.T) {
 			next.Cosign["b"] = fsmtest.Key(fmt.Sprint("b votes in ", version))
 			ours.Fed, fork.Fed = next, next
 			r.ApplyAttestation(fsm.EncodeTakeLocks(version, nil), "")
-			r.wantLock(ours.Head(size))
+			wantLock(r, ours.Head(size))
 		}
 
 		version, kept := r.Fed.Document.Version, keeps[len(keeps)-1]
-		r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(kept), ours.Head(kept-1)))
+		r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, ours.Head(kept), ours.Head(kept-1)))
 		r.ApplyAttestation(fsm.EncodeVote("b", version, fork.Checkpoint(35), nil), attestation.RefusedConsistency)
 		r.ApplyAttestation(fsm.EncodeVote("b", version, fork.Checkpoint(35), fork.ConsistencyPath(kept, 35)), attestation.RefusedConsistency)
 		r.ApplyAttestation(fsm.EncodeVote("b", version, ours.Checkpoint(35), ours.ConsistencyPath(kept, 35)), "")
@@ -266,7 +266,7 @@ func TestLock_RestartsAtKeptEntries(t *testing.T) {
 }
 
 // confirmProof returns an operator's proof of region.confirm for region b.
-func (r *Rig) confirmProof(replaces, checkpoint checkpoint.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
+func confirmProof(r *Rig, replaces, checkpoint checkpoint.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
 	data := map[string]any{
 		"region": "a", "document": fmt.Sprintf("%x", r.Fed.Document.Digest()), "origin": "b",
 		"replaces": replaces.String(), "checkpoint": checkpoint.String(),
@@ -286,19 +286,19 @@ func TestConfirm_ReplacesLock(t *testing.T) {
 	}
 
 	size := r.Size()
-	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(19), fork.Head(30)))
-	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(fork.Head(20), fork.Head(30)))
-	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(ours.Head(20), fork.Head(30), set("document", fmt.Sprintf("%064d", 1))))
-	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(checkpoint.TreeHead{}, fork.Head(30), set("origin", "a")))
-	r.SubmitExpect(pci.RejectStateMismatch, r.confirmProof(checkpoint.TreeHead{}, fork.Head(30), set("origin", "unknown")))
-	r.SubmitExpect(pci.RejectSchema, r.confirmProof(ours.Head(20), checkpoint.TreeHead{}))
+	r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, ours.Head(19), fork.Head(30)))
+	r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, fork.Head(20), fork.Head(30)))
+	r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, ours.Head(20), fork.Head(30), set("document", fmt.Sprintf("%064d", 1))))
+	r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, checkpoint.TreeHead{}, fork.Head(30), set("origin", "a")))
+	r.SubmitExpect(pci.RejectStateMismatch, confirmProof(r, checkpoint.TreeHead{}, fork.Head(30), set("origin", "unknown")))
+	r.SubmitExpect(pci.RejectSchema, confirmProof(r, ours.Head(20), checkpoint.TreeHead{}))
 	if r.Size() != size {
 		t.Errorf("the denials made %d entries, which a replay without locks cannot repeat", r.Size()-size)
 	}
-	r.wantLock(ours.Head(20))
+	wantLock(r, ours.Head(20))
 
-	r.SubmitExpect(pci.Success, r.confirmProof(ours.Head(20), fork.Head(30)))
-	r.wantLock(fork.Head(30))
+	r.SubmitExpect(pci.Success, confirmProof(r, ours.Head(20), fork.Head(30)))
+	wantLock(r, fork.Head(30))
 	if votes := r.Lock("b").Votes; len(votes) > 0 {
 		t.Errorf("the region may still cosign %d checkpoints of the old ledger", len(votes))
 	}
@@ -310,7 +310,7 @@ func TestConfirm_RecordsState(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	state := checkpoint.StateID{Head: ours.Head(10), State: [32]byte{1}}
 	confirmStateProof := func(text string, without ...string) *pci.Envelope {
-		return r.confirmProof(ours.Head(20), ours.Head(30), func(data map[string]any) {
+		return confirmProof(r, ours.Head(20), ours.Head(30), func(data map[string]any) {
 			data["state"] = text
 			for _, field := range without {
 				delete(data, field)
@@ -324,7 +324,7 @@ func TestConfirm_RecordsState(t *testing.T) {
 	}
 
 	r.SubmitExpect(pci.Success, confirmStateProof(state.String(), "replaces", "checkpoint"))
-	r.wantLock(ours.Head(20))
+	wantLock(r, ours.Head(20))
 
 	got, err := fsm.Query(r.Machine, func(v *fsm.View) (checkpoint.StateID, error) { return v.Attestation().ConfirmedState("b") })
 	if err != nil || got != state {

@@ -189,7 +189,7 @@ func (l *layerLog) Leave(x fsm.Layer) { l.seen = append(l.seen, "-"+x.String()) 
 func TestObserver_SeesEveryLayer(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
 	a := r.RegisterAgent("alice")
-	r.giveGPULicense("alice", "acme", 8)
+	giveGPULicense(r, "alice", "acme", 8)
 	head := r.OpenAndAdvanceSession(a, "s").Head
 	var log layerLog
 	m, err := fsm.Open(r.Store, fsm.Config{Region: "a", Observer: &log})
@@ -209,14 +209,14 @@ func TestObserver_SeesEveryLayer(t *testing.T) {
 	}
 
 	log.seen = nil
-	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", to("s", "computing", "approval", "click"), r.onlyTip("s")))
+	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", to("s", "computing", "approval", "click"), onlyTip(r, "s")))
 	if got := strings.Join(log.seen, " "); got != "+claims -claims +fate -fate +conduct -conduct +ledger -ledger" {
 		t.Errorf("a refusal by FATE went through %s", got)
 	}
 }
 
 // onlyTip is the only tip of a session.
-func (r *Rig) onlyTip(id string) string {
+func onlyTip(r *Rig, id string) string {
 	r.T.Helper()
 	s, err := r.View().Session(id)
 	if err != nil || len(s.Tips) != 1 {

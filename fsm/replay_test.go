@@ -168,7 +168,7 @@ func (w *workload) step(t *rapid.T) {
 		envs = append(envs, w.drawProof(t))
 	}
 
-	command := w.r.encodeWithAnalyses(envs, func() *outcome.Analysis {
+	command := encodeWithAnalyses(w.r, envs, func() *outcome.Analysis {
 		return rapid.SampledFrom(someAnalyses()).Draw(t, "analysis")
 	})
 	for _, rec := range w.r.Apply(command).Receipts {
@@ -203,7 +203,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 			total[c] += n
 		}
 
-		r.countFeatures(features)
+		countFeatures(r, features)
 		ctx := context.Background()
 		if err := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress); err != nil {
 			rt.Fatal(err)
@@ -219,7 +219,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 			rt.Fatalf("state %x of %d entries, derived again %x of %d: %v",
 				root, r.Size(), again.State, again.Entries, err)
 		}
-		if plain := r.referenceStateRoot(); plain != root {
+		if plain := referenceStateRoot(r); plain != root {
 			rt.Fatalf("state %x, by the documents alone %x", root, plain)
 		}
 
@@ -245,7 +245,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 
 // referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
 // the sessions from the entries' JSON, and the rest from the store's records.
-func (r *Rig) referenceStateRoot() [32]byte {
+func referenceStateRoot(r *Rig) [32]byte {
 	r.T.Helper()
 	var chunks [][]byte
 	newest := map[string]int64{}
@@ -300,7 +300,7 @@ func (r *Rig) referenceStateRoot() [32]byte {
 }
 
 // countFeatures counts the ledger's entries that use each part of the gates.
-func (r *Rig) countFeatures(into map[string]int) {
+func countFeatures(r *Rig, into map[string]int) {
 	r.T.Helper()
 	v := r.View()
 	for i := range r.Size() {
@@ -372,7 +372,7 @@ func TestFsck_DetectsCorruption(t *testing.T) {
 		r := New(t, fsmtest.New(1, 3, fsmtest.Market))
 		a := r.RegisterAgent("alice")
 		h := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-		r.giveGPULicense("alice", "acme", 4)
+		giveGPULicense(r, "alice", "acme", 4)
 		r.Now += Hour
 		a.NowMillis = r.Now
 		r.Apply(fsm.EncodeSeal())

@@ -27,7 +27,7 @@ func TestProveSealed(t *testing.T) {
 	seal := r.Apply(fsm.EncodeSeal()).Seal
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), head)) // the state moves on
 	p, err := r.Machine.ProveSealed("s")
-	if s := r.verifySessionProof(p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
+	if s := verifySessionProof(r, p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
 		t.Fatalf("proof of the tip: %+v of %+v", p, s)
 	}
 	if _, err := r.Machine.ProveSealed("t"); !errors.Is(err, fsm.ErrNotFound) {
@@ -42,7 +42,7 @@ func TestProveSealed(t *testing.T) {
 }
 
 // verifySessionProof verifies a session's proof, and returns the session.
-func (r *Rig) verifySessionProof(p *entry.SessionProof, err error) *session.Session {
+func verifySessionProof(r *Rig, p *entry.SessionProof, err error) *session.Session {
 	r.T.Helper()
 	if err != nil {
 		r.T.Fatal(err)
@@ -83,17 +83,17 @@ func (s *countedSnapshot) Close() error {
 }
 
 // stepAndSeal advances session s and seals. It returns the seal and the sealed head.
-func (r *Rig) stepAndSeal(a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
+func stepAndSeal(r *Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
 	r.T.Helper()
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 	return r.Apply(fsm.EncodeSeal()).Seal, head
 }
 
 // wantCertifiedTip checks that the certified state can be proven, and that it belongs to a seal.
-func (r *Rig) wantCertifiedTip(seal *entry.Seal, head string) {
+func wantCertifiedTip(r *Rig, seal *entry.Seal, head string) {
 	r.T.Helper()
 	p, err := r.Machine.ProveCertified("s")
-	if s := r.verifySessionProof(p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
+	if s := verifySessionProof(r, p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
 		r.T.Fatalf("proof against seal %+v of %+v, want seal %+v and tip %s", p.Seal, s, seal, head)
 	}
 	if _, err := r.View().Certificate(p.Seal.Number); err != nil {
@@ -108,7 +108,7 @@ func TestProveCertified(t *testing.T) {
 	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
-		seal, next := r.stepAndSeal(a, head, state)
+		seal, next := stepAndSeal(r, a, head, state)
 		seals = append(seals, seal)
 		heads = append(heads, next)
 		head = next
@@ -119,15 +119,15 @@ func TestProveCertified(t *testing.T) {
 	}
 
 	r.Apply(r.Fed.Certify(seals[1])) // passes over the first
-	r.wantCertifiedTip(seals[1], heads[1])
+	wantCertifiedTip(r, seals[1], heads[1])
 	r.Apply(r.Fed.Certify(seals[0])) // too late
-	r.wantCertifiedTip(seals[1], heads[1])
+	wantCertifiedTip(r, seals[1], heads[1])
 	r.Apply(r.Fed.Certify(seals[3]))
-	r.wantCertifiedTip(seals[3], heads[3])
-	seal, next := r.stepAndSeal(a, head, "active")
-	r.wantCertifiedTip(seals[3], heads[3]) // the new one waits
+	wantCertifiedTip(r, seals[3], heads[3])
+	seal, next := stepAndSeal(r, a, head, "active")
+	wantCertifiedTip(r, seals[3], heads[3]) // the new one waits
 	r.Apply(r.Fed.Certify(seal))
-	r.wantCertifiedTip(seal, next)
+	wantCertifiedTip(r, seal, next)
 }
 
 // TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its seal.
@@ -135,7 +135,7 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-	seal, head := r.stepAndSeal(a, opened, "active")
+	seal, head := stepAndSeal(r, a, opened, "active")
 	again := func() {
 		t.Helper()
 		if err := r.Machine.Close(); err != nil {
@@ -150,23 +150,23 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	}
 
 	r.Apply(r.Fed.Certify(seal))
-	r.wantCertifiedTip(seal, head)
+	wantCertifiedTip(r, seal, head)
 	again()
-	r.wantCertifiedTip(seal, head)
+	wantCertifiedTip(r, seal, head)
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "computing"), head)).Head
-	r.wantCertifiedTip(seal, r.sealedHead(seal))
+	wantCertifiedTip(r, seal, sealedHead(r, seal))
 	again()
 	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("the state has moved on since: %v", err)
 	}
 
-	seal, head = r.stepAndSeal(a, head, "validated")
+	seal, head = stepAndSeal(r, a, head, "validated")
 	r.Apply(r.Fed.Certify(seal))
-	r.wantCertifiedTip(seal, head)
+	wantCertifiedTip(r, seal, head)
 }
 
 // sealedHead is the head of session s that the last entry below a seal made.
-func (r *Rig) sealedHead(s *entry.Seal) string {
+func sealedHead(r *Rig, s *entry.Seal) string {
 	r.T.Helper()
 	e, err := r.View().Entry(s.Size - 1)
 	if err != nil {
@@ -241,14 +241,14 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-	seal, head := r.stepAndSeal(a, head, "active")
+	seal, head := stepAndSeal(r, a, head, "active")
 	r.Apply(r.Fed.Certify(seal))
 	prove := func() error {
 		p, err := r.Machine.ProveCertified("s")
 		if err != nil {
 			return err
 		}
-		e, err := r.readEntry(p.Index)
+		e, err := readEntry(r, p.Index)
 		if err == nil {
 			_, err = p.Verify(p.Seal.State, p.Seal.Size, e)
 		}
@@ -265,7 +265,7 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 				}
 			})
 		}
-		seal, head = r.stepAndSeal(a, head, []string{"suspended", "resumed", "active"}[n%3])
+		seal, head = stepAndSeal(r, a, head, []string{"suspended", "resumed", "active"}[n%3])
 		r.Apply(r.Fed.Certify(seal))
 		readers.Wait()
 	}
@@ -292,7 +292,7 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 }
 
 // readEntry reads an entry on any goroutine.
-func (r *Rig) readEntry(index int64) (*entry.Entry, error) {
+func readEntry(r *Rig, index int64) (*entry.Entry, error) {
 	v, err := r.Machine.View()
 	if err != nil {
 		return nil, err
@@ -344,12 +344,12 @@ func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-	seal, head := r.stepAndSeal(a, head, "active")
+	seal, head := stepAndSeal(r, a, head, "active")
 	r.Apply(r.Fed.Certify(seal))
 	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
-		seal, next := r.stepAndSeal(a, head, state)
+		seal, next := stepAndSeal(r, a, head, state)
 		seals = append(seals, seal)
 		heads = append(heads, next)
 		head = next
@@ -359,7 +359,7 @@ func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
 		t.Fatal("no seal was made")
 	}
-	r.wantCertifiedTip(seals[0], heads[0])
+	wantCertifiedTip(r, seals[0], heads[0])
 }
 
 // failingSnapshotStore makes one snapshot fail.

@@ -38,7 +38,7 @@ func (sender *SerialSender) Send(want pci.Code, machine, series string, number i
 	sender.SubmitExpect(want, sender.Agent.Sign("session.transition", to(session, "active", more...), head))
 }
 
-func (sender *SerialSender) gapsOf(machine string) []outcome.RecordGap {
+func gapsOf(sender *SerialSender, machine string) []outcome.RecordGap {
 	sender.T.Helper()
 	all, err := sender.View().Accounting().Numberings("alice", fsm.PageMax)
 	at := slices.IndexFunc(all, func(m outcome.Numbering) bool { return m.Machine == machine })
@@ -64,7 +64,7 @@ func TestNumbering_GapsMatchMissingNumbers(t *testing.T) {
 				want = append(want, number)
 			}
 		}
-		for _, gap := range sender.gapsOf(machine) {
+		for _, gap := range gapsOf(sender, machine) {
 			for number := gap.First; number <= gap.Last; number++ {
 				got = append(got, number)
 			}
@@ -112,7 +112,7 @@ func TestNumbering_NewSeriesIsGap(t *testing.T) {
 	sender.Send(pci.Success, "workstation", "new", 2)
 
 	want := []outcome.RecordGap{{Series: "old", First: 3, Since: outcome.Time(sender.Now)}}
-	if got := sender.gapsOf("workstation"); !slices.Equal(got, want) {
+	if got := gapsOf(sender, "workstation"); !slices.Equal(got, want) {
 		t.Errorf("the gaps are %+v, want %+v", got, want)
 	}
 }
@@ -128,14 +128,14 @@ func TestNumbering_HasBoundedSize(t *testing.T) {
 	for i := range int64(accounting.GapsMax + 1) {
 		sender.Send(pci.Success, "workstation", "a", 2*i+2)
 	}
-	if gaps := sender.gapsOf("workstation"); len(gaps) != accounting.GapsMax || gaps[0].First != 1 {
+	if gaps := gapsOf(sender, "workstation"); len(gaps) != accounting.GapsMax || gaps[0].First != 1 {
 		t.Errorf("after too many gaps, there are %d from %d on, want %d from 1 on",
 			len(gaps), gaps[0].First, accounting.GapsMax)
 	}
 
 	sender.Now += accounting.GapReportedMillis + 1
 	sender.Send(pci.Success, "workstation", "a", 1000)
-	if gaps := sender.gapsOf("workstation"); len(gaps) != accounting.GapsMax || gaps[len(gaps)-1].Last != 999 {
+	if gaps := gapsOf(sender, "workstation"); len(gaps) != accounting.GapsMax || gaps[len(gaps)-1].Last != 999 {
 		t.Errorf("a day later, the gaps are %+v, want that the new one replaces the oldest", gaps)
 	}
 }
@@ -164,7 +164,7 @@ func TestNumbering_LimitsMachinesPerAgent(t *testing.T) {
 	sender.Now += accounting.GapReportedMillis
 	sender.Send(pci.Success, "new", "a", 2)
 	wantMachines("a day later", "new", "with-gap")
-	if gaps := sender.gapsOf("new"); len(gaps) != 1 || sender.CountRecords([]byte("Sgap/")) != 1 {
+	if gaps := gapsOf(sender, "new"); len(gaps) != 1 || sender.CountRecords([]byte("Sgap/")) != 1 {
 		t.Errorf("the new machine has the gaps %+v, want only its first record, which was not noted", gaps)
 	}
 

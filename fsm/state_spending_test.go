@@ -17,14 +17,14 @@ import (
 )
 
 // submitSpending opens a session and reports an amount in it.
-func (r *Rig) submitSpending(code pci.Code, a *fsmtest.Sender, session string, tokens, cost int64, more ...any) {
+func submitSpending(r *Rig, code pci.Code, a *fsmtest.Sender, session string, tokens, cost int64, more ...any) {
 	r.T.Helper()
 	a.NowMillis = r.Now
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
 	r.SubmitExpect(code, a.Sign("session.transition", to(session, "active", append(more, "spent", map[string]any{"tokens": tokens, "cost": cost})...), head))
 }
 
-func (r *Rig) wantSpentToday(owner string, tokens, cost int64) {
+func wantSpentToday(r *Rig, owner string, tokens, cost int64) {
 	r.T.Helper()
 	o, err := r.View().Accounting().OwnerSpending(owner)
 	if want := (budget.Amount{Tokens: tokens, Cost: cost}); err != nil || len(o.Days) == 0 || o.Days[0].Amount != want || o.Days[0].StartMillis != r.Now-r.Now%Day {
@@ -36,23 +36,23 @@ func TestSpending_SumsByOwnerAgentAndSession(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Budget.Day.Tokens = 5333 }))
 	alice, bob := r.RegisterAgent("alice"), r.RegisterAgent("bob")
 	for turn := range 10 { // far beyond the limit, which only gateways enforce
-		r.submitSpending(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
+		submitSpending(r, pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
 	}
 
-	r.submitSpending(pci.Success, bob, "other", 1, 2)
-	r.submitSpending(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
-	r.wantSpentToday("acme", 50_001, 72)
+	submitSpending(r, pci.Success, bob, "other", 1, 2)
+	submitSpending(r, pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
+	wantSpentToday(r, "acme", 50_001, 72)
 	a, err := r.View().Accounting().AgentSpending("alice")
 	if want := (budget.Amount{Tokens: 50_000, Cost: 70}); err != nil || a.Day.Amount != want || len(a.Sessions) != 1 || a.Sessions[0].ID != "talk" || a.Sessions[0].Amount != want {
 		t.Errorf("alice has spent %+v, %v; want %+v in one session", a, err, want)
 	}
 
 	r.Now += Day - r.Now%Day - 1
-	r.submitSpending(pci.Success, bob, "late", 1, 0)
-	r.wantSpentToday("acme", 50_002, 72)
+	submitSpending(r, pci.Success, bob, "late", 1, 0)
+	wantSpentToday(r, "acme", 50_002, 72)
 	r.Now++
-	r.submitSpending(pci.Success, alice, "talk.10", 3, 4)
-	r.wantSpentToday("acme", 3, 4)
+	submitSpending(r, pci.Success, alice, "talk.10", 3, 4)
+	wantSpentToday(r, "acme", 3, 4)
 	if a, err = r.View().Accounting().AgentSpending("alice"); err != nil || a.Day.Tokens != 3 || a.Sessions[0].Tokens != 50_003 {
 		t.Errorf("on the next day, alice has spent %+v, %v", a, err)
 	}
@@ -62,19 +62,19 @@ func TestSpending_HasBoundedSize(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	for i, bad := range [][2]int64{{-1, 0}, {0, -1}, {budget.AmountMax + 1, 0}, {0, budget.AmountMax + 1}} {
-		r.submitSpending(pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
+		submitSpending(r, pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
 	}
 
-	r.submitSpending(pci.Success, a, "nothing", 0, 0)
+	submitSpending(r, pci.Success, a, "nothing", 0, 0)
 	if n := r.CountRecords([]byte("Sspending/")); n != 0 {
 		t.Errorf("%d records before anything was spent", n)
 	}
 
 	for day := range accounting.SpendingDaysKept + 1 {
 		r.Now += Day
-		r.submitSpending(pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
-		r.submitSpending(pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
-		r.wantSpentToday("acme", budget.AmountMax, budget.AmountMax)
+		submitSpending(r, pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
+		submitSpending(r, pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
+		wantSpentToday(r, "acme", budget.AmountMax, budget.AmountMax)
 	}
 
 	o, err1 := r.View().Accounting().OwnerSpending("acme")
@@ -89,12 +89,12 @@ func TestSpending_HasBoundedSize(t *testing.T) {
 
 func TestSpending_IsSharedBySelfRegisteredAgents(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
-	r.submitSpending(pci.Success, r.RegisterAgent("alice"), "own", 1, 1)
+	submitSpending(r, pci.Success, r.RegisterAgent("alice"), "own", 1, 1)
 	for _, id := range []string{"acme", "second"} { // the first has the name of alice's owner
-		r.submitSpending(pci.Success, r.Fed.Agent(id, r.Now), id, 10, 20)
+		submitSpending(r, pci.Success, r.Fed.Agent(id, r.Now), id, 10, 20)
 	}
-	r.wantSpentToday(registry.SharedOwner, 20, 40)
-	r.wantSpentToday("acme", 1, 1)
+	wantSpentToday(r, registry.SharedOwner, 20, 40)
+	wantSpentToday(r, "acme", 1, 1)
 }
 
 // TestSpending_WrongSumIsDetectedByReplay changes a sum in the store of a region, which then goes on and seals.
@@ -102,7 +102,7 @@ func TestSpending_WrongSumIsDetectedByReplay(t *testing.T) {
 	for _, lies := range []bool{false, true} {
 		r := New(t, fsmtest.New(1, 3))
 		a := r.RegisterAgent("alice")
-		r.submitSpending(pci.Success, a, "first", 0x1234, 0)
+		submitSpending(r, pci.Success, a, "first", 0x1234, 0)
 		if lies {
 			w := r.Records("Sspending/owner/")[0]
 			w.Value = bytes.Replace(w.Value, []byte{0x19, 0x12, 0x34}, []byte{0x19, 0x01, 0x00}, 1)
@@ -112,7 +112,7 @@ func TestSpending_WrongSumIsDetectedByReplay(t *testing.T) {
 			r.OpenMachine()
 		}
 
-		r.submitSpending(pci.Success, a, "second", 1, 0)
+		submitSpending(r, pci.Success, a, "second", 1, 0)
 		seal := r.Apply(fsm.EncodeSeal()).Seal
 		entries, err := r.View().Ledger().Entries(0, seal.Size, 1<<20)
 		if err != nil {

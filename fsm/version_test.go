@@ -23,7 +23,7 @@ func nextVersions() []fsm.StateVersion {
 }
 
 // restartWithVersions opens the machine again, in a program that knows these rules.
-func (r *Rig) restartWithVersions(rules []fsm.StateVersion) {
+func restartWithVersions(r *Rig, rules []fsm.StateVersion) {
 	r.T.Helper()
 	if err := r.Machine.Close(); err != nil {
 		r.T.Fatal(err)
@@ -37,13 +37,13 @@ func (r *Rig) restartWithVersions(rules []fsm.StateVersion) {
 }
 
 // openAndSignBranch makes a session with one branch, which the current version allows.
-func (r *Rig) openAndSignBranch(a *fsmtest.Sender, session string) (branch *pci.Envelope) {
+func openAndSignBranch(r *Rig, a *fsmtest.Sender, session string) (branch *pci.Envelope) {
 	r.T.Helper()
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)
 }
 
-func (r *Rig) raiseStateVersion(to int64) {
+func raiseStateVersion(r *Rig, to int64) {
 	r.T.Helper()
 	r.Apply(fsm.EncodeRaise(r.Now, to, "9.1.0"))
 	if got := r.View().StateVersion(); got != to {
@@ -54,10 +54,10 @@ func (r *Rig) raiseStateVersion(to int64) {
 func TestStateVersion_IsRaised(t *testing.T) {
 	const next = fsm.LatestStateVersion + 1
 	r := New(t, fsmtest.New(1, 3))
-	r.restartWithVersions(nextVersions())
+	restartWithVersions(r, nextVersions())
 	a := r.RegisterAgent("alice")
-	r.SubmitExpect(pci.Success, r.openAndSignBranch(a, "before"))
-	late := r.openAndSignBranch(a, "late")
+	r.SubmitExpect(pci.Success, openAndSignBranch(r, a, "before"))
+	late := openAndSignBranch(r, a, "late")
 	size := r.Size()
 	for _, version := range []int64{0, -1, fsm.LatestStateVersion - 1, fsm.LatestStateVersion, next + 1} {
 		r.Apply(fsm.EncodeRaise(r.Now, version, "9.1.0"))
@@ -65,7 +65,7 @@ func TestStateVersion_IsRaised(t *testing.T) {
 			t.Fatalf("a step from version %d to %d made an entry", fsm.LatestStateVersion, version)
 		}
 	}
-	r.raiseStateVersion(next)
+	raiseStateVersion(r, next)
 	r.Apply(fsm.EncodeRaise(r.Now, next, "9.1.0"))
 	if r.Size() != size+1 {
 		t.Fatalf("the version was raised to %d twice", next)
@@ -78,8 +78,8 @@ func TestStateVersion_IsRaised(t *testing.T) {
 		t.Fatalf("version %d still takes a branch: %+v", next, rec)
 	}
 	r.SealAndCertify()
-	r.restartWithVersions(nextVersions())
-	r.SubmitExpect(pci.RejectSchema, r.openAndSignBranch(a, "after"))
+	restartWithVersions(r, nextVersions())
+	r.SubmitExpect(pci.RejectSchema, openAndSignBranch(r, a, "after"))
 
 	// Re-execution applies each entry under the rules of its own version.
 	cfg := fsm.Config{Region: "a", StateVersions: nextVersions()}
@@ -110,7 +110,7 @@ func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 	if _, err := r.Machine.Apply(nil); err == nil {
 		t.Fatal("the machine goes on")
 	}
-	r.restartWithVersions(nextVersions())
+	restartWithVersions(r, nextVersions())
 	if r.Size() < size {
 		t.Fatalf("%d entries are left of %d", r.Size(), size)
 	}
