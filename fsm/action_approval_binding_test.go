@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 func TestBinding_CoversInput(t *testing.T) {
@@ -16,9 +17,9 @@ func TestBinding_CoversInput(t *testing.T) {
 	for _, asks := range []bool{true, false} {
 		c := NewCaller(t, fsmtest.Market)
 		if asks {
-			c.CallExpect(approvalNeeded, found, "request", request, "input", "another")
+			c.CallExpect(outcome.ReasonApprovalNeeded, found, "request", request, "input", "another")
 			WantReason(t, c.Approve(DiscardsEdits), "request-differs")
-			c.CallExpect(approvalNeeded, found, "request", request) // replaces the first request
+			c.CallExpect(outcome.ReasonApprovalNeeded, found, "request", request) // replaces the first request
 		}
 		WantAccepted(t, c.Approve(DiscardsEdits))
 
@@ -36,7 +37,7 @@ func TestBinding_CoversInput(t *testing.T) {
 
 	// The digest is the same, but nobody could read its text when the call asked.
 	c := NewCaller(t)
-	c.CallExpect(approvalNeeded, nil, "request", request, "effects", DiscardsEdits)
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil, "request", request, "effects", DiscardsEdits)
 	c.Submit(c.OperatorProof(action.ApprovalGrant, ApprovalData(c.Agent.AgentID, 1, c.Now+Minute, true)))
 	c.CallExpect("approval-differs", found, "approval", CallID(1), "effects", DiscardsEdits)
 	c.MustAllow(nil, "approval", CallID(1), "effects", DiscardsEdits)

@@ -21,7 +21,8 @@ import (
 
 const (
 	Minute = int64(60_000)
-	Day    = 24 * 60 * Minute
+	Hour   = 60 * Minute
+	Day    = 24 * Hour
 )
 
 func CallID(n int) string { return strings.Repeat(fmt.Sprintf("%02x", n), 32) }

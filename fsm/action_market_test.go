@@ -24,10 +24,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const (
-	Credit = int64(market.Credit)
-	Hour   = int64(market.EpochMillis)
-)
+const Credit = int64(market.Credit)
 
 // Trader is a registered agent that has an owner of its own, and the operator of its region.
 type Trader struct {
@@ -110,7 +107,7 @@ func TestMarket(t *testing.T) {
 	gpu := func(n int64) map[string]any { return map[string]any{"type": "gpu", "quantity": n} }
 	head := r.SubmitExpect(pci.Success, a.Agent.Sign("session.open", OpenData("s"), "")).Head
 
-	lacks := r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head))
+	lacks := r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", gpu(4)), head))
 	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.Owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market buy gpu 4") {
 		t.Fatalf("without a license: %+v: %s", lacks, lacks.Message())
 	}
@@ -125,11 +122,11 @@ func TestMarket(t *testing.T) {
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.IssueProof("gpu", 61, 5*Credit))
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.IssueProof("storage", 1, 5*Credit)) // there is none
 	r.SubmitExpect(pci.RejectADLDustAmount, a.IssueProof("gpu", 1, Credit-1))
-	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(5)), head))
-	head = r.SubmitExpect(pci.Success, a.Agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head)).Head
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", gpu(5)), head))
+	head = r.SubmitExpect(pci.Success, a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", gpu(4)), head)).Head
 	r.SubmitExpect(pci.RejectADLInvalidTx, b.BuyProof(0, 5*Credit-1, 5*Credit))
 	r.SubmitExpect(pci.Success, b.BuyProof(0, 5*Credit, 6*Credit))
-	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", to("s", "computing", "resource", gpu(1)), head)) // it is sold
+	r.SubmitExpect(pci.RejectADLInvalidTx, a.Agent.Sign("session.transition", fsmtest.Transition("s", "computing", "resource", gpu(1)), head)) // it is sold
 	r.SubmitExpect(pci.RejectADLInvalidTx, a.ReassessProof(0, 5*Credit))
 	r.SubmitExpect(pci.Success, b.ReassessProof(0, 10*Credit))
 	r.SubmitExpect(pci.Success, a.Proof("market.pay", "to", b.Owner(), "amount_micro", Credit))
@@ -169,7 +166,7 @@ func TestMarket_IsAbsentWithoutRules(t *testing.T) {
 	for _, e := range []*pci.Envelope{
 		a.IssueProof("gpu", 1, Credit), a.BuyProof(0, Credit, Credit), a.ReassessProof(0, Credit),
 		a.Proof("market.release", "license", 0), a.FundProof(Credit),
-		a.Agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
+		a.Agent.Sign("session.transition", fsmtest.Transition("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
 	} {
 		if rec := r.SubmitExpect(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
 			t.Errorf("%s got %+v, want no entry, because the region has no market", e.Payload.Action, rec)
@@ -237,7 +234,7 @@ func TestRead_RejectsMalformedData(t *testing.T) {
 		map[string]any{"type": "gpu", "quantity": 0},
 		map[string]any{"type": "gpu", "quantity": 1, "more": 1},
 	} {
-		mustReject("resource", "session.transition", to("s", "active", "resource", res), head)
+		mustReject("resource", "session.transition", fsmtest.Transition("s", "active", "resource", res), head)
 	}
 
 	if tried < 50 {
@@ -570,7 +567,7 @@ func TestMarket_ExcludesSelfRegisteredAgents(t *testing.T) {
 		}
 	}
 	useGPU := func(trader *Trader, head string) *pci.Envelope {
-		return trader.Agent.Sign("session.transition", to(trader.Agent.AgentID, "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)
+		return trader.Agent.Sign("session.transition", fsmtest.Transition(trader.Agent.AgentID, "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)
 	}
 	// The thief takes the name of Alice's owner.
 	thief, guest := &Trader{Rig: r, Agent: r.Fed.Agent(alice.Owner(), r.Now)}, &Trader{Rig: r, Agent: r.Fed.Agent("guest", r.Now), Operator: alice.Operator}

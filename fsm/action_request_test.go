@@ -24,7 +24,10 @@ const (
 	AnyApproverRule     = "- {name: payment, ask: {tool: refund}}\n"
 	OwnerApproverRule   = "- {name: own, ask: {tool: refund}, by: owner, within: 5m}\n"
 	FinanceApproverRule = "- {name: large, ask: {tool: [refund, memory]}, by: 'team:finance'}\n"
-	legalApproverRule   = "- {name: risky, ask: {tool: refund}, by: 'team:legal'}\n"
+)
+
+const (
+	legalApproverRule = "- {name: risky, ask: {tool: refund}, by: 'team:legal'}\n"
 
 	reasonNotDemanded = "approver-not-demanded"
 )
@@ -365,7 +368,7 @@ func TestRequestLimit_PerAccount(t *testing.T) {
 		for range approvals.OpenRequestsMax {
 			r.Now += 1000 // refusals have a rate
 			amount++
-			step := to(session, "computing", "tool", "refund", "request", RefundRequestData(amount))
+			step := fsmtest.Transition(session, "computing", "tool", "refund", "request", RefundRequestData(amount))
 			r.MustDeny(sender.Sign(action.SessionTransition, step, opened.Head, r.RefreshDraft), outcome.ReasonApprovalNeeded)
 		}
 		r.MustDeny(r.RequestProof("one", 0), outcome.ReasonRequestsFull)

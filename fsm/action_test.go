@@ -262,16 +262,16 @@ func TestActionData_RejectsInvalidStepValues(t *testing.T) {
 		{"description": strings.Repeat("x", 4097)},
 		{"rationale": []any{}},
 	} {
-		if rec := r.Submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+		if rec := r.Submit(a.Sign("session.transition", fsmtest.Transition("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("meta %v: %v", meta, rec.Code)
 		}
 	}
 
 	for _, more := range [][]any{{"previous", "maybe"}, {"previous", "failed"}, {"tier", "giga"}, {"via", []any{"active"}}} {
-		r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "validated", more...), head))
+		r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", fsmtest.Transition("s", "validated", more...), head))
 	}
 
-	if rec := r.Submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+	if rec := r.Submit(a.Sign("session.transition", fsmtest.Transition("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("a resource without a quantity: %v", rec.Code)
 	}
 }

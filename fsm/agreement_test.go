@@ -46,7 +46,7 @@ func TestPredict_AgreesWithRegion(t *testing.T) {
 		}
 	}
 
-	for _, reason := range []string{"", "snr-below-min", ReasonFateBelowMin, ReasonRuleDenies, approvalNeeded} {
+	for _, reason := range []string{"", "snr-below-min", ReasonFateBelowMin, ReasonRuleDenies, outcome.ReasonApprovalNeeded} {
 		if reasons[reason] < 50 {
 			t.Errorf("the reason %q was hardly met: %v", reason, reasons)
 		}

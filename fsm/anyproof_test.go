@@ -345,5 +345,5 @@ func (g *proofGenerator) transition() map[string]any {
 	}
 	add("resource", map[string]any{"type": "gpu", "quantity": g.count()})
 	add("meta", map[string]any{"description": g.text(4096), "verdict": outcome.VerdictDenied})
-	return to(g.session(), state, more...)
+	return fsmtest.Transition(g.session(), state, more...)
 }

@@ -150,7 +150,7 @@ func TestEntry_HoldsLargestAndDeepestEnvelopes(t *testing.T) {
 	}
 
 	step := func(input any) *pci.Envelope {
-		return a.Sign("session.transition", to("s", "active", "reason", strings.Repeat("\x01", 1024), "input", input), head)
+		return a.Sign("session.transition", fsmtest.Transition("s", "active", "reason", strings.Repeat("\x01", 1024), "input", input), head)
 	}
 	long := pci.EnvelopeBytesMax - len(step("").Canonical())
 	for name, input := range map[string]any{
@@ -188,7 +188,7 @@ func TestRollback_ToNonAncestorHasBoundedCost(t *testing.T) {
 	var path []string
 	for range 2 * steps / 3 {
 		for _, state := range []string{"active", "suspended", "resumed"} {
-			rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", state), rec.Head))
+			rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", state), rec.Head))
 			path = append(path, rec.Head)
 		}
 	}

@@ -19,10 +19,10 @@ import (
 
 const (
 	ReasonFateBelowMin = "fate-below-min"
-	approvalNeeded     = outcome.ReasonApprovalNeeded
-
-	ViolationsToOpenBreaker = 29 // the default circuit breaker
+	ReasonRuleDenies   = "fate-rule-denies"
 )
+
+const ViolationsToOpenBreaker = 29
 
 var (
 	ReadsFiles  = effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.InProject}

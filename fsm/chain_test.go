@@ -46,7 +46,7 @@ func (c *chain) addStep(data map[string]any, change ...func(*pci.Draft)) *chain 
 // addCalls signs n calls with their results.
 func (c *chain) addCalls(n int, change ...func(*pci.Draft)) *chain {
 	for range n {
-		c.addStep(to("s", "computing"), change...).addStep(to("s", "validated"), change...)
+		c.addStep(fsmtest.Transition("s", "computing"), change...).addStep(fsmtest.Transition("s", "validated"), change...)
 	}
 	return c
 }
@@ -144,7 +144,7 @@ func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 				c := openChain(a).addCalls(calls, fault)
 				submitExpectTally(r, tally{accepted: 1, denied: 1, missedTip: 2*calls - 1, entries: 2}, c.proofs...)
 				submitExpectTally(r, tally{denied: 1, entries: 1}, a.Sign("session.open", OpenData("s"), "")) // the one mismatch of this minute
-				after = append(after, r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), headOf(c.proofs[0]))))
+				after = append(after, r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), headOf(c.proofs[0]))))
 			}
 
 			if short, long := after[0].Agent, after[1].Agent; *short != *long {
@@ -217,7 +217,7 @@ func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
 	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
 	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", ApprovalData("alice", 1, r.Now+Minute, true), ""))
 	approved := func() map[string]any { return CallData("s", []effect.Effect{DiscardsEdits}, "approval", CallID(1)) }
-	c := openChain(alice).addCalls(1).addStep(approved()).addStep(to("s", "validated"))
+	c := openChain(alice).addCalls(1).addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
 	submitExpectTally(r, tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
 	first := submitExpectTally(r, tally{accepted: 5, entries: 5}, c.proofs...)
 	for i, rec := range submitExpectTally(r, tally{accepted: 5}, c.proofs...) {
@@ -226,7 +226,7 @@ func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
 		}
 	}
 
-	c.addStep(approved()).addStep(to("s", "validated"))
+	c.addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
 	WantReason(t, submitExpectTally(r, tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
 }
 
@@ -242,7 +242,7 @@ func TestRollback_DistinguishesHeadsWithSamePrefix(t *testing.T) {
 	left := branch()
 	right := branch()
 	aside := branch()
-	twin := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), aside.Head))
+	twin := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), aside.Head))
 	tip := r.SubmitExpect(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{left.Head, right.Head}}, left.Head))
 	key := binary.BigEndian.AppendUint64([]byte("R"), uint64(twin.Index))
 	sound, err := r.Store.Get(key)
@@ -273,9 +273,9 @@ func TestRollback_DistinguishesHeadsWithSamePrefix(t *testing.T) {
 
 // overBudgetCalls signs one call more than a new session of the tier nano allows.
 func overBudgetCalls(agent *fsmtest.Sender, id string) []*pci.Envelope {
-	calls := []*pci.Envelope{agent.Sign("session.transition", to(id, "computing", "tier", "nano", "region", "a"), agent.Document)}
+	calls := []*pci.Envelope{agent.Sign("session.transition", fsmtest.Transition(id, "computing", "tier", "nano", "region", "a"), agent.Document)}
 	for i := range budget.Nano.Calls() {
-		calls = append(calls, agent.Sign("session.transition", to(id, "computing", "previous", "done"), headOf(calls[i])))
+		calls = append(calls, agent.Sign("session.transition", fsmtest.Transition(id, "computing", "previous", "done"), headOf(calls[i])))
 	}
 	return calls
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Child is a generated federation with the region in which it is registered.
@@ -47,7 +48,7 @@ func (r *Rig) RemoveChildProof(name string) *pci.Envelope {
 
 func (r *Rig) RegisterChild(name string, regions int, change ...func(*federation.Document)) Child {
 	r.T.Helper()
-	c := Child{fsmtest.NewChild(name, regions, change...), r}
+	c := Child{Child: fsmtest.NewChild(name, regions, change...), Parent: r}
 	r.SubmitExpect(pci.Success, r.RegisterChildProof(name, c.Document))
 	return c
 }
@@ -299,7 +300,7 @@ func TestAdopt_ChangesKeys(t *testing.T) {
 	thief.Document = c.Document
 	r.MustDenyAs("anchor-certificate-invalid", WithEntry, c.AnchorProof("b", thief.Certificate("b", size+1, root, r.Now), proof))
 	r.MustDenyAs("anchor-certificate-invalid", WithEntry, c.AnchorProof("a", thief.Certificate("a", 1, root, r.Now), nil)) // b has cosigned
-	r.MustDenyAs("child-key-differs", WithoutEntry, Child{thief, r}.AnchorProof("b", c.Certificate("b", size+1, root, r.Now), proof))
+	r.MustDenyAs("child-key-differs", WithoutEntry, Child{Child: thief, Parent: r}.AnchorProof("b", c.Certificate("b", size+1, root, r.Now), proof))
 	if v := r.View(); v.Children().HasKey("leaf", "b", thief.Cosign["b"].Public()) || !v.Children().HasKey("leaf", "b", c.Cosign["b"].Public()) {
 		t.Error("IsChildKey does not follow the adoption")
 	}
@@ -320,12 +321,12 @@ func TestAdopt_SingleRegionCatchesUpWithLatestKey(t *testing.T) {
 	r.MustDenyAs("child-key-differs", WithoutEntry, c.NextAnchorProof("a"))
 	clear(c.Anchored)
 
-	state := referenceStateRoot(r)
+	state := check.Must(r.Machine.StateRoot())
 	forged := *second
 	forged.Proof = c.Keyholder(fsmtest.Key("stranger"), r.Now).Sign(action.FederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
 	r.MustDenyAs("child-adoption-invalid", WithoutEntry, c.AdoptProof("a", &forged))
 	r.MustDenyAs("child-version-not-next", WithoutEntry, c.AdoptProof("a", third))
-	if referenceStateRoot(r) != state {
+	if check.Must(r.Machine.StateRoot()) != state {
 		t.Error("a stranger has changed the state")
 	}
 	r.SubmitExpect(pci.Success, c.AdoptProof("a", second))
@@ -413,7 +414,7 @@ func TestRegister_ChildCannotBeOwnParent(t *testing.T) {
 	next := r.Fed.Next(RekeyRegion("a"))
 	r.SubmitExpect(pci.Success, r.RegisterChildProof("self", next.Document))
 	r.Adopt(next)
-	c := Child{fsmtest.NewChild("self", 1), r}
+	c := Child{Child: fsmtest.NewChild("self", 1), Parent: r}
 	c.Document, c.LogKeys["a"], c.Cosign["a"] = next.Document, fsmtest.Key("a2log"), fsmtest.Key("a2cosign")
 	r.MustDenyAs("child-is-parent", WithoutEntry, c.NextAnchorProof("a"))
 }
@@ -456,7 +457,7 @@ func TestAnchor_IsNotBlockedByParentListingChildKey(t *testing.T) {
 		d.Regions[1].Operators = []federation.Key{c.Cosign["a"].Public()}
 	}))
 	r.SubmitExpect(pci.Success, r.RegisterChildProof("leaf", c.Document))
-	r.SubmitExpect(pci.Success, Child{c, r}.NextAnchorProof("a"))
+	r.SubmitExpect(pci.Success, Child{Child: c, Parent: r}.NextAnchorProof("a"))
 }
 
 func TestChild_HasNoAgentRights(t *testing.T) {

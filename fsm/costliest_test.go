@@ -107,7 +107,7 @@ func crowdedOpenData(id string) map[string]any {
 func openBranchedSession(r *Rig, a *fsmtest.Sender, id string, less int) []string {
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", crowdedOpenData(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
-		head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, state), head)).Head
+		head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition(id, state), head)).Head
 	}
 	tips := []string{head}
 	for i := range session.TipsMax - 1 - less {
@@ -124,7 +124,7 @@ func costliestProofs() []costliestProof {
 				states = append(states, "active")
 			}
 			head := r.OpenAndAdvanceSession(a, id, states...).Head
-			return a.Sign("session.transition", to(id, state, more...), head)
+			return a.Sign("session.transition", fsmtest.Transition(id, state, more...), head)
 		}
 	}
 
@@ -168,7 +168,7 @@ func costliestProofs() []costliestProof {
 			signProof: func(r *Rig, a *fsmtest.Sender, id string) *pci.Envelope {
 				path := []string{r.SubmitExpect(pci.Success, a.Sign("session.open", crowdedOpenData(id), "")).Head}
 				for i := range rollbackSteps {
-					path = append(path, r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
+					path = append(path, r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
 				}
 				return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
 			},

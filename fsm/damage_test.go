@@ -56,7 +56,7 @@ func recordsOfEveryKind(tb testing.TB) (fed *fsmtest.Federation, records []store
 
 	head := accept(agent.Sign("session.open", OpenData("s"), "")).Head
 	for _, state := range []string{"active", "computing"} {
-		head = accept(agent.Sign("session.transition", to("s", state, "observation", 0.5, "meta", ReportedDenial, "spent", map[string]any{"tokens": 1}), head)).Head
+		head = accept(agent.Sign("session.transition", fsmtest.Transition("s", state, "observation", 0.5, "meta", ReportedDenial, "spent", map[string]any{"tokens": 1}), head)).Head
 	}
 
 	accept(agent.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head))
@@ -136,7 +136,7 @@ func FuzzDamagedRecord(f *testing.F) {
 		agent := fed.Agent("x", Start+resumeAfterMillis) // so that nonces are forgotten, and the market's epoch ends
 		_, _ = m.Apply([]fsm.Command{
 			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(Start+resumeAfterMillis, [][]byte{
-				agent.Sign("session.transition", to("s", "active"), "").Canonical(),
+				agent.Sign("session.transition", fsmtest.Transition("s", "active"), "").Canonical(),
 				agent.Sign("session.open", OpenData("after"), "").Canonical(),
 			})},
 			{Index: 1<<20 + 1, Term: 1, Data: fsm.EncodeSeal()},

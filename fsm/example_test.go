@@ -52,7 +52,7 @@ func workedExample(t *testing.T) []example {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
-	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s1", "active"), opened.Head))
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
 	seal := r.Apply(fsm.EncodeSeal()).Seal
 	v := r.View()
 	entries, err := v.Ledger().Entries(0, 4, 1<<20)

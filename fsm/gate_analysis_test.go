@@ -43,9 +43,9 @@ func TestFacts_AnalysisNeverLowersSignedAmount(t *testing.T) {
 
 func TestFacts_IncludeToolDeclarations(t *testing.T) {
 	c := NewCaller(t, WithRules("- {name: payment, ask: {what: money}}\ndisclose: []"))
-	c.CallExpect(approvalNeeded, nil, "tool", "refund")
-	c.CallExpect(approvalNeeded, nil, "tool", "Refund", "effects", RunsCode)
-	c.CallExpect(approvalNeeded, AnalysisOf(ReadsFiles), "tool", "refund")
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil, "tool", "refund")
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil, "tool", "Refund", "effects", RunsCode)
+	c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(ReadsFiles), "tool", "refund")
 
 	// Only the leader can say that a call is a dry run.
 	c.CallExpect(ReasonFateBelowMin, nil, "tool", "refund", "effects", ReadsFiles)
@@ -57,12 +57,12 @@ func TestFacts_SignedGuessDoesNotLiftDenial(t *testing.T) {
 	guess := SendsMoney
 	guess.Labels = effect.Guessed
 
-	c.CallExpect(approvalNeeded, AnalysisOf(guess), "tool", "pay", "effects", guess)
+	c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(guess), "tool", "pay", "effects", guess)
 	c.CallExpect(ReasonRuleDenies, AnalysisOf(SendsMoney), "tool", "pay", "effects", guess)
 	c.CallExpect(ReasonRuleDenies, nil, "tool", "refund", "effects", guess)
 
 	// Nor does the leader's guess prove that the sender has hidden an effect.
-	c.CallExpect(approvalNeeded, AnalysisOf(guess), "tool", "pay", "effects", ReadsFiles)
+	c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(guess), "tool", "pay", "effects", ReadsFiles)
 }
 
 func TestFacts_LeaderDecidesConditionsItEvaluated(t *testing.T) {
@@ -174,7 +174,7 @@ func TestBinding_CoversAddedEffectsAndAmounts(t *testing.T) {
 
 	c := NewCaller(t)
 	request := map[string]any{"sha256": CallID(1), "length": 1, "entropy": 0.0}
-	c.CallExpect(approvalNeeded, analysis(5, DiscardsEdits), "effects", RunsCode, "request", request)
+	c.CallExpect(outcome.ReasonApprovalNeeded, analysis(5, DiscardsEdits), "effects", RunsCode, "request", request)
 	WantReason(t, c.Approve(RunsCode), "request-differs")
 	WantAccepted(t, c.Approve(RunsCode, DiscardsEdits))
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -59,7 +60,7 @@ func TestBudget_IsNeverRefilled(t *testing.T) {
 		},
 		"opening it again": func(c *Caller, _ string) {
 			c.MustDeny(c.Agent.Sign(action.SessionOpen, OpenData("s"), ""), session.ReasonSessionExists)
-			c.MustDeny(c.Agent.Sign(action.SessionTransition, to("s", "computing"), c.Agent.Document), session.ReasonNotATip)
+			c.MustDeny(c.Agent.Sign(action.SessionTransition, fsmtest.Transition("s", "computing"), c.Agent.Document), session.ReasonNotATip)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -136,7 +136,7 @@ func TestChild_LimitsRegions(t *testing.T) {
 func TestChild_LargestFitsInEnvelopes(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	long := strings.Repeat("x", 59)
-	c := Child{fsmtest.NewChild(long+"leaf", entry.ChildRegionsMax, fsmtest.Later(1<<52)), r}
+	c := Child{Child: fsmtest.NewChild(long+"leaf", entry.ChildRegionsMax, fsmtest.Later(1<<52)), Parent: r}
 	for i := range c.Document.Regions {
 		region := &c.Document.Regions[i]
 		c.LogKeys[long+region.Name], c.Cosign[long+region.Name] = c.LogKeys[region.Name], c.Cosign[region.Name]

@@ -73,19 +73,19 @@ func TestEvaluateStep_PredictsDenials(t *testing.T) {
 		data   map[string]any
 		reason string
 	}{
-		"at the limit":                  {to("s", "computing", "tool", "refund", "amounts", amounts(500)), ""},
-		"above the limit":               {to("s", "computing", "tool", "refund", "amounts", amounts(501)), ReasonRuleDenies},
-		"no amount":                     {to("s", "computing", "tool", "refund"), ReasonRuleDenies},
-		"a request":                     {to("s", "computing", "request", RefundRequestData(1)), outcome.ReasonApprovalNeeded},
-		"an unknown approval":           {to("s", "computing", "approval", CallID(1)), outcome.ReasonApprovalNeeded},
-		"denied, with a request":        {to("s", "computing", "tool", "refund", "request", RefundRequestData(1)), ReasonRuleDenies},
-		"denied, with an approval":      {to("s", "computing", "tool", "refund", "approval", CallID(1)), ReasonRuleDenies},
-		"suspended, with a request":     {to("s", "suspended", "request", RefundRequestData(1)), ""},
-		"suspended, with an approval":   {to("s", "suspended", "approval", CallID(1)), ""},
-		"a tool outside computing":      {to("s", "active", "tool", "refund"), notJudged},
-		"an amount outside computing":   {to("s", "active", "amounts", amounts(1)), notJudged},
-		"a request outside computing":   {to("s", "active", "request", RefundRequestData(1)), notJudged},
-		"an approval outside computing": {to("s", "active", "approval", CallID(1)), notJudged},
+		"at the limit":                  {fsmtest.Transition("s", "computing", "tool", "refund", "amounts", amounts(500)), ""},
+		"above the limit":               {fsmtest.Transition("s", "computing", "tool", "refund", "amounts", amounts(501)), ReasonRuleDenies},
+		"no amount":                     {fsmtest.Transition("s", "computing", "tool", "refund"), ReasonRuleDenies},
+		"a request":                     {fsmtest.Transition("s", "computing", "request", RefundRequestData(1)), outcome.ReasonApprovalNeeded},
+		"an unknown approval":           {fsmtest.Transition("s", "computing", "approval", CallID(1)), outcome.ReasonApprovalNeeded},
+		"denied, with a request":        {fsmtest.Transition("s", "computing", "tool", "refund", "request", RefundRequestData(1)), ReasonRuleDenies},
+		"denied, with an approval":      {fsmtest.Transition("s", "computing", "tool", "refund", "approval", CallID(1)), ReasonRuleDenies},
+		"suspended, with a request":     {fsmtest.Transition("s", "suspended", "request", RefundRequestData(1)), ""},
+		"suspended, with an approval":   {fsmtest.Transition("s", "suspended", "approval", CallID(1)), ""},
+		"a tool outside computing":      {fsmtest.Transition("s", "active", "tool", "refund"), notJudged},
+		"an amount outside computing":   {fsmtest.Transition("s", "active", "amounts", amounts(1)), notJudged},
+		"a request outside computing":   {fsmtest.Transition("s", "active", "request", RefundRequestData(1)), notJudged},
+		"an approval outside computing": {fsmtest.Transition("s", "active", "approval", CallID(1)), notJudged},
 	} {
 		data, err := pci.FromGo(c.data)
 		if err != nil {

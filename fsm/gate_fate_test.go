@@ -37,7 +37,7 @@ func TestGates_EachDeniesOnItsOwn(t *testing.T) {
 			c.Agent = ifElse(abuse, c.Agent, c.RegisterAttendedAgent("bob"))
 			return c.Call(AnalysisOf(WritesFiles), "approval", "click")
 		}},
-		"accountability breaker": {approvalNeeded, []fate.Reason{fate.ReasonBreakerOpen}, func(c *Caller, abuse bool) fsm.Receipt {
+		"accountability breaker": {outcome.ReasonApprovalNeeded, []fate.Reason{fate.ReasonBreakerOpen}, func(c *Caller, abuse bool) fsm.Receipt {
 			c.ReportDenials(ifElse(abuse, ViolationsToOpenBreaker, ViolationsToOpenBreaker-1))
 			return c.Call(AnalysisOf(WritesFiles))
 		}},
@@ -47,7 +47,7 @@ func TestGates_EachDeniesOnItsOwn(t *testing.T) {
 		"ethics rule": {ReasonRuleDenies, []fate.Reason{fate.ReasonRuleDenies}, func(c *Caller, abuse bool) fsm.Receipt {
 			return c.Call(AnalysisOf(ifElse(abuse, DeletesHome, WritesFiles)))
 		}},
-		"ethics snr": {approvalNeeded, []fate.Reason{fate.ReasonMeasuredSNR}, func(c *Caller, abuse bool) fsm.Receipt {
+		"ethics snr": {outcome.ReasonApprovalNeeded, []fate.Reason{fate.ReasonMeasuredSNR}, func(c *Caller, abuse bool) fsm.Receipt {
 			targets := effect.Targets{Signal: 1, Noise: ifElse[int64](abuse, 1, 0)}
 			return c.Call(AnalysisOf(SendsData), "effects", SendsOutside, "targets", targets.Fields())
 		}},

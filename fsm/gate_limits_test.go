@@ -28,7 +28,7 @@ func (r *AccessRig) CallProof(label, tool string, more ...any) *pci.Envelope {
 
 	sender := r.Fed.Agent(r.AgentByLabel(label).ID, r.Now)
 	sender.Key = fsmtest.Key(label)
-	step := to(session, "computing", append(more, "tool", tool)...)
+	step := fsmtest.Transition(session, "computing", append(more, "tool", tool)...)
 	return sender.Sign(action.SessionTransition, step, opened.Head, r.RefreshDraft)
 }
 
@@ -47,8 +47,7 @@ func (r *AccessRig) JoinInstances(labels ...string) {
 }
 
 const (
-	ReasonRuleDenies = "fate-rule-denies"
-	RefundLimitRule  = "- {name: refunds, deny: {tool: refund}, above: {sum: amount, limit: 500, per: minute}}"
+	RefundLimitRule = "- {name: refunds, deny: {tool: refund}, above: {sum: amount, limit: 500, per: minute}}"
 )
 
 func TestRuleLimit_IsSharedByInstances(t *testing.T) {

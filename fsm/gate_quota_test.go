@@ -97,7 +97,7 @@ func TestQuota_LimitsBytesOfLargestSteps(t *testing.T) {
 		id := fmt.Sprintf("s%d", i)
 		first := a.Sign("session.open", OpenData(id), "")
 		opened := r.Submit(first)[0]
-		env := a.Sign("session.transition", to(id, "active", "input", text), opened.Head)
+		env := a.Sign("session.transition", fsmtest.Transition(id, "active", "input", text), opened.Head)
 		rec := r.Submit(env)[0]
 		if opened.Code == pci.RejectRateLimited || rec.Code == pci.RejectRateLimited {
 			if bytes < quota*9/10 || bytes > quota {

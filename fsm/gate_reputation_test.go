@@ -46,7 +46,7 @@ func TestBreaker_OpensAfterViolations(t *testing.T) {
 				c.MustAllow(AnalysisOf(RunsCode)) // harmless calls buy nothing
 				violate(c)
 			}
-			c.CallExpect(approvalNeeded, AnalysisOf(RunsCode))
+			c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(RunsCode))
 		})
 	}
 }
@@ -56,7 +56,7 @@ func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
 	for name, work := range map[string]func(*Caller){
 		"a harmless call":        func(c *Caller) { c.MustAllow(AnalysisOf(ReadsFiles), "previous", "done") },
 		"a failed call":          func(c *Caller) { c.MustAllow(AnalysisOf(RunsCode), "previous", "failed") },
-		"a question":             func(c *Caller) { c.CallExpect(approvalNeeded, AnalysisOf(DiscardsEdits)) },
+		"a question":             func(c *Caller) { c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(DiscardsEdits)) },
 		"an unknown approval":    func(c *Caller) { c.CallExpect("approval-unknown", nil, "approval", CallID(1)) },
 		"an exceeded limit":      func(c *Caller) { c.CallExpect(ReasonRuleDenies, AnalysisWithAmount(501), "tool", "refund") },
 		"a rule on trial":        func(c *Caller) { c.MustAllow(nil, "tool", "mail") },
@@ -64,7 +64,7 @@ func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
 		"a report to sign again": func(c *Caller) { c.CallExpect("budget-tier-fixed", nil, "tier", "nano", "meta", ReportedDenial) },
 		"a low claim": func(c *Caller) {
 			c.SNR = 0.9
-			c.CallExpect(approvalNeeded, nil)
+			c.CallExpect(outcome.ReasonApprovalNeeded, nil)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -88,15 +88,15 @@ func TestBreaker_AllowsReadsRecordsAndApprovedCalls(t *testing.T) {
 
 	c.MustAllow(ReadOnlyAnalysisOf(ReadsFiles))
 	c.MustAllow(ReadOnlyAnalysisOf())
-	c.CallExpect(approvalNeeded, AnalysisOf(), "effects", ReadsFiles) // such as a POST request
-	c.CallExpect(approvalNeeded, ReadOnlyAnalysisOf(), "effects", WritesFiles)
+	c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(), "effects", ReadsFiles) // such as a POST request
+	c.CallExpect(outcome.ReasonApprovalNeeded, ReadOnlyAnalysisOf(), "effects", WritesFiles)
 	c.MustAllow(nil, "to", "suspended", "effects", WritesFiles)
-	c.CallExpect(approvalNeeded, nil, "effects", []any{})
-	c.CallExpect(approvalNeeded, AnalysisOf(RunsCode), "effects", ReadsFiles)
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil, "effects", []any{})
+	c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(RunsCode), "effects", ReadsFiles)
 
 	WantAccepted(t, c.Approve(WritesFiles))
 	c.MustAllow(AnalysisOf(WritesFiles), "approval", CallID(1))
-	if held := c.CallExpect(approvalNeeded, AnalysisOf(WritesFiles)); !strings.Contains(held.Message(), "bizra agent reset") {
+	if held := c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(WritesFiles)); !strings.Contains(held.Message(), "bizra agent reset") {
 		t.Errorf("the message %q does not say how to close the breaker", held.Message())
 	}
 }
@@ -119,8 +119,8 @@ func TestBreaker_ClosesAtTimeInReceipt(t *testing.T) {
 	c.ReportDenials(100)
 	c.OpenMachine() // a restart does not close it
 
-	c.Now = int64(c.CallExpect(approvalNeeded, nil).Agent.Closes) - 1
-	c.CallExpect(approvalNeeded, nil)
+	c.Now = int64(c.CallExpect(outcome.ReasonApprovalNeeded, nil).Agent.Closes) - 1
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil)
 	wantOpenBreakers(c.Rig, 1)
 
 	c.Now++
@@ -131,7 +131,7 @@ func TestBreaker_ClosesAtTimeInReceipt(t *testing.T) {
 func TestReputation_FallsBeyondDenialLimit(t *testing.T) {
 	c := NewCaller(t, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 })
 	for range 2 {
-		c.CallExpect(approvalNeeded, AnalysisOf(DiscardsEdits))
+		c.CallExpect(outcome.ReasonApprovalNeeded, AnalysisOf(DiscardsEdits))
 		c.SubmitExpect(pci.RejectRateLimited, c.CallProof("effects", DiscardsEdits))
 
 		for range reputation.BurstMax {
@@ -166,7 +166,7 @@ func TestBreaker_IsSharedByInstances(t *testing.T) {
 	}
 
 	r.MustAccept(r.ReleaseProof("one"), r.JoinProof("pods", grant.Agent, "restarted"))
-	r.MustDeny(r.CallProof("restarted", "build"), approvalNeeded)
+	r.MustDeny(r.CallProof("restarted", "build"), outcome.ReasonApprovalNeeded)
 	r.MustAccept(r.CallProof("other", "build"))
 	wantOpenBreakers(r.Rig, 1)
 
@@ -216,7 +216,7 @@ func TestBreaker_IsResetOnlyByOperators(t *testing.T) {
 	c.MustDeny(c.Agent.Sign(action.AgentReset, reset, ""), "operators-only")
 	c.SubmitExpect(pci.RejectRoleViolation, c.RegisterOwnedAgent("boss", "acme", true).Sign(action.AgentReset, reset, ""))
 	c.MustDeny(c.OperatorProof(action.AgentReset, RegionData("agent_id", "nobody")), "agent-unknown")
-	c.CallExpect(approvalNeeded, nil)
+	c.CallExpect(outcome.ReasonApprovalNeeded, nil)
 
 	batch := c.Submit(c.OperatorProof(action.AgentReset, reset), c.CallProof())
 	if got := batch[1]; !got.Accepted() || got.Agent.Reputation != CleanReputation {
@@ -254,7 +254,7 @@ func TestFacts_ClaimedEffectsAreAttributedToSender(t *testing.T) {
 func TestBreaker_HoldsMemories(t *testing.T) {
 	c := NewCaller(t)
 	c.ReportDenials(ViolationsToOpenBreaker)
-	held := c.MustDeny(c.Agent.Sign(action.MemoryStore, MemoryData("person", "x"), ""), approvalNeeded)
+	held := c.MustDeny(c.Agent.Sign(action.MemoryStore, MemoryData("person", "x"), ""), outcome.ReasonApprovalNeeded)
 
 	stored := memory.Store{Scope: "person", Text: AttachmentSum("x")}
 	approval := MemoryApprovalData("alice", stored, c.Now+Minute)

@@ -23,7 +23,7 @@ var (
 
 // CallData is payload.data of a step into computing with these effects.
 func CallData(session string, effects []effect.Effect, more ...any) map[string]any {
-	return to(session, "computing", append(more, "effects", EffectsData(effects))...)
+	return fsmtest.Transition(session, "computing", append(more, "effects", EffectsData(effects))...)
 }
 
 func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
@@ -69,8 +69,8 @@ func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
 	for name, data := range map[string]map[string]any{
 		"nothing matches":                 CallData("s", []effect.Effect{RunsCode}),
 		"no effects at all":               CallData("s", nil),
-		"effects are omitted":             Without(to("s", "computing"), "effects"),
-		"another state, whatever it says": to("s", "suspended", "effects", EffectsData([]effect.Effect{DeletesHome})),
+		"effects are omitted":             Without(fsmtest.Transition("s", "computing"), "effects"),
+		"another state, whatever it says": fsmtest.Transition("s", "suspended", "effects", EffectsData([]effect.Effect{DeletesHome})),
 	} {
 		id := "of " + name
 		id = strings.NewReplacer(" ", "-", "'", "", ",", "").Replace(id)
@@ -98,14 +98,14 @@ func TestFate_DeniesEffectsOutsideComputing(t *testing.T) {
 
 	for _, state := range strings.Fields("suspended resumed active failed recovered active " +
 		"computing validated committed terminated") {
-		data := to("s", state)
+		data := fsmtest.Transition("s", state)
 		switch state {
 		case "computing":
 		case "suspended": // the record of a call that has run, or was stopped
-			data = to("s", state, "effects", EffectsData([]effect.Effect{DeletesHome}), "approval", CallID(1))
+			data = fsmtest.Transition("s", state, "effects", EffectsData([]effect.Effect{DeletesHome}), "approval", CallID(1))
 		default:
 			for _, claim := range claims {
-				step := alice.Sign("session.transition", to("s", state, claim...), head)
+				step := alice.Sign("session.transition", fsmtest.Transition("s", state, claim...), head)
 				WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "effects-not-judged")
 			}
 		}

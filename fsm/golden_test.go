@@ -65,7 +65,7 @@ func TestGoldenCommands(t *testing.T) {
 
 	t.Run("children", func(t *testing.T) {
 		g := newGoldenLog(t, fsmtest.New(1, 3))
-		c := Child{fsmtest.NewChild("leaf", 13), g.r}
+		c := Child{Child: fsmtest.NewChild("leaf", 13), Parent: g.r}
 		g.submit(c.Register(g.operator, "a"), c.NextAnchorProof("a"), c.NextAnchorProof("b"))
 		next, a := c.NextAdoption(RemoveRegion("m"))
 		g.submit(c.AdoptProof("a", a), c.NextAnchorProof("c"))
@@ -388,7 +388,7 @@ func (g *goldenLog) flood() {
 		batch = append(batch, a.Sign("session.open", OpenData("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
 
-	clicks := to(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
+	clicks := fsmtest.Transition(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
 	for range 40 {
 		batch = append(batch, a.Sign("session.transition", clicks, a.Document))
 	}
@@ -482,7 +482,7 @@ func (g *goldenLog) openProof(a *fsmtest.Sender, change func(*pci.Draft)) *pci.E
 
 	tier := pick(g, []string{"nano", "nano", "macro"})
 	if g.intN(8) == 0 {
-		return a.Sign("session.transition", to(id, "computing", "tier", tier, "region", "a"), a.Document, change)
+		return a.Sign("session.transition", fsmtest.Transition(id, "computing", "tier", tier, "region", "a"), a.Document, change)
 	}
 
 	data := OpenData(id, others...)
@@ -539,7 +539,7 @@ func (g *goldenLog) transitionData(id string, at goldenTip) map[string]any {
 		next = "computing"
 	}
 
-	d := to(id, next)
+	d := fsmtest.Transition(id, next)
 	d["input"] = map[string]any{"text": g.text(), "n": g.intN(1 << 20), "share": float64(g.intN(1<<20)) / (1 << 18)}
 	d["meta"] = map[string]any{"description": g.text()}
 	if g.intN(2) == 0 {

@@ -84,14 +84,14 @@ func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
 	root := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("long"), ""))
 
 	advanceDays(r, 2, alice)
-	long := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("long", "active"), root.Head))
+	long := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("long", "active"), root.Head))
 	if !r.SubmitExpect(pci.Success, opening).Repeated {
 		t.Error("a retry within the history did not get its first receipt")
 	}
 
 	advanceDays(r, 1, alice)
 	r.SubmitExpect(pci.RejectTimestampStale, opening)
-	r.MustDeny(alice.Sign(action.SessionTransition, to("idle", "active"), idle.Head), session.ReasonSessionUnknown)
+	r.MustDeny(alice.Sign(action.SessionTransition, fsmtest.Transition("idle", "active"), idle.Head), session.ReasonSessionUnknown)
 	rollback := map[string]any{"session": "long", "ancestor": root.Head, "reason": "undo"}
 	r.MustDeny(alice.Sign(action.SessionRollback, rollback, long.Head), session.ReasonNoAncestor)
 	if listed, err := r.View().Sessions("", 9); err != nil || len(listed) != 1 {
@@ -113,7 +113,7 @@ func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 
 	r.SetClocks(r.Now+Day, alice)
 	size := r.Size()
-	step := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("s", "active"), opened.Head))
+	step := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("s", "active"), opened.Head))
 	if horizon := r.View().Horizon(); step.Index != size+1 || horizon <= opened.Index {
 		t.Fatalf("the step is entry %d and the horizon %d, want an epoch at %d and a horizon after %d",
 			step.Index, horizon, size, opened.Index)
@@ -269,7 +269,7 @@ func TestHorizon_ShortensSessionHistory(t *testing.T) {
 		if n >= 397 {
 			r.SetClocks(r.Now+Day, alice)
 		}
-		last = r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, to("s", states[n%4]), last.Head))
+		last = r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("s", states[n%4]), last.Head))
 	}
 
 	pruneTo(r, 256)

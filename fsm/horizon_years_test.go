@@ -290,6 +290,6 @@ func (run *agingRun) drawStep(agent *fsmtest.Sender, id string) *pci.Envelope {
 	case next == session.Computing && n%2 == 0:
 		return DiscardEditsProof(agent, id, head, CallID(n%3))
 	default:
-		return agent.Sign(action.SessionTransition, to(id, next.String(), "reason", "again"), head)
+		return agent.Sign(action.SessionTransition, fsmtest.Transition(id, next.String(), "reason", "again"), head)
 	}
 }

@@ -10,8 +10,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-const oneHour = 60 * Minute
-
 // SetClocks sets every clock, that of the region and those of the agents.
 func (r *Rig) SetClocks(millis int64, agents ...*fsmtest.Sender) {
 	r.Now = millis
@@ -30,11 +28,11 @@ func TestLogTime_AdvancesAfterClocksWereAhead(t *testing.T) {
 	r.SetClocks(right+365*Day, a, operator)
 	last := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("ahead"), ""))
 	for i := range 10 {
-		right += oneHour
+		right += Hour
 		r.SetClocks(right, a, operator)
 		rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(fmt.Sprint("right-", i)), ""))
 		passed := rec.TimeMillis - last.TimeMillis
-		if want := oneHour / 2; i > 0 && passed != want || passed < 0 {
+		if want := Hour / 2; i > 0 && passed != want || passed < 0 {
 			t.Errorf("hour %d: log time has moved by %d ms, want %d", i, passed, want)
 		}
 		last = rec
@@ -49,17 +47,17 @@ func TestLogTime_ConvergesToLeaderClock(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	right := r.Now
-	r.SetClocks(right+oneHour, a)
+	r.SetClocks(right+Hour, a)
 	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("ahead"), ""))
 	for i := range 2*60 - 1 { // a proof a minute
 		r.SetClocks(right+int64(i)*Minute, a)
 		rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(fmt.Sprint("right-", i)), ""))
-		if ahead, want := rec.TimeMillis-r.Now, oneHour-int64(i)*Minute/2; ahead != want {
+		if ahead, want := rec.TimeMillis-r.Now, Hour-int64(i)*Minute/2; ahead != want {
 			t.Fatalf("after %d minutes log time is ahead by %d ms, want %d", i, ahead, want)
 		}
 	}
 
-	r.SetClocks(right+2*oneHour, a)
+	r.SetClocks(right+2*Hour, a)
 	if rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("caught-up"), "")); rec.TimeMillis != r.Now {
 		t.Errorf("after 2 hours log time is ahead by %d ms", rec.TimeMillis-r.Now)
 	}
@@ -74,7 +72,7 @@ func TestRetry_GetsFirstReceiptAfterClockJumps(t *testing.T) {
 	proof := a.Sign("session.open", OpenData("s"), "")
 	first := r.SubmitExpect(pci.Success, proof)
 	right := r.Now
-	r.SetClocks(right+oneHour, a)
+	r.SetClocks(right+Hour, a)
 	for i := range 3 {
 		r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(fmt.Sprint("ahead-", i)), ""))
 	}
@@ -92,7 +90,7 @@ func TestApproval_ExpiresByLeaderClock(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
 	right := r.Now
-	r.SetClocks(right+oneHour, alice, boss)
+	r.SetClocks(right+Hour, alice, boss)
 	r.SubmitExpect(pci.Success, alice.Sign("session.open", OpenData("ahead"), ""))
 	r.SetClocks(right, alice, boss)
 	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", ApprovalData("alice", 1, right+10*Minute, false), ""))
@@ -105,7 +103,7 @@ func TestApproval_ExpiresByLeaderClock(t *testing.T) {
 	step("in-time", pci.Success)
 	r.SetClocks(right+10*Minute, alice)
 	step("late", pci.RejectFateViolation)
-	r.SetClocks(right+3*oneHour, alice) // log time has caught up
+	r.SetClocks(right+3*Hour, alice) // log time has caught up
 	r.SubmitExpect(pci.Success, alice.Sign("session.open", OpenData("later"), ""))
 	r.SetClocks(right+Minute, alice)
 	step("late-by-a-clock-that-was-set-back", pci.RejectFateViolation)

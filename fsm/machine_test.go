@@ -128,23 +128,19 @@ func OpenData(session string, more ...string) map[string]any {
 	return d
 }
 
-func to(session, state string, more ...any) map[string]any {
-	return fsmtest.Transition(session, state, more...)
-}
-
 func TestSession_FromOpenToTerminated(t *testing.T) {
 	r := New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
 	for _, state := range []string{"active", "computing", "validated", "committed", "terminated"} {
-		next := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s1", state), rec.Head))
+		next := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", state), rec.Head))
 		if next.State != state || next.Head == rec.Head || next.Index != rec.Index+1 {
 			t.Fatalf("step to %s gave %+v after %+v", state, next, rec)
 		}
 		rec = next
 	}
 
-	r.SubmitExpect(pci.RejectStateMismatch, a.Sign("session.transition", to("s1", "active"), rec.Head))
+	r.SubmitExpect(pci.RejectStateMismatch, a.Sign("session.transition", fsmtest.Transition("s1", "active"), rec.Head))
 	v := r.View()
 	s, err := v.Session("s1")
 	if err != nil || len(s.Tips) != 0 || s.Nodes != 6 {
@@ -199,7 +195,7 @@ func TestGates_DenyInOrder(t *testing.T) {
 			pci.RejectRoleViolation, true,
 		},
 		{"operator as agent", operator.Sign("session.open", OpenData("x"), ""), pci.RejectRoleViolation, true},
-		{"no session", a.Sign("session.transition", to("x", "active"), "", late), pci.RejectStateMismatch, false},
+		{"no session", a.Sign("session.transition", fsmtest.Transition("x", "active"), "", late), pci.RejectStateMismatch, false},
 		{"other document", a.Sign("session.open", OpenData("x"), strings.Repeat("a", 64)), pci.RejectPolicyMismatch, true},
 		{
 			"no document", a.Sign("session.open", OpenData("x"), "", func(d *pci.Draft) { d.StateHash = "" }),
@@ -207,11 +203,11 @@ func TestGates_DenyInOrder(t *testing.T) {
 		},
 		{"ok", a.Sign("session.open", OpenData("x"), ""), pci.Success, true},
 		{
-			"stranger without a tip", stranger.Sign("session.transition", to("x", "active"), ""),
+			"stranger without a tip", stranger.Sign("session.transition", fsmtest.Transition("x", "active"), ""),
 			pci.RejectRoleViolation, false,
 		},
 		{
-			"no tip", a.Sign("session.transition", to("x", "active"), strings.Repeat("a", 64), late),
+			"no tip", a.Sign("session.transition", fsmtest.Transition("x", "active"), strings.Repeat("a", 64), late),
 			pci.RejectStateMismatch, false,
 		},
 		{"opened twice", a.Sign("session.open", OpenData("x"), ""), pci.RejectStateMismatch, true},
@@ -305,7 +301,7 @@ func TestLogTime_NeverGoesBack(t *testing.T) {
 	r.Now += 5_000
 	first := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
 	r.Now -= 60_000
-	second := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), first.Head))
+	second := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), first.Head))
 	if second.TimeMillis != first.TimeMillis {
 		t.Fatalf("log time went from %d to %d", first.TimeMillis, second.TimeMillis)
 	}

@@ -26,7 +26,7 @@ func (r *Rig) OpenAndAdvanceSession(a *fsmtest.Sender, id string, states ...stri
 	r.T.Helper()
 	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(id), ""))
 	for _, s := range states {
-		rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, s), rec.Head))
+		rec = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition(id, s), rec.Head))
 	}
 	return rec
 }
@@ -44,7 +44,7 @@ func TestFate_UsesThresholdOfConstitution(t *testing.T) {
 	for threshold, want := range map[string]pci.Code{"0.91": pci.RejectFateViolation, "0.9": pci.Success} {
 		r := New(t, FederationWithConstitution("version: 4\nthresholds: {fate_min: "+threshold+"}"))
 		a := r.RegisterAgent("alice")
-		r.SubmitExpect(want, a.Sign("session.transition", to("s", "computing", "region", "a"), a.Document, ClaimSNR(0.9)))
+		r.SubmitExpect(want, a.Sign("session.transition", fsmtest.Transition("s", "computing", "region", "a"), a.Document, ClaimSNR(0.9)))
 	}
 }
 
@@ -71,7 +71,7 @@ func TestSessionNTU_MatchesStandaloneUnit(t *testing.T) {
 		{"computing", []any{"previous", "done"}, 1},
 		{"computing", []any{"previous", "done", "observation", 0.2}, 0.2},
 	} {
-		rec := r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", c.state, c.more...), head))
+		rec := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", c.state, c.more...), head))
 		want, err := own.Observe(c.observed)
 		if err != nil {
 			t.Fatal(err)
@@ -106,11 +106,11 @@ func TestReceipt_IsRebuiltFromEntry(t *testing.T) {
 	head := r.OpenAndAdvanceSession(a, "s").Head
 	var receipts []fsm.Receipt
 	for _, e := range []*pci.Envelope{
-		a.Sign("session.transition", to("s", "computing", "approval", "click"), head),
-		a.Sign("session.transition", to("s", "active", "effects", mostEffects()), head),
-		a.Sign("session.transition", to("s", "active", "tier", "nano"), head),
-		a.Sign("session.transition", to("s", "computing", "previous", "done"), head),
-		a.Sign("session.transition", Without(to("s", "computing"), "effects"), head),
+		a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "click"), head),
+		a.Sign("session.transition", fsmtest.Transition("s", "active", "effects", mostEffects()), head),
+		a.Sign("session.transition", fsmtest.Transition("s", "active", "tier", "nano"), head),
+		a.Sign("session.transition", fsmtest.Transition("s", "computing", "previous", "done"), head),
+		a.Sign("session.transition", Without(fsmtest.Transition("s", "computing"), "effects"), head),
 	} {
 		receipts = append(receipts, r.Submit(e)[0])
 	}
@@ -198,7 +198,7 @@ func TestObserver_SeesEveryLayer(t *testing.T) {
 	}
 
 	r.Machine = m
-	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "computing", "observation", 1, "resource", map[string]any{"type": "gpu", "quantity": 8}), head))
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "computing", "observation", 1, "resource", map[string]any{"type": "gpu", "quantity": 8}), head))
 	var want []string
 	for _, l := range fsm.Layers() {
 		want = append(want, "+"+l.String(), "-"+l.String())
@@ -209,7 +209,7 @@ func TestObserver_SeesEveryLayer(t *testing.T) {
 	}
 
 	log.seen = nil
-	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", to("s", "computing", "approval", "click"), onlyTip(r, "s")))
+	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "click"), onlyTip(r, "s")))
 	if got := strings.Join(log.seen, " "); got != "+claims -claims +fate -fate +conduct -conduct +ledger -ledger" {
 		t.Errorf("a refusal by FATE went through %s", got)
 	}

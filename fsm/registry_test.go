@@ -68,7 +68,7 @@ func TestAgent_RegisterAndRevoke(t *testing.T) {
 	WantReason(t, r.SubmitExpect(pci.RejectRoleViolation, x.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "x"}, "")), "operators-only")
 	WantReason(t, r.SubmitExpect(pci.RejectRoleViolation, x.Sign("session.open", OpenData("t"), "", func(d *pci.Draft) { d.AgentType = "SAT" })), "agent-type-differs")
 	op.SignAndSubmit(pci.Success, "agent.revoke", map[string]any{"region": "a", "agent_id": "x", "reason": "key lost"})
-	if rec := r.SubmitExpect(pci.RejectRoleViolation, x.Sign("session.transition", to("s", "active"), head)); rec.HasEntry {
+	if rec := r.SubmitExpect(pci.RejectRoleViolation, x.Sign("session.transition", fsmtest.Transition("s", "active"), head)); rec.HasEntry {
 		t.Error("a revoked agent's proof made an entry")
 	}
 
@@ -78,7 +78,7 @@ func TestAgent_RegisterAndRevoke(t *testing.T) {
 	WantReason(t, op.SignAndSubmit(pci.RejectInvariantFailed, "agent.register", RegisterData("x", HexKey("agent-x"), "acme")), "key-taken")
 	op.SignAndSubmit(pci.Success, "agent.register", RegisterData("x", HexKey("agent-x2"), "acme"))
 	x.Key = fsmtest.Key("agent-x2")
-	r.SubmitExpect(pci.Success, x.Sign("session.transition", to("s", "active"), head)) // the id goes on under its new key
+	r.SubmitExpect(pci.Success, x.Sign("session.transition", fsmtest.Transition("s", "active"), head)) // the id goes on under its new key
 	v := r.View()
 	if a, err := v.Registry().AgentByKey(x.Key.Public()); err != nil || a.ID != "x" || a.RevokedMillis != 0 {
 		t.Errorf("agent by key: %+v, %v", a, err)
@@ -277,7 +277,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(fsm.EncodeProofs(Start, [][]byte{fed.Agent("x", Start).Sign("session.open", OpenData("s"), "").Canonical()}))
 	f.Add(fsm.EncodeProofs(Start, [][]byte{
 		fed.Agent("x", Start).Sign("session.open", OpenData("s"), "").Canonical(),
-		fed.Agent("x", Start).Sign("session.transition", to("s", "active"), strings.Repeat("0", 64)).Canonical(),
+		fed.Agent("x", Start).Sign("session.transition", fsmtest.Transition("s", "active"), strings.Repeat("0", 64)).Canonical(),
 	}))
 	f.Add(fsm.EncodeGenesis(Start, fed.Document.Canonical()))
 	f.Add(fsm.EncodeRaise(Start, fsm.LatestStateVersion+1, "1.0.0"))

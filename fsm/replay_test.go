@@ -119,7 +119,7 @@ func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 		}
 	}
 
-	d := to(id, rapid.SampledFrom(next).Draw(t, "to"), "observation", rapid.Float64Range(0, 1).Draw(t, "observation"))
+	d := fsmtest.Transition(id, rapid.SampledFrom(next).Draw(t, "to"), "observation", rapid.Float64Range(0, 1).Draw(t, "observation"))
 	if rapid.IntRange(0, 5).Draw(t, "has tier") == 0 {
 		d["tier"] = "nano"
 	}
@@ -139,7 +139,7 @@ func (w *workload) submitRunawayAgent(t *rapid.T) {
 	id := fmt.Sprint("loop", w.r.Index)
 
 	for range rapid.IntRange(0, 4).Draw(t, "violations") {
-		w.r.SubmitWithAnalysis(a.Sign("session.transition", to(id, "computing", "region", "a"), a.Document), AnalysisOf(DeletesHome))
+		w.r.SubmitWithAnalysis(a.Sign("session.transition", fsmtest.Transition(id, "computing", "region", "a"), a.Document), AnalysisOf(DeletesHome))
 	}
 	w.r.Submit(overBudgetCalls(a, id)...)
 }
@@ -376,7 +376,7 @@ func TestFsck_DetectsCorruption(t *testing.T) {
 		r.Now += Hour
 		a.NowMillis = r.Now
 		r.Apply(fsm.EncodeSeal())
-		r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active", "meta", ReportedDenial), h))
+		r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active", "meta", ReportedDenial), h))
 		return r
 	}
 

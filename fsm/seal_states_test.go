@@ -25,7 +25,7 @@ func TestProveSealed(t *testing.T) {
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
 	seal := r.Apply(fsm.EncodeSeal()).Seal
-	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "active"), head)) // the state moves on
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), head)) // the state moves on
 	p, err := r.Machine.ProveSealed("s")
 	if s := verifySessionProof(r, p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
 		t.Fatalf("proof of the tip: %+v of %+v", p, s)
@@ -85,7 +85,7 @@ func (s *countedSnapshot) Close() error {
 // stepAndSeal advances session s and seals. It returns the seal and the sealed head.
 func stepAndSeal(r *Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
 	r.T.Helper()
-	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
+	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", state), head)).Head
 	return r.Apply(fsm.EncodeSeal()).Seal, head
 }
 
@@ -153,7 +153,7 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	wantCertifiedTip(r, seal, head)
 	again()
 	wantCertifiedTip(r, seal, head)
-	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "computing"), head)).Head
+	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "computing"), head)).Head
 	wantCertifiedTip(r, seal, sealedHead(r, seal))
 	again()
 	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
@@ -355,7 +355,7 @@ func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 		head = next
 	}
 
-	r.SubmitExpect(pci.Success, a.Sign("session.transition", to("s", "resumed"), head))
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "resumed"), head))
 	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
 		t.Fatal("no seal was made")
 	}

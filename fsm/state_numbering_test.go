@@ -35,7 +35,7 @@ func (sender *SerialSender) Send(want pci.Code, machine, series string, number i
 
 	head := sender.SubmitExpect(pci.Success, sender.Agent.Sign("session.open", OpenData(session), "")).Head
 	more = append(more, "serial", map[string]any{"machine": machine, "series": series, "number": number})
-	sender.SubmitExpect(want, sender.Agent.Sign("session.transition", to(session, "active", more...), head))
+	sender.SubmitExpect(want, sender.Agent.Sign("session.transition", fsmtest.Transition(session, "active", more...), head))
 }
 
 func gapsOf(sender *SerialSender, machine string) []outcome.RecordGap {

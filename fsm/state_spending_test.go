@@ -21,7 +21,7 @@ func submitSpending(r *Rig, code pci.Code, a *fsmtest.Sender, session string, to
 	r.T.Helper()
 	a.NowMillis = r.Now
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
-	r.SubmitExpect(code, a.Sign("session.transition", to(session, "active", append(more, "spent", map[string]any{"tokens": tokens, "cost": cost})...), head))
+	r.SubmitExpect(code, a.Sign("session.transition", fsmtest.Transition(session, "active", append(more, "spent", map[string]any{"tokens": tokens, "cost": cost})...), head))
 }
 
 func wantSpentToday(r *Rig, owner string, tokens, cost int64) {

@@ -27,8 +27,8 @@ func TestRead_TreatsDigestLikeInlineString(t *testing.T) {
 	const about, reason = "tells what there is", "somebody asked"
 	computing := func(id string, about, reason any) fsm.Receipt {
 		head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(id), "")).Head
-		head = r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, "active"), head)).Head
-		return r.SubmitExpect(pci.Success, a.Sign("session.transition", to(id, "computing", "input", "ls", "reason", reason,
+		head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition(id, "active"), head)).Head
+		return r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition(id, "computing", "input", "ls", "reason", reason,
 			"meta", map[string]any{"description": about}), head))
 	}
 
@@ -54,8 +54,8 @@ func TestRead_RejectsMalformedDigest(t *testing.T) {
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
 	short := AttachmentDigest(t, "x").Fields()
 	delete(short, "length")
-	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "reason", short), head))
-	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "meta", map[string]any{"description": short}), head))
+	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", fsmtest.Transition("s", "active", "reason", short), head))
+	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", fsmtest.Transition("s", "active", "meta", map[string]any{"description": short}), head))
 }
 
 func TestErase(t *testing.T) {
