@@ -76,6 +76,7 @@ linters:
             - "!${config-path}/governance/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
             - "!${config-path}/protocol/pattern/fingerprint.go" # clients split texts into words; the state machine never does
             - "!${config-path}/fsm/fsmtest/**"
+            - "!${config-path}/fsm/internal/fsmrig/**"
             - "!${config-path}/fsm/snapshot/dir.go" # files of the state, not inputs to it
             - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
             - "!${config-path}/fsm/store/pebblestore/**"
@@ -243,7 +244,7 @@ linters:
       - linters: [lll]
         source: '^\s*(\w+: +)?("([^"\\]|\\.)*"|`[^`]*`)[,+) ]*$|//nolint'
       # Test kits are test code that several packages share.
-      - path: (^|/)\w+test/
+      - path: (^|/)\w+test/|^fsm/internal/fsmrig/
         linters: [funlen, gosec]
       - path: _test\.go|^(guard|agent/(injection|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
         linters: [forbidigo]
@@ -251,7 +252,7 @@ linters:
       - path-except: ^(fsm|protocol|governance|internal/(enum|exact)|pci)/
         linters: [forbidigo]
         text: not deterministic
-      - path: _test\.go|^protocol/certificate/|^fsm/fsmtest/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
+      - path: _test\.go|^protocol/certificate/|^fsm/(fsmtest|internal/fsmrig)/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
         linters: [forbidigo]
         text: not deterministic
       - path: ^examples/

@@ -9,19 +9,46 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
+func TestSession_FromOpenToTerminated(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	a := r.RegisterAgent("alice")
+	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s1"), ""))
+	for _, state := range []string{"active", "computing", "validated", "committed", "terminated"} {
+		next := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", state), rec.Head))
+		if next.State != state || next.Head == rec.Head || next.Index != rec.Index+1 {
+			t.Fatalf("step to %s gave %+v after %+v", state, next, rec)
+		}
+		rec = next
+	}
+
+	r.SubmitExpect(pci.RejectStateMismatch, a.Sign("session.transition", fsmtest.Transition("s1", "active"), rec.Head))
+	v := r.View()
+	s, err := v.Session("s1")
+	if err != nil || len(s.Tips) != 0 || s.Nodes != 6 {
+		t.Fatalf("session after its end: %+v, %v", s, err)
+	}
+
+	steps, err := v.History("s1", 0, 100)
+	if err != nil || len(steps) != 6 || steps[5].Hash.String() != rec.Head || steps[5].Node.Parents[0] != steps[4].Hash {
+		t.Fatalf("history: %v, %v", steps, err)
+	}
+}
+
 func TestSession_NeedsOneProofPerCall(t *testing.T) {
-	c := NewCaller(t)
-	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome))
+	c := fsmrig.NewCaller(t)
+	c.CallExpect(fsmrig.ReasonRuleDenies, fsmrig.AnalysisOf(fsmrig.DeletesHome))
 	if _, err := c.View().Session("s"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatalf("after a denied first call, reading the session gives %v, want ErrNotFound", err)
 	}
 
 	c.MustAllow(nil)
-	c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome), "previous", "failed") // its result has no effect
+	c.CallExpect(fsmrig.ReasonRuleDenies, fsmrig.AnalysisOf(fsmrig.DeletesHome), "previous", "failed") // its result has no effect
 	c.MustAllow(nil, "previous", "done")
 	c.MustAllow(nil)
 	c.MustAllow(nil, "to", "terminated", "previous", "failed", "tool", nil)
@@ -49,7 +76,7 @@ func TestSession_NeedsOneProofPerCall(t *testing.T) {
 }
 
 func TestSession_PathNeverPassesThroughComputing(t *testing.T) {
-	c := NewCaller(t)
+	c := fsmrig.NewCaller(t)
 	for _, state := range []string{"validated", "committed", "recovered", "resumed"} {
 		const want = "state init, where data.to can be: active, computing, suspended, failed, terminated."
 		got := c.CallExpect(session.ReasonStepNotAllowed, nil, "to", state, "tool", nil)
@@ -60,14 +87,20 @@ func TestSession_PathNeverPassesThroughComputing(t *testing.T) {
 }
 
 func TestSession_FirstCallIsBoundToRegionAndFederation(t *testing.T) {
-	c := NewCaller(t)
+	c := fsmrig.NewCaller(t)
 	c.SubmitExpect(pci.RejectSchema, c.CallProof("region", "b"))
 	if got := c.SubmitExpect(pci.RejectSchema, c.CallProof("region", nil)); !strings.Contains(got.Message(), `add "region": "a"`) {
 		t.Errorf("a first call without a region got %q, want advice", got.Message())
 	}
 
 	proof := c.CallProof("region", "a")
-	New(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).MustDeny(proof, session.ReasonSessionUnknown)
+	fsmrig.New(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).MustDeny(proof, session.ReasonSessionUnknown)
 	c.Head = c.SubmitExpect(pci.Success, proof).Head
 	c.MustAllow(nil, "region", nil)
+}
+
+func TestSession_FirstCallReportsTakenID(t *testing.T) {
+	c := fsmrig.NewCaller(t)
+	c.SubmitExpect(pci.Success, c.RegisterAgent("eve").Sign(action.SessionOpen, fsmrig.OpenData("s"), ""))
+	c.CallExpect(session.ReasonSessionExists, fsmrig.AnalysisOf(fsmrig.RunsCode))
 }

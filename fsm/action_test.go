@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -29,8 +30,8 @@ func validData() []actionData {
 	effects := []any{fields{"does": "read", "what": "files", "where": "project"}}
 	cosigners := fields{
 		"cosigners": fields{
-			"at":         Start,
-			"signatures": []any{fields{"operator": HexKey("z"), "signature": hash + hash}},
+			"at":         fsmrig.Start,
+			"signatures": []any{fields{"operator": fsmrig.HexKey("z"), "signature": hash + hash}},
 		},
 	}
 
@@ -49,8 +50,8 @@ func validData() []actionData {
 		access("access.renew", nil),
 		access("access.revoke", cosigners),
 		access("access.revoke", reason),
-		{"agent.register", RegisterData("z", HexKey("z"), "o"), fields{"approver": true, "teams": []any{"t"}}},
-		{"agent.register", RegisterData("z", HexKey("z"), "o"), cosigners},
+		{"agent.register", fsmrig.RegisterData("z", fsmrig.HexKey("z"), "o"), fields{"approver": true, "teams": []any{"t"}}},
+		{"agent.register", fsmrig.RegisterData("z", fsmrig.HexKey("z"), "o"), cosigners},
 		{"agent.reset", fields{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.revoke", fields{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.teams", fields{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, fields{"key": hash}},
@@ -62,7 +63,7 @@ func validData() []actionData {
 				"agent_id": "alice",
 				"call":     hash,
 				"effects":  effects,
-				"until":    Start + 1000,
+				"until":    fsmrig.Start + 1000,
 				"once":     true,
 			},
 			nil,
@@ -88,7 +89,7 @@ func validData() []actionData {
 		{
 			"federation.adopt",
 			fields{"region": "a", "version": 2, "digest": hash},
-			fields{"removes": []any{fields{"operator": hash, "grants": "keep", "successor": HexKey("z"), "as_of": 1}}},
+			fields{"removes": []any{fields{"operator": hash, "grants": "keep", "successor": fsmrig.HexKey("z"), "as_of": 1}}},
 		},
 		{"federation.approve", fields{"region": "a", "version": 2, "digest": hash}, cosigners},
 		{"market.buy", fields{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, fields{"quantity": 1}},
@@ -98,8 +99,8 @@ func validData() []actionData {
 		{"market.release", fields{"region": "a", "license": 1}, nil},
 		{"memory.forget", fields{"region": "a", "memory": hash}, nil},
 		{
-			"memory.store", MemoryData("person", "x"),
-			fields{"replaces": hash, "sources": []any{hash}, "until": Start + 1000, "approval": hash},
+			"memory.store", fsmrig.MemoryData("person", "x"),
+			fields{"replaces": hash, "sources": []any{hash}, "until": fsmrig.Start + 1000, "approval": hash},
 		},
 		{
 			"pattern.elevate",
@@ -114,11 +115,11 @@ func validData() []actionData {
 			},
 			fields{"session": "s"},
 		},
-		{"pattern.report", fields{"region": "a", "conversation": hash[:16], "text": MemoryData("person", "x")["text"]}, nil},
-		{"region.recover", fields{"region": "a", "survivor": HexKey("a-1"), "entries": 1, "root": hash}, cosigners},
+		{"pattern.report", fields{"region": "a", "conversation": hash[:16], "text": fsmrig.MemoryData("person", "x")["text"]}, nil},
+		{"region.recover", fields{"region": "a", "survivor": fsmrig.HexKey("a-1"), "entries": 1, "root": hash}, cosigners},
 		{
 			"region.recover",
-			fields{"region": "a", "survivor": HexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
+			fields{"region": "a", "survivor": fsmrig.HexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
 			nil,
 		},
 		{"region.reopen", fields{"region": "a", "generation": "0"}, nil},
@@ -137,10 +138,10 @@ func validData() []actionData {
 			},
 			cosigners,
 		},
-		{"region.voter", fields{"region": "a", "op": "remove", "node": HexKey("a-1")}, cosigners},
+		{"region.voter", fields{"region": "a", "op": "remove", "node": fsmrig.HexKey("a-1")}, cosigners},
 		{
 			"region.voter",
-			fields{"region": "a", "op": "replace", "node": HexKey("n1"), "name": "n1", "replaces": HexKey("a-1")},
+			fields{"region": "a", "op": "replace", "node": fsmrig.HexKey("n1"), "name": "n1", "replaces": fsmrig.HexKey("a-1")},
 			fields{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}},
 		},
 		{"session.branch", fields{"session": "s", "name": "n"}, reason},
@@ -182,7 +183,7 @@ func TestActionData_IsValidatedForEveryAction(t *testing.T) {
 }
 
 func (d actionData) tryVariants(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.Market))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	signer := r.RegisterAgent("alice")
 	if action.NeedsOperator(d.action) {
 		signer = r.Operator().Sender
@@ -244,9 +245,18 @@ func (d actionData) tryVariants(t *testing.T) {
 	}
 }
 
+// knownActions returns the names of all actions, sorted.
+func knownActions() (names []string) {
+	for _, info := range action.All() {
+		names = append(names, info.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
 // TestActionData_RejectsInvalidStepValues tries members that have the right type and a wrong value.
 func TestActionData_RejectsInvalidStepValues(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a, head := r.RegisterAgent("alice"), strings.Repeat("0", 64)
 	for action, d := range map[string]map[string]any{
 		"session.merge":      {"session": "s", "heads": []any{head}},
@@ -274,13 +284,4 @@ func TestActionData_RejectsInvalidStepValues(t *testing.T) {
 	if rec := r.Submit(a.Sign("session.transition", fsmtest.Transition("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 		t.Errorf("a resource without a quantity: %v", rec.Code)
 	}
-}
-
-// knownActions returns the names of all actions, sorted.
-func knownActions() (names []string) {
-	for _, info := range action.All() {
-		names = append(names, info.Name)
-	}
-	slices.Sort(names)
-	return names
 }

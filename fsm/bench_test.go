@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
@@ -36,7 +37,7 @@ func BenchmarkApply(b *testing.B) {
 			}
 			r := newApplyBench(b, st)
 			r.run(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.open", OpenData(fmt.Sprintf("s%d", r.proofs+i)), "")
+				return r.agents[i%len(r.agents)].Sign("session.open", fsmrig.OpenData(fmt.Sprintf("s%d", r.proofs+i)), "")
 			})
 		})
 		b.Run(on.name+"/transition", func(b *testing.B) {
@@ -48,7 +49,7 @@ func BenchmarkApply(b *testing.B) {
 			r := newApplyBench(b, st)
 			heads := make([]string, applyBatch)
 			r.apply(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.open", RegionData("session", fmt.Sprintf("s%d", i), "tier", "mega"), "")
+				return r.agents[i%len(r.agents)].Sign("session.open", fsmrig.RegionData("session", fmt.Sprintf("s%d", i), "tier", "mega"), "")
 			}, func(i int, rec *fsm.Receipt) { heads[i] = rec.Head })
 			steps := 0
 			r.onReceipt = func(i int, rec *fsm.Receipt) {
@@ -94,10 +95,10 @@ func newApplyBench(b *testing.B, st store.Store) *applyBench {
 
 	r := &applyBench{b: b, fed: fed, m: m, st: st}
 	for i := range 8 {
-		r.agents = append(r.agents, fed.Agent(fmt.Sprintf("agent-%d", i), Start))
+		r.agents = append(r.agents, fed.Agent(fmt.Sprintf("agent-%d", i), fsmrig.Start))
 	}
 
-	r.command(fsm.EncodeGenesis(Start, fed.Document.Canonical()))
+	r.command(fsm.EncodeGenesis(fsmrig.Start, fed.Document.Canonical()))
 	return r
 }
 
@@ -118,7 +119,7 @@ func (r *applyBench) apply(sign func(i int) *pci.Envelope, onReceipt func(i int,
 		canonical[i] = sign(i).Canonical()
 	}
 
-	data := fsm.EncodeProofs(Start, canonical)
+	data := fsm.EncodeProofs(fsmrig.Start, canonical)
 	from := cpuTime(r.b, syscall.RUSAGE_SELF)
 	r.b.StartTimer()
 	receipts := r.command(data)

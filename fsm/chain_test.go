@@ -1,16 +1,12 @@
 package fsm_test
 
 import (
-	"encoding/binary"
-	"errors"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -27,7 +23,7 @@ type chain struct {
 }
 
 func openChain(by *fsmtest.Sender) *chain {
-	e := by.Sign("session.open", OpenData("s"), "")
+	e := by.Sign("session.open", fsmrig.OpenData("s"), "")
 	return &chain{sender: by, head: headOf(e), proofs: []*pci.Envelope{e}}
 }
 
@@ -55,7 +51,7 @@ func (c *chain) addCalls(n int, change ...func(*pci.Draft)) *chain {
 type tally struct{ accepted, denied, missedTip, rateLimited, entries int }
 
 // submitExpectTally submits proofs in one batch.
-func submitExpectTally(r *Rig, want tally, envs ...*pci.Envelope) []fsm.Receipt {
+func submitExpectTally(r *fsmrig.Rig, want tally, envs ...*pci.Envelope) []fsm.Receipt {
 	r.T.Helper()
 	before := r.Size()
 	receipts := r.Submit(envs...)
@@ -79,10 +75,30 @@ func submitExpectTally(r *Rig, want tally, envs ...*pci.Envelope) []fsm.Receipt 
 	return receipts
 }
 
+func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
+	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", fsmrig.ApprovalData("alice", 1, r.Now+fsmrig.Minute, true), ""))
+	approved := func() map[string]any {
+		return fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", fsmrig.CallID(1))
+	}
+	c := openChain(alice).addCalls(1).addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
+	submitExpectTally(r, tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
+	first := submitExpectTally(r, tally{accepted: 5, entries: 5}, c.proofs...)
+	for i, rec := range submitExpectTally(r, tally{accepted: 5}, c.proofs...) {
+		if !rec.Repeated || rec.Index != first[i].Index {
+			t.Errorf("step %d again: %+v, want the receipt of entry %d", i, rec, first[i].Index)
+		}
+	}
+
+	c.addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
+	fsmrig.WantReason(t, submitExpectTally(r, tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
+}
+
 func TestChain_WithDenialFitsOneBatch(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
-	c := openChain(r.RegisterAgent("alice")).addCalls(2).addDeniedStep(CallData("s", []effect.Effect{DeletesHome})).addCalls(2)
-	WantReason(t, submitExpectTally(r, tally{accepted: 9, denied: 1, entries: 10}, c.proofs...)[5], "fate-rule-denies")
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	c := openChain(r.RegisterAgent("alice")).addCalls(2).addDeniedStep(fsmrig.CallData("s", []effect.Effect{fsmrig.DeletesHome})).addCalls(2)
+	fsmrig.WantReason(t, submitExpectTally(r, tally{accepted: 9, denied: 1, entries: 10}, c.proofs...)[5], "fate-rule-denies")
 	steps, err := r.View().History("s", 0, 100)
 	if err != nil || len(steps) != 9 || steps[8].Hash.String() != c.head || steps[5].Node.Parents[0] != steps[4].Hash {
 		t.Fatalf("the history is %v, %v; want 9 nodes in a line, without the denial", steps, err)
@@ -93,28 +109,8 @@ func TestChain_WithDenialFitsOneBatch(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestHistory_PagesLongSession: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked
-// up.
-func TestHistory_PagesLongSession(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	c := openChain(r.RegisterAgent("alice")).addCalls(70)
-	for _, env := range c.proofs {
-		r.SubmitExpect(pci.Success, env)
-	}
-
-	for _, from := range []int{0, 54, 55, 63, 64, 118, 128, 135, 141} {
-		steps, err := r.View().History("s", int64(from), 10)
-		want := c.proofs[from:min(from+10, len(c.proofs))]
-		if err != nil || !slices.EqualFunc(steps, want, func(s fsm.Step, e *pci.Envelope) bool { return s.Hash.String() == headOf(e) }) {
-			t.Errorf("the page from node %d is %v, %v", from, steps, err)
-		}
-	}
-
-	r.MustPassFsck()
-}
-
 func TestChain_BranchesMergesAndRollsBack(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	c := openChain(a).addCalls(1)
 	branch := a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, c.head)
@@ -137,13 +133,13 @@ func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var after []fsm.Receipt
 			for _, calls := range []int{1, 250} {
-				r := New(t, fsmtest.New(1, 3, func(d *federation.Document) {
+				r := fsmrig.New(t, fsmtest.New(1, 3, func(d *federation.Document) {
 					d.Constitution.Limits.StateMismatchesPerMinute = 1
 				}))
 				a := r.RegisterAgent("alice")
 				c := openChain(a).addCalls(calls, fault)
 				submitExpectTally(r, tally{accepted: 1, denied: 1, missedTip: 2*calls - 1, entries: 2}, c.proofs...)
-				submitExpectTally(r, tally{denied: 1, entries: 1}, a.Sign("session.open", OpenData("s"), "")) // the one mismatch of this minute
+				submitExpectTally(r, tally{denied: 1, entries: 1}, a.Sign("session.open", fsmrig.OpenData("s"), "")) // the one mismatch of this minute
 				after = append(after, r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), headOf(c.proofs[0]))))
 			}
 
@@ -156,7 +152,7 @@ func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 
 // A step that missed its tip has not used its nonce, so the same bytes pass later.
 func TestChain_WithGapHealsOnRetry(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	c := openChain(r.RegisterAgent("alice")).addCalls(3)
 	submitExpectTally(r, tally{missedTip: 6}, c.proofs[1:]...)
 	submitExpectTally(r, tally{accepted: 2, entries: 2}, c.proofs[:2]...)
@@ -167,10 +163,10 @@ func TestChain_WithGapHealsOnRetry(t *testing.T) {
 }
 
 func TestChain_ResumesAfterQuotaReset(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
+	r := fsmrig.New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
 	c := openChain(r.RegisterAgent("alice")).addCalls(7)
 	submitExpectTally(r, tally{accepted: 10, rateLimited: 1, missedTip: 4, entries: 10}, c.proofs...)
-	r.Now += Minute
+	r.Now += fsmrig.Minute
 	submitExpectTally(r, tally{accepted: 15, entries: 5}, c.proofs...)
 }
 
@@ -179,20 +175,20 @@ func TestChain_IsBoundToOneFederation(t *testing.T) {
 	if own.Document.Constitution.PolicyHash() != other.Document.Constitution.PolicyHash() {
 		t.Fatal("the constitutions differ, so the test shows nothing")
 	}
-	a := own.Agent("alice", Start)
+	a := own.Agent("alice", fsmrig.Start)
 	c := openChain(a).addCalls(3)
-	submitExpectTally(New(t, own), tally{accepted: 7, entries: 7}, c.proofs...)
+	submitExpectTally(fsmrig.New(t, own), tally{accepted: 7, entries: 7}, c.proofs...)
 
-	there := New(t, other)
-	WantReason(t, submitExpectTally(there, tally{denied: 1, missedTip: 6, entries: 1}, c.proofs...)[0], session.ReasonOtherDocument)
+	there := fsmrig.New(t, other)
+	fsmrig.WantReason(t, submitExpectTally(there, tally{denied: 1, missedTip: 6, entries: 1}, c.proofs...)[0], session.ReasonOtherDocument)
 	a.Follow(other.Document) // the agent also has a session of that name there
-	there.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
+	there.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), ""))
 	submitExpectTally(there, tally{missedTip: 6}, c.proofs[1:]...)
 }
 
 // A session outlives the document that it names. Only session.open must be signed again.
 func TestChain_SurvivesAdoption(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	c := openChain(a).addCalls(2)
 	submitExpectTally(r, tally{accepted: 3, entries: 3}, c.proofs[:3]...)
@@ -202,80 +198,12 @@ func TestChain_SurvivesAdoption(t *testing.T) {
 	}
 
 	submitExpectTally(r, tally{accepted: 5, entries: 2}, c.proofs...)
-	rec := r.SubmitExpect(pci.RejectPolicyMismatch, a.Sign("session.open", OpenData("t"), ""))
-	WantReason(t, rec, session.ReasonOtherDocument)
+	rec := r.SubmitExpect(pci.RejectPolicyMismatch, a.Sign("session.open", fsmrig.OpenData("t"), ""))
+	fsmrig.WantReason(t, rec, session.ReasonOtherDocument)
 	if rec.PolicyHash != "" {
 		t.Errorf("the receipt blames the constitution: %s", rec.Message())
 	}
 
 	a.Follow(next.Document)
-	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("t"), ""))
-}
-
-func TestChain_RetrySpendsApprovalOnce(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.Rules))
-	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
-	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", ApprovalData("alice", 1, r.Now+Minute, true), ""))
-	approved := func() map[string]any { return CallData("s", []effect.Effect{DiscardsEdits}, "approval", CallID(1)) }
-	c := openChain(alice).addCalls(1).addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
-	submitExpectTally(r, tally{missedTip: 2}, c.proofs[3:]...) // this must not spend it
-	first := submitExpectTally(r, tally{accepted: 5, entries: 5}, c.proofs...)
-	for i, rec := range submitExpectTally(r, tally{accepted: 5}, c.proofs...) {
-		if !rec.Repeated || rec.Index != first[i].Index {
-			t.Errorf("step %d again: %+v, want the receipt of entry %d", i, rec, first[i].Index)
-		}
-	}
-
-	c.addStep(approved()).addStep(fsmtest.Transition("s", "validated"))
-	WantReason(t, submitExpectTally(r, tally{accepted: 5, denied: 1, missedTip: 1, entries: 1}, c.proofs...)[5], "approval-spent")
-}
-
-// An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this
-// one changes a row.
-func TestRollback_DistinguishesHeadsWithSamePrefix(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	root := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
-	branch := func() fsm.Receipt {
-		return r.SubmitExpect(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, root.Head))
-	}
-	left := branch()
-	right := branch()
-	aside := branch()
-	twin := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), aside.Head))
-	tip := r.SubmitExpect(pci.Success, a.Sign("session.merge", map[string]any{"session": "s", "heads": []any{left.Head, right.Head}}, left.Head))
-	key := binary.BigEndian.AppendUint64([]byte("R"), uint64(twin.Index))
-	sound, err := r.Store.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	back := func(ancestor fsm.Receipt) *pci.Envelope {
-		return a.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor.Head, "reason": "r"}, tip.Head)
-	}
-	for _, like := range []fsm.Receipt{left, right} {
-		if err := r.Store.Commit([]store.Write{{Key: key, Value: slices.Concat(sound[:8], like.Digest[:8], sound[16:])}}); err != nil {
-			t.Fatal(err)
-		}
-		r.OpenMachine()
-		WantReason(t, r.SubmitExpect(pci.RejectInvariantFailed, back(aside)), session.ReasonNoAncestor)
-	}
-	r.SubmitExpect(pci.Success, back(right))
-
-	// The check of a store finds a row that names another parent.
-	other := slices.Concat(sound[:48], binary.BigEndian.AppendUint64(nil, uint64(left.Index)), sound[56:])
-	if err := r.Store.Commit([]store.Write{{Key: key, Value: other}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress); !errors.Is(err, fsm.ErrDiverged) || !strings.Contains(err.Error(), "parent") {
-		t.Errorf("a row with another parent gives %v", err)
-	}
-}
-
-// overBudgetCalls signs one call more than a new session of the tier nano allows.
-func overBudgetCalls(agent *fsmtest.Sender, id string) []*pci.Envelope {
-	calls := []*pci.Envelope{agent.Sign("session.transition", fsmtest.Transition(id, "computing", "tier", "nano", "region", "a"), agent.Document)}
-	for i := range budget.Nano.Calls() {
-		calls = append(calls, agent.Sign("session.transition", fsmtest.Transition(id, "computing", "previous", "done"), headOf(calls[i])))
-	}
-	return calls
+	r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("t"), ""))
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -28,9 +29,9 @@ func TestBudget_FirstProofChoosesTier(t *testing.T) {
 		{"mega", budget.Mega, budget.Mega},
 		{"mega", budget.Meso, budget.Meso},
 	} {
-		c := NewCaller(t, withTierMax(row.most))
+		c := fsmrig.NewCaller(t, withTierMax(row.most))
 		c.MustAllow(nil, "tier", row.asked)
-		c.CallExpect(ReasonRuleDenies, AnalysisOf(DeletesHome)) // a denied call is free
+		c.CallExpect(fsmrig.ReasonRuleDenies, fsmrig.AnalysisOf(fsmrig.DeletesHome)) // a denied call is free
 
 		want := outcome.Budget{Tier: row.want, Calls: 2, Limit: row.want.Calls()}
 		if got := c.MustAllow(nil).Budget; *got != want {
@@ -40,31 +41,31 @@ func TestBudget_FirstProofChoosesTier(t *testing.T) {
 }
 
 func TestBudget_IsNeverRefilled(t *testing.T) {
-	step := func(c *Caller, name string, data map[string]any) {
+	step := func(c *fsmrig.Caller, name string, data map[string]any) {
 		data["session"] = "s"
 		c.Head = c.SubmitExpect(pci.Success, c.Agent.Sign(name, data, c.Head)).Head
 	}
 
-	for name, try := range map[string]func(c *Caller, first string){
-		"a result":      func(c *Caller, _ string) { c.MustAllow(nil, "to", "committed", "previous", "done", "tool", nil) },
-		"a higher tier": func(c *Caller, _ string) { c.CallExpect("budget-tier-fixed", nil, "tier", "mega") },
-		"the next day":  func(c *Caller, _ string) { c.Now += Day },
-		"a restart":     func(c *Caller, _ string) { c.OpenMachine() },
-		"a branch":      func(c *Caller, _ string) { step(c, action.SessionBranch, map[string]any{"name": "b"}) },
-		"an older tip":  func(c *Caller, first string) { c.Head = first },
-		"a merge": func(c *Caller, first string) {
+	for name, try := range map[string]func(c *fsmrig.Caller, first string){
+		"a result":      func(c *fsmrig.Caller, _ string) { c.MustAllow(nil, "to", "committed", "previous", "done", "tool", nil) },
+		"a higher tier": func(c *fsmrig.Caller, _ string) { c.CallExpect("budget-tier-fixed", nil, "tier", "mega") },
+		"the next day":  func(c *fsmrig.Caller, _ string) { c.Now += fsmrig.Day },
+		"a restart":     func(c *fsmrig.Caller, _ string) { c.OpenMachine() },
+		"a branch":      func(c *fsmrig.Caller, _ string) { step(c, action.SessionBranch, map[string]any{"name": "b"}) },
+		"an older tip":  func(c *fsmrig.Caller, first string) { c.Head = first },
+		"a merge": func(c *fsmrig.Caller, first string) {
 			step(c, action.SessionMerge, map[string]any{"heads": []any{first, c.Head}})
 		},
-		"a rollback": func(c *Caller, first string) {
+		"a rollback": func(c *fsmrig.Caller, first string) {
 			step(c, action.SessionRollback, map[string]any{"ancestor": first, "reason": "again"})
 		},
-		"opening it again": func(c *Caller, _ string) {
-			c.MustDeny(c.Agent.Sign(action.SessionOpen, OpenData("s"), ""), session.ReasonSessionExists)
+		"opening it again": func(c *fsmrig.Caller, _ string) {
+			c.MustDeny(c.Agent.Sign(action.SessionOpen, fsmrig.OpenData("s"), ""), session.ReasonSessionExists)
 			c.MustDeny(c.Agent.Sign(action.SessionTransition, fsmtest.Transition("s", "computing"), c.Agent.Document), session.ReasonNotATip)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := NewCaller(t)
+			c := fsmrig.NewCaller(t)
 			first := c.MustAllow(nil, "tier", "nano").Head
 			step(c, action.SessionBranch, map[string]any{"name": "work"}) // first remains a tip
 			for range 6 {
@@ -81,15 +82,15 @@ func TestBudget_IsNeverRefilled(t *testing.T) {
 }
 
 func TestBudget_LoweredTierMaxAppliesToOpenSessions(t *testing.T) {
-	c := NewCaller(t)
+	c := fsmrig.NewCaller(t)
 	for range 8 {
 		c.MustAllow(nil)
 	}
 	c.Adopt(c.Fed.Next(withTierMax(budget.Nano)))
 
 	// An approval does not extend a budget, and the denial does not spend it.
-	WantAccepted(t, c.Approve(DiscardsEdits))
-	c.CallExpect(outcome.ReasonBudgetExceeded, AnalysisOf(DiscardsEdits), "approval", CallID(1))
+	fsmrig.WantAccepted(t, c.Approve(fsmrig.DiscardsEdits))
+	c.CallExpect(outcome.ReasonBudgetExceeded, fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", fsmrig.CallID(1))
 	c.Head = ""
-	c.MustAllow(AnalysisOf(DiscardsEdits), "approval", CallID(1), "session", "next")
+	c.MustAllow(fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", fsmrig.CallID(1), "session", "next")
 }

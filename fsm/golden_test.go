@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
@@ -45,7 +46,7 @@ func TestGoldenCommands(t *testing.T) {
 	}
 
 	t.Run("commands", func(t *testing.T) {
-		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, DeclareRefundTool, WithMemoryRule(effect.Ask, "remote")))
+		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, fsmrig.DeclareRefundTool, fsmrig.WithMemoryRule(effect.Ask, "remote")))
 		g.check(t, "testdata/commands.golden", wantCodes)
 
 		features := map[string]int{}
@@ -65,9 +66,9 @@ func TestGoldenCommands(t *testing.T) {
 
 	t.Run("children", func(t *testing.T) {
 		g := newGoldenLog(t, fsmtest.New(1, 3))
-		c := Child{Child: fsmtest.NewChild("leaf", 13), Parent: g.r}
+		c := fsmrig.Child{Child: fsmtest.NewChild("leaf", 13), Parent: g.r}
 		g.submit(c.Register(g.operator, "a"), c.NextAnchorProof("a"), c.NextAnchorProof("b"))
-		next, a := c.NextAdoption(RemoveRegion("m"))
+		next, a := c.NextAdoption(fsmrig.RemoveRegion("m"))
 		g.submit(c.AdoptProof("a", a), c.NextAnchorProof("c"))
 		c.Federation = next
 		for range 100 { // more than its share
@@ -138,7 +139,7 @@ var goldenRuleDecisions = []string{
 
 // goldenLog makes the log from a seed and applies it.
 type goldenLog struct {
-	r            *Rig
+	r            *fsmrig.Rig
 	rng          *rand.Rand
 	agents       []*fsmtest.Sender // two that flood, two that make mistakes, the others seldom do
 	operator     *fsmtest.Sender
@@ -165,9 +166,9 @@ type goldenTip struct {
 
 func newGoldenLog(t *testing.T, fed *fsmtest.Federation) *goldenLog {
 	g := &goldenLog{
-		r:        New(t, fed),
+		r:        fsmrig.New(t, fed),
 		rng:      rand.New(rand.NewPCG(goldenSeed, 0)),
-		operator: fed.Operator("a", Start),
+		operator: fed.Operator("a", fsmrig.Start),
 		tips:     map[string][]goldenTip{},
 		log:      sha256.New(),
 		receipts: sha256.New(),
@@ -229,7 +230,7 @@ func (g *goldenLog) submit(envs ...*pci.Envelope) {
 // analysis returns what the leader found in a call. Most calls are harmless.
 func (g *goldenLog) analysis() *outcome.Analysis {
 	if g.intN(4) > 0 {
-		return AnalysisOf(RunsCode)
+		return fsmrig.AnalysisOf(fsmrig.RunsCode)
 	}
 	return pick(g, someAnalyses())
 }
@@ -238,7 +239,7 @@ func (g *goldenLog) registerAgent() {
 	g.names++
 	a := g.r.Fed.Agent(fmt.Sprintf("agent-%d", g.names), g.r.Now)
 	g.operator.NowMillis = g.r.Now
-	data := RegisterData(a.AgentID, HexKey("agent-"+a.AgentID), "owner-of-"+a.AgentID)
+	data := fsmrig.RegisterData(a.AgentID, fsmrig.HexKey("agent-"+a.AgentID), "owner-of-"+a.AgentID)
 	data["attended"] = g.names%2 == 0
 	g.submit(g.operator.Sign(action.AgentRegister, data, ""))
 	g.agents = append(g.agents, a)
@@ -293,12 +294,12 @@ func (g *goldenLog) applyNextCommand() {
 func (g *goldenLog) submitMemoryAction() {
 	a, text := pick(g, g.agents[4:6]), fmt.Sprint("note ", g.intN(60))
 	a.NowMillis, g.operator.NowMillis = g.r.Now, g.r.Now
-	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: AttachmentSum(text)}
-	data := MemoryData(s.Scope, text)
+	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: fsmrig.AttachmentSum(text)}
+	data := fsmrig.MemoryData(s.Scope, text)
 	if recent := g.memories[max(0, len(g.memories)-3):]; len(recent) > 0 && g.intN(4) > 0 {
 		s.Replaces = pick(g, recent)
 		if g.intN(3) == 0 {
-			g.submit(ForgetProof(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
+			g.submit(fsmrig.ForgetProof(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
 			return
 		}
 		data["replaces"] = s.Replaces
@@ -306,8 +307,8 @@ func (g *goldenLog) submitMemoryAction() {
 
 	if memory.IsTeam(s.Scope) && g.intN(4) > 0 {
 		teams := pick(g, [][]any{{"t"}, {"t"}, {"t", "u"}, {}})
-		g.submit(g.operator.Sign(action.AgentTeams, RegionData("agent_id", a.AgentID, "teams", teams), ""))
-		g.submit(g.operator.Sign("approval.grant", MemoryApprovalData(a.AgentID, s, g.r.Now+Minute), ""))
+		g.submit(g.operator.Sign(action.AgentTeams, fsmrig.RegionData("agent_id", a.AgentID, "teams", teams), ""))
+		g.submit(g.operator.Sign("approval.grant", fsmrig.MemoryApprovalData(a.AgentID, s, g.r.Now+fsmrig.Minute), ""))
 		data["approval"] = s.Call()
 	}
 	g.submit(a.Sign(action.MemoryStore, data, ""))
@@ -322,7 +323,7 @@ func (g *goldenLog) submitOperatorAction() {
 	}
 	switch g.intN(11) {
 	case 10:
-		g.submit(g.operator.Sign(action.AgentReset, RegionData("agent_id", pick(g, g.agents[:2]).AgentID), ""))
+		g.submit(g.operator.Sign(action.AgentReset, fsmrig.RegionData("agent_id", pick(g, g.agents[:2]).AgentID), ""))
 	case 9:
 		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, trial: %t}`
 		g.submit(g.operator.Sign(action.RegionRules, g.r.RegionRulesData(fmt.Sprintf(rule, g.intN(2) == 0)), ""))
@@ -333,7 +334,7 @@ func (g *goldenLog) submitOperatorAction() {
 			last := g.agents[len(g.agents)-1]
 			g.submit(g.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": last.AgentID, "reason": "it left"}, ""))
 			last.NowMillis = g.r.Now
-			g.submit(last.Sign("session.open", OpenData("s-of-the-revoked"), ""))
+			g.submit(last.Sign("session.open", fsmrig.OpenData("s-of-the-revoked"), ""))
 			g.agents = g.agents[:len(g.agents)-1]
 		}
 	case 2:
@@ -349,7 +350,7 @@ func (g *goldenLog) submitOperatorAction() {
 	case 5, 6, 7:
 		g.submit(g.operator.Sign("approval.grant", map[string]any{
 			"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.callID(),
-			"effects": EffectsData([]effect.Effect{DiscardsEdits}), "until": g.r.Now + int64(pick(g, []int{60_000, approvals.MillisMax})), "once": g.intN(2) == 0,
+			"effects": fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), "until": g.r.Now + int64(pick(g, []int{60_000, approvals.MillisMax})), "once": g.intN(2) == 0,
 		}, ""))
 	default:
 		g.submit(g.operator.Register("a", pick(g, g.agents))) // known already
@@ -363,17 +364,17 @@ func (g *goldenLog) callID() string { return strings.Repeat(fmt.Sprintf("%02x", 
 func (g *goldenLog) addEffects(d map[string]any) {
 	switch g.intN(24) {
 	case 0:
-		d["effects"] = EffectsData([]effect.Effect{DeletesHome})
+		d["effects"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DeletesHome})
 	case 1:
-		d["effects"], d["approval"] = EffectsData([]effect.Effect{DiscardsEdits}), "click"
+		d["effects"], d["approval"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), "click"
 	case 2, 3, 4:
-		d["effects"], d["approval"] = EffectsData([]effect.Effect{DiscardsEdits}), g.callID()
+		d["effects"], d["approval"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), g.callID()
 	case 5:
 		d["effects"] = []any{}
 	case 7:
 		d["tool"] = "refund"
 	case 6:
-		d["effects"] = EffectsData([]effect.Effect{DiscardsEdits})
+		d["effects"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits})
 		d["request"] = map[string]any{"sha256": g.callID(), "length": 1, "entropy": 0.0}
 	}
 }
@@ -385,7 +386,7 @@ func (g *goldenLog) flood() {
 	a.NowMillis = g.r.Now
 	var batch []*pci.Envelope
 	for range 65 {
-		batch = append(batch, a.Sign("session.open", OpenData("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
+		batch = append(batch, a.Sign("session.open", fsmrig.OpenData("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
 
 	clicks := fsmtest.Transition(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
@@ -485,7 +486,7 @@ func (g *goldenLog) openProof(a *fsmtest.Sender, change func(*pci.Draft)) *pci.E
 		return a.Sign("session.transition", fsmtest.Transition(id, "computing", "tier", tier, "region", "a"), a.Document, change)
 	}
 
-	data := OpenData(id, others...)
+	data := fsmrig.OpenData(id, others...)
 	data["tier"] = tier
 	return a.Sign("session.open", data, "", change)
 }
@@ -566,7 +567,7 @@ func (g *goldenLog) transitionData(id string, at goldenTip) map[string]any {
 	case 0:
 		delete(d, "effects")
 	case 1:
-		d["meta"] = ReportedDenial
+		d["meta"] = fsmrig.ReportedDenial
 	case 2:
 		d["previous"] = "done"
 	case 3:
@@ -578,7 +579,7 @@ func (g *goldenLog) transitionData(id string, at goldenTip) map[string]any {
 	case 6:
 		d["type"], d["reason"] = "recovery", "again"
 	case 7:
-		Without(d, "input", "meta", "observation")
+		fsmrig.Without(d, "input", "meta", "observation")
 	}
 
 	return d

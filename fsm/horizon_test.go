@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/governance/session"
@@ -19,69 +20,21 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-const year = 365 * Day
-
 // advanceDays lets days pass, with one proof in each. The clocks of the agents follow.
-func advanceDays(r *Rig, days int, agents ...*fsmtest.Sender) {
+func advanceDays(r *fsmrig.Rig, days int, agents ...*fsmtest.Sender) {
 	r.T.Helper()
 	for range days {
-		r.SetClocks(r.Now+Day, agents...)
+		r.SetClocks(r.Now+fsmrig.Day, agents...)
 		r.RegisterAgent(fmt.Sprint("daily-", r.Index))
 	}
 }
 
-// pruneAllEntries deletes all entries that the ledger has now. It needs the shortest history.
-func pruneAllEntries(r *Rig, agents ...*fsmtest.Sender) {
-	r.T.Helper()
-	for r.Size()%256 != 0 {
-		r.RegisterAgent(fmt.Sprint("filler-", r.Index))
-	}
-
-	size := r.Size()
-	advanceDays(r, 3, agents...)
-	pruneTo(r, size)
-}
-
-// pruneTo moves the machine to a store that can be cut, and prunes it.
-func pruneTo(r *Rig, size int64) {
-	r.T.Helper()
-	records := storetest.Records(r.T, r.Store, nil, nil)
-	r.Store = store.NewMemory(fsm.Series()...)
-	if err := r.Store.Commit(records); err != nil {
-		r.T.Fatal(err)
-	}
-
-	r.OpenMachine()
-	r.SealAndCertify()
-	err := r.Machine.Prune(r.T.Context(), size)
-	if first, _ := r.View().Ledger().First(); err != nil || first != size {
-		r.T.Fatalf("the pruned ledger begins at %d (%v), want %d", first, err, size)
-	}
-}
-
-func adoptHistoryDays(r *Rig, days int64) {
-	r.T.Helper()
-	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))
-}
-
-func payBobProof(r *Rig) *pci.Envelope {
-	return r.OperatorProof(action.MarketPay, RegionData("to", "bob", "amount_micro", Credit))
-}
-
-// resubmitAtItsTimestamp submits a proof again, with the leader's clock set to its timestamp.
-func resubmitAtItsTimestamp(r *Rig, want pci.Code, proof *pci.Envelope) {
-	r.T.Helper()
-	defer r.SetClocks(r.Now)
-	r.Now = proof.TimestampMicros() / 1000
-	r.SubmitExpect(want, proof)
-}
-
 func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
 	alice := r.RegisterAgent("alice")
-	opening := alice.Sign(action.SessionOpen, OpenData("idle"), "")
+	opening := alice.Sign(action.SessionOpen, fsmrig.OpenData("idle"), "")
 	idle := r.SubmitExpect(pci.Success, opening)
-	root := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("long"), ""))
+	root := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, fsmrig.OpenData("long"), ""))
 
 	advanceDays(r, 2, alice)
 	long := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("long", "active"), root.Head))
@@ -98,20 +51,20 @@ func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
 		t.Errorf("%d sessions are listed (%v), want only the one that has not expired", len(listed), err)
 	}
 
-	r.SubmitExpect(pci.Success, r.OperatorProof(action.AttachmentErase, RegionData("session", "idle")))
-	r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("idle"), ""))
+	r.SubmitExpect(pci.Success, r.OperatorProof(action.AttachmentErase, fsmrig.RegionData("session", "idle")))
+	r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, fsmrig.OpenData("idle"), ""))
 	r.MustPassFsck()
 }
 
 // An epoch's entry is appended after the proof has read its session. Had it moved the horizon, re-execution would find
 // that session expired.
 func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
 	alice := r.RegisterAgent("alice")
-	opened := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("s"), ""))
+	opened := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, fsmrig.OpenData("s"), ""))
 	advanceDays(r, 2)
 
-	r.SetClocks(r.Now+Day, alice)
+	r.SetClocks(r.Now+fsmrig.Day, alice)
 	size := r.Size()
 	step := r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("s", "active"), opened.Head))
 	if horizon := r.View().Horizon(); step.Index != size+1 || horizon <= opened.Index {
@@ -121,8 +74,25 @@ func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 	r.MustPassFsck()
 }
 
+func adoptHistoryDays(r *fsmrig.Rig, days int64) {
+	r.T.Helper()
+	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))
+}
+
+func payBobProof(r *fsmrig.Rig) *pci.Envelope {
+	return r.OperatorProof(action.MarketPay, fsmrig.RegionData("to", "bob", "amount_micro", fsmrig.Credit))
+}
+
+// resubmitAtItsTimestamp submits a proof again, with the leader's clock set to its timestamp.
+func resubmitAtItsTimestamp(r *fsmrig.Rig, want pci.Code, proof *pci.Envelope) {
+	r.T.Helper()
+	defer r.SetClocks(r.Now)
+	r.Now = proof.TimestampMicros() / 1000
+	r.SubmitExpect(want, proof)
+}
+
 func TestHorizon_StopsReplayAttackWithClockSetBack(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
 	payment := payBobProof(r)
 	r.SubmitExpect(pci.Success, payment)
 
@@ -134,8 +104,10 @@ func TestHorizon_StopsReplayAttackWithClockSetBack(t *testing.T) {
 	resubmitAtItsTimestamp(r, pci.RejectTimestampStale, payment)
 }
 
+const year = 365 * fsmrig.Day
+
 func TestHorizon_CountsClockJumpAsOneDay(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
 	advanceDays(r, 3)
 	right := r.Now
 	r.Now += year
@@ -166,7 +138,7 @@ func TestHorizon_CountsClockJumpAsOneDay(t *testing.T) {
 }
 
 func TestHorizon_FloorIsLiftedByNewConstitution(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
 	early := payBobProof(r)
 	r.SubmitExpect(pci.Success, early)
 
@@ -191,21 +163,21 @@ func TestHorizon_FloorIsLiftedByNewConstitution(t *testing.T) {
 	advanceDays(r, 12)
 
 	// The real time reaches the wrong one.
-	r.Now = Start + year
+	r.Now = fsmrig.Start + year
 	r.SubmitExpect(pci.RejectPolicyMismatch, ahead)
 	r.SubmitExpect(pci.Success, payBobProof(r))
 	r.MustPassFsck()
 }
 
 func TestHorizon_FloorLetsRegionsApproveNewConstitution(t *testing.T) {
-	r := New(t, fsmtest.New(4, 1, fsmtest.ShortHistory, fsmtest.Market))
+	r := fsmrig.New(t, fsmtest.New(4, 1, fsmtest.ShortHistory, fsmtest.Market))
 	r.Now += year
 	advanceDays(r, 5)
 	r.Now -= year
 	r.SubmitExpect(pci.RejectTimestampStale, payBobProof(r))
 
 	next := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = 3 })
-	WantAccepted(t, r.SubmitWithDocument(r.OperatorProof(action.FederationApprove, next.Adopts()), next.Document.Canonical()))
+	fsmrig.WantAccepted(t, r.SubmitWithDocument(r.OperatorProof(action.FederationApprove, next.Adopts()), next.Document.Canonical()))
 	if !r.ApplyDecision(next) {
 		t.Fatal("the region did not adopt what the regions have decided")
 	}
@@ -214,23 +186,52 @@ func TestHorizon_FloorLetsRegionsApproveNewConstitution(t *testing.T) {
 }
 
 func TestHorizon_OfHashesLagsBehind(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
 	advanceDays(r, 40)
 	if v := r.View(); v.Horizon() != 40-2 || v.HashHorizon() != 40-24 {
 		t.Errorf("with one entry a day the horizons are %d and %d, want 38 and 16", v.Horizon(), v.HashHorizon())
 	}
 }
 
+// pruneAllEntries deletes all entries that the ledger has now. It needs the shortest history.
+func pruneAllEntries(r *fsmrig.Rig, agents ...*fsmtest.Sender) {
+	r.T.Helper()
+	for r.Size()%256 != 0 {
+		r.RegisterAgent(fmt.Sprint("filler-", r.Index))
+	}
+
+	size := r.Size()
+	advanceDays(r, 3, agents...)
+	pruneTo(r, size)
+}
+
+// pruneTo moves the machine to a store that can be cut, and prunes it.
+func pruneTo(r *fsmrig.Rig, size int64) {
+	r.T.Helper()
+	records := storetest.Records(r.T, r.Store, nil, nil)
+	r.Store = store.NewMemory(fsm.Series()...)
+	if err := r.Store.Commit(records); err != nil {
+		r.T.Fatal(err)
+	}
+
+	r.OpenMachine()
+	r.SealAndCertify()
+	err := r.Machine.Prune(r.T.Context(), size)
+	if first, _ := r.View().Ledger().First(); err != nil || first != size {
+		r.T.Fatalf("the pruned ledger begins at %d (%v), want %d", first, err, size)
+	}
+}
+
 func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
-	r := NewRefundRig(t, AnyApproverRule+"- {name: slow, ask: {tool: mail}, within: 7d}")
+	r := fsmrig.NewRefundRig(t, fsmrig.AnyApproverRule+"- {name: slow, ask: {tool: mail}, within: 7d}")
 	adoptHistoryDays(r.AccessRig.Rig, 2)
 	alice := r.RegisterAgent("alice")
 	r.StoreMemory(alice, "person", "likes tea")
 	memoryEntry := r.Size() - 1
-	r.MustAccept(alice.Sign(action.PatternElevate, PatternData(), ""))
-	r.MustAccept(r.OperatorProofBy(action.ApprovalGrant, StandingApprovalData("alice", 1, "payment")))
-	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "until", r.Now+20*Day))
-	r.MustDeny(r.CallProof("one", "mail", "request", RefundRequestData(2)), outcome.ReasonApprovalNeeded)
+	r.MustAccept(alice.Sign(action.PatternElevate, fsmrig.PatternData(), ""))
+	r.MustAccept(r.OperatorProofBy(action.ApprovalGrant, fsmrig.StandingApprovalData("alice", 1, "payment")))
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1), "until", r.Now+20*fsmrig.Day))
+	r.MustDeny(r.CallProof("one", "mail", "request", fsmrig.RefundRequestData(2)), outcome.ReasonApprovalNeeded)
 	r.WantRequestState(2, outcome.RequestPending)
 
 	pruneAllEntries(r.AccessRig.Rig)
@@ -260,14 +261,14 @@ func TestHorizon_LeavesCurrentRecordsReadable(t *testing.T) {
 }
 
 func TestHorizon_ShortensSessionHistory(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
+	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory))
 	alice := r.RegisterAgent("alice")
-	last := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, OpenData("s"), ""))
+	last := r.SubmitExpect(pci.Success, alice.Sign(action.SessionOpen, fsmrig.OpenData("s"), ""))
 	opened := last.Index
 	states := []string{"active", "computing", "validated", "committed"}
 	for n := range 400 {
 		if n >= 397 {
-			r.SetClocks(r.Now+Day, alice)
+			r.SetClocks(r.Now+fsmrig.Day, alice)
 		}
 		last = r.SubmitExpect(pci.Success, alice.Sign(action.SessionTransition, fsmtest.Transition("s", states[n%4]), last.Head))
 	}
@@ -277,58 +278,4 @@ func TestHorizon_ShortensSessionHistory(t *testing.T) {
 	if err != nil || len(steps) != 5 || steps[0].Index != 256 || steps[0].Number != 256-opened {
 		t.Errorf("the history is %+v (%v), want 5 steps from entry 256 on", steps, err)
 	}
-}
-
-func TestSweep_DeletesObsoleteRecordsInBatches(t *testing.T) {
-	r := NewRefundRig(t, AnyApproverRule+RefundLimitRule)
-	adoptHistoryDays(r.AccessRig.Rig, 2)
-	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(1)))
-	r.MustAccept(r.RefundProof("one", 1, "approval", fmt.Sprintf("%x", RefundCallID(1)), "spent", map[string]any{"tokens": 5},
-		"serial", map[string]any{"machine": "pod", "series": "a", "number": 3}))
-	for amount := range int64(3 * fsm.SweptMax) {
-		r.RequestApproval(amount)
-	}
-
-	workstation := &SerialSender{Rig: r.Rig, Agent: r.RegisterAgent("alice"), Sessions: 1000}
-	workstation.Send(pci.Success, "workstation", "a", 1)
-	stays := map[string]int{
-		"Sconduct/": 2, // of alice and the approver
-		"Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,
-	}
-	advanceDays(r.AccessRig.Rig, 2)
-	for name, later := range stays {
-		if got := len(r.Records(name)); got <= later {
-			t.Fatalf("within the history there are %d records %s, want more than %d", got, name, later)
-		}
-	}
-
-	advanceDays(r.AccessRig.Rig, 1)
-	if got := len(r.Records("Srequest/")); got < 2*fsm.SweptMax {
-		t.Errorf("one proof has left %d requests, want it to delete at most %d", got, fsm.SweptMax)
-	}
-
-	r.OpenMachine()
-	advanceDays(r.AccessRig.Rig, 3)
-	for name, want := range stays {
-		if got := len(r.Records(name)); got != want {
-			t.Errorf("after the sweep there are %d records %s, want %d", got, name, want)
-		}
-	}
-
-	r.Now += year
-	advanceDays(r.AccessRig.Rig, 3)
-	if got := len(r.Records("Snumbering/")); got != 0 {
-		t.Errorf("a year later there are %d numberings, want none", got)
-	}
-	r.MustPassFsck()
-}
-
-func TestStore_LimitsMemoriesPerOwner(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner = 2 }))
-	alice, colleague := r.RegisterAgent("alice"), r.RegisterAgent("bob")
-	r.StoreMemory(alice, "person", "one")
-	r.SubmitExpect(pci.Success, ForgetProof(colleague, r.StoreMemory(colleague, "person", "two")))
-
-	r.MustDeny(alice.Sign(action.MemoryStore, MemoryData("person", "three"), ""), "memory-limit-reached")
-	r.StoreMemory(r.RegisterOwnedAgent("carol", "other", false), "person", "three")
 }

@@ -34,33 +34,6 @@ func TestKeyOwnership(t *testing.T) {
 	}
 }
 
-// TestKeyOwnership_FindsViolations adds one bad declaration at a time to the real sources.
-func TestKeyOwnership_FindsViolations(t *testing.T) {
-	sources := machineSources(t)
-	for _, c := range []struct{ code, want string }{
-		{`const stateAgent kv.Prefix = "agent/"`, "overlaps"},
-		{`const stateAll kv.Prefix = "access/"`, "overlaps"},
-		{`const stateOne kv.Prefix = "agent/alice"`, "overlaps"},
-		{`const keyRow = 'R'`, "overlaps"},
-		{`const StateNew kv.Prefix = "new/"`, "exports"},
-		{`var voters kv.Prefix = "voters"`, "overlaps"},
-		{`var _ = kv.Prefix(name).Key("")`, "spells out"},
-		{`var _ = kv.Each(tx, "voters", visit)`, "spells out"},
-		{`var _ = kv.Numbered('R', 1)`, "spells out"},
-		{`var _ = module.Sweeper{Prefix: "voters"}`, "spells out"},
-		{`var _ = []byte{'M'}`, "spells out"},
-		{`var _ = []byte("Svoters")`, "spells out"},
-		{`var _ = helper("agent/")`, "spells out"},
-		{`var _ = append([]byte{kv.State}, name...)`, "uses kv.State"},
-	} {
-		sources["approvals/bad.go"] = parseSource(t, "bad.go", "package approvals\n"+c.code)
-		_, violations := checkKeys(sources)
-		if !slices.ContainsFunc(violations, func(found string) bool { return strings.Contains(found, c.want) }) {
-			t.Errorf("%s: got the violations %q, want one with %q", c.code, violations, c.want)
-		}
-	}
-}
-
 // machineSources parses the code of package fsm and the packages below it that use its store, by file name.
 func machineSources(t *testing.T) map[string]*ast.File {
 	t.Helper()
@@ -212,4 +185,31 @@ func keyOperand(node ast.Node) ast.Expr {
 		}
 	}
 	return nil
+}
+
+// TestKeyOwnership_FindsViolations adds one bad declaration at a time to the real sources.
+func TestKeyOwnership_FindsViolations(t *testing.T) {
+	sources := machineSources(t)
+	for _, c := range []struct{ code, want string }{
+		{`const stateAgent kv.Prefix = "agent/"`, "overlaps"},
+		{`const stateAll kv.Prefix = "access/"`, "overlaps"},
+		{`const stateOne kv.Prefix = "agent/alice"`, "overlaps"},
+		{`const keyRow = 'R'`, "overlaps"},
+		{`const StateNew kv.Prefix = "new/"`, "exports"},
+		{`var voters kv.Prefix = "voters"`, "overlaps"},
+		{`var _ = kv.Prefix(name).Key("")`, "spells out"},
+		{`var _ = kv.Each(tx, "voters", visit)`, "spells out"},
+		{`var _ = kv.Numbered('R', 1)`, "spells out"},
+		{`var _ = module.Sweeper{Prefix: "voters"}`, "spells out"},
+		{`var _ = []byte{'M'}`, "spells out"},
+		{`var _ = []byte("Svoters")`, "spells out"},
+		{`var _ = helper("agent/")`, "spells out"},
+		{`var _ = append([]byte{kv.State}, name...)`, "uses kv.State"},
+	} {
+		sources["approvals/bad.go"] = parseSource(t, "bad.go", "package approvals\n"+c.code)
+		_, violations := checkKeys(sources)
+		if !slices.ContainsFunc(violations, func(found string) bool { return strings.Contains(found, c.want) }) {
+			t.Errorf("%s: got the violations %q, want one with %q", c.code, violations, c.want)
+		}
+	}
 }

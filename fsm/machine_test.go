@@ -4,314 +4,20 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
-
-const Start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
-
-// Rig is a bootstrapped machine with its own clock.
-type Rig struct {
-	T       testing.TB
-	Fed     *fsmtest.Federation
-	Store   store.Store
-	Machine *fsm.Machine
-	Index   uint64
-	Now     int64
-}
-
-func New(t testing.TB, fed *fsmtest.Federation) *Rig {
-	t.Helper()
-	r := &Rig{T: t, Fed: fed, Store: store.NewMemory(), Now: Start}
-	r.OpenMachine()
-	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
-	return r
-}
-
-func (r *Rig) OpenMachine() {
-	r.T.Helper()
-	m, err := fsm.Open(r.Store, fsm.Config{Region: "a"})
-	if err != nil {
-		r.T.Fatal(err)
-	}
-	r.Machine = m
-	r.T.Cleanup(func() { _ = m.Close() })
-}
-
-func (r *Rig) Apply(data []byte) fsm.Result {
-	r.T.Helper()
-	return r.ApplyBatch(data)[0]
-}
-
-// ApplyBatch applies commands in one call.
-func (r *Rig) ApplyBatch(data ...[]byte) []fsm.Result {
-	r.T.Helper()
-	cmds := make([]fsm.Command, len(data))
-	for i := range data {
-		r.Index++
-		cmds[i] = fsm.Command{Index: r.Index, Term: 1, Data: data[i]}
-	}
-
-	results, err := r.Machine.Apply(cmds)
-	if err != nil {
-		r.T.Fatal(err)
-	}
-	return results
-}
-
-// SealAndCertify makes a seal, and certifies it so that there is always room for the next.
-func (r *Rig) SealAndCertify() {
-	r.T.Helper()
-	if s := r.Apply(fsm.EncodeSeal()).Seal; s != nil {
-		r.Apply(r.Fed.Certify(s))
-	}
-}
-
-func (r *Rig) Submit(envs ...*pci.Envelope) []fsm.Receipt {
-	r.T.Helper()
-	var canonical [][]byte
-	for _, e := range envs {
-		canonical = append(canonical, e.Canonical())
-	}
-	return r.Apply(fsm.EncodeProofs(r.Now, canonical)).Receipts
-}
-
-func (r *Rig) SubmitExpect(code pci.Code, env *pci.Envelope) fsm.Receipt {
-	r.T.Helper()
-	rec := r.Submit(env)[0]
-	if rec.Code != code {
-		r.T.Fatalf("%s: got %v (%s), want %v", env.Payload.Action, rec.Code, rec.Reason, code)
-	}
-	return rec
-}
-
-func (r *Rig) View() *fsm.View {
-	r.T.Helper()
-	v, err := r.Machine.View()
-	if err != nil {
-		r.T.Fatal(err)
-	}
-	r.T.Cleanup(func() { _ = v.Close() })
-	return v
-}
-
-func (r *Rig) Size() int64 { return r.Machine.Size() }
-
-// RegisterAgent gives an agent that the operator has registered.
-func (r *Rig) RegisterAgent(id string) *fsmtest.Sender {
-	r.T.Helper()
-	a := r.Fed.Agent(id, r.Now)
-	r.SubmitExpect(pci.Success, r.Fed.Operator("a", r.Now).Sign("agent.register", map[string]any{
-		"region": "a", "agent_id": id,
-		"agent_type": "PAT", "public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": "acme",
-	}, "", func(d *pci.Draft) {
-		d.Nonce = fsmtest.Key("nonce-" + id).Seed()
-	}))
-	return a
-}
-
-func OpenData(session string, more ...string) map[string]any {
-	d := map[string]any{"region": "a", "session": session}
-	if len(more) > 0 {
-		var agents []any
-		for _, m := range more {
-			agents = append(agents, m)
-		}
-		d["agents"] = agents
-	}
-	return d
-}
-
-func TestSession_FromOpenToTerminated(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s1"), ""))
-	for _, state := range []string{"active", "computing", "validated", "committed", "terminated"} {
-		next := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", state), rec.Head))
-		if next.State != state || next.Head == rec.Head || next.Index != rec.Index+1 {
-			t.Fatalf("step to %s gave %+v after %+v", state, next, rec)
-		}
-		rec = next
-	}
-
-	r.SubmitExpect(pci.RejectStateMismatch, a.Sign("session.transition", fsmtest.Transition("s1", "active"), rec.Head))
-	v := r.View()
-	s, err := v.Session("s1")
-	if err != nil || len(s.Tips) != 0 || s.Nodes != 6 {
-		t.Fatalf("session after its end: %+v, %v", s, err)
-	}
-
-	steps, err := v.History("s1", 0, 100)
-	if err != nil || len(steps) != 6 || steps[5].Hash.String() != rec.Head || steps[5].Node.Parents[0] != steps[4].Hash {
-		t.Fatalf("history: %v, %v", steps, err)
-	}
-}
-
-func TestGates_DenyInOrder(t *testing.T) {
-	fed := fsmtest.New(1, 3)
-	r := New(t, fed)
-	a := r.RegisterAgent("alice")
-	bad := func(d *pci.Draft) {
-		d.IhsanScore = 0.9
-		d.SNRScore = 0.5
-		d.PolicyHash = "other"
-	}
-
-	snr := func(d *pci.Draft) { d.SNRScore, d.PolicyHash = 0.5, "other" }
-	policy := func(d *pci.Draft) { d.PolicyHash = "other" }
-	late := func(d *pci.Draft) { bad(d); d.Timestamp = d.Timestamp.Add(-121_000_000_000) }
-	stranger := fed.Agent("mallory", r.Now)
-	operator := fed.Operator("a", r.Now)
-	for _, c := range []struct {
-		name  string
-		env   *pci.Envelope
-		code  pci.Code
-		entry bool
-	}{
-		{"unknown action", a.Sign("session.fly", OpenData("x"), "", bad), pci.RejectSchema, false},
-		{"missing member", a.Sign("session.open", map[string]any{"region": "a"}, "", bad), pci.RejectSchema, false},
-		{
-			"unknown member",
-			a.Sign("session.open", map[string]any{"region": "a", "session": "x", "resource": 1}, "", bad),
-			pci.RejectSchema, false,
-		},
-		{
-			"other region", a.Sign("session.open", map[string]any{"region": "b", "session": "x"}, "", bad),
-			pci.RejectSchema, false,
-		},
-		{"stranger", stranger.Sign("session.open", OpenData("x"), "", late), pci.RejectRoleViolation, false},
-		{"stale", a.Sign("session.open", OpenData("x"), "", late), pci.RejectTimestampStale, false},
-		{"ihsan", a.Sign("session.open", OpenData("x"), "", bad), pci.RejectIhsanBelowMin, true},
-		{"snr", a.Sign("session.open", OpenData("x"), "", snr), pci.RejectSNRBelowMin, true},
-		{"policy", a.Sign("session.open", OpenData("x"), "", policy), pci.RejectPolicyMismatch, true},
-		{
-			"agent as operator", a.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "alice"}, ""),
-			pci.RejectRoleViolation, true,
-		},
-		{"operator as agent", operator.Sign("session.open", OpenData("x"), ""), pci.RejectRoleViolation, true},
-		{"no session", a.Sign("session.transition", fsmtest.Transition("x", "active"), "", late), pci.RejectStateMismatch, false},
-		{"other document", a.Sign("session.open", OpenData("x"), strings.Repeat("a", 64)), pci.RejectPolicyMismatch, true},
-		{
-			"no document", a.Sign("session.open", OpenData("x"), "", func(d *pci.Draft) { d.StateHash = "" }),
-			pci.RejectPolicyMismatch, true,
-		},
-		{"ok", a.Sign("session.open", OpenData("x"), ""), pci.Success, true},
-		{
-			"stranger without a tip", stranger.Sign("session.transition", fsmtest.Transition("x", "active"), ""),
-			pci.RejectRoleViolation, false,
-		},
-		{
-			"no tip", a.Sign("session.transition", fsmtest.Transition("x", "active"), strings.Repeat("a", 64), late),
-			pci.RejectStateMismatch, false,
-		},
-		{"opened twice", a.Sign("session.open", OpenData("x"), ""), pci.RejectStateMismatch, true},
-	} {
-		before := r.Size()
-		rec := r.SubmitExpect(c.code, c.env)
-		if got := r.Size() > before; got != c.entry || rec.HasEntry != c.entry {
-			t.Errorf("%s: an entry was made: %v, want %v (receipt %+v)", c.name, got, c.entry, rec)
-		}
-		if c.entry && c.code != pci.Success && rec.Message() == "" {
-			t.Errorf("%s: no message", c.name)
-		}
-	}
-}
-
-func TestRetry_GetsFirstReceipt(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	opened, refused := a.Sign("session.open", OpenData("s"), ""), a.Sign("session.open", OpenData("s"), "")
-	first, second := r.SubmitExpect(pci.Success, opened), r.SubmitExpect(pci.RejectStateMismatch, refused)
-	size := r.Size()
-	r.Now += 3_600_000 // long after its timestamp has gone stale
-	for _, c := range []struct {
-		env  *pci.Envelope
-		want fsm.Receipt
-	}{{opened, first}, {refused, second}} {
-		got := r.Submit(c.env, c.env)
-		c.want.Repeated = true
-		if !reflect.DeepEqual(got[0], c.want) || !reflect.DeepEqual(got[1], c.want) {
-			t.Fatalf("retry got %+v, want %+v", got, c.want)
-		}
-	}
-
-	if r.Size() != size {
-		t.Fatal("a retry made an entry")
-	}
-}
-
-func TestReplayGate_RemembersNonceWithinWindow(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	nonce := func(d *pci.Draft) { d.Nonce = [32]byte{7} }
-	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s"), "", nonce, func(d *pci.Draft) {
-		d.IhsanScore = 0
-	}))
-	r.SubmitExpect(pci.RejectNonceReplay, a.Sign("session.open", OpenData("s"), "", nonce))
-	r.Now += 299_999
-	a.NowMillis = r.Now
-	r.SubmitExpect(pci.RejectNonceReplay, a.Sign("session.open", OpenData("s"), "", nonce))
-	r.Now++
-	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "", nonce))
-	r.SubmitExpect(pci.RejectNonceReplay, a.Sign("session.open", OpenData("s2"), "", nonce))
-}
-
-// Records returns the records whose keys begin with a prefix.
-func (r *Rig) Records(prefix string) []store.Write {
-	r.T.Helper()
-	upper := []byte(prefix)
-	upper[len(upper)-1]++
-	return storetest.Records(r.T, r.Store, []byte(prefix), upper)
-}
-
-func (r *Rig) CountRecords(prefix []byte) int { return len(r.Records(string(prefix))) }
-
-func TestDenialLimit_AppliesPerAgentAndKind(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3, fsmtest.Lenient))
-	a, b := r.RegisterAgent("alice"), r.RegisterAgent("bob")
-	low := func(d *pci.Draft) { d.IhsanScore = 0 }
-	for i := range 60 {
-		if rec := r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s"), "", low)); !rec.HasEntry {
-			t.Fatalf("refusal %d made no entry", i)
-		}
-	}
-
-	size := r.Size()
-	if rec := r.SubmitExpect(pci.RejectRateLimited, a.Sign("session.open", OpenData("s"), "", low)); rec.HasEntry || r.Size() != size {
-		t.Fatal("a limited refusal made an entry")
-	}
-
-	r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))             // what passes is not limited
-	r.SubmitExpect(pci.RejectStateMismatch, a.Sign("session.open", OpenData("s"), "")) // counted apart
-	r.SubmitExpect(pci.RejectIhsanBelowMin, b.Sign("session.open", OpenData("s"), "", low))
-	r.Now += 60_000
-	a.NowMillis = r.Now
-	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s"), "", low))
-}
-
-func TestLogTime_NeverGoesBack(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	r.Now += 5_000
-	first := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
-	r.Now -= 60_000
-	second := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), first.Head))
-	if second.TimeMillis != first.TimeMillis {
-		t.Fatalf("log time went from %d to %d", first.TimeMillis, second.TimeMillis)
-	}
-
-	r.Now += 3_600_000
-	r.SubmitExpect(pci.RejectTimestampStale, a.Sign("session.open", OpenData("t"), "")) // makes no entry, so moves nothing
-	if v := r.View(); v.LogTimeMillis() != first.TimeMillis {
-		t.Fatal("a batch without an entry moved log time")
-	}
-}
 
 func TestMachine_StopsOnDocumentMismatch(t *testing.T) {
 	fed, other := fsmtest.New(1, 3), fsmtest.New(1, 3, fsmtest.OpenRegistration)
@@ -320,13 +26,287 @@ func TestMachine_StopsOnDocumentMismatch(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, err = m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(Start, other.Document.Canonical())}})
+	_, err = m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(fsmrig.Start, other.Document.Canonical())}})
 	if !errors.Is(err, fsm.ErrStop) || m.Size() != 0 {
 		t.Fatalf("founded on another document: %v", err)
 	}
 
-	r := New(t, other)
+	r := fsmrig.New(t, other)
 	if _, err := fsm.Open(r.Store, fsm.Config{Region: "a", Own: fed.Document}); !errors.Is(err, fsm.ErrStop) {
 		t.Fatalf("opened a state that goes by another document: %v", err)
 	}
+}
+
+// A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the
+// other replicas.
+func TestMachine_StopsOnFailedRead(t *testing.T) {
+	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "Sreputation/", "N"} {
+		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
+		r.Submit(r.Fed.Agent("y", r.Now).Sign("session.open", fsmrig.OpenData("before"), ""))
+		r.OpenMachine() // so that nothing is in memory
+		counting.failPrefix = prefix
+		_, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: fsm.EncodeProofs(r.Now, [][]byte{
+			r.Fed.Agent("x", r.Now).Sign("session.open", fsmrig.OpenData("s"), "").Canonical(),
+		})}})
+		if !errors.Is(err, fsm.ErrStop) || !errors.Is(err, errDisk) {
+			t.Errorf("with reads of %s failing: %v", prefix, err)
+		}
+	}
+}
+
+func TestMachine_StopsOnUnknownCommand(t *testing.T) {
+	for name, data := range map[string][]byte{
+		"command version": append([]byte{2}, fsm.EncodeSeal()[1:]...),
+		"empty":           {},
+		"garbage":         {1, 0xff, 0x00},
+		"kind":            {1, 0x84, 0x18, 0x63, 0x00, 0xf6, 0xf6},
+	} {
+		r := fsmrig.New(t, fsmtest.New(1, 3))
+		size := r.Size()
+		_, err := r.Machine.Apply([]fsm.Command{{Index: 99, Term: 1, Data: data}})
+		if !errors.Is(err, fsm.ErrStop) {
+			t.Errorf("%s: %v", name, err)
+		}
+		if _, err := r.Machine.Apply([]fsm.Command{{Index: 100, Term: 1, Data: fsm.EncodeSeal()}}); !errors.Is(err, fsm.ErrStop) {
+			t.Errorf("%s: the machine went on: %v", name, err)
+		}
+
+		r.OpenMachine()
+		if index, _ := r.Machine.AppliedIndex(); index != 1 || r.Size() != size {
+			t.Errorf("%s: the store moved to index %d", name, index)
+		}
+	}
+}
+
+// TestApply_IsIndependentOfBatching applies the same proofs one a command and all in
+// one command, and gets the same ledger.
+func TestApply_IsIndependentOfBatching(t *testing.T) {
+	fed := fsmtest.New(1, 3)
+	one, all := fsmrig.New(t, fed), fsmrig.New(t, fed)
+	var envs []*pci.Envelope
+	a, b := one.RegisterAgent("alice"), all.RegisterAgent("alice")
+	for i := range 50 {
+		envs = append(envs, a.Sign("session.open", fsmrig.OpenData(fmt.Sprintf("s%d", i%30)), ""))
+		b.Sign("session.open", fsmrig.OpenData("x"), "")
+	}
+
+	for _, e := range envs {
+		one.Submit(e)
+	}
+
+	all.Submit(envs...)
+	x, err1 := one.Machine.StateRoot()
+	y, err2 := all.Machine.StateRoot()
+	if x != y || err1 != nil || err2 != nil {
+		t.Fatalf("states %x, %x: %v, %v", x, y, err1, err2)
+	}
+}
+
+// TestApply_ReusesDecodedProofs: the leader's machine reuses the proofs that the leader has decoded, but only if they are
+// exactly those of the command. Replicas that decode the command must get the same result.
+func TestApply_ReusesDecodedProofs(t *testing.T) {
+	const proofs = 64
+	agent := fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent("agent", fsmrig.Start)
+	var right, wrong []*pci.Envelope
+	var canonical [][]byte
+	for i := range proofs {
+		right = append(right, agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint("s-", i)}, ""))
+		wrong = append(wrong, agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint("t-", i)}, ""))
+		canonical = append(canonical, right[i].Canonical())
+	}
+
+	command := fsm.EncodeProofs(fsmrig.Start, canonical)
+	apply := func(decoded []*pci.Envelope) (receipts []fsm.Receipt, allocations uint64) {
+		r := fsmrig.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration))
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		results, err := r.Machine.Apply([]fsm.Command{{Index: r.Index + 1, Term: 1, Data: command, Decoded: decoded}})
+		runtime.ReadMemStats(&after)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return results[0].Receipts, after.Mallocs - before.Mallocs
+	}
+
+	want, decoding := apply(nil)
+	for name, decoded := range map[string][]*pci.Envelope{
+		"the command's own": right,
+		"others":            wrong,
+		"too few":           right[:1],
+	} {
+		got, allocations := apply(decoded)
+		if !want[proofs-1].Accepted() || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: receipts differ from those of a machine that decodes the command", name)
+		}
+		if name == "the command's own" && allocations+2*proofs > decoding {
+			t.Errorf("%d allocations, and %d where %d proofs are decoded: they were decoded again",
+				allocations, decoding, proofs)
+		}
+	}
+}
+
+// TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
+func TestTransitionAllocations(t *testing.T) {
+	const sessions, steps, allocationsMax = 64, 4, 40
+	r := fsmrig.New(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited))
+	agent := r.Fed.Agent("agent", fsmrig.Start)
+
+	var receipts []fsm.Receipt
+	for i := range sessions {
+		receipts = append(receipts, r.SubmitExpect(pci.Success, agent.Sign("session.open", fsmrig.OpenData(fmt.Sprint("s", i)), "")))
+	}
+
+	var allocations uint64
+	for number := range steps {
+		var proofs []*pci.Envelope
+		for _, last := range receipts {
+			step := agentwork.CallStep(last.Session, number, last.Head)
+			proofs = append(proofs, agent.Sign(step.Action, step.Data, step.Head))
+		}
+
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		receipts = r.Submit(proofs...)
+		runtime.ReadMemStats(&after)
+		allocations += after.Mallocs - before.Mallocs
+
+		if !receipts[0].Accepted() {
+			t.Fatalf("the transition got %q, want it accepted", receipts[0].Message())
+		}
+	}
+
+	each := allocations / (sessions * steps)
+	t.Logf("%d allocations for a transition", each)
+	if each > allocationsMax {
+		t.Errorf("want at most %d", allocationsMax)
+	}
+}
+
+// TestCommitment_BulkUpdateMatchesIncrementalUpdates: a seal updates the tree differently if it covers many changes. The result must equal that of
+// many small seals, and that computed from the state.
+func TestCommitment_BulkUpdateMatchesIncrementalUpdates(t *testing.T) {
+	const agents = 2120 // each has two records, and a command registers 512
+	fed := fsmtest.New(1, 3)
+	rare, often := fsmrig.New(t, fed), fsmrig.New(t, fed)
+	root := func(r *fsmrig.Rig) [32]byte {
+		s, err := r.Machine.StateRoot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+
+	submit := func(r *fsmrig.Rig, envs []*pci.Envelope) {
+		var commands [][]byte
+		for some := range slices.Chunk(envs, 512) {
+			commands = append(commands, fsm.EncodeProofs(r.Now, canonicalProofs(some)))
+		}
+
+		for _, res := range r.ApplyBatch(commands...) {
+			for _, rec := range res.Receipts {
+				if rec.Code != pci.Success {
+					t.Fatalf("a proof got %v (%s), want it accepted", rec.Code, rec.Reason)
+				}
+			}
+		}
+	}
+
+	both := func(envs []*pci.Envelope) {
+		submit(rare, envs)
+		for some := range slices.Chunk(envs, 200) {
+			submit(often, some)
+			root(often)
+		}
+		if a, b := root(rare), root(often); a != b {
+			t.Fatalf("many at once give %x, few at a time %x", a, b)
+		}
+	}
+
+	operator := fed.Operator("a", rare.Now)
+	var known []*fsmtest.Sender
+	var register, opened []*pci.Envelope
+	for i := range agents {
+		known = append(known, fed.Agent(fmt.Sprintf("agent-%d", i), rare.Now))
+		register = append(register, operator.Register("a", known[i]))
+	}
+
+	both(register)
+	for i, a := range known {
+		opened = append(opened, a.Sign("session.open", fsmrig.OpenData(fmt.Sprint("s", i)), ""))
+	}
+
+	both(opened)
+	rare.SealAndCertify()
+	rare.MustPassFsck()
+}
+
+// TestCommitment_IsIndependentOfCommandGrouping: the grouping of commands into calls changes neither seals nor state. After a seal, no change is
+// pending.
+func TestCommitment_IsIndependentOfCommandGrouping(t *testing.T) {
+	for _, proofs := range []int{20, 500} { // fewer and more than may wait
+		fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
+		batched, apart := fsmrig.New(t, fed), fsmrig.New(t, fed)
+		agent, opened := fed.Agent("alice", fsmrig.Start), 0
+		command := func() []byte {
+			envs := make([]*pci.Envelope, proofs)
+			for i := range envs {
+				opened++
+				envs[i] = agent.Sign("session.open", fsmrig.OpenData(fmt.Sprint("s", opened)), "")
+			}
+			return fsm.EncodeProofs(fsmrig.Start, canonicalProofs(envs))
+		}
+
+		for _, commands := range [][][]byte{{command(), fsm.EncodeSeal()}, {command(), fsm.EncodeSeal(), command()}} {
+			in := batched.ApplyBatch(commands...)[1].Seal
+			if waits := batched.CountRecords([]byte("P")); len(commands) == 2 && waits > 0 {
+				t.Errorf("%d records that a seal covers wait to be covered", waits)
+			}
+
+			apart.Apply(commands[0])
+			alone := apart.Apply(commands[1]).Seal
+			if len(commands) > 2 {
+				apart.Apply(commands[2])
+			}
+			if in == nil || string(in.Body()) != string(alone.Body()) {
+				t.Fatalf("in one call the seal is %+v, in calls of their own %+v", in, alone)
+			}
+		}
+
+		batched.OpenMachine()
+		one, err := batched.Machine.StateRoot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if other, err := apart.Machine.StateRoot(); err != nil || one != other {
+			t.Errorf("the state is %x after few calls, %x after many: %v", one, other, err)
+		}
+		batched.MustPassFsck()
+	}
+}
+
+// FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay
+// valid.
+func FuzzApply(f *testing.F) {
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
+	f.Add(fsm.EncodeSeal())
+	f.Add(fsm.EncodeProofs(fsmrig.Start, [][]byte{fed.Agent("x", fsmrig.Start).Sign("session.open", fsmrig.OpenData("s"), "").Canonical()}))
+	f.Add(fsm.EncodeProofs(fsmrig.Start, [][]byte{
+		fed.Agent("x", fsmrig.Start).Sign("session.open", fsmrig.OpenData("s"), "").Canonical(),
+		fed.Agent("x", fsmrig.Start).Sign("session.transition", fsmtest.Transition("s", "active"), strings.Repeat("0", 64)).Canonical(),
+	}))
+	f.Add(fsm.EncodeGenesis(fsmrig.Start, fed.Document.Canonical()))
+	f.Add(fsm.EncodeRaise(fsmrig.Start, fsm.LatestStateVersion+1, "1.0.0"))
+	next := fed.Next(fsmtest.Stricter)
+	f.Add(fsm.EncodeAdopt(fsmrig.Start, fed.Operator("a", fsmrig.Start).Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
+	f.Add(fsm.EncodeDocumentStep(fsmrig.Start, &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1}, nil))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r := fsmrig.New(t, fed)
+		if _, err := r.Machine.Apply([]fsm.Command{{Index: 2, Term: 1, Data: data}}); err != nil && !errors.Is(err, fsm.ErrStop) {
+			t.Fatal(err)
+		}
+		r.OpenMachine()
+		if err := fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress); err != nil {
+			t.Fatal(err)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
@@ -32,7 +33,7 @@ func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 
 	agent := r.Fed.Agent("busy", r.Now)
 	for r.Machine.Size() < expiredSessions {
-		r.Accept(agent.Sign(action.SessionOpen, OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
+		r.Accept(agent.Sign(action.SessionOpen, fsmrig.OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
 		if r.Machine.Size() <= 600 {
 			r.Apply(r.Fed.Certify(r.Seal()))
 		}
@@ -42,13 +43,6 @@ func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 		r.CertifiedDay(1)
 	}
 	return r, oldest
-}
-
-func mustSucceed(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // failAfterStore fails after a number of commits.
@@ -78,7 +72,7 @@ func TestPrune_ResumesAfterEachCommit(t *testing.T) {
 		if starts > 20 {
 			t.Fatalf("pruning has not ended after %d starts: %v", starts, err)
 		}
-		mustSucceed(t, m.Close(), fsm.Check(t.Context(), r.Store, cfg, NoProgress))
+		mustSucceed(t, m.Close(), fsm.Check(t.Context(), r.Store, cfg, fsmrig.NoProgress))
 
 		if err := m.Prune(t.Context(), 0); !errors.Is(err, fsm.ErrNoState) {
 			t.Fatalf("pruning a closed machine: %v, want ErrNoState", err)
@@ -154,7 +148,7 @@ func TestPrune_StopsAtHorizonAndCertificate(t *testing.T) {
 		r.Now += fsmtest.DayMillis
 		agent := r.Fed.Agent("uncertified", r.Now)
 		for range sessions {
-			r.Accept(agent.Sign(action.SessionOpen, OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
+			r.Accept(agent.Sign(action.SessionOpen, fsmrig.OpenData(fmt.Sprint("s", r.Machine.Size())), ""))
 		}
 	}
 	expectFirst("with one of two expired tiles certified", ledger.TileWidth)
@@ -181,7 +175,7 @@ func TestPrune_KeepsReopenedSessions(t *testing.T) {
 	reopen := func() {
 		for range 10 {
 			ids = append(ids, fmt.Sprint("s", 1+len(ids)*37%700))
-			r.Accept(agent.Sign(action.SessionOpen, OpenData(ids[len(ids)-1]), ""))
+			r.Accept(agent.Sign(action.SessionOpen, fsmrig.OpenData(ids[len(ids)-1]), ""))
 		}
 	}
 
@@ -191,24 +185,12 @@ func TestPrune_KeepsReopenedSessions(t *testing.T) {
 	beside.Go(func() { besideErr = r.Machine.Prune(t.Context(), ledger.TileWidth) })
 	err := r.Machine.Prune(hookContext{t.Context(), reopen}, math.MaxInt64)
 	beside.Wait()
-	mustSucceed(t, err, besideErr, fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, NoProgress))
+	mustSucceed(t, err, besideErr, fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress))
 
 	v := r.View()
 	for _, id := range ids {
 		if _, err := v.Session(id); err != nil {
 			t.Errorf("session %s was opened again during pruning, and is lost: %v", id, err)
 		}
-	}
-}
-
-func TestFsck_DetectsStorePrunedBeyondHorizon(t *testing.T) {
-	r := testregion.NewShortHistory(t, "a")
-	r.CertifiedDay(ledger.TileWidth)
-	cfg := fsm.Config{Region: "a", Archive: r.View().Ledger()}
-
-	txn := store.NewTxn(r.Store)
-	mustSucceed(t, r.View().Ledger().Prune(txn, 0, ledger.TileWidth), r.Store.Commit(txn.Writes()))
-	if err := fsm.Check(t.Context(), r.Store, cfg, NoProgress); !errors.Is(err, fsm.ErrDiverged) {
-		t.Errorf("checking a store that lacks entries after the horizon: %v, want ErrDiverged", err)
 	}
 }

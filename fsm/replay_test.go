@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -15,24 +16,23 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
-	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
+	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
-
-func NoProgress(string, int64, int64) {}
 
 // workload drives a rig at random, with sessions that branch, merge, roll back, end,
 // and proofs that every gate refuses.
 type workload struct {
-	r              *Rig
+	r              *fsmrig.Rig
 	agents         []*fsmtest.Sender
 	heads          map[string][]string // tips that some step made, stale ones among them
 	states         map[string]string   // of heads
@@ -40,17 +40,13 @@ type workload struct {
 	reportsDenials bool // a stretch in which most steps report a denial
 }
 
-func newWorkload(r *Rig) *workload {
+func newWorkload(r *fsmrig.Rig) *workload {
 	w := &workload{r: r, heads: map[string][]string{}, states: map[string]string{}, codes: map[pci.Code]int{}}
 	for _, id := range []string{"alice", "bob", "carol"} {
 		w.agents = append(w.agents, r.RegisterAgent(id))
 	}
 	w.agents = append(w.agents, r.Fed.Agent("newcomer", r.Now))
 	return w
-}
-
-var targetStates = []string{
-	"active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated",
 }
 
 // drawProof makes one proof. Most are steps that can be accepted.
@@ -72,12 +68,12 @@ func (w *workload) drawProof(t *rapid.T) *pci.Envelope {
 	case 2:
 		change = func(d *pci.Draft) { d.PolicyHash = "x" }
 	case 3:
-		change = ClaimSNR(0.5)
+		change = fsmrig.ClaimSNR(0.5)
 	}
 
 	switch rapid.IntRange(0, 15).Draw(t, "kind") {
 	case 0:
-		return a.Sign("session.open", OpenData(id, "zoe"), "", change)
+		return a.Sign("session.open", fsmrig.OpenData(id, "zoe"), "", change)
 	case 1:
 		return a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, head, change)
 	case 2:
@@ -86,12 +82,12 @@ func (w *workload) drawProof(t *rapid.T) *pci.Envelope {
 			other = rapid.SampledFrom(hs).Draw(t, "other")
 		}
 		if other == head || head == "" {
-			return a.Sign("session.open", OpenData(id), "", change)
+			return a.Sign("session.open", fsmrig.OpenData(id), "", change)
 		}
 		return a.Sign("session.merge", map[string]any{"session": id, "heads": []any{head, other}}, head, change)
 	case 3:
 		if head == "" {
-			return a.Sign("session.open", OpenData(id), "", change)
+			return a.Sign("session.open", fsmrig.OpenData(id), "", change)
 		}
 		ancestor := rapid.SampledFrom(w.heads[id]).Draw(t, "ancestor")
 		return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": ancestor, "reason": "undo"}, head, change)
@@ -101,7 +97,7 @@ func (w *workload) drawProof(t *rapid.T) *pci.Envelope {
 			"node": fmt.Sprintf("%x", fsmtest.Key(id).Public()),
 		}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("v", w.r.Index)).Seed() })
 	case 5:
-		return w.r.OperatorProof("agent.reset", RegionData("agent_id", a.AgentID))
+		return w.r.OperatorProof("agent.reset", fsmrig.RegionData("agent_id", a.AgentID))
 	default:
 		data := w.transition(t, id, head)
 		data["region"] = "a"
@@ -127,7 +123,7 @@ func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 		d["previous"] = rapid.SampledFrom([]string{"done", "failed"}).Draw(t, "previous")
 	}
 	if w.reportsDenials {
-		d["meta"] = ReportedDenial
+		d["meta"] = fsmrig.ReportedDenial
 	}
 	return d
 }
@@ -139,7 +135,7 @@ func (w *workload) submitRunawayAgent(t *rapid.T) {
 	id := fmt.Sprint("loop", w.r.Index)
 
 	for range rapid.IntRange(0, 4).Draw(t, "violations") {
-		w.r.SubmitWithAnalysis(a.Sign("session.transition", fsmtest.Transition(id, "computing", "region", "a"), a.Document), AnalysisOf(DeletesHome))
+		w.r.SubmitWithAnalysis(a.Sign("session.transition", fsmtest.Transition(id, "computing", "region", "a"), a.Document), fsmrig.AnalysisOf(fsmrig.DeletesHome))
 	}
 	w.r.Submit(overBudgetCalls(a, id)...)
 }
@@ -190,7 +186,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 
 	total, features := map[pci.Code]int{}, map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
-		r := New(t, fed)
+		r := fsmrig.New(t, fed)
 		w := newWorkload(r)
 		for i := range 60 {
 			w.step(rt)
@@ -205,11 +201,11 @@ func TestReplay_ReproducesState(t *testing.T) {
 
 		countFeatures(r, features)
 		ctx := context.Background()
-		if err := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress); err != nil {
+		if err := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, fsmrig.NoProgress); err != nil {
 			rt.Fatal(err)
 		}
 
-		again, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
+		again, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, fsmrig.NoProgress)
 		if err != nil {
 			rt.Fatal(err)
 		}
@@ -245,7 +241,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 
 // referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
 // the sessions from the entries' JSON, and the rest from the store's records.
-func referenceStateRoot(r *Rig) [32]byte {
+func referenceStateRoot(r *fsmrig.Rig) [32]byte {
 	r.T.Helper()
 	var chunks [][]byte
 	newest := map[string]int64{}
@@ -299,118 +295,10 @@ func referenceStateRoot(r *Rig) [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), sessions[:], rest[:]))
 }
 
-// countFeatures counts the ledger's entries that use each part of the gates.
-func countFeatures(r *Rig, into map[string]int) {
-	r.T.Helper()
-	v := r.View()
-	for i := range r.Size() {
-		e, err := v.Entry(i)
-		if err != nil {
-			r.T.Fatal(err)
-		}
-		if e.Envelope == nil {
-			continue
-		}
-
-		out := &e.Outcome
-		accepted := out.Code == pci.Success
-		for name, used := range map[string]bool{
-			"added effects":            e.Analysis != nil && len(out.Added) > 0,
-			"a call that opens":        e.OpensSession() && out.Fate != nil,
-			"a previous result":        accepted && pci.ReadObject(e.Envelope.Payload.Data).Has("previous"),
-			"a call held by a breaker": out.Ruling != nil && out.Ruling.Rule == fate.BreakerRuleName,
-			"a reset":                  accepted && e.Envelope.Payload.Action == action.AgentReset,
-			"an exhausted budget":      out.Reason == outcome.ReasonBudgetExceeded,
-		} {
-			count := into[name]
-			if used {
-				count++
-			}
-			into[name] = count
-		}
-	}
-}
-
-func wantFeatures(t *testing.T, features map[string]int) {
-	t.Helper()
-	t.Log(features)
-	for name, count := range features {
-		if count == 0 {
-			t.Errorf("no entry has %s", name)
-		}
-	}
-}
-
-// TestApply_IsIndependentOfBatching applies the same proofs one a command and all in
-// one command, and gets the same ledger.
-func TestApply_IsIndependentOfBatching(t *testing.T) {
-	fed := fsmtest.New(1, 3)
-	one, all := New(t, fed), New(t, fed)
-	var envs []*pci.Envelope
-	a, b := one.RegisterAgent("alice"), all.RegisterAgent("alice")
-	for i := range 50 {
-		envs = append(envs, a.Sign("session.open", OpenData(fmt.Sprintf("s%d", i%30)), ""))
-		b.Sign("session.open", OpenData("x"), "")
-	}
-
-	for _, e := range envs {
-		one.Submit(e)
-	}
-
-	all.Submit(envs...)
-	x, err1 := one.Machine.StateRoot()
-	y, err2 := all.Machine.StateRoot()
-	if x != y || err1 != nil || err2 != nil {
-		t.Fatalf("states %x, %x: %v, %v", x, y, err1, err2)
-	}
-}
-
-// TestFsck_DetectsCorruption damages one thing at a time, and runs both checks.
-func TestFsck_DetectsCorruption(t *testing.T) {
-	ctx := context.Background()
-	build := func(t *testing.T) *Rig {
-		r := New(t, fsmtest.New(1, 3, fsmtest.Market))
-		a := r.RegisterAgent("alice")
-		h := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-		giveGPULicense(r, "alice", "acme", 4)
-		r.Now += Hour
-		a.NowMillis = r.Now
-		r.Apply(fsm.EncodeSeal())
-		r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active", "meta", ReportedDenial), h))
-		return r
-	}
-
-	for _, prefix := range []string{
-		"Shead", "Sagent/", "Skey/", "Sconduct/", "Sreputation/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
-		"Smarket/head", "Smarket/holder/", "Smarket/license/",
-	} {
-		for _, del := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s deleted %v", prefix, del), func(t *testing.T) {
-				r := build(t)
-				first := r.Records(prefix)[0]
-				key, value := first.Key, first.Value
-				if value = append(value, 0); len(value) > 1 {
-					value = value[:len(value)-1]
-				}
-
-				value[len(value)-1] ^= 1
-				if err := r.Store.Commit([]store.Write{{Key: key, Value: value, Delete: del}}); err != nil {
-					t.Fatal(err)
-				}
-
-				_, err := fsm.Rederive(ctx, r.Store, store.NewMemory(), fsm.Config{Region: "a"}, NoProgress)
-				if err2 := fsm.Check(ctx, r.Store, fsm.Config{Region: "a"}, NoProgress); err == nil && err2 == nil {
-					t.Errorf("neither check found the damage to %q", key)
-				}
-			})
-		}
-	}
-}
-
 func TestReplay_RejectsForgedEntries(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
-	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", OpenData("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
+	r.SubmitExpect(pci.RejectIhsanBelowMin, a.Sign("session.open", fsmrig.OpenData("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	var entries [][]byte
 	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
 	if err != nil {
@@ -456,26 +344,112 @@ func TestReplay_RejectsForgedEntries(t *testing.T) {
 	}
 }
 
-func TestMachine_StopsOnUnknownCommand(t *testing.T) {
-	for name, data := range map[string][]byte{
-		"command version": append([]byte{2}, fsm.EncodeSeal()[1:]...),
-		"empty":           {},
-		"garbage":         {1, 0xff, 0x00},
-		"kind":            {1, 0x84, 0x18, 0x63, 0x00, 0xf6, 0xf6},
-	} {
-		r := New(t, fsmtest.New(1, 3))
-		size := r.Size()
-		_, err := r.Machine.Apply([]fsm.Command{{Index: 99, Term: 1, Data: data}})
-		if !errors.Is(err, fsm.ErrStop) {
-			t.Errorf("%s: %v", name, err)
-		}
-		if _, err := r.Machine.Apply([]fsm.Command{{Index: 100, Term: 1, Data: fsm.EncodeSeal()}}); !errors.Is(err, fsm.ErrStop) {
-			t.Errorf("%s: the machine went on: %v", name, err)
-		}
+// TestReplay_ComparesEveryByte damages the entry of a transition at each place. A mirror does not parse its outcome.
+func TestReplay_ComparesEveryByte(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration))
+	agent := r.Fed.Agent("agent", fsmrig.Start)
+	opened := r.SubmitExpect(pci.Success, agent.Sign("session.open", fsmrig.OpenData("s"), ""))
+	step := agentwork.CallStep("s", 0, opened.Head)
+	proof := agent.Sign(step.Action, step.Data, step.Head)
+	r.SubmitExpect(pci.Success, proof)
 
-		r.OpenMachine()
-		if index, _ := r.Machine.AppliedIndex(); index != 1 || r.Size() != size {
-			t.Errorf("%s: the store moved to index %d", name, index)
+	var entries [][]byte
+	for index := range r.Size() {
+		entry, err := readEntry(r, index)
+		if err != nil {
+			t.Fatal(err)
 		}
+		entries = append(entries, entry.AppendCanonical(nil))
+	}
+	honest := entries[len(entries)-1]
+
+	instance, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer instance.Close()
+	if err := instance.ApplyEntries(entries[:len(entries)-1]); err != nil {
+		t.Fatal(err)
+	}
+
+	execute := func(data []byte) error {
+		parsed, err := entry.ParseForReplay(data)
+		if err != nil {
+			return err
+		}
+		return instance.ApplyParsed([]*entry.Entry{parsed}, [][]byte{data})
+	}
+
+	// The signature protects the envelope, and the time is the leader's choice.
+	first := len(`{"envelope":`) + len(proof.Canonical())
+	for at := first; at < bytes.LastIndex(honest, []byte(`"time":`)); at++ {
+		flipped := slices.Concat(honest[:at], []byte{honest[at] ^ 1}, honest[at+1:])
+		spaced := slices.Concat(honest[:at], []byte(" "), honest[at:])
+		if execute(flipped) == nil || execute(spaced) == nil {
+			t.Fatalf("the copy accepted damage before %s", honest[at:])
+		}
+	}
+
+	if err := execute(honest); err != nil {
+		t.Errorf("the copy refused the honest entry: %v", err)
+	}
+}
+
+// Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis
+// again.
+func TestReplay_RollbackUndoesGenesis(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	r.RegisterAgent("alice")
+	entries, err := r.View().Ledger().Entries(0, r.Size(), 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := m.ApplyEntries([][]byte{entries[0], []byte("{}")}); err == nil || m.Size() != 0 {
+		t.Fatalf("a bad entry was taken: %v", err)
+	}
+
+	first := strings.Replace(string(entries[1]), `"index":1`, `"index":0`, 1)
+	if err := m.ApplyEntries([][]byte{[]byte(first)}); !errors.Is(err, fsm.ErrDiverged) || m.Size() != 0 {
+		t.Errorf("a ledger without a genesis was begun: %v, %d entries", err, m.Size())
+	}
+	if err := m.ApplyEntries(entries); err != nil || m.Size() != 2 {
+		t.Errorf("the true entries are refused: %v", err)
+	}
+}
+
+// TestReplay_RejectsUnknownEntryVersion checks that the error names the unknown version, and that the call changes nothing.
+func TestReplay_RejectsUnknownEntryVersion(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	r.RegisterAgent("alice")
+	entries, err := r.View().Ledger().Entries(0, 2, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	newer := strings.Replace(string(entries[1]), `"v":1`, `"v":2`, 1)
+	if newer == string(entries[1]) {
+		t.Fatalf("nothing to forge: %s", newer)
+	}
+
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := m.ApplyEntries([][]byte{entries[0], []byte(newer)}); err == nil || !strings.Contains(err.Error(), "unsupported entry version 2") || m.Size() != 0 {
+		t.Errorf("%d entries, %v", m.Size(), err)
 	}
 }

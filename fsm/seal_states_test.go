@@ -1,15 +1,14 @@
 package fsm_test
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -17,13 +16,13 @@ import (
 )
 
 func TestProveSealed(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a seal: %v", err)
 	}
 
 	a := r.RegisterAgent("alice")
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
 	seal := r.Apply(fsm.EncodeSeal()).Seal
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), head)) // the state moves on
 	p, err := r.Machine.ProveSealed("s")
@@ -42,7 +41,7 @@ func TestProveSealed(t *testing.T) {
 }
 
 // verifySessionProof verifies a session's proof, and returns the session.
-func verifySessionProof(r *Rig, p *entry.SessionProof, err error) *session.Session {
+func verifySessionProof(r *fsmrig.Rig, p *entry.SessionProof, err error) *session.Session {
 	r.T.Helper()
 	if err != nil {
 		r.T.Fatal(err)
@@ -60,37 +59,15 @@ func verifySessionProof(r *Rig, p *entry.SessionProof, err error) *session.Sessi
 	return s
 }
 
-// snapshotCountingStore counts the snapshots that are open.
-type snapshotCountingStore struct {
-	store.Store
-	open atomic.Int64
-}
-
-type countedSnapshot struct {
-	store.Snapshot
-	of *snapshotCountingStore
-}
-
-func (s *snapshotCountingStore) Snapshot() (store.Snapshot, error) {
-	snap, err := s.Store.Snapshot()
-	s.open.Add(1)
-	return &countedSnapshot{snap, s}, err
-}
-
-func (s *countedSnapshot) Close() error {
-	s.of.open.Add(-1)
-	return s.Snapshot.Close()
-}
-
 // stepAndSeal advances session s and seals. It returns the seal and the sealed head.
-func stepAndSeal(r *Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
+func stepAndSeal(r *fsmrig.Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
 	r.T.Helper()
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", state), head)).Head
 	return r.Apply(fsm.EncodeSeal()).Seal, head
 }
 
 // wantCertifiedTip checks that the certified state can be proven, and that it belongs to a seal.
-func wantCertifiedTip(r *Rig, seal *entry.Seal, head string) {
+func wantCertifiedTip(r *fsmrig.Rig, seal *entry.Seal, head string) {
 	r.T.Helper()
 	p, err := r.Machine.ProveCertified("s")
 	if s := verifySessionProof(r, p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
@@ -102,9 +79,9 @@ func wantCertifiedTip(r *Rig, seal *entry.Seal, head string) {
 }
 
 func TestProveCertified(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
 	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
@@ -132,9 +109,9 @@ func TestProveCertified(t *testing.T) {
 
 // TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its seal.
 func TestProveCertified_AfterRestart(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
-	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
 	seal, head := stepAndSeal(r, a, opened, "active")
 	again := func() {
 		t.Helper()
@@ -166,7 +143,7 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 }
 
 // sealedHead is the head of session s that the last entry below a seal made.
-func sealedHead(r *Rig, s *entry.Seal) string {
+func sealedHead(r *fsmrig.Rig, s *entry.Seal) string {
 	r.T.Helper()
 	e, err := r.View().Entry(s.Size - 1)
 	if err != nil {
@@ -175,72 +152,34 @@ func sealedHead(r *Rig, s *entry.Seal) string {
 	return e.Outcome.Head
 }
 
-// TestSealedStates_AreBounded: a replica that receives no certificate keeps no more sealed states than any other.
-func TestSealedStates_AreBounded(t *testing.T) {
-	fed := fsmtest.New(1, 3)
-	r := New(t, fed)
+// TestProveCertified_WhenSealFollowsInSameCall: a lagging voter applies a certificate and the next seal in one call.
+func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
-	counted := &snapshotCountingStore{Store: store.NewMemory()}
-	m, err := fsm.Open(counted, fsm.Config{Region: "a", Own: fed.Document})
-	if err != nil {
-		t.Fatal(err)
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
+	seal, head := stepAndSeal(r, a, head, "active")
+	r.Apply(r.Fed.Certify(seal))
+	var seals []*entry.Seal
+	var heads []string
+	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
+		seal, next := stepAndSeal(r, a, head, state)
+		seals = append(seals, seal)
+		heads = append(heads, next)
+		head = next
 	}
 
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-	next := func(action string, data map[string]any) *entry.Seal {
-		t.Helper()
-		head = r.SubmitExpect(pci.Success, a.Sign(action, data, head)).Head
-		seal := r.Apply(fsm.EncodeSeal()).Seal
-		r.Apply(r.Fed.Certify(seal))
-		entries, err := r.View().Ledger().Entries(m.Size(), seal.Size, 1<<20)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(seal)); err != nil {
-			t.Fatal(err)
-		}
-		return seal
+	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "resumed"), head))
+	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
+		t.Fatal("no seal was made")
 	}
-
-	var seal *entry.Seal
-	for n := range 4 * fsm.UncertifiedSealsMax {
-		seal = next("session.branch", map[string]any{"session": "s", "name": "b"})
-		if want := int64(min(n+1, fsm.UncertifiedSealsMax+1)); counted.open.Load() != want {
-			t.Fatalf("after %d seals %d states are kept, want %d", n+1, counted.open.Load(), want)
-		}
-	}
-
-	_, signed, err := CoveringCertificate(r.View(), seal.Size-1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if res, err := m.ApplyCertificate(signed); err != nil || !res.Accepted() || counted.open.Load() != 1 {
-		t.Fatalf("%+v, %v: %d states are kept once the last is certified", res, err, counted.open.Load())
-	}
-
-	certified, err := m.ProveCertified("s")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for range 2 * fsm.UncertifiedSealsMax {
-		next("session.branch", map[string]any{"session": "s", "name": "b"})
-	}
-
-	p, err := m.ProveCertified("s")
-	if err != nil || p.Seal != certified.Seal || counted.open.Load() != fsm.UncertifiedSealsMax+1 {
-		t.Fatalf("the certified state is %+v (%v), with %d kept", p, err, counted.open.Load())
-	}
-	if err := errors.Join(m.Close(), counted.Close()); err != nil {
-		t.Fatal(err)
-	}
+	wantCertifiedTip(r, seals[0], heads[0])
 }
 
 // TestProveCertified_ConcurrentWithSealing: readers make proofs while the state is sealed and certified. Close waits for them.
 func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
 	seal, head := stepAndSeal(r, a, head, "active")
 	r.Apply(r.Fed.Certify(seal))
 	prove := func() error {
@@ -291,108 +230,85 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 	readers.Wait()
 }
 
-// readEntry reads an entry on any goroutine.
-func readEntry(r *Rig, index int64) (*entry.Entry, error) {
-	v, err := r.Machine.View()
-	if err != nil {
-		return nil, err
-	}
-	e, err := v.Entry(index)
-	return e, errors.Join(err, v.Close())
-}
-
-func TestReceipt_Finality(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	rec := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), ""))
-	refused := r.SubmitExpect(pci.RejectTimestampStale, a.Sign("session.open", OpenData("t"), "", func(d *pci.Draft) {
-		d.Timestamp = d.Timestamp.Add(-121_000_000_000)
-	}))
-	finality := func(rec fsm.Receipt) string {
-		t.Helper()
-		size, err := r.View().CertifiedSize()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return fmt.Sprint(rec.Finality(size))
-	}
-
-	seal := r.Apply(fsm.EncodeSeal()).Seal
-	if got := finality(rec) + " " + finality(refused); got != "committed refused" {
-		t.Errorf("before a certificate: %s", got)
-	}
-
-	r.Apply(r.Fed.Certify(seal))
-	after := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("u"), ""))
-	if got := finality(rec) + " " + finality(after) + " " + finality(refused); got != "attested committed refused" {
-		t.Errorf("after a certificate of %d entries: %s", seal.Size, got)
-	}
-
-	for size, want := range map[int64]string{
-		rec.Index:     `"finality":"committed"`,
-		rec.Index + 1: `"finality":"attested"`,
-	} {
-		text, err := json.Marshal(rec.Public(size))
-		if err != nil || !containsString(text, want) {
-			t.Errorf("certified %d, entry %d: %s, %v", size, rec.Index, text, err)
-		}
-	}
-}
-
-// TestProveCertified_WhenSealFollowsInSameCall: a lagging voter applies a certificate and the next seal in one call.
-func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	a := r.RegisterAgent("alice")
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData("s"), "")).Head
-	seal, head := stepAndSeal(r, a, head, "active")
-	r.Apply(r.Fed.Certify(seal))
-	var seals []*entry.Seal
-	var heads []string
-	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
-		seal, next := stepAndSeal(r, a, head, state)
-		seals = append(seals, seal)
-		heads = append(heads, next)
-		head = next
-	}
-
-	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "resumed"), head))
-	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
-		t.Fatal("no seal was made")
-	}
-	wantCertifiedTip(r, seals[0], heads[0])
-}
-
-// failingSnapshotStore makes one snapshot fail.
-type failingSnapshotStore struct {
+// snapshotCountingStore counts the snapshots that are open.
+type snapshotCountingStore struct {
 	store.Store
-	until int
+	open atomic.Int64
 }
 
-var errSnapshot = errors.New("too many open files")
-
-func (f *failingSnapshotStore) Snapshot() (store.Snapshot, error) {
-	f.until--
-	if f.until == 0 {
-		return nil, errSnapshot
-	}
-	return f.Store.Snapshot()
+type countedSnapshot struct {
+	store.Snapshot
+	of *snapshotCountingStore
 }
 
-// TestFsck_ReleasesStoreOnFailure: otherwise, the store could not be closed or opened again until the process ends.
-func TestFsck_ReleasesStoreOnFailure(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
-	r.SealAndCertify()
-	if err := r.Machine.Close(); err != nil {
+func (s *snapshotCountingStore) Snapshot() (store.Snapshot, error) {
+	snap, err := s.Store.Snapshot()
+	s.open.Add(1)
+	return &countedSnapshot{snap, s}, err
+}
+
+func (s *countedSnapshot) Close() error {
+	s.of.open.Add(-1)
+	return s.Snapshot.Close()
+}
+
+// TestSealedStates_AreBounded: a replica that receives no certificate keeps no more sealed states than any other.
+func TestSealedStates_AreBounded(t *testing.T) {
+	fed := fsmtest.New(1, 3)
+	r := fsmrig.New(t, fed)
+	a := r.RegisterAgent("alice")
+	counted := &snapshotCountingStore{Store: store.NewMemory()}
+	m, err := fsm.Open(counted, fsm.Config{Region: "a", Own: fed.Document})
+	if err != nil {
 		t.Fatal(err)
 	}
 
-	for until := 1; until <= 3; until++ {
-		if err := fsm.Check(t.Context(), &failingSnapshotStore{r.Store, until}, fsm.Config{Region: "a"}, NoProgress); (until < 3) != errors.Is(err, errSnapshot) {
-			t.Errorf("snapshot %d: %v", until, err)
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
+	next := func(action string, data map[string]any) *entry.Seal {
+		t.Helper()
+		head = r.SubmitExpect(pci.Success, a.Sign(action, data, head)).Head
+		seal := r.Apply(fsm.EncodeSeal()).Seal
+		r.Apply(r.Fed.Certify(seal))
+		entries, err := r.View().Ledger().Entries(m.Size(), seal.Size, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(seal)); err != nil {
+			t.Fatal(err)
+		}
+		return seal
+	}
+
+	var seal *entry.Seal
+	for n := range 4 * fsm.UncertifiedSealsMax {
+		seal = next("session.branch", map[string]any{"session": "s", "name": "b"})
+		if want := int64(min(n+1, fsm.UncertifiedSealsMax+1)); counted.open.Load() != want {
+			t.Fatalf("after %d seals %d states are kept, want %d", n+1, counted.open.Load(), want)
 		}
 	}
 
-	if err := r.Store.Close(); err != nil {
-		t.Error(err)
+	_, signed, err := fsmrig.CoveringCertificate(r.View(), seal.Size-1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if res, err := m.ApplyCertificate(signed); err != nil || !res.Accepted() || counted.open.Load() != 1 {
+		t.Fatalf("%+v, %v: %d states are kept once the last is certified", res, err, counted.open.Load())
+	}
+
+	certified, err := m.ProveCertified("s")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for range 2 * fsm.UncertifiedSealsMax {
+		next("session.branch", map[string]any{"session": "s", "name": "b"})
+	}
+
+	p, err := m.ProveCertified("s")
+	if err != nil || p.Seal != certified.Seal || counted.open.Load() != fsm.UncertifiedSealsMax+1 {
+		t.Fatalf("the certified state is %+v (%v), with %d kept", p, err, counted.open.Load())
+	}
+	if err := errors.Join(m.Close(), counted.Close()); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,124 +1,64 @@
-package fsm
+package fsm_test
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/documents"
-	"github.com/bizra/bizra/fsm/internal/kv"
-	"github.com/bizra/bizra/fsm/internal/prefixtree"
-	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
+	"github.com/bizra/bizra/pci"
 )
 
-// countingGetter counts reads that reach the store.
-type countingGetter struct {
-	store.Getter
-	reads int
-}
-
-func (c *countingGetter) Get(key []byte) ([]byte, error) {
-	c.reads++
-	return c.Getter.Get(key)
-}
-
-// TestRecordCache_MatchesStore reads and commits more random keys than the cache holds, and compares it with the store.
-func TestRecordCache_MatchesStore(t *testing.T) {
-	seed := check.Seed(t)
-	r := rand.New(rand.NewPCG(seed, 1))
-	st := store.NewMemory()
-	under := &countingGetter{Getter: st}
-	cache := newRecordCache(under)
-	cache.tree.recordsMax = 100 // few of the reads are for nodes of the tree
-	const keys, rounds = 3 * cacheRecordsMax, 60_000
-	reads, misses := 0, 0
-	key := func() []byte {
-		n := r.IntN(keys)
-		if r.IntN(2) == 0 {
-			n = r.IntN(100) // some are used more than others
-		}
-
-		prefix := byte(kv.State)
-		if r.IntN(10) == 0 {
-			prefix = documents.Tables()[0]
-		} else if r.IntN(10) == 0 {
-			prefix = prefixtree.KeyPrefix
-		}
-
-		return fmt.Appendf([]byte{prefix}, "%d", n)
-	}
-
-	for range rounds {
-		var writes []store.Write
-		for range r.IntN(4) {
-			w := store.Write{Key: key(), Value: fmt.Appendf(nil, "%d", r.Uint32()), Delete: r.IntN(5) == 0}
-			writes = append(writes, w)
-		}
-
-		if err := st.Commit(writes); err != nil {
-			t.Fatal(err)
-		}
-
-		cache.applyWrites(writes)
-		if len(cache.state.young) > cacheRecordsMax || len(cache.state.old) > cacheRecordsMax {
-			t.Fatalf("it holds %d and %d records", len(cache.state.young), len(cache.state.old))
-		}
-		if len(cache.tree.young) > cache.tree.recordsMax || len(cache.tree.old) > cache.tree.recordsMax {
-			t.Fatalf("it holds %d and %d nodes", len(cache.tree.young), len(cache.tree.old))
-		}
-
-		k := key()
-		want, wantErr := st.Get(k)
-		got, err := cache.Get(k)
-		if !bytes.Equal(got, want) || !errors.Is(err, wantErr) {
-			t.Fatalf("%s is %q, %v; the store has %q, %v", k, got, err, want, wantErr)
-		}
-
-		for i := range got {
-			got[i] ^= 0xff // what is returned is the caller's
-		}
-
-		reads++
-		if errors.Is(err, store.ErrNotFound) {
-			misses++
+// TestAgentCache_DoesNotAffectResults compares a machine that caches agents with one that is reopened before each call.
+// Both get the same proofs, one for each call and all in one call. There are more agents than the cache holds, and one
+// is revoked and registered again between its own proofs.
+func TestAgentCache_DoesNotAffectResults(t *testing.T) {
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
+	cached, reopened := fsmrig.New(t, fed), fsmrig.New(t, fed)
+	codes := map[pci.Code]int{}
+	submit := func(envs ...*pci.Envelope) {
+		t.Helper()
+		reopened.OpenMachine()
+		receipts, others := cached.Submit(envs...), reopened.Submit(envs...)
+		for i := range receipts {
+			codes[receipts[i].Code]++
+			if receipts[i].Code != others[i].Code || receipts[i].Head != others[i].Head {
+				t.Fatalf("%+v where agents are kept, %+v where not", receipts[i], others[i])
+			}
 		}
 	}
 
-	if under.reads > reads*3/4 || misses == 0 || len(cache.state.old) == 0 || len(cache.tree.old) == 0 {
-		t.Errorf("of %d reads, %d for nothing, %d reached the store; %d records are old",
-			reads, misses, under.reads, len(cache.state.old))
+	operator, changing := fed.Operator("a", fsmrig.Start), fed.Agent("changing", fsmrig.Start)
+	opens := 0
+	openProof := func(a *fsmtest.Sender) *pci.Envelope {
+		opens++
+		return a.Sign("session.open", fsmrig.OpenData(fmt.Sprintf("s%d", opens)), "")
 	}
-}
-
-// TestRecordCache_IsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or
-// deleted.
-func TestRecordCache_IsBoundedInBytes(t *testing.T) {
-	const recordBytes = 64 << 10
-	cache := newRecordCache(store.NewMemory())
-	bytesOf := func(m map[string][]byte) (n int) {
-		for k, v := range m {
-			n += len(k) + len(v)
+	revoke := map[string]any{"region": "a", "agent_id": changing.AgentID}
+	const rounds, newcomers = 10, 450
+	for round := range rounds {
+		batch := []*pci.Envelope{openProof(changing), operator.Sign("agent.revoke", revoke, ""), openProof(changing)}
+		for i := range newcomers {
+			batch = append(batch, openProof(fed.Agent(fmt.Sprintf("n%d-%d", round, i), fsmrig.Start)))
 		}
-		return n
+
+		changing.Key = fsmtest.Key(fmt.Sprintf("changing-%d", round))
+		register := map[string]any{
+			"region": "a", "agent_id": changing.AgentID, "agent_type": "PAT", "owner": "changing",
+			"public_key": fmt.Sprintf("%x", changing.Key.Public()),
+		}
+		submit(append(batch, operator.Sign("agent.register", register, ""), openProof(changing), openProof(fed.Agent("n0-0", fsmrig.Start+int64(round))))...)
+		submit(openProof(changing))
 	}
-
-	rotated := false
-	for i := range 3000 {
-		key := fmt.Appendf([]byte{kv.State}, "%d", i%700)
-		cache.applyWrites([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
-		if got := bytesOf(cache.state.young); got != cache.state.youngBytes {
-			t.Fatalf("%d bytes are held, %d counted", got, cache.state.youngBytes)
-		}
-		rotated = rotated || len(cache.state.old) > 0
-		if cache.state.youngBytes > cacheBytesMax+2*recordBytes || bytesOf(cache.state.old) > cacheBytesMax+2*recordBytes {
-			t.Fatalf("%d and %d bytes are held", cache.state.youngBytes, bytesOf(cache.state.old))
-		}
+	if codes[pci.Success] < rounds*newcomers || codes[pci.RejectRoleViolation] != rounds {
+		t.Errorf("codes %v", codes)
 	}
-
-	if !rotated {
-		t.Error("nothing grew old")
+	one, err := cached.Machine.StateRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, err := reopened.Machine.StateRoot()
+	if err != nil || one != other {
+		t.Errorf("the state is %x where agents are kept, %x where not: %v", one, other, err)
 	}
 }

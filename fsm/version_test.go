@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -23,7 +24,7 @@ func nextVersions() []fsm.StateVersion {
 }
 
 // restartWithVersions opens the machine again, in a program that knows these rules.
-func restartWithVersions(r *Rig, rules []fsm.StateVersion) {
+func restartWithVersions(r *fsmrig.Rig, rules []fsm.StateVersion) {
 	r.T.Helper()
 	if err := r.Machine.Close(); err != nil {
 		r.T.Fatal(err)
@@ -37,13 +38,13 @@ func restartWithVersions(r *Rig, rules []fsm.StateVersion) {
 }
 
 // openAndSignBranch makes a session with one branch, which the current version allows.
-func openAndSignBranch(r *Rig, a *fsmtest.Sender, session string) (branch *pci.Envelope) {
+func openAndSignBranch(r *fsmrig.Rig, a *fsmtest.Sender, session string) (branch *pci.Envelope) {
 	r.T.Helper()
-	head := r.SubmitExpect(pci.Success, a.Sign("session.open", OpenData(session), "")).Head
+	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)
 }
 
-func raiseStateVersion(r *Rig, to int64) {
+func raiseStateVersion(r *fsmrig.Rig, to int64) {
 	r.T.Helper()
 	r.Apply(fsm.EncodeRaise(r.Now, to, "9.1.0"))
 	if got := r.View().StateVersion(); got != to {
@@ -53,7 +54,7 @@ func raiseStateVersion(r *Rig, to int64) {
 
 func TestStateVersion_IsRaised(t *testing.T) {
 	const next = fsm.LatestStateVersion + 1
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	restartWithVersions(r, nextVersions())
 	a := r.RegisterAgent("alice")
 	r.SubmitExpect(pci.Success, openAndSignBranch(r, a, "before"))
@@ -83,10 +84,10 @@ func TestStateVersion_IsRaised(t *testing.T) {
 
 	// Re-execution applies each entry under the rules of its own version.
 	cfg := fsm.Config{Region: "a", StateVersions: nextVersions()}
-	if err := fsm.Check(t.Context(), r.Store, cfg, NoProgress); err != nil {
+	if err := fsm.Check(t.Context(), r.Store, cfg, fsmrig.NoProgress); err != nil {
 		t.Error(err)
 	}
-	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), cfg, NoProgress); err != nil {
+	if _, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), cfg, fsmrig.NoProgress); err != nil {
 		t.Error(err)
 	}
 }
@@ -94,14 +95,14 @@ func TestStateVersion_IsRaised(t *testing.T) {
 // TestStateVersion_OldProgramStopsBeforeRaise: a newer program then continues from there.
 func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 	const next = fsm.LatestStateVersion + 1
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	size := r.Size()
 	raise := fsm.Command{Index: r.Index + 2, Term: 1, Data: fsm.EncodeRaise(r.Now, next, "9.1.0")}
 	opened := fsm.Command{
 		Index: r.Index + 1,
 		Term:  1,
-		Data:  fsm.EncodeProofs(r.Now, [][]byte{a.Sign("session.open", OpenData("s"), "").Canonical()}),
+		Data:  fsm.EncodeProofs(r.Now, [][]byte{a.Sign("session.open", fsmrig.OpenData("s"), "").Canonical()}),
 	}
 	_, err := r.Machine.Apply([]fsm.Command{opened, raise})
 	if says := "install bizra 9.1.0 or newer"; !errors.Is(err, fsm.ErrStop) || !fsm.IsVersionUnknown(err) || !strings.Contains(err.Error(), says) {
@@ -155,7 +156,7 @@ func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 
 // TestStateVersion_IsFixedByGenesisCommand: replicas of different releases create the same first entry.
 func TestStateVersion_IsFixedByGenesisCommand(t *testing.T) {
-	r := New(t, fsmtest.New(1, 3))
+	r := fsmrig.New(t, fsmtest.New(1, 3))
 	newer, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", StateVersions: nextVersions()})
 	if err != nil {
 		t.Fatal(err)
@@ -170,5 +171,28 @@ func TestStateVersion_IsFixedByGenesisCommand(t *testing.T) {
 	}
 	if b, err := newer.StateRoot(); err != nil || a != b {
 		t.Errorf("state %x in the older program, %x in the newer one, %v", a, b, err)
+	}
+}
+
+// TestStateVersion_UnknownStopsReplay checks that the error names the unknown version.
+func TestStateVersion_UnknownStopsReplay(t *testing.T) {
+	r := fsmrig.New(t, fsmtest.New(1, 3))
+	entries, err := r.View().Ledger().Entries(0, 1, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for version, says := range map[string]string{"3": "create a new region", "5": "install a newer version of bizra"} {
+		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{
+			Region:   "a",
+			Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := m.ApplyEntries([][]byte{[]byte(forged)}); !errors.Is(err, fsm.ErrStop) || !strings.Contains(err.Error(), says) {
+			t.Errorf("state version %s: %v", version, err)
+		}
 	}
 }

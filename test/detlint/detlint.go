@@ -41,7 +41,7 @@ func analyzer() *analysis.Analyzer {
 
 func run(pass *analysis.Pass) (any, error) {
 	// These packages are the disk itself and the kits for tests. The state machine runs none of their logic.
-	if slices.Contains([]string{"pebblestore", "storetest", "fsmtest"}, pass.Pkg.Name()) {
+	if slices.Contains([]string{"pebblestore", "storetest", "fsmtest", "fsmrig"}, pass.Pkg.Name()) {
 		return nil, nil
 	}
 

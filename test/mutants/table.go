@@ -31,7 +31,7 @@ func invariantMutants() []mutant {
 				"lock.extend(checkpoint.HeadOf(next), cmd.Proof)",
 				"(&Lock{Head: lock.Head}).extend(checkpoint.HeadOf(next), cmd.Proof)",
 			}},
-			tests: []string{"./fsm", "-run", "Vote|Lock"},
+			tests: []string{"./fsm/attestation", "-run", "Vote|Lock"},
 		},
 		{
 			name: "4. a lock moves only by a proof: it moves to any longer ledger",
@@ -39,7 +39,7 @@ func invariantMutants() []mutant {
 				{"fsm/attestation/lock.go", "case !next.Extends(l.Head, proof):", "case false:"},
 				{"consensus/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
 			},
-			tests: []string{"./fsm", "-run", "Vote|Lock"},
+			tests: []string{"./fsm/attestation", "-run", "Vote|Lock"},
 		},
 		{
 			name: "5. only people restart a lock: a new generation begins without one",
@@ -48,7 +48,7 @@ func invariantMutants() []mutant {
 				"kept = checkpoint.KeptHead(now.Keeps)",
 				"kept = checkpoint.TreeHead{}",
 			}},
-			tests: []string{"./fsm", "-run", "Vote|Lock"},
+			tests: []string{"./fsm/attestation", "-run", "Vote|Lock"},
 		},
 		{
 			name: "5. only people restart a lock: an approval accepts any loss",
@@ -57,7 +57,7 @@ func invariantMutants() []mutant {
 				"if locked <= next.Readmitted().Keeps.Entries {",
 				"if locked >= 0 {",
 			}},
-			tests: []string{"./fsm", "-run", "Readmission"},
+			tests: []string{"./fsm/attestation", "-run", "Readmission"},
 		},
 		{
 			name: "6. hand over before voting: f+1 regions that finished an earlier handover suffice",
@@ -154,7 +154,7 @@ func ruleMutants() []mutant {
 		{
 			name:  "access: grants outlive the operator who issued them",
 			edits: []edit{{"fsm/registry/removal.go", "revoked = &former", "continue"}},
-			tests: []string{"./fsm", "-run", "Operator|Removal"},
+			tests: []string{"./fsm/registry", "-run", "OperatorRemoval"},
 		},
 		{
 			name: "access: a removed operator keeps its grants alone",
@@ -163,7 +163,7 @@ func ruleMutants() []mutant {
 				"payload.Action != action.FederationApprove",
 				"payload.Action != action.AgentRevoke",
 			}},
-			tests: []string{"./fsm", "-run", "RemovedOperator"},
+			tests: []string{"./fsm/documents", "-run", "RemovedOperator"},
 		},
 	}
 }

@@ -39,7 +39,9 @@ func guarantees() []guarantee {
 }
 
 // laterPackages are tested, in this order, if a mutant survives the tests of its own package.
-const laterPackages = `fsm protocol/certificate fsm/snapshot protocol/federation consensus/amend
+const laterPackages = `fsm fsm/registry fsm/approvals fsm/documents fsm/attestation fsm/accounting fsm/children
+	fsm/toolcall fsm/memories fsm/computemarket fsm/patterns
+	protocol/certificate fsm/snapshot protocol/federation consensus/amend
 	consensus/attest consensus/mirrorquery consensus/follow node/api node/retention
 	storage/backup agent/settings sdk/go/audit node`
 
