@@ -168,8 +168,8 @@ func validData() []actionData {
 	}
 }
 
-// TestActionData_IsValidatedForEveryAction tries each member of each action missing, with another type and too long. A proof with wrong
-// data is refused with SCHEMA and gets no entry.
+// TestActionData_IsValidatedForEveryAction tries each field of each action missing, with another type and too long. A
+// proof with wrong data is rejected with SCHEMA and gets no entry.
 func TestActionData_IsValidatedForEveryAction(t *testing.T) {
 	rows := validData()
 	for _, action := range knownActions() {
@@ -214,13 +214,13 @@ func (d actionData) tryVariants(t *testing.T) {
 
 	stateHash := strings.Repeat("0", 64)
 	if _, hasRegion := full["region"]; hasRegion {
-		try("a state_hash", full, stateHash, d.action != action.SessionOpen) // session.open is refused later, with an entry
+		try("a state_hash", full, stateHash, d.action != action.SessionOpen) // session.open is rejected later, with an entry
 		stateHash = ""
 		try("another region", changed("region", "b"), stateHash, true)
 	}
 
-	try("all members", full, stateHash, false) // otherwise each refusal could have another cause
-	try("an unknown member", changed("surprise", 1), stateHash, true)
+	try("all fields", full, stateHash, false) // otherwise each denial could have another cause
+	try("an unknown field", changed("surprise", 1), stateHash, true)
 	for name, value := range full {
 		_, required := d.required[name]
 		try("no "+name, changed(name, nil), stateHash, required)
@@ -254,7 +254,7 @@ func knownActions() (names []string) {
 	return names
 }
 
-// TestActionData_RejectsInvalidStepValues tries members that have the right type and a wrong value.
+// TestActionData_RejectsInvalidStepValues tries fields that have the right type and a wrong value.
 func TestActionData_RejectsInvalidStepValues(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a, head := r.RegisterAgent("alice"), strings.Repeat("0", 64)

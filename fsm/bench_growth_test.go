@@ -30,7 +30,7 @@ const (
 )
 
 // BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, of which nine in ten are gated transitions
-// and the rest open their sessions. It prints the cost of a proof as the ledger grows. The cost is the processor time
+// and the rest open their sessions. It prints the cost of a proof as the ledger grows. The cost is the CPU time
 // of the process, with compactions and garbage collection but without signing. It also prints how long the machine
 // takes to start.
 func BenchmarkApplyGrowth(b *testing.B) {

@@ -19,7 +19,7 @@ import (
 
 // BenchmarkApply applies batches of 64 proofs under the default constitution, on both stores, with a seal every 4,096
 // proofs. The proofs either open sessions, or are tool calls in 64 sessions by 8 agents, which pass through every gate.
-// cpu-ns/proof is the processor time of one proof, without verifying its signature.
+// cpu-ns/proof is the CPU time of one proof, without verifying its signature.
 func BenchmarkApply(b *testing.B) {
 	for _, on := range []struct {
 		name string
@@ -137,7 +137,7 @@ func (r *applyBench) apply(sign func(i int) *pci.Envelope, onReceipt func(i int,
 	r.b.StartTimer()
 }
 
-// cpuTime returns the processor time used so far. For the process, it includes garbage collection and the store's
+// cpuTime returns the CPU time used so far. For the process, it includes garbage collection and the store's
 // compactions.
 func cpuTime(b *testing.B, who int) time.Duration {
 	b.Helper()

@@ -13,15 +13,17 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// headOf returns the session head that a proof creates if it is accepted.
 func headOf(e *pci.Envelope) string { return session.Hash(e.Digest()).String() }
 
-// chain signs the steps of session s ahead, without a receipt.
+// chain is a sequence of steps in session "s" that are signed in advance, without waiting for receipts.
 type chain struct {
 	sender *fsmtest.Sender
 	head   string
 	proofs []*pci.Envelope
 }
 
+// openChain returns a chain that has only its session.open.
 func openChain(by *fsmtest.Sender) *chain {
 	e := by.Sign("session.open", fsmrig.OpenData("s"), "")
 	return &chain{sender: by, head: headOf(e), proofs: []*pci.Envelope{e}}
@@ -33,6 +35,7 @@ func (c *chain) addDeniedStep(data map[string]any, change ...func(*pci.Draft)) *
 	return c
 }
 
+// addStep signs a transition on which the next one builds.
 func (c *chain) addStep(data map[string]any, change ...func(*pci.Draft)) *chain {
 	c.addDeniedStep(data, change...)
 	c.head = headOf(c.proofs[len(c.proofs)-1])
@@ -47,10 +50,10 @@ func (c *chain) addCalls(n int, change ...func(*pci.Draft)) *chain {
 	return c
 }
 
-// tally counts what became of proofs.
+// tally counts the outcomes of a batch of proofs, and the entries that it added.
 type tally struct{ accepted, denied, missedTip, rateLimited, entries int }
 
-// submitExpectTally submits proofs in one batch.
+// submitExpectTally submits proofs in one command, and fails the test unless their outcomes add up to want.
 func submitExpectTally(r *fsmrig.Rig, want tally, envs ...*pci.Envelope) []fsm.Receipt {
 	r.T.Helper()
 	before := r.Size()
@@ -124,7 +127,7 @@ func TestChain_BranchesMergesAndRollsBack(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// Only the first bad step of a chain is judged. The others would use up the agent's refusals.
+// Only the first bad step of a chain is evaluated. The others would use up the agent's denial limit.
 func TestChain_StepsAfterDenialLeaveNoTrace(t *testing.T) {
 	for name, fault := range map[string]func(*pci.Draft){
 		"old policy": func(d *pci.Draft) { d.PolicyHash = "old" },

@@ -32,7 +32,7 @@ type costliestProof struct {
 	bytes  int // written beside the envelope
 }
 
-// The limits for every proof. An ordinary step reads 7 records and writes 16, which have 2 KB without its envelope.
+// The limits permanentlyy proof. An ordinary step reads 7 records and writes 16, which have 2 KB without its envelope.
 const (
 	usualReads  = 12
 	usualWrites = 20
@@ -44,10 +44,10 @@ const (
 	usualPacked    = 3
 	rollbackMerges = 16 // that a rollback looks back on at most; it reads the entry of each
 
-	rollbackSteps = 255 // that a rollback looks back on, beside the newest
+	rollbackSteps = 255 // that a rollback looks back on, beside the latest
 )
 
-// withMostRules has as many rules as a constitution may have, with the longest lists. None matches.
+// withMostRules gives a document as many rules as a constitution may have, with the longest lists. None matches.
 func withMostRules(d *federation.Document) {
 	labels := map[string][]string{}
 	names := []string{}
@@ -65,7 +65,7 @@ func withMostRules(d *federation.Document) {
 	}
 }
 
-// distinctRunes is a text of different characters, each far from the others.
+// distinctRunes returns a string of about this many bytes whose characters are far apart.
 func distinctRunes(bytes int) string {
 	var b strings.Builder
 	for r := rune(0x10000); b.Len() < bytes; r += 257 {
@@ -77,7 +77,7 @@ func distinctRunes(bytes int) string {
 	return b.String()
 }
 
-// crowdedOpenData opens a session for 64 agents with the longest ids.
+// crowdedOpenData returns payload.data of a session.open for the most agents, with the longest IDs.
 func crowdedOpenData(id string) map[string]any {
 	agents := make([]string, session.AgentsMax)
 	for i := range agents {
@@ -88,7 +88,8 @@ func crowdedOpenData(id string) map[string]any {
 	return d
 }
 
-// openBranchedSession gives a crowded session almost the largest number of tips, and returns them.
+// openBranchedSession opens a crowded session, adds branches until it has [session.TipsMax] minus less tips, and
+// returns the tips.
 func openBranchedSession(r *fsmrig.Rig, a *fsmtest.Sender, id string, less int) []string {
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", crowdedOpenData(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
@@ -218,7 +219,7 @@ func withNonce(id string, n int) func(*pci.Draft) {
 	return func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprintf("%s %d", id, n)).Seed() }
 }
 
-// newRig is a region with an agent that is about to send the costliest proof.
+// newRig returns a region on a store, and the agent that will send the proof.
 func (c *costliestProof) newRig(t testing.TB, st store.Store) (*fsmrig.Rig, *fsmtest.Sender) {
 	con := c.constitution
 	if con == nil {

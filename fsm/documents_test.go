@@ -48,7 +48,7 @@ func TestAttachedDocument_IsVisibleOnlyToItsCommand(t *testing.T) {
 	r.Adopt(next)
 }
 
-// A follower needs the document to re-execute an adoption, and the document must be a version of its own federation.
+// A follower needs the document to replay an adoption, and the document must be a version of its own federation.
 func TestOfferDocument_EnablesReplayAcrossAdoptions(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	first := r.Fed

@@ -77,7 +77,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 }
 
 func TestEntry_HoldsLargestOutcome(t *testing.T) {
-	// No rule judges a trade, so only a transition has trials and scores, and only a trade ends licenses.
+	// No rule applies to a trade, so only a transition has trials and scores, and only a trade ends licenses.
 	trade := largestOutcome(t)
 	trade.Trials, trade.Fate = nil, nil
 	trade.Market.Lapsed = slices.Repeat([]int64{math.MaxInt64}, 2*market.LicensesMax)

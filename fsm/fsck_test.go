@@ -135,7 +135,7 @@ func TestFsck_ReleasesStoreOnFailure(t *testing.T) {
 	}
 }
 
-// recordsOfEveryKind is a state with records of every kind that a machine keeps.
+// recordsOfEveryKind returns the records of a store that has every kind that a machine keeps.
 func recordsOfEveryKind(tb testing.TB) (fed *fsmtest.Federation, records []store.Write) {
 	tb.Helper()
 	fed = fsmtest.New(4, 1, fsmtest.Market)
@@ -253,7 +253,7 @@ func FuzzDamagedRecord(f *testing.F) {
 		}
 
 		readAll(m)
-		agent := fed.Agent("x", fsmrig.Start+resumeAfterMillis) // so that nonces are forgotten, and the market's epoch ends
+		agent := fed.Agent("x", fsmrig.Start+resumeAfterMillis) // so that nonces expire, and the market's epoch ends
 		_, _ = m.Apply([]fsm.Command{
 			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(fsmrig.Start+resumeAfterMillis, [][]byte{
 				agent.Sign("session.transition", fsmtest.Transition("s", "active"), "").Canonical(),

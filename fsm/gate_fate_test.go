@@ -108,7 +108,8 @@ func TestFate_DeniesEffectsOutsideComputing(t *testing.T) {
 	}
 }
 
-// withCostliestRules gives a document the most rules, each with the longest lists, of which only the last field does not match.
+// withCostliestRules gives a document the most rules, each with the longest lists, of which only the last field does
+// not match.
 func withCostliestRules(d *federation.Document) {
 	labels := map[string][]string{}
 	match := effect.Match{Does: effect.Verbs(), What: effect.Nouns(), Where: effect.Places(), Lost: true}
@@ -129,9 +130,9 @@ func withCostliestRules(d *federation.Document) {
 	}
 }
 
-// TestFate_IsFastUnderCostliestRules applies the largest proofs, with the most effects, under the most expensive rules. One call of
-// Apply gets at most 8 commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each
-// restart. And one agent must not be able to slow the region down.
+// TestFate_IsFastUnderCostliestRules applies the largest proofs, with the most effects, under the most expensive rules.
+// One call of Apply gets at most 8 commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after
+// each restart. And one agent must not be able to slow the region down.
 func TestFate_IsFastUnderCostliestRules(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, withCostliestRules))
 	a := r.RegisterAgent("alice")

@@ -26,8 +26,8 @@ func TestNonceWindow_DropsOnlyOutsideWindow(t *testing.T) {
 	}
 }
 
-// TestNonceWindow_IsBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and
-// not many more.
+// TestNonceWindow_IsBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs,
+// and not many more.
 func TestNonceWindow_IsBoundedAndComplete(t *testing.T) {
 	const window = 1000
 	rotated := 0

@@ -38,8 +38,8 @@ func TestRetry_GetsFirstReceipt(t *testing.T) {
 	}
 }
 
-// TestRetry_GetsFirstReceiptAfterClockJumps: the clocks jump ahead, so that the replay window forgets a nonce, and back.
-// The proof is fresh again by its timestamp, and it must get its first receipt.
+// TestRetry_GetsFirstReceiptAfterClockJumps: the clocks jump ahead, so that the replay window forgets a nonce, and
+// back. The proof is fresh again by its timestamp, and it must get its first receipt.
 func TestRetry_GetsFirstReceiptAfterClockJumps(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")

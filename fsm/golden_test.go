@@ -262,7 +262,7 @@ func (g *goldenLog) applyNextCommand() {
 	case 0:
 		g.apply(fsm.EncodeSeal())
 	case 1:
-		g.r.Now += int64(g.intN(400_000)) // nonces are forgotten
+		g.r.Now += int64(g.intN(400_000)) // nonces expire
 		g.apply(fsm.EncodeSeal())
 	case 2:
 		g.submitOperatorAction()
@@ -379,7 +379,7 @@ func (g *goldenLog) addEffects(d map[string]any) {
 	}
 }
 
-// flood makes an agent exceed its limit of refusals in a minute. Its clicks then open its breaker, unless it is
+// flood makes an agent exceed its limit of denials in a minute. Its clicks then open its breaker, unless it is
 // attended.
 func (g *goldenLog) flood() {
 	a := pick(g, g.agents[:2])
@@ -520,7 +520,7 @@ func (g *goldenLog) fault() func(*pci.Draft) {
 	}
 }
 
-// transitionData makes a step with the members that the governance layers read.
+// transitionData makes a step with the fields that the governance layers read.
 func (g *goldenLog) transitionData(id string, at goldenTip) map[string]any {
 	next := "active"
 	if ways := at.state.Successors(); len(ways) > 0 {

@@ -99,6 +99,7 @@ func (s *meteredSnapshot) Scan(lower, upper []byte, visit func(key, value []byte
 // cost is the reads and writes of one operation.
 type cost struct{ reads, scanned, writes, bytes int }
 
+// measure returns the reads and writes that a function causes.
 func (m *meteredStore) measure(of func()) cost {
 	m.reads = 0
 	m.packed = 0

@@ -108,6 +108,7 @@ func mostEffects() []any {
 	return fsmrig.EffectsData(effect.Normalize(all))
 }
 
+// injectionReportData returns payload.data of pattern.report.
 func injectionReportData(text any) map[string]any {
 	return map[string]any{"region": "a", "conversation": "0123456789abcdef", "text": text}
 }
@@ -155,6 +156,7 @@ func countFeatures(r *fsmrig.Rig, into map[string]int) {
 	}
 }
 
+// wantFeatures fails the test for each feature that [countFeatures] found in no entry.
 func wantFeatures(t *testing.T, features map[string]int) {
 	t.Helper()
 	t.Log(features)
@@ -175,6 +177,7 @@ func readEntry(r *fsmrig.Rig, index int64) (*entry.Entry, error) {
 	return e, errors.Join(err, v.Close())
 }
 
+// canonicalProofs returns the canonical encoding of each proof.
 func canonicalProofs(envs []*pci.Envelope) [][]byte {
 	encoded := make([][]byte, len(envs))
 	for i, e := range envs {

@@ -22,10 +22,11 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-var agingDays = flag.Int("days", 150, "how long TestHorizonOverTheYears runs; 3650 are ten years")
+var agingDays = flag.Int("days", 150, "how long TestHorizon_ReplicasAgreeOverManyDays runs; 3650 are ten years")
 
-// agingRun drives four replicas. The full one keeps everything, one prunes and restarts, and one joins again and again by
-// state sync. These apply the same commands. The follower executes the entries in batches of its own, and prunes too.
+// agingRun drives four replicas. The full one keeps everything, one prunes and restarts, and one joins again and again
+// by state sync. These apply the same commands. The follower executes the entries in batches of its own, and prunes
+// too.
 type agingRun struct {
 	*fsmrig.Rig              // the full one
 	pruned, joined, follower *fsmrig.Rig
@@ -230,7 +231,7 @@ func (run *agingRun) checkSize() {
 	}
 }
 
-// drawRecent draws from a list whose newest items come last.
+// drawRecent draws from a list whose latest items come last.
 func drawRecent[T any](rng *rand.Rand, list []T) T {
 	return list[len(list)-1-rng.IntN(min(len(list), 2<<rng.IntN(10)))]
 }

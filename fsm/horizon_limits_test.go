@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
+// stateBytes returns the size of all keys and values of the state.
 func stateBytes(r *fsmrig.Rig) (size int) {
 	for _, record := range r.Records("S") {
 		size += len(record.Key) + len(record.Value)
@@ -62,7 +63,7 @@ func TestPermanentRecords_OfForgottenMemoriesAreSmall(t *testing.T) {
 	}
 }
 
-// leaveRoomForOneRecord counts so many lasting records for a party that only one more fits.
+// leaveRoomForOneRecord sets a party's count of permanent records to one below the limit, and restarts the machine.
 func leaveRoomForOneRecord(r *fsmrig.Rig, party []byte) {
 	r.T.Helper()
 	count, err := cbor.Marshal(fsm.LastingRecordsMax - 1)
@@ -75,7 +76,7 @@ func leaveRoomForOneRecord(r *fsmrig.Rig, party []byte) {
 	r.OpenMachine()
 }
 
-// newRigWithoutFsck is for [Rig.leaveRoomForOneRecord], after which the state does not follow from the ledger.
+// newRigWithoutFsck is for [leaveRoomForOneRecord], after which the state does not follow from the ledger.
 func newRigWithoutFsck(t *testing.T) *fsmrig.AccessRig {
 	t.Helper()
 	return &fsmrig.AccessRig{Rig: fsmrig.New(t, fsmtest.New(1, 3))}

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// advanceDays lets days pass, with one proof in each. The clocks of the agents follow.
+// advanceDays advances the leader's and the agents' clocks by some days, and appends one entry on each.
 func advanceDays(r *fsmrig.Rig, days int, agents ...*fsmtest.Sender) {
 	r.T.Helper()
 	for range days {
@@ -56,7 +56,7 @@ func TestHorizon_EndsSessionsRollbacksAndRetries(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// An epoch's entry is appended after the proof has read its session. Had it moved the horizon, re-execution would find
+// An epoch's entry is appended after the proof has read its session. Had it moved the horizon, replay would find
 // that session expired.
 func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.ShortHistory, fsmtest.Market))
@@ -74,6 +74,7 @@ func TestHorizon_MovesOnlyAfterProof(t *testing.T) {
 	r.MustPassFsck()
 }
 
+// adoptHistoryDays adopts a document with this history_days.
 func adoptHistoryDays(r *fsmrig.Rig, days int64) {
 	r.T.Helper()
 	r.Adopt(r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays = days }))

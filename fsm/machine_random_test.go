@@ -24,9 +24,9 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// TestApply_NoProofStopsMachine sends proofs of every action with any values that a sender can choose: texts and numbers at
-// their limits, heads of other sessions, missing members. An error of Apply would stop every replica, and stop it again
-// after each start. The test fails for a new action until [proofGenerator.data] draws its data.
+// TestApply_NoProofStopsMachine sends proofs of every action with any values that a sender can choose: strings and
+// numbers at their limits, heads of other sessions, missing fields. An error of Apply would stop every replica, and
+// stop it again after each start. The test fails for a new action until [proofGenerator.data] draws its data.
 func TestApply_NoProofStopsMachine(t *testing.T) {
 	feds := []*fsmtest.Federation{
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Market, fsmtest.Lenient),
@@ -169,7 +169,7 @@ func (g *proofGenerator) proof(action string) *pci.Envelope {
 	})
 }
 
-// head usually returns the newest head, because most steps are valid from there.
+// head usually returns the latest head, because most steps are valid from there.
 func (g *proofGenerator) head() fsm.Receipt {
 	if rapid.IntRange(0, 3).Draw(g.rt, "any head") > 0 {
 		return g.heads[len(g.heads)-1]

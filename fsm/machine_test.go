@@ -28,7 +28,7 @@ func TestMachine_StopsOnDocumentMismatch(t *testing.T) {
 
 	_, err = m.Apply([]fsm.Command{{Index: 1, Term: 1, Data: fsm.EncodeGenesis(fsmrig.Start, other.Document.Canonical())}})
 	if !errors.Is(err, fsm.ErrStop) || m.Size() != 0 {
-		t.Fatalf("founded on another document: %v", err)
+		t.Fatalf("bootstrapped on another document: %v", err)
 	}
 
 	r := fsmrig.New(t, other)
@@ -37,7 +37,7 @@ func TestMachine_StopsOnDocumentMismatch(t *testing.T) {
 	}
 }
 
-// A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the
+// A failed read must stop this replica. If it denied the proof instead, its outcome would differ from that of the
 // other replicas.
 func TestMachine_StopsOnFailedRead(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "Sreputation/", "N"} {
@@ -102,8 +102,8 @@ func TestApply_IsIndependentOfBatching(t *testing.T) {
 	}
 }
 
-// TestApply_ReusesDecodedProofs: the leader's machine reuses the proofs that the leader has decoded, but only if they are
-// exactly those of the command. Replicas that decode the command must get the same result.
+// TestApply_ReusesDecodedProofs: the leader's machine reuses the proofs that the leader has decoded, but only if they
+// are exactly those of the command. Replicas that decode the command must get the same result.
 func TestApply_ReusesDecodedProofs(t *testing.T) {
 	const proofs = 64
 	agent := fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent("agent", fsmrig.Start)
@@ -182,8 +182,8 @@ func TestTransitionAllocations(t *testing.T) {
 	}
 }
 
-// TestCommitment_BulkUpdateMatchesIncrementalUpdates: a seal updates the tree differently if it covers many changes. The result must equal that of
-// many small seals, and that computed from the state.
+// TestCommitment_BulkUpdateMatchesIncrementalUpdates: a seal updates the tree differently if it covers many changes.
+// The result must equal that of many small seals, and that computed from the state.
 func TestCommitment_BulkUpdateMatchesIncrementalUpdates(t *testing.T) {
 	const agents = 2120 // each has two records, and a command registers 512
 	fed := fsmtest.New(1, 3)
@@ -240,8 +240,8 @@ func TestCommitment_BulkUpdateMatchesIncrementalUpdates(t *testing.T) {
 	rare.MustPassFsck()
 }
 
-// TestCommitment_IsIndependentOfCommandGrouping: the grouping of commands into calls changes neither seals nor state. After a seal, no change is
-// pending.
+// TestCommitment_IsIndependentOfCommandGrouping: the grouping of commands into calls changes neither seals nor state.
+// After a seal, no change is pending.
 func TestCommitment_IsIndependentOfCommandGrouping(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
 		fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)

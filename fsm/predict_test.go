@@ -20,7 +20,7 @@ import (
 const buildCallJSON = `{"session":"s","tool":"Bash",
 	"input":{"command":"make"},"meta":{"description":"a tool call"},"effects":[{"does":"run","what":"code","where":"project"}]}`
 
-// The first gate that refuses decides.
+// The first gate that denies decides.
 func TestPredict(t *testing.T) {
 	con, err := constitution.Default()
 	if err != nil {
@@ -113,7 +113,7 @@ func parseValue(t *testing.T, data string) pci.Value {
 	return v
 }
 
-// TestPredict_AgreesWithRegion judges random steps with package gate, as `bizra check --proof` does, and then
+// TestPredict_AgreesWithRegion evaluates random steps with [fsm.Predict], as `bizra check --proof` does, and then
 // submits them to a region. The results must agree.
 func TestPredict_AgreesWithRegion(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Lenient, fsmrig.DeclareRefundTool))
@@ -175,6 +175,7 @@ func randomEffects(r *rand.Rand) (effects []effect.Effect) {
 	return effects
 }
 
+// codeOf returns the code with which a region denies what a gate has decided against.
 func codeOf(d fsm.Gate) pci.Code {
 	switch d {
 	case fsm.GateNone:

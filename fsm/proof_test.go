@@ -39,9 +39,9 @@ func TestGates_DenyInOrder(t *testing.T) {
 		entry bool
 	}{
 		{"unknown action", a.Sign("session.fly", fsmrig.OpenData("x"), "", bad), pci.RejectSchema, false},
-		{"missing member", a.Sign("session.open", map[string]any{"region": "a"}, "", bad), pci.RejectSchema, false},
+		{"missing field", a.Sign("session.open", map[string]any{"region": "a"}, "", bad), pci.RejectSchema, false},
 		{
-			"unknown member",
+			"unknown field",
 			a.Sign("session.open", map[string]any{"region": "a", "session": "x", "resource": 1}, "", bad),
 			pci.RejectSchema, false,
 		},
@@ -95,8 +95,8 @@ func ifElse[T any](abuse bool, abusive, honest T) T {
 	return honest
 }
 
-// TestGates_EachDeniesOnItsOwn has an abuse for each gate that every other gate lets pass. So removing a gate fails exactly
-// its case. The honest twin differs in one value.
+// TestGates_EachDeniesOnItsOwn has an abuse for each gate that every other gate lets pass. So removing a gate fails
+// exactly its case. The honest twin differs in one value.
 func TestGates_EachDeniesOnItsOwn(t *testing.T) {
 	for name, gate := range map[string]struct {
 		reason string
@@ -152,6 +152,7 @@ func TestGates_EachDeniesOnItsOwn(t *testing.T) {
 	}
 }
 
+// failedScores returns the reasons of the FATE scores that are below the threshold.
 func failedScores(decision *fate.Decision) (reasons []fate.Reason) {
 	if decision == nil {
 		return nil

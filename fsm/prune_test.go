@@ -157,7 +157,7 @@ func TestPrune_StopsAtHorizonAndCertificate(t *testing.T) {
 	expectFirst("with both certified", 2*ledger.TileWidth)
 }
 
-// hookContext does something whenever pruning looks at it, which is between batches.
+// hookContext calls onErr whenever pruning checks the context, which it does between batches.
 type hookContext struct {
 	context.Context //nolint:containedctx // it is a context
 	onErr           func()

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
-// TestReasonsPage_ListsEveryReason checks that docs/reference/reasons.md lists every reason that a ledger may contain, once, and no
-// other.
+// TestReasonsPage_ListsEveryReason checks that docs/reference/reasons.md lists every reason that a ledger may contain,
+// once, and no other.
 func TestReasonsPage_ListsEveryReason(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/reasons.md")
 	if err != nil {

@@ -89,7 +89,8 @@ func workedExample(t *testing.T) []example {
 	}
 }
 
-// TestGovernanceReference_MatchesDefaults compares the defaults in docs/reference/governance.md with those of the constitution.
+// TestGovernanceReference_MatchesDefaults compares the defaults in docs/reference/governance.md with those of the
+// constitution.
 func TestGovernanceReference_MatchesDefaults(t *testing.T) {
 	doc, err := os.ReadFile("../docs/reference/governance.md")
 	if err != nil {

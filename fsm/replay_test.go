@@ -30,7 +30,7 @@ import (
 )
 
 // workload drives a rig at random, with sessions that branch, merge, roll back, end,
-// and proofs that every gate refuses.
+// and proofs that every gate denies.
 type workload struct {
 	r              *fsmrig.Rig
 	agents         []*fsmtest.Sender
@@ -140,6 +140,7 @@ func (w *workload) submitRunawayAgent(t *rapid.T) {
 	w.r.Submit(overBudgetCalls(a, id)...)
 }
 
+// step advances the clock, and then applies a seal or a batch of random proofs, sometimes after a restart.
 func (w *workload) step(t *rapid.T) {
 	switch rapid.IntRange(0, 30).Draw(t, "wait") {
 	case 0:
@@ -239,8 +240,8 @@ func TestReplay_ReproducesState(t *testing.T) {
 	wantFeatures(t, features)
 }
 
-// referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
-// the sessions from the entries' JSON, and the rest from the store's records.
+// referenceStateRoot computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It
+// takes the sessions from the entries' JSON, and the rest from the store's records.
 func referenceStateRoot(r *fsmrig.Rig) [32]byte {
 	r.T.Helper()
 	var chunks [][]byte
@@ -327,7 +328,7 @@ func TestReplay_RejectsForgedEntries(t *testing.T) {
 	}
 
 	for _, f := range [][]byte{
-		forge(`"code":6,"fate":null,"head":"","ntu":null,"reason":"ihsan-below-min"`, `"code":0,"fate":null,"head":"","ntu":null,"reason":""`), // certify what a gate refuses
+		forge(`"code":6,"fate":null,"head":"","ntu":null,"reason":"ihsan-below-min"`, `"code":0,"fate":null,"head":"","ntu":null,"reason":""`), // certify what a gate denies
 		forge(`"code":6`, `"code":7`),
 		forge(`"time":1772452800000,"v":1`, `"time":1772452799999,"v":1`), // goes back
 	} {
@@ -428,7 +429,8 @@ func TestReplay_RollbackUndoesGenesis(t *testing.T) {
 	}
 }
 
-// TestReplay_RejectsUnknownEntryVersion checks that the error names the unknown version, and that the call changes nothing.
+// TestReplay_RejectsUnknownEntryVersion checks that the error names the unknown version, and that the call changes
+// nothing.
 func TestReplay_RejectsUnknownEntryVersion(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	r.RegisterAgent("alice")

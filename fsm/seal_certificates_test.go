@@ -44,8 +44,8 @@ func TestSealBacklog_IsLimited(t *testing.T) {
 	}
 }
 
-// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such seals can no longer be certified. A certificate under the next document
-// covers them.
+// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such seals can no longer be certified. A certificate under the next
+// document covers them.
 func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {
@@ -69,7 +69,7 @@ func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
 	}
 
 	if r.AppendAndSeal("after") != nil {
-		t.Fatal("more than four seals wait under the document in force")
+		t.Fatal("more than four seals wait under the active document")
 	}
 
 	r.ApplyAttestation(fsm.EncodeCertify(seals[0].Number, r.SignCheckpoint(seals[0])), "")
@@ -124,8 +124,8 @@ func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 	}
 }
 
-// TestAttestedSize_NeedsCosignatureOfOtherRegion: a certificate from the time when the region was alone does not count when another
-// region joins.
+// TestAttestedSize_NeedsCosignatureOfOtherRegion: a certificate from the time when the region was alone does not count
+// when another region joins.
 func TestAttestedSize_NeedsCosignatureOfOtherRegion(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	attested := func() int64 {

@@ -175,7 +175,8 @@ func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 	wantCertifiedTip(r, seals[0], heads[0])
 }
 
-// TestProveCertified_ConcurrentWithSealing: readers make proofs while the state is sealed and certified. Close waits for them.
+// TestProveCertified_ConcurrentWithSealing: readers make proofs while the state is sealed and certified. Close waits
+// for them.
 func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")

@@ -26,7 +26,8 @@ func referenceRoot(chunks [][]byte) merkle.Hash {
 	return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
 }
 
-// TestActivityMap_MatchesPlainBitmap sets and clears bits at random. It compares the root, the paths and the stored records with a plain map.
+// TestActivityMap_MatchesPlainBitmap sets and clears bits at random. It compares the root, the paths and the stored
+// records with a plain map.
 func TestActivityMap_MatchesPlainBitmap(t *testing.T) {
 	most := 0
 	rapid.Check(t, func(t *rapid.T) {

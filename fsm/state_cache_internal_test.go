@@ -93,8 +93,8 @@ func TestRecordCache_MatchesStore(t *testing.T) {
 	}
 }
 
-// TestRecordCache_IsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or
-// deleted.
+// TestRecordCache_IsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are
+// overwritten or deleted.
 func TestRecordCache_IsBoundedInBytes(t *testing.T) {
 	const recordBytes = 64 << 10
 	cache := newRecordCache(store.NewMemory())

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestHistory_PagesLongSession: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked
-// up.
+// TestHistory_PagesLongSession: a page has the right nodes wherever it begins and ends. Only every 64th node can be
+// looked up.
 func TestHistory_PagesLongSession(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	c := openChain(r.RegisterAgent("alice")).addCalls(70)
@@ -77,7 +77,7 @@ func TestRollback_DistinguishesHeadsWithSamePrefix(t *testing.T) {
 	}
 }
 
-// Only RATE_LIMITED limits the number of refused rollbacks, so the cost of one must not grow with the session.
+// Only RATE_LIMITED limits the number of denied rollbacks, so the cost of one must not grow with the session.
 func TestRollback_ToNonAncestorHasBoundedCost(t *testing.T) {
 	const steps = 256 // that are looked at
 	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Lenient))

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestRow_DamageNeverYieldsWrongReceipt: if a row points to another entry, the sender of a proof must not get that entry's
-// receipt.
+// TestRow_DamageNeverYieldsWrongReceipt: if a row points to another entry, the sender of a proof must not get that
+// entry's receipt.
 func TestRow_DamageNeverYieldsWrongReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))

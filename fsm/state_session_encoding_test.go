@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 )
 
-// TestSessionRecord_EncodesLikeCBORLibrary compares our encoding of random records with the library's. It also fails if a new field is
-// not written.
+// TestSessionRecord_EncodesLikeCBORLibrary compares our encoding of random records with the library's. It also fails if
+// a new field is not written.
 func TestSessionRecord_EncodesLikeCBORLibrary(t *testing.T) {
 	records := rapid.Make[sessionRecord]()
 	rapid.Check(t, func(t *rapid.T) {

@@ -29,12 +29,12 @@ func TestLogTime_NeverGoesBack(t *testing.T) {
 	}
 }
 
-// TestLogTime_AdvancesAfterClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is
-// synchronized. The region serves again as soon as they are right, and log time still advances.
+// TestLogTime_AdvancesAfterClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time
+// is synchronized. The region serves again as soon as they are right, and log time still advances.
 func TestLogTime_AdvancesAfterClocksWereAhead(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a, operator := r.RegisterAgent("alice"), r.Fed.Operator("a", r.Now)
-	operator.Sign("session.open", fsmrig.OpenData("x"), "") // the count of its nonces is ahead of those used above
+	operator.Sign("session.open", fsmrig.OpenData("x"), "") // skips a nonce that may have been used above
 	right := r.Now
 	r.SetClocks(right+365*fsmrig.Day, a, operator)
 	last := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("ahead"), ""))

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// nextVersions are the rules of a program that knows one more version. That version forbids branches.
+// nextVersions returns the state versions of a program that knows one more. That version forbids branches.
 func nextVersions() []fsm.StateVersion {
 	return append(fsm.KnownStateVersions(), fsm.StateVersion{
 		Number:  fsm.LatestStateVersion + 1,
@@ -23,7 +23,7 @@ func nextVersions() []fsm.StateVersion {
 	})
 }
 
-// restartWithVersions opens the machine again, in a program that knows these rules.
+// restartWithVersions opens the machine again, as a program that knows these state versions.
 func restartWithVersions(r *fsmrig.Rig, rules []fsm.StateVersion) {
 	r.T.Helper()
 	if err := r.Machine.Close(); err != nil {
@@ -37,18 +37,19 @@ func restartWithVersions(r *fsmrig.Rig, rules []fsm.StateVersion) {
 	r.T.Cleanup(func() { _ = m.Close() })
 }
 
-// openAndSignBranch makes a session with one branch, which the current version allows.
+// openAndSignBranch opens a session, and returns a session.branch for it, which only the current state version allows.
 func openAndSignBranch(r *fsmrig.Rig, a *fsmtest.Sender, session string) (branch *pci.Envelope) {
 	r.T.Helper()
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)
 }
 
+// raiseStateVersion applies the command that raises the state version, which must take effect.
 func raiseStateVersion(r *fsmrig.Rig, to int64) {
 	r.T.Helper()
 	r.Apply(fsm.EncodeRaise(r.Now, to, "9.1.0"))
 	if got := r.View().StateVersion(); got != to {
-		r.T.Fatalf("state version %d is in force, want %d", got, to)
+		r.T.Fatalf("state version %d is active, want %d", got, to)
 	}
 }
 
@@ -82,7 +83,7 @@ func TestStateVersion_IsRaised(t *testing.T) {
 	restartWithVersions(r, nextVersions())
 	r.SubmitExpect(pci.RejectSchema, openAndSignBranch(r, a, "after"))
 
-	// Re-execution applies each entry under the rules of its own version.
+	// Replay applies each entry under the rules of its own version.
 	cfg := fsm.Config{Region: "a", StateVersions: nextVersions()}
 	if err := fsm.Check(t.Context(), r.Store, cfg, fsmrig.NoProgress); err != nil {
 		t.Error(err)
@@ -119,7 +120,7 @@ func TestStateVersion_OldProgramStopsBeforeRaise(t *testing.T) {
 		t.Fatalf("with the newer program: %d entries of %d, %v", r.Size(), size+2, err)
 	}
 
-	// A state or a ledger of the newer version is refused with an error that names it, also without Raft.
+	// A state or a ledger of the newer version is rejected with an error that names it, also without Raft.
 	if _, err := fsm.Open(r.Store, fsm.Config{Region: "a"}); !fsm.IsVersionUnknown(err) {
 		t.Errorf("an old program opens the state of a newer one: %v", err)
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// exhaustQuota sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the
-// last one.
+// exhaustQuota sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt
+// of the last one.
 func exhaustQuota(r *fsmrig.Rig, a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
 	r.T.Helper()
 	a.NowMillis = r.Now
@@ -131,7 +131,7 @@ func TestQuota_IsSharedBySelfRegisteredAgents(t *testing.T) {
 		a := r.Fed.Agent(fmt.Sprintf("sybil-%d", i), r.Now)
 		change := []func(*pci.Draft){}
 		if i%2 == 0 {
-			change = append(change, low) // such a refusal is an entry too, and registers nobody
+			change = append(change, low) // such a denial is an entry too, and registers nobody
 		}
 
 		rec := r.Submit(a.Sign("session.open", fsmrig.OpenData(fmt.Sprintf("s%d", i)), "", change...))[0]

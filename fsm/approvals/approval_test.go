@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// The newest approvals are kept. A spent one is dropped before an unused one.
+// The latest approvals are kept. A spent one is dropped before an unused one.
 func TestApprovalLimit_EvictsSpentThenOldest(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)
@@ -85,8 +85,8 @@ func TestApprovalLimit_EndedStandingApprovalFreesSlot(t *testing.T) {
 	r.SubmitExpect(pci.Success, grantProof(approvals.StandingMax))
 }
 
-// TestApproval_ExpiresByLeaderClock: an approval ends when its approver said, though log time is ahead. A clock that is set
-// back does not prolong it.
+// TestApproval_ExpiresByLeaderClock: an approval ends when its approver said, though log time is ahead. A clock that is
+// set back does not prolong it.
 func TestApproval_ExpiresByLeaderClock(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.RegisterOwnedAgent("alice", "acme", false), r.RegisterOwnedAgent("boss", "acme", true)

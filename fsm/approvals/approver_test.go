@@ -25,7 +25,7 @@ func TestApprover_MustBeAuthorized(t *testing.T) {
 	r.RegisterOwnedAgent("gone", "acme", false)
 	r.Operator().SignAndSubmit(pci.Success, "agent.revoke", map[string]any{"region": "a", "agent_id": "gone"})
 	operator := r.Fed.Operator("a", r.Now)
-	operator.Sign("session.open", fsmrig.OpenData("x"), "") // the count of its nonces is ahead of those used above
+	operator.Sign("session.open", fsmrig.OpenData("x"), "") // skips a nonce that may have been used above
 	until := r.Now + fsmrig.Day
 	for name, c := range map[string]struct {
 		by     *fsmtest.Sender
@@ -122,7 +122,7 @@ func TestApprover_TeamSignatureHasNoSubstitute(t *testing.T) {
 	r.MustDeny(r.ProofBy("fay", action.ApprovalGrant, standing), "approval-not-once")
 	r.MustDeny(r.ProofBy("boss", action.ApprovalGrant, standing), reasonNotDemanded)
 
-	// Without a request, the owner can sign. That does not answer the rule.
+	// Without a request, the owner can sign. That does not satisfy the rule.
 	r.MustAccept(r.EndApprovalProof("one", asked), r.ApproveProof("boss", asked, "request", 0))
 	r.MustDeny(r.ApprovedRefundProof("one", 900), "approval-expired")
 }
@@ -201,6 +201,7 @@ func registerKey(r *fsmrig.Rig, agent *fsmtest.Sender, owner string, approver bo
 	}))
 }
 
+// replaceKey revokes an agent, and registers its ID again with a new key.
 func replaceKey(r *fsmrig.Rig, agent *fsmtest.Sender, approver bool) {
 	r.T.Helper()
 	r.RevokeAgent(agent.AgentID)
@@ -243,7 +244,7 @@ func TestApproval_EndsWithKeyOfSignerOrAgent(t *testing.T) {
 				fsmrig.WantAccepted(t, submitApprovedCall(r, alice, fsmrig.DiscardsEdits))
 
 				c.change(r, alice, signer)
-				alice.Document = r.Fed.Agent("alice", r.Now).Document // a new session names the document in force
+				alice.Document = r.Fed.Agent("alice", r.Now).Document // a new session names the active document
 				if got := submitApprovedCall(r, alice, fsmrig.DiscardsEdits); !strings.HasPrefix(got.Reason, "approval-") {
 					t.Errorf("a step with the old approval got %v %q, want a refusal", got.Code, got.Reason)
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
+// onlyRequest returns the region's only approval request.
 func onlyRequest(r fsmrig.RefundRig) *approvals.Request {
 	r.T.Helper()
 	all := r.ListRequests(approvals.RequestFilter{})
@@ -19,7 +20,7 @@ func onlyRequest(r fsmrig.RefundRig) *approvals.Request {
 	return &all[0]
 }
 
-// submitApprovedCall submits a step that names the approval CallID(1), in a new session. The prediction must agree.
+// submitApprovedCall submits a step that names the approval CallID(1), in a new session.
 func submitApprovedCall(r *fsmrig.Rig, agent *fsmtest.Sender, effects ...effect.Effect) fsm.Receipt {
 	r.T.Helper()
 	id := fmt.Sprint("s", r.Index)

@@ -25,7 +25,7 @@ func TestRequest_ApprovedCallRunsOnceOnAnyInstance(t *testing.T) {
 		t.Errorf("the request is %+v, want a refund of 900 that waits for a day", asked)
 	}
 
-	// The call outlives the replica that asked, and asking again changes nothing.
+	// The call outlives the instance that requested approval, and a repeated request changes nothing.
 	r.MustAccept(r.RevokeProof(r.AgentByLabel("one").ID), r.JoinProof("pods", grant.Agent, "three"))
 	r.MustDeny(r.RequestProof("two", 900), outcome.ReasonApprovalNeeded)
 	r.MustAccept(r.ApproveProof("fay", asked))
@@ -37,7 +37,7 @@ func TestRequest_ApprovedCallRunsOnceOnAnyInstance(t *testing.T) {
 	r.MustDeny(r.ApprovedRefundProof("other", 900), "approval-unknown")
 	both := r.Submit(r.ApprovedRefundProof("two", 900), r.ApprovedRefundProof("three", 900))
 	if !both[0].Accepted() || both[0].Ruling.Approver != "fay" || both[1].Reason != "approval-spent" {
-		t.Fatalf("two replicas got %q and %q, want one run with fay's approval", both[0].Message(), both[1].Message())
+		t.Fatalf("two instances got %q and %q, want one run with fay's approval", both[0].Message(), both[1].Message())
 	}
 	r.WantRequestState(900, "")
 
@@ -204,14 +204,14 @@ func TestRequestLimit_PerAccount(t *testing.T) {
 	}
 
 	for range approvals.RequestsMax / approvals.OpenRequestsMax {
-		// A refused step leaves its session where it is, so one session serves all.
+		// A denied step leaves its session where it is, so one session serves all.
 		session := fmt.Sprint("s", r.NonceCount)
 		opened := r.SubmitExpect(pci.Success, r.OpenSessionProof("one"))
 		sender := r.Fed.Agent(r.AgentByLabel("one").ID, r.Now)
 		sender.Key = fsmtest.Key("one")
 
 		for range approvals.OpenRequestsMax {
-			r.Now += 1000 // refusals have a rate
+			r.Now += 1000 // denials are rate-limited
 			amount++
 			step := fsmtest.Transition(session, "computing", "tool", "refund", "request", fsmrig.RefundRequestData(amount))
 			r.MustDeny(sender.Sign(action.SessionTransition, step, opened.Head, r.RefreshDraft), outcome.ReasonApprovalNeeded)

@@ -41,7 +41,7 @@ func TestSpend(t *testing.T) {
 	branch := effect.Effect{Does: "delete", What: "edits", Where: "home"}
 	mustDeny(alice.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{branch}, "approval", fsmrig.CallID(1)), head), "approval-differs")
 
-	// A step that another gate refuses spends nothing.
+	// A step that another gate denies spends nothing.
 	r.SubmitExpect(pci.RejectInvariantFailed, alice.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", fsmrig.CallID(1), "previous", "done"), head))
 	used := r.SubmitExpect(pci.Success, fsmrig.DiscardEditsProof(alice, "s", head, fsmrig.CallID(1)))
 	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme", Grant: granted.Index}); used.Ruling == nil || *used.Ruling != want {
@@ -53,7 +53,7 @@ func TestSpend(t *testing.T) {
 	next := r.OpenAndAdvanceSession(alice, "t", "active").Head
 	mustDeny(fsmrig.DiscardEditsProof(alice, "t", next, fsmrig.CallID(1)), "approval-spent")
 
-	// A client that got no answer may sign the same approval again. That does not make it usable again; a new approval
+	// A client that got no response may sign the same approval again. That does not make it usable again; a new approval
 	// does.
 	r.SubmitExpect(pci.Success, boss.Sign("approval.grant", fsmrig.ApprovalData("alice", 1, r.Now+fsmrig.Minute, true), ""))
 	mustDeny(fsmrig.DiscardEditsProof(alice, "t", next, fsmrig.CallID(1)), "approval-spent")
@@ -70,9 +70,9 @@ func TestSpend(t *testing.T) {
 	mustDeny(fsmrig.DiscardEditsProof(alice, "w", head, fsmrig.CallID(2)), "approval-expired")
 }
 
-// TestSpend_UsesSingleUseApprovalOnce submits steps that use the same approvals, in any order, in any batches and as retries. The
-// replica restarts now and then. Only one step may use a single-use approval, and re-executing the ledger must give the
-// same state.
+// TestSpend_UsesSingleUseApprovalOnce submits steps that use the same approvals, in any order, in any batches and as
+// retries. The replica restarts now and then. Only one step may use a single-use approval, and replaying the ledger
+// must give the same state.
 func TestSpend_UsesSingleUseApprovalOnce(t *testing.T) {
 	retried, spent := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {

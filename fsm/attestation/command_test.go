@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// TestCommand_ChangesNeitherLedgerNorCommitment: votes and certificates change neither the ledger nor the commitment. fsck, which uses only
-// the entries, passes without them.
+// TestCommand_ChangesNeitherLedgerNorCommitment: votes and certificates change neither the ledger nor the commitment.
+// fsck, which uses only the entries, passes without them.
 func TestCommand_ChangesNeitherLedgerNorCommitment(t *testing.T) {
 	fed := fsmtest.New(4, 3)
 	plain, r := fsmrig.New(t, fed), fsmrig.New(t, fed)

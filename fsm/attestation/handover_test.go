@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestHandover_BindsJoiningRegionToLocks: a new region votes only after it has taken over the locks of the others, and only
-// for checkpoints that extend them.
+// TestHandover_BindsJoiningRegionToLocks: a new region votes only after it has taken over the locks of the others, and
+// only for checkpoints that extend them.
 func TestHandover_BindsJoiningRegionToLocks(t *testing.T) {
 	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	o, fork := fsmrig.NewOrigin(t, fed, 40, 40, ""), fsmrig.NewOrigin(t, fed, 40, 5, "'")
@@ -44,8 +44,8 @@ func TestHandover_BindsJoiningRegionToLocks(t *testing.T) {
 	wantLock(r, o.Head(20))
 }
 
-// TestHandover_NeedsConsistencyProof: an origin whose move lacks a consistency proof stays pending. Other origins are not
-// affected.
+// TestHandover_NeedsConsistencyProof: an origin whose move lacks a consistency proof stays pending. Other origins are
+// not affected.
 func TestHandover_NeedsConsistencyProof(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 3))
 	o, fork := fsmrig.NewOrigin(t, r.Fed, 40, 40, ""), fsmrig.NewOrigin(t, r.Fed, 40, 5, "'")
@@ -90,7 +90,7 @@ func TestHandover_MustPrecedeCommit(t *testing.T) {
 	if !tryCommit() {
 		t.Error("the region does not commit while an origin is pending")
 	}
-	r.MustPassFsck() // re-execution accepts the commit, although it knows nothing of the handover
+	r.MustPassFsck() // replay accepts the commit, although it knows nothing of the handover
 }
 
 func TestLockReport_IsCompleteOnlyAfterFinishedHandover(t *testing.T) {
@@ -108,6 +108,8 @@ func TestLockReport_IsCompleteOnlyAfterFinishedHandover(t *testing.T) {
 	}
 }
 
+// wantDueLocks checks that the report which a machine would sign next is complete, and has exactly these locks, in
+// JSON.
 func wantDueLocks(t *testing.T, m *fsm.Machine, locks string) {
 	t.Helper()
 	want := `{"complete":true,"locks":{` + locks + `},"pending":[]}`
@@ -204,8 +206,8 @@ func TestLockReport_IsEmptyAfterReplay(t *testing.T) {
 	wantDueLocks(t, mirror, "")
 }
 
-// TestParseReport_EnforcesLimits: the longest honest report can be sent like a document, and is accepted. A report with more parts
-// is rejected.
+// TestParseReport_EnforcesLimits: the longest honest report can be sent like a document, and is accepted. A report with
+// more parts is rejected.
 func TestParseReport_EnforcesLimits(t *testing.T) {
 	longest := checkpoint.TreeHead{Size: merkle.SizeMax}.String()
 	for _, c := range []struct {

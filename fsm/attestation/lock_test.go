@@ -53,8 +53,8 @@ func TestLock_AdvancesOnlyWithConsistencyProof(t *testing.T) {
 	r.ApplyAttestation(fsm.EncodeVote("b", 1, ours.Checkpoint(25), ours.ConsistencyPath(20, 25)), attestation.RefusedSmaller)
 }
 
-// TestLock_SurvivesKeyChangeOfOrigin: a region that got new keys is still bound by what it signed before. Its former key signs
-// nothing new, and nobody who stole it can accuse the region.
+// TestLock_SurvivesKeyChangeOfOrigin: a region that got new keys is still bound by what it signed before. Its former
+// key signs nothing new, and nobody who stole it can accuse the region.
 func TestLock_SurvivesKeyChangeOfOrigin(t *testing.T) {
 	newKey, oldKey := fsmtest.Key("new log key"), fsmtest.New(4, 3).LogKeys["b"]
 	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) {
@@ -188,8 +188,8 @@ func TestReadmission_DropsOnlyWhatOwnOperatorsAccepted(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestReadmission_FreezesLockUntilNextAdoption: an earlier quorum can still decide the readmission after the region has prepared
-// something else.
+// TestReadmission_FreezesLockUntilNextAdoption: an earlier quorum can still decide the readmission after the region has
+// prepared something else.
 func TestReadmission_FreezesLockUntilNextAdoption(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
 	other := r.Fed.Next(fsmtest.Stricter)

@@ -163,7 +163,7 @@ func TestAdopt_ChangesKeys(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// The only region of a child has lost the key that its parent knows, so it brings its documents under the newest one.
+// The only region of a child has lost the key that its parent knows, so it brings its documents under the latest one.
 func TestAdopt_SingleRegionCatchesUpWithLatestKey(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	c, several := r.RegisterChild("leaf", 1), r.RegisterChild("other", 2)

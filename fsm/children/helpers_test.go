@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// lastAnchor returns the parent's latest anchor of a region of the child.
 func lastAnchor(c fsmrig.Child, region string) children.Anchor {
 	c.Parent.T.Helper()
 	got, err := c.Parent.View().Children().Get(c.Name)

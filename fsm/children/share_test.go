@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// TestShare_LimitsBytesAndSignaturesOfOneRegion lets one region send as much as it can for three minutes, while another anchors
-// every ten seconds.
+// TestShare_LimitsBytesAndSignaturesOfOneRegion lets one region send as much as it can for three minutes, while another
+// anchors every ten seconds.
 func TestShare_LimitsBytesAndSignaturesOfOneRegion(t *testing.T) {
 	const regions, minutes = 32, 3
 	quorum := int64(federation.Quorum(regions))
@@ -93,8 +93,8 @@ func TestShare_LetsSmallChildAnchorEverySecond(t *testing.T) {
 	}
 }
 
-// A child of one region uses up its share, and goes on with new keys. A node charges the source for every refusal but
-// RATE_LIMITED.
+// A child of one region uses up its share, and goes on with new keys. A node charges the source permanentlyy refusal
+// but RATE_LIMITED.
 func TestShare_UnknownKeyIsNeverMerelyRateLimited(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	c := r.RegisterChild("leaf", 1)

@@ -67,6 +67,7 @@ func TestRead_RejectsMalformedData(t *testing.T) {
 	}
 }
 
+// withField returns a copy of data with a field set, or removed if value is nil.
 func withField(data map[string]any, name string, value any) map[string]any {
 	c := maps.Clone(data)
 	c[name] = value

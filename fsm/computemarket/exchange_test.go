@@ -89,8 +89,8 @@ func TestMarket(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestMarket_IsAbsentWithoutRules: if the document gives a region no market, the state has none, and market proofs make no
-// entries.
+// TestMarket_IsAbsentWithoutRules: if the document gives a region no market, the state has none, and market proofs make
+// no entries.
 func TestMarket_IsAbsentWithoutRules(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterTrader("alice")
@@ -117,15 +117,15 @@ func TestMarket_IsAbsentWithoutRules(t *testing.T) {
 	}
 }
 
-// TestMarket_IsAddedAndChangedByAdoption: a document may add a market, and change its numbers as far as the treasury allows. It may not
-// remove the market.
+// TestMarket_IsAddedAndChangedByAdoption: a document may add a market, and change its numbers as far as the treasury
+// allows. It may not remove the market.
 func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterTrader("alice")
 	r.Now += 5 * fsmrig.Hour
 	r.Adopt(r.Fed.Next(fsmtest.Market))
 	if s := marketStatus(r); s.Head.StartMillis != r.Now || s.Head.Treasury != 1_000_000*fsmrig.Credit {
-		t.Fatalf("founded as %+v", s)
+		t.Fatalf("the market starts as %+v", s)
 	}
 
 	r.SubmitExpect(pci.Success, a.FundProof(900_000*fsmrig.Credit))
@@ -166,9 +166,9 @@ func TestMarket_IsAddedAndChangedByAdoption(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestMarket_KeepsInvariantsUnderRandomTrades applies random steps of six owners. Each command conserves the credits, and the Gini
-// coefficient is within its limit after each epoch. A restart and a re-executed ledger give the same market, and
-// altered outcomes are detected.
+// TestMarket_KeepsInvariantsUnderRandomTrades applies random steps of six owners. Each command conserves the credits,
+// and the Gini coefficient is within its limit after each epoch. A restart and a replayed ledger give the same market,
+// and altered outcomes are detected.
 func TestMarket_KeepsInvariantsUnderRandomTrades(t *testing.T) {
 	check.E2E(t)
 
@@ -271,7 +271,8 @@ func drawTrade(rt *rapid.T, r *fsmrig.Rig, trader *fsmrig.Trader) *pci.Envelope 
 	}
 }
 
-// checkCreditsConserved sums the credits in all accounts.
+// checkCreditsConserved checks that all accounts add up to the supply, and that the reported Gini coefficient matches
+// the holdings.
 func checkCreditsConserved(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) }) {
 	v := r.View()
 	s, err1 := v.Market()
@@ -295,6 +296,7 @@ func checkCreditsConserved(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) })
 	}
 }
 
+// checkGiniAfterEpochs checks the Gini limit after each epoch, and adds what the epochs did to events.
 func checkGiniAfterEpochs(r *fsmrig.Rig, t interface{ Fatalf(string, ...any) }, events map[string]int64) {
 	epochs, err := r.View().Epochs(1<<40, fsm.PageMax)
 	if err != nil {
@@ -365,8 +367,8 @@ func TestMarket_ExcludesSelfRegisteredAgents(t *testing.T) {
 	r.SubmitExpect(pci.Success, useGPU(guest, head))
 }
 
-// TestMarket_PreventsHoarding: an owner once held 62 of 64 gpus at a Gini of 0, could not be forced to sell, and used them in three
-// sessions at once.
+// TestMarket_PreventsHoarding: an owner once held 62 of 64 gpus at a Gini of 0, could not be forced to sell, and used
+// them in three sessions at once.
 func TestMarket_PreventsHoarding(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	small := registerGPUHolder(r, "alice", 1)
@@ -391,8 +393,8 @@ func TestMarket_PreventsHoarding(t *testing.T) {
 	reserveGPUs(small, "third", 11)
 }
 
-// TestMarket_DenialsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next
-// try.
+// TestMarket_DenialsNameValueAndLimit: whoever is denied for an amount learns both numbers, and can correct it at the
+// next try.
 func TestMarket_DenialsNameValueAndLimit(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.RegisterTrader("alice"), r.RegisterTrader("bob")
@@ -425,7 +427,7 @@ func TestMarket_DenialsNameValueAndLimit(t *testing.T) {
 	r.SubmitExpect(pci.Success, b.IssueProof("gpu", 1, 2*fsmrig.Credit))
 }
 
-// TestEpoch_ForgeryIsRejectedByReplay: re-execution accepts an epoch only if one is due, and only with the correct result.
+// TestEpoch_ForgeryIsRejectedByReplay: replay accepts an epoch only if one is due, and only with the correct result.
 func TestEpoch_ForgeryIsRejectedByReplay(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.RegisterTrader("alice"), r.RegisterTrader("bob")
@@ -501,7 +503,7 @@ func TestEpoch_ForgeryIsRejectedByReplay(t *testing.T) {
 	}
 }
 
-// Epochs are listed newest first, also across long times without a proof, which leave gaps in their numbers.
+// Epochs are listed latest first, also across long times without a proof, which leave gaps in their numbers.
 func TestEpoch_ListSpansGaps(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Market))
 	a := r.RegisterTrader("alice")

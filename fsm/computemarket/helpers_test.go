@@ -29,6 +29,7 @@ func openSession(trader *fsmrig.Trader, session string) string {
 	return mustSubmit(trader, "session.transition", fsmtest.Transition(session, "active"), tip)
 }
 
+// gpuStepData returns payload.data of a transition that uses some GPUs.
 func gpuStepData(session, state string, units int64) map[string]any {
 	return fsmtest.Transition(session, state, "resource", map[string]any{"type": "gpu", "quantity": units})
 }

@@ -35,11 +35,11 @@ func TestAdopt(t *testing.T) {
 		t.Fatalf("adoption: %+v", rec)
 	}
 	if d := r.Machine.ActiveDocument(); d.Version != 2 || d.Digest() != next.Document.Digest() {
-		t.Fatalf("version %d is in force", d.Version)
+		t.Fatalf("version %d is active", d.Version)
 	}
 
-	// From this entry on, the old hash is refused, and the receipt names the new one. A later retry names the hash that
-	// is in force then.
+	// From this entry on, the old hash is rejected, and the receipt names the new one. A later retry names the hash that
+	// is active then.
 	stale := a.Sign("session.open", fsmrig.OpenData("s2"), "")
 	refused := r.SubmitExpect(pci.RejectPolicyMismatch, stale)
 	hash := next.Document.Constitution.PolicyHash()
@@ -103,13 +103,13 @@ func TestAdopt(t *testing.T) {
 		t.Errorf("seal names document %d", s.Document)
 	}
 
-	r.OpenMachine() // after a restart it is in force as well
+	r.OpenMachine() // after a restart it is still active
 	if r.Machine.ActiveDocument().Version != 3 {
 		t.Error("a restart lost the document")
 	}
 }
 
-// Every reason for refusing an adoption, with or without an entry.
+// Every reason for denying an adoption, with or without an entry.
 func TestAdopt_Denials(t *testing.T) {
 	edited := func(change func(*federation.Document)) func(*fsmtest.Federation) *fsmtest.Federation {
 		return func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(change) }
@@ -150,7 +150,7 @@ func TestAdopt_Denials(t *testing.T) {
 			return s
 		}, pci.RejectPolicyMismatch, "policy-hash-differs", true},
 		{
-			"the version in force", edited(func(d *federation.Document) { d.Version = 1 }), nil, nil,
+			"the active version", edited(func(d *federation.Document) { d.Version = 1 }), nil, nil,
 			pci.RejectInvariantFailed, "version-not-next", true,
 		},
 		{
@@ -233,7 +233,7 @@ func TestAdopt_Denials(t *testing.T) {
 				t.Errorf("as an ordinary proof: %+v", again)
 			}
 
-			// The valid one is still accepted. The refused ones are re-executed without their documents.
+			// The valid one is still accepted. The denied ones are replayed without their documents.
 			r.Adopt(valid(r.Fed))
 			r.MustPassFsck()
 		})
@@ -284,11 +284,13 @@ func TestAdopt_SeveralRegionsNeedQuorum(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// submitAdoptAs lets the key with a label adopt the document of next.
+// submitAdoptAs submits the adoption of the next document, signed by the key of a label.
 func submitAdoptAs(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
 	return submitAdoptDataAs(r, label, next, next.Adopts())
 }
 
+// submitAdoptDataAs is like [submitAdoptAs], with the given payload.data. If the proof is accepted, it updates the
+// region's federation.
 func submitAdoptDataAs(r *testregion.Region, label string, next *fsmtest.Federation, data map[string]any) fsm.Receipt {
 	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, data, "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()

@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// TestApprove_IsLimitedPerOperatorAndDay: every node keeps an approved document for ever, so one key must not be able to fill their
-// disks.
+// TestApprove_IsLimitedPerOperatorAndDay: every node keeps an approved document permanently, so one key must not be
+// able to fill their disks.
 func TestApprove_IsLimitedPerOperatorAndDay(t *testing.T) {
 	second := fsmtest.Key("second operator")
 	r := fsmrig.New(t, fsmtest.New(4, 1, func(d *federation.Document) {
@@ -57,9 +57,9 @@ func TestApprove_IsLimitedPerOperatorAndDay(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestApprove_OnlyLatestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back
-// to the first alone, with an old signature of the other. If one of them approves another document with the third
-// operator, the first document is approved no more.
+// TestApprove_OnlyLatestApprovalCounts: two operators approve a document, and later another one in its place. Neither
+// can go back to the first alone, with an old signature of the other. If one of them approves another document with the
+// third operator, the first document is approved no more.
 func TestApprove_OnlyLatestApprovalCounts(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
 	doc := r.Fed.Document

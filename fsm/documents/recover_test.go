@@ -90,7 +90,7 @@ func TestRecover_Denials(t *testing.T) {
 				t.Errorf("%v, entry %v: %s; want %v, entry %v", rec.Code, rec.HasEntry, rec.Message(), c.code, c.entry)
 			}
 			if g := r.Machine.ActiveDocument().Regions[0].Generation; g != 0 {
-				t.Errorf("generation %d is in force", g)
+				t.Errorf("generation %d is active", g)
 			}
 		})
 	}
@@ -141,8 +141,8 @@ func TestRecover_AdmitsOnlyOperatorsUntilReopened(t *testing.T) {
 	r.MustPassFsck()
 }
 
-// TestNeedsKeys_AfterRecoveryOrEvidence: in a federation of several regions, a region that was recovered, or against which there is
-// evidence, signs nothing until a document gives it new keys. Then it continues its ledger.
+// TestNeedsKeys_AfterRecoveryOrEvidence: in a federation of several regions, a region that was recovered, or against
+// which there is evidence, signs nothing until a document gives it new keys. Then it continues its ledger.
 func TestNeedsKeys_AfterRecoveryOrEvidence(t *testing.T) {
 	t.Run("recovered", func(t *testing.T) {
 		testNeedsNewKeys(t, func(r *fsmrig.Rig) {

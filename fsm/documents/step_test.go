@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// TestStep_MustFollowFromPreviousSteps: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives
-// the same result.
+// TestStep_MustFollowFromPreviousSteps: a step becomes an entry only if the previous steps allow it. Replaying the
+// ledger gives the same result.
 func TestStep_MustFollowFromPreviousSteps(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 1))
 	fed, next, other := r.Fed, r.Fed.Next(fsmtest.Stricter), r.Fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
@@ -244,7 +244,7 @@ func TestStep_MustFollowFromPreviousSteps(t *testing.T) {
 
 	r.Fed = other
 	if d := r.Machine.ActiveDocument(); d.Digest() != second {
-		t.Fatalf("version %d is in force", d.Version)
+		t.Fatalf("version %d is active", d.Version)
 	}
 	if c, err := r.View().Documents().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {
 		t.Errorf("after the adoption: %+v, %v", c, err)

@@ -33,7 +33,7 @@ func TestErase(t *testing.T) {
 
 	fsmrig.WantReason(t, op.SignAndSubmit(pci.RejectInvariantFailed, "attachment.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
 
-	// A denied first call has texts, but opens no session.
+	// A denied first call has attachments, but opens no session.
 	op.SignAndSubmit(pci.Success, "attachment.erase", map[string]any{"region": "a", "session": "s"})
 	op.SignAndSubmit(pci.Success, "attachment.erase", map[string]any{"region": "a", "agent_id": "alice"})
 	list, err := r.Machine.Erasures(0)

@@ -131,7 +131,7 @@ func TestStore_TeamScopeNeedsMembership(t *testing.T) {
 	r.MustDeny(alice.Sign(action.MemoryStore, fsmrig.MemoryData("team:finance", "theirs"), ""), "memory-of-another-team")
 }
 
-// mustForget checks that forgetting a memory erases exactly some texts, given as "author:text".
+// mustForget submits memory.forget, and checks that it erases exactly these attachments, given as "author:text".
 func mustForget(r *fsmrig.Rig, a *fsmtest.Sender, id string, attachments ...string) {
 	r.T.Helper()
 	list, err := r.Machine.Erasures(r.SubmitExpect(pci.Success, fsmrig.ForgetProof(a, id)).Index)
@@ -214,7 +214,8 @@ func TestStore_DenyRuleOverridesApproval(t *testing.T) {
 	}
 }
 
-// TestStore_CallIDMatchesReference checks the example in docs/reference/governance.md, which clients in other languages follow.
+// TestStore_CallIDMatchesReference checks the example in docs/reference/governance.md, which clients in other languages
+// follow.
 func TestStore_CallIDMatchesReference(t *testing.T) {
 	s := memory.Store{Scope: "team:web", Sources: []string{fsmrig.CallID(1), fsmrig.CallID(2)}, Until: 5}
 	if want := "ceca878d980fdb3033bcbe8680e8ab8b1ceb28ca4a9fd361f63d9618ad9e7a9a"; s.Call() != want {

@@ -28,7 +28,7 @@ func TestElevate(t *testing.T) {
 		"elevated":       {a.Sign("pattern.elevate", fsmrig.PatternData(), ""), pci.Success, true},
 		"with a session": {a.Sign("pattern.elevate", fsmrig.PatternData("session", "no-such"), ""), pci.Success, true},
 		"potential off":  {a.Sign("pattern.elevate", fsmrig.PatternData("potential", 0.7), ""), pci.RejectSchema, false},
-		"unknown member": {a.Sign("pattern.elevate", fsmrig.PatternData("impact", 1), ""), pci.RejectSchema, false},
+		"unknown field":  {a.Sign("pattern.elevate", fsmrig.PatternData("impact", 1), ""), pci.RejectSchema, false},
 		"longest statement": {
 			a.Sign("pattern.elevate", fsmrig.PatternData("statement", strings.Repeat("x", pattern.StatementBytesMax)), ""),
 			pci.Success, true,
@@ -48,12 +48,12 @@ func TestElevate(t *testing.T) {
 		"by an operator": {
 			fed.Operator("a", r.Now).Sign("pattern.elevate", fsmrig.PatternData(), ""), pci.RejectRoleViolation, true,
 		},
-		"under another law": {
+		"under another constitution": {
 			a.Sign("pattern.elevate", fsmrig.PatternData(), "", func(d *pci.Draft) { d.PolicyHash = "other" }),
 			pci.RejectPolicyMismatch, true,
 		},
 		"with a low claim": {a.Sign("pattern.elevate", fsmrig.PatternData(), "", fsmrig.ClaimSNR(0.5)), pci.RejectSNRBelowMin, true},
-		"of too many members": {
+		"of too many observations": {
 			a.Sign("pattern.elevate", fsmrig.PatternData("observations", pattern.ObservationsMax+1), ""), pci.RejectSchema, false,
 		},
 	} {
@@ -122,8 +122,8 @@ func offeredPatternNames(t *testing.T, r *fsmrig.Rig) string {
 	return strings.Join(names, " ")
 }
 
-// TestOffer_KeepsLatestPatternsOfEachAgent: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of
-// another.
+// TestOffer_KeepsLatestPatternsOfEachAgent: the region offers its latest patterns, whatever they claim, and one agent
+// cannot take the place of another.
 func TestOffer_KeepsLatestPatternsOfEachAgent(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	alice, bob := r.RegisterAgent("alice"), r.RegisterAgent("bob")
@@ -139,7 +139,8 @@ func TestOffer_KeepsLatestPatternsOfEachAgent(t *testing.T) {
 	}
 }
 
-// TestChildReport_ReplacesPreviousOncePerInterval: only a child reports, at most once in an interval, and each report replaces the last.
+// TestChildReport_ReplacesPreviousOncePerInterval: only a child reports, at most once in an interval, and each report
+// replaces the last.
 func TestChildReport_ReplacesPreviousOncePerInterval(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	child := fsmtest.NewChild("x", 1)

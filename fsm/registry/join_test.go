@@ -36,7 +36,7 @@ func TestJoin_NeverGivesVote(t *testing.T) {
 		r.MustDenyWithoutEntry(changeVoterProof(r, action.VoterAdd, "new-voter", label), "does not belong to an operator")
 	}
 	if voters, err := r.View().Voters(); err != nil || len(voters) != 3 {
-		t.Errorf("the voters after all joins: %+v, %v; want the 3 founders", voters, err)
+		t.Errorf("the voters after all joins: %+v, %v; want the 3 bootstrap voters", voters, err)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// botInvitation returns a reusable invitation for the agent "bot". [AccessRig.JoinProof] knows it by its label.
+// botInvitation returns a reusable invitation for the agent "bot". [fsmrig.AccessRig.JoinProof] knows it by its label.
 func botInvitation(label string) grant.Invite {
 	return grant.Invite{
 		Name:     "bot",
@@ -21,7 +21,8 @@ func botInvitation(label string) grant.Invite {
 	}
 }
 
-// newRigInRotation returns a region in which the instances "old" and "new" have joined with the lines "v1" and "v2".
+// newRigInRotation returns a region in which the instances "old" and "new" have joined with the invitations "v1" and
+// "v2".
 func newRigInRotation(t *testing.T) *fsmrig.AccessRig {
 	t.Helper()
 	r := fsmrig.NewAccessRig(t)
@@ -104,7 +105,7 @@ func TestRotation_ExpiredInvitationKeepsNameWhileInstanceRuns(t *testing.T) {
 	r.MustAccept(r.RenewProof("old"))
 	r.Now += grant.ValidMillis / 2
 
-	// Only an instance of the previous line is left.
+	// Only an instance of the previous invitation is left.
 	other := botInvitation("v3")
 	other.Owner = "bank"
 	r.MustDenyWithEntry(r.InviteProof(other), grant.ReasonDiffers)

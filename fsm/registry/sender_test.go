@@ -78,8 +78,8 @@ func TestApproverKey_SignsOnlyDecisions(t *testing.T) {
 	r.MustAccept(r.ApproveProof("boss", asked), r.EndApprovalProof("boss", asked))
 }
 
-// TestCosigners_RequiredForVotersAndDocuments: a change of the voters or the document needs two operators, or the recovery key. Whoever has
-// one operator's key can change neither.
+// TestCosigners_RequiredForVotersAndDocuments: a change of the voters or the document needs two operators, or the
+// recovery key. Whoever has one operator's key can change neither.
 func TestCosigners_RequiredForVotersAndDocuments(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
 	doc, at := r.Fed.Document, r.Now

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
+// voterData returns payload.data of region.voter. more has the label of the voter that node replaces.
 func voterData(op, node string, more ...string) map[string]any {
 	d := map[string]any{"region": "a", "op": op, "node": fsmrig.HexKey(node)}
 	if op == "add" || op == "replace" {

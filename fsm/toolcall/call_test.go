@@ -42,7 +42,7 @@ func TestRead_RejectsMalformedDigest(t *testing.T) {
 	r.SubmitExpect(pci.RejectSchema, a.Sign("session.transition", fsmtest.Transition("s", "active", "meta", map[string]any{"description": short}), head))
 }
 
-// TestRead_TreatsDigestLikeInlineString: a session gets the same scores and budget with digests as with the texts themselves.
+// TestRead_TreatsDigestLikeInlineString: a session gets the same scores and budget with digests as with inline strings.
 func TestRead_TreatsDigestLikeInlineString(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
@@ -57,10 +57,10 @@ func TestRead_TreatsDigestLikeInlineString(t *testing.T) {
 	inline := computing("s1", about, reason)
 	attached := computing("s2", fsmrig.AttachmentDigest(t, about).Fields(), fsmrig.AttachmentDigest(t, reason).Fields())
 	if inline.Fate.Composite != attached.Fate.Composite || inline.Fate.Composite == 0 {
-		t.Errorf("FATE gives %v with the texts and %v with their digests", inline.Fate, attached.Fate)
+		t.Errorf("FATE gives %v with inline strings and %v with attachments", inline.Fate, attached.Fate)
 	}
 	if *inline.Budget != *attached.Budget {
-		t.Errorf("the budget is %+v with the texts and %+v with their digests", inline.Budget, attached.Budget)
+		t.Errorf("the budget is %+v with inline strings and %+v with attachments", inline.Budget, attached.Budget)
 	}
 
 	nodes, err := r.View().History("s2", 0, 10)
