@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var rewriteGolden = flag.Bool("rewrite-golden", false, "write testdata/*.golden anew, after a change of the state version")
@@ -49,10 +50,13 @@ func TestGoldenCommands(t *testing.T) {
 		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, fsmrig.DeclareRefundTool, fsmrig.WithMemoryRule(effect.Ask, "remote")))
 		g.check(t, "testdata/commands.golden", wantCodes)
 
-		features := map[string]int{}
-		countFeatures(g.r, features)
-		wantFeatures(t, features)
-		g.r.MustPassFsck()
+		// In the first tier, TestReplay_ReproducesState checks the same on shorter ledgers.
+		if check.E2EEnabled() {
+			features := map[string]int{}
+			countFeatures(g.r, features)
+			wantFeatures(t, features)
+			g.r.MustPassFsck()
+		}
 	})
 	t.Run("market", func(t *testing.T) {
 		g := newGoldenLog(t, fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Lenient, fsmtest.Market))

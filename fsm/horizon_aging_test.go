@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var agingDays = flag.Int("days", 150, "how long TestHorizon_ReplicasAgreeOverManyDays runs; 3650 are ten years")
@@ -42,7 +43,7 @@ type agingRun struct {
 }
 
 func TestHorizon_ReplicasAgreeOverManyDays(t *testing.T) {
-	for _, historyDays := range []int64{2, 30} {
+	for _, historyDays := range []int64{2, 30}[:check.ByTier(1, 2)] {
 		t.Run(fmt.Sprint(historyDays, " days"), func(t *testing.T) {
 			run := newAgingRun(t, historyDays)
 			for range *agingDays {

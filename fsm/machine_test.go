@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -231,7 +232,7 @@ func TestCommitment_BulkUpdateMatchesIncrementalUpdates(t *testing.T) {
 	}
 
 	both(register)
-	for i, a := range known {
+	for i, a := range known[:check.ByTier(100, agents)] {
 		opened = append(opened, a.Sign("session.open", fsmrig.OpenData(fmt.Sprint("s", i)), ""))
 	}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const buildCallJSON = `{"session":"s","tool":"Bash",
@@ -122,7 +123,8 @@ func TestPredict_AgreesWithRegion(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	reasons := map[string]int{}
 
-	for i := range 2000 {
+	calls := check.ByTier(500, 2000)
+	for i := range calls {
 		claims := fsm.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
 		agent := agents[claims.Attended]
 		claims.Who = &effect.Who{Agent: agent.AgentID, Unattended: !claims.Attended}
@@ -146,7 +148,7 @@ func TestPredict_AgreesWithRegion(t *testing.T) {
 	}
 
 	for _, reason := range []string{"", "snr-below-min", fsmrig.ReasonFateBelowMin, fsmrig.ReasonRuleDenies, outcome.ReasonApprovalNeeded} {
-		if reasons[reason] < 50 {
+		if reasons[reason] < calls/40 {
 			t.Errorf("the reason %q was hardly met: %v", reason, reasons)
 		}
 	}

@@ -7,8 +7,10 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -26,6 +28,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -186,6 +189,7 @@ func TestReplay_ReproducesState(t *testing.T) {
 	})
 
 	total, features := map[pci.Code]int{}, map[string]int{}
+	limitRapidChecks(t, 20)
 	rapid.Check(t, func(rt *rapid.T) {
 		r := fsmrig.New(t, fed)
 		w := newWorkload(r)
@@ -454,4 +458,17 @@ func TestReplay_RejectsUnknownEntryVersion(t *testing.T) {
 	if err := m.ApplyEntries([][]byte{entries[0], []byte(newer)}); err == nil || !strings.Contains(err.Error(), "unsupported entry version 2") || m.Size() != 0 {
 		t.Errorf("%d entries, %v", m.Size(), err)
 	}
+}
+
+// limitRapidChecks makes rapid.Check try only quick cases in the first tier, unless -rapid.checks asks for another
+// number. It sets that flag, so the test must not be parallel.
+func limitRapidChecks(t *testing.T, quick int) {
+	t.Helper()
+	checks := flag.Lookup("rapid.checks")
+	if check.E2EEnabled() || checks.Value.String() != checks.DefValue {
+		return
+	}
+
+	check.NoError(t, checks.Value.Set(strconv.Itoa(quick)))
+	t.Cleanup(func() { check.NoError(t, checks.Value.Set(checks.DefValue)) })
 }

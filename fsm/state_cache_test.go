@@ -7,11 +7,12 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/internal/fsmrig"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestAgentCache_DoesNotAffectResults compares a machine that caches agents with one that is reopened before each call.
-// Both get the same proofs, one for each call and all in one call. There are more agents than the cache holds, and one
-// is revoked and registered again between its own proofs.
+// Both get the same proofs, one for each call and all in one call. One agent is revoked and registered again between
+// its own proofs. In the second tier, there are more agents than the cache holds.
 func TestAgentCache_DoesNotAffectResults(t *testing.T) {
 	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
 	cached, reopened := fsmrig.New(t, fed), fsmrig.New(t, fed)
@@ -35,7 +36,8 @@ func TestAgentCache_DoesNotAffectResults(t *testing.T) {
 		return a.Sign("session.open", fsmrig.OpenData(fmt.Sprintf("s%d", opens)), "")
 	}
 	revoke := map[string]any{"region": "a", "agent_id": changing.AgentID}
-	const rounds, newcomers = 10, 450
+	const newcomers = 450
+	rounds := check.ByTier(2, 10)
 	for round := range rounds {
 		batch := []*pci.Envelope{openProof(changing), operator.Sign("agent.revoke", revoke, ""), openProof(changing)}
 		for i := range newcomers {

@@ -11,12 +11,14 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestShare_LimitsBytesAndSignaturesOfOneRegion lets one region send as much as it can for three minutes, while another
+// TestShare_LimitsBytesAndSignaturesOfOneRegion lets one region send as much as it can for some minutes, while another
 // anchors every ten seconds.
 func TestShare_LimitsBytesAndSignaturesOfOneRegion(t *testing.T) {
-	const regions, minutes = 32, 3
+	const regions = 32
+	minutes := int64(check.ByTier(1, 3))
 	quorum := int64(federation.Quorum(regions))
 	for name, tc := range map[string]struct {
 		signatures int64 // that one proof may cause to be checked
@@ -70,7 +72,8 @@ func TestShare_LimitsBytesAndSignaturesOfOneRegion(t *testing.T) {
 			}
 
 			// The region had saved up one minute, and its last proof may exceed the share.
-			const bytesMax, signaturesMax = (minutes + 1) * children.BytesPerMinute / regions, (minutes + 1) * children.SignaturesPerMinute / regions
+			bytesMax := (minutes + 1) * children.BytesPerMinute / regions
+			signaturesMax := (minutes + 1) * children.SignaturesPerMinute / regions
 			signatures := entries * tc.signatures
 			if bytes > bytesMax+largest || signatures > signaturesMax+tc.signatures || bytes < bytesMax*9/10 && signatures < signaturesMax*9/10 {
 				t.Errorf("the region got %d bytes and %d signatures, want about %d or %d",
