@@ -45,7 +45,7 @@ func invariantMutants() []mutant {
 			name: "5. only people restart a lock: a new generation begins without one",
 			edits: []edit{{
 				"fsm/attestation/lock.go",
-				"kept = checkpoint.KeptHead(now.Keeps)",
+				"kept = checkpoint.KeptHead(after.Keeps)",
 				"kept = checkpoint.TreeHead{}",
 			}},
 			tests: []string{"./fsm/attestation", "-run", "Vote|Lock"},
