@@ -146,7 +146,7 @@ func (p Plan) countAgents() int {
 func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGroup {
 	c := &agentGroup{world: w, region: region, draw: rand.New(rand.NewPCG(seed, 0))} //nolint:gosec // not a secret
 	for i := range agents {
-		c.agents = append(c.agents, w.newAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))
+		c.agents = append(c.agents, w.NewAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))
 	}
 
 	trades := &trading{agentGroup: c, demands: map[int]demand{}, lots: map[int]int64{}}
@@ -158,7 +158,7 @@ func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGro
 // prepare makes the region's operator register and pay the agents, which then get licenses. It also prepares the first
 // offender.
 func (c *agentGroup) prepare(ctx context.Context) error {
-	c.licensedMillis = c.world.wallMillis()
+	c.licensedMillis = c.world.WallMillis()
 	var all []*proof
 	for i, a := range c.agents {
 		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
@@ -236,7 +236,7 @@ func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
 		raw:          e.Canonical(),
 		digest:       e.Digest(),
 		nonce:        e.Nonce,
-		signedMillis: c.world.wallMillis(),
+		signedMillis: c.world.WallMillis(),
 		purpose:      what,
 	}
 }
@@ -244,12 +244,12 @@ func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
 func (c *agentGroup) sign(
 	agent *fsmtest.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft),
 ) *proof {
-	agent.NowMillis = c.world.wallMillis()
+	agent.NowMillis = c.world.WallMillis()
 	return c.signed(agent.Sign(action, data, head, change...), what)
 }
 
 func (c *agentGroup) register(agent *fsmtest.Sender) *proof {
-	return c.signed(c.world.register(c.region, agent), purposeOther)
+	return c.signed(c.world.SignRegistration(c.region, agent), purposeOther)
 }
 
 func (c *agentGroup) open(agent *fsmtest.Sender, id string) *proof {

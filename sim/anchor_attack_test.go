@@ -230,7 +230,7 @@ func TestAChildAdoptsNoDocumentThatItsParentCannotFollow(t *testing.T) {
 		})
 
 		var proof *pci.Envelope
-		child.byOperator("a", func(operator *fsmtest.Sender) {
+		child.WithOperator("a", func(operator *fsmtest.Sender) {
 			proof = operator.Sign(action.FederationAdopt, next.Adopts(), "")
 		})
 		got, err := child.leader("a").Running().Adopt(t.Context(), proof.Canonical(), next.Document.Canonical())

@@ -85,7 +85,7 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 
 	token := grant.Batch{Add: []grant.Item{{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("reader")}}}
 	for _, region := range l.Regions() {
-		l.byOperator(region, func(operator *fsmtest.Sender) {
+		l.WithOperator(region, func(operator *fsmtest.Sender) {
 			l.must(l.submitOwn(t.Context(), region, operator.Sign(action.AccessGrant, token.Data(l.Fed.Document, region), "")))
 		})
 	}
@@ -131,7 +131,7 @@ func (l *linked) forChildren(host string) http.Handler {
 // operate submits an action of the operator of region a.
 func (l *linked) operate(action string, data map[string]any) {
 	l.t.Helper()
-	l.byOperator("a", func(operator *fsmtest.Sender) {
+	l.WithOperator("a", func(operator *fsmtest.Sender) {
 		l.must(l.submitOwn(l.t.Context(), "a", operator.Sign(action, data, "")))
 	})
 }
@@ -272,7 +272,7 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 		}
 
 		// A session's state is proved only while the anchored certificate is the newest.
-		session, c := fmt.Sprint("s", leaf.proofs), leaf.reader(leaf.leader("a"))
+		session, c := fmt.Sprint("s", leaf.Sessions), leaf.reader(leaf.leader("a"))
 		if leaf.verified(time.Minute, c.SessionRootBundle, session).Session == nil {
 			t.Error("the bundle of a session in an idle region has no state")
 		}

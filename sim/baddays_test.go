@@ -64,8 +64,8 @@ func (d *badDay) slowLink(behind ...*world.Node) {
 
 func (d *badDay) openings(count int) (proofs [][]byte) {
 	for range count {
-		d.proofs++
-		proofs = append(proofs, d.opening("a", fmt.Sprint("s", d.proofs)))
+		d.Sessions++
+		proofs = append(proofs, d.SignSessionOpen("a", fmt.Sprint("s", d.Sessions)))
 	}
 	return proofs
 }

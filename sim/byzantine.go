@@ -28,9 +28,7 @@ type byzantineRegion struct {
 // makeByzantine turns a region into a Byzantine region. From now on, the auditor ignores what its nodes hold.
 func (w *testbed) makeByzantine(region string) *byzantineRegion {
 	l := &byzantineRegion{Region: region, world: w}
-	for _, n := range w.Nodes(region) {
-		n.SetMisbehavior(&l.Misbehavior)
-	}
+	w.SetMisbehavior(region, &l.Misbehavior)
 	return l
 }
 

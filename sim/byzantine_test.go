@@ -199,7 +199,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		o, err := w.open(t.Context(), w.Leader("d"), "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
+		o, err := w.OpenSession(t.Context(), w.Leader("d"), "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
 		if err != nil || o.Reject != nil || o.Receipt.Code != pci.RejectIhsanBelowMin || !o.Receipt.HasEntry {
 			t.Fatalf("the gates did not refuse it: %v %+v", err, o)
 		}

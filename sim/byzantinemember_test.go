@@ -49,7 +49,7 @@ func (w *testbed) forgery(t *testing.T, liar *world.Node, session string) *fsm.M
 	}
 
 	results, err := m.Apply([]fsm.Command{
-		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.wallMillis(), [][]byte{w.opening(liar.Region, session)})},
+		{Index: 1, Term: 1, Data: fsm.EncodeProofs(w.WallMillis(), [][]byte{w.SignSessionOpen(liar.Region, session)})},
 	})
 	if err != nil || !results[0].Receipts[0].Accepted() {
 		t.Fatalf("forge a proof: %+v, %v", results, err)

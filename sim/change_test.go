@@ -14,11 +14,15 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChanges begins with")
+
+// lossMargin is how many further entries operators give up in advance, because a readmitted origin keeps adding some.
+const lossMargin = 1000
 
 // agree makes operators of just enough regions approve the next federation document, and waits until all running
 // regions use it.
@@ -48,9 +52,9 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 		// A readmitted origin still runs in these tests, and adds entries after the approvals.
 		var dropsUpTo int64
 		if next.Readmitted() != nil {
-			dropsUpTo = shownLoss(leader, next) + lossMargin
+			dropsUpTo = harness.ShownLoss(leader, next) + lossMargin
 		}
-		if err := w.approveLoss(t.Context(), leader, w.Fed.Document, next, dropsUpTo); err != nil {
+		if err := w.ApproveLoss(t.Context(), leader, w.Fed.Document, next, dropsUpTo); err != nil {
 			t.Fatalf("approval in region %s: %v", region, err)
 		}
 
@@ -62,7 +66,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 
 	was := w.Fed.Document
 	w.ActivateDocument(next)
-	for _, agent := range w.agents {
+	for _, agent := range w.Agents {
 		agent.Follow(next)
 	}
 
@@ -94,7 +98,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 // newKeys gives a region in the next document new keys, and writes them into its node's home.
 func (w *testbed) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
-	check.NoError(t, w.renewKeys(d, name, w.Nodes(name)[:1]))
+	check.NoError(t, w.RenewKeys(d, name, w.Nodes(name)[:1]))
 }
 
 // readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.
@@ -200,7 +204,7 @@ func TestFederationChanges(t *testing.T) {
 				w.agree(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
 			case 1:
 				joins = fmt.Sprintf("new%d", turn)
-				region := w.newcomer(joins)
+				region := w.NewRegion(joins)
 				w.agree(t, func(d *federation.Document) { place(d, region) })
 			case 2:
 				w.agree(t, func(d *federation.Document) {
@@ -208,7 +212,7 @@ func TestFederationChanges(t *testing.T) {
 				})
 			case 3:
 				joins = lost
-				region := w.newcomer(joins)
+				region := w.NewRegion(joins)
 				w.agree(t, func(d *federation.Document) { place(d, region) })
 			case 4:
 				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, w.Regions()[0]) })

@@ -159,7 +159,7 @@ func (c *sessionClient) run(ctx context.Context) {
 // register registers the client's agent and reports whether it is ready.
 func (c *sessionClient) register(ctx context.Context, n *world.Node) bool {
 	if !c.registered {
-		if _, err := c.send(ctx, n, c.world.register(c.region, c.agents[c.number])); err != nil {
+		if _, err := c.send(ctx, n, c.world.SignRegistration(c.region, c.agents[c.number])); err != nil {
 			return false
 		}
 		c.registered = true // by this proof, or by an earlier one whose answer was lost
@@ -172,7 +172,7 @@ func (c *sessionClient) register(ctx context.Context, n *world.Node) bool {
 
 func (c *sessionClient) sign(action string, data map[string]any, head string) *pci.Envelope {
 	agent := c.agents[c.number]
-	agent.NowMillis = c.world.wallMillis()
+	agent.NowMillis = c.world.WallMillis()
 	return agent.Sign(action, data, head)
 }
 
@@ -241,7 +241,7 @@ func (c *sessionClient) step(ctx context.Context, target *world.Node, slot int, 
 		return
 	}
 
-	agent.NowMillis = c.world.wallMillis()
+	agent.NowMillis = c.world.WallMillis()
 	opening := map[string]any{"region": c.region, "session": id, "agents": others}
 	length := 1 + c.rng.IntN(clientChainMax)
 	chain := linear.Chain(agent, opening, tip, length)

@@ -37,7 +37,7 @@ func oneRegionWithAMember(c *world.Config) { c.Regions, c.ReadReplicas = 1, 1 }
 func (w *testbed) operateAccess(t *testing.T, name string, data map[string]any) {
 	t.Helper()
 	var proof *pci.Envelope
-	w.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
+	w.WithOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
 	if err := w.submitOwn(t.Context(), "a", proof); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}

@@ -132,7 +132,7 @@ func (w *testbed) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 	submitBatch := func(name string, count int) (last int64) {
 		var proofs [][]byte
 		for i := range count {
-			proofs = append(proofs, w.opening("a", fmt.Sprint(name, i)))
+			proofs = append(proofs, w.SignSessionOpen("a", fmt.Sprint(name, i)))
 		}
 		outcomes, err := w.Leader("a").Running().Submit(t.Context(), proofs)
 		check.NoError(t, err)
@@ -208,7 +208,7 @@ func (w *testbed) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpo
 
 	lines := map[string][]byte{}
 	for _, name := range []string{"c", "d"} {
-		lines[name], err = certificate.Cosign(point.Body(), name, w.Fed.Cosign[name], w.wallMillis()/1000)
+		lines[name], err = certificate.Cosign(point.Body(), name, w.Fed.Cosign[name], w.WallMillis()/1000)
 		check.NoError(t, err)
 	}
 

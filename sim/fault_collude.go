@@ -110,7 +110,7 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 		return err
 	}
 
-	o, err := w.open(context.Background(), leader, "run-"+session)
+	o, err := w.OpenSession(context.Background(), leader, "run-"+session)
 	if err = world.Refusal(o, err); err != nil {
 		return fmt.Errorf("sim: collude: %w", err)
 	}

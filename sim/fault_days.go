@@ -164,8 +164,8 @@ func (a *aging) fill(ctx context.Context, w *testbed) {
 
 	var proofs [][]byte
 	for range min(a.tileEnd-a.size, fillProofs) {
-		w.proofs++
-		proofs = append(proofs, w.opening(a.region, fmt.Sprintf("s%d", w.proofs)))
+		w.Sessions++
+		proofs = append(proofs, w.SignSessionOpen(a.region, fmt.Sprintf("s%d", w.Sessions)))
 	}
 	if len(proofs) > 0 {
 		_, _ = leader.Running().Submit(ctx, proofs) // the next receipt tells how far the ledger is

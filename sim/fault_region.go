@@ -171,7 +171,7 @@ func badEntry(w *testbed, x *byzantineRegion) error {
 		return err
 	}
 
-	o, err := w.open(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
+	o, err := w.OpenSession(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
 	if err == nil && (o.Reject != nil || !o.Receipt.HasEntry || o.Receipt.Code != pci.RejectIhsanBelowMin) {
 		err = fmt.Errorf("the gates did not deny a proof with a low score: %+v", o)
 	}

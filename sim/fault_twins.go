@@ -8,13 +8,17 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// copyTimeMax is how long a copy may take to elect its leaders and to seal an entry.
-const copyTimeMax = time.Minute
+const (
+	// copyTimeMax is how long a copy may take to elect its leaders and to seal an entry.
+	copyTimeMax      = time.Minute
+	copyPollInterval = 250 * time.Millisecond
+)
 
-// showTwins is the simplest schedule of [RunTwins], as a fault among others: the liars start two copies of their
+// showTwins is the simplest schedule of package twins, as a fault among others: the liars start two copies of their
 // voters, each appends another entry, and all honest regions see first one and then the other.
 func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 	original := &world.Twin{Net: bed.Net}
@@ -40,7 +44,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 	// Only the world's goroutine may sign, so the proofs are made first.
 	proofs := map[*world.Node][]byte{}
 	for _, agent := range []string{"first-twin", "second-twin"} {
-		copied, err := bed.cloneTwin(original)
+		copied, err := bed.CloneTwin(original)
 		if err != nil {
 			return err
 		}
@@ -50,7 +54,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 			return err
 		}
 		for _, n := range copied.Voters {
-			proofs[n] = bed.register(n.Region, bed.newAgent(agent)).Canonical()
+			proofs[n] = bed.SignRegistration(n.Region, bed.NewAgent(agent)).Canonical()
 		}
 	}
 
@@ -67,7 +71,7 @@ func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
 				proxy.Connect(region, t, t)
 			}
 			liars[0].Lies.Add(1)
-			_ = periodic.Sleep(context.Background(), switchTime)
+			_ = periodic.Sleep(context.Background(), harness.MirrorSwitchTime)
 		}
 	})
 	return nil
@@ -79,7 +83,7 @@ func sealIn(t *world.Twin, proofs map[*world.Node][]byte, regions int) error {
 	defer cancel()
 
 	for len(t.Leaders()) < regions {
-		if err := periodic.Sleep(ctx, twinPoll); err != nil {
+		if err := periodic.Sleep(ctx, copyPollInterval); err != nil {
 			return err
 		}
 	}
@@ -96,17 +100,10 @@ func sealIn(t *world.Twin, proofs map[*world.Node][]byte, regions int) error {
 				sealed = last != nil && last.Size > decided.Receipt.Index
 				return nil
 			})
-			if err := errors.Join(err, periodic.Sleep(ctx, twinPoll)); err != nil {
+			if err := errors.Join(err, periodic.Sleep(ctx, copyPollInterval)); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
-}
-
-// cloneTwin is [world.World.CloneTwin], and lets the auditor know the ledgers from which the copy may fork.
-func (w *testbed) cloneTwin(from *world.Twin) (*world.Twin, error) {
-	copied, err := w.CloneTwin(from)
-	w.Auditor.RecordRoots(from.Voters)
-	return copied, err
 }

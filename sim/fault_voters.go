@@ -125,7 +125,7 @@ func (w *testbed) voterProof(op string, n *world.Node, key *pci.PrivateKey) (pro
 		data["replaces"] = federation.Key(n.Key.Public()).String()
 	}
 
-	w.byOperator(n.Region, func(operator *fsmtest.Sender) {
+	w.WithOperator(n.Region, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
 	})
 	return proof

@@ -33,7 +33,7 @@ import (
 // addRegions adds regions one by one, as the guide does.
 func (w *testbed) addRegions(t *testing.T, names ...string) {
 	for _, name := range names {
-		region := w.newcomer(name)
+		region := w.NewRegion(name)
 		w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 		w.join(t, name)
 		w.quiet(t, 20*time.Second)
@@ -83,7 +83,7 @@ func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
 		check.NoError(t, err)
 		return s.m.ApplyEntries(entries)
 	}))
-	s.open(w.Fed.Agent(agent, w.wallMillis()))
+	s.open(w.Fed.Agent(agent, w.WallMillis()))
 	return s
 }
 
@@ -92,7 +92,7 @@ func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
 func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 	const days = 365 // after that many, the hashes of the first day are pruned
 	s := newSideLedger(t, nil)
-	agent := w.Fed.Agent("invented", w.wallMillis()-(days+1)*fsmtest.DayMillis)
+	agent := w.Fed.Agent("invented", w.WallMillis()-(days+1)*fsmtest.DayMillis)
 	agent.Follow(first)
 	s.apply(fsm.EncodeGenesis(agent.NowMillis, first.Canonical()))
 	for range 256 {
@@ -109,7 +109,7 @@ func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 	check.NoError(t, s.m.Prune(t.Context(), list[0].First()))
 
 	second := w.Document(2)
-	operator := w.Fed.Operator("a", w.wallMillis())
+	operator := w.Fed.Operator("a", w.WallMillis())
 	operator.Follow(first)
 	data := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", second.Digest())}
 	s.apply(fsm.EncodeAdopt(operator.NowMillis, operator.Sign(action.FederationAdopt, data, "").Canonical(), second.Canonical()))
@@ -123,7 +123,7 @@ func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 			d, err := v.Documents().DecisionOf(version)
 			check.NoError(s.t, err)
 			step := &entry.DocumentStep{Step: entry.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
-			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.Document(version).Canonical()))
+			s.apply(fsm.EncodeDocumentStep(w.WallMillis(), step, w.Document(version).Canonical()))
 			return nil
 		}))
 	}

@@ -121,7 +121,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 				g.meetsWorkstation()
 				g.followsAnew(t, g.member, g.later[0])
 
-				second := g.newcomer("b")
+				second := g.NewRegion("b")
 				g.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, second) })
 				g.join(t, "b")
 				g.allAttest(t)

@@ -119,7 +119,7 @@ func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		for _, n := range slices.Concat(w.Nodes("b"), w.Nodes("c")) {
-			check.NoError(t, loseMirrorOfA(t.Context(), n))
+			check.NoError(t, n.RestartWithoutMirror(t.Context(), "a"))
 			w.quiet(t, 20*time.Second)
 		}
 
@@ -127,7 +127,7 @@ func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
 		late := w.Nodes("b")[2]
 		check.NoError(t, late.Stop())
 		for _, name := range []string{"a", "c"} {
-			w.agree(t, func(d *federation.Document) { check.NoError(t, w.renewKeys(d, name, w.Voters(name))) })
+			w.agree(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, name, w.Voters(name))) })
 		}
 		check.NoError(t, late.Start(t.Context()))
 

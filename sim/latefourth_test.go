@@ -27,7 +27,7 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 	bubble(t, twoRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		fork.open(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		w.makeByzantine("a").Silent.Store(true) // so far, its checkpoints are only delayed

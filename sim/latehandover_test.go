@@ -41,7 +41,7 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 		voterOfD := w.Nodes("d")[0]
 		forgedD := w.copyLedger(t, "d", voterOfD.Read)
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		fork.open(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		w.makeByzantine("a").Silent.Store(true)
@@ -108,7 +108,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 
 		beginAgain := func(by *impostor, region string) *handLedger {
 			forged := w.emptyLedger(t, region, nil)
-			forged.apply(fsm.EncodeGenesis(w.wallMillis(), w.Fed.Document.Canonical()))
+			forged.apply(fsm.EncodeGenesis(w.WallMillis(), w.Fed.Document.Canonical()))
 			by.show(map[string]*handLedger{"e": forged})
 			return forged
 		}
@@ -123,7 +123,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 		defer a.stop()
 		w.stopRegions(t, "a")
 		fork := beginAgain(a, "a")
-		agent := w.Fed.Agent("fork", w.wallMillis())
+		agent := w.Fed.Agent("fork", w.WallMillis())
 		for range certified.Size {
 			fork.open(agent)
 		}
@@ -159,7 +159,7 @@ func unprunedRegions(voters int) func(*world.Config) {
 // certifyUnaudited returns the certified checkpoint of a new entry of a. It bypasses the auditor, which would miss that
 // entry in the mirrors of a fork.
 func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
-	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.opening("a", "certified")})
+	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.SignSessionOpen("a", "certified")})
 	check.NoError(t, err)
 	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
 	w.quiet(t, 10*time.Second)
@@ -175,7 +175,7 @@ func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoi
 
 // admit adds a region to the document without starting it, and returns the decision.
 func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decision) {
-	region := w.newcomer(name)
+	region := w.NewRegion(name)
 	region.Voters = region.Voters[:1] // [testbed.join] starts only one
 	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
@@ -191,7 +191,7 @@ func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
 	<-time.After(10 * time.Second)
 
 	var proof []byte
-	w.byOperator(region, func(operator *fsmtest.Sender) {
+	w.WithOperator(region, func(operator *fsmtest.Sender) {
 		data := map[string]any{"region": region, "op": "remove", "node": federation.Key(voter.Key.Public()).String()}
 		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
 	})
@@ -206,7 +206,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 	next := w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("d") }).Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
 	approval := func(region string) (proof []byte) {
-		w.byOperator(region, func(operator *fsmtest.Sender) {
+		w.WithOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(active)
 			data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", vote.Digest)}
 			proof = operator.Sign(action.FederationApprove, data, "").Canonical()
@@ -215,7 +215,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 	}
 
 	for _, side := range ledgersOfA {
-		side.apply(fsm.EncodeAdopt(w.wallMillis(), approval("a"), next.Canonical()))
+		side.apply(fsm.EncodeAdopt(w.WallMillis(), approval("a"), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
@@ -295,7 +295,7 @@ func (l *handLedger) endorse(text []byte) []federation.Endorsement {
 
 func (l *handLedger) step(step *entry.DocumentStep, document []byte) {
 	before := l.m.Size()
-	l.apply(fsm.EncodeDocumentStep(l.w.wallMillis(), step, document))
+	l.apply(fsm.EncodeDocumentStep(l.w.WallMillis(), step, document))
 	if l.m.Size() == before {
 		l.t.Fatalf("the side ledger of %s refused the step %s", l.region, step.Step)
 	}

@@ -23,7 +23,7 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		fork.open(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 		keeps := federation.LedgerPrefix{Entries: certified.Size, Root: certified.Root}
 
@@ -63,7 +63,7 @@ func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) 
 	next := w.Fed.Document.Next()
 	w.readmit(t, next, "a", keeps)
 	for _, name := range []string{"a", "b", "c", "d"} {
-		check.NoError(t, w.approveLoss(t.Context(), w.Leader(name), w.Fed.Document, next, keeps.Entries+lossMargin))
+		check.NoError(t, w.ApproveLoss(t.Context(), w.Leader(name), w.Fed.Document, next, keeps.Entries+lossMargin))
 	}
 
 	w.ActivateDocument(next)

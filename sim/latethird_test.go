@@ -48,7 +48,7 @@ func forkAfterFounding(t *testing.T) {
 	bubble(t, fewRegions(1), func(t *testing.T, w *testbed) {
 		fork, certified := w.forkAndCertify(t)
 		var operator fsmtest.Sender
-		w.byOperator("a", func(s *fsmtest.Sender) { operator = *s })
+		w.WithOperator("a", func(s *fsmtest.Sender) { operator = *s })
 		w.addRegions(t, "b")
 		second := w.Fed.Document
 		data := map[string]any{"region": "a", "version": second.Version, "digest": fmt.Sprintf("%x", second.Digest())}
@@ -65,7 +65,7 @@ func forkAfterFounding(t *testing.T) {
 func (w *testbed) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoint) {
 	w.wantCertificate(t, "a")
 	fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-	fork.open(w.Fed.Agent("fork", w.wallMillis()))
+	fork.open(w.Fed.Agent("fork", w.WallMillis()))
 	certified := w.certifyUnaudited(t)
 	w.makeByzantine("a").Silent.Store(true)
 	return fork, certified

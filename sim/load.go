@@ -176,7 +176,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		child := children[i%len(children)]
 		region := child.Document.Regions[i/len(children)%r.ChildRegions].Name
 		last := child.Anchored[region]
-		e := child.Anchor(region, bed.Fed.Document, c.region, bed.wallMillis())
+		e := child.Anchor(region, bed.Fed.Document, c.region, bed.WallMillis())
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
 		return c.signed(e, purposeOther)
 	}
@@ -185,7 +185,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 	for i := range children {
 		c := groupOf(i)
 		children[i] = fsmtest.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
-		bed.byOperator(c.region, func(s *fsmtest.Sender) {
+		bed.WithOperator(c.region, func(s *fsmtest.Sender) {
 			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
 		})
 	}

@@ -45,7 +45,7 @@ func (c *agentGroup) licensed() bool {
 	if c.world.Days.Load() > 0 {
 		return false
 	}
-	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()
+	return c.world.WallMillis()-c.licensedMillis < licensedFor.Milliseconds()
 }
 
 // ownerOf returns the owner to which [fsmtest.Sender.Register] registers an agent.
@@ -53,7 +53,7 @@ func ownerOf(agent *fsmtest.Sender) string { return "owner-of-" + agent.AgentID 
 
 // pay signs the operator's payment to an agent's owner.
 func (c *agentGroup) pay(to *fsmtest.Sender, amount int64) (p *proof) {
-	c.world.byOperator(c.region, func(operator *fsmtest.Sender) {
+	c.world.WithOperator(c.region, func(operator *fsmtest.Sender) {
 		p = c.act(operator, action.MarketPay, map[string]any{"to": ownerOf(to), "amount_micro": amount})
 	})
 	return p

@@ -27,14 +27,14 @@ func TestMarketsOfAFederation(t *testing.T) {
 			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.Config.Seed, nonces))
 		}
 		for _, region := range w.Regions() {
-			if err := w.submitOwn(t.Context(), region, w.register(region, w.agent(region))); err != nil {
+			if err := w.submitOwn(t.Context(), region, w.SignRegistration(region, w.Agent(region))); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		for hour := range hours {
 			for _, region := range w.Regions() {
-				agent, operator := w.agent(region), w.Fed.Operator(region, 0)
+				agent, operator := w.Agent(region), w.Fed.Operator(region, 0)
 				now := time.Now().Add(ahead).UnixMilli()
 				agent.NowMillis, operator.NowMillis = now, now
 				in := func(action string, data map[string]any) {
@@ -61,7 +61,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 		}
 
 		for _, region := range w.Regions() {
-			agent := w.agent(region)
+			agent := w.Agent(region)
 			agent.NowMillis = time.Now().Add(ahead).UnixMilli()
 			if err := w.submitOwn(t.Context(), region, agent.Sign("session.open", map[string]any{"region": region, "session": "s"}, "", fresh)); err != nil {
 				t.Fatal(err)

@@ -49,7 +49,7 @@ func replaceDAfterCReturns(t *testing.T, w *testbed) {
 
 	w.agree(t, func(d *federation.Document) {
 		region, _ := d.Region("d")
-		*region = w.newcomer("d")
+		*region = w.NewRegion("d")
 	})
 	w.join(t, "d")
 }

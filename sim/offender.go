@@ -194,7 +194,7 @@ func (c *agentGroup) replaceOffender() {
 		agentGroup: c,
 		number:     number,
 		openedOn:   c.world.Days.Load(),
-		agent:      c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
+		agent:      c.world.NewAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
 	}
 	c.urgent.push(&job{script: c.offender, home: &c.urgent})
 }
@@ -222,7 +222,7 @@ func (o *offender) accepted(r *fsm.Receipt) bool {
 
 // hasFreshNonce reports whether the region must still remember the nonce of the last accepted proof.
 func (c *agentGroup) hasFreshNonce() bool {
-	return c.recent != nil && c.world.wallMillis()-c.recent.signedMillis <= clockErrorMax.Milliseconds()
+	return c.recent != nil && c.world.WallMillis()-c.recent.signedMillis <= clockErrorMax.Milliseconds()
 }
 
 // offend returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.

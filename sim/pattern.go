@@ -142,7 +142,7 @@ func (c *agentGroup) elevate(ctx context.Context, name string) error {
 	agent := c.agents[0]
 	nodes := c.world.Nodes(c.region)
 	n := nodes[len(nodes)-1]
-	agent.NowMillis = c.world.wallMillis()
+	agent.NowMillis = c.world.WallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
 	return world.Refusal(n.Submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
 }

@@ -15,8 +15,8 @@ import (
 
 func (l *linked) elevate(name string) {
 	l.t.Helper()
-	agent := l.agent("a")
-	agent.NowMillis = l.wallMillis()
+	agent := l.Agent("a")
+	agent.NowMillis = l.WallMillis()
 	p := pattern.Pattern{Region: "a", Name: name, Statement: "It is so.", Observations: 1}
 	l.must(l.submitOwn(l.t.Context(), "a", agent.Sign(action.PatternElevate, p.Data(), "")))
 }

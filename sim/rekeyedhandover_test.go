@@ -37,7 +37,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].Read)
 		w.stopRegions(t, "b", "d")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
-		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		fork.open(w.Fed.Agent("fork", w.WallMillis()))
 		certified := w.certifyUnaudited(t)
 
 		// Versions 2 and 3: h joins and f leaves. Region a keeps itself pending in h.
@@ -92,7 +92,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		}
 
 		var err error
-		lines["g"], err = certificate.Cosign(rewritten.Body(), "g", w.Fed.Cosign["g"], w.wallMillis()/1000)
+		lines["g"], err = certificate.Cosign(rewritten.Body(), "g", w.Fed.Cosign["g"], w.WallMillis()/1000)
 		check.NoError(t, err)
 		if signed, err := certificate.Assemble(note, lines, rekeyed); err == nil {
 			if _, err := certificate.NewClient(rekeyed).Verify(signed); err == nil {
@@ -160,7 +160,7 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
 	sides := []*handLedger{l.truth, l.fork, l.ofG}
 	for _, side := range sides {
-		side.apply(fsm.EncodeAdopt(w.wallMillis(), w.approvalOf(next, side.region), next.Canonical()))
+		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.approvalOf(next, side.region), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
@@ -194,7 +194,7 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 }
 
 func (w *testbed) approvalOf(next *federation.Document, region string) (proof []byte) {
-	w.byOperator(region, func(operator *fsmtest.Sender) {
+	w.WithOperator(region, func(operator *fsmtest.Sender) {
 		operator.Follow(w.Fed.Document)
 		data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
 		proof = operator.Sign(action.FederationApprove, data, "").Canonical()

@@ -140,7 +140,7 @@ func (l *loneLiar) decide(t *testing.T, next *federation.Document, honest ...str
 	active := w.Fed.Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
 	for _, side := range []*handLedger{l.truth, l.fork} {
-		side.apply(fsm.EncodeAdopt(w.wallMillis(), w.approvalOf(next, "a"), next.Canonical()))
+		side.apply(fsm.EncodeAdopt(w.WallMillis(), w.approvalOf(next, "a"), next.Canonical()))
 		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
 		step.Step = entry.StepSignPrepare
@@ -166,15 +166,15 @@ func (l *loneLiar) decide(t *testing.T, next *federation.Document, honest ...str
 // replace gives an honest region a new ledger and new keys, and shows it the fork from then on.
 func (l *loneLiar) replace(t *testing.T, name string) {
 	w := l.w
-	operator := w.operators[name]
+	operator := w.Operators[name]
 	next := w.Fed.Document.Next()
 	region, _ := next.Region(name)
-	*region = w.newcomer(name)
+	*region = w.NewRegion(name)
 	delete(l.forged, name)
 
-	w.operators[name] = operator // approves its own replacement
+	w.Operators[name] = operator // approves its own replacement
 	l.decide(t, next, "c", "e", "g", "h")
-	delete(w.operators, name)
+	delete(w.Operators, name)
 
 	w.dropRegion(t, name)
 	l.shown[name] = l.fork

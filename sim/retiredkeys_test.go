@@ -94,7 +94,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 			vote := federation.Vote{Version: next.Version, Round: int64(i + 1), Digest: next.Digest()}
 
 			a.endStreams()
-			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), w.stepWithRetiredKeys(entry.StepCommit, forged, vote), nil))
+			side.apply(fsm.EncodeDocumentStep(w.WallMillis(), w.stepWithRetiredKeys(entry.StepCommit, forged, vote), nil))
 			a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
 			<-time.After(time.Minute)
 
@@ -130,7 +130,7 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 			next.Constitution.Thresholds.IhsanMin += 0.001
 			commit := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: next.Digest()}
 			step := w.stepWithRetiredKeys(entry.StepAdopt, active, commit)
-			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, next.Canonical()))
+			side.apply(fsm.EncodeDocumentStep(w.WallMillis(), step, next.Canonical()))
 		}
 
 		w.cutAFrom("c", "d")

@@ -61,7 +61,7 @@ func (g gatekeeper) commit(proof *pci.Envelope) {
 func (g gatekeeper) do(name string, data map[string]any) {
 	g.t.Helper()
 	var proof *pci.Envelope
-	g.w.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
+	g.w.WithOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
 	g.commit(proof)
 }
 
@@ -185,7 +185,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 		} {
 			for at, acts := range map[*world.Node]string{voter: c.acts, member: c.relayed} {
 				who := name + "-at-" + at.Name()
-				registers := w.register("a", w.Fed.Agent(who, 0)).Canonical()
+				registers := w.SignRegistration("a", w.Fed.Agent(who, 0)).Canonical()
 				g.expect(who+" reads the state", c.from.send(at, readsState, ""), c.state)
 				g.expect(who+" reads entries", c.from.send(at, readsEntries, ""), c.entries)
 				g.expect(who+" registers an agent", c.from.send(at, "/v1/proofs", string(registers)), acts)
@@ -193,7 +193,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 		}
 
 		// This is what a member's private socket does, or a member that checks nothing.
-		backdoor := w.register("a", w.Fed.Agent("backdoor", 0)).Canonical()
+		backdoor := w.SignRegistration("a", w.Fed.Agent("backdoor", 0)).Canonical()
 		g.expect("a member submits an action", world.Refusal(member.Submit(t.Context(), backdoor)), "A read replica cannot authenticate")
 	})
 }

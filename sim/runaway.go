@@ -42,8 +42,8 @@ func (k *work) prepareRunaway(ctx context.Context) error {
 	group := k.agentGroups[0]
 	group.runaway = &runaway{
 		group:      group,
-		agent:      k.world.newAgent("runaway-of-" + group.region),
-		endsMillis: k.world.wallMillis() + runawayLifetime.Milliseconds(),
+		agent:      k.world.NewAgent("runaway-of-" + group.region),
+		endsMillis: k.world.WallMillis() + runawayLifetime.Milliseconds(),
 	}
 	if err := group.runaway.exhaustBudget(ctx); err != nil {
 		return err
@@ -67,7 +67,7 @@ func (k *work) prepareRunaway(ctx context.Context) error {
 func (r *runaway) exhaustBudget(ctx context.Context) error {
 	group := r.group
 	var register *proof
-	group.world.byOperator(group.region, func(operator *fsmtest.Sender) {
+	group.world.WithOperator(group.region, func(operator *fsmtest.Sender) {
 		register = group.sign(operator, purposeOther, action.AgentRegister, map[string]any{
 			"region":     group.region,
 			"agent_id":   r.agent.AgentID,
@@ -114,7 +114,7 @@ func (r *runaway) tripBreaker(ctx context.Context) error {
 }
 
 func (r *runaway) usable() bool {
-	return r.offenses < offensesMax && r.group.world.wallMillis() < r.endsMillis
+	return r.offenses < offensesMax && r.group.world.WallMillis() < r.endsMillis
 }
 
 func (r *runaway) offend(g *gate) *job {

@@ -119,7 +119,7 @@ func (s *agentSession) signStep(to session.State) error {
 	signed := new(proof)
 	step := client.Step[*proof]{ID: signed, Payload: &client.Payload{Action: action.SessionTransition, Data: value}}
 	_, err = s.chain.Sign(step, func(placed *client.Payload) (*client.Proof, error) {
-		s.agent.NowMillis = s.world.wallMillis()
+		s.agent.NowMillis = s.world.WallMillis()
 		head := cmp.Or(s.chain.Ahead().Head, s.agent.Document)
 		envelope := s.agent.Sign(placed.Action, nil, head, func(d *pci.Draft) { d.Data = placed.Data })
 		*signed = *s.signed(envelope, what)
@@ -164,7 +164,7 @@ func (s *agentSession) take(outcomes []submit.Result) (follows []bool) {
 		results[i] = resultOf(&outcomes[i])
 	}
 
-	for _, x := range s.chain.Settle(results, time.UnixMilli(s.world.wallMillis())) {
+	for _, x := range s.chain.Settle(results, time.UnixMilli(s.world.WallMillis())) {
 		follows = append(follows, x.Follows)
 		if x.Status == client.Recorded && x.Receipt.Accepted() {
 			s.recent = x.ID

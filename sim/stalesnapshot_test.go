@@ -39,7 +39,7 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 		w.outliveATile(t, 6)
 
 		for _, name := range []string{"b", "c", "d"} {
-			region := w.newcomer(name)
+			region := w.NewRegion(name)
 			w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 			w.join(t, name)
 			if name != "b" {
@@ -86,7 +86,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 
 				check.NoError(t, w.Nodes("d")[0].Stop())
 				if losesMirror {
-					check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+					check.NoError(t, w.Nodes("b")[0].RestartWithoutMirror(t.Context(), "a"))
 				}
 				check.NoError(t, world.StartStopped(w.Nodes("c")))
 				if losesMirror {
@@ -182,7 +182,7 @@ func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
 		}
 
 		w.stopRegions(t, "d")
-		check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		check.NoError(t, w.Nodes("b")[0].RestartWithoutMirror(t.Context(), "a"))
 		w.startRegions(t, "a")
 		w.awaitHandover(t, "a")
 		w.wantCertificate(t, "a")
@@ -220,7 +220,7 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 		w.quiet(t, 10*time.Second)
 		w.wantSnapshotOfAUnder(t, 1)
 
-		check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		check.NoError(t, w.Nodes("b")[0].RestartWithoutMirror(t.Context(), "a"))
 		w.wantCertificate(t, "a")
 	})
 }
@@ -235,7 +235,7 @@ func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
 
 		others := []string{"b", "c", "d"}
 		for _, name := range others {
-			check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes(name)[0]))
+			check.NoError(t, w.Nodes(name)[0].RestartWithoutMirror(t.Context(), "a"))
 			if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
 				t.Fatalf("the lost mirror in %s has %d entries, want none", name, size)
 			}

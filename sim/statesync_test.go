@@ -37,7 +37,7 @@ func (w *testbed) outliveATile(t *testing.T, days int) {
 	t.Helper()
 	var proofs [][]byte
 	for i := range ledger.TileWidth {
-		proofs = append(proofs, w.opening("a", fmt.Sprint("tile", i)))
+		proofs = append(proofs, w.SignSessionOpen("a", fmt.Sprint("tile", i)))
 	}
 	_, err := w.Leader("a").Running().Submit(t.Context(), proofs)
 	check.NoError(t, err)
@@ -150,7 +150,7 @@ func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]a
 	data["document"] = fmt.Sprintf("%x", w.Fed.Document.Digest())
 
 	var proof []byte
-	w.byOperator(region, func(operator *fsmtest.Sender) {
+	w.WithOperator(region, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.RegionConfirm, data, "").Canonical()
 	})
 	check.NoError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
@@ -167,7 +167,7 @@ func TestARegionJoinsAPrunedFederation(t *testing.T) {
 				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 				w.outliveATile(t, 6)
 
-				region := w.newcomer("new")
+				region := w.NewRegion("new")
 				w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 				w.join(t, "new")
 

@@ -50,7 +50,7 @@ func outliveAllVoters(t *testing.T, w *testbed) {
 	check.NoError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
 		return w.advanceSuccessions(t.Context())
 	}))
-	w.agree(t, func(d *federation.Document) { check.NoError(t, w.renewKeys(d, "a", w.Voters("a"))) })
+	w.agree(t, func(d *federation.Document) { check.NoError(t, w.RenewKeys(d, "a", w.Voters("a"))) })
 
 	if _, err := redeem("too early"); err == nil {
 		t.Fatal("the invitation works although none of its addresses leads to the region")

@@ -35,7 +35,7 @@ func (w *testbed) removeAndSteal(t *testing.T, thief *world.Node) (stop func()) 
 
 	honest := w.Voters(thief.Region)[(thief.Index+1)%w.Config.Voters]
 	var proof *pci.Envelope
-	w.byOperator(thief.Region, func(o *fsmtest.Sender) {
+	w.WithOperator(thief.Region, func(o *fsmtest.Sender) {
 		proof = o.Sign(action.RegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.Key.Public()).String()}, "")
 	})
 	if err := world.Refusal(honest.Submit(t.Context(), proof.Canonical())); err != nil {

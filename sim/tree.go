@@ -338,7 +338,7 @@ func (b *branch) register(ctx context.Context) error {
 		return err
 	}
 	var proof *pci.Envelope
-	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) {
+	b.parent.world.WithOperator(b.under, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.ChildRegister, data, "")
 	})
 	return world.Refusal(b.parent.world.Voters(b.under)[0].Submit(ctx, proof.Canonical()))

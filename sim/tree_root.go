@@ -259,7 +259,7 @@ func (b *branch) sendAnchor(
 	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []merkle.Hash,
 ) (submit.Result, error) {
 	w := b.parent.world
-	sender := from.Sender(region, w.Fed.Document, w.wallMillis())
+	sender := from.Sender(region, w.Fed.Document, w.WallMillis())
 	signed := sender.Sign(action.ChildAnchor, entry.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].Submit(ctx, signed.Canonical())
 }
@@ -291,7 +291,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 
 	thief.Ledger[size-1] = []byte("rewritten")
 	for _, forked := range []int64{size, 2 * size} {
-		note := leaf.fed.Certificate(region, forked, thief.Ledger.Root(forked), leaf.world.wallMillis())
+		note := leaf.fed.Certificate(region, forked, thief.Ledger.Root(forked), leaf.world.WallMillis())
 		if _, _, err := certificate.Verify(note, leaf.fed.Document); err != nil {
 			return fmt.Errorf("the attacker's certificate: %w", err)
 		}

@@ -43,8 +43,8 @@ func (w *testbed) branch(t *testing.T, region string) fsm.Receipt {
 		t.Fatal(err)
 	}
 
-	agent := w.agent(region)
-	agent.NowMillis = w.wallMillis()
+	agent := w.Agent(region)
+	agent.NowMillis = w.WallMillis()
 	outcomes, err := w.Leader(region).Running().Submit(t.Context(), [][]byte{
 		agent.Sign("session.branch", map[string]any{"session": opened.Session, "name": "b"}, opened.Head).Canonical(),
 	})

@@ -273,10 +273,10 @@ func floodDirectStream(ctx context.Context, from, to *world.Node) {
 
 // writeWithoutPause commits a proof every 2 ms until ctx ends.
 func (w *testbed) writeWithoutPause(ctx context.Context, region string) {
-	agent := w.newAgent("hasty")
+	agent := w.NewAgent("hasty")
 	leader := w.Leader(region)
 	for i := 0; ctx.Err() == nil; i++ {
-		agent.NowMillis = w.wallMillis()
+		agent.NowMillis = w.WallMillis()
 		data := map[string]any{"region": region, "session": fmt.Sprint("hasty-", i)}
 		_, _ = leader.Submit(ctx, agent.Sign(action.SessionOpen, data, "").Canonical())
 		<-time.After(2 * time.Millisecond)

@@ -288,7 +288,7 @@ func (k *work) tooLate(p *proof, o *submit.Result) bool {
 	if p.gate == gateTimestamp || !aboutTimestamp {
 		return false
 	}
-	return k.clocksWrong || k.world.wallMillis()-p.signedMillis > clockErrorMax.Milliseconds()
+	return k.clocksWrong || k.world.WallMillis()-p.signedMillis > clockErrorMax.Milliseconds()
 }
 
 // countRegion records that a region receives a proof.

@@ -59,7 +59,7 @@ func (r *run) runWorkstations(ctx context.Context) error {
 	proofs := [][]byte{}
 	for i := range agents {
 		agents[i] = bed.Fed.Agent(fmt.Sprintf("workstation-%d", i), 0)
-		proofs = append(proofs, bed.register(workstations.region, agents[i]).Canonical())
+		proofs = append(proofs, bed.SignRegistration(workstations.region, agents[i]).Canonical())
 	}
 
 	for batch := range slices.Chunk(proofs, wire.BatchLinesMax) {

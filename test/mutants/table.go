@@ -84,7 +84,7 @@ func invariantMutants() []mutant {
 				"if f.cfg.lock != nil {",
 				"if false {",
 			}},
-			tests: []string{"./consensus/follow", "./sim", "-run", "Lock|Snapshot|Away"},
+			tests: []string{"./consensus/follow", "./sim", "./sim/twins", "-run", "Lock|Snapshot|Away"},
 		},
 	}
 }
@@ -104,7 +104,7 @@ func ruleMutants() []mutant {
 		{
 			name:  "old disks: a rejected data directory starts again",
 			edits: []edit{{"node/datadir/rejected.go", "return rejection", "return nil"}},
-			tests: []string{"./sim", "-run", "TestKeptSchedules/reverted"},
+			tests: []string{"./sim/twins", "-run", "TestKeptSchedules/reverted"},
 		},
 		{
 			name: "old disks: a certificate beyond the ledger is ignored",

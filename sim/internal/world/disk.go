@@ -1,11 +1,13 @@
 package world
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -50,6 +52,24 @@ func (n *Node) LoseState(identity string) {
 	n.disk.mu.Lock()
 	defer n.disk.mu.Unlock()
 	delete(n.disk.states, identity)
+}
+
+// RestartWithoutMirror stops the node, deletes its mirror of an origin, and starts it again.
+func (n *Node) RestartWithoutMirror(ctx context.Context, origin string) error {
+	mirror := origin + ".mirror"
+
+	err := n.Stop()
+	for identity := range n.DurableStates() {
+		if strings.Contains(identity, mirror) {
+			n.LoseState(identity)
+		}
+	}
+
+	directories, _ := filepath.Glob(filepath.Join(n.Dir, "*", mirror+"*")) // it fails only for a malformed pattern
+	for _, dir := range directories {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	return errors.Join(err, n.Start(ctx))
 }
 
 // mount gives one start of a node access to its disk, until the node crashes.

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/sim/twins"
 )
 
 // Exit codes.
@@ -119,7 +119,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 
 // simulate runs the simulation that the flags describe, and shows the report.
 func (s *settings) simulate(cmd *cobra.Command) error {
-	if s.scenario == sim.ScenarioTwins {
+	if s.scenario == twins.ScenarioName {
 		return s.twins(cmd)
 	}
 

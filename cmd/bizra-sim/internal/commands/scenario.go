@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/sim/twins"
 )
 
 // planned returns the plan from a random draw, or from the scenario and the flags.
@@ -165,7 +166,7 @@ func newScenariosCommand() *cobra.Command {
 				}
 				d.Scenarios = append(d.Scenarios, about{name, scenario.About})
 			}
-			d.Scenarios = append(d.Scenarios, about{sim.ScenarioTwins, twinsAbout})
+			d.Scenarios = append(d.Scenarios, about{twins.ScenarioName, twinsAbout})
 
 			kinds := sim.FaultKinds()
 			for _, kind := range slices.Sorted(maps.Keys(kinds)) {

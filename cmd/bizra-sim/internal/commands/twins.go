@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/sim/twins"
 )
 
 const (
@@ -72,7 +73,7 @@ func (s *settings) twins(cmd *cobra.Command) error {
 
 // replaySchedule runs the schedule of --schedule in this process.
 func (s *settings) replaySchedule(cmd *cobra.Command) error {
-	schedule, err := sim.ParseSchedule(s.schedule)
+	schedule, err := twins.ParseSchedule(s.schedule)
 	if err != nil {
 		return usage.Mark(fmt.Errorf("--schedule: %w", err))
 	}
@@ -89,9 +90,9 @@ func (s *settings) replaySchedule(cmd *cobra.Command) error {
 	})
 	defer dog.Stop()
 
-	result, err := sim.RunTwins(schedule, logger)
+	result, err := twins.Run(schedule, logger)
 	if err != nil {
-		result.Violations = append(result.Violations, sim.TwinsViolation{Invariant: runFailed, What: err.Error()})
+		result.Violations = append(result.Violations, twins.Violation{Invariant: runFailed, What: err.Error()})
 	}
 
 	if err := s.print(cmd, result, func(w io.Writer) error { return writeReplay(w, result) }); err != nil {
@@ -103,7 +104,7 @@ func (s *settings) replaySchedule(cmd *cobra.Command) error {
 	return nil
 }
 
-func writeReplay(w io.Writer, result *sim.TwinsResult) error {
+func writeReplay(w io.Writer, result *twins.Result) error {
 	text := "Byzantine ledger in each copy and mirror after each step (FIRST..SIZE/ROOT):\n"
 	for _, step := range result.Steps {
 		text += step + "\n"
@@ -134,9 +135,9 @@ type searchResult struct {
 }
 
 type failedSeed struct {
-	Seed       uint64               `json:"seed"`
-	Violations []sim.TwinsViolation `json:"violations"`
-	Schedule   string               `json:"schedule"` // shrunk, if it is the first with its violation
+	Seed       uint64            `json:"seed"`
+	Violations []twins.Violation `json:"violations"`
+	Schedule   string            `json:"schedule"` // shrunk, if it is the first with its violation
 }
 
 // search runs the schedules of consecutive seeds, until --runs or --for is reached or the user interrupts it.
@@ -153,7 +154,7 @@ func (s *settings) search(cmd *cobra.Command) error {
 	hasTime := func() bool { return s.searchFor == 0 || time.Since(began) < s.searchFor }
 
 	for seed := s.seed; found.Runs < runs && hasTime(); seed++ {
-		schedule := sim.RandomSchedule(seed)
+		schedule := twins.RandomSchedule(seed)
 		if s.verbose || runs == 1 {
 			s.notef(cmd, "seed %d: %s", seed, schedule)
 		}
@@ -189,18 +190,18 @@ func (s *settings) search(cmd *cobra.Command) error {
 }
 
 // explain reports a failure at once. Shrinking takes dozens of runs, so only the first failure of a kind is shrunk.
-func (s *settings) explain(cmd *cobra.Command, seed uint64, result *sim.TwinsResult, earlier []failedSeed) failedSeed {
+func (s *settings) explain(cmd *cobra.Command, seed uint64, result *twins.Result, earlier []failedSeed) failedSeed {
 	for _, v := range result.Violations {
 		s.notef(cmd, "seed %d violated %q: %s", seed, v.Invariant, v.What)
 	}
 
-	schedule := sim.RandomSchedule(seed)
-	isNew := func(v sim.TwinsViolation) bool {
+	schedule := twins.RandomSchedule(seed)
+	isNew := func(v twins.Violation) bool {
 		return !slices.ContainsFunc(earlier, func(f failedSeed) bool { return violates(f.Violations, v.Invariant) })
 	}
 	if i := slices.IndexFunc(result.Violations, isNew); i >= 0 && s.shrink {
 		s.notef(cmd, "Shrinking the %d-word schedule.", len(schedule))
-		schedule = schedule.Shrink(func(shorter sim.Schedule) bool {
+		schedule = schedule.Shrink(func(shorter twins.Schedule) bool {
 			again := s.runInChild(cmd.Context(), shorter)
 			return cmd.Context().Err() == nil && violates(again.Violations, result.Violations[i].Invariant)
 		})
@@ -210,8 +211,8 @@ func (s *settings) explain(cmd *cobra.Command, seed uint64, result *sim.TwinsRes
 	return failedSeed{seed, result.Violations, schedule.String()}
 }
 
-func violates(violations []sim.TwinsViolation, invariant string) bool {
-	return slices.ContainsFunc(violations, func(v sim.TwinsViolation) bool { return v.Invariant == invariant })
+func violates(violations []twins.Violation, invariant string) bool {
+	return slices.ContainsFunc(violations, func(v twins.Violation) bool { return v.Invariant == invariant })
 }
 
 func replayCommand(schedule string) string {
@@ -219,15 +220,15 @@ func replayCommand(schedule string) string {
 }
 
 // runInChild runs a schedule in another process, so that a node that panics or hangs ends only this run.
-func (s *settings) runInChild(ctx context.Context, schedule sim.Schedule) *sim.TwinsResult {
+func (s *settings) runInChild(ctx context.Context, schedule twins.Schedule) *twins.Result {
 	result, err := s.childResult(ctx, schedule)
 	if err != nil {
-		return &sim.TwinsResult{Violations: []sim.TwinsViolation{{Invariant: runFailed, What: err.Error()}}}
+		return &twins.Result{Violations: []twins.Violation{{Invariant: runFailed, What: err.Error()}}}
 	}
 	return result
 }
 
-func (s *settings) childResult(ctx context.Context, schedule sim.Schedule) (*sim.TwinsResult, error) {
+func (s *settings) childResult(ctx context.Context, schedule twins.Schedule) (*twins.Result, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -254,7 +255,7 @@ func (s *settings) childResult(ctx context.Context, schedule sim.Schedule) (*sim
 
 	// A run that breaks an invariant exits with an error but has a result. So the error counts only without one.
 	runErr := child.Run()
-	var result sim.TwinsResult
+	var result twins.Result
 	if err := json.Unmarshal(stdout.Bytes(), &result); err != nil {
 		lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
 		output := strings.Join(lines[:min(len(lines), crashLinesMax)], "\n")

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -18,20 +18,20 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// squattedName is the only address in the invitation of [twinsRun.squat].
+// squattedName is the only address in the invitation of [runner.squat].
 const squattedName = "/dns4/region.example/tcp/4420"
 
 const invariantClients = "clients use only their region's voters"
 
 func TestSquattersDoNotMisleadAClient(t *testing.T) {
-	squat := func(r *twinsRun) error { return r.squat("b") }
+	squat := func(r *runner) error { return r.squat("b") }
 	runWithMoves(t, 4, "initial:4 @squat rekey:b catchup wait:10 @squat", moves{"@squat": squat})
 }
 
 // squat lets the liars take over DNS records of an honest region. A client then arrives with an invitation from the
 // region's first day, whose voter is gone. It must find nobody while the name leads only to the liars, and a true voter
 // once the name also leads to one.
-func (r *twinsRun) squat(region string) error {
+func (r *runner) squat(region string) error {
 	if !slices.Contains(r.honest(), region) || r.hasOutage() {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (r *twinsRun) squat(region string) error {
 }
 
 // relayHistory starts a stranger that repeats the genuine history of a voter.
-func (r *twinsRun) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err error) {
+func (r *runner) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err error) {
 	document := voter.Running().Document()
 	access := p2p.NewAccess(p2p.AccessConfig{
 		Region: voter.Region,
@@ -110,14 +110,14 @@ func (r *twinsRun) relayHistory(voter *world.Node) (_ peer.ID, stop func(), err 
 }
 
 // findByName returns the voter that a new client uses if its region's DNS name leads to some nodes.
-func (r *twinsRun) findByName(pinned *federation.Document, region string, listeners []peer.ID) (peer.ID, error) {
+func (r *runner) findByName(pinned *federation.Document, region string, listeners []peer.ID) (peer.ID, error) {
 	h, err := r.world.Net.NewHost(p2p.HostKey(fsmtest.Key("client of a squatted name")))
 	if err != nil {
 		return "", err
 	}
 	defer h.Close()
 
-	ctx, cancel := context.WithTimeout(r.ctx, twinPatience)
+	ctx, cancel := context.WithTimeout(r.ctx, progressTimeout)
 	defer cancel()
 
 	r.world.Net.Route(squattedName, listeners...)

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -28,12 +29,12 @@ const (
 	reachedConfirmation = "operators confirmed a lock"
 )
 
-func (r *twinsRun) honestNodes() []*world.Node {
+func (r *runner) honestNodes() []*world.Node {
 	return slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return r.lies(n.Region) })
 }
 
 // join adds a region to the federation.
-func (r *twinsRun) join(twinStep) error {
+func (r *runner) join(scheduleStep) error {
 	used := len(r.world.AllRegions())
 	if used == len(regionLetters) {
 		return nil
@@ -41,14 +42,14 @@ func (r *twinsRun) join(twinStep) error {
 
 	name := regionLetters[used : used+1]
 	next := r.world.Fed.Document.Next()
-	next.Regions = append(next.Regions, r.world.newcomer(name))
+	next.Regions = append(next.Regions, r.world.NewRegion(name))
 	if err := r.decide(next); err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(r.ctx, twinPatience)
+	ctx, cancel := context.WithTimeout(r.ctx, progressTimeout)
 	defer cancel()
-	if err := r.world.startRegion(ctx, name); err != nil {
+	if err := r.world.StartRegion(ctx, name); err != nil {
 		return err
 	}
 
@@ -57,7 +58,7 @@ func (r *twinsRun) join(twinStep) error {
 }
 
 // leave removes an honest region, unless the others would be too few to tolerate the liars.
-func (r *twinsRun) leave(step twinStep) error {
+func (r *runner) leave(step scheduleStep) error {
 	tolerated := federation.FaultsTolerated(len(r.world.Regions()) - 1)
 	if !slices.Contains(r.honest(), step.name) || tolerated < len(r.setup.liars) {
 		return nil
@@ -76,13 +77,13 @@ func (r *twinsRun) leave(step twinStep) error {
 }
 
 // rekey gives a region new keys.
-func (r *twinsRun) rekey(step twinStep) error {
+func (r *runner) rekey(step scheduleStep) error {
 	if !slices.Contains(r.world.Regions(), step.name) {
 		return nil
 	}
 
 	next := r.world.Fed.Document.Next()
-	if err := r.world.renewKeys(next, step.name, r.votersOf(step.name)); err != nil {
+	if err := r.world.RenewKeys(next, step.name, r.votersOf(step.name)); err != nil {
 		return err
 	}
 	if r.lies(step.name) {
@@ -92,19 +93,19 @@ func (r *twinsRun) rekey(step twinStep) error {
 }
 
 // decide makes the regions adopt a document of the honest operators. The liars must not be able to prevent that.
-func (r *twinsRun) decide(next *federation.Document) error {
-	adopted, err := r.propose(next, twinPatience)
+func (r *runner) decide(next *federation.Document) error {
+	adopted, err := r.propose(next, progressTimeout)
 	if err != nil || adopted {
 		return err
 	}
 
 	r.checks.violated(InvariantLiveness, "the honest regions have not adopted version %d after %v",
-		next.Version, twinPatience)
+		next.Version, progressTimeout)
 	return errScheduleEnds
 }
 
 // request proposes a document that a liar asks for. The honest operators approve it, but their regions may refuse it.
-func (r *twinsRun) request(next *federation.Document, success string) error {
+func (r *runner) request(next *federation.Document, success string) error {
 	// No command would let an operator approve an invalid document.
 	if valid := next.Check() == nil && r.world.Fed.Document.CheckSuccessor(next) == nil; !valid {
 		return nil
@@ -126,7 +127,7 @@ func (r *twinsRun) request(next *federation.Document, success string) error {
 
 // propose makes the operators of all regions approve a document, and reports whether the honest regions that can be
 // reached have adopted it. If that needs the others, they come back.
-func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool, error) {
+func (r *runner) propose(next *federation.Document, limit time.Duration) (bool, error) {
 	bed := r.world
 	bed.AddDocument(next)
 
@@ -146,7 +147,7 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 	}
 
 	if r.hasOutage() && !r.within(approvalDelayMax+decisionTime, adopted) {
-		if err := r.heal(twinStep{}); err != nil {
+		if err := r.heal(scheduleStep{}); err != nil {
 			return false, err
 		}
 	}
@@ -159,7 +160,7 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 }
 
 // drawApprovalTimes returns when the operator of each region will approve a document that is proposed now.
-func (r *twinsRun) drawApprovalTimes() map[string]time.Time {
+func (r *runner) drawApprovalTimes() map[string]time.Time {
 	due := map[string]time.Time{}
 	for _, region := range r.world.Regions() {
 		due[region] = time.Now()
@@ -171,7 +172,7 @@ func (r *twinsRun) drawApprovalTimes() map[string]time.Time {
 }
 
 // approveIn lets a region's operator approve the next document, and reports whether the region has recorded that.
-func (r *twinsRun) approveIn(region string, next *federation.Document) bool {
+func (r *runner) approveIn(region string, next *federation.Document) bool {
 	leader := r.world.Leader(region)
 	if leader == nil || leader.Running().Document().Digest() != next.Previous {
 		return false
@@ -183,13 +184,13 @@ func (r *twinsRun) approveIn(region string, next *federation.Document) bool {
 		r.checks.acceptedLoss[next.Version] = max(r.checks.acceptedLoss[next.Version], dropsUpTo)
 	}
 
-	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 	defer cancel()
-	return r.world.approveLoss(ctx, leader, leader.Running().Document(), next, dropsUpTo) == nil
+	return r.world.ApproveLoss(ctx, leader, leader.Running().Document(), next, dropsUpTo) == nil
 }
 
 // haveAdopted reports whether there are reachable voters that follow the protocol, and all of them use a document.
-func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
+func (r *runner) haveAdopted(document *federation.Document) (some bool) {
 	for _, n := range r.world.All() {
 		up := n.Running()
 		_, stays := document.Region(n.Region)
@@ -210,7 +211,7 @@ func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
 // confirmLocks follows the runbook in the one case in which a handover needs operators. A region has missed the
 // previous handover, another has left, and the liars withhold both their reports and their votes. It reports whether
 // any operator has confirmed a lock.
-func (r *twinsRun) confirmLocks() (confirmed bool) {
+func (r *runner) confirmLocks() (confirmed bool) {
 	active := r.world.Fed.Document
 	if active.LastRemoval == 0 {
 		return false
@@ -231,7 +232,7 @@ func (r *twinsRun) confirmLocks() (confirmed bool) {
 
 			data := map[string]any{
 				"region": region, "document": fmt.Sprintf("%x", active.Digest()), "origin": origin,
-				"replaces": lockOf(leader, origin).String(), "checkpoint": sealed.String(),
+				"replaces": harness.LockOf(leader, origin).String(), "checkpoint": sealed.String(),
 			}
 			if r.submitAsOperator(leader, operation{action.RegionConfirm, data}) {
 				r.reach(reachedConfirmation)
@@ -244,7 +245,7 @@ func (r *twinsRun) confirmLocks() (confirmed bool) {
 
 // uncertifiedSeal returns an honest origin's latest seal, which extends all its certificates. ok is false if it has a
 // certificate under the active document.
-func (r *twinsRun) uncertifiedSeal(origin string) (sealed checkpoint.TreeHead, ok bool) {
+func (r *runner) uncertifiedSeal(origin string) (sealed checkpoint.TreeHead, ok bool) {
 	_ = r.world.Voters(origin)[0].Read(func(v *fsm.View) error {
 		certified, _, err1 := v.LatestCertificate()
 		seal, err2 := v.LastSeal()
@@ -279,7 +280,7 @@ func isPending(voter *world.Node, origin string) (pending bool) {
 }
 
 // restart crashes a node of an honest region, and starts it again a little later.
-func (r *twinsRun) restart(step twinStep) error {
+func (r *runner) restart(step scheduleStep) error {
 	if !slices.Contains(r.honest(), step.name) {
 		return nil
 	}
@@ -302,17 +303,17 @@ func (r *twinsRun) restart(step twinStep) error {
 }
 
 // away stops an honest region until the next heal.
-func (r *twinsRun) away(step twinStep) error {
+func (r *runner) away(step scheduleStep) error {
 	if !slices.Contains(r.honest(), step.name) {
 		return nil
 	}
 	return r.stopRegion(step.name)
 }
 
-func (r *twinsRun) stopRegion(region string) error { return stopAll(r.world.Nodes(region)) }
+func (r *runner) stopRegion(region string) error { return stopAll(r.world.Nodes(region)) }
 
 // cut separates an honest region from the other honest ones until the next heal. The liars still reach it.
-func (r *twinsRun) cut(step twinStep) error {
+func (r *runner) cut(step scheduleStep) error {
 	if !slices.Contains(r.honest(), step.name) {
 		return nil
 	}
@@ -325,13 +326,13 @@ func (r *twinsRun) cut(step twinStep) error {
 	return nil
 }
 
-func (r *twinsRun) hasOutage() bool {
+func (r *runner) hasOutage() bool {
 	isDown := func(n *world.Node) bool { return n.Running() == nil }
 	return len(r.isCut) > 0 || slices.ContainsFunc(r.honestNodes(), isDown)
 }
 
 // heal ends every away and cut.
-func (r *twinsRun) heal(twinStep) error {
+func (r *runner) heal(scheduleStep) error {
 	if !r.hasOutage() {
 		return nil
 	}
@@ -342,13 +343,13 @@ func (r *twinsRun) heal(twinStep) error {
 	clear(r.isCut)
 
 	err := world.StartStopped(r.honestNodes())
-	r.sleep(switchTime)
+	r.sleep(harness.MirrorSwitchTime)
 	return err
 }
 
 // days lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
 // because anchors carry the true time.
-func (r *twinsRun) days(step twinStep) error {
+func (r *runner) days(step scheduleStep) error {
 	bed := r.world
 	r.fillTile()
 
@@ -370,7 +371,7 @@ func (r *twinsRun) days(step twinStep) error {
 		bed.Leap(24 * time.Hour)
 		for _, t := range r.copies[1:] {
 			for _, n := range t.Voters {
-				skewClock(&n.Machine, 24*time.Hour)
+				n.Machine.ClockSkew.Add(int64(24 * time.Hour))
 			}
 		}
 	}
@@ -382,7 +383,7 @@ func (r *twinsRun) days(step twinStep) error {
 }
 
 // fillTile gives the first honest region enough entries to prune some. One region suffices, and keeps the run cheap.
-func (r *twinsRun) fillTile() {
+func (r *runner) fillTile() {
 	region := r.honest()[0]
 	if r.filled || r.world.Leader(region) == nil {
 		return
@@ -393,19 +394,19 @@ func (r *twinsRun) fillTile() {
 }
 
 // submit appends an entry to the ledger of an honest region, and returns its index.
-func (r *twinsRun) submit(region string) (int64, error) {
+func (r *runner) submit(region string) (int64, error) {
 	leader := r.world.Leader(region)
 	if leader == nil {
 		return 0, world.ErrNotRunning
 	}
 
-	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 	defer cancel()
 	receipt, err := r.world.Submit(ctx, leader)
 	return receipt.Index, err
 }
 
-func (r *twinsRun) wait(step twinStep) error {
+func (r *runner) wait(step scheduleStep) error {
 	r.sleep(time.Duration(step.numbers[0]) * time.Second)
 	return nil
 }

@@ -1,10 +1,11 @@
-package sim
+package twins
 
 import (
 	"errors"
 	"slices"
 
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -12,7 +13,7 @@ import (
 // In the end the operators put the right disks back, because a stopped region would count as one more fault.
 
 // revert starts all voters of an honest region from copies that lack a certified entry.
-func (r *twinsRun) revert(step twinStep) error {
+func (r *runner) revert(step scheduleStep) error {
 	if !slices.Contains(r.honest(), step.name) {
 		return nil
 	}
@@ -56,7 +57,7 @@ func reportsLoss(n *world.Node) bool {
 }
 
 // stale starts one voter of an honest region from a copy that lacks an entry which it has acknowledged.
-func (r *twinsRun) stale(step twinStep) error {
+func (r *runner) stale(step scheduleStep) error {
 	if !slices.Contains(r.honest(), step.name) || r.setup.voters == 1 {
 		return r.revert(step)
 	}
@@ -90,8 +91,8 @@ func (r *twinsRun) stale(step twinStep) error {
 
 // withOldDisks copies the disks of some voters of one region, and lets the region certify another entry. It calls try
 // while these voters are stopped and have the copies, and then starts them with their latest disks.
-func (r *twinsRun) withOldDisks(voters []*world.Node, try func() error) error {
-	if err := r.heal(twinStep{}); err != nil {
+func (r *runner) withOldDisks(voters []*world.Node, try func() error) error {
+	if err := r.heal(scheduleStep{}); err != nil {
 		return err
 	}
 
@@ -115,13 +116,13 @@ func (r *twinsRun) withOldDisks(voters []*world.Node, try func() error) error {
 	}
 
 	err = world.StartStopped(voters)
-	r.sleep(switchTime)
+	r.sleep(harness.MirrorSwitchTime)
 	return errors.Join(tried, err)
 }
 
 // certifyEntry reports whether a region has committed and certified a new entry.
-func (r *twinsRun) certifyEntry(region string) bool {
-	r.sleep(switchTime)
+func (r *runner) certifyEntry(region string) bool {
+	r.sleep(harness.MirrorSwitchTime)
 	index, err := r.submit(region)
 	if err != nil {
 		return false
@@ -159,7 +160,7 @@ func stopAll(nodes []*world.Node) (err error) {
 }
 
 // isolate separates some nodes from all others. Without nodes, it ends that.
-func (r *twinsRun) isolate(nodes ...*world.Node) {
+func (r *runner) isolate(nodes ...*world.Node) {
 	if len(nodes) == 0 {
 		r.world.Partition("isolate", nil)
 		return

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -24,25 +24,27 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// ScenarioTwins is the name of the scenario that runs schedules with [RunTwins]. It has no file.
-const ScenarioTwins = "twins"
+// ScenarioName is the name of the scenario that runs schedules with [Run]. It has no file.
+const ScenarioName = "twins"
 
 const (
-	// twinPatience is how long honest regions may take for a certificate or a document while the liars are there.
-	twinPatience = 3 * time.Minute
-	twinPoll     = 250 * time.Millisecond
-	// twinSubmitTimeout ends a request to a region that cannot commit.
-	twinSubmitTimeout = 10 * time.Second
+	// progressTimeout is how long honest regions may take for a certificate or a document while the liars are there.
+	progressTimeout = 3 * time.Minute
+	pollInterval    = 250 * time.Millisecond
+	// submitTimeout ends a request to a region that cannot commit.
+	submitTimeout = 10 * time.Second
 )
 
-// TwinsResult is the outcome of one schedule.
-type TwinsResult struct {
+// Result is the outcome of one schedule.
+type Result struct {
 	Schedule string `json:"schedule"`
 	// Violations has the first violation of each invariant.
-	Violations []TwinsViolation `json:"violations"`
+	Violations []Violation `json:"violations"`
 	// Reached lists what the run has brought about, such as "a copy pruned". It shows that a run that found nothing
 	// did something.
 	Reached        []string `json:"reached"`
@@ -50,18 +52,17 @@ type TwinsResult struct {
 	VirtualSeconds float64  `json:"virtual_seconds"`
 }
 
-// TwinsViolation is a broken invariant.
-type TwinsViolation struct {
+// Violation is a broken invariant.
+type Violation struct {
 	Invariant string `json:"invariant"`
 	What      string `json:"what"`
 }
 
-// RunTwins runs a schedule in virtual time. A federation grows, and then some regions lie as in "Twins: BFT Systems
-// Made Robust" (Bano et al.): they run several unchanged copies of their voters, and show different ones to different
-// peers. The copies use every feature by themselves, so a new feature needs no hand-written lie.
+// Run runs a schedule in virtual time. The federation first grows to its size while all regions are honest, and
+// then the steps run.
 //
 // An error means that the run itself failed. The logger is for the nodes, and may be nil.
-func RunTwins(schedule Schedule, logger *slog.Logger) (*TwinsResult, error) {
+func Run(schedule Schedule, logger *slog.Logger) (*Result, error) {
 	setup, steps, err := schedule.parse()
 	if err != nil {
 		return nil, err
@@ -72,15 +73,15 @@ func RunTwins(schedule Schedule, logger *slog.Logger) (*TwinsResult, error) {
 		return nil, err
 	}
 
-	result := &TwinsResult{Schedule: schedule.String(), Violations: []TwinsViolation{}}
-	err = runTwinSteps(dir, setup, steps, result, logger)
+	result := &Result{Schedule: schedule.String(), Violations: []Violation{}}
+	err = runSteps(dir, setup, steps, result, logger)
 	return result, errors.Join(err, os.RemoveAll(dir))
 }
 
-func runTwinSteps(dir string, setup twinSetup, steps []twinStep, result *TwinsResult, logger *slog.Logger) error {
-	return Run(func() error {
-		run := &twinsRun{setup: setup, result: result, reached: map[string]bool{}, isCut: map[string]bool{}}
-		run.checks = newTwinChecks(run)
+func runSteps(dir string, setup setupConfig, steps []scheduleStep, result *Result, logger *slog.Logger) error {
+	return sim.Run(func() error {
+		run := &runner{setup: setup, result: result, reached: map[string]bool{}, isCut: map[string]bool{}}
+		run.checks = newChecker(run)
 		if setup.delaySeed > 0 {
 			run.delays = rand.New(rand.NewPCG(uint64(setup.delaySeed), 0)) //nolint:gosec // guards no secret
 		}
@@ -91,15 +92,15 @@ func runTwinSteps(dir string, setup twinSetup, steps []twinStep, result *TwinsRe
 	})
 }
 
-// twinsRun runs a schedule. Only the world's goroutine uses it, except where a field says otherwise.
-type twinsRun struct {
+// runner runs a schedule. Only the world's goroutine uses it, except where a field says otherwise.
+type runner struct {
 	ctx    context.Context
 	cancel context.CancelFunc
-	setup  twinSetup
-	world  *testbed
-	parent *testbed // may be nil
-	checks *twinChecks
-	result *TwinsResult
+	setup  setupConfig
+	world  *harness.Harness
+	parent *harness.Harness // may be nil
+	checks *checker
+	result *Result
 
 	proxy   *world.Proxy  // nil until the liars begin to lie
 	copies  []*world.Twin // the first is the original
@@ -124,7 +125,7 @@ type twinsRun struct {
 // errScheduleEnds means that the remaining steps cannot run. The final checks still do.
 var errScheduleEnds = errors.New("sim: the schedule cannot continue")
 
-func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error {
+func (r *runner) play(dir string, logger *slog.Logger, steps []scheduleStep) error {
 	if err := r.bootstrap(dir, logger); err != nil {
 		return fmt.Errorf("start the federation: %w", err)
 	}
@@ -132,7 +133,9 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 
 	r.proxy = world.NewProxy(r.world.World, r.copies[0])
 	for _, liar := range r.setup.liars {
-		r.world.makeByzantine(liar).Proxy.Store(r.proxy)
+		misbehavior := &world.Misbehavior{}
+		r.world.SetMisbehavior(liar, misbehavior)
+		misbehavior.Proxy.Store(r.proxy)
 	}
 	r.greet(r.copies[0]) // streams that are open already would bypass the proxy
 	r.checks.safety()
@@ -150,7 +153,7 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 		}
 	}
 
-	if err := r.heal(twinStep{}); err != nil {
+	if err := r.heal(scheduleStep{}); err != nil {
 		return err
 	}
 	r.checks.liveness()
@@ -166,9 +169,9 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 
 // bootstrap starts the founders, and adds the other regions one by one. All are honest so far, but the future liars
 // keep a backup of each version.
-func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
+func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 	if r.setup.hasParent {
-		r.parent, err = startTestbed(r.ctx, world.Config{
+		r.parent, err = harness.Start(r.ctx, world.Config{
 			Regions: 1, Voters: 1, Seed: 1, Dir: filepath.Join(dir, "parent"), Logger: logger,
 			Change:    func(d *federation.Document) { d.Name = "parent" },
 			Configure: func(_ *world.Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory },
@@ -178,7 +181,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		}
 	}
 
-	r.world, err = newTestbed(world.Config{
+	r.world, err = harness.New(world.Config{
 		Regions: r.setup.founders, Voters: r.setup.voters, ReadReplicas: r.setup.members, Dir: dir, Logger: logger,
 		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		Configure:  r.configure,
@@ -191,12 +194,12 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 	}
 
 	// The checks use r.world, and the first certificate can arrive before the last node is ready.
-	if err := r.world.start(r.ctx); err != nil {
+	if err := r.world.Bootstrap(r.ctx); err != nil {
 		return err
 	}
 
 	r.world.Auditor.IgnoreBounds() // it would count the copies as growth
-	r.agent = r.world.newAgent("agent-of-the-liars")
+	r.agent = r.world.NewAgent("agent-of-the-liars")
 	original := &world.Twin{Net: r.world.Net}
 	r.copies = []*world.Twin{original}
 
@@ -214,14 +217,14 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 			return r.registerWithParent()
 		}
 
-		if err := r.join(twinStep{}); err != nil {
+		if err := r.join(scheduleStep{}); err != nil {
 			return err
 		}
 	}
 }
 
 // configure adapts a node that starts.
-func (r *twinsRun) configure(n *world.Node, cfg *node.Config) {
+func (r *runner) configure(n *world.Node, cfg *node.Config) {
 	r.checks.watch(n, cfg)
 
 	if r.lies(n.Region) {
@@ -243,7 +246,7 @@ func (r *twinsRun) configure(n *world.Node, cfg *node.Config) {
 	}
 }
 
-func (r *twinsRun) registerWithParent() error {
+func (r *runner) registerWithParent() error {
 	if r.parent == nil {
 		return nil
 	}
@@ -255,18 +258,18 @@ func (r *twinsRun) registerWithParent() error {
 	}
 
 	var proof *pci.Envelope
-	r.parent.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(action.ChildRegister, data, "") })
+	r.parent.WithOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(action.ChildRegister, data, "") })
 	return world.Refusal(r.parent.Voters("a")[0].Submit(r.ctx, proof.Canonical()))
 }
 
-func (r *twinsRun) close() (err error) {
+func (r *runner) close() (err error) {
 	r.cancel()
 
 	// A copy may have failed, which is the liars' own problem.
 	for _, t := range r.copies {
 		_ = t.Stop()
 	}
-	for _, w := range []*testbed{r.world, r.parent} {
+	for _, w := range []*harness.Harness{r.world, r.parent} {
 		if w != nil {
 			err = errors.Join(err, w.Close())
 		}
@@ -277,18 +280,18 @@ func (r *twinsRun) close() (err error) {
 }
 
 // lies reports whether a region is one of the liars, even before it begins to lie. Any goroutine may call it.
-func (r *twinsRun) lies(region string) bool { return slices.Contains(r.setup.liars, region) }
+func (r *runner) lies(region string) bool { return slices.Contains(r.setup.liars, region) }
 
 // honest returns the honest regions of the active document.
-func (r *twinsRun) honest() []string { return slices.DeleteFunc(r.world.Regions(), r.lies) }
+func (r *runner) honest() []string { return slices.DeleteFunc(r.world.Regions(), r.lies) }
 
 // sleep needs no error: only close ends the context.
-func (r *twinsRun) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
+func (r *runner) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
 
 // within polls until holds returns true, and reports whether it has. Unlike [world.World.Within], it goes on after a
 // violation, so that one does not hide the next.
-func (r *twinsRun) within(limit time.Duration, holds func() bool) bool {
-	for began := time.Now(); !holds(); r.sleep(twinPoll) {
+func (r *runner) within(limit time.Duration, holds func() bool) bool {
+	for began := time.Now(); !holds(); r.sleep(pollInterval) {
 		if time.Since(began) > limit {
 			return false
 		}
@@ -296,15 +299,15 @@ func (r *twinsRun) within(limit time.Duration, holds func() bool) bool {
 	return true
 }
 
-// reach adds to [TwinsResult.Reached]. Any goroutine may call it.
-func (r *twinsRun) reach(what string) {
+// reach adds to [Result.Reached]. Any goroutine may call it.
+func (r *runner) reach(what string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.reached[what] = true
 }
 
 // logStep describes the first liar's ledger in each copy and in each honest region's mirror.
-func (r *twinsRun) logStep(word string) {
+func (r *runner) logStep(word string) {
 	liar := r.setup.liars[0]
 	line := fmt.Sprintf("%5.0fs %-18s", r.world.Auditor.Age().Seconds(), word)
 	describe := func(holder any, v *fsm.View) {
@@ -329,7 +332,7 @@ func (r *twinsRun) logStep(word string) {
 }
 
 // report completes the result.
-func (r *twinsRun) report() {
+func (r *runner) report() {
 	auditor := r.world.Auditor
 	r.result.VirtualSeconds = auditor.Age().Seconds()
 

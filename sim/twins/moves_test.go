@@ -1,7 +1,6 @@
-package sim
+package twins
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -21,7 +20,7 @@ import (
 )
 
 // moves are steps that only one test needs. A schedule names them with a leading @.
-type moves map[string]func(*twinsRun) error
+type moves map[string]func(*runner) error
 
 // runWithMoves runs a schedule that begins with some regions. Its words for the setup must stand first.
 func runWithMoves(t *testing.T, regions int, line string, extra moves) {
@@ -40,12 +39,12 @@ func runWithMoves(t *testing.T, regions int, line string, extra moves) {
 	setup.regions = regions
 	for i, word := range words[len(words)-len(steps):] {
 		if move := extra[word]; move != nil {
-			steps[i] = twinStep{word: word, run: func(r *twinsRun, _ twinStep) error { return move(r) }}
+			steps[i] = scheduleStep{word: word, run: func(r *runner, _ scheduleStep) error { return move(r) }}
 		}
 	}
 
-	result := &TwinsResult{}
-	err = runTwinSteps(t.TempDir(), setup, steps, result, nil)
+	result := &Result{}
+	err = runSteps(t.TempDir(), setup, steps, result, nil)
 	t.Logf("\n%s", strings.Join(result.Steps, "\n"))
 	check.NoError(t, err)
 
@@ -68,22 +67,6 @@ func statusOfA(n *world.Node) wire.RegionStatus {
 	return wire.RegionStatus{}
 }
 
-// loseMirrorOfA restarts a node without its mirror of region a.
-func loseMirrorOfA(ctx context.Context, n *world.Node) error {
-	err := n.Stop()
-	for identity := range n.DurableStates() {
-		if strings.Contains(identity, "a.mirror") {
-			n.LoseState(identity)
-		}
-	}
-
-	directories, _ := filepath.Glob(filepath.Join(n.Dir, "*", "a.mirror*"))
-	for _, dir := range directories {
-		err = errors.Join(err, os.RemoveAll(dir))
-	}
-	return errors.Join(err, n.Start(ctx))
-}
-
 // Only a lies. Its ledger is certified by a, c and d. It gets b's vote for a longer fork, and serves that fork as a
 // snapshot with these two signatures. Operators confirm what nodes report as certified, so no node may report the fork.
 func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
@@ -97,16 +80,16 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 				" wait:60 @check"
 
 			runWithMoves(t, 4, line, moves{
-				"@forge": func(r *twinsRun) (err error) {
+				"@forge": func(r *runner) (err error) {
 					fork, err = snapshotWithVoteOfB(r, r.copies[1])
 					return err
 				},
-				"@lose": func(r *twinsRun) error {
+				"@lose": func(r *runner) error {
 					b := r.world.Voters("b")[0]
 					r.checks.crashes(b)
-					return loseMirrorOfA(r.ctx, b)
+					return b.RestartWithoutMirror(r.ctx, "a")
 				},
-				"@check": func(r *twinsRun) error {
+				"@check": func(r *runner) error {
 					status := statusOfA(r.world.Leader(victim))
 
 					// The mirror of b vouches for the fork. Its vote under the previous keys is not enough.
@@ -124,7 +107,7 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 }
 
 // snapshotWithVoteOfB makes a copy of region a write a snapshot at its last seal, which only b has cosigned.
-func snapshotWithVoteOfB(r *twinsRun, fork *world.Twin) (head checkpoint.TreeHead, err error) {
+func snapshotWithVoteOfB(r *runner, fork *world.Twin) (head checkpoint.TreeHead, err error) {
 	liar := fork.Voters[0]
 	var seal *entry.Seal
 	err = liar.Read(func(v *fsm.View) (err error) {
@@ -172,18 +155,18 @@ func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
 
 	var stale *world.Node
 	runWithMoves(t, 1, line, moves{
-		"@admit": func(r *twinsRun) error {
+		"@admit": func(r *runner) error {
 			r.proxy.Connect("b", nil, nil)
 			next := r.world.Fed.Document.Next()
-			next.Regions = append(next.Regions, r.world.newcomer("b"))
+			next.Regions = append(next.Regions, r.world.NewRegion("b"))
 			if _, err := r.propose(next, 5*time.Second); err != nil {
 				return err
 			}
 
 			r.world.Fed.Document = next
-			return r.world.startRegion(r.ctx, "b")
+			return r.world.StartRegion(r.ctx, "b")
 		},
-		"@stop": func(r *twinsRun) error {
+		"@stop": func(r *runner) error {
 			for _, n := range r.world.Voters("b") {
 				if n != r.world.Leader("b") {
 					stale = n
@@ -191,7 +174,7 @@ func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
 			}
 			return stale.Stop()
 		},
-		"@start": func(r *twinsRun) error { // it reaches only the liar's fork
+		"@start": func(r *runner) error { // it reaches only the liar's fork
 			r.world.Partition("stale", func(from, to *world.Node) bool {
 				return (from == stale || to == stale) && !r.lies(from.Region) && !r.lies(to.Region)
 			})
@@ -199,12 +182,12 @@ func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
 			r.proxy.Connect("b", r.copies[1], nil)
 			return stale.Start(r.ctx)
 		},
-		"@reconnect": func(r *twinsRun) error {
+		"@reconnect": func(r *runner) error {
 			r.world.Partition("stale", nil)
 			r.proxy.SetGreeter(r.copies[0])
 			return nil
 		},
-		"@check": func(r *twinsRun) error {
+		"@check": func(r *runner) error {
 			for _, n := range r.honestNodes() {
 				if n != stale && n.Region != "e" {
 					continue

@@ -1,8 +1,9 @@
-package sim
+package twins
 
 import (
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,12 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/test/kit/check"
 )
+
+// TestMain collects garbage as rarely as cmd/bizra-sim. With the default, a fifth of the time is spent on it.
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400)
+	m.Run()
+}
 
 // TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each
 // schedule that `bizra-sim --scenario twins` finds. The last column is what a run must reach, so that it cannot pass by
@@ -50,7 +57,7 @@ func TestKeptSchedules(t *testing.T) {
 			schedule, err := ParseSchedule(kept.schedule)
 			check.NoError(t, err)
 
-			result, err := RunTwins(schedule, nil)
+			result, err := Run(schedule, nil)
 			t.Logf("bizra-sim --scenario twins --schedule '%s'\n%s", schedule, strings.Join(result.Steps, "\n"))
 			check.NoError(t, err)
 
@@ -68,7 +75,7 @@ func TestKeptSchedules(t *testing.T) {
 }
 
 func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
-	unused := twinWords()
+	unused := keywords()
 	delete(unused, "history") // a longer history only makes a run slower
 
 	for seed := range uint64(1000) {
@@ -92,10 +99,10 @@ func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
 }
 
 func TestEveryWordIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/reference/twins.md")
+	page, err := os.ReadFile("../../docs/reference/twins.md")
 	check.NoError(t, err)
 
-	for name, word := range twinWords() {
+	for name, word := range keywords() {
 		if row := "| `" + word.usage(name) + "` |"; !strings.Contains(string(page), row) {
 			t.Errorf("the reference has no row %s", row)
 		}
@@ -113,12 +120,12 @@ func TestParseSchedule(t *testing.T) {
 		"wait:-1":                                "malformed",
 		fmt.Sprint("wait:", scheduleNumberMax):   "",
 		fmt.Sprint("wait:", scheduleNumberMax+1): "malformed",
-		strings.Repeat("heal ", scheduleWordsMax):      "",
-		strings.Repeat("heal ", scheduleWordsMax+1):    "at most 200",
-		fmt.Sprint("regions:", twinRegionsMax):         "",
-		fmt.Sprint("regions:", twinRegionsMax+1):       "out of range",
-		fmt.Sprint("read-replicas:", twinMembersMax):   "",
-		fmt.Sprint("read-replicas:", twinMembersMax+1): "out of range",
+		strings.Repeat("heal ", scheduleWordsMax):       "",
+		strings.Repeat("heal ", scheduleWordsMax+1):     "at most 200",
+		fmt.Sprint("regions:", regionsMax):              "",
+		fmt.Sprint("regions:", regionsMax+1):            "out of range",
+		fmt.Sprint("read-replicas:", readReplicasMax):   "",
+		fmt.Sprint("read-replicas:", readReplicasMax+1): "out of range",
 		"initial:5":         "use 1 to 4",
 		"voters:2":          "use 1, 3 or 5",
 		"liar:ab":           "tolerate at most 1 Byzantine, not 2",

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -14,14 +15,14 @@ import (
 const lossMargin = 1000
 
 // readmit lets the first liar claim that it has lost its disks. It asks to return with its latest backup.
-func (r *twinsRun) readmit(twinStep) error {
+func (r *runner) readmit(scheduleStep) error {
 	liar := r.setup.liars[0]
 	active := r.world.Fed.Document
 	listed, _ := active.Region(liar)
 	sender := r.world.Voters(liar)[0]
 
 	rekeyed := active.Next()
-	if err := r.world.renewKeys(rekeyed, liar, r.votersOf(liar)); err != nil {
+	if err := r.world.RenewKeys(rekeyed, liar, r.votersOf(liar)); err != nil {
 		return err
 	}
 
@@ -33,7 +34,7 @@ func (r *twinsRun) readmit(twinStep) error {
 		CosignKey: renewed.CosignKey,
 		Voter:     listed.Voters[0],
 	}
-	if err := active.SignReadmission(request, r.world.wallMillis(), r.world.Fed.Operators[liar]); err != nil {
+	if err := active.SignReadmission(request, r.world.WallMillis(), r.world.Fed.Operators[liar]); err != nil {
 		return err
 	}
 
@@ -52,7 +53,7 @@ func (r *twinsRun) readmit(twinStep) error {
 }
 
 // readmitWhileWriting proposes a liar's readmission, while its original voters add entries that no approver has seen.
-func (r *twinsRun) readmitWhileWriting(next *federation.Document) error {
+func (r *runner) readmitWhileWriting(next *federation.Document) error {
 	const success = "a Byzantine region was readmitted"
 
 	r.keepsWriting = true
@@ -75,15 +76,15 @@ func (r *twinsRun) readmitWhileWriting(next *federation.Document) error {
 }
 
 // lossToAccept returns the drops_up_to that an operator chooses after looking at a voter's lock.
-func (r *twinsRun) lossToAccept(voter *world.Node, next *federation.Document) int64 {
+func (r *runner) lossToAccept(voter *world.Node, next *federation.Document) int64 {
 	if next.Readmitted() == nil {
 		return 0
 	}
-	return shownLoss(voter, next) + r.lossMargin
+	return harness.ShownLoss(voter, next) + r.lossMargin
 }
 
 // forgeRequests sends later requests with the keys on a voter's disk: for the liar's own region, and for an honest one.
-func (r *twinsRun) forgeRequests(sender *world.Node, forged federation.Readmission) error {
+func (r *runner) forgeRequests(sender *world.Node, forged federation.Readmission) error {
 	fed := r.world.Fed
 	liar := forged.Region
 	forged.LogKey = fsmtest.Key("forged log key").Public()
@@ -97,7 +98,7 @@ func (r *twinsRun) forgeRequests(sender *world.Node, forged federation.Readmissi
 		{r.honest()[0], fed.Operators[liar]},
 	} {
 		forged.Region = attempt.region
-		if err := fed.Document.SignReadmission(&forged, r.world.wallMillis()+1, attempt.signer); err != nil {
+		if err := fed.Document.SignReadmission(&forged, r.world.WallMillis()+1, attempt.signer); err != nil {
 			return err
 		}
 		r.sendRequest(sender, &forged)
@@ -111,7 +112,7 @@ func (r *twinsRun) forgeRequests(sender *world.Node, forged federation.Readmissi
 }
 
 // sendRequest sends a request to all honest voters. One that is refused or lost harms only the liars.
-func (r *twinsRun) sendRequest(sender *world.Node, request *federation.Readmission) {
+func (r *runner) sendRequest(sender *world.Node, request *federation.Readmission) {
 	for _, n := range r.honestNodes() {
 		if n.Votes && n.Running() != nil && sender.Running() != nil {
 			_ = amend.SendRequest(r.ctx, sender.Host, n.CurrentID(), request)
@@ -120,7 +121,7 @@ func (r *twinsRun) sendRequest(sender *world.Node, request *federation.Readmissi
 }
 
 // requestedDocuments returns the readmissions that honest nodes show to their operators.
-func (r *twinsRun) requestedDocuments() (documents []*federation.Document) {
+func (r *runner) requestedDocuments() (documents []*federation.Document) {
 	for _, n := range r.honestNodes() {
 		if up := n.Running(); up != nil {
 			documents = append(documents, up.RequestedDocuments()...)

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -33,7 +33,7 @@ type seen struct {
 
 // lookUp returns a key of a region or of the parent. The keys are numbered: the log key, the cosign key, the first
 // operator and the voters.
-func (r *twinsRun) lookUp(owner string, number int) (found seen, ok bool) {
+func (r *runner) lookUp(owner string, number int) (found seen, ok bool) {
 	found.document = r.world.Fed.Document
 	if owner == ownerParent && r.parent != nil {
 		found.document = r.parent.Fed.Document
@@ -146,7 +146,7 @@ func voterAddition(name string, key federation.Key) map[string]any {
 }
 
 // operate submits all [operations] to a copy.
-func (r *twinsRun) operate(step twinStep) error {
+func (r *runner) operate(step scheduleStep) error {
 	other, ok := r.lookUp(step.name, step.numbers[1])
 	if !ok {
 		return nil
@@ -175,15 +175,15 @@ func (r *twinsRun) operate(step twinStep) error {
 	return nil
 }
 
-func (r *twinsRun) submitAsOperator(leader *world.Node, op operation) (accepted bool) {
+func (r *runner) submitAsOperator(leader *world.Node, op operation) (accepted bool) {
 	document := leader.Running().Document()
 	var proof []byte
-	r.world.byOperator(leader.Region, func(operator *fsmtest.Sender) {
+	r.world.WithOperator(leader.Region, func(operator *fsmtest.Sender) {
 		operator.Follow(document)
 		proof = operator.Sign(op.action, op.data, "").Canonical()
 	})
 
-	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 	defer cancel()
 	if op.action == action.FederationApprove || op.action == action.FederationAdopt {
 		return world.Refusal(leader.Running().Adopt(ctx, proof, rivalOf(document).Canonical())) == nil
@@ -192,7 +192,7 @@ func (r *twinsRun) submitAsOperator(leader *world.Node, op operation) (accepted 
 }
 
 // greet makes the honest nodes connect again, and lets a copy tell them who its voters are.
-func (r *twinsRun) greet(greeter *world.Twin) {
+func (r *runner) greet(greeter *world.Twin) {
 	original := r.copies[0]
 	r.proxy.SetGreeter(greeter)
 	defer r.proxy.SetGreeter(original)

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -21,27 +22,29 @@ import (
 const (
 	// sealTime is enough for an entry to be sealed, mirrored and certified.
 	sealTime = 3 * time.Second
-	// switchTime is enough for a mirror to notice another ledger, and to begin again.
-	switchTime = 12 * time.Second
 	// electionTime is enough for a copy to elect its leaders.
 	electionTime = 15 * time.Second
 	// hashHistories is how many times history_days a ledger keeps the hashes of pruned entries.
 	hashHistories = 12
+	// fillProofs is how many proofs one request has when a copy fills a tile.
+	fillProofs = 64
 )
 
 // copyOf returns the copy that the first argument of a step names.
-func (r *twinsRun) copyOf(step twinStep) *world.Twin { return r.copies[step.numbers[0]%len(r.copies)] }
+func (r *runner) copyOf(step scheduleStep) *world.Twin {
+	return r.copies[step.numbers[0]%len(r.copies)]
+}
 
 // twin starts a copy of a running copy.
-func (r *twinsRun) twin(step twinStep) error { return r.addCopy(r.copyOf(step)) }
+func (r *runner) twin(step scheduleStep) error { return r.addCopy(r.copyOf(step)) }
 
 // fork starts a copy from a backup.
-func (r *twinsRun) fork(step twinStep) error {
+func (r *runner) fork(step scheduleStep) error {
 	return r.addCopy(r.backups[step.numbers[0]%len(r.backups)])
 }
 
-func (r *twinsRun) addCopy(source *world.Twin) error {
-	copied, err := r.world.cloneTwin(source)
+func (r *runner) addCopy(source *world.Twin) error {
+	copied, err := r.world.CloneTwin(source)
 	if err != nil {
 		return err
 	}
@@ -53,7 +56,7 @@ func (r *twinsRun) addCopy(source *world.Twin) error {
 
 // startCopy waits until a copy can commit. One that refuses to start, for example because it lacks a key that its
 // document names, stays down: that harms only the liars.
-func (r *twinsRun) startCopy(t *world.Twin) {
+func (r *runner) startCopy(t *world.Twin) {
 	if err := r.world.StartTwin(t); err != nil {
 		r.reach("a copy refused to start")
 		return
@@ -64,10 +67,10 @@ func (r *twinsRun) startCopy(t *world.Twin) {
 	})
 }
 
-func (r *twinsRun) backup(step twinStep) error { return r.backUp(r.copyOf(step)) }
+func (r *runner) backup(step scheduleStep) error { return r.backUp(r.copyOf(step)) }
 
-func (r *twinsRun) backUp(t *world.Twin) error {
-	backup, err := r.world.cloneTwin(t)
+func (r *runner) backUp(t *world.Twin) error {
+	backup, err := r.world.CloneTwin(t)
 	if err != nil {
 		return err
 	}
@@ -87,7 +90,7 @@ func (r *twinsRun) backUp(t *world.Twin) error {
 }
 
 // write appends entries to a copy's ledgers, each with a checkpoint of its own.
-func (r *twinsRun) write(step twinStep) error {
+func (r *runner) write(step scheduleStep) error {
 	for range step.numbers[1] {
 		r.appendTo(r.copyOf(step), 1)
 		r.sleep(sealTime)
@@ -96,19 +99,19 @@ func (r *twinsRun) write(step twinStep) error {
 }
 
 // appendTo submits proofs to each leader of a copy. No other copy gets the same ones.
-func (r *twinsRun) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)) {
+func (r *runner) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)) {
 	for _, leader := range t.Leaders() {
 		r.agent.Follow(leader.Running().Document())
 		r.agent.NowMillis = leader.WallMillis()
 
 		var proofs [][]byte
 		for range count {
-			r.world.proofs++
-			data := map[string]any{"region": leader.Region, "session": fmt.Sprint("s", r.world.proofs)}
+			r.world.Sessions++
+			data := map[string]any{"region": leader.Region, "session": fmt.Sprint("s", r.world.Sessions)}
 			proofs = append(proofs, r.agent.Sign(action.SessionOpen, data, "", change...).Canonical())
 		}
 
-		ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+		ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 		_, _ = leader.Running().Submit(ctx, proofs) // a copy that cannot commit harms only the liars
 		cancel()
 	}
@@ -116,7 +119,7 @@ func (r *twinsRun) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)
 }
 
 // age runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
-func (r *twinsRun) age(step twinStep) error {
+func (r *runner) age(step scheduleStep) error {
 	aged := r.copyOf(step)
 	setClocks := func(daysAhead int) {
 		for _, n := range aged.Voters {
@@ -165,7 +168,7 @@ func (r *twinsRun) age(step twinStep) error {
 }
 
 // prune makes nodes do now what they do every minute.
-func (r *twinsRun) prune(nodes []*world.Node) {
+func (r *runner) prune(nodes []*world.Node) {
 	for _, n := range nodes {
 		if up := n.Running(); up != nil {
 			r.world.Auditor.Pruned(n, up.Prune(r.ctx))
@@ -184,7 +187,7 @@ func hasPruned(n *world.Node) (pruned bool) {
 
 // catchUp makes each copy adopt the documents that it lacks. The decisions are public. The liars write them into the
 // Raft log of a stopped copy, so the checks of its leader do not apply.
-func (r *twinsRun) catchUp(twinStep) error {
+func (r *runner) catchUp(scheduleStep) error {
 	for _, t := range r.copies[1:] {
 		commands := map[string][][]byte{}
 		for _, leader := range t.Leaders() {
@@ -209,7 +212,7 @@ func (r *twinsRun) catchUp(twinStep) error {
 }
 
 // missingAdoptions returns the commands that bring a copy's ledger to the active document.
-func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
+func (r *runner) missingAdoptions(leader *world.Node) (commands [][]byte) {
 	active := leader.Running().Document()
 
 	// A region that is alone needs no decision, only its operator.
@@ -219,9 +222,9 @@ func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 			return nil
 		}
 
-		ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+		ctx, cancel := context.WithTimeout(r.ctx, submitTimeout)
 		defer cancel()
-		if r.world.approve(ctx, leader, active, next) != nil {
+		if r.world.Approve(ctx, leader, active, next) != nil {
 			return nil
 		}
 		active = next
@@ -247,7 +250,7 @@ func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 }
 
 // decisionOf returns the decision on a version from the first ledger that has it, or nil.
-func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
+func (r *runner) decisionOf(version int64) (decision *federation.Decision) {
 	for _, n := range r.world.All() {
 		_ = n.Read(func(v *fsm.View) (err error) {
 			decision, err = v.Documents().DecisionOf(version)
@@ -261,21 +264,21 @@ func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
 }
 
 // show lets regions talk to a copy.
-func (r *twinsRun) show(step twinStep) error {
+func (r *runner) show(step scheduleStep) error {
 	r.connect(step.name, r.copyOf(step), r.copyOf(step))
-	r.sleep(switchTime)
+	r.sleep(harness.MirrorSwitchTime)
 	return nil
 }
 
 // serve gives regions the entries of a copy without its signatures, which could convict the liars.
-func (r *twinsRun) serve(step twinStep) error {
+func (r *runner) serve(step scheduleStep) error {
 	r.connect(step.name, r.copyOf(step), nil)
-	r.sleep(switchTime)
+	r.sleep(harness.MirrorSwitchTime)
 	return nil
 }
 
 // hide gives regions neither entries nor signatures.
-func (r *twinsRun) hide(step twinStep) error {
+func (r *runner) hide(step scheduleStep) error {
 	r.connect(step.name, nil, nil)
 	return nil
 }
@@ -283,7 +286,7 @@ func (r *twinsRun) hide(step twinStep) error {
 // everyRegion stands for all regions in an argument REGIONS.
 const everyRegion = "all"
 
-func (r *twinsRun) connect(regions string, serves, signs *world.Twin) {
+func (r *runner) connect(regions string, serves, signs *world.Twin) {
 	for _, region := range r.honest() {
 		if regions == everyRegion || strings.Contains(regions, region) {
 			r.proxy.Connect(region, serves, signs)
@@ -292,13 +295,13 @@ func (r *twinsRun) connect(regions string, serves, signs *world.Twin) {
 }
 
 // fresh shows a copy to each region that asks for the ledger from its beginning.
-func (r *twinsRun) fresh(step twinStep) error {
+func (r *runner) fresh(step scheduleStep) error {
 	r.proxy.SetFresh(r.copyOf(step))
 	return nil
 }
 
 // votersOf returns the voters of a region, with all their copies.
-func (r *twinsRun) votersOf(region string) []*world.Node {
+func (r *runner) votersOf(region string) []*world.Node {
 	voters := slices.Clone(r.world.Voters(region))
 	for _, t := range r.copies[1:] {
 		voters = append(voters, t.In(region)...)

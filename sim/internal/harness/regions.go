@@ -1,4 +1,4 @@
-package sim
+package harness
 
 import (
 	"context"
@@ -21,18 +21,18 @@ import (
 	"github.com/bizra/bizra/sim/memnet"
 )
 
-// newcomer creates the keys of a region that joins with the next document.
-func (w *testbed) newcomer(name string) federation.Region {
-	version := w.Fed.Document.Version + 1
+// NewRegion creates the keys of a region that joins with the next document.
+func (h *Harness) NewRegion(name string) federation.Region {
+	version := h.Fed.Document.Version + 1
 	key := func(role string) *pci.PrivateKey {
-		return w.Config.Key(fmt.Sprintf("%s-%s-%d", name, role, version))
+		return h.Config.Key(fmt.Sprintf("%s-%s-%d", name, role, version))
 	}
 
-	w.Fed.LogKeys[name] = key("log")
-	w.Fed.Cosign[name] = key("cosign")
-	w.Fed.Operators[name] = key("operator")
-	w.Fed.Nodes[name] = nil
-	delete(w.operators, name)
+	h.Fed.LogKeys[name] = key("log")
+	h.Fed.Cosign[name] = key("cosign")
+	h.Fed.Operators[name] = key("operator")
+	h.Fed.Nodes[name] = nil
+	delete(h.Operators, name)
 
 	region := federation.Region{
 		Name:       name,
@@ -41,10 +41,10 @@ func (w *testbed) newcomer(name string) federation.Region {
 		CosignKey:  key("cosign").Public(),
 		Operators:  []federation.Key{key("operator").Public()},
 	}
-	for i := range w.Config.Voters {
+	for i := range h.Config.Voters {
 		nodeKey := key(fmt.Sprint("node", i))
 		public := federation.Key(nodeKey.Public())
-		w.Fed.Nodes[name] = append(w.Fed.Nodes[name], nodeKey)
+		h.Fed.Nodes[name] = append(h.Fed.Nodes[name], nodeKey)
 		region.Voters = append(region.Voters, federation.Voter{
 			Name:      fmt.Sprintf("%s-%d-%d", name, version, i+1),
 			NodeKey:   public,
@@ -54,32 +54,32 @@ func (w *testbed) newcomer(name string) federation.Region {
 	return region
 }
 
-// startRegion starts the nodes of a [testbed.newcomer] that the active document lists.
-func (w *testbed) startRegion(ctx context.Context, name string) error {
-	w.AddRegion(name)
-	if err := w.AddVoters(name, w.Fed.Nodes[name]); err != nil {
+// StartRegion starts the nodes of a region from [Harness.NewRegion], once the active document lists it.
+func (h *Harness) StartRegion(ctx context.Context, name string) error {
+	h.AddRegion(name)
+	if err := h.AddVoters(name, h.Fed.Nodes[name]); err != nil {
 		return err
 	}
-	if err := world.StartStopped(w.Voters(name)); err != nil {
+	if err := world.StartStopped(h.Voters(name)); err != nil {
 		return err
 	}
 
-	if err := w.AddReadReplicas(name, w.Config.ReadReplicas); err != nil {
+	if err := h.AddReadReplicas(name, h.Config.ReadReplicas); err != nil {
 		return err
 	}
-	for members := range slices.Chunk(w.ReadReplicas(name), grant.BatchMax) {
-		if err := w.grantBatch(ctx, name, members); err != nil {
+	for members := range slices.Chunk(h.ReadReplicas(name), grant.BatchMax) {
+		if err := h.grantBatch(ctx, name, members); err != nil {
 			return err
 		}
 	}
-	return world.StartStopped(w.Nodes(name))
+	return world.StartStopped(h.Nodes(name))
 }
 
-// renewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
-func (w *testbed) renewKeys(next *federation.Document, name string, voters []*world.Node) error {
+// RenewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
+func (h *Harness) RenewKeys(next *federation.Document, name string, voters []*world.Node) error {
 	var public []federation.Key
 	for _, file := range []string{datadir.FileLogKey, datadir.FileCosignKey} {
-		key := w.Config.Key(fmt.Sprintf("%s-%s-%d", name, file, next.Version))
+		key := h.Config.Key(fmt.Sprintf("%s-%s-%d", name, file, next.Version))
 		public = append(public, key.Public())
 
 		for _, n := range voters {
@@ -95,22 +95,22 @@ func (w *testbed) renewKeys(next *federation.Document, name string, voters []*wo
 	return nil
 }
 
-// approve submits the proof with which the operator of a running voter's region approves the next document. Like
+// Approve submits the proof with which the operator of a running voter's region approves the next document. Like
 // `bizra federation approve`, it accepts the loss that the voter shows.
-func (w *testbed) approve(ctx context.Context, n *world.Node, active, next *federation.Document) error {
-	return w.approveLoss(ctx, n, active, next, shownLoss(n, next))
+func (h *Harness) Approve(ctx context.Context, n *world.Node, active, next *federation.Document) error {
+	return h.ApproveLoss(ctx, n, active, next, ShownLoss(n, next))
 }
 
-// shownLoss returns the size of a voter's lock on the region that a document readmits, or 0.
-func shownLoss(n *world.Node, next *federation.Document) int64 {
+// ShownLoss returns the size of a voter's lock on the region that a document readmits, or 0.
+func ShownLoss(n *world.Node, next *federation.Document) int64 {
 	if origin := next.Readmitted(); origin != nil {
-		return lockOf(n, origin.Name).Size
+		return LockOf(n, origin.Name).Size
 	}
 	return 0
 }
 
-// lockOf returns a voter's lock on an origin, which is empty if it cannot be read.
-func lockOf(n *world.Node, origin string) (head checkpoint.TreeHead) {
+// LockOf returns a voter's lock on an origin, which is empty if it cannot be read.
+func LockOf(n *world.Node, origin string) (head checkpoint.TreeHead) {
 	_ = n.Read(func(v *fsm.View) error {
 		lock, err := v.Attestation().Lock(origin)
 		head = lock.Head
@@ -119,8 +119,8 @@ func lockOf(n *world.Node, origin string) (head checkpoint.TreeHead) {
 	return head
 }
 
-// approveLoss is [testbed.approve] with a limit for the loss, or 0.
-func (w *testbed) approveLoss(
+// ApproveLoss is [Harness.Approve] with a limit for the loss, or 0.
+func (h *Harness) ApproveLoss(
 	ctx context.Context, n *world.Node, active, next *federation.Document, dropsUpTo int64,
 ) error {
 	name := action.FederationApprove
@@ -133,7 +133,7 @@ func (w *testbed) approveLoss(
 	}
 
 	var proof *pci.Envelope
-	w.byOperator(n.Region, func(operator *fsmtest.Sender) {
+	h.WithOperator(n.Region, func(operator *fsmtest.Sender) {
 		operator.Follow(active)
 		proof = operator.Sign(name, data, "")
 	})

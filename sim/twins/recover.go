@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"context"
@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sim/internal/harness"
 	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -35,12 +36,12 @@ import (
 //
 // A recovered region cannot vote, so it is one more fault until its readmission. If the federation does not tolerate
 // that, the operators find the old disks again after the recovery has been checked.
-func (r *twinsRun) recoverRegion(step twinStep) error {
+func (r *runner) recoverRegion(step scheduleStep) error {
 	origin := step.name
 	if !slices.Contains(r.honest(), origin) {
 		return nil
 	}
-	if err := r.heal(twinStep{}); err != nil {
+	if err := r.heal(scheduleStep{}); err != nil {
 		return err
 	}
 	if certified := r.certifyEntry(origin); !certified {
@@ -79,7 +80,7 @@ type lostRegion struct {
 }
 
 // loseRegion stops a region, and gives its first node a new key and a ledger with only the first entry.
-func (r *twinsRun) loseRegion(name string) (*lostRegion, error) {
+func (r *runner) loseRegion(name string) (*lostRegion, error) {
 	lost := &lostRegion{name: name, nodes: r.world.Nodes(name), certified: r.world.Auditor.Certified(name)}
 	survivor := lost.nodes[0]
 	lost.key = survivor.Key
@@ -129,19 +130,19 @@ func (r *twinsRun) loseRegion(name string) (*lostRegion, error) {
 }
 
 // restoreRegion starts a region with the disks that it has lost.
-func (r *twinsRun) restoreRegion(lost *lostRegion) error {
+func (r *runner) restoreRegion(lost *lostRegion) error {
 	lost.nodes[0].SetKey(lost.key, false)
 	if _, err := swapDisks(lost.nodes, lost.disks); err != nil {
 		return err
 	}
 
 	err := world.StartStopped(lost.nodes)
-	r.sleep(switchTime)
+	r.sleep(harness.MirrorSwitchTime)
 	return err
 }
 
 // runRecovery recovers a region, checks the result, and returns the document that readmits it.
-func (r *twinsRun) runRecovery(lost *lostRegion, copied *world.Twin) (*federation.Document, error) {
+func (r *runner) runRecovery(lost *lostRegion, copied *world.Twin) (*federation.Document, error) {
 	cfg := recovery.Config{DataDir: lost.nodes[0].Dir, Operator: r.world.Fed.Operators[lost.name], Env: lost.env}
 	for _, liar := range r.copies[0].Voters {
 		cfg.Join = append(cfg.Join, liar.Address())
@@ -171,7 +172,7 @@ func (r *twinsRun) runRecovery(lost *lostRegion, copied *world.Twin) (*federatio
 		return nil, fmt.Errorf("region %s cannot approve", holder)
 	}
 
-	cfg.Wait = twinPatience
+	cfg.Wait = progressTimeout
 	recovering, err := recovery.Open(r.ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -195,7 +196,7 @@ func (r *twinsRun) runRecovery(lost *lostRegion, copied *world.Twin) (*federatio
 }
 
 // checkRecovered checks that a recovery would continue with a prefix of the lost ledger.
-func (r *twinsRun) checkRecovered(lost *lostRegion, report *recovery.Report) error {
+func (r *runner) checkRecovered(lost *lostRegion, report *recovery.Report) error {
 	recovered := invariant.Prefix{Size: report.Entries}
 	if !pci.DecodeHex(recovered.Root[:], report.Root) || report.Mirrors.Forked {
 		return fmt.Errorf("it reports %+v", report)
@@ -209,7 +210,7 @@ func (r *twinsRun) checkRecovered(lost *lostRegion, report *recovery.Report) err
 }
 
 // readmitRecovered starts a recovered node, and lets the operators readmit and reopen its region.
-func (r *twinsRun) readmitRecovered(voter *world.Node, next *federation.Document) error {
+func (r *runner) readmitRecovered(voter *world.Node, next *federation.Document) error {
 	r.world.Auditor.Forget(voter.Region) // its uncertified entries are lost
 	if err := voter.StartRecovered(r.ctx); err != nil {
 		return err
@@ -220,7 +221,7 @@ func (r *twinsRun) readmitRecovered(voter *world.Node, next *federation.Document
 			return requested.Digest() == next.Digest()
 		})
 	}
-	if !r.within(twinPatience, isRequested) {
+	if !r.within(progressTimeout, isRequested) {
 		r.checks.violated(InvariantLiveness, "no honest voter shows the readmission request of %s", voter.Region)
 		return errScheduleEnds
 	}
@@ -252,7 +253,7 @@ func wholeLedger(v *fsm.View) (whole invariant.Prefix, err error) {
 }
 
 // approveRecovery lets an operator of a region approve that a key reads the mirror of an origin.
-func (r *twinsRun) approveRecovery(region, origin string, key *pci.PrivateKey) (approved bool) {
+func (r *runner) approveRecovery(region, origin string, key *pci.PrivateKey) (approved bool) {
 	leader := r.world.Leader(region)
 	if leader == nil {
 		return false
@@ -265,7 +266,7 @@ func (r *twinsRun) approveRecovery(region, origin string, key *pci.PrivateKey) (
 
 // serveFalseMirrors makes the liars' voters answer from changing ledgers, until stop is called: the true mirror, the
 // mirror of a copy, and the copy's own ledger. So they offer true certificates, and then send other entries.
-func (r *twinsRun) serveFalseMirrors(origin string, copied *world.Twin) (stop func()) {
+func (r *runner) serveFalseMirrors(origin string, copied *world.Twin) (stop func()) {
 	var servers []*p2p.Server
 	for _, voter := range r.copies[0].Voters {
 		up := voter.Running()

@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"cmp"
@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// Names of the invariants that [RunTwins] checks in addition to those of package invariant.
+// Names of the invariants that [Run] checks in addition to those of package invariant.
 const (
 	InvariantCosignatures = "honest regions never cosign a fork"
 	InvariantKeeps        = "a new generation preserves retained entries"
@@ -32,10 +32,10 @@ const (
 	InvariantLiveness     = "honest regions make progress despite Byzantine regions"
 )
 
-// twinChecks checks what liars must not achieve. It reads no locks or other internals: only signatures on the network,
+// checker checks what liars must not achieve. It reads no locks or other internals: only signatures on the network,
 // ledgers, and the tree of roots.
-type twinChecks struct {
-	run      *twinsRun
+type checker struct {
+	run      *runner
 	holdings map[mirrorKey][]holding // oldest first
 	// acceptedLoss has the largest limit in the honest approvals of each version of the federation document.
 	acceptedLoss map[int64]int64
@@ -67,8 +67,8 @@ type holding struct {
 	day   int64 // on which the first of them was written
 }
 
-func newTwinChecks(run *twinsRun) *twinChecks {
-	return &twinChecks{
+func newChecker(run *runner) *checker {
+	return &checker{
 		run:          run,
 		holdings:     map[mirrorKey][]holding{},
 		acceptedLoss: map[int64]int64{},
@@ -78,15 +78,15 @@ func newTwinChecks(run *twinsRun) *twinChecks {
 }
 
 // violated adds the first violation of an invariant to the result. Each later check would find it again.
-func (c *twinChecks) violated(name, format string, args ...any) {
+func (c *checker) violated(name, format string, args ...any) {
 	result := c.run.result
-	if !slices.ContainsFunc(result.Violations, func(v TwinsViolation) bool { return v.Invariant == name }) {
-		result.Violations = append(result.Violations, TwinsViolation{name, fmt.Sprintf(format, args...)})
+	if !slices.ContainsFunc(result.Violations, func(v Violation) bool { return v.Invariant == name }) {
+		result.Violations = append(result.Violations, Violation{name, fmt.Sprintf(format, args...)})
 	}
 }
 
 // watch makes a node report the certificates and cosignatures that it sees.
-func (c *twinChecks) watch(n *world.Node, cfg *node.Config) {
+func (c *checker) watch(n *world.Node, cfg *node.Config) {
 	audit := cfg.Hooks.Certificate
 	cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
 		point, err := checkpoint.ParseUnverified(cert.Note)
@@ -116,7 +116,7 @@ func (c *twinChecks) watch(n *world.Node, cfg *node.Config) {
 	}
 }
 
-func (c *twinChecks) sawCertificate(n *world.Node, note []byte, point *checkpoint.Checkpoint) {
+func (c *checker) sawCertificate(n *world.Node, note []byte, point *checkpoint.Checkpoint) {
 	doc := c.run.world.DocumentOf(note)
 
 	// Under an early version, the liars alone may be a quorum. Nothing is guaranteed about such certificates.
@@ -147,7 +147,7 @@ func addPrefix[K comparable](sets map[K]map[invariant.Prefix]bool, key K, point 
 }
 
 // safety checks everything that has happened so far.
-func (c *twinChecks) safety() {
+func (c *checker) safety() {
 	// The signatures are taken first, so that the tree has the roots of all of them.
 	signed := map[signing][]invariant.Prefix{}
 	c.mu.Lock()
@@ -181,7 +181,7 @@ func (c *twinChecks) safety() {
 }
 
 // requireOneLedger reports a violation unless two prefixes are known to belong to one ledger.
-func (c *twinChecks) requireOneLedger(name string, a, b invariant.Prefix, what string) {
+func (c *checker) requireOneLedger(name string, a, b invariant.Prefix, what string) {
 	switch c.run.world.Auditor.Roots().Relate(a, b) {
 	case invariant.SameLedger:
 	case invariant.Forked:
@@ -193,7 +193,7 @@ func (c *twinChecks) requireOneLedger(name string, a, b invariant.Prefix, what s
 
 // checkOneLedger checks that each checkpoint of a signer extends the next shorter one. Checking cosignatures finds a
 // region that breaks its lock long before a quorum does.
-func (c *twinChecks) checkOneLedger(key signing, sorted []invariant.Prefix) {
+func (c *checker) checkOneLedger(key signing, sorted []invariant.Prefix) {
 	name := InvariantCosignatures
 	if key.signer == byQuorum {
 		name = invariant.Contradiction
@@ -207,7 +207,7 @@ func (c *twinChecks) checkOneLedger(key signing, sorted []invariant.Prefix) {
 
 // checkKeeps checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
 // everything that is signed after it. An honest region must have accepted the loss of the other certified entries.
-func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
+func (c *checker) checkKeeps(signed map[signing][]invariant.Prefix) {
 	w := c.run.world
 	liar := c.run.setup.liars[0]
 
@@ -236,7 +236,7 @@ func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 	}
 }
 
-func (c *twinChecks) checkLoss(version int64, kept invariant.Prefix, certified []invariant.Prefix) {
+func (c *checker) checkLoss(version int64, kept invariant.Prefix, certified []invariant.Prefix) {
 	if len(certified) == 0 || certified[len(certified)-1].Size <= kept.Size {
 		return
 	}
@@ -250,7 +250,7 @@ func (c *twinChecks) checkLoss(version int64, kept invariant.Prefix, certified [
 
 // checkMirrorStart checks the entries before a mirror's first one. The mirror cannot execute them, so they must be
 // certified: otherwise it has imported a forged snapshot.
-func (c *twinChecks) checkMirrorStart(n *world.Node, region string, signed map[signing][]invariant.Prefix) {
+func (c *checker) checkMirrorStart(n *world.Node, region string, signed map[signing][]invariant.Prefix) {
 	var start invariant.Prefix
 	var origin string
 	n.ReadMirror(region, func(v *fsm.View) {
@@ -279,7 +279,7 @@ func (c *twinChecks) checkMirrorStart(n *world.Node, region string, signed map[s
 
 // checkRetention checks that a voter still has the certified entries that its mirror had, unless they are older than
 // it keeps entries. They may be anywhere on its disk.
-func (c *twinChecks) checkRetention(key mirrorKey) {
+func (c *checker) checkRetention(key mirrorKey) {
 	bed := c.run.world
 	keepDays := int64(c.run.setup.keepDays)
 	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
@@ -316,7 +316,7 @@ func (h holding) isIn(v ledger.View) bool {
 }
 
 // addHolding records the entries of a mirror that the node has learned to be certified since the last call.
-func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
+func (c *checker) addHolding(key mirrorKey, mirror ledger.View) {
 	first, err := mirror.First()
 	if err != nil {
 		return
@@ -346,7 +346,7 @@ func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
 }
 
 // crashes forgets what a node has had. A crash loses the entries and certificates that were not synced.
-func (c *twinChecks) crashes(n *world.Node) {
+func (c *checker) crashes(n *world.Node) {
 	maps.DeleteFunc(c.holdings, func(key mirrorKey, _ []holding) bool { return key.holder == n })
 
 	c.mu.Lock()
@@ -356,7 +356,7 @@ func (c *twinChecks) crashes(n *world.Node) {
 
 // liveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
 // go on with whatever they did last. Their own ledgers may never be certified again.
-func (c *twinChecks) liveness() {
+func (c *checker) liveness() {
 	run := c.run
 	written := map[string]int64{}
 	var waitsFor string
@@ -380,16 +380,16 @@ func (c *twinChecks) liveness() {
 		return waitsFor == ""
 	}
 
-	if run.within(twinPatience, isLive) {
+	if run.within(progressTimeout, isLive) {
 		return
 	}
-	if !run.confirmLocks() || !run.within(twinPatience, isLive) {
-		c.violated(InvariantLiveness, "after %v, %s", twinPatience, waitsFor)
+	if !run.confirmLocks() || !run.within(progressTimeout, isLive) {
+		c.violated(InvariantLiveness, "after %v, %s", progressTimeout, waitsFor)
 	}
 }
 
 // lacks says what has not happened yet to an entry of an honest region, or returns "".
-func (c *twinChecks) lacks(region string, index int64) string {
+func (c *checker) lacks(region string, index int64) string {
 	w := c.run.world
 	if w.Auditor.Certified(region) <= index {
 		return fmt.Sprintf("entry %d of %s has no certificate", index, region)

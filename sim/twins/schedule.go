@@ -1,4 +1,4 @@
-package sim
+package twins
 
 import (
 	"cmp"
@@ -16,11 +16,11 @@ import (
 const (
 	scheduleWordsMax  = 200
 	scheduleNumberMax = 400
-	twinRegionsMax    = 13 // at the start; regions that join take the remaining letters
-	twinMembersMax    = 8
+	regionsMax        = 13 // at the start; regions that join take the remaining letters
+	readReplicasMax   = 8
 )
 
-// Schedule describes a run of [RunTwins] in words such as show:1:bc, which docs/reference/twins.md explains. A word
+// Schedule describes a run of [Run] in words such as show:1:bc, which docs/reference/twins.md explains. A word
 // that names a missing copy takes another one, and one that names a missing region does nothing. So a schedule can
 // still run after any step was dropped.
 type Schedule []string
@@ -35,8 +35,8 @@ func ParseSchedule(line string) (Schedule, error) {
 // String returns the line that [ParseSchedule] reads.
 func (s Schedule) String() string { return strings.Join(s, " ") }
 
-// twinSetup is the federation in which a schedule runs.
-type twinSetup struct {
+// setupConfig is the federation in which a schedule runs.
+type setupConfig struct {
 	liars             []string
 	regions, founders int
 	voters, members   int // in each region
@@ -46,74 +46,76 @@ type twinSetup struct {
 	hasParent         bool
 }
 
-// twinStep is a word with its arguments.
-type twinStep struct {
+// scheduleStep is a word with its arguments.
+type scheduleStep struct {
 	word    string
 	numbers []int
 	name    string
-	run     func(*twinsRun, twinStep) error
+	run     func(*runner, scheduleStep) error
 }
 
-// twinWord defines a word. It either changes the setup, wherever it stands, or is a step.
-type twinWord struct {
+// keyword defines a word. It either changes the setup, wherever it stands, or is a step.
+type keyword struct {
 	// form names the arguments. REGION, REGIONS and OWNER are lowercase letters, and all others are numbers.
 	form string
-	set  func(*twinSetup, twinStep)
-	run  func(*twinsRun, twinStep) error
+	set  func(*setupConfig, scheduleStep)
+	run  func(*runner, scheduleStep) error
 }
 
-func twinWords() map[string]twinWord {
-	return map[string]twinWord{
+func keywords() map[string]keyword {
+	return map[string]keyword{
 		// The federation.
-		"liar":          {form: "REGIONS", set: func(s *twinSetup, w twinStep) { s.liars = strings.Split(w.name, "") }},
-		"regions":       {form: "N", set: func(s *twinSetup, w twinStep) { s.regions = w.numbers[0] }},
-		"initial":       {form: "N", set: func(s *twinSetup, w twinStep) { s.founders = w.numbers[0] }},
-		"voters":        {form: "N", set: func(s *twinSetup, w twinStep) { s.voters = w.numbers[0] }},
-		"read-replicas": {form: "N", set: func(s *twinSetup, w twinStep) { s.members = w.numbers[0] }},
-		"history":       {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.historyDays = w.numbers[0] }},
-		"keep":          {form: "DAYS", set: func(s *twinSetup, w twinStep) { s.keepDays = w.numbers[0] }},
-		"delays":        {form: "SEED", set: func(s *twinSetup, w twinStep) { s.delaySeed = w.numbers[0] }},
-		"parent":        {set: func(s *twinSetup, _ twinStep) { s.hasParent = true }},
+		"liar":          {form: "REGIONS", set: setLiars},
+		"regions":       {form: "N", set: func(s *setupConfig, w scheduleStep) { s.regions = w.numbers[0] }},
+		"initial":       {form: "N", set: func(s *setupConfig, w scheduleStep) { s.founders = w.numbers[0] }},
+		"voters":        {form: "N", set: func(s *setupConfig, w scheduleStep) { s.voters = w.numbers[0] }},
+		"read-replicas": {form: "N", set: func(s *setupConfig, w scheduleStep) { s.members = w.numbers[0] }},
+		"history":       {form: "DAYS", set: func(s *setupConfig, w scheduleStep) { s.historyDays = w.numbers[0] }},
+		"keep":          {form: "DAYS", set: func(s *setupConfig, w scheduleStep) { s.keepDays = w.numbers[0] }},
+		"delays":        {form: "SEED", set: func(s *setupConfig, w scheduleStep) { s.delaySeed = w.numbers[0] }},
+		"parent":        {set: func(s *setupConfig, _ scheduleStep) { s.hasParent = true }},
 
 		// What the liars do.
-		"twin":    {form: "COPY", run: (*twinsRun).twin},
-		"backup":  {form: "COPY", run: (*twinsRun).backup},
-		"fork":    {form: "BACKUP", run: (*twinsRun).fork},
-		"write":   {form: "COPY:N", run: (*twinsRun).write},
-		"rush":    {form: "COPY:N", run: (*twinsRun).rush},
-		"age":     {form: "COPY", run: (*twinsRun).age},
-		"catchup": {run: (*twinsRun).catchUp},
-		"show":    {form: "COPY:REGIONS", run: (*twinsRun).show},
-		"serve":   {form: "COPY:REGIONS", run: (*twinsRun).serve},
-		"hide":    {form: "REGIONS", run: (*twinsRun).hide},
-		"fresh":   {form: "COPY", run: (*twinsRun).fresh},
-		"operate": {form: "COPY:OWNER:KEY", run: (*twinsRun).operate},
-		"readmit": {run: (*twinsRun).readmit},
+		"twin":    {form: "COPY", run: (*runner).twin},
+		"backup":  {form: "COPY", run: (*runner).backup},
+		"fork":    {form: "BACKUP", run: (*runner).fork},
+		"write":   {form: "COPY:N", run: (*runner).write},
+		"rush":    {form: "COPY:N", run: (*runner).rush},
+		"age":     {form: "COPY", run: (*runner).age},
+		"catchup": {run: (*runner).catchUp},
+		"show":    {form: "COPY:REGIONS", run: (*runner).show},
+		"serve":   {form: "COPY:REGIONS", run: (*runner).serve},
+		"hide":    {form: "REGIONS", run: (*runner).hide},
+		"fresh":   {form: "COPY", run: (*runner).fresh},
+		"operate": {form: "COPY:OWNER:KEY", run: (*runner).operate},
+		"readmit": {run: (*runner).readmit},
 
 		// What happens to the honest regions meanwhile.
-		"await":   {form: "REGION:N", run: (*twinsRun).await},
-		"join":    {run: (*twinsRun).join},
-		"leave":   {form: "REGION", run: (*twinsRun).leave},
-		"rekey":   {form: "REGION", run: (*twinsRun).rekey},
-		"restart": {form: "REGION:NODE", run: (*twinsRun).restart},
-		"revert":  {form: "REGION", run: (*twinsRun).revert},
-		"stale":   {form: "REGION", run: (*twinsRun).stale},
-		"recover": {form: "REGION:COPY", run: (*twinsRun).recoverRegion},
-		"away":    {form: "REGION", run: (*twinsRun).away},
-		"cut":     {form: "REGION", run: (*twinsRun).cut},
-		"heal":    {run: (*twinsRun).heal},
-		"days":    {form: "N", run: (*twinsRun).days},
-		"wait":    {form: "SECONDS", run: (*twinsRun).wait},
+		"await":   {form: "REGION:N", run: (*runner).await},
+		"join":    {run: (*runner).join},
+		"leave":   {form: "REGION", run: (*runner).leave},
+		"rekey":   {form: "REGION", run: (*runner).rekey},
+		"restart": {form: "REGION:NODE", run: (*runner).restart},
+		"revert":  {form: "REGION", run: (*runner).revert},
+		"stale":   {form: "REGION", run: (*runner).stale},
+		"recover": {form: "REGION:COPY", run: (*runner).recoverRegion},
+		"away":    {form: "REGION", run: (*runner).away},
+		"cut":     {form: "REGION", run: (*runner).cut},
+		"heal":    {run: (*runner).heal},
+		"days":    {form: "N", run: (*runner).days},
+		"wait":    {form: "SECONDS", run: (*runner).wait},
 	}
 }
 
-func (s Schedule) parse() (setup twinSetup, steps []twinStep, err error) {
+func setLiars(s *setupConfig, w scheduleStep) { s.liars = strings.Split(w.name, "") }
+
+func (s Schedule) parse() (setup setupConfig, steps []scheduleStep, err error) {
 	if len(s) > scheduleWordsMax {
 		return setup, nil, fmt.Errorf("the schedule has %d words, but at most %d are allowed", len(s), scheduleWordsMax)
 	}
 
-	setup = twinSetup{liars: []string{"a"}, regions: 4, founders: 1, voters: 1, historyDays: 2, keepDays: 20}
-	words := twinWords()
+	setup = setupConfig{liars: []string{"a"}, regions: 4, founders: 1, voters: 1, historyDays: 2, keepDays: 20}
+	words := keywords()
 	for _, text := range s {
 		name, _, _ := strings.Cut(text, ":")
 		word, known := words[name]
@@ -136,16 +138,16 @@ func (s Schedule) parse() (setup twinSetup, steps []twinStep, err error) {
 	return setup, steps, setup.check()
 }
 
-func (w twinWord) usage(name string) string { return strings.TrimSuffix(name+":"+w.form, ":") }
+func (w keyword) usage(name string) string { return strings.TrimSuffix(name+":"+w.form, ":") }
 
-func (w twinWord) parse(text string) (step twinStep, ok bool) {
+func (w keyword) parse(text string) (step scheduleStep, ok bool) {
 	arguments := strings.Split(text, ":")[1:]
 	kinds := strings.FieldsFunc(w.form, func(r rune) bool { return r == ':' })
 	if len(arguments) != len(kinds) {
 		return step, false
 	}
 
-	step = twinStep{word: text, run: w.run}
+	step = scheduleStep{word: text, run: w.run}
 	for i, argument := range arguments {
 		if kinds[i] == "REGION" || kinds[i] == "REGIONS" || kinds[i] == "OWNER" {
 			step.name = argument
@@ -167,7 +169,7 @@ func (w twinWord) parse(text string) (step twinStep, ok bool) {
 // regionLetters has the name of each region.
 const regionLetters = "abcdefghijklmnopqrstuvwxyz"
 
-func (s twinSetup) check() error {
+func (s setupConfig) check() error {
 	inRange := func(word string, value, least, most int) error {
 		if value < least || value > most {
 			return fmt.Errorf("%s:%d is out of range: use %d to %d", word, value, least, most)
@@ -175,9 +177,9 @@ func (s twinSetup) check() error {
 		return nil
 	}
 	if err := cmp.Or(
-		inRange("regions", s.regions, 4, twinRegionsMax),
+		inRange("regions", s.regions, 4, regionsMax),
 		inRange("initial", s.founders, 1, s.regions),
-		inRange("read-replicas", s.members, 0, twinMembersMax),
+		inRange("read-replicas", s.members, 0, readReplicasMax),
 		inRange("history", s.historyDays, 2, scheduleNumberMax),
 	); err != nil {
 		return err
