@@ -106,7 +106,7 @@ type job struct {
 	session *agentSession
 	script  script
 	pending []*proof // signed and not answered yet
-	home    *jobs    // where it waits between two requests
+	queue   *jobs    // where it waits between two requests
 }
 
 // request returns the proofs to send: those without an answer, or up to n new ones.
@@ -150,7 +150,7 @@ func newAgentGroup(w *testbed, region string, agents int, seed uint64) *agentGro
 	}
 
 	trades := &trading{agentGroup: c, demands: map[int]demand{}, lots: map[int]int64{}}
-	c.trades.push(&job{script: trades, home: &c.trades})
+	c.trades.push(&job{script: trades, queue: &c.trades})
 	c.replaceOffender()
 	return c
 }
@@ -210,7 +210,7 @@ func (c *agentGroup) decided(j *job, outcomes []submit.Result) (follows []bool) 
 
 	j.pending = nil
 	if more {
-		j.home.push(j)
+		j.queue.push(j)
 	}
 	return follows
 }

@@ -24,11 +24,11 @@ type FaultConfig struct {
 	// for -1.
 	Position int
 
-	// Target is for faults of nodes: leaders, voters, members or all. The default depends on the kind.
+	// Target is for faults of nodes: leaders, voters, read-replicas or all. The default depends on the kind.
 	Target string
 	// Nodes is the number of affected nodes in each region. Default: 1.
 	Nodes int
-	// Part replaces Nodes by a share of the members, rounded down, at least 1.
+	// Part replaces Nodes by a share of the read replicas, rounded down, at least 1.
 	Part float64
 
 	Rate  float64       // for faults of links: the share of writes; the default depends on the kind

@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/sim/rpcwire"
 )
 
-// Attackers are members of their regions. They run an ordinary node, send additional messages
-// on its gossip streams, and may drop messages instead of relaying them. By default, one member in four attacks.
+// Attackers are read replicas of their regions. They run an ordinary node, send additional messages
+// on its gossip streams, and may drop messages instead of relaying them. By default, one read replica in four attacks.
 func peerFaults() map[string]kind {
 	everything := func(*pb.Message) bool { return true }
 	certificates := func(m *pb.Message) bool { return strings.HasSuffix(m.GetTopic(), gossip.Certificates.String()) }
@@ -84,7 +84,7 @@ type method struct {
 	drops    func(*pb.Message) bool               // messages that they do not relay; may be nil
 	rpcs     func(a *attack, round int) []*pb.RPC // sent to every peer at each interval; may be nil
 	raw      func(round int) []byte               // the same as bytes
-	surround bool                                 // attack a single member
+	surround bool                                 // attack a single read replica
 }
 
 // attack runs on every attacker in a goroutine of its own.

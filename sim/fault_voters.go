@@ -29,7 +29,7 @@ func voterFaults() map[string]kind {
 	return map[string]kind{
 		"replace-voters": {
 			what:  "the replacement of all bootstrap voters",
-			begin: replaceFounders,
+			begin: replaceBootstrapVoters,
 		},
 	}
 }
@@ -37,13 +37,13 @@ func voterFaults() map[string]kind {
 // succession replaces the bootstrap voters of a region. Other faults can hold it up, so it goes on after its own fault
 // has ended. Each new machine takes over the [world.Node] of the old one.
 type succession struct {
-	fault    *Fault
-	founders []*world.Node   // that are left; the first one is next
-	heir     *pci.PrivateKey // of the machine that replaces the first one; nil until that is chosen
-	retry    time.Time       // of the operator's proof
+	fault     *Fault
+	remaining []*world.Node   // bootstrap voters that are not replaced yet; the first one is next
+	heir      *pci.PrivateKey // of the machine that replaces the first one; nil until that is chosen
+	retry     time.Time       // of the operator's proof
 }
 
-func replaceFounders(f *Fault, w *testbed) error {
+func replaceBootstrapVoters(f *Fault, w *testbed) error {
 	err := fmt.Errorf("%w: no region has several bootstrap voters to replace", errNoTarget)
 	for _, region := range f.chooseRegions(w) {
 		if w.Config.Voters == 1 || w.successions[region] != nil {
@@ -52,7 +52,7 @@ func replaceFounders(f *Fault, w *testbed) error {
 
 		s := &succession{fault: f}
 		for _, i := range f.random.Perm(w.Config.Voters) {
-			s.founders = append(s.founders, w.Voters(region)[i])
+			s.remaining = append(s.remaining, w.Voters(region)[i])
 		}
 		w.successions[region] = s
 		w.JoinByAddress(region)
@@ -65,7 +65,7 @@ func replaceFounders(f *Fault, w *testbed) error {
 func (w *testbed) advanceSuccessions(ctx context.Context) (complete bool, err error) {
 	complete = true
 	for _, region := range w.Regions() {
-		if s := w.successions[region]; s != nil && len(s.founders) > 0 {
+		if s := w.successions[region]; s != nil && len(s.remaining) > 0 {
 			complete = false
 			if err := s.advance(ctx, w); err != nil {
 				return false, err
@@ -76,7 +76,7 @@ func (w *testbed) advanceSuccessions(ctx context.Context) (complete bool, err er
 }
 
 func (s *succession) advance(ctx context.Context, w *testbed) error {
-	n := s.founders[0]
+	n := s.remaining[0]
 	leader := w.Leader(n.Region)
 	switch {
 	case leader == nil:
@@ -85,7 +85,7 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 	case n.Key == s.heir:
 		if hasVoter(leader, n) {
 			n.Release()
-			s.founders = s.founders[1:]
+			s.remaining = s.remaining[1:]
 			s.heir = nil
 		}
 	case listsVoter(leader, s.heir):

@@ -196,7 +196,7 @@ func (c *agentGroup) replaceOffender() {
 		openedOn:   c.world.Days.Load(),
 		agent:      c.world.NewAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
 	}
-	c.urgent.push(&job{script: c.offender, home: &c.urgent})
+	c.urgent.push(&job{script: c.offender, queue: &c.urgent})
 }
 
 func (o *offender) next() *proof {

@@ -237,7 +237,7 @@ func (p Plan) times(number int, raft *region.Config) {
 // Ranges from which Swarm draws.
 const (
 	swarmRegionsMin, swarmRegionsMax = 4, 7
-	swarmMembersMax                  = 4
+	swarmReadReplicasMax             = 4
 	swarmFaultsMin, swarmFaultsMax   = 3, 8
 	swarmDuration                    = 40 * time.Second
 	swarmCalm                        = 5 * time.Second // before the first fault, so that there are proofs to lose
@@ -261,7 +261,7 @@ func Swarm(seed uint64) (Plan, error) {
 		Config: world.Config{
 			Regions: regions,
 			Voters:  voters,
-			Nodes:   regions * (voters + between(1, swarmMembersMax)),
+			Nodes:   regions * (voters + between(1, swarmReadReplicasMax)),
 			Seed:    seed,
 		},
 		Work: Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration},

@@ -219,7 +219,7 @@ func (r *run) lies() (list []report.Lie) {
 		lie.Unheard = !f.TookEffect
 		r.addDiscovery(&lie, f)
 
-		// A convicted region stays out for good. Any other one helps to make certificates again once its fault ends.
+		// A convicted region is excluded permanently. Any other one cosigns again once its fault ends.
 		until := f.Until
 		if len(lie.Convicted) > 0 {
 			until = math.Inf(1)

@@ -37,7 +37,7 @@ func (c *agentGroup) session() *job {
 	}
 
 	s.steps = append(s.steps, session.Terminated)
-	return &job{session: s, home: &c.sessions}
+	return &job{session: s, queue: &c.sessions}
 }
 
 const toolCallsMax = 12 // in a session of the workload

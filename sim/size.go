@@ -107,7 +107,7 @@ func (p Plan) federationBytes() int64 {
 	cfg := p.Config
 	voters := cfg.Regions * cfg.Voters
 
-	// The members of a region share one state, and the voters of all other regions another one.
+	// The read replicas of a region share one state, and the voters of all other regions another one.
 	states := cfg.Voters + 2
 	if cfg.NoMemo {
 		states = cfg.ReadReplicasIn(0) + voters

@@ -87,7 +87,7 @@ func (s *Scale) Assumed() string {
 		count(int(a.ProofsPerDay), "proof"), count(int(a.LeafDevices), "device"), a.Children)
 }
 
-// Grid is a table of texts. Its first row names the columns.
+// Grid is a table of strings. Its first row names the columns.
 type Grid struct {
 	Title, Note string
 	Rows        [][]string

@@ -29,7 +29,7 @@ const (
 
 	// Sizes in the JSON of a bundle.
 	pathHashBytes, proofHashBytes = 67, 47 // in hexadecimal and in base64
-	levelBytes                    = 60     // names of members
+	levelBytes                    = 60     // JSON field names
 )
 
 // Default returns the assumptions that the runs were made for.

@@ -420,7 +420,7 @@ func prefixOf(c *checkpoint.Checkpoint) invariant.Prefix {
 	return invariant.Prefix{Size: c.Size, Root: c.Root}
 }
 
-// sortedPrefixes returns the members of a set, shortest first.
+// sortedPrefixes returns the elements of a set, shortest first.
 func sortedPrefixes(set map[invariant.Prefix]bool) []invariant.Prefix {
 	return slices.SortedFunc(maps.Keys(set), func(a, b invariant.Prefix) int {
 		return cmp.Or(cmp.Compare(a.Size, b.Size), slices.Compare(a.Root[:], b.Root[:]))

@@ -84,9 +84,10 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 	}
 	approverRef := grant.Ref{Name: name + "-approver", Key: approverKey}
 
-	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.ReadReplica, Key: other.key}}}.Data(own, region)
+	replica := grant.Item{Name: name, Role: grant.ReadReplica, Key: other.key}
+	replicaGrant := grant.Batch{Add: []grant.Item{replica}}.Data(own, region)
 	invitation := map[string]any{
-		"ledger": member["ledger"],
+		"ledger": replicaGrant["ledger"],
 		"name":   name + "-invited",
 		"role":   string(grant.ReadReplica),
 		"key":    key,
@@ -110,7 +111,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.AgentRevoke, map[string]any{"agent_id": agent}},
 		{action.AgentRegister, approver},
 		{action.AccessRevoke, grant.RevokeData(own, region, approverRef)},
-		{action.AccessGrant, member},
+		{action.AccessGrant, replicaGrant},
 		{action.AccessRevoke, grant.RevokeData(own, region, grant.Ref{Name: name, Key: other.key})},
 		{action.AccessInvite, invitation},
 		{action.ChildRegister, child},

@@ -61,18 +61,18 @@ func (d *scheduleDraw) federation() {
 	d.regions = 4
 	d.nodes = 1
 	liars := pick(d, "a", "a", "d")
-	founders := pick(d, 1, 1, 4)
+	initialRegions := pick(d, 1, 1, 4)
 
 	switch d.IntN(20) {
 	case 0:
 		d.regions = 7
 		liars = pick(d, "ab", "ag", "fg")
-		founders = pick(d, 1, 2, 7, 7)
+		initialRegions = pick(d, 1, 2, 7, 7)
 		d.add("regions:7")
 	case 5, 6:
 		d.regions = 7
 		d.hasSpareFault = true
-		founders = 7
+		initialRegions = 7
 		d.add("regions:7")
 	case 1:
 		d.nodes = 3
@@ -83,8 +83,8 @@ func (d *scheduleDraw) federation() {
 	}
 
 	d.add("liar:%s", liars)
-	if founders > 1 {
-		d.add("initial:%d", founders)
+	if initialRegions > 1 {
+		d.add("initial:%d", initialRegions)
 	}
 	if d.hasParent = d.oneIn(6); d.hasParent {
 		d.add("parent")
@@ -100,7 +100,7 @@ func (d *scheduleDraw) federation() {
 
 	// There is a backup of each version from the first one that has a liar.
 	firstLiar := strings.Index(regionLetters, d.liars[0]) + 1
-	d.backups = d.regions - max(founders, firstLiar) + 1
+	d.backups = d.regions - max(initialRegions, firstLiar) + 1
 	d.copies = 1
 }
 

@@ -167,8 +167,8 @@ func (r *runner) play(dir string, logger *slog.Logger, steps []scheduleStep) err
 	return nil
 }
 
-// bootstrap starts the founders, and adds the other regions one by one. All are honest so far, but the future liars
-// keep a backup of each version.
+// bootstrap starts the initial regions, and adds the other regions one by one. All are honest so far, but the future
+// liars keep a backup of each version.
 func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 	if r.setup.hasParent {
 		r.parent, err = harness.Start(r.ctx, world.Config{
@@ -182,12 +182,16 @@ func (r *runner) bootstrap(dir string, logger *slog.Logger) (err error) {
 	}
 
 	r.world, err = harness.New(world.Config{
-		Regions: r.setup.founders, Voters: r.setup.voters, ReadReplicas: r.setup.members, Dir: dir, Logger: logger,
-		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
-		Configure:  r.configure,
-		Tap:        r.noteDirect,
-		Prunes:     true,
-		OwnLedgers: true,
+		Regions:      r.setup.initialRegions,
+		Voters:       r.setup.voters,
+		ReadReplicas: r.setup.readReplicas,
+		Dir:          dir,
+		Logger:       logger,
+		Change:       func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
+		Configure:    r.configure,
+		Tap:          r.noteDirect,
+		Prunes:       true,
+		OwnLedgers:   true,
 	})
 	if err != nil {
 		return err

@@ -37,13 +37,13 @@ func (s Schedule) String() string { return strings.Join(s, " ") }
 
 // setupConfig is the federation in which a schedule runs.
 type setupConfig struct {
-	liars             []string
-	regions, founders int
-	voters, members   int // in each region
-	historyDays       int
-	keepDays          int // of honest nodes; 0: everything
-	delaySeed         int // of the delays of approvals; 0: operators approve at once
-	hasParent         bool
+	liars                   []string
+	regions, initialRegions int
+	voters, readReplicas    int // in each region
+	historyDays             int
+	keepDays                int // of honest nodes; 0: everything
+	delaySeed               int // of the delays of approvals; 0: operators approve at once
+	hasParent               bool
 }
 
 // scheduleStep is a word with its arguments.
@@ -67,9 +67,9 @@ func keywords() map[string]keyword {
 		// The federation.
 		"liar":          {form: "REGIONS", set: setLiars},
 		"regions":       {form: "N", set: func(s *setupConfig, w scheduleStep) { s.regions = w.numbers[0] }},
-		"initial":       {form: "N", set: func(s *setupConfig, w scheduleStep) { s.founders = w.numbers[0] }},
+		"initial":       {form: "N", set: func(s *setupConfig, w scheduleStep) { s.initialRegions = w.numbers[0] }},
 		"voters":        {form: "N", set: func(s *setupConfig, w scheduleStep) { s.voters = w.numbers[0] }},
-		"read-replicas": {form: "N", set: func(s *setupConfig, w scheduleStep) { s.members = w.numbers[0] }},
+		"read-replicas": {form: "N", set: func(s *setupConfig, w scheduleStep) { s.readReplicas = w.numbers[0] }},
 		"history":       {form: "DAYS", set: func(s *setupConfig, w scheduleStep) { s.historyDays = w.numbers[0] }},
 		"keep":          {form: "DAYS", set: func(s *setupConfig, w scheduleStep) { s.keepDays = w.numbers[0] }},
 		"delays":        {form: "SEED", set: func(s *setupConfig, w scheduleStep) { s.delaySeed = w.numbers[0] }},
@@ -114,7 +114,7 @@ func (s Schedule) parse() (setup setupConfig, steps []scheduleStep, err error) {
 		return setup, nil, fmt.Errorf("the schedule has %d words, but at most %d are allowed", len(s), scheduleWordsMax)
 	}
 
-	setup = setupConfig{liars: []string{"a"}, regions: 4, founders: 1, voters: 1, historyDays: 2, keepDays: 20}
+	setup = setupConfig{liars: []string{"a"}, regions: 4, initialRegions: 1, voters: 1, historyDays: 2, keepDays: 20}
 	words := keywords()
 	for _, text := range s {
 		name, _, _ := strings.Cut(text, ":")
@@ -178,8 +178,8 @@ func (s setupConfig) check() error {
 	}
 	if err := cmp.Or(
 		inRange("regions", s.regions, 4, regionsMax),
-		inRange("initial", s.founders, 1, s.regions),
-		inRange("read-replicas", s.members, 0, readReplicasMax),
+		inRange("initial", s.initialRegions, 1, s.regions),
+		inRange("read-replicas", s.readReplicas, 0, readReplicasMax),
 		inRange("history", s.historyDays, 2, scheduleNumberMax),
 	); err != nil {
 		return err

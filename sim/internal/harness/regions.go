@@ -67,8 +67,8 @@ func (h *Harness) StartRegion(ctx context.Context, name string) error {
 	if err := h.AddReadReplicas(name, h.Config.ReadReplicas); err != nil {
 		return err
 	}
-	for members := range slices.Chunk(h.ReadReplicas(name), grant.BatchMax) {
-		if err := h.grantBatch(ctx, name, members); err != nil {
+	for replicas := range slices.Chunk(h.ReadReplicas(name), grant.BatchMax) {
+		if err := h.grantBatch(ctx, name, replicas); err != nil {
 			return err
 		}
 	}

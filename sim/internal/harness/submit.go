@@ -17,13 +17,13 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// grantReadReplicas writes the members of all regions into their ledgers, as soon as each region has a leader.
+// grantReadReplicas writes the read replicas of all regions into their ledgers, as soon as each region has a leader.
 func (h *Harness) grantReadReplicas(ctx context.Context) error {
 	granting, ctx := errgroup.WithContext(ctx)
 	for _, region := range h.Regions() {
 		granting.Go(func() error {
-			for members := range slices.Chunk(h.ReadReplicas(region), grant.BatchMax) {
-				if err := h.grantBatch(ctx, region, members); err != nil {
+			for replicas := range slices.Chunk(h.ReadReplicas(region), grant.BatchMax) {
+				if err := h.grantBatch(ctx, region, replicas); err != nil {
 					return err
 				}
 			}
@@ -33,10 +33,10 @@ func (h *Harness) grantReadReplicas(ctx context.Context) error {
 	return granting.Wait()
 }
 
-// grantBatch returns when all running voters know the members, so that none of them is turned away at its start.
-func (h *Harness) grantBatch(ctx context.Context, region string, members []*world.Node) error {
+// grantBatch returns when all running voters know the read replicas, so that none of them is turned away at its start.
+func (h *Harness) grantBatch(ctx context.Context, region string, replicas []*world.Node) error {
 	var batch grant.Batch
-	for _, n := range members {
+	for _, n := range replicas {
 		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.ReadReplica, Key: n.Key.Public()})
 	}
 

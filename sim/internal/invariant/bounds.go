@@ -112,7 +112,7 @@ func (b *bounds) measureWorld() size {
 	for _, region := range w.Regions() {
 		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.Config.Voters
 		if w.SharesLedgers() {
-			holders = w.Config.Voters + 2 // the copies in other regions share one state, and the members another
+			holders = w.Config.Voters + 2 // the mirrors share one state, and the read replicas another
 		}
 		s.entries += int64(holders) * b.auditor.LedgerSize(region)
 	}

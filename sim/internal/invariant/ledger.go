@@ -162,7 +162,7 @@ func currentLeader(w *world.World, region string) *world.Node {
 }
 
 // states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every
-// seal; members and mirrors in other regions are compared in audits.
+// seal; read replicas and mirrors in other regions are compared in audits.
 type states struct {
 	Tally
 	sealed byRegion[[]byte] // checkpoint by region and size; protected by the auditor's mutex

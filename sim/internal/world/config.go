@@ -166,7 +166,7 @@ func (c Config) ReadReplicasIn(region int) int {
 	return n
 }
 
-// startsAfter returns when a node first starts. Voters start at once, and members in waves.
+// startsAfter returns when a node first starts. Voters start at once, and read replicas in waves.
 func (c Config) startsAfter(n *Node) time.Duration {
 	if n.Votes {
 		return 0

@@ -131,7 +131,7 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 			return m.openMirror(on, dir, cfg)
 		}
 		f.OpenReadReplicaState = func(dir string, cfg fsm.Config) (node.ReadReplicaState, error) {
-			return m.openMemberState(on, dir, cfg)
+			return m.openReadReplicaState(on, dir, cfg)
 		}
 	}
 

@@ -410,7 +410,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 
 	all := []node.ReadReplicaState{alone}
 	for range 3 {
-		s, err := m.openMemberState(&mount{disk: newDisk()}, "state", cfg)
+		s, err := m.openReadReplicaState(&mount{disk: newDisk()}, "state", cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

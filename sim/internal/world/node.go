@@ -363,7 +363,7 @@ func (n *Node) Address() string {
 	return fmt.Sprintf("%s/p2p/%v", memnet.Address(public[:]), n.ID)
 }
 
-// keep returns how long a node keeps entries if days pass. The second member of each region keeps all.
+// keep returns how long a node keeps entries if days pass. The second read replica of each region keeps all.
 func (n *Node) keep() retention.Keep {
 	if n.Index == n.world.Config.Voters+1 {
 		return retention.All

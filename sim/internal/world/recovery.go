@@ -25,12 +25,12 @@ func (n *Node) Reinstall(doc *federation.Document, operator federation.Key) (rec
 		return nil, err
 	}
 
-	home, err := datadir.Open(n.Dir)
+	dataDir, err := datadir.Open(n.Dir)
 	if err != nil {
 		return nil, err
 	}
 
-	n.SetKey(home.NodeKey, true)
+	n.SetKey(dataDir.NodeKey, true)
 	return recoveryEnv{&nodeEnv{node: n, mount: &mount{disk: n.disk, prunes: true}}}, nil
 }
 

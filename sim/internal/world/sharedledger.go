@@ -29,9 +29,9 @@ const sweepEvery = 256
 
 // ledgerKey contains everything that a copy depends on, except its input.
 type ledgerKey struct {
-	region string
-	own    [32]byte // digest of the federation document
-	member bool     // the state of a member, which also records certificates
+	region        string
+	own           [32]byte // digest of the federation document
+	isReadReplica bool     // the state of a read replica, which also records certificates
 }
 
 // snapshotKey identifies a snapshot by hashes of its input: entries, seals and documents in their order, and
@@ -61,14 +61,14 @@ type snapshot struct {
 	st       *store.Memory // immutable
 	view     func(store.Store) (*fsm.View, error)
 	size     int64
-	document *federation.Document // in force
+	document *federation.Document // the active one
 	access   int64                // see [fsm.View.AccessVersion]
 
 	firstView atomic.Pointer[fsm.View] // from which later views are copied
 }
 
-func (m *memo) sharedLedger(cfg fsm.Config, member bool) (*sharedLedger, error) {
-	key := ledgerKey{cfg.Region, cfg.Own.Digest(), member}
+func (m *memo) sharedLedger(cfg fsm.Config, isReadReplica bool) (*sharedLedger, error) {
+	key := ledgerKey{cfg.Region, cfg.Own.Digest(), isReadReplica}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -341,15 +341,15 @@ func (c *sharedMirror) Close() error {
 	return nil
 }
 
-// sharedState is a member's state, shared with the other members of its region. A member that is not at the same
+// sharedState is a read replica's state, shared with the other read replicas of its region. One that is not at the same
 // snapshot as the others can prove only what was sealed since, like a node that has just started.
 type sharedState struct {
 	*sharedMirror
 	newest []byte // last recorded certificate; used only by the goroutine that changes the state
 }
 
-// openMemberState opens a member's state at its position on disk.
-func (m *memo) openMemberState(on *mount, dir string, cfg fsm.Config) (node.ReadReplicaState, error) {
+// openReadReplicaState opens a read replica's state at its position on disk.
+func (m *memo) openReadReplicaState(on *mount, dir string, cfg fsm.Config) (node.ReadReplicaState, error) {
 	if err := on.check(); err != nil {
 		return nil, err
 	}
